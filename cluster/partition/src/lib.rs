@@ -11,6 +11,7 @@
 //!
 //! A leader proposes what waits as one entry; what arrives while that entry is being made durable is the next one.
 
+mod conf_change;
 mod failure;
 mod finished;
 mod guard;

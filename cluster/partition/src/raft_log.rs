@@ -329,7 +329,12 @@ pub(crate) fn from_raft_hard_state(hard_state: &raft::eraftpb::HardState) -> Har
 }
 
 fn to_raft_hard_state(hard_state: HardState) -> raft::eraftpb::HardState {
-    raft::eraftpb::HardState { term: hard_state.term, vote: hard_state.vote, commit: hard_state.commit }
+    raft::eraftpb::HardState {
+        term: hard_state.term,
+        vote: hard_state.vote,
+        commit: hard_state.commit,
+        ..raft::eraftpb::HardState::default()
+    }
 }
 
 #[cfg(test)]

@@ -173,6 +173,7 @@ impl Members {
             voters_outgoing: self.voters_outgoing.clone(),
             learners_next: self.learners_next.clone(),
             auto_leave: self.auto_leave,
+            ..raft_wire::ConfState::default()
         }
     }
 
@@ -226,11 +227,11 @@ impl Message {
     /// The library's message; `None` for one that never travels (rows B.3, B.7), or whose entries are not those behind
     /// its index (see [`straighten`]): the receiver would take them for others.
     pub(crate) fn from_raft(mut message: raft_wire::Message) -> Option<Self> {
-        let (kind, _) = KINDS.into_iter().find(|(_, raft)| *raft == message.get_msg_type())?;
+        let (kind, _) = KINDS.into_iter().find(|(_, raft)| *raft == message.msg_type)?;
         if kind == Kind::Append && !is_straight(&message) {
             return None;
         }
-        let mut entries = std::mem::take(&mut message.entries);
+        let mut entries = std::mem::take(&mut message.entries).into_vec();
         // A read's name is the data of the one entry of its messages.
         let context = match kind {
             Kind::ReadIndex | Kind::ReadIndexResponse => entries.pop().map(|entry| entry.data).unwrap_or_default(),
@@ -267,7 +268,7 @@ impl Message {
         let kind = self.kind();
         let (_, msg_type) = KINDS.into_iter().find(|(known, _)| *known == kind)?;
         let mut message = raft_wire::Message {
-            msg_type: msg_type.into(),
+            msg_type,
             to: self.to,
             from: self.from,
             term: self.term,
@@ -359,7 +360,7 @@ fn is_straight(append: &raft_wire::Message) -> bool {
 /// and forgets to compare when that one is empty: it may speak of a later index than the entries begin at, when a
 /// follower was found to have less meanwhile. `term_at` is the term of an entry of the sender's log.
 pub(crate) fn straighten(message: &mut raft_wire::Message, term_at: impl Fn(u64) -> Option<u64>) {
-    if message.get_msg_type() != raft_wire::MessageType::MsgAppend || is_straight(message) {
+    if message.msg_type != raft_wire::MessageType::MsgAppend || is_straight(message) {
         return;
     }
     let before = message.entries.first().map_or(0, |entry| entry.index.saturating_sub(1));
@@ -442,8 +443,8 @@ mod tests {
     fn crooked() -> raft_wire::Message {
         let entry = |index| raft_wire::Entry { index, term: 4, ..raft_wire::Entry::default() };
         let mut message = raft_wire::Message { index: 9, log_term: 4, term: 5, ..raft_wire::Message::default() };
-        message.msg_type = raft_wire::MessageType::MsgAppend.into();
-        message.entries = vec![entry(7), entry(8)];
+        message.msg_type = raft_wire::MessageType::MsgAppend;
+        message.entries = vec![entry(7), entry(8)].into();
         message
     }
 
@@ -497,10 +498,7 @@ mod tests {
             raft_wire::MessageType::MsgTransferLeader,
             raft_wire::MessageType::MsgUnreachable,
         ] {
-            assert_eq!(
-                Message::from_raft(raft_wire::Message { msg_type: msg_type.into(), ..raft_wire::Message::default() }),
-                None
-            );
+            assert_eq!(Message::from_raft(raft_wire::Message { msg_type, ..raft_wire::Message::default() }), None);
         }
         assert_eq!(Message { kind: 99, ..append() }.into_raft(), None);
         assert_eq!(Message { kind: 0, ..append() }.into_raft(), None);

@@ -5,16 +5,13 @@ use std::collections::BTreeSet;
 
 use abide_model::table::AppliedRow;
 use abide_storage::StateStore;
-use prost::Message as _;
 use raft::StateRole;
-use raft::eraftpb::{
-    ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry, EntryType,
-};
+use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry};
 
 use super::Partition;
 use crate::recent::RecentResults;
 use crate::wire::Members;
-use crate::{Output, PartitionError};
+use crate::{Output, PartitionError, conf_change};
 
 /// The members as of an applied index (rule P8).
 pub(super) fn of(applied: &AppliedRow) -> Members {
@@ -61,7 +58,7 @@ impl<S: StateStore> Partition<S> {
             // The second step is taken here (`finish_change`): whoever leads then takes it, and only a leader that stays.
             change.set_transition(ConfChangeTransition::Explicit);
         }
-        change.changes = changes;
+        change.changes = changes.into();
         self.propose_change(change)
     }
 
@@ -89,16 +86,10 @@ impl<S: StateStore> Partition<S> {
     }
 
     pub(super) fn apply_change(&mut self, entry: &Entry) -> Result<(), PartitionError> {
-        let malformed =
-            |reason: String| PartitionError::Entry { partition: self.settings.partition, index: entry.index, reason };
-        let state = if entry.get_entry_type() == EntryType::EntryConfChangeV2 {
-            let change = ConfChangeV2::decode(&*entry.data).map_err(|error| malformed(error.to_string()))?;
-            self.raft.apply_conf_change(&change)
-        } else {
-            let change = ConfChange::decode(&*entry.data).map_err(|error| malformed(error.to_string()))?;
-            self.raft.apply_conf_change(&change)
-        };
-        let state = state.map_err(|error| self.consensus(&error))?;
+        let change = conf_change::decode(entry.get_entry_type(), &entry.data).map_err(|error| {
+            PartitionError::Entry { partition: self.settings.partition, index: entry.index, reason: error.to_string() }
+        })?;
+        let state = self.raft.apply_conf_change(&change).map_err(|error| self.consensus(&error))?;
         let members = Members::from_raft(&state);
         let raft = &mut self.raft.raft;
         if raft.state == StateRole::Leader && !members.contains(self.settings.replica) {
