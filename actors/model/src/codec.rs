@@ -15,6 +15,7 @@
 //! | 6 | changes of deployments in place ([`DEPLOYMENT_CHANGES`]) |
 //! | 7 | small state in the row of its object ([`SMALL_STATES`]) |
 //! | 8 | metadata of deployments ([`DEPLOYMENT_METADATA`]) |
+//! | 9 | messages that wait for room, and limits in bytes ([`LEVEL_9`]) |
 
 use bytes::BufMut as _;
 use bytes::{Bytes, BytesMut};
@@ -48,8 +49,11 @@ pub const SMALL_STATES: u8 = 7;
 /// From this version of log entries on, a deployment has the metadata with which it was registered
 /// ([`crate::table::DeploymentRow::metadata`]).
 pub const DEPLOYMENT_METADATA: u8 = 8;
-/// The newest version of which this build has the rules.
-const KNOWN: u8 = DEPLOYMENT_METADATA;
+/// The first version after release `5a508b6`. Every rule that differs from that release checks for it, because replicas of both
+/// builds must apply older entries identically.
+pub const LEVEL_9: u8 = 9;
+/// The newest version that this build can apply.
+const KNOWN: u8 = LEVEL_9;
 
 #[cfg(feature = "next")]
 static IS_NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
