@@ -16,7 +16,9 @@ pub use meta::{
 };
 pub use order::{Control, LetterOrder, Verb};
 pub use priority::{Priority, UnknownPriority};
-pub use schedule::{CatchUp, Overlap, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleNext, ScheduleOrder};
+pub use schedule::{
+    CatchUp, Overlap, ScheduleAction, ScheduleDefinition, ScheduleEdit, ScheduleFire, ScheduleNext, ScheduleOrder,
+};
 
 /// The data of one raft entry.
 #[derive(Clone, PartialEq, Message)]

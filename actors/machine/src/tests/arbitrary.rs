@@ -263,7 +263,7 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
     // Mostly the id that the name gives it, as it should be.
     let puts = (put, option::weighted(0.05, ids())).prop_map(|(definition, id)| {
         let id = id.unwrap_or_else(|| Bytes::copy_from_slice(&ScheduleId::of(&definition.name).to_bytes()));
-        ScheduleOrder { id, action: Some(ScheduleAction::Put(definition)) }
+        ScheduleOrder { id, action: Some(ScheduleAction::Put(definition)), edit: None }
     });
     let others = prop_oneof![
         1 => Just(ScheduleAction::Pause(true)),
@@ -272,7 +272,8 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
         1 => Just(ScheduleAction::Delete(true)),
         4 => fire.prop_map(ScheduleAction::Fire),
     ];
-    let others = (schedule_ids(), others).prop_map(|(id, action)| ScheduleOrder { id, action: Some(action) });
+    let others =
+        (schedule_ids(), others).prop_map(|(id, action)| ScheduleOrder { id, action: Some(action), edit: None });
     prop_oneof![3 => puts, 4 => others]
 }
 

@@ -214,7 +214,7 @@ impl Engine {
     async fn order_schedule(&self, name: &str, action: ScheduleAction) -> Result<(), EngineError> {
         check_name(name)?;
         let id = ScheduleId::of(name);
-        let order = ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), action: Some(action) };
+        let order = ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), action: Some(action), edit: None };
         let partition = PartitionId::of(id.partition_key(), self.0.partitions);
         match self.order_in(partition, Body::Schedule(Box::new(order))).await? {
             Answer::NotFound => Err(EngineError::UnknownSchedule { name: name.to_owned() }),

@@ -245,7 +245,11 @@ fn definition(rng: &mut Rng, name: String, first_due: u64) -> ScheduleDefinition
 }
 
 fn order(id: ScheduleId, action: ScheduleAction) -> Body {
-    Body::Schedule(Box::new(ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), action: Some(action) }))
+    Body::Schedule(Box::new(ScheduleOrder {
+        id: Bytes::copy_from_slice(&id.to_bytes()),
+        action: Some(action),
+        edit: None,
+    }))
 }
 
 fn pick(rng: &mut Rng, count: usize) -> usize {

@@ -46,8 +46,11 @@ impl World {
             fire.runs.push(first);
         }
         self.counts.scheduled += fire.runs.len() as u64;
-        let order =
-            ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), action: Some(ScheduleAction::Fire(fire)) };
+        let order = ScheduleOrder {
+            id: Bytes::copy_from_slice(&id.to_bytes()),
+            action: Some(ScheduleAction::Fire(fire)),
+            edit: None,
+        };
         let delay = self.rng.net.range(0, self.config.delay_ms);
         self.soon(node, delay, Step::Propose(p, Box::new(Command::new(Body::Schedule(Box::new(order))))));
     }

@@ -31,7 +31,11 @@ fn definition() -> ScheduleDefinition {
 }
 
 fn to(action: ScheduleAction) -> Body {
-    Body::Schedule(Box::new(ScheduleOrder { id: Bytes::copy_from_slice(&schedule().to_bytes()), action: Some(action) }))
+    Body::Schedule(Box::new(ScheduleOrder {
+        id: Bytes::copy_from_slice(&schedule().to_bytes()),
+        action: Some(action),
+        edit: None,
+    }))
 }
 
 fn put(definition: ScheduleDefinition) -> Body {
@@ -408,8 +412,12 @@ fn what_cannot_be_a_schedule_is_refused() {
     let name = long(limits::NAME_BYTES_MAX);
     let id = Bytes::copy_from_slice(&ScheduleId::of(&name).to_bytes());
     let action = Some(ScheduleAction::Put(ScheduleDefinition { name, ..definition() }));
-    assert_eq!(refusal(&world.changes_nothing(5, Body::Schedule(Box::new(ScheduleOrder { id, action })))), Some(400));
-    let malformed = ScheduleOrder { id: Bytes::from_static(b"x"), action: Some(ScheduleAction::Delete(true)) };
+    assert_eq!(
+        refusal(&world.changes_nothing(5, Body::Schedule(Box::new(ScheduleOrder { id, action, edit: None })))),
+        Some(400)
+    );
+    let malformed =
+        ScheduleOrder { id: Bytes::from_static(b"x"), action: Some(ScheduleAction::Delete(true)), edit: None };
     assert_eq!(refusal(&world.changes_nothing(5, Body::Schedule(Box::new(malformed)))), Some(400));
 }
 
@@ -417,7 +425,11 @@ fn what_cannot_be_a_schedule_is_refused() {
 #[test]
 fn what_a_newer_build_orders_stops_this_one() {
     let newer = [
-        Body::Schedule(Box::new(ScheduleOrder { id: Bytes::copy_from_slice(&schedule().to_bytes()), action: None })),
+        Body::Schedule(Box::new(ScheduleOrder {
+            id: Bytes::copy_from_slice(&schedule().to_bytes()),
+            action: None,
+            edit: None,
+        })),
         put(ScheduleDefinition { overlap: 9, ..definition() }),
         put(ScheduleDefinition { catch_up: 9, ..definition() }),
     ];
