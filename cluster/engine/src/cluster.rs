@@ -24,7 +24,7 @@ use crate::clock;
 use crate::health::{Health, Phase};
 use crate::shutdown::Stop;
 use addresses::Addresses;
-use wire::{FullStatus, NodeAddress, NodeStatus};
+use wire::{BackupStatus, FullStatus, NodeAddress, NodeStatus};
 
 /// After this long without a word a node is taken for dead.
 pub const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -92,6 +92,7 @@ struct Inner {
     applied: Mutex<BTreeMap<PartitionId, u64>>,
     wanted: RwLock<Arc<Wanted>>,
     saved: Mutex<BTreeMap<PartitionId, Saved>>,
+    backup: Mutex<BackupStatus>,
     /// The last cut that was heard of.
     cut: AtomicU64,
     told: Mutex<BTreeMap<NodeId, Told>>,
@@ -199,6 +200,7 @@ impl Cluster {
             applied: Mutex::default(),
             wanted: RwLock::default(),
             saved: Mutex::default(),
+            backup: Mutex::default(),
             cut: AtomicU64::new(0),
             told: Mutex::default(),
             hosted: RwLock::default(),
@@ -359,6 +361,8 @@ impl Cluster {
         let mut last = self.0.claim.lock().unwrap_or_else(PoisonError::into_inner);
         let known = last.as_ref().is_some_and(|last| last.cluster_id == claim.cluster_id);
         *last = Some(claim);
+        drop(last);
+        self.changed();
         !known
     }
 
@@ -419,6 +423,11 @@ impl Cluster {
         if saved.created_at > known.created_at {
             *known = saved;
         }
+    }
+
+    /// Locks the backup status that this node reports to the others.
+    pub(crate) fn backup(&self) -> MutexGuard<'_, BackupStatus> {
+        self.0.backup.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn all_saved(&self) -> MutexGuard<'_, BTreeMap<PartitionId, Saved>> {

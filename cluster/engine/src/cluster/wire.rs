@@ -11,9 +11,11 @@ use abide_partition::Message as RaftMessage;
 use bytes::Bytes;
 use prost::Message;
 
+mod backup;
 mod full;
 mod loan;
 
+pub use backup::BackupStatus;
 pub use full::FullStatus;
 pub(crate) use loan::{AttemptDeeds, AttemptNews, CodeStatus, WireAttempt, WireNews};
 
@@ -106,6 +108,12 @@ pub struct NodeStatus {
     /// What it has for others that had no room a moment ago.
     #[prost(message, repeated, tag = "10")]
     pub full: Vec<FullStatus>,
+    /// The highest feature level of its build; 0 for builds up to level 8, which do not report it.
+    #[prost(uint32, tag = "20")]
+    pub features: u32,
+    /// The state of its backups; `None` for builds up to level 8.
+    #[prost(message, optional, tag = "21")]
+    pub backup: Option<BackupStatus>,
 }
 
 /// What a node says of one of its replicas.

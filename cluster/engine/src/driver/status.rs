@@ -42,6 +42,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             logs_ahead_ms: clock::ahead(),
             cut: self.cluster.cut(),
             full: self.outgoing.full(),
+            features: abide_model::codec::features(),
+            backup: Some(self.cluster.backup().clone()),
         };
         for node in self.cluster.contacts() {
             self.outgoing.status(node, status.clone());

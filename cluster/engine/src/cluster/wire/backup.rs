@@ -1,0 +1,17 @@
+//! The part of a node's status that describes its backups.
+
+use prost::Message;
+
+/// A node's view of the snapshot store. Times are in ms since the Unix epoch.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct BackupStatus {
+    /// When this process began to save snapshots; `None` if `snapshot.to` is not set.
+    #[prost(uint64, optional, tag = "1")]
+    pub saves_since: Option<u64>,
+    /// The time of the newest cut that the store has for every partition.
+    #[prost(uint64, optional, tag = "2")]
+    pub whole_cut_at: Option<u64>,
+    /// Partitions that the node leads and whose last full check found damage.
+    #[prost(uint32, repeated, tag = "3")]
+    pub damaged: Vec<u32>,
+}
