@@ -98,6 +98,16 @@ impl<'v, V: View> Txn<'v, V> {
         self.version >= codec::SMALL_STATES
     }
 
+    /// Returns whether every replica checks the conditions of schedule edits.
+    pub(crate) fn checks_schedule_edits(&self) -> bool {
+        self.version >= codec::LEVEL_9
+    }
+
+    /// Returns whether rows keep the time that a delayed invocation was accepted for.
+    pub(crate) fn keeps_execution_times(&self) -> bool {
+        self.version >= codec::LEVEL_9
+    }
+
     pub(crate) fn now(&self) -> Millis {
         self.now
     }

@@ -107,6 +107,8 @@ pub(crate) struct Terms {
     repeats: Bytes,
     idempotency: Option<String>,
     by: Bytes,
+    /// The time that a delayed invocation was accepted for; otherwise 0.
+    execute_at: u64,
 }
 
 impl Terms {
@@ -120,6 +122,7 @@ impl Terms {
             repeats: invoke.restarted_from.clone(),
             idempotency: invoke.idempotency_key.clone(),
             by: invoke.invoked_by.clone(),
+            execute_at: 0,
         }
     }
 }
@@ -349,6 +352,7 @@ impl Part {
         }
         self.record(id, invoke, target);
         if invoke.execute_at > self.log_time {
+            self.invocations.entry(id).and_modify(|inv| inv.terms.execute_at = invoke.execute_at);
             self.set(id, Status::Scheduled(invoke.execute_at));
             self.timers.insert((invoke.execute_at, 1, id, 0));
         } else {

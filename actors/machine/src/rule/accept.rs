@@ -61,6 +61,9 @@ pub(crate) fn accept<V: View>(
     let mut row = record(txn, id, &invoke, target.clone());
     if later {
         row.status = Some(Status::Scheduled(due.0));
+        if txn.keeps_execution_times() {
+            row.execute_at = due.0;
+        }
         txn.insert::<Invocations>(&id, &row);
         start::set_timer(txn, TimerKey { due, kind: TimerKind::Start, invocation: id, completion: 0 });
         return Ok(());
@@ -147,15 +150,16 @@ pub(crate) fn answer_if_known<V: View>(
     id: InvocationId,
     invoke: &Invoke,
 ) -> Result<bool, ReadError> {
-    let known = |txn: &mut Txn<'_, V>| {
-        txn.emit(Effect::Accepted { request, invocation: id, known: true, execute_at: None });
+    let known = |txn: &mut Txn<'_, V>, execute_at: u64| {
+        let execute_at = (execute_at > 0).then_some(Millis(execute_at));
+        txn.emit(Effect::Accepted { request, invocation: id, known: true, execute_at });
     };
     if is_second_run(txn, id, invoke)? {
         let failure = Failure::new(ALREADY_INVOKED, "the workflow method was already invoked");
         return refuse(txn, request, invoke, failure).map(|()| true);
     }
     if let Some(row) = txn.get::<Completions>(&id)? {
-        known(txn);
+        known(txn, row.execute_at);
         let outcome = row.outcome.unwrap_or_default();
         if let Some(sink) = &invoke.sink {
             notify::respond(txn, id, sink, Some(outcome.clone()))?;
@@ -166,7 +170,11 @@ pub(crate) fn answer_if_known<V: View>(
         return Ok(true);
     }
     if let Some(mut row) = txn.get::<Invocations>(&id)? {
-        known(txn);
+        match row.status {
+            // Rows from before log format 9 have the time only in their status.
+            Some(Status::Scheduled(due)) if row.execute_at == 0 => known(txn, due),
+            _ => known(txn, row.execute_at),
+        }
         if let Some(sink) = &invoke.sink {
             notify::wait(txn, id, &mut row, sink.clone())?;
         }

@@ -164,6 +164,7 @@ fn retain<V: View>(
         one_way: row.one_way,
         remembered: false,
         started_at: row.started_at,
+        execute_at: row.execute_at,
     };
     txn.insert::<Completions>(&id, &record);
     expiry::set(txn, ExpiryKey { due: expires_at, what: Expiry::Completion(id) });

@@ -142,6 +142,10 @@ pub struct InvocationRow {
     /// Whether it was cancelled because its journal is full.
     #[prost(bool, tag = "30")]
     pub full: bool,
+    /// The time that a delayed invocation was accepted for, in ms since the Unix epoch; otherwise 0. Repeated requests return it.
+    /// Since [`crate::codec::LEVEL_9`].
+    #[prost(uint64, tag = "40")]
+    pub execute_at: u64,
 }
 
 impl InvocationRow {
@@ -262,6 +266,9 @@ pub struct CompletionRow {
     /// As [`InvocationRow::started_at`].
     #[prost(uint64, tag = "19")]
     pub started_at: u64,
+    /// As [`InvocationRow::execute_at`].
+    #[prost(uint64, tag = "40")]
+    pub execute_at: u64,
 }
 
 /// A promise of a workflow.

@@ -43,6 +43,7 @@ impl Part {
             Some(wish) => Some(wish.clone()).filter(|version| !version.is_empty()),
         };
         let terms = Terms {
+            execute_at: 0,
             schedule: String::new(),
             repeats: binary(id),
             idempotency: None,
