@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use abide_api::input::duration;
 use abide_api::{Column, Invocation, Status};
 use abide_model::id::{InvocationId, Millis};
 
@@ -155,11 +156,6 @@ fn twice(name: &str) -> String {
     format!("`{name}` is there twice")
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
-        .map_err(|error| format!("`{text}` is not a duration: {error}; write for example `1h` or `\"1h 30m\"`"))
-}
-
 fn fault(text: &str, offset: usize, word: &str, reason: String) -> FilterError {
     let word = word.chars().take(64).collect();
     FilterError { at: text[..offset].chars().count() + 1, word, reason }
@@ -254,5 +250,11 @@ mod tests {
             let filter = Filter::parse(&format!("key=\"{quoted}\"")).unwrap();
             prop_assert_eq!(filter.value("key"), Some(&*key));
         }
+    }
+
+    #[test]
+    fn age_with_an_ambiguous_unit_is_refused() {
+        assert!(Filter::parse("newer=5M").unwrap_err().reason.contains("minutes or months"));
+        assert_eq!(Filter::parse("older=PT5M").unwrap().older, Some(Duration::from_secs(300)));
     }
 }

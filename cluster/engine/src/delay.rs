@@ -2,46 +2,72 @@
 //! the reference) and of operators, and `Retry-After`.
 
 use std::borrow::Cow;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
+use abide_api::input;
 use abide_model::id::Millis;
 use percent_encoding::percent_decode_str;
 
 /// The longest delay: a hundred years. Longer ones are mistakes, and every point in time stays printable.
 pub(crate) const DELAY_MAX: Duration = Duration::from_secs(36_500 * 86_400);
 
-/// The value of the first parameter `name` of a query, decoded; `None` when it is absent or not UTF-8.
+/// Returns the decoded value of the first parameter `name`. Invalid UTF-8 is replaced, so it never looks like an absent parameter.
 pub fn parameter<'a>(query: &'a str, name: &str) -> Option<Cow<'a, str>> {
     let raw = query.split('&').find_map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         (key == name).then_some(value)
     })?;
-    let spaced = if raw.contains('+') { Cow::Owned(raw.replace('+', " ")) } else { Cow::Borrowed(raw) };
-    if !spaced.contains('%') {
-        return Some(spaced);
-    }
-    percent_decode_str(&spaced).decode_utf8().ok().map(|text| Cow::Owned(text.into_owned()))
+    Some(decode(raw))
 }
 
-/// Reads a duration with units (`10s`, `1h 30m`, `60 sec`), in ISO 8601 (`PT1M30S`, `P1DT2H`), or a bare integer, which
-/// is milliseconds.
+fn decode(raw: &str) -> Cow<'_, str> {
+    if !raw.contains(['+', '%']) {
+        return Cow::Borrowed(raw);
+    }
+    Cow::Owned(percent_decode_str(&raw.replace('+', " ")).decode_utf8_lossy().into_owned())
+}
+
+/// Checks a query for misspellings of the `known` parameters. Other parameters are ignored, because webhooks append their own.
 ///
 /// # Errors
-/// A sentence saying what is wrong and what to write.
+/// Names the misspelt parameter and its correction.
+pub fn check_spelling(query: &str, known: &[&str]) -> Result<(), String> {
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let name = pair.split_once('=').map_or(pair, |(name, _)| name);
+        if known.contains(&name) {
+            continue;
+        }
+        let decoded = decode(name);
+        if let Some(meant) =
+            known.iter().find(|known| input::is_near_miss(&decoded, known) && parameter(query, known).is_none())
+        {
+            return Err(format!("unknown parameter `{name}`; did you mean `{meant}`?"));
+        }
+    }
+    Ok(())
+}
+
+/// Parses the HTTP parameter `delay`. A bare integer is milliseconds, because Restate's Python client sends it that way.
+///
+/// # Errors
+/// Fails as [`parse_with_unit`] does otherwise.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
-    let fault = |reason: &str| {
-        let shown: String = text.chars().take(64).collect();
-        format!("the delay `{shown}` {reason}; write for example `10s`, `1h 30m`, `PT60S`, or milliseconds")
-    };
-    let duration = if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        text.parse().map(Duration::from_millis).map_err(|_| fault("is too long"))?
-    } else if text.starts_with(['P', 'p']) {
-        iso(text).ok_or_else(|| fault("is not an ISO 8601 duration of weeks, days, hours, minutes and seconds"))?
-    } else {
-        humantime::parse_duration(text).map_err(|error| fault(&format!("is not a duration: {error}")))?
-    };
-    if duration > DELAY_MAX { Err(fault("is longer than 36500 days")) } else { Ok(duration) }
+    text.trim().parse().map(Duration::from_millis).or_else(|_| input::duration(text)).and_then(bounded)
+}
+
+/// Parses a duration of at most a hundred years.
+///
+/// # Errors
+/// Names the cause and gives an example.
+pub fn parse_with_unit(text: &str) -> Result<Duration, String> {
+    input::duration(text).and_then(bounded)
+}
+
+fn bounded(duration: Duration) -> Result<Duration, String> {
+    if duration > DELAY_MAX {
+        return Err("the duration is longer than 36500 days; write for example `10s` or `30d`".to_owned());
+    }
+    Ok(duration)
 }
 
 /// Whole milliseconds of a delay that was read here.
@@ -49,84 +75,21 @@ pub fn ms(delay: Duration) -> u64 {
     u64::try_from(delay.as_millis()).expect("delays are bounded to a hundred years")
 }
 
-/// Reads a point in time: RFC 3339 with `Z` or an offset (`2026-11-23T08:00:00+01:00`), or milliseconds since the Unix
-/// epoch. At most a hundred years behind `now`.
+/// Parses a point in time that is at most a hundred years after `now`.
 ///
 /// # Errors
-/// A sentence saying what is wrong and what to write.
+/// Names the cause and gives an example.
 pub fn parse_time(text: &str, now: Millis) -> Result<Millis, String> {
-    let text = text.trim();
-    let fault = |reason: &str| {
-        let shown: String = text.chars().take(64).collect();
-        format!(
-            "the time `{shown}` {reason}; write for example `2026-11-23T08:00:00Z`, `2026-11-23T08:00:00+01:00`, or \
-             milliseconds since 1970"
-        )
-    };
-    let at = if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        text.parse().map(Millis).map_err(|_| fault("is too far away"))?
-    } else {
-        rfc3339(text).ok_or_else(|| fault("is not one of RFC 3339"))?
-    };
-    if at > now.plus(ms(DELAY_MAX)) { Err(fault("is more than 36500 days away")) } else { Ok(at) }
+    let at = input::time(text)?;
+    if at > now.plus(ms(DELAY_MAX)) {
+        return Err(format!("the time {at} is more than 36500 days away; write for example `{now}`"));
+    }
+    Ok(at)
 }
 
 /// The form of `Retry-After`: rounded up, because a request that comes too early is refused again.
 pub fn whole_seconds(wait: Duration) -> u64 {
     (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).max(1)
-}
-
-fn rfc3339(text: &str) -> Option<Millis> {
-    let (local, offset_minutes) = match text.len().checked_sub(6).and_then(|at| text.split_at_checked(at)) {
-        // A plus that is not percent-encoded is read as a space.
-        Some((local, offset)) if offset.starts_with(['+', '-', ' ']) && offset.as_bytes()[3] == b':' => {
-            let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?;
-            let (hours, minutes): (i64, i64) = (digits(offset.get(1..3)?)?, digits(offset.get(4..)?)?);
-            if hours > 23 || minutes > 59 {
-                return None;
-            }
-            (local, (hours * 60 + minutes) * if offset.starts_with('-') { -1 } else { 1 })
-        }
-        _ => (text.strip_suffix(['Z', 'z'])?, 0),
-    };
-    let local = humantime::parse_rfc3339(&format!("{local}Z")).ok()?;
-    let local = i64::try_from(local.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?;
-    u64::try_from(local - offset_minutes * 60_000).ok().map(Millis)
-}
-
-/// `P[nW][nD][T[nH][nM][n[.n]S]]`. Years and months have no fixed length and are refused.
-fn iso(text: &str) -> Option<Duration> {
-    let text = text.to_ascii_uppercase();
-    let (date, time) = match text.strip_prefix('P')?.split_once('T') {
-        // A `T` promises a time.
-        Some((_, "")) => return None,
-        Some((date, time)) => (date, time),
-        None => (text.strip_prefix('P')?, ""),
-    };
-    if date.is_empty() && time.is_empty() {
-        return None;
-    }
-    let date = fields(date, &[('W', 7 * 86_400), ('D', 86_400)])?;
-    let time = fields(time, &[('H', 3_600), ('M', 60), ('S', 1)])?;
-    date.checked_add(time)
-}
-
-/// Numbers with units in the given order, each at most once. Only seconds may have a fraction.
-fn fields(mut text: &str, units: &[(char, u64)]) -> Option<Duration> {
-    let mut total = Duration::ZERO;
-    for (unit, seconds) in units {
-        let Some((number, rest)) = text.split_once(*unit) else { continue };
-        let (whole, fraction) = number.split_once(['.', ',']).unwrap_or((number, "0"));
-        let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-        if !digits(whole) || !digits(fraction) || (fraction != "0" && *unit != 'S') {
-            return None;
-        }
-        let nanos: u32 = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
-        let part = Duration::new(whole.parse::<u64>().ok()?.checked_mul(*seconds)?, nanos);
-        total = total.checked_add(part)?;
-        text = rest;
-    }
-    text.is_empty().then_some(total)
 }
 
 #[cfg(test)]
@@ -174,7 +137,7 @@ mod tests {
             "P1Y",
             "P1M",
             "PT1S1H",
-            "PT1.5H",
+            "5M",
             "PT-1S",
             "PT.5S",
             "P1DT",
@@ -211,7 +174,7 @@ mod tests {
             "2026-13-23T06:47:12Z",
             "2026-11-23T06:47:12+24:00",
             "2026-11-23T06:47:12+01:60",
-            "2026-11-23T06:47:12+0100",
+            "3600",
             "1970-01-01T00:00:00+01:00",
             "9999-11-23T06:47:12Z",
             "99999999999999999999",
@@ -232,7 +195,7 @@ mod tests {
             ("delay", Some("")),
             ("delayed=1", None),
             ("", None),
-            ("delay=%ff", None),
+            ("delay=%ff", Some("\u{fffd}")),
         ] {
             assert_eq!(parameter(query, "delay").as_deref(), value, "{query}");
         }

@@ -19,6 +19,7 @@
 mod cluster;
 mod column;
 mod deployment;
+pub mod input;
 mod invocation;
 mod journal;
 mod letter;

@@ -39,7 +39,7 @@ impl Freshness {
             "stale" => Ok(Some(Self::Stale)),
             value => {
                 let bound = value.strip_prefix("bounded=").ok_or_else(unknown)?;
-                humantime::parse_duration(bound).map(|bound| Some(Self::Bounded(bound))).map_err(|_| unknown())
+                abide_api::input::duration(bound).map(|bound| Some(Self::Bounded(bound))).map_err(|_| unknown())
             }
         }
     }

@@ -53,7 +53,7 @@ async fn orders_carry_what_they_need() {
         ("restart-as-new?from=3&deployment=keep", Order::Restart { from: 3, deployment: Deployment::Keep }),
         ("reschedule?delay=10s", Order::Reschedule { at: NOW.plus(10_000) }),
         ("reschedule?at=2026-11-23T08:00:00%2B01:00", Order::Reschedule { at: Millis(1_795_417_200_000) }),
-        ("reschedule?at=7", Order::Reschedule { at: Millis(7) }),
+        ("reschedule?at=1795417200", Order::Reschedule { at: Millis(1_795_417_200_000) }),
     ] {
         let (status, body) = api.send(Method::PATCH, &format!("/invocations/{}/{order}", id(0)), "").await;
         assert_eq!(status, 200, "{order}: {body}");

@@ -1,0 +1,13 @@
+//! Parsers for text that people type or save. HTTP, settings, filters, the CLI and the UI share them.
+//!
+//! Each parser accepts the spellings that have one meaning. Its errors name the cause and give an example.
+
+mod encoding;
+mod parameter;
+mod shell;
+mod time;
+
+pub use encoding::{decode, json_body};
+pub use parameter::is_near_miss;
+pub use shell::{quote, unquote};
+pub use time::{duration, time, time_or_utc};
