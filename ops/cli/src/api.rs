@@ -303,13 +303,21 @@ fn base(door: Door, address: &str) -> Result<String, CliError> {
             door.variable()
         ))
     };
-    let address = address.trim().trim_end_matches('/');
+    let address = address.trim().trim_matches(['"', '\'']).trim_end_matches('/');
     if address.starts_with("https://") {
         return Err(bad("nodes do not serve TLS on this door"));
     }
     let host = address.strip_prefix("http://").unwrap_or(address);
     if host.is_empty() || host.contains("://") || host.contains(char::is_whitespace) {
         return Err(bad("no HTTP address"));
+    }
+    if let Ok(port @ 1..) = host.strip_prefix(':').unwrap_or(host).parse::<u16>() {
+        return Ok(format!("http://127.0.0.1:{port}"));
+    }
+    // The resolver would take any other number for the IPv4 address of an unrelated host.
+    let name = host.split([':', '/']).next().unwrap_or(host);
+    if name.bytes().all(|byte| byte.is_ascii_digit()) && !host.starts_with("0:") {
+        return Err(bad("it is neither a host nor a port from 1 to 65535"));
     }
     Ok(format!("http://{host}"))
 }
@@ -376,5 +384,16 @@ mod tests {
         assert_eq!((told.keys.len(), serde_json::to_string(&told).unwrap().as_str()), (1, text));
         let error = serde_json::from_str::<Told<abide_api::Keys>>(r#"{"colour":"red"}"#).unwrap_err();
         assert!(error.to_string().contains("missing field `keys`"), "{error}");
+    }
+
+    #[test]
+    fn address_that_is_a_number_is_a_local_port() {
+        for address in ["29081", ":29081", "http://29081/", "\"29081\"\r", "'127.0.0.1:29081'"] {
+            assert_eq!(base(Door::Admin, address).unwrap(), "http://127.0.0.1:29081");
+        }
+        for address in ["290810", "0", ":", "29081:80", "29081/v2"] {
+            assert!(base(Door::Admin, address).is_err(), "{address}");
+        }
+        assert_eq!(base(Door::Admin, "[::1]:9070").unwrap(), "http://[::1]:9070");
     }
 }

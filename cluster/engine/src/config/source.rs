@@ -4,9 +4,12 @@
 //! the struct itself: the default configuration, serialized, is the list of known keys, and each value is tried alone by
 //! deserializing a configuration that has only this value. So a fault of one setting cannot hide that of another.
 
+mod value;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+use abide_api::input;
 use serde::Deserialize;
 use toml::{Table, Value};
 
@@ -37,18 +40,21 @@ pub(super) fn parse(
         Request::Settings(flags) => flags,
         Request::Other(parsed) => return Ok(parsed),
     };
-    let environment = read_environment(env, &mut faults);
+    let env: Vec<_> = env.collect();
+    let variable = |wanted: &str| env.iter().find(|(name, value)| name == wanted && !value.is_empty())?.1.to_str();
+    let home = variable("HOME").or_else(|| variable("USERPROFILE"));
+    let environment = read_environment(env.iter().cloned(), &mut faults);
     let known = known();
     let mut merged = BTreeMap::new();
     let is_setting = |setting: &Setting| known.contains_key(&setting.key) || is_section(&setting.key, &known);
     let (named, others): (Vec<_>, Vec<_>) = environment.settings.into_iter().partition(is_setting);
     if let Some(file) = flags.file.as_ref().or(environment.file.as_ref()) {
-        for setting in read_file(file, &mut faults) {
-            setting.merge(&known, &mut merged, &mut faults);
+        for setting in read_file(file, home, &mut faults) {
+            setting.merge(&known, home, &mut merged, &mut faults);
         }
     }
     for setting in named.into_iter().chain(flags.settings) {
-        setting.merge(&known, &mut merged, &mut faults);
+        setting.merge(&known, home, &mut merged, &mut faults);
     }
     let mut table = Table::new();
     for (key, (value, _)) in &merged {
@@ -93,6 +99,7 @@ impl Setting {
     fn merge(
         self,
         known: &BTreeMap<String, Value>,
+        home: Option<&str>,
         merged: &mut BTreeMap<String, (Value, String)>,
         faults: &mut Vec<Fault>,
     ) {
@@ -100,44 +107,40 @@ impl Setting {
             faults.push(Fault::new(self.origin, Some(&self.key), unknown(&self.key, known)));
             return;
         };
-        let value = match self.value {
-            Raw::Typed(value) => value,
-            Raw::Text(text) => typed(text, default),
-        };
-        let mut alone = Table::new();
-        insert(&mut alone, &self.key, value.clone());
-        match Config::deserialize(alone) {
-            Ok(_) => {
-                merged.insert(self.key, (value, self.origin));
-            }
-            Err(error) => {
-                let message = if self.key == SECRET {
-                    // Whatever it is, it is nobody's to read.
-                    "is not a text".to_owned()
-                } else {
-                    format!("= {value}: {}", error.message().trim())
-                };
-                faults.push(Fault::new(self.origin, Some(&self.key), message));
-            }
+        match self.read(default, home) {
+            Ok(value) => drop(merged.insert(self.key, (value, self.origin))),
+            Err(message) => faults.push(Fault::new(self.origin, Some(&self.key), message)),
         }
     }
-}
 
-/// Reads a text as the type that the default has; what does not fit stays a text, and its type is the fault.
-fn typed(text: String, default: &Value) -> Value {
-    let parsed = match default {
-        Value::Integer(_) => text.trim().parse().ok().map(Value::Integer),
-        Value::Boolean(_) => text.trim().parse().ok().map(Value::Boolean),
-        Value::Array(_) => Some(Value::Array(
-            text.split(',')
-                .map(str::trim)
-                .filter(|item| !item.is_empty())
-                .map(|item| Value::String(item.into()))
-                .collect(),
-        )),
-        Value::String(_) | Value::Float(_) | Value::Datetime(_) | Value::Table(_) => None,
-    };
-    parsed.unwrap_or(Value::String(text))
+    /// Returns the value in a form that [`Config`] deserializes, or the message of its fault.
+    fn read(&self, default: &Value, home: Option<&str>) -> Result<Value, String> {
+        let value = match &self.value {
+            Raw::Text(text) | Raw::Typed(Value::String(text)) if value::PATHS.contains(&self.key.as_str()) => {
+                value::path(text, home)?.into()
+            }
+            Raw::Text(text) => value::convert(input::unquote(text).into(), default),
+            Raw::Typed(typed) => value::convert(typed.clone(), default),
+        };
+        let check = |value: &Value| {
+            let mut alone = Table::new();
+            insert(&mut alone, &self.key, value.clone());
+            Config::deserialize(alone).map(drop).map_err(|error| error.message().trim().to_owned())
+        };
+        let Err(reason) = check(&value) else { return Ok(value) };
+        if self.key == SECRET {
+            return Err("is not a text; put it in double quotes".to_owned());
+        }
+        // Keywords such as `Require` are accepted in any case.
+        let word = value.as_str().filter(|text| text.chars().all(char::is_alphabetic));
+        if let Some(lower) = word.map(|word| Value::from(word.to_lowercase())).filter(|lower| check(lower).is_ok()) {
+            return Ok(lower);
+        }
+        if reason.contains("for example") {
+            return Err(format!("= {value}: {reason}"));
+        }
+        Err(format!("= {value}: {reason}; write for example {}", value::example(default)))
+    }
 }
 
 /// What the command line is about.
@@ -169,6 +172,13 @@ fn read_flags(args: impl Iterator<Item = OsString>, faults: &mut Vec<Fault>) -> 
             match name {
                 "-h" => return Request::Other(Parsed::Help),
                 "-V" => return Request::Other(Parsed::Version),
+                _ if source.settings.last().is_some_and(|last| last.key == SECRET) => {
+                    faults.push(Fault::new(
+                        "flags",
+                        Some(SECRET),
+                        "is followed by more than one word; put it in quotes",
+                    ));
+                }
                 _ => faults.push(Fault::new(arg.as_str(), None, "is not a flag; see --help")),
             }
             continue;
@@ -198,7 +208,8 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
     let mut source = Source::default();
     let mut named: Vec<_> = env
         .filter_map(|(name, value)| {
-            let name = name.into_string().ok()?;
+            // The byte-order mark of an environment file ends up in the name of its first variable.
+            let name = name.to_str()?.trim_start_matches('\u{feff}').trim().to_owned();
             (name.starts_with(PREFIX) && !is_service_link(&name)).then_some((name, value))
         })
         .collect();
@@ -241,21 +252,42 @@ fn is_service_link(name: &str) -> bool {
             || name.contains("_PORT_"))
 }
 
-fn read_file(path: &str, faults: &mut Vec<Fault>) -> Vec<Setting> {
-    let text = match std::fs::read_to_string(path) {
-        Ok(text) => text,
-        Err(error) => {
-            faults.push(Fault::new(path, None, format!("the file cannot be read: {error}")));
-            return Vec::new();
-        }
+fn read_table(path: &str, home: Option<&str>) -> Result<Table, String> {
+    let bytes = std::fs::read(value::path(path, home)?).map_err(|error| error.to_string());
+    let text =
+        bytes.and_then(|bytes| input::decode(&bytes)).map_err(|error| format!("the file cannot be read: {error}"))?;
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    text.parse().map_err(|error| syntax_fault(&text, &error))
+}
+
+/// Describes a syntax error without quoting the file, because any line may hold a secret.
+fn syntax_fault(text: &str, error: &toml::de::Error) -> String {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or(text);
+    let number = before.matches('\n').count() + 1;
+    let line = text.lines().nth(number - 1).unwrap_or_default();
+    let name = line.split(['=', ':']).next().unwrap_or_default().trim();
+    let is_setting = known().keys().any(|key| key == name || key.ends_with(&format!(".{name}")));
+    let setting = if is_setting { format!(" (`{name}`)") } else { String::new() };
+    let reason = if line.contains(['“', '”', '„', '‘', '’']) {
+        "it has typographic quotes"
+    } else if line.contains('\u{a0}') {
+        "it has a no-break space"
+    } else if error.message().starts_with("invalid type") {
+        // This message repeats the value.
+        "the number is too large"
+    } else {
+        error.message().trim()
     };
-    let table = match text.parse::<Table>() {
-        Ok(table) => table,
-        Err(error) => {
-            faults.push(Fault::new(path, None, format!("the file is not TOML: {}", error.to_string().trim())));
-            return Vec::new();
-        }
-    };
+    format!(
+        "the file is not TOML at line {number}{setting}: {reason}; write values as `\"text\"`, `'C:\\path'`, `true`, `10000` or `1.5`"
+    )
+}
+
+fn read_file(path: &str, home: Option<&str>, faults: &mut Vec<Fault>) -> Vec<Setting> {
+    let table = read_table(path, home).unwrap_or_else(|message| {
+        faults.push(Fault::new(path.trim(), None, message));
+        Table::new()
+    });
     let mut settings = Vec::new();
     flatten("", table, &mut |key, value| {
         settings.push(Setting { key, value: Raw::Typed(value), origin: path.to_owned() });

@@ -8,12 +8,13 @@ use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
 /// A number of bytes. Printed in the largest binary unit that divides it (`32 MiB`); read with or without a unit,
-/// binary (`KiB`, `MiB`, `GiB`) or decimal (`KB`, `MB`, `GB`).
+/// binary (`KiB`, `MiB`, `GiB`) or decimal (`KB`, `MB`, `GB`). `K`, `M` and `G` are binary, as in Docker. Fractions
+/// such as `1.5 GB` are rounded down to whole bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteSize(pub u64);
 
-/// Names and factors, larger units first; the first three are used for printing.
-const UNITS: [(&str, u64); 7] = [
+/// Names and factors. The first three are used for printing.
+const UNITS: [(&str, u64); 17] = [
     ("GiB", 1 << 30),
     ("MiB", 1 << 20),
     ("KiB", 1 << 10),
@@ -21,6 +22,16 @@ const UNITS: [(&str, u64); 7] = [
     ("MB", 1_000_000),
     ("KB", 1_000),
     ("B", 1),
+    ("TiB", 1 << 40),
+    ("TB", 1_000_000_000_000),
+    ("Ti", 1 << 40),
+    ("Gi", 1 << 30),
+    ("Mi", 1 << 20),
+    ("Ki", 1 << 10),
+    ("T", 1 << 40),
+    ("G", 1 << 30),
+    ("M", 1 << 20),
+    ("K", 1 << 10),
 ];
 
 impl ByteSize {
@@ -58,12 +69,19 @@ impl FromStr for ByteSize {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse = || {
             let text = text.trim();
-            let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-            let number: u64 = digits.parse().ok()?;
+            let (digits, unit) =
+                text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+            let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+            let number: u128 = format!("{whole}{fraction}").parse().ok()?;
+            let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
             let unit = unit.trim();
             let factor =
                 if unit.is_empty() { 1 } else { UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?.1 };
-            number.checked_mul(factor).map(Self)
+            // In a number of bytes, the point of `4.096` can only be a thousands separator.
+            if factor == 1 && scale > 1 {
+                return None;
+            }
+            u64::try_from(number.checked_mul(factor.into())? / scale).ok().map(Self)
         };
         parse().ok_or_else(|| ParseSizeError(text.to_owned()))
     }
@@ -142,8 +160,7 @@ pub mod duration {
     /// When the text is not a duration, with what is wrong and an example.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
         let text = String::deserialize(deserializer)?;
-        humantime::parse_duration(&text)
-            .map_err(|error| de::Error::custom(format!("`{text}` is not a duration: {error}; write for example `10s`")))
+        abide_api::input::duration(&text).map_err(de::Error::custom)
     }
 }
 
@@ -165,7 +182,7 @@ mod tests {
         ] {
             assert_eq!(text.parse(), Ok(ByteSize(bytes)), "{text}");
         }
-        for text in ["", "MiB", "-1", "1.5 MiB", "1 XB", "99999999999 GiB"] {
+        for text in ["", "MiB", "-1", "1,5 MiB", "4.096", "1.2.3 MB", "1 XB", "99999999999 GiB"] {
             assert!(text.parse::<ByteSize>().is_err(), "{text}");
         }
     }
@@ -188,7 +205,7 @@ mod tests {
         #[test]
         fn durations_round_trip(ms in 0..10_000_000_000_u64) {
             let duration = Duration::from_millis(ms);
-            prop_assert_eq!(humantime::parse_duration(&friendly(duration)), Ok(duration));
+            prop_assert_eq!(abide_api::input::duration(&friendly(duration)), Ok(duration));
         }
     }
 }
