@@ -1,6 +1,7 @@
 //! One order for many invocations: named by their ids (service protocol §5.3), or by a filter, which can be tried first.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use abide_api::{Batch, BatchDone, Failed, Succeeded};
@@ -45,6 +46,9 @@ pub(super) async fn run<E: Backend>(
                 return Err(AdminError::invalid(format!("at most {BATCH_MAX} invocations per request")));
             }
             let ids = ids.iter().map(|id| request::id(id)).collect::<Result<Vec<_>, _>>()?;
+            if batch.dry_run {
+                return Err(AdminError::invalid("`dry_run` needs a `filter` instead of `invocation_ids`"));
+            }
             let (succeeded, failed) = all(&admin, ids, &order).await;
             Ok(answer::json(&BatchDone { succeeded, failed, ..BatchDone::default() }))
         }
@@ -57,8 +61,9 @@ pub(super) async fn run<E: Backend>(
             }
             let filter = filter.ordered(order.is_for_completed());
             let limit = batch.limit.unwrap_or(BATCH_MAX);
-            if !(1..=BATCH_MAX).contains(&limit) {
-                return Err(AdminError::invalid(format!("`limit` must be between 1 and {BATCH_MAX}")));
+            let most = if batch.dry_run { COUNT_MAX } else { BATCH_MAX };
+            if !(1..=most).contains(&limit) {
+                return Err(AdminError::invalid(format!("`limit` must be between 1 and {most}")));
             }
             let after = batch.after.as_deref().map(request::cursor).transpose()?;
             if batch.dry_run {
@@ -115,8 +120,11 @@ async fn tried<E: Backend>(
     mut after: Option<Cursor>,
 ) -> Result<BatchDone, AdminError> {
     let (mut matched, mut first) = (0, Vec::new());
+    let mut seen = HashSet::new();
     loop {
-        let page = admin.engine.ids(filter.clone(), COUNT_STEP, after).await?;
+        let mut page = admin.engine.ids(filter.clone(), COUNT_STEP, after).await?;
+        // An invocation whose status changes during the scan can be on two pages.
+        page.items.retain(|id| seen.insert(*id));
         matched += page.items.len();
         let room = limit - first.len();
         first.extend(page.items.iter().take(room).map(ToString::to_string));

@@ -3,6 +3,7 @@
 //! The origin of every request was checked before it came here, as for the API. What cannot be undone is asked once more by the
 //! form itself ([`confirmed`]).
 
+use abide_api::input::{self, quote};
 use abide_api::{AnswerBody, Batch, BatchDone, Handler, InvokeBody, Invoked, Renewed, StateChange};
 use axum::extract::{RawForm, State};
 use axum::http::{Method, StatusCode};
@@ -13,6 +14,7 @@ use serde_json::value::RawValue;
 use crate::api::{Api, Fault, escaped};
 use crate::page::{Page, refused};
 use crate::place::{Place, parameter};
+use crate::selection::{SELECTED_MAX, Selection};
 use crate::{form, frame, html as answer, text};
 
 /// What a form says: names and values.
@@ -66,6 +68,8 @@ async fn carry_out(api: &Api, form: &Form) -> Result<Done, Fault> {
             Ok(Done::To(Place::Invocation { id: renewed.new_invocation_id }))
         }
         "invocation" if order == "reschedule" => {
+            // The API would take a bare number for milliseconds.
+            input::duration(&form.get("delay")).map_err(|error| wrong(&error))?;
             let delay = escaped(&form.get("delay"));
             api.order(Method::PATCH, &format!("/invocations/{segment}/reschedule?delay={delay}")).await?;
             Ok(Done::Back)
@@ -118,31 +122,33 @@ async fn carry_out(api: &Api, form: &Form) -> Result<Done, Fault> {
 async fn batch(api: &Api, form: &Form, order: &str) -> Result<Done, Fault> {
     let filter = form.get("filter");
     if !form.get("sure").is_empty() {
-        let wanted = form.get("count").parse().unwrap_or_default();
-        let number = api.jobs().begin(api, order, &filter, wanted);
+        let selection = api.selections().take(&form.get("sure")).ok_or_else(|| {
+            wrong(
+                "this confirmation was already used, has expired or is from another node; select the invocations again",
+            )
+        })?;
+        let number = api.jobs().begin(api, selection);
         let number = number.ok_or_else(|| wrong("many such orders are under way; wait until one of them is done"))?;
         return Ok(Done::To(Place::Job { number }));
     }
     let path = format!("/internal/invocations_batch_operations/{}", escaped(order));
-    let body = Batch { filter: Some(filter.clone()), dry_run: true, limit: Some(1), ..Batch::default() };
+    let body = Batch { filter: Some(filter.clone()), dry_run: true, limit: Some(SELECTED_MAX), ..Batch::default() };
     let tried: BatchDone = api.ask(Method::POST, &path, &body).await?;
     let matched = tried.matched.unwrap_or_default();
-    let many = text::count(matched as u64, "invocation");
+    let ids = tried.invocation_ids.unwrap_or_default();
+    let selected = ids.len();
+    let many = text::count(selected as u64, "invocation");
     let back = Place::list(&filter).address();
-    let count = matched.to_string();
-    let fields = [
-        ("of", "invocations"),
-        ("order", order),
-        ("filter", &filter),
-        ("sure", "yes"),
-        ("count", &count),
-        ("back", &back),
-    ];
+    let token = api.selections().insert(Selection { order: order.to_owned(), filter: filter.clone(), ids });
+    let fields = [("of", "invocations"), ("order", order), ("sure", &token), ("back", &back)];
     let body = html! {
         h1 { "Do you want to " (order) " " (many) "?" }
         p { code { (filter) } }
-        p { "The same as a command: " code { "abide invocations " (order) " --filter '" (filter) "'" } }
-        @if matched > 0 {
+        p { "The same as a command: " code { "abide invocations " (quote(order)) " --filter " (quote(&filter)) } }
+        @if matched > selected {
+            p { (matched) " match, but one order takes at most " (SELECTED_MAX) ". Repeat it for the rest." }
+        }
+        @if selected > 0 {
             form method="post" action="/ui/do" {
                 (hidden(&fields))
                 button class="strong" { "Yes, " (order) " " (many) }

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use tower::ServiceExt as _;
 
 use crate::job::Jobs;
+use crate::selection::Selections;
 
 /// Everything but what RFC 3986 lets stand in a path segment unescaped.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~').remove(b'.');
@@ -25,6 +26,7 @@ pub(crate) fn escaped(text: &str) -> String {
 pub(crate) struct Api {
     router: Router,
     jobs: Jobs,
+    selections: Selections,
 }
 
 /// What was asked for was not carried out.
@@ -38,7 +40,11 @@ pub(crate) struct Fault {
 
 impl Api {
     pub(crate) fn new(admin: Router) -> Self {
-        Self { router: admin, jobs: Jobs::default() }
+        Self { router: admin, jobs: Jobs::default(), selections: Selections::default() }
+    }
+
+    pub(crate) fn selections(&self) -> &Selections {
+        &self.selections
     }
 
     /// Orders for many that were given here.

@@ -9,6 +9,7 @@ use abide_api::{Batch, BatchDone, Failed};
 use axum::http::Method;
 
 use crate::api::{Api, Fault, escaped};
+use crate::selection::Selection;
 
 /// Invocations of one request.
 const STEP: usize = 500;
@@ -23,7 +24,7 @@ const FAILED_MAX: usize = 20;
 #[derive(Clone, Default)]
 pub(crate) struct Jobs(Arc<Mutex<BTreeMap<u64, Job>>>);
 
-/// An order for all that match a filter.
+/// An order for the invocations that the user confirmed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Job {
     pub(crate) order: String,
@@ -56,14 +57,16 @@ impl Jobs {
     }
 
     /// Begins a job; its number, or `None` when too many run.
-    pub(crate) fn begin(&self, api: &Api, order: &str, filter: &str, wanted: usize) -> Option<u64> {
+    pub(crate) fn begin(&self, api: &Api, selection: Selection) -> Option<u64> {
+        let Selection { order, filter, ids } = selection;
+        let path = format!("/internal/invocations_batch_operations/{}", escaped(&order));
         let number = {
             let mut all = self.all();
             if all.values().filter(|job| matches!(job.state, State::Running)).count() >= RUNNING_MAX {
                 return None;
             }
             let number = all.last_key_value().map_or(1, |(last, _)| last + 1);
-            all.insert(number, Job { order: order.to_owned(), filter: filter.to_owned(), wanted, ..Job::default() });
+            all.insert(number, Job { order, filter, wanted: ids.len(), ..Job::default() });
             let old = all.iter().find(|(_, job)| !matches!(job.state, State::Running)).map(|(number, _)| *number);
             if let Some(old) = old.filter(|_| all.len() > KEPT_MAX) {
                 all.remove(&old);
@@ -71,10 +74,8 @@ impl Jobs {
             number
         };
         let (jobs, api) = (self.clone(), api.clone());
-        let batch = Batch { filter: Some(filter.to_owned()), limit: Some(STEP), ..Batch::default() };
-        let path = format!("/internal/invocations_batch_operations/{}", escaped(order));
         tokio::spawn(async move {
-            let state = jobs.run(&api, number, &path, batch).await;
+            let state = jobs.run(&api, number, &path, &ids).await;
             if let Some(job) = jobs.all().get_mut(&number) {
                 job.state = state;
             }
@@ -82,8 +83,9 @@ impl Jobs {
         Some(number)
     }
 
-    async fn run(&self, api: &Api, number: u64, path: &str, mut batch: Batch) -> State {
-        loop {
+    async fn run(&self, api: &Api, number: u64, path: &str, ids: &[String]) -> State {
+        for ids in ids.chunks(STEP) {
+            let batch = Batch { invocation_ids: Some(ids.to_vec()), ..Batch::default() };
             let done: BatchDone = match api.ask(Method::POST, path, &batch).await {
                 Ok(done) => done,
                 Err(fault) => return State::Stopped(fault),
@@ -94,10 +96,7 @@ impl Jobs {
                 let room = FAILED_MAX.saturating_sub(job.refused.1.len());
                 job.refused.1.extend(done.failed.into_iter().take(room));
             }
-            batch.after = done.next;
-            if batch.after.is_none() {
-                return State::Done;
-            }
         }
+        State::Done
     }
 }

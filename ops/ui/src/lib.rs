@@ -26,6 +26,7 @@ mod job;
 mod live;
 mod page;
 mod place;
+mod selection;
 mod text;
 
 use axum::Router;

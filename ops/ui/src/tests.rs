@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use abide_api::{Health, Invocation, Invocations, Now, Refused, Version};
+use abide_api::{Batch, BatchDone, Health, Invocation, Invocations, Now, Refused, Version};
 use axum::body::Body;
 use axum::extract::Request;
 use http_body_util::BodyExt as _;
@@ -42,6 +42,7 @@ fn ui() -> (Router, Asked) {
         .route("/health", get(|| async { json(&Health::default()) }))
         .route("/now", get(|| async { json(&Now::default()) }))
         .route("/invocations", get(list))
+        .route("/services/{name}/state/{key}", get(|| async { json(&abide_api::State::default()) }))
         .route("/cluster", get(refuse))
         .fallback(order);
     (router(api), asked)
@@ -122,4 +123,48 @@ async fn the_first_load_is_small() {
     assert!(bytes < 100_000, "{bytes} bytes");
     assert_eq!(page(&ui, "/ui/nothing").await.0, StatusCode::NOT_FOUND);
     assert_eq!(page(&ui, "/ui/find?q=o3").await.1[header::LOCATION], "/ui/invocations?filter=key%3Do3");
+}
+
+async fn submit(ui: &Router, form: String) -> (StatusCode, HeaderMap, String) {
+    let request = Request::post("/ui/do").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+    ask(ui, request.body(Body::from(form)).unwrap()).await
+}
+
+/// Returns a UI whose dry runs match two invocations, and the orders that it gives.
+fn batch_ui() -> (Router, tokio::sync::mpsc::UnboundedReceiver<Batch>) {
+    let (sender, orders) = tokio::sync::mpsc::unbounded_channel();
+    let batch = |body: String| async move {
+        let batch: Batch = serde_json::from_str(&body).unwrap();
+        if !batch.dry_run {
+            sender.send(batch).unwrap();
+        }
+        let invocation_ids = Some(vec!["inv_1a".into(), "inv_1b".into()]);
+        json(&BatchDone { matched: Some(2), invocation_ids, ..BatchDone::default() })
+    };
+    (router(Router::new().route("/internal/invocations_batch_operations/cancel", axum::routing::post(batch))), orders)
+}
+
+#[tokio::test]
+async fn confirmed_order_acts_once_on_the_invocations_of_the_question() {
+    let (ui, mut orders) = batch_ui();
+    let form = "of=invocations&order=cancel&filter=service%3DA";
+    let (_, _, question) = submit(&ui, form.to_owned()).await;
+    assert!(question.contains("Yes, cancel 2 invocations"), "{question}");
+    let token = question.split_once(r#"name="sure" value=""#).unwrap().1.split('"').next().unwrap();
+    assert_eq!(submit(&ui, format!("{form}&sure={token}")).await.0, StatusCode::SEE_OTHER);
+    assert_eq!(json(&orders.recv().await.unwrap()), r#"{"invocation_ids":["inv_1a","inv_1b"]}"#);
+    assert_eq!(submit(&ui, format!("{form}&sure={token}")).await.0, StatusCode::BAD_REQUEST);
+}
+
+#[tokio::test]
+async fn commands_with_user_text_are_quoted_for_the_shell() {
+    let filter = api::escaped("error=it's;$(x)");
+    let list = page(&ui().0, &format!("/ui/invocations?filter={filter}")).await.2;
+    let question = submit(&batch_ui().0, format!("of=invocations&order=cancel&filter={filter}")).await.2;
+    for page in [list, question] {
+        assert!(page.contains(r"--filter 'error=it'\''s;$(x)'</code>"), "{page}");
+    }
+    let object = place::Place::Object { service: "A".into(), key: "-k; x".into() };
+    let object = page(&ui().0, &object.address()).await.2;
+    assert!(object.contains("abide state get -- A '-k; x'</code>"), "{object}");
 }

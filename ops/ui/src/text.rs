@@ -74,6 +74,12 @@ pub(crate) fn value(text: &str) -> Markup {
     html! { details class="value" { summary { code { (first) "…" } } pre { (text) } } }
 }
 
+/// Quotes the operands of a command for the shell. Adds `--` if one of them would be read as an option.
+pub(crate) fn operands(words: &[&str]) -> String {
+    let separator = words.iter().any(|word| word.starts_with('-')).then_some(&"--");
+    separator.into_iter().chain(words).map(|word| abide_api::input::quote(word)).collect::<Vec<_>>().join(" ")
+}
+
 /// A value of user code.
 pub(crate) fn content(content: &Content) -> Markup {
     html! {

@@ -61,6 +61,7 @@ async fn what_cannot_be_meant_is_refused_whole() {
         ("kill", "{\"filter\":\"colour=red\"}", 400),
         ("kill", "{\"filter\":\"key=a\",\"limit\":0}", 400),
         ("kill", &many, 400),
+        ("kill", &json!({ "invocation_ids": [id(0).to_string()], "dry_run": true }).to_string(), 400),
         ("explode", "{\"filter\":\"key=a\"}", 404),
         ("reschedule", "{\"filter\":\"key=a\"}", 400),
     ] {
@@ -68,4 +69,13 @@ async fn what_cannot_be_meant_is_refused_whole() {
         assert_eq!(answered, status, "{body}");
     }
     assert!(api.orders().is_empty());
+}
+
+#[tokio::test]
+async fn dry_run_with_a_large_limit_lists_more_than_one_batch() {
+    let api = Api::new(Fake { listed: (0..1_200).collect(), ..Fake::default() });
+    let body = |dry_run: bool| json!({ "filter": "status=paused", "dry_run": dry_run, "limit": 5_000 }).to_string();
+    let (_, tried) = api.send(Method::POST, &format!("{PATH}/resume"), &body(true)).await;
+    assert_eq!(tried["invocation_ids"].as_array().unwrap().len(), 1_200);
+    assert_eq!(api.send(Method::POST, &format!("{PATH}/resume"), &body(false)).await.0, 400);
 }

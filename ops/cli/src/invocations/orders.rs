@@ -1,8 +1,8 @@
 //! Orders for one invocation, for some, or for all that match.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use abide_api::{Batch, BatchDone, InvocationDetails, Invocations, Succeeded};
+use abide_api::{Batch, BatchDone, InvocationDetails, Invocations, Status, Succeeded};
 use clap::Args;
 use serde_json::{Value, json};
 use ureq::http::Method;
@@ -20,6 +20,8 @@ use crate::text::{Style, clean, count};
 const SAMPLE: u32 = 5;
 /// Invocations of one request.
 const STEP: usize = 1_000;
+/// Most ids that a node lists in a dry run.
+const SELECTED_MAX: usize = 1_000_000;
 
 /// Whom an order is for.
 #[derive(Args)]
@@ -129,10 +131,9 @@ impl Order {
         Self { verb, deployment: None, from: None, at: None, delay: None }
     }
 
-    /// As it is given to those that match.
-    fn batch(&self, filter: &str) -> Batch {
+    /// Returns the request for a batch, without its invocations.
+    fn batch(&self) -> Batch {
         Batch {
-            filter: Some(filter.to_owned()),
             deployment: self.deployment.clone(),
             from: self.from,
             at: self.at.clone(),
@@ -169,6 +170,10 @@ struct Outcome {
 /// # Errors
 /// For one id what the server answered; for several, [`CliError::Partly`] when some failed.
 pub(super) fn run(context: &Context, chosen: &Chosen, order: &Order) -> Result<(), CliError> {
+    // The node would take a bare number for milliseconds.
+    if let Some(Err(error)) = order.delay.as_deref().map(abide_api::input::duration) {
+        return Err(CliError::Usage(format!("--delay: {error}")));
+    }
     let filter = chosen.selection.compose();
     if chosen.ids.is_empty() && filter.is_none() {
         return Err(CliError::Usage(format!(
@@ -180,15 +185,15 @@ pub(super) fn run(context: &Context, chosen: &Chosen, order: &Order) -> Result<(
     if chosen.dry_run {
         return dry_run(context, chosen, order, matched);
     }
-    let bulk = matched.as_ref().map_or(0, |matched| chosen.taken(count_of(matched)));
+    // The filter is not evaluated again: invocations that match later, such as the restarted ones, were never confirmed.
+    let selected = matched.as_ref().and_then(|matched| matched.invocation_ids.as_deref()).unwrap_or_default();
+    let bulk = chosen.taken(selected.len());
     let total = bulk + chosen.ids.len();
     if total > 0 && (bulk > 0 || order.verb.destroys()) {
         context.output.confirm(&question(order.verb, &chosen.ids, bulk))?;
     }
     let mut outcome = Outcome::default();
-    if let Some(filter) = filter.as_deref().filter(|_| bulk > 0) {
-        all_that_match(context, order, filter, bulk, &mut outcome)?;
-    }
+    give_in_batches(context, order, &selected[..bulk], &mut outcome)?;
     outcome.more = matched.as_ref().is_some_and(|matched| count_of(matched) > bulk);
     outcome.matched = matched.map(|_| bulk);
     for id in &chosen.ids {
@@ -215,8 +220,20 @@ fn invocations(number: usize) -> String {
 
 /// Tells how many match, and shows the first of them on standard error.
 fn preview(context: &Context, chosen: &Chosen, order: &Order, filter: &str) -> Result<BatchDone, CliError> {
-    let tried = Batch { dry_run: true, limit: Some(chosen.taken(STEP)), ..order.batch(filter) };
-    let dry = give(context, order, &tried)?;
+    let select = |most| {
+        let (filter, limit) = (Some(filter.to_owned()), Some(chosen.taken(most)));
+        give(context, order, &Batch { dry_run: true, filter, limit, ..order.batch() })
+    };
+    let mut dry = select(STEP)?;
+    if !chosen.dry_run && chosen.taken(count_of(&dry)) > STEP {
+        match select(SELECTED_MAX) {
+            // Older nodes list only one batch in a dry run.
+            Err(CliError::Answered { status: 400, .. }) => {
+                dry.invocation_ids = Some(list_ids(context, order.verb, filter, chosen.taken(count_of(&dry)))?);
+            }
+            all => dry = all?,
+        }
+    }
     if !context.output.is_json() {
         let matched = count_of(&dry);
         let verb = if matched == 1 { "matches" } else { "match" };
@@ -241,27 +258,30 @@ fn sample_table(sample: &Invocations, matched: usize, style: &Style) -> String {
     table::render(list::COLUMNS, &rows, &style) + &end
 }
 
-/// Gives the order to the first `wanted` that match, some at a time.
-fn all_that_match(
-    context: &Context,
-    order: &Order,
-    filter: &str,
-    wanted: usize,
-    outcome: &mut Outcome,
-) -> Result<(), CliError> {
-    let (mut left, mut after) = (wanted, None);
-    while left > 0 {
-        let limit = Some(left.min(STEP));
-        let done = give(context, order, &Batch { limit, after, ..order.batch(filter) })?;
-        left -= count_of(&done).min(left);
-        after = done.next.clone();
-        outcome.add_bulk(order.verb, done);
-        if after.is_none() {
-            break;
+/// Collects up to `most` ids from the list of invocations, which is slower than a dry run.
+fn list_ids(context: &Context, verb: Verb, filter: &str, most: usize) -> Result<Vec<String>, CliError> {
+    let completed = matches!(verb, Verb::Purge | Verb::PurgeJournal | Verb::Restart);
+    let (mut ids, mut after) = (BTreeSet::new(), None);
+    loop {
+        let path =
+            Path::of(["invocations"]).with("filter", Some(filter)).with("limit", Some(STEP)).with("after", after);
+        let page = context.admin.get::<Invocations>(&path)?.read();
+        let eligible = page.invocations.into_iter().filter(|found| (found.status == Status::Completed) == completed);
+        ids.extend(eligible.map(|found| found.id).take(most - ids.len()));
+        after = page.next;
+        if after.is_none() || ids.len() == most {
+            return Ok(ids.into_iter().collect());
         }
-        if left > 0 {
-            context.output.note(&format!("{} of {} …", wanted - left, invocations(wanted)));
+    }
+}
+
+fn give_in_batches(context: &Context, order: &Order, ids: &[String], outcome: &mut Outcome) -> Result<(), CliError> {
+    for (number, batch) in ids.chunks(STEP).enumerate() {
+        if number > 0 {
+            context.output.note(&format!("{} of {} …", number * STEP, invocations(ids.len())));
         }
+        let batch = Batch { invocation_ids: Some(batch.to_vec()), ..order.batch() };
+        outcome.add_bulk(order.verb, give(context, order, &batch)?);
     }
     Ok(())
 }

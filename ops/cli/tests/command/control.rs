@@ -62,8 +62,8 @@ fn one_of_several_that_fails_does_not_stop_the_others() {
 }
 
 const BATCH: &str = "POST /internal/invocations_batch_operations/resume";
-const MATCHED: &str =
-    r#"{"matched":2,"succeeded":["inv_1a"],"failed":[{"invocation_id":"inv_1b","error":"gone"}],"more":true}"#;
+const MATCHED: &str = r#"{"matched":2,"invocation_ids":["inv_1a","inv_1b"],
+    "succeeded":["inv_1a"],"failed":[{"invocation_id":"inv_1b","error":"gone"}],"more":true}"#;
 const SAMPLE: &str = r#"{"invocations":[{
     "id":"inv_1a","status":"paused","target":"A/k/h","target_service_name":"A","target_handler_name":"h",
     "created_at":"2026-05-01T12:00:00Z","modified_at":"2026-05-01T12:00:00Z","invoked_by":"ingress","attempt":0,
@@ -92,7 +92,7 @@ fn a_filter_is_shown_before_it_is_obeyed() {
     assert!(ran.err.contains("inv_1b: gone") && ran.err.contains("More match than --limit allows"), "{ran:?}");
     let last = fake.asked().pop().unwrap();
     assert_eq!(last.line, BATCH);
-    assert_eq!(last.body, json!({"filter": "status=paused", "limit": 1, "deployment": "latest"}));
+    assert_eq!(last.body, json!({"invocation_ids": ["inv_1a"], "deployment": "latest"}));
 }
 
 #[test]
@@ -152,4 +152,26 @@ fn results_come_from_the_ingress() {
     assert_eq!((ran.code, ran.err.as_str()), (1, "abide: the invocation failed with code 470: my own\n"));
     let ran = fake.run(&["inv", "output", "inv_1d"]);
     assert_eq!((ran.code, ran.out.as_str()), (0, ""));
+}
+
+#[test]
+fn restart_of_several_pages_names_only_the_confirmed_ids() {
+    let ids: Vec<_> = (0..2_500).map(|number| format!("inv_1{number}")).collect();
+    let matched = json!({ "matched": ids.len(), "invocation_ids": ids, "succeeded": [], "failed": [] }).to_string();
+    let fake = Fake::start(&[("POST /internal", 200, &matched)]);
+    assert_eq!(fake.run(&["inv", "restart", "--service", "A", "-y", "--json"]).code, 0);
+    let (dry, orders): (Vec<_>, Vec<_>) =
+        fake.asked().into_iter().map(|asked| asked.body).partition(|body| body["dry_run"] == true);
+    assert!(dry.last().unwrap()["limit"].as_u64().unwrap() >= 2_500);
+    assert_eq!(orders, ids.chunks(1_000).map(|ids| json!({ "invocation_ids": ids })).collect::<Vec<_>>());
+}
+
+#[test]
+fn delay_without_a_clear_unit_is_not_sent() {
+    let fake = Fake::start(&[("", 200, "")]);
+    for delay in ["5M", "3600"] {
+        let ran = fake.run(&["inv", "reschedule", "inv_1a", "--delay", delay]);
+        assert!(ran.code == 2 && ran.err.contains("for example"), "{ran:?}");
+    }
+    assert_eq!(fake.lines(), [""; 0]);
 }

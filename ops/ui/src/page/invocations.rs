@@ -1,5 +1,6 @@
 //! Invocations that match a filter, each with the reason why it waits, and orders for all of them.
 
+use abide_api::input::quote;
 use abide_api::{Finish, Invocation, Invocations, Status};
 use maud::{Markup, html};
 
@@ -58,7 +59,7 @@ fn rows(filter: &str, after: Option<&str>, found: &Invocations) -> Markup {
             @if let Some(next) = next { (text::link(&next, "Next page")) }
         }
         @if !filter.trim().is_empty() && !found.invocations.is_empty() { (orders(filter)) }
-        p class="faint" { "As a command: " code { "abide invocations list" @if !filter.is_empty() { " --filter '" (filter) "'" } } }
+        p class="faint" { "As a command: " code { "abide invocations list" @if !filter.is_empty() { " --filter " (quote(filter)) } } }
     }
 }
 

@@ -51,7 +51,7 @@ pub(super) async fn list(api: &Api, service: Option<&str>, prefix: &str, after: 
                 }
                 @if let Some(more) = found.next.as_ref().map(next) { p class="pages" { (text::link(&more, "Next page")) } }
             }))
-            p class="faint" { "As a command: " code { "abide state keys " (service) } }
+            p class="faint" { "As a command: " code { "abide state keys " (text::operands(&[service])) } }
         },
     ))
 }
@@ -84,7 +84,7 @@ pub(super) async fn one(api: &Api, service: &str, key: &str) -> Result<Page, Fau
             (part(found, |found| html! {
                 @if found.invocations.is_empty() { p { "None is kept." } } @else { (invocations::table(&found.invocations)) }
             }))
-            p class="faint" { "As a command: " code { "abide state get " (service) " " (key) } }
+            p class="faint" { "As a command: " code { "abide state get " (text::operands(&[service, key])) } }
         },
     ))
 }
