@@ -1,4 +1,4 @@
-//! Lengths of time as people write them: `90s`, `1h30m`, `2d`.
+//! Periods in the stored text of a schedule: `90s`, `1h30m`, `2d`. Released builds read this format too.
 
 use crate::error::{SpecError, Token};
 

@@ -2,6 +2,7 @@
 
 mod check;
 mod run;
+mod write;
 
 pub use abide_model::command::{CatchUp, Overlap};
 
@@ -15,6 +16,7 @@ use serde::Serialize;
 
 pub use check::check_name;
 pub(crate) use run::{Runner, order};
+pub use write::{ScheduleWrite, version_text};
 
 /// A schedule as its owner describes it. Checked when it is handed in.
 ///
@@ -31,7 +33,7 @@ pub struct Schedule {
     pub when: When,
     /// The time zone of a cron expression; UTC when it is absent.
     pub zone: Option<String>,
-    /// Where a period begins, as [`abide_schedule::timestamp`] reads it; when the schedule is handed in, if it is absent.
+    /// The start of a period, as an RFC 3339 time. Defaults to now, or to the stored start if the period is unchanged.
     pub from: Option<String>,
     /// What it invokes.
     pub service: String,
@@ -60,7 +62,7 @@ pub enum When {
     Cron(String),
     /// Again and again after a period such as `90s` or `1h30m`.
     Every(String),
-    /// Once, at a time as [`abide_schedule::timestamp`] reads it.
+    /// Once, at an RFC 3339 time.
     At(String),
 }
 
@@ -179,10 +181,10 @@ impl Schedule {
                 schedule.zone = Some(cron.zone().to_owned());
             }
             Ok(Spec::Every(every)) => {
-                schedule.when = When::Every(every.period_ms().to_string());
-                schedule.from = Some(every.anchor().0.to_string());
+                schedule.when = When::Every(every.period());
+                schedule.from = Some(every.anchor().to_string());
             }
-            Ok(Spec::At(time)) => schedule.when = When::At(time.0.to_string()),
+            Ok(Spec::At(time)) => schedule.when = When::At(time.to_string()),
             Err(_) => {}
         }
         schedule.catch_up = definition.catch_up();
@@ -202,7 +204,7 @@ impl Schedule {
 /// What is to be different about a schedule; what is absent stays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScheduleChange {
-    /// When it is due. A cron expression keeps its time zone; a period begins anew.
+    /// When it is due. A cron expression keeps its time zone; a period keeps its start.
     pub when: Option<When>,
     /// Time zone.
     pub zone: Option<String>,
@@ -230,7 +232,7 @@ impl ScheduleChange {
         if let Some(when) = self.when {
             let both_cron = matches!((&when, &schedule.when), (When::Cron(_), When::Cron(_)));
             schedule.zone = schedule.zone.take().filter(|_| both_cron);
-            schedule.from = None;
+            schedule.from = schedule.from.take().filter(|_| matches!(when, When::Every(_)));
             schedule.when = when;
         }
         fn set<T>(field: &mut T, value: Option<T>) {

@@ -22,7 +22,7 @@ use super::request::Parameters;
 use abide_engine::clock;
 use abide_engine::engine::{Engine, SCHEDULES_PER_PAGE_MAX};
 use abide_engine::request::EngineError;
-use abide_engine::schedule::{Schedule, ScheduleChange, ScheduleDetails};
+use abide_engine::schedule::{ScheduleDetails, ScheduleWrite};
 
 /// Schedules on a page, unless the request says otherwise.
 const PER_PAGE_DEFAULT: usize = 100;
@@ -31,7 +31,12 @@ const BODY_BYTES_MAX: usize = 2 * (limits::SCHEDULE_INPUT_BYTES_MAX + limits::HE
 
 /// What the pages about schedules need of the engine; see [`Engine`] for what each does.
 pub(super) trait Schedules: Clone + Send + Sync + 'static {
-    fn put(&self, schedule: Schedule, create_only: bool) -> impl Future<Output = Result<(), EngineError>> + Send;
+    fn write(
+        &self,
+        name: &str,
+        write: ScheduleWrite,
+        version: Option<&str>,
+    ) -> impl Future<Output = Result<(), EngineError>> + Send;
     fn list(
         &self,
         after: Option<&str>,
@@ -41,14 +46,18 @@ pub(super) trait Schedules: Clone + Send + Sync + 'static {
     fn pause(&self, name: &str) -> impl Future<Output = Result<(), EngineError>> + Send;
     fn resume(&self, name: &str) -> impl Future<Output = Result<(), EngineError>> + Send;
     fn trigger(&self, name: &str) -> impl Future<Output = Result<InvocationId, EngineError>> + Send;
-    fn reschedule(&self, name: &str, change: ScheduleChange) -> impl Future<Output = Result<(), EngineError>> + Send;
     fn delete(&self, name: &str) -> impl Future<Output = Result<(), EngineError>> + Send;
     fn now(&self) -> Millis;
 }
 
 impl Schedules for Engine {
-    fn put(&self, schedule: Schedule, create_only: bool) -> impl Future<Output = Result<(), EngineError>> + Send {
-        self.schedules_put(schedule, create_only)
+    fn write(
+        &self,
+        name: &str,
+        write: ScheduleWrite,
+        version: Option<&str>,
+    ) -> impl Future<Output = Result<(), EngineError>> + Send {
+        self.schedules_write(name, write, version)
     }
 
     fn list(
@@ -73,10 +82,6 @@ impl Schedules for Engine {
 
     fn trigger(&self, name: &str) -> impl Future<Output = Result<InvocationId, EngineError>> + Send {
         self.schedules_trigger(name)
-    }
-
-    fn reschedule(&self, name: &str, change: ScheduleChange) -> impl Future<Output = Result<(), EngineError>> + Send {
-        self.schedules_reschedule(name, change)
     }
 
     fn delete(&self, name: &str) -> impl Future<Output = Result<(), EngineError>> + Send {
@@ -133,8 +138,10 @@ async fn put<S: Schedules>(
         Some("true") => true,
         Some(other) => return Err(AdminError::invalid(format!("`create_only` is true or false, not '{other}'"))),
     };
-    let schedule = body::schedule(body::read(&read(body).await?)?, name.clone())?;
-    schedules.put(schedule, create_only).await?;
+    let mut body = body::read(&read(body).await?)?;
+    let (paused, version) = (body.paused, body.version.take());
+    let schedule = body::schedule(body, name.clone())?;
+    schedules.write(&name, ScheduleWrite::Put { schedule, create_only, paused }, version.as_deref()).await?;
     described(&*schedules, &name).await
 }
 
@@ -143,8 +150,9 @@ async fn reschedule<S: Schedules>(
     Path(name): Path<String>,
     body: Body,
 ) -> Result<Response, AdminError> {
-    let change = body::change(body::read(&read(body).await?)?)?;
-    schedules.reschedule(&name, change).await?;
+    let mut body = body::read(&read(body).await?)?;
+    let version = body.version.take();
+    schedules.write(&name, ScheduleWrite::Change(body::change(body)?), version.as_deref()).await?;
     described(&*schedules, &name).await
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::{Time, understood};
@@ -162,13 +161,16 @@ pub struct Schedules {
 }
 
 /// All that is known of a schedule.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleDetails {
     /// What lists show.
     #[serde(flatten)]
     pub schedule: Schedule,
-    /// The argument; what is not JSON is a text.
-    pub input: Value,
+    /// Changes with every edit, pause and resumption. Older nodes omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// The argument as it was written. An argument that is not JSON is shown as a string.
+    pub input: Box<RawValue>,
     /// Headers for the handler.
     pub headers: BTreeMap<String, String>,
     /// Its next times.
@@ -217,9 +219,12 @@ pub struct ScheduleBody {
     /// What becomes of a run that is due while an earlier one is under way.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Overlap>,
-    /// Whether it is made paused; only said when it is made.
+    /// Pauses or resumes the schedule; `PUT` only. Without it, an existing schedule keeps its status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
+    /// The version that was read. The request fails with 409 if the schedule has changed since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
 }
 
 /// What is there is told apart from what is left out, also when it is `null`.

@@ -1,17 +1,23 @@
 //! Lets the operator edit a JSON document in `$VISUAL` or `$EDITOR`.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
-use serde_json::{Map, Value};
+use abide_api::input;
+use serde_json::value::RawValue;
 
 use crate::error::CliError;
+use crate::output::{json, lay_out};
+
+/// A JSON object whose values stay text, because parsing would round large numbers.
+pub(crate) type Document = BTreeMap<String, Box<RawValue>>;
 
 /// An edited document, and the file it was edited in.
 pub(crate) struct Edited {
     /// What it is now.
-    pub(crate) document: Map<String, Value>,
+    pub(crate) document: Document,
     file: tempfile::NamedTempFile,
 }
 
@@ -26,11 +32,11 @@ impl Edited {
 ///
 /// # Errors
 /// No editor, an editor that failed, or a text that is no JSON object: the file is kept then.
-pub(crate) fn edit(name: &str, document: &Map<String, Value>) -> Result<Edited, CliError> {
+pub(crate) fn edit(name: &str, document: &Document) -> Result<Edited, CliError> {
     let failed = |error: std::io::Error| CliError::Local(format!("cannot make a file to edit: {error}"));
     let mut file =
         tempfile::Builder::new().prefix(&format!("abide-{name}-")).suffix(".json").tempfile().map_err(failed)?;
-    writeln!(file, "{:#}", Value::Object(document.clone())).and_then(|()| file.flush()).map_err(failed)?;
+    file.write_all(json(document, true).as_bytes()).and_then(|()| file.flush()).map_err(failed)?;
 
     let chosen =
         ["VISUAL", "EDITOR"].iter().find_map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()));
@@ -44,11 +50,17 @@ pub(crate) fn edit(name: &str, document: &Map<String, Value>) -> Result<Edited, 
         return Err(CliError::Local(format!("the editor `{editor}` ended with {status}; nothing was changed")));
     }
     // Editors may have put another file in its place.
-    let text = std::fs::read_to_string(file.path())
+    let bytes = std::fs::read(file.path())
         .map_err(|error| CliError::Local(format!("cannot read {} back: {error}", file.path().display())))?;
+    let text = match input::decode(&bytes) {
+        Ok(text) => text,
+        Err(error) => return Err(CliError::Usage(format!("cannot read the edited file: {error}. {}", kept(file)))),
+    };
     match serde_json::from_str(&text) {
-        Ok(Value::Object(document)) => Ok(Edited { document, file }),
-        Ok(_) => Err(CliError::Usage(format!("not a JSON object any more; nothing was changed. {}", kept(file)))),
+        Ok(document) => Ok(Edited { document, file }),
+        Err(error) if error.is_data() => {
+            Err(CliError::Usage(format!("not a JSON object any more; nothing was changed. {}", kept(file))))
+        }
         Err(error) => Err(CliError::Usage(format!("not JSON any more: {error}; nothing was changed. {}", kept(file)))),
     }
 }
@@ -61,28 +73,30 @@ fn kept(file: tempfile::NamedTempFile) -> String {
     }
 }
 
-/// What makes `after` out of `before`: members to set, and names of members that are gone.
-pub(crate) fn difference(before: &Map<String, Value>, after: &Map<String, Value>) -> (Map<String, Value>, Vec<String>) {
-    let set = after.iter().filter(|(name, value)| before.get(*name) != Some(value));
-    let set = set.map(|(name, value)| (name.clone(), value.clone())).collect();
+/// Returns the members that differ in more than white space, and the names of the removed ones.
+pub(crate) fn difference(before: &Document, after: &Document) -> (Document, Vec<String>) {
+    let mut set = Document::new();
+    for (name, value) in after {
+        let text = lay_out(value.get(), false);
+        if before.get(name).is_none_or(|old| lay_out(old.get(), false) != text) {
+            set.insert(name.clone(), RawValue::from_string(text).expect("only white space was removed"));
+        }
+    }
     let gone = before.keys().filter(|name| !after.contains_key(*name)).cloned().collect();
     (set, gone)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
-    fn only_what_changed_is_sent() {
-        let object = |value: Value| value.as_object().unwrap().clone();
-        let before = object(json!({"a": 1, "b": [1], "c": null}));
-        let after = object(json!({"a": 1, "b": [2], "d": "x"}));
+    fn difference_compares_digits_and_ignores_white_space() {
+        let object = |text| serde_json::from_str::<Document>(text).unwrap();
+        let before = object(r#"{"a": [1,2], "b": [100000000000000000000001], "c": null}"#);
+        let after = object(r#"{"a": [ 1, 2 ], "b": [ 100000000000000000000002 ], "d": "x y"}"#);
         let (set, gone) = difference(&before, &after);
-        assert_eq!(Value::Object(set), json!({"b": [2], "d": "x"}));
+        assert_eq!(json(&set, false).trim(), r#"{"b":[100000000000000000000002],"d":"x y"}"#);
         assert_eq!(gone, ["c"]);
-        assert_eq!(difference(&before, &before), (Map::new(), vec![]));
     }
 }

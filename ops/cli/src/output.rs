@@ -137,12 +137,12 @@ impl Output {
 }
 
 /// A document as JSON with the end of its last line: on many lines, or on one.
-fn json(document: &impl Serialize, many: bool) -> String {
+pub(crate) fn json(document: &impl Serialize, many: bool) -> String {
     lay_out(&serde_json::to_string(document).expect("names in documents are texts"), many) + "\n"
 }
 
 /// JSON with other white space. Numbers keep all their digits, which they would lose if they were read.
-fn lay_out(json: &str, many: bool) -> String {
+pub(crate) fn lay_out(json: &str, many: bool) -> String {
     let mut out = String::with_capacity(json.len());
     let (mut depth, mut last) = (0_usize, ' ');
     let (mut quoted, mut escaped) = (false, false);

@@ -5,12 +5,12 @@ mod list;
 
 use abide_api::{Invoked, ScheduleBody, ScheduleDetails, Schedules};
 use clap::{Args, Subcommand, ValueEnum};
+use serde_json::json;
 use serde_json::value::to_raw_value;
-use serde_json::{Map, Value, json};
 use ureq::http::Method;
 
 use crate::api::{Path, Told};
-use crate::editor::{difference, edit};
+use crate::editor::{Document, difference, edit};
 use crate::error::CliError;
 use crate::target::{self, Target};
 use crate::text::clean;
@@ -58,6 +58,9 @@ pub(crate) enum Command {
         rule: Rule,
         #[command(flatten)]
         options: Options,
+        /// Fail if the schedule no longer has this version, which `describe` shows.
+        #[arg(long, value_name = "VERSION")]
+        if_version: Option<String>,
     },
     /// Start nothing until it is resumed.
     Pause {
@@ -96,7 +99,7 @@ pub(crate) struct Rule {
     /// Time zone of --cron, such as Europe/Berlin; UTC unless said otherwise.
     #[arg(long, value_name = "ZONE", conflicts_with_all = ["every", "at"])]
     zone: Option<String>,
-    /// When --every begins; now unless said otherwise.
+    /// Start of --every. A new schedule starts now; `edit` keeps the start.
     #[arg(long, value_name = "TIME", conflicts_with_all = ["cron", "at"])]
     from: Option<String>,
 }
@@ -177,12 +180,14 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
             let path = path(&name).with("create_only", (!replace).then_some("true"));
             show(context, &context.admin.ask_with(&Method::PUT, &path, &body)?)
         }
-        Command::Edit { name, target: None, rule, options }
+        Command::Edit { name, target: None, rule, options, if_version }
             if rule == Rule::default() && options == Options::default() =>
         {
-            edit_in_editor(context, &name)
+            edit_in_editor(context, &name, if_version)
         }
-        Command::Edit { name, target, rule, options } => change(context, &name, &body(target, rule, options)?),
+        Command::Edit { name, target, rule, options, if_version } => {
+            change(context, &name, &ScheduleBody { version: if_version, ..body(target, rule, options)? })
+        }
         Command::Pause { name } => order(context, &name, "pause", "paused"),
         Command::Resume { name } => order(context, &name, "resume", "resumed"),
         Command::Trigger { name } => {
@@ -247,19 +252,22 @@ fn body(target: Option<Target>, rule: Rule, options: Options) -> Result<Schedule
     })
 }
 
-fn edit_in_editor(context: &Context, name: &str) -> Result<(), CliError> {
+fn edit_in_editor(context: &Context, name: &str, if_version: Option<String>) -> Result<(), CliError> {
     let schedule = context.admin.get::<ScheduleDetails>(&path(name))?;
     let before = editable(&schedule);
     let edited = edit("schedule", &before)?;
-    if edited.document == before {
+    let (set, gone) = difference(&before, &edited.document);
+    if set.is_empty() && gone.is_empty() {
         return context.output.result(&schedule, |_| format!("{name} is as it was\n"));
     }
-    let sent = changed(&before, &edited.document).and_then(|body| change(context, name, &body));
+    let version = if_version.or_else(|| schedule.version.clone());
+    let sent =
+        changed(&before, &edited.document).and_then(|body| change(context, name, &ScheduleBody { version, ..body }));
     sent.inspect_err(|_| context.output.note(&edited.keep()))
 }
 
 /// What of a schedule can be changed, as it is now.
-fn editable(schedule: &ScheduleDetails) -> Map<String, Value> {
+fn editable(schedule: &ScheduleDetails) -> Document {
     let ScheduleDetails { schedule, input, headers, .. } = schedule;
     let body = ScheduleBody {
         cron: schedule.cron.clone(),
@@ -270,41 +278,42 @@ fn editable(schedule: &ScheduleDetails) -> Map<String, Value> {
         service: Some(schedule.service.clone()),
         handler: Some(schedule.handler.clone()),
         key: schedule.key.clone().map(Some),
-        input: to_raw_value(input).ok(),
+        input: Some(input.clone()),
         headers: Some(headers.clone()),
         catch_up: schedule.catch_up,
         overlap: schedule.overlap,
         paused: None,
+        version: None,
     };
-    match serde_json::to_value(body) {
-        Ok(Value::Object(members)) => members,
-        _ => Map::new(),
-    }
+    serde_json::to_string(&body).and_then(|text| serde_json::from_str(&text)).expect("the body is a JSON object")
 }
 
 /// The change that an edited text means.
-fn changed(before: &Map<String, Value>, after: &Map<String, Value>) -> Result<ScheduleBody, CliError> {
+fn changed(before: &Document, after: &Document) -> Result<ScheduleBody, CliError> {
     let (mut set, gone) = difference(before, after);
     for name in gone {
         match name.as_str() {
-            "key" | "input" => drop(set.insert(name, Value::Null)),
-            "headers" => drop(set.insert(name, json!({}))),
+            "key" | "input" => drop(set.insert(name, Box::default())),
+            "headers" => drop(set.insert(name, to_raw_value(&json!({})).expect("values serialize"))),
             // One rule takes the place of another, with what belongs to it.
             "cron" | "zone" | "every" | "from" | "at" => {}
             _ => return Err(CliError::Usage(format!("a schedule cannot be without `{name}`"))),
         }
     }
-    serde_json::from_value(Value::Object(set))
+    serde_json::to_string(&set)
+        .and_then(|text| serde_json::from_str(&text))
         .map_err(|error| CliError::Usage(format!("this is not what a schedule can be changed to: {error}")))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     #[test]
     fn edits_are_changes() {
-        let object = |value: Value| value.as_object().unwrap().clone();
+        let object = |value: Value| serde_json::from_value::<Document>(value).unwrap();
         let before =
             object(json!({"cron": "* * * * *", "zone": "UTC", "service": "A", "key": "k", "headers": {"a": "b"}}));
         let change = |after: Value| changed(&before, &object(after)).map(|body| serde_json::to_value(body).unwrap());
@@ -314,8 +323,8 @@ mod tests {
         );
         assert!(change(json!({"cron": "x", "key": "k"})).unwrap_err().to_string().contains("`service`"));
         let mut more = before.clone();
-        more.insert("colour".into(), "red".into());
-        assert!(change(more.into()).unwrap_err().to_string().contains("`colour`"));
+        more.insert("colour".into(), Box::default());
+        assert!(changed(&before, &more).unwrap_err().to_string().contains("`colour`"));
     }
 
     #[test]

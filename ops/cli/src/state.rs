@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use abide_api::{Edited, Keys, State, StateChange};
+use abide_api::{Edited, Keys, State, StateChange, input};
 use clap::{Args, Subcommand};
-use serde_json::value::{RawValue, to_raw_value};
-use serde_json::{Map, Value};
+use serde_json::value::RawValue;
 use ureq::http::Method;
 
 use crate::api::{Path, Told};
@@ -129,17 +128,12 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
 
 fn edit_object(context: &Context, object: &Object) -> Result<(), CliError> {
     let state = context.admin.get::<State>(&object.path())?;
-    let fields = state.fields.iter().map(|(name, value)| Ok((name.clone(), serde_json::from_str(value.get())?)));
-    let before = fields.collect::<Result<Map<String, Value>, serde_json::Error>>();
-    let before = before.map_err(|error| CliError::Local(format!("cannot edit {}: {error}", object.shown())))?;
-    let edited = edit("state", &before)?;
-    let (set, clear) = difference(&before, &edited.document);
+    let edited = edit("state", &state.fields)?;
+    let (set, clear) = difference(&state.fields, &edited.document);
     if set.is_empty() && clear.is_empty() {
         return context.output.result(&state, |_| format!("{} is as it was\n", object.shown()));
     }
     let told = format!("{} set, {} cleared", set.len(), clear.len());
-    let raw = |value: &Value| to_raw_value(value).expect("names in documents are texts");
-    let set = set.iter().map(|(name, value)| (name.clone(), raw(value))).collect();
     let body = StateChange { version: Some(state.version.clone()), set, clear };
     patch(context, object, &body, &told).inspect_err(|_| context.output.note(&edited.keep()))
 }
@@ -178,12 +172,13 @@ fn members(fields: &[String], from: Option<&str>) -> Result<BTreeMap<String, Box
 }
 
 fn read(file: &str) -> Result<String, CliError> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let read = match file {
-        "-" => std::io::stdin().lock().read_to_string(&mut text).map(drop),
-        path => std::fs::read_to_string(path).map(|content| text = content),
+        "-" => std::io::stdin().lock().read_to_end(&mut bytes).map(drop),
+        path => std::fs::read(path).map(|content| bytes = content),
     };
-    read.map(|()| text).map_err(|error| CliError::Local(format!("cannot read {file}: {error}")))
+    let text = read.map_err(|error| error.to_string()).and_then(|()| input::decode(&bytes));
+    text.map_err(|error| CliError::Local(format!("cannot read {file}: {error}")))
 }
 
 const KEYS: &[Column] = &[Column::new("KEY").shrinks(20)];
@@ -226,7 +221,7 @@ fn describe(object: &str, state: &State, style: &Style) -> String {
 mod tests {
     use std::time::SystemTime;
 
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -111,3 +111,19 @@ async fn a_program_changes_its_schedules() {
     assert!(names(&node).await.is_empty());
     node.stop().await;
 }
+
+#[tokio::test]
+async fn concurrent_edits_of_different_fields_are_both_kept() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), [schedule("s", "add")]).await.unwrap();
+    let schedules = node.schedules();
+    for round in 10..30 {
+        let text = round.to_string();
+        let key = ScheduleChange { key: Some(Some(text.clone())), ..ScheduleChange::default() };
+        let input = ScheduleChange { input: Some(text.clone().into()), ..ScheduleChange::default() };
+        tokio::try_join!(schedules.reschedule("s", key), schedules.reschedule("s", input)).unwrap();
+        let stored = schedules.describe("s").await.unwrap().definition();
+        assert_eq!((stored.key.as_ref(), &stored.input[..]), (Some(&text), text.as_bytes()));
+    }
+    node.stop().await;
+}

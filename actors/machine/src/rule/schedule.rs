@@ -13,6 +13,8 @@
 //! | order | waiting | firing | paused | over | not there |
 //! |---|---|---|---|---|---|
 //! | put | another definition and time; counters stay | as waiting; what was due is dropped | another definition | another definition and time | created |
+//! | put, edit with the same times | another definition; stays due | as waiting | as put | as put | created |
+//! | put, edit of another version | 409 | 409 | 409 | 409 | 409 |
 //! | put, create only | 409 | 409 | 409 | 409 | created |
 //! | pause | paused | paused; what was due is dropped | nothing to do | paused | not found |
 //! | resume | nothing to do | nothing to do | waiting, or over | nothing to do | not found |
@@ -31,7 +33,7 @@
 
 use abide_model::command::{
     CatchUp, Control, Invoke, Outcome, OutcomeKind, Overlap, ParcelBody, ScheduleAction, ScheduleDefinition,
-    ScheduleFire, ScheduleOrder, Sink, Verb,
+    ScheduleEdit, ScheduleFire, ScheduleOrder, Sink, Verb,
 };
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis, PartitionId, ScheduleId};
@@ -58,7 +60,8 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ScheduleOrder) -> 
             Overlap::try_from(definition.overlap).map_err(|_| newer())?;
             CatchUp::try_from(definition.catch_up).map_err(|_| newer())?;
             let known = txn.get::<Schedules>(&id)?;
-            Ok(put(txn, id, known, definition))
+            let edit = order.edit.filter(|_| txn.checks_schedule_edits());
+            Ok(put(txn, id, known, definition, edit))
         }
         ScheduleAction::Pause(_) => change(txn, id, |txn, row| Ok(pause(txn, id, row))),
         ScheduleAction::Resume(next) => change(txn, id, |txn, row| Ok(resume(txn, id, row, next.due))),
@@ -94,6 +97,7 @@ fn put<V: View>(
     id: ScheduleId,
     known: Option<ScheduleRow>,
     definition: ScheduleDefinition,
+    edit: Option<ScheduleEdit>,
 ) -> Answer {
     if let Some(fault) = fault(txn, id, &definition) {
         return refusal::invalid(fault);
@@ -101,19 +105,28 @@ fn put<V: View>(
     if known.is_some() && definition.create_only {
         return refusal::conflict(format!("schedule `{}` exists already: choose another name", definition.name));
     }
+    if edit.is_some_and(|edit| edit.expected != known.as_ref().map(ScheduleRow::version)) {
+        return refusal::conflict(format!("schedule `{}` has changed since it was read", definition.name));
+    }
     let mut row = known.unwrap_or_else(|| ScheduleRow {
         created_at: txn.now().0,
         paused: definition.paused,
         life: txn.next_life(),
         ..ScheduleRow::default()
     });
+    row.paused = edit.and_then(|edit| edit.paused).unwrap_or(row.paused);
+    // An edit that leaves the times alone must not drop a run that is due.
+    let same_times = row.definition.as_ref().is_some_and(|known| known.spec == definition.spec);
+    let stays_due = edit.is_some() && same_times && !row.paused && row.due != 0;
     let due = if row.paused { 0 } else { definition.first_due };
     if due == 0 && !row.paused {
         return refusal::invalid(format!("schedule `{}` is never due: give it a time to come", definition.name));
     }
     row.modified_at = txn.now().0;
     row.definition = Some(definition);
-    set_due(txn, id, &mut row, due);
+    if !stays_due {
+        set_due(txn, id, &mut row, due);
+    }
     txn.put::<Schedules>(&id, &row);
     Answer::Done
 }

@@ -4,10 +4,10 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use abide_host::Refusal;
-use abide_model::command::{Body, ScheduleAction, ScheduleDefinition, ScheduleNext, ScheduleOrder};
+use abide_model::command::{Body, ScheduleAction, ScheduleEdit, ScheduleNext, ScheduleOrder};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId, ScheduleId};
-use abide_model::table::{Schedules, Table as _};
+use abide_model::table::{ScheduleRow, Schedules, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_schedule::Spec;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::Engine;
 use crate::clock;
 use crate::request::EngineError;
-use crate::schedule::{Runner, Schedule, ScheduleChange, ScheduleDetails, check_name};
+use crate::schedule::{Runner, Schedule, ScheduleChange, ScheduleDetails, ScheduleWrite, check_name};
 
 /// Most schedules that one page lists.
 pub const SCHEDULES_PER_PAGE_MAX: usize = 100;
@@ -37,6 +37,9 @@ pub enum Declared {
 const DECLARE_TRIES: u32 = 120;
 const DECLARE_PAUSE: Duration = Duration::from_millis(500);
 
+/// Tries of an edit that keeps losing against concurrent edits, before it fails with 409.
+const EDIT_TRIES: u32 = 32;
+
 /// How long a triggered run may take to its partition before nobody waits for that any more.
 const DELIVERY_TIME: Duration = Duration::from_secs(1);
 
@@ -48,21 +51,47 @@ impl Engine {
     /// [`EngineError::Invalid`] points at what is wrong; [`EngineError::ScheduleExists`] with `create_only`;
     /// [`EngineError::UnknownService`] and [`EngineError::UnknownHandler`] when there is nothing to invoke.
     pub async fn schedules_put(&self, schedule: Schedule, create_only: bool) -> Result<(), EngineError> {
-        let now = clock::wall();
-        let (spec, definition) = schedule.definition(now)?;
-        self.runner().run(&definition, now, now)?;
-        let Some(first_due) = spec.next_after(now) else {
-            return Err(EngineError::Invalid {
-                reason: format!("schedule `{}` is never due: `{spec}` is in the past", schedule.name),
-            });
-        };
-        let definition = ScheduleDefinition { first_due: first_due.0, create_only, ..definition };
-        match self.order_schedule(&schedule.name, ScheduleAction::Put(definition)).await {
-            Err(EngineError::Refused(Refusal::Invalid(failure))) if create_only && failure.code == 409 => {
-                Err(EngineError::ScheduleExists { name: schedule.name })
+        let name = schedule.name.clone();
+        self.schedules_write(&name, ScheduleWrite::Put { schedule, create_only, paused: None }, None).await
+    }
+
+    /// Creates or edits a schedule. Without `version`, an edit that loses against a concurrent one is applied on top of it.
+    ///
+    /// # Errors
+    /// Fails as [`Engine::schedules_put`] does, and with a conflict if the schedule no longer has `version`.
+    pub async fn schedules_write(
+        &self,
+        name: &str,
+        write: ScheduleWrite,
+        version: Option<&str>,
+    ) -> Result<(), EngineError> {
+        let paused = write.paused();
+        for tries in 1..=EDIT_TRIES {
+            let stored = self.schedule_row(name).await?;
+            let now = clock::wall();
+            let Some(definition) = write.plan(name, version, stored.as_ref(), now)? else { return Ok(()) };
+            self.runner().run(&definition, now, now)?;
+            let edit = ScheduleEdit { expected: stored.as_ref().map(ScheduleRow::version), paused };
+            match self.order_schedule_if(name, ScheduleAction::Put(definition), Some(edit)).await {
+                Ok(()) => break,
+                Err(EngineError::Refused(Refusal::Invalid(failure))) if failure.code == 409 && tries < EDIT_TRIES => {}
+                Err(error) => return Err(error),
             }
-            answer => answer,
         }
+        // Before log format 9 a put ignores `paused`, so it takes a second command.
+        if let Some(paused) = paused
+            && self.schedule_row(name).await?.is_some_and(|row| row.paused != paused)
+        {
+            return if paused { self.schedules_pause(name).await } else { self.schedules_resume(name).await };
+        }
+        Ok(())
+    }
+
+    async fn schedule_row(&self, name: &str) -> Result<Option<ScheduleRow>, EngineError> {
+        check_name(name)?;
+        let id = ScheduleId::of(name);
+        let partition = PartitionId::of(id.partition_key(), self.0.partitions);
+        self.look(partition, move |view| view.get::<Schedules>(&id)).await
     }
 
     /// Makes sure that the schedule is there as described; for programs that declare their schedules when they start. One
@@ -137,10 +166,7 @@ impl Engine {
     /// # Errors
     /// [`EngineError::UnknownSchedule`].
     pub async fn schedules_describe(&self, name: &str) -> Result<ScheduleDetails, EngineError> {
-        check_name(name)?;
-        let id = ScheduleId::of(name);
-        let partition = PartitionId::of(id.partition_key(), self.0.partitions);
-        let found = self.look(partition, move |view| view.get::<Schedules>(&id)).await?;
+        let (id, found) = (ScheduleId::of(name), self.schedule_row(name).await?);
         let row = found.ok_or_else(|| EngineError::UnknownSchedule { name: name.to_owned() })?;
         Ok(ScheduleDetails { id, row })
     }
@@ -194,9 +220,7 @@ impl Engine {
     /// # Errors
     /// As [`Engine::schedules_put`], and [`EngineError::UnknownSchedule`].
     pub async fn schedules_reschedule(&self, name: &str, change: ScheduleChange) -> Result<(), EngineError> {
-        let mut schedule = Schedule::of(self.schedules_describe(name).await?.definition());
-        change.apply(&mut schedule);
-        self.schedules_put(schedule, false).await
+        self.schedules_write(name, ScheduleWrite::Change(change), None).await
     }
 
     /// Forgets a schedule. Runs under way go on.
@@ -212,9 +236,18 @@ impl Engine {
     }
 
     async fn order_schedule(&self, name: &str, action: ScheduleAction) -> Result<(), EngineError> {
+        self.order_schedule_if(name, action, None).await
+    }
+
+    async fn order_schedule_if(
+        &self,
+        name: &str,
+        action: ScheduleAction,
+        edit: Option<ScheduleEdit>,
+    ) -> Result<(), EngineError> {
         check_name(name)?;
         let id = ScheduleId::of(name);
-        let order = ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), action: Some(action), edit: None };
+        let order = ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), action: Some(action), edit };
         let partition = PartitionId::of(id.partition_key(), self.0.partitions);
         match self.order_in(partition, Body::Schedule(Box::new(order))).await? {
             Answer::NotFound => Err(EngineError::UnknownSchedule { name: name.to_owned() }),

@@ -1,9 +1,10 @@
 //! What a schedule must be before it enters the log.
 
+use abide_api::input;
 use abide_model::command::ScheduleDefinition;
 use abide_model::id::Millis;
 use abide_model::limits;
-use abide_schedule::{Spec, SpecError, timestamp};
+use abide_schedule::{Every, Spec, SpecError, timestamp};
 
 use super::run::PLATFORM_HEADERS;
 use super::{Schedule, When};
@@ -49,13 +50,20 @@ impl Schedule {
 
     /// Whether `known` is what this describes, however it is written. A period without a beginning agrees with any.
     pub(crate) fn describes(&self, known: &ScheduleDefinition, now: Millis) -> Result<bool, EngineError> {
-        let mut own = self.clone();
-        if let (When::Every(_), None, Ok(Spec::Every(every))) = (&own.when, &own.from, known.spec.parse()) {
-            own.from = Some(every.anchor().0.to_string());
-        }
-        let (_, own) = own.definition(now)?;
+        let (_, own) = self.continuing(known, now)?.definition(now)?;
         let ScheduleDefinition { first_due, create_only, paused, .. } = *known;
         Ok(ScheduleDefinition { first_due, create_only, paused, ..own } == *known)
+    }
+
+    /// Returns this schedule with the start of `known`, if it has the same period and no start of its own.
+    pub(super) fn continuing(&self, known: &ScheduleDefinition, now: Millis) -> Result<Self, EngineError> {
+        let mut own = self.clone();
+        if let (None, Spec::Every(new), Ok(Spec::Every(old))) = (&self.from, self.spec(now)?, known.spec.parse())
+            && new.period_ms() == old.period_ms()
+        {
+            own.from = Some(old.anchor().to_string());
+        }
+        Ok(own)
     }
 
     fn spec(&self, now: Millis) -> Result<Spec, EngineError> {
@@ -70,10 +78,15 @@ impl Schedule {
         match &self.when {
             When::Cron(expression) => Spec::cron(expression, self.zone.as_deref().unwrap_or("UTC")).map_err(fault),
             When::Every(period) => {
-                let from = self.from.as_deref().map_or(Ok(now), timestamp).map_err(fault)?;
-                Spec::every(period, from).map_err(fault)
+                // Programs may pass any number of milliseconds for both. The admin API refuses such numbers earlier.
+                let from = self.from.as_deref().map_or(Ok(now), |from| {
+                    input::time(from).or_else(|error| timestamp(from).map_err(|_| invalid(format!("`from`: {error}"))))
+                })?;
+                let period_ms = period.trim().parse().or_else(|_| input::duration(period).map(Millis::of));
+                let period_ms = period_ms.map_err(|error| invalid(format!("`every`: {error}")))?;
+                Every::new(period_ms, from).map(Spec::Every).map_err(fault)
             }
-            When::At(time) => Spec::at(time).map_err(fault),
+            When::At(time) => input::time(time).map(Spec::At).map_err(|error| invalid(format!("`at`: {error}"))),
         }
     }
 

@@ -1,6 +1,6 @@
 //! What bodies say of schedules.
 
-use abide_api::ScheduleBody;
+use abide_api::{ScheduleBody, input};
 use abide_model::command::{CatchUp, Overlap};
 use abide_model::protocol::Header;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use crate::answer::AdminError;
 use abide_engine::schedule::{Schedule, ScheduleChange, When};
 
 pub(super) fn read(bytes: &[u8]) -> Result<ScheduleBody, AdminError> {
-    serde_json::from_slice(bytes)
+    serde_json::from_slice(input::json_body(bytes).map_err(AdminError::invalid)?)
         .map_err(|error| AdminError::invalid(format!("the schedule is not as expected: {error}")))
 }
 
@@ -33,6 +33,13 @@ pub(super) fn schedule(mut body: ScheduleBody, name: String) -> Result<Schedule,
 
 /// A change of a schedule that exists.
 pub(super) fn change(body: ScheduleBody) -> Result<ScheduleChange, AdminError> {
+    // The engine would take bare numbers for milliseconds.
+    if let Some(Err(error)) = body.every.as_deref().map(input::duration) {
+        return Err(AdminError::invalid(format!("`every`: {error}")));
+    }
+    if let Some(Err(error)) = body.from.as_deref().map(input::time) {
+        return Err(AdminError::invalid(format!("`from`: {error}")));
+    }
     let when = match (body.cron, body.every, body.at) {
         (None, None, None) => None,
         (Some(expression), None, None) => Some(When::Cron(expression)),
@@ -41,7 +48,7 @@ pub(super) fn change(body: ScheduleBody) -> Result<ScheduleChange, AdminError> {
         _ => return Err(AdminError::invalid("a schedule has only one of `cron`, `every` and `at`")),
     };
     if body.paused.is_some() {
-        return Err(AdminError::invalid("`paused` is said when a schedule is created; use /pause and /resume later"));
+        return Err(AdminError::invalid("PATCH does not take `paused`; use /pause, /resume or PUT"));
     }
     let header = |(key, value): (String, String)| Header { key: key.to_ascii_lowercase(), value };
     Ok(ScheduleChange {

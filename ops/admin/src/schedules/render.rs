@@ -4,9 +4,9 @@ use abide_api::{Schedule, ScheduleStatus, Time};
 use abide_model::command::{CatchUp, Overlap};
 use abide_model::id::{InvocationId, Millis};
 use abide_schedule::Spec;
-use serde_json::Value;
+use serde_json::value::to_raw_value;
 
-use abide_engine::schedule::ScheduleDetails;
+use abide_engine::schedule::{ScheduleDetails, version_text};
 
 /// Times to come that are told.
 const UPCOMING: usize = 5;
@@ -64,14 +64,15 @@ pub(super) fn summary(details: &ScheduleDetails, now: Millis) -> Schedule {
 /// What is told of a single one.
 pub(super) fn details(details: &ScheduleDetails, now: Millis) -> abide_api::ScheduleDetails {
     let definition = details.definition();
-    // What is not JSON cannot have come through this door, and is shown as text.
-    let text = || String::from_utf8_lossy(&definition.input).into_owned().into();
+    // Only programs can store an argument that is not JSON.
+    let text = || to_raw_value(&String::from_utf8_lossy(&definition.input)).expect("strings serialize");
     let input = match definition.input.is_empty() {
-        true => Value::Null,
+        true => Box::default(),
         false => serde_json::from_slice(&definition.input).unwrap_or_else(|_| text()),
     };
     abide_api::ScheduleDetails {
         schedule: summary(details, now),
+        version: Some(version_text(&details.row)),
         input,
         headers: definition.headers.into_iter().map(|header| (header.key, header.value)).collect(),
         upcoming: details.upcoming(now, UPCOMING).into_iter().map(Time).collect(),

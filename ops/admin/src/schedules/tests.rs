@@ -1,3 +1,5 @@
+mod edits;
+
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
@@ -43,14 +45,10 @@ impl Fake {
 }
 
 impl Schedules for Fake {
-    async fn put(&self, schedule: Schedule, create_only: bool) -> Result<(), EngineError> {
-        let (spec, mut definition) = schedule.definition(NOW)?;
+    async fn write(&self, name: &str, write: ScheduleWrite, version: Option<&str>) -> Result<(), EngineError> {
         let mut rows = self.0.lock().unwrap();
-        if create_only && rows.contains_key(&schedule.name) {
-            return Err(EngineError::ScheduleExists { name: schedule.name });
-        }
-        definition.first_due = spec.next_after(NOW).map_or(0, |due| due.0);
-        let row = rows.entry(schedule.name).or_insert_with(|| ScheduleRow {
+        let Some(definition) = write.plan(name, version, rows.get(name), NOW)? else { return Ok(()) };
+        let row = rows.entry(name.to_owned()).or_insert_with(|| ScheduleRow {
             created_at: NOW.0,
             paused: definition.paused,
             ..ScheduleRow::default()
@@ -88,12 +86,6 @@ impl Schedules for Fake {
             row.active.push(row.last_run.clone());
         })?;
         Ok(id)
-    }
-
-    async fn reschedule(&self, name: &str, change: ScheduleChange) -> Result<(), EngineError> {
-        let mut schedule = Schedule::of(self.describe(name).await?.definition());
-        change.apply(&mut schedule);
-        self.put(schedule, false).await
     }
 
     async fn delete(&self, name: &str) -> Result<(), EngineError> {
@@ -209,12 +201,9 @@ async fn what_is_wrong_is_pointed_at() {
         (json!({ "every": "90s" }), "only one of `cron`, `every` and `at`"),
         (json!({ "cron": null }), "one of `cron`, `every` and `at` is missing"),
         (json!({ "cron": null, "every": "90s" }), "`zone` goes with `cron` only"),
-        (json!({ "cron": null, "zone": null, "every": "9 parsecs" }), "period `9 parsecs`, at character 1 (`9`)"),
+        (json!({ "cron": null, "zone": null, "every": "9 parsecs" }), "`every`: `9 parsecs` is not a duration"),
         (json!({ "cron": null, "zone": null, "every": "10ms" }), "the shortest period of a schedule is 1s"),
-        (
-            json!({ "cron": null, "zone": null, "at": "tomorrow" }),
-            "time `tomorrow`: write a date, a time and an offset",
-        ),
+        (json!({ "cron": null, "zone": null, "at": "tomorrow" }), "`at`: `tomorrow` is not an RFC 3339 time"),
         (json!({ "from": "2026-01-01T00:00:00Z" }), "`from` goes with `every` only"),
         (json!({ "service": null }), "`service` is missing"),
         (json!({ "handler": null }), "`handler` is missing"),
@@ -260,7 +249,7 @@ async fn what_is_wrong_is_pointed_at() {
 async fn pages_follow_one_another() {
     let fake = Fake::default();
     for name in ["a", "b b", "c"] {
-        fake.put(Schedule::cron(name, "@daily").call("Report", "make").input(&1), false).await.unwrap();
+        fake.ask(Method::PUT, &format!("/schedules/{}", name.replace(' ', "%20")), nightly()).await;
     }
     let (_, first) = fake.ask(Method::GET, "/schedules?limit=2", Value::Null).await;
     let names = |page: &Value| -> Vec<String> {

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
+use serde_json::value::to_raw_value;
 use ureq::http::Method;
 
 use crate::Context;
 use crate::api::{Answer, Client, Path};
+use crate::editor::Document;
 use crate::error::CliError;
 
 /// The ingress answers so while there is no result.
@@ -44,12 +46,14 @@ fn print(context: &Context, id: &str, answer: &Answer) -> Result<(), CliError> {
         return Err(failure(answer));
     }
     if context.output.is_json() {
+        let string = |text: &str| to_raw_value(text).expect("strings serialize");
         let value = if answer.body.is_empty() {
-            Value::Null
+            Box::default()
         } else {
-            serde_json::from_str(&answer.body).unwrap_or_else(|_| Value::from(answer.body.as_str()))
+            serde_json::from_str(&answer.body).unwrap_or_else(|_| string(&answer.body))
         };
-        return context.output.result(&json!({ "invocation_id": id, "value": value }), |_| String::new());
+        let document = Document::from([("invocation_id".to_owned(), string(id)), ("value".to_owned(), value)]);
+        return context.output.result(&document, |_| String::new());
     }
     let end = if answer.body.is_empty() || answer.body.ends_with('\n') { "" } else { "\n" };
     context.output.write(&format!("{}{end}", answer.body))

@@ -1,9 +1,10 @@
 //! One schedule as a block of text.
 
 use abide_api::{ScheduleDetails, Time};
-use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::list::{target, tone, when};
+use crate::output::lay_out;
 use crate::text::{Style, Tone, clean, count};
 
 /// The block.
@@ -38,15 +39,15 @@ pub(super) fn render(details: &ScheduleDetails, style: &Style) -> String {
     line("so far", Some(format!("{runs}, {} failed, {} skipped", schedule.failed, schedule.skipped)));
     line("created", Some(style.time(schedule.created_at)));
     line("changed", Some(style.time(schedule.modified_at)));
+    line("version", details.version.as_deref().map(clean));
     out
 }
 
 /// The argument: a text as itself, anything else as JSON.
-fn input(input: &Value) -> String {
-    match input {
-        Value::Null => String::new(),
-        Value::String(text) => clean(text),
-        other => clean(&other.to_string()),
+fn input(input: &RawValue) -> String {
+    match serde_json::from_str::<Option<String>>(input.get()) {
+        Ok(text) => clean(&text.unwrap_or_default()),
+        Err(_) => clean(&lay_out(input.get(), false)),
     }
 }
 
@@ -84,7 +85,12 @@ mod tests {
             ..Schedule::default()
         };
         let upcoming = vec![next, at("2026-05-03T01:00:00Z")];
-        ScheduleDetails { schedule, input: json!({"short": true}), upcoming, ..ScheduleDetails::default() }
+        ScheduleDetails {
+            schedule,
+            input: serde_json::from_value(json!({"short": true})).unwrap(),
+            upcoming,
+            ..ScheduleDetails::default()
+        }
     }
 
     fn style() -> Style {

@@ -12,6 +12,8 @@ use serde_json::Value;
 pub(crate) struct Asked {
     pub(crate) line: String,
     pub(crate) body: Value,
+    /// The body before parsing, with all its digits.
+    pub(crate) raw: String,
 }
 
 type Answers = Vec<(&'static str, u16, String)>;
@@ -116,8 +118,9 @@ fn answer(mut stream: TcpStream, answers: &Answers, remembered: &Mutex<Vec<Asked
     let line = first.rsplit_once(' ').map_or("", |(line, _)| line).to_owned();
     let known = answers.iter().find(|(known, _, _)| line.starts_with(known));
     let (status, text) = known.map_or((404, r#"{"message":"nothing here"}"#), |(_, status, text)| (*status, text));
+    let raw = String::from_utf8(body.clone()).unwrap();
     let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).unwrap() };
-    remembered.lock().unwrap().push(Asked { line, body });
+    remembered.lock().unwrap().push(Asked { line, body, raw });
     let length = text.len();
     write!(stream, "HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{text}").unwrap();
     // A connection that is closed with bytes unread is reset, and the answer may be lost with it.

@@ -195,3 +195,25 @@ fn dead_letters_are_sent_again_or_dropped() {
         ]
     );
 }
+
+#[test]
+fn large_numbers_survive_edits_and_output() {
+    let value = r#"{"wei":123456789012345678901234567890,"note":"old"}"#;
+    let state = STATE.replace(r#""alice""#, value);
+    let schedule = SCHEDULE.replace(r#""input":1"#, &format!(r#""version":"e1.7","input":{value}"#));
+    let fake = Fake::start(&[
+        ("GET /services", 200, &state),
+        ("PATCH /services", 200, EDITED),
+        ("GET /restate", 200, value),
+        ("", 200, &schedule),
+    ]);
+    for command in [&["state", "edit", "A", "k"][..], &["schedules", "edit", "nightly"]] {
+        let ran = Ran::of(fake.command(command).env("EDITOR", "sed -i s/old/new/"));
+        let sent = fake.asked().pop().unwrap();
+        assert!(sent.raw.contains(&value.replace("old", "new")), "{sent:?} {ran:?}");
+        assert_eq!(sent.body["version"], "e1.7");
+    }
+    for command in [&["schedules", "describe", "nightly"][..], &["inv", "output", "inv_1a", "--json"]] {
+        assert!(fake.run(command).out.contains("123456789012345678901234567890"), "{command:?}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use abide_model::command::{
     Body, CatchUp, Command, Invoke, Next, Outcome, OutcomeKind, Overlap, ParcelBody, Response, ScheduleAction,
-    ScheduleDefinition, ScheduleFire, ScheduleNext, ScheduleOrder, Sink,
+    ScheduleDefinition, ScheduleEdit, ScheduleFire, ScheduleNext, ScheduleOrder, Sink,
 };
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::ScheduleId;
@@ -462,4 +462,53 @@ fn a_run_is_not_a_call() {
         cut: 0,
     }));
     assert_eq!((world.codes(flow), world.rows.all::<Schedules>()), (vec![Code::INPUT], before));
+}
+
+fn edited(handler: &str, expected: Option<u64>, paused: Option<bool>) -> Body {
+    let definition = ScheduleDefinition { handler: handler.into(), first_due: 3000, ..definition() };
+    Body::Schedule(Box::new(ScheduleOrder {
+        id: Bytes::copy_from_slice(&schedule().to_bytes()),
+        action: Some(ScheduleAction::Put(definition)),
+        edit: Some(ScheduleEdit { expected, paused }),
+    }))
+}
+
+#[test]
+fn edit_of_a_stale_version_is_refused() {
+    let mut world = waiting(definition());
+    let read = Some(row(&world).version());
+    assert_eq!(answer(&world.ask(5, edited("first", read, None))), "Done");
+    assert_eq!(answer(&world.changes_nothing(5, edited("second", read, None))), "409");
+    assert_eq!(answer(&world.changes_nothing(5, edited("second", None, None))), "409");
+    let read = Some(row(&world).version());
+    world.apply(to(ScheduleAction::Delete(true)));
+    assert_eq!(answer(&world.changes_nothing(5, edited("second", read, None))), "409");
+}
+
+#[test]
+fn edit_with_the_same_times_keeps_the_due_run() {
+    let mut world = firing(Overlap::Allow);
+    world.apply(edited("other", Some(row(&world).version()), None));
+    let version = row(&world).version();
+    world.apply(fired(2000, &[1], 3000));
+    assert_eq!((row(&world).runs, row(&world).version()), (1, version));
+}
+
+#[test]
+fn edit_with_paused_pauses_and_resumes() {
+    let mut world = waiting(definition());
+    for (paused, state) in [(Some(true), "paused"), (None, "paused"), (Some(false), "waiting")] {
+        world.apply(edited("h", Some(row(&world).version()), paused));
+        assert_eq!(found(&world), Some(state));
+    }
+}
+
+#[test]
+fn edit_in_an_older_entry_is_a_plain_put() {
+    let mut newer = firing(Overlap::Allow);
+    newer.machine.set_version(abide_model::codec::LEVEL_9 - 1);
+    let mut older = newer.clone();
+    newer.apply(edited("h", Some(1), Some(true)));
+    older.apply(put(ScheduleDefinition { first_due: 3000, ..definition() }));
+    assert_eq!(newer.rows, older.rows);
 }
