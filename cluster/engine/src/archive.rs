@@ -6,7 +6,9 @@
 //!
 //! Nothing that serves waits for this. A store that is down costs the age of the newest snapshot, which a metric tells.
 
+mod ages;
 mod backoff;
+mod checker;
 mod due;
 mod keeper;
 mod upload;
@@ -19,11 +21,14 @@ use abide_model::id::PartitionId;
 use abide_snapshot::{Location, Repository, RetryPolicy, S3Credentials, SnapshotError, open};
 use tokio::sync::{OnceCell, mpsc, oneshot};
 
+use crate::clock;
 use crate::cluster::wire::SavedPartition;
 use crate::cluster::{Cluster, Saved};
 use crate::config;
 use crate::driver::{DriverHandle, Unsaved};
 use crate::metrics::ArchiveMetrics;
+
+pub use ages::{export_ages, whole_cut_at};
 
 /// Most orders that wait for the one that is carried out.
 const ORDERS_MAX: usize = 16;
@@ -108,6 +113,7 @@ impl Archive {
     pub fn new(place: Place, cluster: Cluster, driver: DriverHandle, unsaved: Unsaved) -> (Self, Orders) {
         let (orders, receiver) = mpsc::channel(ORDERS_MAX);
         let metrics = ArchiveMetrics::new(place.partitions);
+        cluster.backup().saves_since = Some(clock::wall().0);
         let inner = Inner { place, cluster, driver, metrics, orders, unsaved, repository: OnceCell::new() };
         (Self(Arc::new(inner)), Orders(receiver))
     }
@@ -130,8 +136,12 @@ impl Archive {
 
     /// All groups that can be saved.
     pub fn groups(&self) -> impl Iterator<Item = PartitionId> + use<> {
-        (0..self.0.place.partitions).map(PartitionId).chain([PartitionId::META])
+        groups(self.0.place.partitions)
     }
+}
+
+fn groups(partitions: u32) -> impl Iterator<Item = PartitionId> {
+    (0..partitions).map(PartitionId).chain([PartitionId::META])
 }
 
 /// What the store has of a partition: the newest snapshot whose manifest can be read.

@@ -3,6 +3,7 @@
 
 pub mod announce;
 pub mod controller;
+pub mod fitness;
 pub mod join;
 mod service;
 

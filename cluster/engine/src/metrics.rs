@@ -19,7 +19,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
 use crate::activity::SECONDS_BUCKETS;
 use crate::shutdown::Stop;
-pub use archive::ArchiveMetrics;
+pub use archive::{ArchiveMetrics, BackupAges};
 pub use door::{DoorMetrics, HandlerMetrics, InFlight, Rejection, Rejections, UNKNOWN};
 pub use driver::{Completions, DriverMetrics};
 pub(crate) use flows::FlowTimes;

@@ -2,14 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use abide_model::id::{Millis, PartitionId};
+use abide_model::id::PartitionId;
 use abide_snapshot::Repository;
 
 use crate::candidates::Candidates;
-use crate::{PassedOver, RestoreError};
-
-/// Most snapshots of a partition that are looked at. More are kept for other purposes than to lose nothing.
-const LOOKED_AT_MAX: usize = 16;
+use crate::{FillOrder, PassedOver, RestoreError};
 
 /// The cuts of which snapshots are there.
 #[derive(Debug)]
@@ -23,21 +20,22 @@ pub(crate) struct Cuts {
 }
 
 impl Cuts {
-    /// Reads manifests, the newest first. Only what was made no later than `as_of` makes a cut whole.
-    pub(crate) async fn of(repository: &Repository, as_of: Option<Millis>) -> Result<Self, RestoreError> {
+    /// Reads all manifests, because the last whole cut may be arbitrarily old. Snapshots made after `order.as_of` and
+    /// partitions that are left out do not count for a whole cut.
+    pub(crate) async fn of(repository: &Repository, order: &FillOrder) -> Result<Self, RestoreError> {
         let (mut all, mut newest, mut passed) = (Vec::new(), 0, BTreeMap::new());
         for partition in (0..repository.cluster().partitions).map(PartitionId) {
             let mut candidates = Candidates::of(repository, partition, None).await?;
             let mut cuts = BTreeSet::new();
-            while cuts.len() < LOOKED_AT_MAX
-                && let Some((_, manifest)) = candidates.next().await?
-            {
+            while let Some((_, manifest)) = candidates.next().await? {
                 newest = newest.max(manifest.meta.cut);
-                if as_of.is_none_or(|as_of| manifest.meta.created_at <= as_of) {
+                if order.as_of.is_none_or(|as_of| manifest.meta.created_at <= as_of) {
                     cuts.insert(manifest.meta.cut);
                 }
             }
-            all.push(cuts);
+            if !order.without.contains(&partition) {
+                all.push(cuts);
+            }
             passed.insert(partition, candidates.passed);
         }
         Ok(Self { whole: in_common(&all), newest, passed })

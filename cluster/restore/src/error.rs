@@ -23,7 +23,10 @@ pub enum RestoreError {
         reason: String,
     },
     /// A partition has no snapshot that can be used.
-    #[error("{partition} has no snapshot that can be restored: {reason}")]
+    #[error(
+        "{partition} has no snapshot that can be restored: {reason}. To restore the other partitions, empty the folder \
+         and add `--without-partition {partition}`"
+    )]
     NothingSound {
         /// The partition.
         partition: PartitionId,
@@ -74,6 +77,12 @@ pub enum RestoreError {
         /// The folder.
         path: PathBuf,
     },
+    /// A partition to leave out does not exist, or none would remain.
+    #[error("`--without-partition` takes partitions from p0 to {last}, and at least one must remain")]
+    InvalidLeftOut {
+        /// The last partition of the cluster.
+        last: PartitionId,
+    },
     /// A snapshot could not be made or read.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
@@ -97,6 +106,7 @@ impl RestoreError {
             Self::Rows { .. } => "RS005",
             Self::Incomplete { .. } => "RS006",
             Self::NoNode { .. } => "RS007",
+            Self::InvalidLeftOut { .. } => "RS008",
             Self::Snapshot(error) => error.code(),
             Self::Storage(error) => error.code(),
             Self::Folder(error) => error.code(),

@@ -1,6 +1,6 @@
 //! Tables from snapshots, in whatever store they are to be.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
@@ -8,6 +8,7 @@ use abide_model::table::{AppliedRow, SequenceRow, Sequences, Table};
 use abide_snapshot::{Repository, SnapshotId};
 use abide_storage::{LogPosition, LogWrite, Overlay, StateStore, drop_rows, load_rows};
 
+use crate::candidates::Candidates;
 use crate::cuts::Cuts;
 use crate::exchange::Exchange;
 use crate::load::{Choice, Loaded, blocking, load};
@@ -25,6 +26,19 @@ pub struct FillOrder {
     pub cluster_id: String,
     /// The level of features that this build has.
     pub features: u32,
+    /// Partitions that start empty instead of being restored.
+    pub without: BTreeSet<PartitionId>,
+}
+
+impl FillOrder {
+    /// Returns the partitions to load, out of `count`.
+    pub(crate) fn partitions(&self, count: u32) -> Result<Vec<PartitionId>, RestoreError> {
+        let loaded: Vec<_> = (0..count).map(PartitionId).filter(|id| !self.without.contains(id)).collect();
+        if loaded.is_empty() || self.without.iter().any(|id| id.0 >= count) {
+            return Err(RestoreError::InvalidLeftOut { last: PartitionId(count.saturating_sub(1)) });
+        }
+        Ok(loaded)
+    }
 }
 
 /// What was restored.
@@ -34,6 +48,8 @@ pub struct Filled {
     pub log: Vec<LogWrite>,
     /// What was found and what became of it.
     pub report: Report,
+    /// The highest feature level of the snapshots.
+    pub level: u32,
 }
 
 /// What was restored.
@@ -45,6 +61,8 @@ pub struct Report {
     pub cluster_id: String,
     /// The partitions.
     pub partitions: Vec<Restored>,
+    /// Partitions that start empty on request.
+    pub left_out: Vec<PartitionId>,
     /// The cut that all of them belong to, if it is one: then they are of one moment.
     pub cut: Option<u64>,
     /// Messages between them that do not fit; see [`crate::exchange`].
@@ -114,7 +132,7 @@ pub async fn fill<S: StateStore>(
     order: &FillOrder,
     store: &Arc<S>,
 ) -> Result<Filled, RestoreError> {
-    let cuts = Cuts::of(repository, order.as_of).await?;
+    let cuts = Cuts::of(repository, order).await?;
     let newest_cut = cuts.newest;
     let loaded = load_all(repository, order, cuts, store).await?;
     let gaps = settle(&loaded, &**store, |partition| Overlay::new(partition.0, Arc::clone(store)))?;
@@ -124,18 +142,29 @@ pub async fn fill<S: StateStore>(
     for partition in &loaded {
         log.push(found(&**store, partition, newest_cut, keeps_id)?);
     }
+    let log_time = loaded.iter().map(|one| one.applied.log_time).max().unwrap_or(0);
+    for partition in order.without.iter().copied() {
+        // The store refuses snapshots below the highest index that it has for the cluster id.
+        let highest = if keeps_id { Candidates::of(repository, partition, None).await?.highest() } else { 0 };
+        let start = LogPosition { index: highest.max(1), term: 1 };
+        let row = AppliedRow { cut: newest_cut, log_time, ..AppliedRow::default() };
+        applied::write(&**store, partition, &applied::alone(row, start))?;
+        log.push(applied::log(partition, start));
+    }
     log.extend(carried.log);
+    let level = loaded.iter().map(|one| one.manifest.meta.features).max().unwrap_or(0);
     let cut = loaded.first().map(|one| one.manifest.meta.cut).filter(|cut| *cut > 0);
     let report = Report {
         cut: cut.filter(|cut| loaded.iter().all(|one| one.manifest.meta.cut == *cut)),
         from: repository.cluster().cluster_id.clone(),
         cluster_id: order.cluster_id.clone(),
         partitions: loaded.into_iter().map(Restored::from).collect(),
+        left_out: order.without.iter().copied().collect(),
         gaps,
         settings: carried.settings,
         passed: carried.passed,
     };
-    Ok(Filled { log, report })
+    Ok(Filled { log, report, level })
 }
 
 /// Loads the newest snapshots that belong together.
@@ -147,12 +176,15 @@ async fn load_all<S: StateStore>(
 ) -> Result<Vec<Loaded>, RestoreError> {
     let Cuts { whole, mut passed, .. } = cuts;
     let choice = Choice { as_of: order.as_of, cut: None, features: order.features };
+    let mut partitions = order.partitions(repository.cluster().partitions)?;
     for cut in whole.into_iter().filter(|_| !order.newest_of_each) {
-        match load_each(repository, Choice { cut: Some(cut), ..choice }, store).await {
+        match load_each(repository, &partitions, Choice { cut: Some(cut), ..choice }, store).await {
             Ok(loaded) => return Ok(with_passed(loaded, passed)),
             // All of the cut before may be sound.
             Err(RestoreError::NothingSound { partition, passed: damaged, .. }) => {
                 passed.entry(partition).or_default().extend(damaged);
+                // Older snapshots may share the damaged part, so try this partition before loading the others again.
+                partitions.sort_by_key(|id| *id != partition);
             }
             Err(error) => return Err(error),
         }
@@ -161,18 +193,20 @@ async fn load_all<S: StateStore>(
             blocking(move || drop_rows(&*store, partition, 0)).await?;
         }
     }
-    Ok(with_passed(load_each(repository, choice, store).await?, passed))
+    Ok(with_passed(load_each(repository, &partitions, choice, store).await?, passed))
 }
 
 async fn load_each<S: StateStore>(
     repository: &Repository,
+    partitions: &[PartitionId],
     choice: Choice,
     store: &Arc<S>,
 ) -> Result<Vec<Loaded>, RestoreError> {
     let mut loaded = Vec::new();
-    for partition in (0..repository.cluster().partitions).map(PartitionId) {
+    for partition in partitions.iter().copied() {
         loaded.push(load(repository, partition, choice, store).await?);
     }
+    loaded.sort_by_key(|one| one.id.partition);
     Ok(loaded)
 }
 

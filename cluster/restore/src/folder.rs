@@ -1,9 +1,10 @@
 //! A data folder from snapshots.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use abide_model::id::Millis;
+use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::Repository;
 use abide_storage::{
     DataDir, DataDirError, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, LogBatch,
@@ -29,6 +30,8 @@ pub struct RestoreOrder {
     pub store_uuid: String,
     /// The level of features that this build has.
     pub features: u32,
+    /// As [`FillOrder::without`].
+    pub without: BTreeSet<PartitionId>,
 }
 
 /// Fills a folder with snapshots of all partitions ([`fill`]), as node 1 of a new cluster. The next start of a node on
@@ -38,16 +41,18 @@ pub struct RestoreOrder {
 /// fit ([`crate::exchange`]). Of the meta group only settings are carried over.
 ///
 /// # Errors
-/// [`RestoreError::NotEmpty`] before anything is written; anything else may leave a folder on which no node starts.
+/// [`RestoreError::NotEmpty`] and [`RestoreError::InvalidLeftOut`] before anything is written.
+/// Anything else may leave a folder on which no node starts.
 pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Report, RestoreError> {
+    let RestoreOrder { as_of, newest_of_each, features, cluster_id, without, .. } = order.clone();
+    let order_of_rows = FillOrder { as_of, newest_of_each, cluster_id, features, without };
+    order_of_rows.partitions(repository.cluster().partitions)?;
     DataDir::prepare(&order.data).map_err(|error| match error {
         DataDirError::NotADataDir { path, reason } => RestoreError::NotEmpty { path, reason: reason.to_owned() },
         error => error.into(),
     })?;
     let store = Arc::new(FjallState::open(&order.data.join("state"), FjallStateSettings::default())?);
-    let RestoreOrder { as_of, newest_of_each, features, .. } = *order;
-    let order_of_rows = FillOrder { as_of, newest_of_each, cluster_id: order.cluster_id.clone(), features };
-    let Filled { log: writes, report } = fill(repository, &order_of_rows, &store).await?;
+    let Filled { log: writes, report, level } = fill(repository, &order_of_rows, &store).await?;
     let data = order.data.clone();
     // The tables first: a log without them would be refused, tables without a log are nobody's.
     blocking(move || {
@@ -57,7 +62,7 @@ pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Re
         log.commit(&LogBatch { writes, sync: true })
     })
     .await?;
-    DataDir::complete(&order.data, &identity(order, repository.cluster().partitions))?;
+    DataDir::complete(&order.data, &identity(order, repository.cluster().partitions), level)?;
     Ok(report)
 }
 

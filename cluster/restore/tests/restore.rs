@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use abide_model::codec;
 use abide_model::command::Parcel;
@@ -86,6 +87,7 @@ fn order(data: &Path) -> RestoreOrder {
         cluster_id: "new".into(),
         store_uuid: "disk".into(),
         features: codec::features(),
+        without: [].into(),
     }
 }
 
@@ -249,4 +251,48 @@ async fn what_a_newer_version_made_is_not_guessed_at() {
     save(&repository, P0, 60, codec::features() + 1, vec![]).await;
     save(&repository, P1, 60, codec::features(), vec![]).await;
     assert_eq!(restore(&repository, &order(folder.path())).await.unwrap_err().code(), "RS004");
+}
+
+#[tokio::test]
+async fn last_whole_cut_one_partition_fails_to_save_survives_retention() {
+    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let save_and_collect = async |id, cut: u64| {
+        save_for(&repository, id, cut * 10, cut, codec::features(), vec![]).await;
+        repository.collect(id, 1, Duration::ZERO, u64::MAX).await.unwrap().kept.len()
+    };
+    save_and_collect(P1, 1).await;
+    for cut in 1..=30 {
+        save_and_collect(P0, cut).await;
+    }
+    assert_eq!(restore(&repository, &order(folder.path())).await.unwrap().cut, Some(1));
+    assert_eq!(repository.cuts().await.unwrap().whole().unwrap().created_at, Millis(10_000));
+    assert_eq!(save_and_collect(P1, 31).await, 2);
+    assert_eq!(save_and_collect(P0, 31).await, 1, "a new whole cut replaces the old one");
+}
+
+#[tokio::test]
+async fn partition_left_out_starts_empty_with_matching_sequences() {
+    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let rows = vec![sequences(Direction::Sent, P1, 9), sequences(Direction::Taken, P1, 8)];
+    save_for(&repository, P0, 70, 3, codec::features(), rows).await;
+    let without = |ids: &[PartitionId]| RestoreOrder { without: ids.iter().copied().collect(), ..order(folder.path()) };
+    for invalid in [&[P0, P1][..], &[PartitionId(2)], &[PartitionId::META]] {
+        assert_eq!(restore(&repository, &without(invalid)).await.unwrap_err().code(), "RS008");
+    }
+    let report = restore(&repository, &without(&[P1])).await.unwrap();
+    assert_eq!((report.cut, report.left_out), (Some(3), vec![P1]));
+    let mut found = Found::open(folder.path());
+    assert!(found.partition(P1).is_alone());
+    assert_eq!((found.sequence(P1, Direction::Taken, P0), found.sequence(P1, Direction::Sent, P0)), (9, 8));
+}
+
+#[tokio::test]
+async fn restored_folder_has_the_format_of_its_snapshots() {
+    for (level, format) in [(8, 1), (9, 9)] {
+        let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+        save(&repository, P0, 50, 8, vec![]).await;
+        save(&repository, P1, 50, level, vec![]).await;
+        restore(&repository, &order(folder.path())).await.unwrap();
+        assert_eq!(DataDir::look(folder.path()).unwrap().unwrap().format, format);
+    }
 }

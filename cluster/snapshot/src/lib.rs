@@ -74,7 +74,9 @@ pub use id::{ParseNameError, PartHash, SnapshotId};
 pub use manifest::{Manifest, SnapshotKind, SnapshotMeta};
 pub use part::{PART_FORMAT, Part, PartBuilder, PartDescriptor, PartReader, PartSequence, PartSizes};
 pub use pointer::{ClusterDescriptor, REPOSITORY_FORMAT};
-pub use repository::{Collected, Created, Latest, Listed, PointerMove, REUSE_AGE, Repository, Skipped, Verified};
+pub use repository::{
+    Collected, Created, CutIndex, Latest, Listed, PointerMove, REUSE_AGE, Repository, Skipped, Verified, WholeCut,
+};
 #[cfg(feature = "s3")]
 pub use store::S3Store;
 pub use store::{

@@ -6,6 +6,7 @@
 //! <cluster id>/p0003/parts/<name>          parts, by content; shared by the snapshots of the partition
 //! <cluster id>/p0003/snapshots/<id>        manifests
 //! <cluster id>/p0003/latest                pointer to the newest snapshot that was verified after its upload
+//! <cluster id>/p0003/checked               time of the last full check, unless a later one found damage
 //! ```
 //!
 //! A snapshot is there once its manifest is, and the manifest comes behind all its parts. The pointer comes last, behind a
@@ -30,12 +31,15 @@ use crate::{
     store::{Depth, Tag, is_segment, list_all, probe_conditions},
 };
 
+mod check;
 mod collect;
 mod create;
+mod cuts;
 mod read;
 
 pub use collect::Collected;
 pub use create::{Created, PointerMove, REUSE_AGE};
+pub use cuts::{CutIndex, WholeCut};
 pub use read::{Latest, Skipped, Verified};
 
 /// Requests of one call that are under way at a time.
@@ -50,6 +54,8 @@ pub struct Repository {
     store: Arc<dyn ObjectStore>,
     cluster: ClusterDescriptor,
     on_calling_thread: bool,
+    damaged: check::DamagedParts,
+    cut_cache: cuts::CutCache,
 }
 
 /// A snapshot that is listed. Whether it is sound, only a look at it tells.
@@ -62,6 +68,16 @@ pub struct Listed {
 }
 
 impl Repository {
+    fn new(store: Arc<dyn ObjectStore>, cluster: ClusterDescriptor) -> Self {
+        Self {
+            store,
+            cluster,
+            on_calling_thread: false,
+            damaged: check::DamagedParts::default(),
+            cut_cache: Arc::default(),
+        }
+    }
+
     /// Opens the snapshots of a cluster that is known, to make new ones; the first time describes it in the store.
     ///
     /// # Errors
@@ -82,7 +98,7 @@ impl Repository {
         let repository = match Self::open(Arc::clone(&store), cluster_id).await {
             Err(SnapshotError::NoCluster { .. }) => {
                 match store.put_if_absent(&cluster_key(cluster_id), cluster.encode()).await {
-                    Ok(_) => Self { store, cluster, on_calling_thread: false },
+                    Ok(_) => Self::new(store, cluster),
                     // Another node came first.
                     Err(StoreError::PreconditionFailed { .. }) => Self::open(store, cluster_id).await?,
                     Err(error) => return Err(error.into()),
@@ -102,7 +118,7 @@ impl Repository {
     pub async fn open(store: Arc<dyn ObjectStore>, cluster_id: &str) -> Result<Self, SnapshotError> {
         check_cluster_id(cluster_id)?;
         let cluster = read_cluster(&*store, cluster_id).await?;
-        Ok(Self { store, cluster, on_calling_thread: false })
+        Ok(Self::new(store, cluster))
     }
 
     /// The clusters that the store has snapshots of, each with its description, or why that cannot be read.

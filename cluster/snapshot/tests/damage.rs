@@ -5,7 +5,7 @@ mod common;
 
 use std::{sync::Arc, time::Duration};
 
-use abide_model::id::PartitionId;
+use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{
     Created, Depth, Manifest, MemoryStore, Object, ObjectInfo, ObjectStore, Page, PartDescriptor, PointerMove,
     Repository, Tag, store::Answer,
@@ -344,4 +344,26 @@ async fn a_cluster_description_of_somebody_else() {
     assert_eq!(found, [("c1", None), ("c2", Some("SN018"))]);
     world.damage("c1/cluster", |content| content[40] ^= 1);
     assert_eq!(open().await.map(|_| ()).unwrap_err().code(), "SN016");
+}
+
+#[tokio::test]
+async fn shared_part_damaged_is_uploaded_again_after_a_check() {
+    let memory = MemoryStore::new();
+    let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
+    let (leader, next_leader) = (repository(&store).await, repository(&store).await);
+    let first = create(&leader, 10, rows(500, 0)).await.unwrap();
+    assert!(leader.check(P3, &[first.id], Millis(7)).await.unwrap().is_empty());
+    assert_eq!(next_leader.checked_at(P3).await.unwrap(), Some(Millis(7)));
+
+    let key = format!("c1/p0003/parts/{}", first.manifest.parts[2].hash);
+    let mut bytes = memory.content(&key).unwrap().to_vec();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    memory.overwrite(&key, bytes);
+    assert_eq!(leader.check(P3, &[first.id], Millis(8)).await.unwrap().len(), 1);
+    assert_eq!(next_leader.checked_at(P3).await.unwrap(), None);
+
+    assert_eq!(create(&leader, 20, rows(500, 0)).await.unwrap().uploaded_parts, 1);
+    assert_eq!(read(&leader, &first.manifest).await.unwrap(), rows(500, 0), "the older snapshot is repaired too");
+    assert_eq!(create(&leader, 30, rows(500, 0)).await.unwrap().uploaded_parts, 0);
 }

@@ -1,9 +1,11 @@
 //! The data directory of a node: whose it is, and that only one process uses it.
 //!
 //! ```text
-//! <data>/IDENTITY   JSON, see [`Identity`]; written once, when the directory is new
+//! <data>/IDENTITY   JSON, see [`Identity`]
 //! <data>/LOCK       locked while a process uses the directory
 //! <data>/START      number of the node's last start
+//! <data>/FOUNDED-AT peer address at which the node founded a cluster from an empty directory
+//! <data>/SECOND-CLUSTER  why the directory must not serve; see [`mark_second_cluster`]
 //! <data>/log/       the log store
 //! <data>/state/     the state store
 //! ```
@@ -20,17 +22,23 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use abide_model::codec;
 use abide_model::limits::PARTITIONS_MAX;
 
 use crate::{files, starts};
 
-/// Newest format of a data directory that this build reads, and the one it writes.
+/// The format of a new data directory. Every build opens it.
+///
+/// From feature level 9 on, the format is the highest level whose data the directory may contain: see [`raise_format`].
 pub const IDENTITY_FORMAT: u32 = 1;
+
+const FOUNDED_AT: &str = "FOUNDED-AT";
+const SECOND_CLUSTER: &str = "SECOND-CLUSTER";
 
 /// Only the owner may look into the directory: it holds the content of all objects.
 const MODE: u32 = 0o700;
 
-/// Whose a data directory is. Never changes after it was written.
+/// The owner and format of a data directory. Only the format ever changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Format of the directory.
@@ -107,7 +115,7 @@ pub enum DataDirError {
     #[error(
         "data directory `{}` has format {found}, this version reads up to {}; run the newer version of the program",
         path.display(),
-        IDENTITY_FORMAT
+        codec::features()
     )]
     NewerFormat {
         /// The data directory.
@@ -160,6 +168,18 @@ pub enum DataDirError {
         /// What is wrong with it.
         reason: String,
     },
+    /// The directory holds a cluster that was founded by mistake in the place of another cluster's node.
+    #[error(
+        "data directory `{}` holds a second cluster: {reason}. Start with an empty directory and `--join`. To use this \
+         directory anyway, stop the other cluster's nodes and delete the file `{SECOND_CLUSTER}`",
+        path.display()
+    )]
+    SecondCluster {
+        /// The data directory.
+        path: PathBuf,
+        /// How the node found out.
+        reason: String,
+    },
     /// The operating system failed a file operation.
     #[error(
         "cannot {action} `{}`: {source}; check the disk, its free space and the owner of the directory",
@@ -189,6 +209,7 @@ impl DataDirError {
             Self::NotADataDir { .. } => "DD007",
             Self::DamagedIdentity { .. } => "DD008",
             Self::Io { .. } => "DD009",
+            Self::SecondCluster { .. } => "DD010",
         }
     }
 }
@@ -229,7 +250,7 @@ impl DataDir {
         let is_new = found.is_none();
         let identity = match found {
             Some(identity) => identity,
-            None => write_identity(path, expected)?,
+            None => write_identity(path, expected, IDENTITY_FORMAT)?,
         };
         check(path, &identity, expected)?;
         Ok(Self { path: path.to_path_buf(), identity, is_new, _lock: lock })
@@ -255,16 +276,17 @@ impl DataDir {
         create_dir(path).map_err(|error| io_error("create", path, error))
     }
 
-    /// Says whose the databases in a directory are, once they are complete and synced; see [`DataDir::prepare`].
+    /// Writes the identity once the databases are complete and synced; see [`DataDir::prepare`]. `level` is the feature level
+    /// of their content.
     ///
     /// # Errors
     /// [`DataDirError::Io`], and [`DataDirError::NotADataDir`] when the directory is somebody's already.
-    pub fn complete(path: &Path, expected: &Expected) -> Result<Identity, DataDirError> {
+    pub fn complete(path: &Path, expected: &Expected, level: u32) -> Result<Identity, DataDirError> {
         let file = path.join("IDENTITY");
         if files::read_optional(&file).map_err(|error| io_error("read", &file, error))?.is_some() {
             return Err(DataDirError::NotADataDir { path: path.to_path_buf(), reason: "it is of a node already" });
         }
-        write_identity(path, expected)
+        write_identity(path, expected, format_of(level))
     }
 
     /// Counts a start of the node at `clock_ms` since the Unix epoch: a number greater than that of every start before, which is
@@ -274,6 +296,33 @@ impl DataDir {
     /// [`DataDirError::Io`].
     pub fn begin_start(&self, clock_ms: u64) -> Result<u64, DataDirError> {
         starts::begin(&self.path, clock_ms).map_err(|error| io_error("count a start in", &self.path, error))
+    }
+
+    /// Records that the node founds a cluster without any data at the peer address `address`.
+    ///
+    /// # Errors
+    /// [`DataDirError::Io`].
+    pub fn record_founding(&self, address: &str) -> Result<(), DataDirError> {
+        write_note(&self.path.join(FOUNDED_AT), address)
+    }
+
+    /// Returns the address given to [`DataDir::record_founding`]. Joined and restored directories have none.
+    ///
+    /// # Errors
+    /// [`DataDirError::Io`].
+    pub fn founded_at(&self) -> Result<Option<String>, DataDirError> {
+        read_note(&self.path.join(FOUNDED_AT))
+    }
+
+    /// Checks that a node may serve from the directory. Tools that only copy its data skip this.
+    ///
+    /// # Errors
+    /// [`DataDirError::SecondCluster`] after [`mark_second_cluster`], and [`DataDirError::Io`].
+    pub fn check_may_serve(&self) -> Result<(), DataDirError> {
+        match read_note(&self.path.join(SECOND_CLUSTER))? {
+            Some(reason) => Err(DataDirError::SecondCluster { path: self.path.clone(), reason }),
+            None => Ok(()),
+        }
     }
 
     /// Whose the directory is.
@@ -307,6 +356,40 @@ impl DataDir {
     }
 }
 
+/// Makes builds below feature level `level` refuse the directory at `path`, durably. Never lowers the format.
+///
+/// The caller must hold the [`DataDir`], and must call this before it stores data of that level.
+///
+/// # Errors
+/// When the identity cannot be read or written.
+pub fn raise_format(path: &Path, level: u32) -> Result<(), DataDirError> {
+    let missing = || DataDirError::NotADataDir { path: path.to_path_buf(), reason: "it has no file `IDENTITY`" };
+    let (identity, format) = (inspect(path)?.ok_or_else(missing)?, format_of(level));
+    if format > identity.format { store_identity(path, &Identity { format, ..identity }) } else { Ok(()) }
+}
+
+/// Builds up to level 8 only open format 1, so a higher format would lock them out of their own data.
+fn format_of(level: u32) -> u32 {
+    if level < u32::from(codec::LEVEL_9) { IDENTITY_FORMAT } else { level }
+}
+
+/// Makes [`DataDir::check_may_serve`] fail with `reason` from now on.
+///
+/// # Errors
+/// [`DataDirError::Io`].
+pub fn mark_second_cluster(path: &Path, reason: &str) -> Result<(), DataDirError> {
+    write_note(&path.join(SECOND_CLUSTER), reason)
+}
+
+fn write_note(file: &Path, text: &str) -> Result<(), DataDirError> {
+    files::write_atomic(file, format!("{text}\n").as_bytes()).map_err(|error| io_error("write", file, error))
+}
+
+fn read_note(file: &Path) -> Result<Option<String>, DataDirError> {
+    let content = files::read_optional(file).map_err(|error| io_error("read", file, error))?;
+    Ok(content.map(|content| String::from_utf8_lossy(&content).trim().to_owned()))
+}
+
 /// What an interrupted creation leaves, and what a new file system has.
 const HARMLESS: [&str; 3] = ["LOCK", "IDENTITY.tmp", "lost+found"];
 
@@ -338,7 +421,7 @@ fn parse(path: &Path, file: &Path, content: &[u8]) -> Result<Identity, DataDirEr
         reason: error.to_string(),
     };
     let Format { format } = serde_json::from_slice(content).map_err(damaged)?;
-    if format > IDENTITY_FORMAT {
+    if format > codec::features() {
         return Err(DataDirError::NewerFormat { path: path.to_path_buf(), found: format });
     }
     serde_json::from_slice(content).map_err(damaged)
@@ -374,18 +457,22 @@ fn create_dir(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(MODE))
 }
 
-fn write_identity(path: &Path, expected: &Expected) -> Result<Identity, DataDirError> {
+fn write_identity(path: &Path, expected: &Expected, format: u32) -> Result<Identity, DataDirError> {
     let identity = Identity {
-        format: IDENTITY_FORMAT,
+        format,
         cluster_id: expected.cluster.clone().unwrap_or_else(|| expected.cluster_id_if_new.clone()),
         node_id: expected.node.unwrap_or(expected.node_id_if_new),
         store_uuid: expected.store_uuid_if_new.clone(),
         partitions: expected.partitions,
     };
-    let file = path.join("IDENTITY");
-    let content = serde_json::to_vec_pretty(&identity).expect("strings and numbers are valid JSON");
-    files::write_atomic(&file, &content).map_err(|error| io_error("write", &file, error))?;
+    store_identity(path, &identity)?;
     Ok(identity)
+}
+
+fn store_identity(path: &Path, identity: &Identity) -> Result<(), DataDirError> {
+    let file = path.join("IDENTITY");
+    let content = serde_json::to_vec_pretty(identity).expect("strings and numbers are valid JSON");
+    files::write_atomic(&file, &content).map_err(|error| io_error("write", &file, error))
 }
 
 fn io_error(action: &'static str, path: &Path, source: io::Error) -> DataDirError {

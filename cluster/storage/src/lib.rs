@@ -34,11 +34,13 @@ mod row;
 mod watermark;
 
 mod data_dir;
+mod format_guard;
 
-pub use data_dir::{DataDir, DataDirError, Expected, IDENTITY_FORMAT, Identity};
+pub use data_dir::{DataDir, DataDirError, Expected, IDENTITY_FORMAT, Identity, mark_second_cluster, raise_format};
 pub use error::StorageError;
 pub use fjall_log::{FjallLog, FjallLogSettings};
 pub use fjall_state::{FjallState, FjallStateSettings};
+pub use format_guard::FormatGuard;
 pub use log::{
     EntryKind, GENERATIONS, HardState, LogBatch, LogEntry, LogPosition, LogReset, LogStore, LogWrite, Owner,
     PARTITIONS_MAX, RecoveredLog, STRETCH_BYTES, Stretch,

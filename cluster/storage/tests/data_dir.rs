@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path};
 
-use abide_storage::{DataDir, DataDirError, Expected, IDENTITY_FORMAT};
+use abide_storage::{DataDir, DataDirError, Expected};
 
 fn expected() -> Expected {
     Expected {
@@ -102,7 +102,7 @@ fn what_is_no_data_directory_is_refused() {
 
 #[test]
 fn an_identity_that_cannot_be_read_is_refused() {
-    let newer = format!(r#"{{"format":{},"shape":"unknown"}}"#, IDENTITY_FORMAT + 1);
+    let newer = format!(r#"{{"format":{},"shape":"unknown"}}"#, abide_model::codec::features() + 1);
     for (content, code) in [(newer.as_str(), "DD004"), ("", "DD008"), (r#"{"format":1}"#, "DD008")] {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("IDENTITY"), content).unwrap();

@@ -3,6 +3,7 @@
 //! Any node answers, with what it knows: the tables of its own replica of meta, and what the others last told it. Orders
 //! go to whoever leads meta, or the partition. A node that has just joined may know less than the others.
 
+mod backups;
 mod hashes;
 mod leaders;
 mod nodes;
@@ -98,6 +99,7 @@ async fn all<H: ClusterControl>(State(control): Shared<H>) -> Response {
         settings: settings::values(&picture.wanted),
         nodes: render::nodes(&picture),
         partitions: render::partitions(&picture),
+        backups: Some(backups::summary(&picture)),
         problems: problems::find(&picture),
     })
 }

@@ -28,6 +28,26 @@ pub struct Cluster {
     pub partitions: Vec<Partition>,
     /// What is wrong, the worst first.
     pub problems: Vec<Problem>,
+    /// The state of the backups. Older nodes leave it out.
+    pub backups: Option<Backups>,
+}
+
+/// The state of the backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Backups {
+    /// The live nodes that have `snapshot.to` set.
+    pub saving_nodes: Vec<String>,
+    /// The time of the newest cut that the store has for every partition. A restore returns to this time.
+    pub consistent_at: Option<Time>,
+}
+
+impl Backups {
+    /// Creates the document.
+    #[must_use]
+    pub fn new(saving_nodes: Vec<String>, consistent_at: Option<Time>) -> Self {
+        Self { saving_nodes, consistent_at }
+    }
 }
 
 /// Something to know.

@@ -122,9 +122,13 @@ pub struct SnapshotFault {
 pub struct VerifyBody {
     /// The snapshot.
     pub id: String,
-    /// Whether all of it is read.
-    #[serde(default)]
+    /// Whether to read every part. With `false`, only their presence and sizes are checked.
+    #[serde(default = "deep_by_default")]
     pub deep: bool,
+}
+
+fn deep_by_default() -> bool {
+    true
 }
 
 /// What a check found.

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use abide_api::{Time, span};
 use abide_model::codec;
-use abide_model::id::Millis;
+use abide_model::id::{Millis, PartitionId};
 use abide_restore::{Gap, PassedOver, Report, RestoreOrder, Restored, open_cluster, restore};
 use abide_snapshot::Location;
 use serde_json::{Value, json};
@@ -38,6 +38,10 @@ pub(crate) struct Args {
     /// messages between partitions.
     #[arg(long)]
     newest_of_each: bool,
+    /// Start this partition empty, for example `p3`, because none of its snapshots can be read. Its objects, invocations and
+    /// schedules are lost. May be repeated.
+    #[arg(long, value_name = "P", value_delimiter = ',')]
+    without_partition: Vec<PartitionId>,
     /// Keep the id of the cluster. Only when no node of the old one will ever start again: it would be taken for one of the
     /// new.
     #[arg(long)]
@@ -72,6 +76,7 @@ pub(crate) fn run(context: &Context, args: &Args) -> Result<(), CliError> {
             cluster_id: if args.keep_cluster_id { old } else { format!("cl_{:032x}", random()?) },
             store_uuid: format!("{:032x}", random()?),
             features: codec::features(),
+            without: args.without_partition.iter().copied().collect(),
         };
         Ok(restore(&repository, &order).await?)
     })?;
@@ -110,6 +115,7 @@ fn render(report: &Report, now: Millis) -> Value {
         "from_cluster_id": report.from,
         "cluster_id": report.cluster_id,
         "partitions": report.partitions.iter().map(partition).collect::<Vec<_>>(),
+        "left_out": report.left_out.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "oldest": date(Time(first)),
         "newest": date(Time(last)),
         "span_ms": last.0 - first.0,
@@ -152,9 +158,13 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     line(String::new());
     let (first, last) = report.span();
     line(format!("Lost is what came after {} ({} ago).", date(Time(first)), age(first)));
+    for partition in &report.left_out {
+        let text = format!("{partition} starts empty: its objects, invocations and schedules are lost.");
+        line(style.paint(Tone::Bad, &text));
+    }
     let apart = Duration::from_millis(last.0 - first.0);
     if report.cut.is_some() {
-        line("All partitions are of one moment.".into());
+        line("All restored partitions are of one moment.".into());
     } else if apart > APART {
         let text = format!(
             "The partitions are of different moments: the newest is of {} ({} later).",
@@ -196,7 +206,7 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     line(format!(
         "Start a node with --data {} --partitions {}; others join it with --join.",
         args.data.display(),
-        report.partitions.len()
+        report.partitions.len() + report.left_out.len()
     ));
     out
 }
@@ -206,7 +216,6 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use abide_model::id::PartitionId;
     use abide_snapshot::SnapshotId;
 
     fn restored(partition: u32, created_at: u64) -> Restored {
@@ -227,6 +236,7 @@ mod tests {
             cluster_id: "c2".into(),
             cut: None,
             partitions: vec![restored(0, 1_700_000_000_000), restored(1, 1_700_000_060_000)],
+            left_out: vec![PartitionId(2)],
             gaps,
             settings: 2,
             passed: Vec::new(),
@@ -242,6 +252,7 @@ mod tests {
             cluster: None,
             as_of: None,
             newest_of_each: false,
+            without_partition: Vec::new(),
             keep_cluster_id: false,
         };
         let gap = Gap { from: PartitionId(0), to: PartitionId(1), lost: 2, unknown: 0 };
@@ -252,7 +263,8 @@ mod tests {
             "different moments: the newest is of 2023-11-14T22:14:20.000Z (1m later).",
             "2 messages from p0 to p1 are lost",
             "2 settings of the cluster were carried over.",
-            "--data d --partitions 2; others join",
+            "p2 starts empty",
+            "--data d --partitions 3; others join",
         ] {
             assert!(text.contains(part), "{part}\nis missing in\n{text}");
         }

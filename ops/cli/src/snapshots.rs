@@ -39,13 +39,12 @@ pub(crate) enum Online {
         #[arg(long, default_value_t = 3, value_name = "N")]
         limit: u32,
     },
-    /// Check one: that all of it is there, and with --deep that all of it is what it was.
+    /// Read a snapshot and check it for damage.
     Verify {
         /// Which one, as `list` shows it.
         id: SnapshotId,
-        /// Read all of it.
-        #[arg(long)]
-        deep: bool,
+        #[command(flatten)]
+        depth: VerifyDepth,
     },
 }
 
@@ -72,18 +71,34 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 3, value_name = "N")]
         limit: u32,
     },
-    /// Check one: that all of it is there, and with --deep that all of it is what it was.
+    /// Read a snapshot and check it for damage.
     Verify {
         /// Which one, as `list` shows it.
         id: SnapshotId,
-        /// Read all of it.
-        #[arg(long)]
-        deep: bool,
+        #[command(flatten)]
+        depth: VerifyDepth,
         #[command(flatten)]
         place: Place,
     },
     /// Make a data folder of it. The same as `abide cluster restore`.
     Restore(restore::Args),
+}
+
+/// How much of a snapshot `verify` reads.
+#[derive(Args)]
+pub(crate) struct VerifyDepth {
+    /// Read every part. This is the default.
+    #[arg(long, conflicts_with = "quick")]
+    deep: bool,
+    /// Only check that every part exists and has the right size.
+    #[arg(long)]
+    quick: bool,
+}
+
+impl VerifyDepth {
+    fn is_deep(&self) -> bool {
+        self.deep || !self.quick
+    }
 }
 
 /// Where snapshots are, when no node is to be asked.
@@ -117,10 +132,10 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
             })?;
             context.output.result(&document, |style| list(&document, style))
         }
-        Command::Verify { id, deep, place: Place { from: None, .. } } => online(context, Online::Verify { id, deep }),
-        Command::Verify { id, deep, place: Place { from: Some(from), cluster } } => {
+        Command::Verify { id, depth, place: Place { from: None, .. } } => online(context, Online::Verify { id, depth }),
+        Command::Verify { id, depth, place: Place { from: Some(from), cluster } } => {
             let document = wait_for(async {
-                verify_offline(&open_cluster(open(&from).await?, cluster.as_deref()).await?, id, deep).await
+                verify_offline(&open_cluster(open(&from).await?, cluster.as_deref()).await?, id, depth.is_deep()).await
             })?;
             verified(context, &document, &document)
         }
@@ -145,9 +160,10 @@ pub(crate) fn online(context: &Context, command: Online) -> Result<(), CliError>
             let snapshots = patient.get(&path().with("partition", partition).with("limit", Some(limit)))?;
             context.output.result(&snapshots, |style| list(&snapshots, style))
         }
-        Online::Verify { id, deep } => {
+        Online::Verify { id, depth } => {
             let path = Path::of(["cluster", "snapshots", "verify"]);
-            let checked = patient.ask_with(&Method::POST, &path, &VerifyBody { id: id.to_string(), deep })?;
+            let checked =
+                patient.ask_with(&Method::POST, &path, &VerifyBody { id: id.to_string(), deep: depth.is_deep() })?;
             verified(context, &checked, &checked)
         }
     }
@@ -229,6 +245,9 @@ async fn verify_offline(repository: &Repository, id: SnapshotId, deep: bool) -> 
 fn verified(context: &Context, document: &impl Serialize, checked: &Verified) -> Result<(), CliError> {
     context.output.result(document, |style| {
         let id = clean(&checked.id);
+        if checked.sound && !checked.deep {
+            return format!("{id} has all its parts; their content was not read\n");
+        }
         if checked.sound {
             return format!("{id} is {}\n", style.paint(Tone::Good, "sound"));
         }

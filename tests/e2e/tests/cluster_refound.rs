@@ -1,6 +1,6 @@
 //! Nodes with empty folders: when they found a cluster, and when they must not, since there is one with their objects.
 
-use e2e::cluster::Plan;
+use e2e::cluster::{EXIT_REMOVED, Plan};
 use e2e::{Cluster, Program, wait};
 use serde_json::Value;
 
@@ -45,7 +45,7 @@ async fn a_founder_with_an_empty_folder_joins_the_cluster_that_knows_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_cluster_in_the_place_of_a_node_is_reported_by_both() {
+async fn wiped_founder_called_by_its_first_cluster_refuses_from_then_on() {
     let mut cluster = Cluster::start(REGISTER, 3).await;
     assert_eq!(deposit(&cluster, 0).await, 1);
     for place in 0..3 {
@@ -55,12 +55,26 @@ async fn a_second_cluster_in_the_place_of_a_node_is_reported_by_both() {
     // Nobody is there who could tell it of the cluster.
     cluster.restart(0);
     cluster.restart_at_once(&[1, 2]);
+    let ended = cluster.ended(0);
+    assert_eq!(ended.code, Some(EXIT_REMOVED), "{ended:?}");
+    assert!(ended.stderr.contains("holds a second cluster"), "{ended:?}");
+    assert_eq!(deposit(&cluster, 1).await, 2);
+    // The folder stays refused while no other node runs.
+    cluster.kill(1);
+    cluster.kill(2);
+    let ended = cluster.run(0);
+    assert!(ended.code == Some(1) && ended.stderr.contains("DD010"), "{ended:?}");
+    // A folder that was not founded at this address, such as a restored one, keeps serving. Both sides report the conflict.
+    for file in ["SECOND-CLUSTER", "FOUNDED-AT"] {
+        std::fs::remove_file(cluster.node(0).data().join(file)).unwrap();
+    }
+    cluster.restart(0);
+    cluster.restart_at_once(&[1, 2]);
     until_told(&cluster, 0, "takes n1 for n1 of that cluster").await;
     for place in [1, 2] {
         until_told(&cluster, place, "a node of another cluster answers at").await;
     }
-    assert_ne!(cluster_of(&cluster, 0).await, cluster_of(&cluster, 1).await);
-    assert_eq!(deposit(&cluster, 1).await, 2);
+    assert_eq!((deposit(&cluster, 0).await, deposit(&cluster, 1).await), (1, 3));
     cluster.end();
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use e2e::load::{Load, Mix};
 use e2e::random::Random;
-use e2e::{Cluster, verdict};
+use e2e::{Cluster, Program, verdict};
 
 async fn features(cluster: &Cluster) -> u64 {
     let told: serde_json::Value = cluster.node(0).admin.get("/cluster").ok().await;
@@ -25,6 +25,8 @@ async fn nodes_are_upgraded_one_by_one() {
         cluster.wait_healthy().await;
         if place < 2 {
             assert_eq!(features(&cluster).await, before, "an old build is still there");
+            let identity = abide_storage::DataDir::look(&cluster.node(place).data());
+            assert!(identity.is_ok(), "the old build can still open the folder: {identity:?}");
         }
     }
     let until = Instant::now() + Duration::from_secs(20);
@@ -37,5 +39,27 @@ async fn nodes_are_upgraded_one_by_one() {
     let (history, verdict) = verdict::conclude(load, &cluster.node(0).ingress, &cluster.ledger()).await;
     e2e::report(&format!("cluster_upgrade: {}; {:#?}", verdict.summary(), history.failures_by_kind()));
     assert!(verdict.is_good(), "{}", verdict.summary());
+    for place in 0..3 {
+        assert_eq!(abide_storage::DataDir::look(&cluster.node(place).data()).unwrap_err().code(), "DD004");
+    }
     cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn single_node_rolled_back_refuses_to_serve() {
+    let mut program = Program::new(env!("CARGO_BIN_EXE_e2e-register-next"));
+    let process = program.start();
+    assert_eq!(process.ingress.json("/Account/gold/deposit", 100).ok::<i64>().await, 100);
+    process.stop();
+    program.set_exe(env!("CARGO_BIN_EXE_e2e-register"));
+    let ended = program.run();
+    assert!(ended.code == Some(1) && ended.stderr.contains("DD004"), "{ended:?}");
+
+    // The cluster's feature level stops the node even if the format does not.
+    let file = program.data().join("IDENTITY");
+    let mut identity: serde_json::Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    identity["format"] = 1.into();
+    std::fs::write(file, identity.to_string()).unwrap();
+    let ended = program.run();
+    assert!(ended.code == Some(1) && ended.stderr.contains("AB0481"), "{ended:?}");
 }

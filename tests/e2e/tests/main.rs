@@ -38,6 +38,7 @@ mod order;
 mod prometheus;
 mod purge;
 mod refusals;
+mod released_folders;
 mod schedules;
 mod security;
 mod service_protocol;

@@ -340,7 +340,7 @@ async fn damage_is_passed_over_and_nothing_is_stuck_behind_what_is_lost() {
     let (p0, p1) = (newest(one), newest(other));
     let manifest = objects(&saved, other, "snapshots").into_iter().find(|path| path.ends_with(&p1)).unwrap();
     flip(&manifest);
-    let (code, document, _) = offline(&["snapshot", "verify", &p0, "--from", &place]);
+    let (code, document, _) = offline(&["snapshot", "verify", &p0, "--quick", "--from", &place]);
     assert_eq!((code, &document["sound"]), (0, &json!(true)), "it is all there: {document}");
     let (code, document, _) = offline(&["snapshot", "verify", &p0, "--deep", "--from", &place]);
     assert_eq!((code, &document["faults"][0]["code"]), (1, &json!("SN011")), "{document}");
@@ -485,4 +485,101 @@ async fn three_nodes_under_load_are_restored_to_the_last_coin_as_one_that_grows(
         assert_eq!(transfer(&joined.ingress, number, number + 1, 1).await, 200);
     }
     wait_sum(&process.ingress, OPENING * ACCOUNTS as i64).await;
+}
+
+async fn until_metric(process: &Process, name: &str, is_reached: impl Fn(f64) -> bool) {
+    wait::until(name, || async {
+        let value = metric(process, name).await;
+        if is_reached(value) { Ok(()) } else { Err(value) }
+    })
+    .await;
+}
+
+async fn until_cluster(process: &Process, what: &str, is_reached: impl Fn(&abide_api::Cluster) -> bool) {
+    wait::until(what, || async {
+        let cluster: abide_api::Cluster = process.admin.get("/cluster").ok().await;
+        if is_reached(&cluster) { Ok(()) } else { Err((cluster.problems, cluster.backups)) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_without_snapshot_location_is_reported_with_its_partitions() {
+    let folder = tempfile::tempdir().unwrap();
+    let founder = Program::new(VAULT);
+    let leader = founder.start();
+    // The second of two nodes has no vote, so the node without a location leads everything.
+    let joiner = vault(&folder.path().display().to_string()).env("ABIDE_JOIN", leader.peer.clone());
+    let follower = joiner.start();
+    for process in [&leader, &follower] {
+        for text in ["n1: `snapshot.to` is not set", "p0, p1, p2, p3, p4, p5, p6, p7, meta: no snapshot"] {
+            until_cluster(process, text, |cluster| cluster.problems.iter().any(|it| it.text.starts_with(text))).await;
+        }
+        until_metric(process, "abide_snapshot_age_seconds{partition=\"p0\"}", |age| age > 1.0).await;
+        until_metric(process, "abide_snapshot_cut_age_seconds", |age| age > 1.0).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_snapshot_running_node_finds_and_replaces_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = vault(&place);
+    let process = program.start();
+    open_accounts(&process.ingress).await;
+    Cli::new(ABIDE, &process).ok("cluster snapshots create");
+    until_cluster(&process, "a whole cut", |cluster| cluster.backups.as_ref().unwrap().consistent_at.is_some()).await;
+    process.stop();
+    let parts = objects(folder.path(), 0, "parts");
+    parts.iter().for_each(|part| flip(part));
+    // The last check was long ago. The next regular snapshot is ten minutes away.
+    let checked = parts.first().unwrap().parent().unwrap().with_file_name("checked");
+    fs::write(&checked, "1").unwrap();
+
+    let process = program.start();
+    until_metric(&process, "abide_snapshot_damaged_total", |count| count > 0.0).await;
+    wait::until("the next check passes", || async { fs::metadata(&checked) }).await;
+    until_metric(&process, "abide_snapshot_check_age_seconds{partition=\"p0\"}", |age| age > 0.0 && age < 3600.0).await;
+    until_cluster(&process, "no damage", |cluster| cluster.problems.iter().all(|it| !it.text.contains("damaged")))
+        .await;
+    process.kill();
+    assert_eq!(restore(&program, &place, &[])["partitions"][0]["passed_over"], json!([]));
+    assert_eq!(balances(&program.start().ingress).await, vec![OPENING; ACCOUNTS as usize]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partition_without_sound_snapshot_is_left_out_on_request() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = vault(&place);
+    let process = program.start();
+    let pass_coins_round = async |http: &Http| {
+        for number in 0..ACCOUNTS {
+            assert_eq!(transfer(http, number, number + 1, 1).await, 200);
+        }
+    };
+    open_accounts(&process.ingress).await;
+    pass_coins_round(&process.ingress).await;
+    wait_sum(&process.ingress, OPENING * ACCOUNTS as i64).await;
+    let saved = Cli::new(ABIDE, &process).ok("cluster snapshots create");
+    process.kill();
+    objects(folder.path(), 1, "parts").iter().for_each(|part| flip(part));
+    let (code, document, _) =
+        offline(&["snapshot", "verify", saved["snapshots"][1]["id"].as_str().unwrap(), "--from", &place]);
+    assert_eq!((code, &document["sound"]), (1, &json!(false)), "{document}");
+    let (_, document, _) =
+        offline(&["cluster", "restore", "--from", &place, "--data", program.path("first").to_str().unwrap()]);
+    assert!(document["error"].to_string().contains("--without-partition p1"), "{document}");
+
+    assert_eq!(restore(&program, &place, &["--without-partition", "p1"])["left_out"], json!(["p1"]));
+    let process = program.start();
+    let http = &process.ingress;
+    assert_eq!(BTreeSet::from_iter(balances(http).await), [0, OPENING].into());
+    // Messages reach and leave the empty partition.
+    for number in 0..ACCOUNTS {
+        http.json(&format!("/Account/{}/deposit", account(number)), 1).ok::<i64>().await;
+    }
+    let total = sum(http).await;
+    pass_coins_round(http).await;
+    wait_sum(http, total).await;
 }

@@ -75,7 +75,7 @@ impl Archive {
         };
         tokio::select! {
             () = work => {}
-            () = self.tell_ages() => {}
+            () = self.check_store() => {}
             // Whatever is half done there, the next node or the next start repeats.
             () = stop.requested() => {}
         }
@@ -87,7 +87,7 @@ impl Archive {
     }
 
     /// Begins a cut, in all partitions of all nodes. Should the driver be too busy to hear of it, it is due again soon.
-    fn begin_cut(&self, number: u64) {
+    pub(super) fn begin_cut(&self, number: u64) {
         self.0.driver.mail(PeerInput::Cut { number });
     }
 
@@ -167,32 +167,6 @@ impl Archive {
         }
         Ok(())
     }
-
-    /// Tells how old the newest snapshots are, beside whatever else goes on.
-    async fn tell_ages(&self) {
-        let mut since: BTreeMap<PartitionId, Instant> = BTreeMap::new();
-        loop {
-            let led = self.led();
-            since.retain(|id, _| led.contains(id));
-            let now = clock::wall().0;
-            for id in self.groups() {
-                let age = if led.contains(&id) {
-                    let since = since.entry(id).or_insert_with(Instant::now);
-                    let saved = self.0.cluster.saved(id);
-                    // What was never saved is as old as this node's leadership.
-                    saved.map_or_else(|| since.elapsed(), |saved| age(now, saved.created_at))
-                } else {
-                    Duration::ZERO
-                };
-                self.0.metrics.set_age(id, age);
-            }
-            tokio::time::sleep(INTERVAL).await;
-        }
-    }
-}
-
-fn age(now_ms: u64, created_at: Millis) -> Duration {
-    Duration::from_millis(now_ms.saturating_sub(created_at.0))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use abide_model::id::PartitionId;
 use abide_model::setting::SNAPSHOT_KEEP;
-use abide_snapshot::{Created, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta};
+use abide_snapshot::{Created, CutIndex, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta};
 use abide_storage::paged_rows;
 use tokio::time::Instant;
 
@@ -48,6 +48,7 @@ impl Archive {
     /// has not go on waiting.
     pub(super) async fn upload_waiting(&self, keeper: &mut KeeperState) -> Option<bool> {
         let (mut down, mut failed, mut any) = (None::<String>, Vec::new(), false);
+        let mut advanced = Vec::new();
         while let Some(state) = self.0.unsaved.take() {
             any = true;
             let partition = state.partition;
@@ -55,7 +56,14 @@ impl Archive {
                 Some(reason) => Err(NotSaved::StoreDown(reason.clone())),
                 None => self.make(&state).await,
             };
-            let outcome = made.unwrap_or_else(|error| {
+            if made.as_ref().is_ok_and(|created| created.pointer == PointerMove::Moved) {
+                // Uploads that are slower than the cuts never leave this loop, so collect when a partition comes round again.
+                if advanced.contains(&partition) {
+                    self.collect_all(std::mem::take(&mut advanced)).await;
+                }
+                advanced.push(partition);
+            }
+            let outcome = made.map(|created| self.outcome(&created)).unwrap_or_else(|error| {
                 if let NotSaved::Snapshot(error) = &error
                     && error.is_retryable()
                 {
@@ -73,6 +81,7 @@ impl Archive {
         for state in failed {
             self.0.unsaved.put_back(state);
         }
+        self.collect_all(advanced).await;
         any.then_some(all_saved)
     }
 
@@ -90,8 +99,8 @@ impl Archive {
         is_overtaken
     }
 
-    /// Sends one, and removes what it makes superfluous.
-    async fn make(&self, exported: &Arc<Exported>) -> Result<SavedPartition, NotSaved> {
+    /// Uploads one state.
+    async fn make(&self, exported: &Arc<Exported>) -> Result<Created, NotSaved> {
         let started = Instant::now();
         let repository = self.repository().await?;
         let partition = exported.partition;
@@ -105,10 +114,7 @@ impl Archive {
         self.0.cluster.note_saved(partition, Saved { index: meta.index, created_at: meta.created_at, bytes });
         self.0.metrics.made(started.elapsed(), &created);
         tracing::info!(snapshot = %created.id, bytes, uploaded = created.uploaded_bytes, "a snapshot is made");
-        if created.pointer == PointerMove::Moved {
-            self.collect(repository, partition).await;
-        }
-        Ok(self.outcome(&created))
+        Ok(created)
     }
 
     fn meta(&self, exported: &Exported) -> SnapshotMeta {
@@ -128,11 +134,23 @@ impl Archive {
         }
     }
 
-    /// What is too much in the store. It does no harm there: a failure is for the next time.
-    async fn collect(&self, repository: &Repository, partition: PartitionId) {
+    /// Removes the old snapshots of `partitions`. The next round retries after a failure.
+    async fn collect_all(&self, partitions: Vec<PartitionId>) {
+        let Some(repository) = self.0.repository.get().filter(|_| !partitions.is_empty()) else { return };
+        match repository.cuts().await {
+            Ok(cuts) => {
+                for partition in partitions {
+                    self.collect(repository, &cuts, partition).await;
+                }
+            }
+            Err(error) => tracing::warn!(code = error.code(), %error, "old snapshots were not removed"),
+        }
+    }
+
+    async fn collect(&self, repository: &Repository, cuts: &CutIndex, partition: PartitionId) {
         let keep = self.0.cluster.wanted().number(&SNAPSHOT_KEEP);
         let keep = usize::try_from(keep).unwrap_or(usize::MAX);
-        match repository.collect(partition, keep, GRACE, clock::wall().0).await {
+        match repository.collect_with(cuts, partition, keep, GRACE, clock::wall().0).await {
             Ok(collected) => {
                 self.0.metrics.removed(collected.removed.len());
                 if !collected.damaged.is_empty() {

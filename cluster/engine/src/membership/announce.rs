@@ -6,10 +6,12 @@ use std::time::Duration;
 use abide_model::codec;
 use abide_model::command::{AnnounceNode, MetaAction, NodeInfo};
 use abide_model::effect::Answer;
+use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::NodeId;
 use abide_peer::{AskError, NotSent, Peers, Refusal};
 use futures_util::future::join_all;
 
+use super::fitness::{too_old, until_too_old};
 use super::join::{JoinError, PAUSE, meta, resolve};
 use crate::cluster::Cluster;
 use crate::cluster::wire::{Addresses, Ask, NodeAddress, Request, Told};
@@ -52,24 +54,36 @@ fn are_strangers(met: &[Met]) -> bool {
     others.peek().is_some() && others.all(|met| *met == Met::Stranger)
 }
 
-/// Says where this node is, until the meta group has taken note of it.
-pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: NodeId, info: NodeInfo) {
-    let own = info.address.clone();
+/// Announces this node's address and build until the meta group has stored them. Returns only when the build turns out to be too
+/// old for the cluster, then or later. The node must stop in that case.
+pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: NodeId, info: NodeInfo) -> JoinError {
+    let (own, cluster) = (info.address.clone(), engine.cluster().clone());
+    let refused = async move {
+        tokio::select! {
+            refused = tell_meta(&engine, node, info) => refused,
+            () = tell_others(&engine, &peers, &join, &own) => None,
+        }
+    };
     tokio::select! {
-        () = tell_meta(&engine, node, info) => {}
-        () = tell_others(&engine, &peers, &join, &own) => {}
+        Some(error) = refused => error,
+        error = until_too_old(&cluster) => error,
     }
 }
 
-pub(crate) async fn tell_meta(engine: &Engine, node: NodeId, info: NodeInfo) {
+/// Returns the refusal if the meta group finds this build too old.
+pub(crate) async fn tell_meta(engine: &Engine, node: NodeId, info: NodeInfo) -> Option<JoinError> {
+    let code = BUILD_TOO_OLD.to_string();
     loop {
         let order = AnnounceNode { node: node.0, info: Some(info.clone()) };
         match meta(engine, MetaAction::Announce(order)).await {
+            Ok(Answer::Refused(failure)) if failure.metadata.iter().any(|fact| fact.value == code) => {
+                return Some(too_old(&failure.message));
+            }
             Ok(Answer::Refused(failure)) => {
                 tracing::error!(reason = failure.message, "the cluster does not know this node");
-                return;
+                return None;
             }
-            Ok(_) => return,
+            Ok(_) => return None,
             Err(error) => tracing::debug!(%error, "the node is not announced yet"),
         }
         tokio::time::sleep(PAUSE).await;

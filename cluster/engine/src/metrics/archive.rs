@@ -16,14 +16,48 @@ pub struct ArchiveMetrics {
     uploaded: Counter,
     reused: Counter,
     removed: Counter,
-    ages: BTreeMap<PartitionId, Gauge>,
+    damaged: Counter,
+    check_ages: BTreeMap<PartitionId, Gauge>,
+}
+
+/// Gauges that every node exports, even if it saves no snapshots itself.
+pub struct BackupAges {
+    snapshots: BTreeMap<PartitionId, Gauge>,
+    whole_cut: Gauge,
+}
+
+impl BackupAges {
+    /// Registers the gauges for all partitions and for meta.
+    #[must_use]
+    pub fn new(partitions: u32) -> Self {
+        Self {
+            snapshots: per_group("abide_snapshot_age_seconds", partitions),
+            whole_cut: gauge!("abide_snapshot_cut_age_seconds"),
+        }
+    }
+
+    /// Sets the age of the partition's newest snapshot.
+    pub fn set_snapshot(&self, partition: PartitionId, age: Duration) {
+        if let Some(gauge) = self.snapshots.get(&partition) {
+            gauge.set(age.as_secs_f64());
+        }
+    }
+
+    /// Sets the age of the newest cut that every partition has.
+    pub fn set_whole_cut(&self, age: Duration) {
+        self.whole_cut.set(age.as_secs_f64());
+    }
+}
+
+fn per_group(name: &'static str, partitions: u32) -> BTreeMap<PartitionId, Gauge> {
+    let groups = (0..partitions).map(PartitionId).chain([PartitionId::META]);
+    groups.map(|id| (id, gauge!(name, "partition" => id.to_string()))).collect()
 }
 
 impl ArchiveMetrics {
     /// Handles for partitions `p0` to `p<partitions - 1>`, and for meta.
     #[must_use]
     pub fn new(partitions: u32) -> Self {
-        let age = |id: PartitionId| (id, gauge!("abide_snapshot_age_seconds", "partition" => id.to_string()));
         Self {
             made: counter!("abide_snapshots_total"),
             failures: counter!("abide_snapshot_failures_total"),
@@ -32,7 +66,8 @@ impl ArchiveMetrics {
             uploaded: counter!("abide_snapshot_parts_total", "how" => "uploaded"),
             reused: counter!("abide_snapshot_parts_total", "how" => "reused"),
             removed: counter!("abide_snapshots_removed_total"),
-            ages: (0..partitions).map(PartitionId).chain([PartitionId::META]).map(age).collect(),
+            damaged: counter!("abide_snapshot_damaged_total"),
+            check_ages: per_group("abide_snapshot_check_age_seconds", partitions),
         }
     }
 
@@ -55,9 +90,14 @@ impl ArchiveMetrics {
         self.removed.increment(count as u64);
     }
 
-    /// How old the newest one of a partition is that this node leads; nothing for others.
-    pub fn set_age(&self, partition: PartitionId, age: Duration) {
-        if let Some(gauge) = self.ages.get(&partition) {
+    /// Counts parts and manifests that failed a full check.
+    pub fn damaged(&self, count: usize) {
+        self.damaged.increment(count as u64);
+    }
+
+    /// Sets the time since the partition last passed a full check.
+    pub fn set_check_age(&self, partition: PartitionId, age: Duration) {
+        if let Some(gauge) = self.check_ages.get(&partition) {
             gauge.set(age.as_secs_f64());
         }
     }

@@ -137,7 +137,10 @@ const NODE: &[MetricDoc] = &[
     doc("abide_attempts_lent_total", Counter, &[], "attempts", "Attempts of flows that this node, as leader, had another node run, because that one has their code."),
     doc("abide_attempts_borrowed", Gauge, &[], "attempts", "Attempts that run here for other leaders."),
 
-    doc("abide_snapshot_age_seconds", Gauge, PARTITION, "seconds", "Age of the newest snapshot of a partition that this node leads, or how long it leads it without there being one; 0 for what it does not lead. Alarm: more than three intervals."),
+    doc("abide_snapshot_age_seconds", Gauge, PARTITION, "seconds", "Age of the newest snapshot of a partition, or how long this node has waited for the first one. Every node reports every partition once any node saves. Alarm: more than three intervals, or absent."),
+    doc("abide_snapshot_cut_age_seconds", Gauge, &[], "seconds", "Age of the newest cut that the store has for every partition, which is the work that a restore would lose. Alarm: more than three intervals."),
+    doc("abide_snapshot_check_age_seconds", Gauge, PARTITION, "seconds", "Time since the snapshot of a partition was last read back in full without damage; 0 if this node does not lead it. Alarm: more than 72 intervals or two days."),
+    doc("abide_snapshot_damaged_total", Counter, &[], "objects", "Parts and manifests that failed a full check. Alarm: any increase."),
     doc("abide_snapshots_total", Counter, &[], "snapshots", "Snapshots made, each verified after its upload."),
     doc("abide_snapshot_failures_total", Counter, &[], "attempts", "Snapshots that were not made, and attempts to read the store that failed."),
     doc("abide_snapshot_seconds", Histogram, &[], "seconds", "Time of one snapshot, from the state in hand to the moved pointer."),

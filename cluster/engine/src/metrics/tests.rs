@@ -66,7 +66,7 @@ fn handles_and_inventory_agree() {
     let archive = ArchiveMetrics::new(2);
     archive.failed();
     archive.removed(1);
-    archive.set_age(PartitionId(1), Duration::from_secs(3));
+    BackupAges::new(2).set_snapshot(PartitionId(1), Duration::from_secs(3));
 
     let page = render(handle);
     let mut kinds = BTreeMap::new();

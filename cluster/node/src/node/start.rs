@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use abide_engine::archive::{Archive, Place};
+use abide_engine::archive::{self, Archive, Place};
 use abide_engine::cluster;
 use abide_engine::cluster::Cluster;
 use abide_engine::cluster::wire::{Join, Joined};
@@ -29,6 +29,7 @@ use abide_engine::health::{Health, Phase};
 use abide_engine::membership::PeerService;
 use abide_engine::membership::announce::{announce, check_cluster};
 use abide_engine::membership::controller;
+use abide_engine::membership::fitness::{check_features, level_bound};
 use abide_engine::membership::join;
 use abide_engine::membership::join::{Callers, LISTEN_TIME, Seeker};
 use abide_engine::request::Retention;
@@ -45,11 +46,11 @@ use abide_peer::{PeerSettings, Peers, ProtocolRange, TlsFiles, TlsMode, TlsSetti
 use abide_remote::{Caller, Identity as DeploymentIdentity};
 use abide_sdk::Registry;
 use abide_storage::{
-    DataDir, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, Identity, next_start,
+    DataDir, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, FormatGuard, Identity, next_start,
 };
 use tokio::runtime::Runtime;
 
-use super::{EXIT_FATAL, Node, StartError};
+use super::{EXIT_FATAL, Node, StartError, second_cluster};
 use crate::ingress::{self, Ingress};
 use crate::listener::{Listener, Reserved};
 use crate::operators;
@@ -153,6 +154,8 @@ struct Member {
     info: NodeInfo,
     /// The folder is from an earlier start.
     is_known: bool,
+    /// The node founded its cluster from an empty folder, at its current address.
+    founded_here: bool,
     /// What the cluster said when the node joined just now.
     joined: Option<Joined>,
     peers: Peers,
@@ -173,6 +176,7 @@ fn identify(start: &Start<'_>, at_peer: TcpListener, addresses: &Addresses) -> R
     let (opened, start) = match &known {
         Some(_) => {
             let data = open_data(config, None, &store_uuid)?;
+            data.check_may_serve()?;
             let start = data.begin_start(clock)?;
             (Some(data), start)
         }
@@ -199,6 +203,9 @@ fn identify(start: &Start<'_>, at_peer: TcpListener, addresses: &Addresses) -> R
         Some(data) => data,
         None => {
             let data = open_data(config, joined.as_ref(), &info.store_uuid)?;
+            if joined.is_none() {
+                data.record_founding(&info.address)?;
+            }
             data.begin_start(start)?;
             data
         }
@@ -209,7 +216,8 @@ fn identify(start: &Start<'_>, at_peer: TcpListener, addresses: &Addresses) -> R
     peers.set_cluster(identity.cluster_id.clone());
     peers.set_node(node.0);
     let is_known = known.is_some();
-    Ok((Member { identity, node, start, info, is_known, joined, peers, service, transport }, data))
+    let founded_here = data.founded_at()?.is_some_and(|address| address == info.address);
+    Ok((Member { identity, node, start, info, is_known, founded_here, joined, peers, service, transport }, data))
 }
 
 /// What runs handlers, and what is known and kept.
@@ -233,6 +241,8 @@ fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Re
     let partitions = identity.partitions;
     let cluster = Cluster::new(*node);
     cluster.set_own_address(&member.info.address, member.peers.boot_id());
+    let known = cluster.clone();
+    let log = FormatGuard::new(log, &data, move || level_bound(&known));
     let host = Host::start((*registry).clone(), driver.clone(), host_settings(config, partitions))?;
     let settings = DriverSettings {
         partitions,
@@ -263,6 +273,7 @@ fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Re
         deployments: Some(deployments.clone()),
     };
     let mut opened = Driver::open(log, &state, settings, surroundings, registry)?;
+    check_features(&cluster)?;
     step("logs");
     let (ready, is_ready) = std::sync::mpsc::channel();
     let driver_thread = spawn("abide-driver", move || {
@@ -329,7 +340,7 @@ fn serve(
     addresses: Addresses,
 ) -> Result<Node, StartError> {
     let Start { config, runtimes, health, driver, .. } = start;
-    let Member { node, info, joined, peers, transport, identity, .. } = member;
+    let Member { node, info, joined, peers, transport, identity, founded_here, .. } = member;
     let Opened { cluster, host, driver_thread, archive } = opened;
     let (runtime, peer_runtime) = (runtimes.listeners.handle(), runtimes.peers.handle());
     let stop = Stop::default();
@@ -343,8 +354,13 @@ fn serve(
         )),
         peer_runtime.spawn(controller::run(engine.clone(), Arc::new(transport.clone()), stop.clone())),
         runtime.spawn(metrics::upkeep(stop.clone())),
+        runtime.spawn(archive::export_ages(cluster.clone(), identity.partitions, stop.clone())),
     ];
-    runtime.spawn(announce(engine.clone(), peers.clone(), config.cluster.join.clone(), node, info));
+    let too_old = announce(engine.clone(), peers.clone(), config.cluster.join.clone(), node, info);
+    runtime.spawn(async move { give_up(&too_old.await.to_string(), None) });
+    if founded_here {
+        runtime.spawn(second_cluster::watch(cluster.clone(), health.clone(), config.data.clone()));
+    }
     let archive_runtime = match archive {
         Some((place, unsaved)) => {
             let archive_runtime = background("abide-archive", "the runtime of the archive")?;

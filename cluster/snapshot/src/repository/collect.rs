@@ -8,7 +8,7 @@ use std::{
 use abide_model::id::{Millis, PartitionId};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{REQUESTS_MAX, REUSE_AGE, Repository};
+use super::{CutIndex, REQUESTS_MAX, REUSE_AGE, Repository};
 use crate::{Depth, Listed, Manifest, ObjectInfo, PartHash, SnapshotError, SnapshotId, store::list_all};
 
 /// What a collection did.
@@ -31,6 +31,8 @@ impl Repository {
     /// Removes snapshots behind the newest `keep` sound ones (at least one), and then the parts that no snapshot names and
     /// that were written more than `grace` before `now_ms`, which is read from a clock like the store's.
     ///
+    /// The newest cut that every partition has is never removed, nor are the later cuts that may still become whole.
+    ///
     /// The snapshot the pointer names is never removed, and if it is not sound, nothing is. One whose index is not lower stays
     /// until it is older than [`REUSE_AGE`]: another node may have made it, and be about to move the pointer to it. The grace
     /// is for uploads under way: it must be longer than [`REUSE_AGE`] and the longest upload. A reader of a removed snapshot
@@ -43,6 +45,21 @@ impl Repository {
     /// store may fail with. What was not removed by then, the next call removes.
     pub async fn collect(
         &self,
+        partition: PartitionId,
+        keep: usize,
+        grace: Duration,
+        now_ms: u64,
+    ) -> Result<Collected, SnapshotError> {
+        self.collect_with(&self.cuts().await?, partition, keep, grace, now_ms).await
+    }
+
+    /// Like [`collect`](Self::collect), but lets several partitions share one listing of the cuts.
+    ///
+    /// # Errors
+    /// As [`collect`](Self::collect).
+    pub async fn collect_with(
+        &self,
+        cuts: &CutIndex,
         partition: PartitionId,
         keep: usize,
         grace: Duration,
@@ -65,7 +82,7 @@ impl Repository {
         collection.parts = self.list_parts(partition).await?;
         for listed in listed {
             let is_enough = collection.done.kept.len() >= keep.max(1);
-            if is_enough && pointed != Some(listed.id) && !may_be_pointed(&listed) {
+            if is_enough && pointed != Some(listed.id) && !may_be_pointed(&listed) && !cuts.needs(listed.id) {
                 collection.done.removed.push(listed.id);
             } else {
                 self.keep(listed.id, &mut collection).await?;

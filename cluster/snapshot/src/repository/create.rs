@@ -180,12 +180,14 @@ impl Repository {
         let sent = parts.map(|part| async {
             let part = part?;
             let is_there = match self.look_at_part(partition, &part.descriptor).await {
+                Ok(_) if self.damaged.contains(partition, part.descriptor.hash) => false,
                 Ok(modified_ms) => known.has(part.descriptor.hash) || modified_ms >= known.young_since_ms,
                 Err(error) if error.is_about_snapshot() => false,
                 Err(error) => return Err(error),
             };
             if !is_there {
                 self.store.put(&self.part_key(partition, part.descriptor.hash), part.bytes).await?;
+                self.damaged.remove(partition, part.descriptor.hash);
             }
             let mut upload = upload.lock().expect("nobody panics while counting");
             if is_there {

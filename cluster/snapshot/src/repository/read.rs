@@ -159,7 +159,14 @@ impl Repository {
         let repository = self.clone();
         let fetches = stream::iter(parts).map(move |part| {
             let repository = repository.clone();
-            async move { repository.fetch(partition, part).await }
+            async move {
+                let hash = part.hash;
+                let fetched = repository.fetch(partition, part).await;
+                if fetched.as_ref().is_err_and(SnapshotError::is_about_snapshot) {
+                    repository.damaged.insert(partition, hash);
+                }
+                fetched
+            }
         });
         fetches.buffered(PARTS_HELD_MAX)
     }

@@ -44,6 +44,7 @@ pub(super) fn find(picture: &Picture) -> Vec<Problem> {
     }
     found.extend(few_nodes(picture));
     found.extend(builds(picture));
+    found.extend(super::backups::problems(picture));
     found.extend(of_partitions(picture));
     found.sort_by_key(|problem| problem.severity);
     found
@@ -320,6 +321,6 @@ fn short(names: &[String]) -> String {
 }
 
 /// A time as people read it, to the second.
-fn span(time: Duration) -> String {
+pub(super) fn span(time: Duration) -> String {
     friendly(Duration::from_secs(time.as_secs()))
 }

@@ -86,7 +86,7 @@ pub(super) fn partition(picture: &Picture, partition: PartitionId) -> Partition 
 }
 
 /// The newest snapshot outside of the nodes that anybody tells of.
-fn last_snapshot(picture: &Picture, partition: PartitionId) -> Option<SavedStatus> {
+pub(super) fn last_snapshot(picture: &Picture, partition: PartitionId) -> Option<SavedStatus> {
     let told = picture.told.values().flat_map(|told| &told.status.replicas);
     let told = told.filter(|replica| replica.partition == partition.0).filter_map(|replica| replica.saved);
     told.max_by_key(|saved| saved.created_at)

@@ -1,5 +1,6 @@
 //! The pages about the cluster as clients see them, with what a node knows made up here.
 
+mod backups;
 mod changes;
 mod looks;
 

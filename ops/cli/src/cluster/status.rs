@@ -1,6 +1,6 @@
 //! The cluster on one screen.
 
-use abide_api::{Cluster, Node, NodeState, Partition, Problem, Severity};
+use abide_api::{Backups, Cluster, Node, NodeState, Partition, Problem, Severity};
 
 use super::nodes;
 use crate::text::{Style, Tone, clean, count};
@@ -19,6 +19,7 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
         ("nodes", count_nodes(&cluster.nodes)),
         ("partitions", count_partitions(&cluster.partitions)),
         ("features", format!("level {}", cluster.features)),
+        ("backup", cluster.backups.as_ref().map(|backups| backup(backups, style)).unwrap_or_default()),
         ("settings", settings.collect::<Vec<_>>().join(", ")),
     ] {
         if !value.is_empty() {
@@ -27,6 +28,14 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
     }
     out.push_str(&format!("\n{}\n{}", nodes::list(&cluster.nodes, style), problems(&cluster.problems, style)));
     out
+}
+
+fn backup(backups: &Backups, style: &Style) -> String {
+    match backups.consistent_at {
+        Some(at) => format!("all partitions as of {}", style.time(at)),
+        None if backups.saving_nodes.is_empty() => "off: `snapshot.to` is not set".to_owned(),
+        None => "no consistent set of snapshots".to_owned(),
+    }
 }
 
 /// `3 nodes, 1 not alive`.

@@ -81,6 +81,7 @@ fn the_status_is_one_screen() {
         ],
         partitions: vec![led("p0", Some("n1")), led("p1", None), led("meta", Some("n1"))],
         problems: vec![problem(Severity::Bad, "n2 is\naway"), problem(Severity::Note, "p1 waits")],
+        backups: None,
     };
     let shown = |cluster: &Cluster| status::render(cluster, "http://127.0.0.1:9070", &style());
     assert_eq!(
@@ -102,6 +103,10 @@ fn the_status_is_one_screen() {
     );
     cluster.nodes[0].slow_disk_ms = Some(640);
     assert!(shown(&cluster).contains("\nn1    active    slow disk "));
+    cluster.backups = Some(abide_api::Backups::default());
+    assert!(shown(&cluster).contains("\n  backup      off: "));
+    cluster.backups = Some(abide_api::Backups::new(vec!["n1".into()], Some(abide_api::Time::default())));
+    assert!(shown(&cluster).contains("\n  backup      all partitions as of "));
     cluster.problems.clear();
     assert!(shown(&cluster).ends_with("All is as it should be.\n"));
     let narrow = Style { width: Some(60), ..style() };

@@ -41,7 +41,8 @@ impl World {
             return Ok(());
         };
         let store = Arc::new(SimState { disk: MemState::new(), canary: None });
-        let order = FillOrder { as_of: None, newest_of_each, cluster_id, features: codec::features() };
+        let order =
+            FillOrder { as_of: None, newest_of_each, cluster_id, features: codec::features(), without: [].into() };
         let filled = self.archive.runtime.block_on(fill(&repository, &order, &store));
         let Filled { log, report } = match (filled, expected.iter().position(Option::is_none)) {
             (Ok(filled), None) => filled,

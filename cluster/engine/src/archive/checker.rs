@@ -1,0 +1,170 @@
+//! Checks that the store can still restore the cluster: finds the newest whole cut, and reads snapshots back.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use abide_model::id::{Millis, PartitionId};
+use abide_model::setting::SNAPSHOT_INTERVAL;
+use abide_snapshot::{SnapshotError, WholeCut};
+use tokio::time::{Instant, sleep};
+
+use super::Archive;
+use super::ages::{INTERVAL, age};
+use super::backoff::Backoff;
+use crate::clock;
+use crate::cluster::Saved;
+
+/// Snapshot intervals between two full checks of a partition: six hours by default.
+const INTERVALS_PER_CHECK: u64 = 36;
+/// Longest time between two full checks. It also applies when snapshots are only made on demand.
+const CHECK_PERIOD_MAX: Duration = Duration::from_hours(24);
+/// The pause after listing the store, as a multiple of the listing's duration. Limits the cost with many partitions.
+const LISTING_PAUSE_FACTOR: u32 = 10;
+
+/// The results so far.
+#[derive(Default)]
+struct Findings {
+    whole: Option<WholeCut>,
+    /// The partitions that this node leads.
+    checks: BTreeMap<PartitionId, CheckState>,
+}
+
+#[derive(Clone, Copy)]
+struct CheckState {
+    /// The time of the last check that found no damage.
+    passed_at: Option<Millis>,
+    /// The newest snapshot and the whole cut at the last check, if it found damage. It is repeated when either changes.
+    failed_on: Option<(Saved, Option<u64>)>,
+}
+
+struct Checker<'a> {
+    archive: &'a Archive,
+    findings: Mutex<Findings>,
+}
+
+impl Archive {
+    /// Runs until it is dropped. The loops are concurrent, because one full check can take hours.
+    pub(super) async fn check_store(&self) {
+        let checker = Checker { archive: self, findings: Mutex::default() };
+        tokio::join!(checker.track_whole_cut(), checker.check_led(), checker.report());
+    }
+}
+
+impl Checker<'_> {
+    fn findings(&self) -> MutexGuard<'_, Findings> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lists the store whenever any node has saved a snapshot.
+    async fn track_whole_cut(&self) {
+        let (mut listed_for, mut backoff) = (Vec::new(), Backoff::default());
+        loop {
+            let begun = Instant::now();
+            let saved: Vec<_> = self.archive.groups().map(|id| self.archive.0.cluster.saved(id)).collect();
+            let mut pause = INTERVAL;
+            if saved != listed_for && saved.iter().any(Option::is_some) && backoff.is_over(begun) {
+                match async { self.archive.repository().await?.cuts().await }.await {
+                    Ok(cuts) => {
+                        self.findings().whole = cuts.whole().cloned();
+                        listed_for = saved;
+                        pause = pause.max(begun.elapsed() * LISTING_PAUSE_FACTOR);
+                        backoff.succeeded();
+                    }
+                    Err(error) => self.fail(&error, &mut backoff),
+                }
+            }
+            sleep(pause).await;
+        }
+    }
+
+    async fn check_led(&self) {
+        let mut backoffs: BTreeMap<PartitionId, Backoff> = BTreeMap::new();
+        loop {
+            sleep(INTERVAL).await;
+            for id in self.archive.led() {
+                let backoff = backoffs.entry(id).or_default();
+                if backoff.is_over(Instant::now()) {
+                    match self.check_if_due(id).await {
+                        Ok(()) => backoff.succeeded(),
+                        Err(error) => self.fail(&error, backoff),
+                    }
+                }
+            }
+        }
+    }
+
+    fn fail(&self, error: &SnapshotError, backoff: &mut Backoff) {
+        tracing::warn!(code = error.code(), %error, "the snapshot store cannot be checked");
+        self.archive.0.metrics.failed();
+        backoff.failed(Instant::now());
+    }
+
+    /// Reads back the partition's newest snapshot and its snapshot of the whole cut. They are usually the same.
+    async fn check_if_due(&self, partition: PartitionId) -> Result<(), SnapshotError> {
+        let cluster = &self.archive.0.cluster;
+        let Some(saved) = cluster.saved(partition) else { return Ok(()) };
+        let repository = self.archive.repository().await?;
+        let known = self.findings().checks.get(&partition).copied();
+        let mut state = match known {
+            Some(state) => state,
+            None => CheckState { passed_at: repository.checked_at(partition).await?, failed_on: None },
+        };
+        self.findings().checks.insert(partition, state);
+        let whole = self.findings().whole.as_ref().and_then(|cut| Some((cut.number, *cut.snapshots.get(&partition)?)));
+        let (subject, now) = ((saved, whole.map(|(number, _)| number)), clock::wall());
+        let period_ms = check_period_ms(cluster.wanted().number(&SNAPSHOT_INTERVAL));
+        let is_due = match state.failed_on {
+            Some(failed_on) => failed_on != subject,
+            None => state.passed_at.is_none_or(|at| now.0.abs_diff(at.0) >= period_ms),
+        };
+        if !is_due {
+            return Ok(());
+        }
+        let Some(newest) = repository.pointed(partition).await? else { return Ok(()) };
+        let mut ids = vec![newest];
+        ids.extend(whole.map(|(_, id)| id).filter(|id| *id != newest));
+        let faults = repository.check(partition, &ids, now).await?;
+        if let Some(error) = faults.first() {
+            tracing::error!(%partition, faults = faults.len(), code = error.code(), %error, "a snapshot is damaged");
+            self.archive.0.metrics.damaged(faults.len());
+            // Only the first failure begins a cut, or a store that damages every upload would cause endless cuts.
+            if state.failed_on.replace(subject).is_none() {
+                self.archive.begin_cut(cluster.cut() + 1);
+            }
+        } else {
+            state = CheckState { passed_at: Some(now), failed_on: None };
+        }
+        self.findings().checks.insert(partition, state);
+        Ok(())
+    }
+
+    async fn report(&self) {
+        let mut led_since = BTreeMap::new();
+        loop {
+            self.publish(&mut led_since);
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Copies the findings to the gauges and the node's status.
+    fn publish(&self, led_since: &mut BTreeMap<PartitionId, Millis>) {
+        let (led, mut findings) = (self.archive.led(), self.findings());
+        findings.checks.retain(|id, _| led.contains(id));
+        led_since.retain(|id, _| led.contains(id));
+        for id in self.archive.groups() {
+            let since = led.contains(&id).then(|| *led_since.entry(id).or_insert_with(clock::wall));
+            let passed_at = findings.checks.get(&id).and_then(|state| state.passed_at);
+            self.archive.0.metrics.set_check_age(id, passed_at.or(since).map_or(Duration::ZERO, age));
+        }
+        let mut status = self.archive.0.cluster.backup();
+        status.whole_cut_at = findings.whole.as_ref().map(|cut| cut.created_at.0);
+        status.damaged =
+            findings.checks.iter().filter(|(_, state)| state.failed_on.is_some()).map(|(id, _)| id.0).collect();
+    }
+}
+
+fn check_period_ms(snapshot_interval_ms: u64) -> u64 {
+    let max = Millis::of(CHECK_PERIOD_MAX);
+    if snapshot_interval_ms == 0 { max } else { snapshot_interval_ms.saturating_mul(INTERVALS_PER_CHECK).min(max) }
+}

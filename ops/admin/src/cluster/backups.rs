@@ -1,0 +1,77 @@
+//! The state of the backups, and their problems.
+
+use std::time::Duration;
+
+use abide_api::{Backups, Problem, Severity, Time};
+use abide_engine::archive::whole_cut_at;
+use abide_engine::clock;
+use abide_engine::cluster::wire::BackupStatus;
+use abide_model::id::{Millis, NodeId, PartitionId};
+use abide_model::setting::SNAPSHOT_INTERVAL;
+
+use super::picture::Picture;
+use super::problems::span;
+use super::render::last_snapshot;
+
+/// Snapshot intervals after which a snapshot is overdue.
+const INTERVALS_MAX: u64 = 3;
+/// Shorter intervals count as this many ms, because nodes pause between two cuts.
+const INTERVAL_MS_MIN: u64 = 4_000;
+
+/// Returns the reports of the live nodes. Older builds send none.
+fn reports(picture: &Picture) -> impl Iterator<Item = (NodeId, &BackupStatus)> {
+    let alive = picture.told.iter().filter(|(node, _)| picture.is_alive(**node));
+    alive.filter_map(|(node, told)| Some((*node, told.status.backup.as_ref()?)))
+}
+
+fn nodes(picture: &Picture, saving: bool) -> Vec<String> {
+    let matching = reports(picture).filter(|(_, report)| report.saves_since.is_some() == saving);
+    matching.map(|(node, _)| node.to_string()).collect()
+}
+
+pub(super) fn summary(picture: &Picture) -> Backups {
+    Backups::new(nodes(picture, true), whole_cut_at(picture.told.values()).map(Time))
+}
+
+/// Returns no problems for a cluster that has never had backups.
+pub(super) fn problems(picture: &Picture) -> Vec<Problem> {
+    let saved_at = |id: PartitionId| last_snapshot(picture, id).map(|saved| saved.created_at);
+    let partitions = picture.partitions();
+    let saves_since = reports(picture).filter_map(|(_, report)| report.saves_since).min();
+    let Some(since) = saves_since.or_else(|| partitions.iter().copied().filter_map(saved_at).min()) else {
+        return Vec::new();
+    };
+    let mut found = Vec::new();
+    let mut report = |severity, about: Vec<String>, text: &str| {
+        if !about.is_empty() {
+            found.push(Problem { severity, text: format!("{}: {text}", about.join(", ")), about });
+        }
+    };
+    let text = "`snapshot.to` is not set, so the partitions led there are not saved; set it on every node";
+    report(Severity::Bad, nodes(picture, false), text);
+    let damaged = reports(picture).flat_map(|(_, report)| &report.damaged).map(|id| PartitionId(*id).to_string());
+    let text = "a snapshot in the store is damaged; the next snapshot uploads the damaged parts again";
+    report(Severity::Bad, damaged.collect(), text);
+
+    let interval_ms = picture.wanted.number(&SNAPSHOT_INTERVAL);
+    let limit = Duration::from_millis(interval_ms.max(INTERVAL_MS_MIN) * INTERVALS_MAX);
+    let now = clock::wall().0;
+    let age = |at: u64| Duration::from_millis(now.saturating_sub(at));
+    let is_overdue = |at: Option<u64>| interval_ms > 0 && age(at.unwrap_or(since)) > limit;
+    let (overdue, others): (Vec<_>, Vec<_>) = partitions.into_iter().partition(|id| is_overdue(saved_at(*id)));
+    let text = format!("no snapshot in the last {}; see the leader's log", span(limit));
+    report(Severity::Bad, overdue.iter().map(ToString::to_string).collect(), &text);
+    let unsaved = others.into_iter().filter(|id| saved_at(*id).is_none());
+    report(Severity::Note, unsaved.map(|id| id.to_string()).collect(), "no snapshot yet");
+
+    let cut_at = whole_cut_at(picture.told.values()).map(|Millis(at)| at);
+    if saves_since.is_some() && is_overdue(cut_at) {
+        let state = match cut_at {
+            Some(at) => format!("the newest consistent backup is {} old", span(age(at))),
+            None => "there is no consistent backup".to_owned(),
+        };
+        let text = format!("{state}; check that all partitions are saved, and that all nodes use the same store");
+        found.push(Problem { severity: Severity::Bad, about: Vec::new(), text });
+    }
+    found
+}

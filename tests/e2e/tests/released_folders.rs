@@ -1,0 +1,109 @@
+//! Data folders written by released commits. `folders/README.md` describes their content.
+
+use std::path::Path;
+use std::process::Command;
+
+use abide_storage::DataDir;
+use e2e::{Process, Program, report, wait};
+use serde_json::Value;
+
+const BANK: &str = env!("CARGO_BIN_EXE_e2e-bank");
+const RELEASES: [&str; 2] = ["3afbe5d", "5a508b6"];
+/// Both releases refuse a folder whose `IDENTITY` has a higher format.
+const RELEASED_FORMAT: u32 = 1;
+
+/// Returns the released `bank` programs, if `E2E_RELEASED` names a folder with `COMMIT/bank` for each.
+fn released_programs() -> Vec<String> {
+    let Ok(folder) = std::env::var("E2E_RELEASED") else {
+        report("E2E_RELEASED is not set: the released programs are not run");
+        return Vec::new();
+    };
+    RELEASES.iter().map(|commit| format!("{folder}/{commit}/bank")).collect()
+}
+
+fn format(program: &Program) -> u32 {
+    DataDir::look(&program.data()).unwrap().unwrap().format
+}
+
+/// Checks the table in the README of the folders, and the other work that it lists.
+async fn check_content(process: &Process) {
+    let rows = include_str!("../folders/README.md").lines().filter(|line| line.starts_with("| `k"));
+    let rows: Vec<Vec<_>> =
+        rows.map(|row| row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect()).collect();
+    assert_eq!(rows.len(), 6);
+    for row in rows {
+        wait::until(&format!("{} has {}", row[1], row[2]), || async {
+            let balance: i64 = process.ingress.get(&format!("/Account/{}/balance", row[1])).ok().await;
+            if balance.to_string() == row[2] { Ok(()) } else { Err(balance) }
+        })
+        .await;
+    }
+    let only = async |path: &str, list: &str| {
+        wait::until(path, || async {
+            let page: Value = process.admin.get(path).ok().await;
+            if page[list].as_array().unwrap().len() == 1 { Ok(page[list][0].clone()) } else { Err(page) }
+        })
+        .await
+    };
+    let delayed = only("/invocations?filter=status%3Dscheduled", "invocations").await;
+    assert_eq!(delayed["target"], "Account/k4/deposit");
+    assert!(delayed["scheduled_start_at"].as_str().unwrap().starts_with("2036-12-21"), "{delayed}");
+    let schedule = only("/schedules", "schedules").await;
+    assert!(schedule["name"] == "yearly" && schedule.to_string().contains("0 3 1 1 *"), "{schedule}");
+    assert_eq!(only("/deadletters", "deadletters").await["target"], "Account/k6/deposit");
+}
+
+async fn upgrade(commit: &str) {
+    let mut program = Program::new(BANK);
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("folders/{commit}.tar.gz"));
+    assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(program.path("")).status().unwrap().success());
+    assert_eq!(format(&program), RELEASED_FORMAT);
+    let process = program.start();
+    check_content(&process).await;
+    wait::until("the newest features are in force", || async {
+        let level = process.admin.get("/cluster").ok::<abide_api::Cluster>().await.features;
+        if level == abide_model::codec::features() { Ok(()) } else { Err(level) }
+    })
+    .await;
+    assert_eq!(process.ingress.json("/Account/gold/deposit", 100).ok::<i64>().await, 100);
+    assert!(format(&program) > RELEASED_FORMAT, "released builds would open the folder and misread it");
+    process.stop();
+
+    for released in released_programs() {
+        program.set_exe(&released);
+        let ended = program.run();
+        assert!(ended.code == Some(1) && ended.stderr.contains("DD004"), "{released}: {ended:?}");
+    }
+    program.set_exe(BANK);
+    let process = program.start();
+    check_content(&process).await;
+    assert_eq!(process.ingress.get("/Account/gold/balance").ok::<i64>().await, 100);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_3afbe5d_upgraded_keeps_its_data_and_refuses_rollback() {
+    upgrade(RELEASES[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_5a508b6_upgraded_keeps_its_data_and_refuses_rollback() {
+    upgrade(RELEASES[1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released programs: see folders/README.md"]
+async fn released_cluster_partly_upgraded_allows_rollback() {
+    let programs = released_programs();
+    assert!(!programs.is_empty(), "set E2E_RELEASED");
+    for released in programs {
+        let mut cluster = e2e::Cluster::start(&released, 3).await;
+        for (balance, exe) in [(1, BANK), (2, released.as_str())] {
+            cluster.stop(1);
+            cluster.set_exe(1, exe);
+            cluster.restart(1);
+            cluster.wait_healthy().await;
+            assert_eq!(cluster.node(1).ingress.json("/Account/gold/deposit", 1).ok::<i64>().await, balance);
+        }
+        cluster.end();
+    }
+}
