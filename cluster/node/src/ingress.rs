@@ -276,12 +276,12 @@ impl<E: Requests> Front<E> {
             Route::ResultByBody { wait } => {
                 *counted = &directory.results;
                 allow(head, &[Method::POST], "POST")?;
-                self.result(directory, &target::read(&self.read(body).await?)?, wait).await
+                self.result(directory, &target::read(&request::json(self.read(body).await?)?)?, wait).await
             }
             Route::Lookup => {
                 *counted = &directory.lookups;
                 allow(head, &[Method::POST], "POST")?;
-                let (id, _) = target::resolve(&target::read(&self.read(body).await?)?, directory)?;
+                let (id, _) = target::resolve(&target::read(&request::json(self.read(body).await?)?)?, directory)?;
                 Ok(answer::json(StatusCode::OK, json!({ "invocationId": id.to_string() }).to_string()))
             }
             Route::Awakeable { id, resolve } => {
@@ -337,10 +337,14 @@ impl<E: Requests> Front<E> {
         }
         if let Some(takes) = &handler.takes {
             invoke.input = self.read(body).await?;
+            if takes.content_type.as_deref() == Some("application/json") {
+                // Other encodings are passed on, because some SDKs read them.
+                invoke.input = request::json(invoke.input.clone()).unwrap_or_else(|_| invoke.input.clone());
+            }
             return request::check_media(&head.headers, &invoke.input, takes);
         }
         let content_type = request::check_content_type(&head.headers)?;
-        invoke.input = self.read(body).await?;
+        invoke.input = request::json(self.read(body).await?)?;
         content_type.check(&invoke.input)?;
         Ok(())
     }
@@ -355,6 +359,7 @@ impl<E: Requests> Front<E> {
 
     /// When a send with this query is to start; `None` is at once.
     fn start(&self, query: &str, send: bool) -> Result<Option<Millis>, IngressError> {
+        delay::check_spelling(query, &["delay", "at"]).map_err(IngressError::BadDelay)?;
         let (delay, at) = (delay::parameter(query, "delay"), delay::parameter(query, "at"));
         if !send && (delay.is_some() || at.is_some()) {
             return Err(IngressError::DelayOnCall);
@@ -477,7 +482,7 @@ impl<E: Requests> Front<E> {
             return Err(IngressError::SignalName);
         }
         let content_type = request::check_content_type(&head.headers)?;
-        let content = self.read(body).await?;
+        let content = request::json(self.read(body).await?)?;
         content_type.check(&content)?;
         let result = if content.is_empty() {
             SignalResult::Void(Void {})

@@ -102,7 +102,7 @@ async fn change(State(admin): State<Registrar>, Path(id): Path<String>, body: By
 /// How an operator wants a service to run.
 pub(super) fn wish(service: String, body: &[u8]) -> Result<ServiceWish, AdminError> {
     let body: ServiceChange = request::json(body)?;
-    let ms = |text: Option<String>| text.map(|text| delay::parse(&text).map(delay::ms)).transpose();
+    let ms = |text: Option<String>| text.map(|text| delay::parse_with_unit(&text).map(delay::ms)).transpose();
     let ms = |text| ms(text).map_err(AdminError::invalid);
     Ok(ServiceWish {
         service,

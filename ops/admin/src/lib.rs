@@ -153,6 +153,7 @@ fn routes<E: Backend>(admin: Arc<AdminState<E>>, beside: Router) -> Router {
         )
         .route("/deadletters/{service}/{partition}/{seq}/redrive", post(letters::redrive::<E>))
         .merge(beside.with_state(()))
+        .layer(middleware::map_request(|request: Request| async { request::check_spelling(request) }))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
     let removed = || async { AdminError::invalid("version 1 of the admin API is not served; use /v2 to /v5") };
     Router::new()

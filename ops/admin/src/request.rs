@@ -2,9 +2,11 @@
 
 use std::borrow::Cow;
 
+use abide_api::{ROUTES, Route, input};
 use abide_inspect::{Cursor, Filter, FilterError};
 use abide_model::error;
 use abide_model::id::{InvocationId, Millis};
+use axum::extract::Request;
 use axum::http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::error::Category;
@@ -42,6 +44,24 @@ impl Parameters {
     }
 }
 
+/// Refuses a request with a misspelt query parameter, which would otherwise run without its filter or condition.
+pub(super) fn check_spelling(request: Request) -> Result<Request, AdminError> {
+    let Some(query) = request.uri().query() else { return Ok(request) };
+    let segments = request.uri().path().split('/');
+    let matches = |route: &&Route| {
+        route.method.eq_ignore_ascii_case(request.method().as_str())
+            && route.path.split('/').count() == segments.clone().count()
+            && route
+                .path
+                .split('/')
+                .zip(segments.clone())
+                .all(|(known, given)| known == given || known.starts_with('{'))
+    };
+    let known: Vec<_> = ROUTES.iter().filter(matches).flat_map(|route| route.query).map(|(name, _)| *name).collect();
+    delay::check_spelling(query, &known).map_err(AdminError::invalid)?;
+    Ok(request)
+}
+
 /// The invocation that a path names.
 pub(super) fn id(text: &str) -> Result<InvocationId, AdminError> {
     text.parse().map_err(|error| {
@@ -61,7 +81,7 @@ pub(super) fn cursor(text: &str) -> Result<Cursor, AdminError> {
 
 /// A JSON body.
 pub(super) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
-    serde_json::from_slice(body).map_err(|fault| {
+    serde_json::from_slice(input::json_body(body).map_err(AdminError::invalid)?).map_err(|fault| {
         let status = match fault.classify() {
             Category::Data => StatusCode::UNPROCESSABLE_ENTITY,
             Category::Syntax | Category::Eof | Category::Io => StatusCode::BAD_REQUEST,

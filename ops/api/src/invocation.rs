@@ -371,7 +371,7 @@ pub struct Batch {
     /// Count those that match, say which the first ones are, and change nothing.
     #[serde(default, skip_serializing_if = "is_default")]
     pub dry_run: bool,
-    /// How many of those that match, 1 to 1,000.
+    /// Most invocations to take: 1 to 1,000, or up to 1,000,000 in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
     /// `next` of the request before: the order is for those behind.

@@ -89,7 +89,7 @@ pub(crate) enum Command {
         /// Its id.
         id: String,
         /// Wait at most so long; without it, as long as it takes.
-        #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = abide_api::input::duration)]
         timeout: Option<Duration>,
     },
     /// Print the result of one, if there is one by now.

@@ -64,7 +64,7 @@ struct Global {
     #[arg(long, global = true, help_heading = EVERYWHERE, env = "ABIDE_INGRESS", hide_env_values = true, default_value = "http://127.0.0.1:8080", value_name = "URL", value_delimiter = ',')]
     ingress: Vec<String>,
     /// How long to wait for an answer.
-    #[arg(long, global = true, help_heading = EVERYWHERE, default_value = "30s", value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, global = true, help_heading = EVERYWHERE, default_value = "30s", value_name = "TIME", value_parser = abide_api::input::duration)]
     request_timeout: Duration,
     /// Print one JSON document instead of text (with --watch, one line each time).
     #[arg(long, global = true, help_heading = EVERYWHERE)]
@@ -216,9 +216,9 @@ struct Watch {
 }
 
 /// A time; a number alone is seconds.
-fn interval(text: &str) -> Result<Duration, humantime::DurationError> {
+fn interval(text: &str) -> Result<Duration, String> {
     let seconds = text.parse().ok().map(Duration::from_secs);
-    seconds.map_or_else(|| humantime::parse_duration(text), Ok)
+    seconds.map_or_else(|| abide_api::input::duration(text), Ok)
 }
 
 impl Page {

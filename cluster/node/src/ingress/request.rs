@@ -1,8 +1,9 @@
 //! What is read from a request's head (service protocol §4.2), and the limits it is held to (reliability 3.4).
 
+use abide_engine::request::EngineError;
 use abide_model::limits;
 use abide_sdk::service::Media;
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use http::header::{self, HeaderMap, HeaderName};
 use http::request::Parts;
 
@@ -49,6 +50,14 @@ pub(super) fn check_content_type(headers: &HeaderMap) -> Result<ContentType, Ing
     } else {
         Err(IngressError::ContentType(format!("`{}`", String::from_utf8_lossy(value.as_bytes()))))
     }
+}
+
+/// Removes the byte-order mark from a JSON body, and refuses encodings other than UTF-8.
+pub(super) fn json(mut body: Bytes) -> Result<Bytes, IngressError> {
+    let text =
+        abide_api::input::json_body(&body).map_err(|reason| EngineError::Invalid { reason: reason.to_owned() })?;
+    body.advance(body.len() - text.len());
+    Ok(body)
 }
 
 /// Refuses what a handler of a deployment does not take.

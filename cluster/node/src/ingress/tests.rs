@@ -4,6 +4,7 @@ mod client;
 mod limits;
 mod private;
 mod protocol;
+mod spellings;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

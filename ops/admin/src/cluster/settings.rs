@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use abide_api::{SettingBody, Settings};
 use abide_model::command::{MetaAction, SetSetting};
-use abide_model::setting::{SETTINGS, Setting};
+use abide_model::setting::{REPLACE_AFTER, SETTINGS, SNAPSHOT_INTERVAL, Setting};
 use abide_placement::Wanted;
 use axum::body::Body;
 use axum::extract::{Path, State};
@@ -41,6 +41,13 @@ pub(super) async fn set<H: ClusterControl>(
         Value::String(text) => text,
         Value::Number(number) => number.to_string(),
         other => return Err(AdminError::invalid(format!("`value` is {}, not {other}", setting.expected()))),
+    };
+    // Durations are stored in milliseconds.
+    let is_duration = [SNAPSHOT_INTERVAL, REPLACE_AFTER].contains(setting);
+    let value = if is_duration && value.contains(char::is_alphabetic) {
+        abide_api::input::duration(&value).map_err(AdminError::invalid)?.as_millis().to_string()
+    } else {
+        value
     };
     change(&*control, setting, Some(value)).await
 }

@@ -74,3 +74,16 @@ async fn orders_carry_what_they_need() {
     let (status, created) = api.send(Method::PATCH, &format!("/invocations/{}/restart-as-new", id(6)), "").await;
     assert_eq!((status, created), (200, json!({ "new_invocation_id": id(60).to_string() })));
 }
+
+#[tokio::test]
+async fn misspelt_parameter_is_refused_and_others_are_ignored() {
+    let api = Api::new(Fake::default());
+    for prefix in ["", "/v3"] {
+        let path = format!("{prefix}/invocations/{}/resume", id(0));
+        let (status, answer) = api.send(Method::PATCH, &format!("{path}?deploymnet=latest"), "").await;
+        assert!(status == 400 && answer["message"].as_str().unwrap().contains("`deployment`"), "{answer}");
+        assert!(api.orders().is_empty());
+        api.send(Method::PATCH, &format!("{path}?trace=1"), "").await;
+        assert_eq!(api.orders().len(), 1);
+    }
+}

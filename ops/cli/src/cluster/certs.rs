@@ -32,7 +32,7 @@ pub(crate) struct Create {
     #[arg(long = "host", value_name = "HOST")]
     hosts: Vec<String>,
     /// How long the certificates of nodes are valid; a year unless said otherwise.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = abide_api::input::duration)]
     valid_for: Option<Duration>,
     /// Replace certificates of nodes that are there. The authority is never replaced.
     #[arg(long)]

@@ -55,7 +55,7 @@ pub(crate) struct Until {
     #[arg(long)]
     wait: bool,
     /// Wait at most so long; then the exit code is 4.
-    #[arg(long, value_name = "TIME", requires = "wait", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", requires = "wait", value_parser = abide_api::input::duration)]
     timeout: Option<Duration>,
 }
 

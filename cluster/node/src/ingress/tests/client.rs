@@ -50,6 +50,12 @@ impl Client {
             self.read_more().await?;
         }
         reply.body = String::from_utf8(self.bytes.drain(..length).collect()).unwrap();
+        // Every error of every test must name its source. Only hyper's own refusals, which have no body, lack it.
+        if reply.status >= 400 && length > 0 {
+            let source = reply.header("x-restate-error-source");
+            assert!(matches!(source, Some("ingress" | "invocation")), "{reply:?}");
+            assert_eq!(reply.json()["source"].as_str(), source, "{reply:?}");
+        }
         Some(reply)
     }
 
