@@ -10,7 +10,7 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 
 fn entries(criterion: &mut Criterion) {
     let commands = (0..64).map(|number| common::turn(number, 5, number)).collect();
-    let entry = Entry { proposed_at: 1_700_000_000_000, commands, cut: 0 };
+    let entry = Entry { proposed_at: 1_700_000_000_000, commands, ..Entry::default() };
     let bytes = codec::encode(&entry);
     let mut group = criterion.benchmark_group("codec");
     group.throughput(Throughput::Bytes(bytes.len() as u64));

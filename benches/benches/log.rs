@@ -44,7 +44,11 @@ impl Growing {
 }
 
 fn append(criterion: &mut Criterion) {
-    let data = codec::encode(&Entry { proposed_at: 1_700_000_000_000, commands: vec![common::turn(1, 5, 1)], cut: 0 });
+    let data = codec::encode(&Entry {
+        proposed_at: 1_700_000_000_000,
+        commands: vec![common::turn(1, 5, 1)],
+        ..Entry::default()
+    });
     let mut group = criterion.benchmark_group("log");
     group.sample_size(20);
     for (name, partitions, per_partition) in

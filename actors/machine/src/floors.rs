@@ -6,10 +6,15 @@
 //! *Idea.* The machine remembers below which time there is nothing, and looks from there. That is a fact about the tables,
 //! so it is the same on every replica; a machine that was just opened knows nothing and looks from the beginning.
 
-use abide_model::id::Millis;
+use std::collections::BTreeMap;
+
+use abide_model::id::{Millis, PartitionId};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{Expiries, Table, Timers};
 use abide_model::view::RowKey;
+
+/// For each target partition: the outbox has no message below this number.
+pub(crate) type OutboxFloors = BTreeMap<PartitionId, u64>;
 
 /// For each table that is ordered by time: nothing is due before this.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -71,11 +71,12 @@ use abide_model::codec;
 use abide_model::command::{Body, Command};
 use abide_model::effect::Effect;
 use abide_model::id::{Millis, PartitionId};
+use abide_model::quota::Quotas;
 use abide_model::table::AppliedRow;
 use abide_model::view::{ReadError, RowKey, View, Write};
 use bytes::Bytes;
 
-use floors::Floors;
+use floors::{Floors, OutboxFloors};
 use progress::FlowProgress;
 use txn::Txn;
 
@@ -102,7 +103,9 @@ pub struct Machine {
     lives: u64,
     forgotten_version: u64,
     listed: bool,
+    quotas: Quotas,
     floors: Floors,
+    outbox_floors: OutboxFloors,
     progress: FlowProgress,
 }
 
@@ -122,7 +125,9 @@ impl Machine {
             lives,
             forgotten_version,
             listed,
+            quotas: Quotas::IMPLIED,
             floors,
+            outbox_floors: OutboxFloors::new(),
             progress,
         }
     }
@@ -176,6 +181,11 @@ impl Machine {
         self.version = version;
     }
 
+    /// Sets the limits that an entry carries. Called once per entry, before its commands.
+    pub fn set_quotas(&mut self, quotas: Quotas) {
+        self.quotas = quotas;
+    }
+
     /// Applies one committed command to the tables in `view`.
     ///
     /// Total: a malformed command changes nothing and is answered with a refusal. The caller makes the writes visible
@@ -188,7 +198,7 @@ impl Machine {
             self.leader_term = self.leader_term.max(start.term);
         }
         let mut txn = Txn::new(view, self);
-        command::apply(&mut txn, command)?;
+        command::apply(&mut txn, &mut self.outbox_floors, command)?;
         rule::route::settle(&mut txn)?;
         rule::listing::settle(&mut txn)?;
         Ok(txn.finish(self))

@@ -18,3 +18,4 @@ pub(crate) mod signal;
 pub(crate) mod sleeps;
 pub(crate) mod start;
 pub(crate) mod state;
+pub(crate) mod state_size;

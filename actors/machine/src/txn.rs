@@ -9,6 +9,7 @@ use abide_model::codec;
 use abide_model::command::Parcel;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, PartitionId};
+use abide_model::quota::Quotas;
 use abide_model::table::{InvocationRow, Invocations, Journals, Table};
 use abide_model::view::{ReadError, RowKey, View, Write, WriteOp};
 use bytes::Bytes;
@@ -28,6 +29,7 @@ pub(crate) struct Txn<'v, V> {
     partition: PartitionId,
     partitions: u32,
     version: u8,
+    pub(crate) quotas: Quotas,
     now: Millis,
     leader_term: u64,
     lives: u64,
@@ -52,6 +54,7 @@ impl<'v, V: View> Txn<'v, V> {
             partition: machine.partition,
             partitions: machine.partitions,
             version: machine.version,
+            quotas: machine.quotas,
             now: machine.log_time,
             leader_term: machine.leader_term,
             lives: machine.lives,
@@ -105,6 +108,11 @@ impl<'v, V: View> Txn<'v, V> {
 
     /// Returns whether rows keep the time that a delayed invocation was accepted for.
     pub(crate) fn keeps_execution_times(&self) -> bool {
+        self.version >= codec::LEVEL_9
+    }
+
+    /// Returns whether the entry follows the rules that keep committed messages and limit sizes in bytes.
+    pub(crate) fn has_quotas(&self) -> bool {
         self.version >= codec::LEVEL_9
     }
 

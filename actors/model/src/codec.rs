@@ -170,10 +170,10 @@ mod tests {
 
     #[test]
     fn unknown_versions_are_refused_by_name() {
-        let bytes = Bytes::from_static(&[9, 1, 2]);
+        let bytes = Bytes::from_static(&[200, 1, 2]);
         assert_eq!(
             decode::<Failure>("a failure", &bytes),
-            Err(CodecError::UnknownVersion { what: "a failure", found: 9 })
+            Err(CodecError::UnknownVersion { what: "a failure", found: 200 })
         );
         assert!(matches!(decode::<Failure>("a failure", &Bytes::new()), Err(CodecError::Malformed { .. })));
     }

@@ -10,6 +10,7 @@ use prost::Message;
 
 use crate::id::{ActivationId, AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use crate::protocol::{Code, Failure, Header, RawMessage, SignalId, SignalResult};
+use crate::quota::Quotas;
 pub use meta::{
     AnnounceNode, Deploy, FoundCluster, JoinNode, MetaAction, MetaOrder, NodeInfo, PinLeader, PlaceReplicas,
     RaiseFeatures, SetNodeState, SetSetting, Undeploy,
@@ -33,6 +34,9 @@ pub struct Entry {
     /// saves for a cut is its state before the entry ([`AppliedRow::cut`](crate::table::AppliedRow::cut)).
     #[prost(uint64, tag = "3")]
     pub cut: u64,
+    /// The limits for these commands; absent for [`Quotas::IMPLIED`], and before [`crate::codec::LEVEL_9`].
+    #[prost(message, optional, tag = "4")]
+    pub quotas: Option<Quotas>,
 }
 
 /// One command: what is to happen, and who wants to know.
@@ -300,6 +304,10 @@ pub struct Invoke {
     /// version [`AWAKEABLE_TOKENS`](crate::codec::AWAKEABLE_TOKENS) it means nothing: builds that wrote those do not see it.
     #[prost(bytes = "bytes", tag = "16")]
     pub awakeable_token: Bytes,
+    /// Random number that all copies of one client request share, where other requests can have the same id; 0 otherwise. The
+    /// rules ignore it.
+    #[prost(fixed64, tag = "20")]
+    pub request_token: u64,
 }
 
 impl Invoke {

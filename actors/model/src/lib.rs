@@ -12,6 +12,7 @@ pub mod error;
 pub mod id;
 pub mod limits;
 pub mod protocol;
+pub mod quota;
 pub mod setting;
 pub mod table;
 pub mod view;

@@ -10,14 +10,14 @@ pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 pub const NAME_BYTES_MAX: usize = 256;
 /// Largest value of one state field, in bytes.
 pub const STATE_VALUE_BYTES_MAX: usize = 4 << 20;
-/// Entries of a journal at which its flow is cancelled. Loops that go on for years end in time, and send their object the next
-/// round.
+/// Journal entries at which a flow that was accepted before [`crate::codec::LEVEL_9`] is cancelled. Later flows have
+/// [`crate::quota::JOURNAL_BYTES`] instead.
 pub const JOURNAL_ENTRIES_MAX: u32 = 10_000;
 /// Further entries for what a flow does then: to undo, and to end. One that uses them up too has failed.
 pub const JOURNAL_ENTRIES_TO_END: u32 = 1_000;
 /// Entries that a journal keeps free for its own flow: signals from outside are refused before.
 pub const JOURNAL_ENTRIES_FOR_FLOW: u32 = 1_000;
-/// Most queued exclusive invocations of one object, of all classes together: a class has no share of its own.
+/// Default of [`crate::quota::MAILBOX`], in invocations of all classes together.
 pub const MAILBOX_MAX: u64 = 100_000;
 /// Most messages that one turn may send.
 pub const SENDS_PER_TURN_MAX: usize = 1_000;
@@ -55,7 +55,7 @@ pub const URL_BYTES_MAX: usize = 8 << 10;
 pub const RETENTION_DEFAULT_MS: u64 = 24 * 60 * 60 * 1000;
 /// Most failed attempts of an invocation that are kept for display.
 pub const FAILURES_KEPT: usize = 10;
-/// Most dead letters of a service in one partition; older ones are dropped.
+/// Number of newest dead letters that a partition keeps for a service. Older ones are dropped, unless a handler sent them.
 pub const LETTERS_MAX: u64 = 1_000;
 /// Most waiting invocations that hold a key below one another; a call chain this deep is taken for a runaway recursion.
 pub const CALL_CHAIN_MAX: usize = 64;

@@ -1,6 +1,8 @@
 //! The settings of the cluster: they hold on all nodes, are changed while everything runs, and lie in
 //! [`crate::table::Settings`].
 
+use crate::quota;
+
 /// A setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -70,7 +72,17 @@ pub const LOG_LEVEL: Setting = Setting {
 };
 
 /// All settings.
-pub const SETTINGS: &[Setting] = &[REPLICATION_FACTOR, SNAPSHOT_INTERVAL, SNAPSHOT_KEEP, REPLACE_AFTER, LOG_LEVEL];
+pub const SETTINGS: &[Setting] = &[
+    REPLICATION_FACTOR,
+    SNAPSHOT_INTERVAL,
+    SNAPSHOT_KEEP,
+    REPLACE_AFTER,
+    LOG_LEVEL,
+    quota::MAILBOX,
+    quota::STATE_BYTES,
+    quota::JOURNAL_BYTES,
+    quota::FLOW_MEMORY,
+];
 
 const MONTH_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 

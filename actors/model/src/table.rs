@@ -31,6 +31,7 @@
 //! | 17 | [`Listings`] | status u8, service, handler, code u32, detail, time u64, invocation | – (where it is listed until it ends) |
 //! | 18 | [`Counts`] | status u8, service, handler, code u32, detail | how many are listed there |
 //! | 19 | [`Deployments`] | id | services that run elsewhere; in [`PartitionId::META`] only |
+//! | 1A | [`CrowdedMailboxes`] | service, key | – (its mailbox is at least half full) |
 
 mod cluster;
 mod fields;
@@ -312,6 +313,13 @@ table! {
     /// Services that run elsewhere.
     Deployments, 0x19, "deployments", String => DeploymentRow,
     |key, out| { out.text(key); }, |parts| { parts.text() }
+}
+
+table! {
+    /// Objects whose mailbox was at least half full when it was last used. Reports read this index instead of all objects.
+    CrowdedMailboxes, 0x1A, "crowded mailboxes", ObjectId => Empty,
+    |key, out| { out.text(&key.service); out.text(&key.key); },
+    |parts| { Some(ObjectId { service: parts.text()?, key: parts.text()? }) }
 }
 
 fn write_group(group: &Group, out: &mut key::KeyWriter) {

@@ -25,6 +25,7 @@ mod load;
 mod loans;
 mod log;
 mod mail;
+mod mailboxes;
 mod replicas;
 mod rounds;
 mod rule;
@@ -212,6 +213,7 @@ pub struct Driver<L, S> {
     metrics: DriverMetrics,
     completions: Completions,
     flow_times: FlowTimes,
+    mailbox_warnings: mailboxes::MailboxWarnings,
     commands_since_sync: usize,
     reads: ReadNames,
     /// The tables of the meta group have changed.
@@ -356,6 +358,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             metrics: DriverMetrics::new(settings.partitions),
             completions: Completions::new(registry, &activity),
             flow_times: FlowTimes::default(),
+            mailbox_warnings: BTreeMap::new(),
             commands_since_sync: 0,
             reads: ReadNames::new(settings.node, settings.start),
             meta_changed: true,
@@ -773,6 +776,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             return;
         }
         self.flow_times.next_second();
+        self.report_mailboxes();
         self.metrics.set_attempts_borrowed(self.loans.borrowed());
         self.metrics.set_clock(clock::off(), clock::ahead());
         for (id, slot) in &self.slots {

@@ -8,7 +8,7 @@
 //! Thousands a second would displace one another before anybody looked, and remembering one costs as much as a step. So they may
 //! fill their room at once, but after that not faster than in ten seconds: of more, some are remembered and others not.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use abide_machine::Transition;
@@ -30,8 +30,8 @@ const TURNOVER_MS: u64 = 10_000;
 #[derive(Debug)]
 pub(crate) struct Finished {
     flows: BTreeMap<InvocationId, Flow>,
-    /// Of those that went well, and of the others: in the order in which they ended.
-    order: [VecDeque<(u64, InvocationId)>; 2],
+    /// The flows of each class by [`Flow::number`], which is the order in which they ended.
+    order: [BTreeMap<u64, InvocationId>; 2],
     bytes: [usize; 2],
     /// What may still be remembered of each at once.
     credit: [Credit; 2],
@@ -59,7 +59,7 @@ impl Credit {
 
 #[derive(Debug)]
 struct Flow {
-    /// Tells it from an earlier one of the same id.
+    /// Its key in [`Finished::order`].
     number: u64,
     /// 1 when something failed, else 0.
     class: usize,
@@ -77,7 +77,7 @@ impl Flow {
 impl Finished {
     /// Remembers as many as `bytes` have room for; none when that is 0.
     pub(crate) fn new(bytes: usize) -> Self {
-        let (order, flows) = ([VecDeque::new(), VecDeque::new()], BTreeMap::new());
+        let (order, flows) = ([BTreeMap::new(), BTreeMap::new()], BTreeMap::new());
         let bytes_max = bytes / 2;
         let credit = [Credit { bytes: bytes_max, since: Millis(0) }; 2];
         Self { flows, order, bytes: [0; 2], credit, bytes_max, count: 0 }
@@ -101,13 +101,12 @@ impl Finished {
         }
         if ends {
             for effect in &transition.effects {
-                if let Effect::Completed { invocation, outcome, .. } = effect {
+                if let Effect::Completed { invocation, outcome, expires_at: None, .. } = effect {
                     let failed = had_failures || matches!(outcome.kind, Some(OutcomeKind::Failure(_)));
+                    // An earlier flow with this id is outdated, even if this one is not remembered.
+                    self.forget(*invocation);
                     if self.has_room(usize::from(failed), now) {
                         self.end(tables, transition, *invocation, outcome, now)?;
-                    } else {
-                        // An earlier one with this id is not the last one any more.
-                        self.forget(*invocation);
                     }
                 }
             }
@@ -134,9 +133,15 @@ impl Finished {
         if !is_flow || row.journal_retention_ms > 0 {
             return Ok(());
         }
-        let mut journal = Vec::with_capacity(row.journal_len as usize);
+        let (mut journal, mut bytes) = (Vec::new(), 0);
         for index in 0..row.journal_len {
-            journal.extend(tables.get_raw(&Journals::encode_key(&(id, index)))?);
+            let Some(entry) = tables.get_raw(&Journals::encode_key(&(id, index)))? else { continue };
+            bytes += entry.len() + ROW_OVERHEAD_BYTES;
+            // Stop reading early, because a journal can be larger than memory.
+            if bytes > self.bytes_max / SHARE {
+                return Ok(());
+            }
+            journal.push(entry);
         }
         // Its last entries came with the command that ended it.
         let last = (Journals::encode_key(&(id, row.journal_len)), Journals::encode_key(&(id, u32::MAX)));
@@ -160,22 +165,20 @@ impl Finished {
         if bytes > self.bytes_max / SHARE {
             return;
         }
-        self.forget(id);
         self.credit[class].bytes = self.credit[class].bytes.saturating_sub(bytes);
         self.bytes[class] += bytes;
-        self.order[class].push_back((flow.number, id));
+        self.order[class].insert(flow.number, id);
         self.flows.insert(id, flow);
         while self.bytes[class] > self.bytes_max {
-            let Some((number, oldest)) = self.order[class].pop_front() else { break };
-            if self.flows.get(&oldest).is_some_and(|flow| flow.number == number) {
-                self.forget(oldest);
-            }
+            let Some((_, oldest)) = self.order[class].pop_first() else { break };
+            self.forget(oldest);
         }
     }
 
     fn forget(&mut self, id: InvocationId) {
         if let Some(flow) = self.flows.remove(&id) {
             self.bytes[flow.class] -= flow.bytes();
+            self.order[flow.class].remove(&flow.number);
         }
     }
 
@@ -272,10 +275,11 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Rows(BTreeMap<RowKey, Bytes>);
+    struct Rows(BTreeMap<RowKey, Bytes>, std::cell::Cell<usize>);
 
     impl RawView for Rows {
         fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+            self.1.set(self.1.get() + 1);
             Ok(self.0.get(key).cloned())
         }
 
@@ -294,8 +298,8 @@ mod tests {
         InvocationId { partition_key: PartitionKey(1), unique }
     }
 
-    /// Ends a flow whose journal has two entries of `bytes` each, and an output.
-    fn end(finished: &mut Finished, own: InvocationId, outcome: Outcome, bytes: usize, at: u64) {
+    /// Ends a flow whose journal has two entries of `bytes` each, and an output. Returns the number of rows read.
+    fn end(finished: &mut Finished, own: InvocationId, outcome: Outcome, bytes: usize, at: u64) -> usize {
         let mut tables = Rows::default();
         let target = Target { form: Form::Flow as i32, service: "S".into(), ..Target::default() };
         let row = InvocationRow { target: Some(target), journal_len: 2, ..InvocationRow::default() };
@@ -314,6 +318,7 @@ mod tests {
         ));
         let fleeting = [(own, 2), (id(999_999), 2)].map(|key| (Journals::encode_key(&key), last.clone())).into();
         finished.take(&tables, &Transition { writes, effects, fleeting }, Millis(at)).unwrap();
+        tables.1.get()
     }
 
     fn well() -> Outcome {
@@ -367,13 +372,17 @@ mod tests {
     #[test]
     fn more_than_anybody_can_look_at_are_remembered_in_part() {
         let mut finished = Finished::new(64 << 10);
-        (0..1_000).for_each(|own| end(&mut finished, id(own), well(), 100, 0));
+        for own in 0..1_000 {
+            end(&mut finished, id(own), well(), 100, 0);
+        }
         let first = seen(&finished, &Rows::default());
         let fit = first.len() as u128;
         let last = first.last().unwrap().unique;
         assert!(fit > 50 && last <= fit, "of a thousand those remain that came first, as many as have room");
         // A second later a tenth of them makes room for others.
-        (1_000..2_000).for_each(|own| end(&mut finished, id(own), well(), 100, TURNOVER_MS / 10));
+        for own in 1_000..2_000 {
+            end(&mut finished, id(own), well(), 100, TURNOVER_MS / 10);
+        }
         let later = seen(&finished, &Rows::default());
         let new = later.iter().filter(|own| own.unique >= 1_000).count() as u128;
         assert!((fit / 10..=fit / 10 + 1).contains(&new), "{new} of {fit}");
@@ -394,6 +403,24 @@ mod tests {
         let transition = Transition { writes: vec![purge], ..Transition::default() };
         finished.take(&Rows::default(), &transition, Millis(10)).unwrap();
         assert_eq!((seen(&finished, &Rows::default()), finished.bytes), (vec![], [0, 0]));
+    }
+
+    #[test]
+    fn forgotten_flows_leave_the_order() {
+        let mut finished = Finished::new(1 << 20);
+        for own in 0..100 {
+            end(&mut finished, id(own), well(), 10, 9);
+            finished.forget(id(own));
+        }
+        assert!(finished.order[0].is_empty());
+    }
+
+    #[test]
+    fn oversized_journal_is_not_read_to_its_end() {
+        let mut finished = Finished::new(64 << 10);
+        end(&mut finished, id(1), well(), 10, 9);
+        assert_eq!(end(&mut finished, id(1), well(), 64 << 10, 9), 2, "the invocation and its first entry");
+        assert!(finished.flows.is_empty(), "the earlier flow with this id is outdated");
     }
 
     #[test]

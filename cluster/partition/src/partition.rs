@@ -14,6 +14,7 @@ use abide_model::command::{Body, Command, Entry as CommandEntry, FireTimers, Lea
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::limits::{COMMANDS_PER_ENTRY_MAX, ENTRY_BYTES_SOFT_MAX, WRITE_BYTES_SOFT_MAX};
+use abide_model::quota::Quotas;
 use abide_model::table::{Applied, AppliedRow};
 use abide_model::view::{RawView, View};
 use abide_storage::{Checkpoint, LogPosition, LogWrite, Overlay, Owner, RecoveredLog, StateStore};
@@ -77,6 +78,8 @@ pub struct Partition<S> {
     sealed_at: u64,
     /// How entries are written.
     entry_version: u8,
+    /// The limits for entries that this replica proposes.
+    quotas: Quotas,
     reads: Reads,
     /// Absent in a group of one: there nobody takes over.
     recent: Option<RecentResults>,
@@ -160,6 +163,7 @@ impl<S: StateStore> Partition<S> {
             cut: None,
             sealed_at: 0,
             entry_version: codec::VERSION,
+            quotas: Quotas::IMPLIED,
             reads: Reads::default(),
             recent: None,
             finished,
@@ -200,6 +204,11 @@ impl<S: StateStore> Partition<S> {
             other => self.waiting.push_back(other),
         }
         Ok(())
+    }
+
+    /// Sets the limits for the entries that this replica proposes from now on.
+    pub fn set_quotas(&mut self, quotas: Quotas) {
+        self.quotas = quotas;
     }
 
     /// Puts a command behind the waiting ones, as far as the log has room for it.
@@ -513,7 +522,9 @@ impl<S: StateStore> Partition<S> {
             && proposed < WRITE_BYTES_SOFT_MAX
         {
             let cut = self.cuts.next(self.applied.cut);
-            let mut entry = CommandEntry { proposed_at: self.now.0, commands: Vec::new(), cut };
+            let quotas =
+                (self.entry_version >= codec::LEVEL_9 && self.quotas != Quotas::IMPLIED).then_some(self.quotas);
+            let mut entry = CommandEntry { proposed_at: self.now.0, commands: Vec::new(), cut, quotas };
             let mut bytes = 0;
             while entry.commands.len() < COMMANDS_PER_ENTRY_MAX && bytes < ENTRY_BYTES_SOFT_MAX {
                 let Some((command, length)) = self.pending.pop_front() else { break };

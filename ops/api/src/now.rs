@@ -19,6 +19,38 @@ pub struct Now {
     /// Partitions that did not answer, or that count nothing before all nodes have been upgraded: what is in them is missing here.
     #[serde(default, skip_serializing_if = "is_default")]
     pub silent: Vec<String>,
+    /// Mailboxes that are at least half full, the longest first; at most 20.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mailboxes: Vec<CrowdedMailbox>,
+}
+
+/// The mailbox of an object that is at least half full.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CrowdedMailbox {
+    /// The service of the object.
+    pub service: String,
+    /// The key of the object.
+    pub key: String,
+    /// Invocations in the mailbox. Messages of handlers can raise this above `limit`.
+    pub queued: u64,
+    /// The length at which the mailbox refuses clients: the cluster setting `mailbox_max`.
+    pub limit: u64,
+}
+
+impl CrowdedMailbox {
+    /// Returns whether the mailbox refuses clients.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.queued >= self.limit
+    }
+
+    /// Describes the mailbox for operators. The key is not escaped.
+    #[must_use]
+    pub fn sentence(&self) -> String {
+        let Self { service, key, queued, limit } = self;
+        let state = if self.is_full() { "is full and refuses clients" } else { "is filling up" };
+        format!("The mailbox of {service}/{key} {state}: {queued} of {limit} invocations.")
+    }
 }
 
 /// Something that needs somebody: one invocation, or several with the same cause.

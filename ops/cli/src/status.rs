@@ -95,8 +95,12 @@ fn troubles(now: &Now, style: &Style) -> String {
         let silent = clean(&now.silent.join(", "));
         let text = format!("Not everything is known: {silent} did not answer.");
         out.push_str(&format!("{}\n", style.paint(Tone::Bad, &text)));
-    } else if now.troubles.is_empty() {
+    } else if now.troubles.is_empty() && now.mailboxes.is_empty() {
         out.push_str(&format!("{}\n", style.paint(Tone::Good, "Nothing needs you.")));
+    }
+    for mailbox in &now.mailboxes {
+        let tone = if mailbox.is_full() { Tone::Bad } else { Tone::Warning };
+        out.push_str(&format!("{} {}\n", style.paint(tone, "!"), clean(&mailbox.sentence())));
     }
     for trouble in now.troubles.iter().take(TROUBLES_MAX) {
         out.push_str(&told(trouble, now, style));
@@ -173,6 +177,7 @@ mod tests {
             handlers: vec![handler(&[(Status::Running, 200), (Status::Paused, 3)]), handler(&[(Status::Running, 1)])],
             troubles: vec![trouble(TroubleKind::Paused, 3, 0), trouble(TroubleKind::Held, 1, 1)],
             silent: vec!["p1".into()],
+            mailboxes: vec![abide_api::CrowdedMailbox { service: "A".into(), key: "k".into(), queued: 6, limit: 10 }],
         };
         assert_eq!(
             shown(now),
@@ -180,6 +185,7 @@ mod tests {
              invocations  201 running, 3 paused\n\
              \n\
              Not everything is known: p1 did not answer.\n\
+             ! The mailbox of A/k is filling up: 6 of 10 invocations.\n\
              ! Mail/send is paused until somebody resumes it\n  \
                inv_1a, for 1m 30s; 2 others like it: abide inv list -f 'status=paused error=\"it'\\''s\"'\n\
              ! Mail/send holds its key: it waits for signal `go`\n  \

@@ -63,8 +63,8 @@ pub(crate) struct Part {
     kept: BTreeMap<InvocationId, Kept>,
     promises: BTreeMap<(ObjectId, String), Promise>,
     pub(crate) letters: BTreeMap<(String, u64), LetterRow>,
-    /// Of each service: the number of the next letter, how many were dropped.
-    letter_counts: BTreeMap<String, (u64, u64)>,
+    /// Of each service: the number of the next letter, how many were dropped, and the first number that may still be dropped.
+    letter_counts: BTreeMap<String, (u64, u64, u64)>,
     pub(crate) schedules: BTreeMap<ScheduleId, Sched>,
     timers: BTreeSet<Timer>,
     sent: BTreeMap<u32, u64>,

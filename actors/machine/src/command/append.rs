@@ -7,14 +7,13 @@ mod call;
 mod interact;
 mod plain;
 mod promise;
+mod quota;
 mod state;
 mod suspend;
 
 use abide_model::command::{Append, FlowMessage, Outcome, Target};
 use abide_model::effect::Effect;
-use abide_model::error::TOO_LARGE;
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::limits;
 use abide_model::protocol::{Code, Failure, Output, OutputResult, PlainCommand, RawMessage};
 use abide_model::table::{Empty, InvocationRow, Invocations, Journals, Status};
 use abide_model::view::{ReadError, View};
@@ -71,7 +70,18 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
     if attempt.row.version.is_none() && !append.version.is_empty() {
         attempt.row.version = Some(append.version);
     }
-    for message in append.messages {
+    let mut messages = append.messages.into_iter();
+    // Number of coming messages that are known to fit the limit of the state.
+    let mut checked = 0;
+    loop {
+        if checked == 0 {
+            checked = quota::state_change_len(messages.as_slice());
+            if let Some(failure) = quota::state_excess(txn, &attempt, &messages.as_slice()[..checked])? {
+                return finish(txn, &mut attempt, Outcome::failure(failure), By::Flow);
+            }
+        }
+        checked = checked.saturating_sub(1);
+        let Some(message) = messages.next() else { break };
         match step(txn, &mut attempt, message)? {
             Ok(Step::Continue) => {}
             Ok(Step::Over) => {
@@ -103,18 +113,18 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, message: FlowMessa
         Code::SUSPENSION => return suspend::suspension(txn, attempt, &raw),
         _ => {}
     }
-    if attempt.row.journal_len >= limits::JOURNAL_ENTRIES_MAX {
-        let text = format!("the journal has reached its limit of {} entries", limits::JOURNAL_ENTRIES_MAX);
-        let failure = Failure::new(u32::from(TOO_LARGE.0), text);
+    if quota::is_full(txn, &attempt.row) {
+        let failure = quota::journal_failure(txn, &attempt.row);
         if !txn.ends_in_time() {
             return Ok(Err(Violation(failure)));
         }
-        if attempt.row.journal_len >= limits::JOURNAL_ENTRIES_MAX + limits::JOURNAL_ENTRIES_TO_END {
+        if quota::is_exhausted(txn, &attempt.row) {
             finish(txn, attempt, Outcome::failure(failure), By::Exhaustion)?;
             return Ok(Ok(Step::Over));
         }
         if !attempt.row.full {
             attempt.row.full = true;
+            attempt.row.full_at_bytes = attempt.row.journal_bytes;
             attempt.row.last_failure = Some(failure);
             notify::append_and_tell(txn, attempt.id, &mut attempt.row, Code::SIGNAL, &signal::cancellation());
         }
@@ -173,6 +183,7 @@ fn end<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt) -> Result<(), ReadE
         Some(OutputResult::Failure(failure)) => Outcome::failure(failure),
         None => Outcome::failure(Failure::new(500, "the handler ended without an output")),
     };
+    let outcome = quota::with_reason(txn, &attempt.row, outcome);
     finish(txn, attempt, outcome, By::Flow)
 }
 

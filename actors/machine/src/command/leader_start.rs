@@ -2,7 +2,6 @@
 //! no longer believed.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 
 use abide_model::command::Form;
 use abide_model::effect::Effect;
@@ -49,24 +48,19 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
 fn wake_mailboxes<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     // Of objects with more than the lane of normal priority.
     let mut holders: BTreeMap<ObjectId, Option<Place>> = BTreeMap::new();
-    let (from, to) = Lanes::whole();
-    for ((object, _, _), _) in txn.scan_before::<Lanes>(&from, &to, usize::MAX)? {
-        if let Entry::Vacant(slot) = holders.entry(object) {
-            let holder = txn.get::<Objects>(slot.key())?.and_then(|row| row.holder());
-            slot.insert(holder);
-        }
+    // Mailboxes can be very long, so each scan reads one slot and skips to the next object.
+    let (mut from, to) = Lanes::whole();
+    while let Some(((object, class, _), _)) = txn.scan_before::<Lanes>(&from, &to, 1)?.pop() {
+        holders.insert(object.clone(), txn.get::<Objects>(&object)?.and_then(|row| row.holder()));
+        from = Lanes::encode_key(&(object, class, u64::MAX));
     }
-    let (from, to) = Mailboxes::whole();
-    let mut last: Option<ObjectId> = None;
-    for ((object, _), slot) in txn.scan_before::<Mailboxes>(&from, &to, usize::MAX)? {
-        if last.as_ref() == Some(&object) {
-            continue;
-        }
+    let (mut from, to) = Mailboxes::whole();
+    while let Some(((object, _), slot)) = txn.scan_before::<Mailboxes>(&from, &to, 1)?.pop() {
         if !holders.contains_key(&object) {
             let id = mailbox::read(&object, &slot)?;
             offer(txn, &object, id)?;
         }
-        last = Some(object);
+        from = Mailboxes::encode_key(&(object, u64::MAX));
     }
     for (object, holder) in holders {
         let id = holder.map(|place| mailbox::at(txn, &object, place)).transpose()?.flatten();

@@ -2,17 +2,23 @@
 
 use abide_model::command::OutboxAck;
 use abide_model::id::PartitionId;
-use abide_model::table::{Outbox, Table};
+use abide_model::table::{Direction, Outbox, Sequences, Table};
 use abide_model::view::{ReadError, View};
 
+use crate::floors::OutboxFloors;
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, ack: OutboxAck) -> Result<(), ReadError> {
+pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, floors: &mut OutboxFloors, ack: OutboxAck) -> Result<(), ReadError> {
     let to = PartitionId(ack.by);
-    let from = Outbox::encode_key(&(to, 0));
-    let until = Outbox::encode_key(&(to, ack.up_to.saturating_add(1)));
-    for key in txn.keys::<Outbox>(&from, &until)? {
-        txn.delete::<Outbox>(&key);
+    let Some(sent) = txn.get::<Sequences>(&(Direction::Sent, to))? else { return Ok(()) };
+    // The floor must not pass numbers that are still to be given out.
+    let end = ack.up_to.min(sent.last).saturating_add(1);
+    let floor = floors.entry(to).or_default();
+    if *floor < end {
+        for key in txn.keys::<Outbox>(&Outbox::encode_key(&(to, *floor)), &Outbox::encode_key(&(to, end)))? {
+            txn.delete::<Outbox>(&key);
+        }
+        *floor = end;
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 //! | case | what happens |
 //! |---|---|
 //! | breaks a limit | refused, or failed when it was accepted before; nothing it did counts |
+//! | grows the state past its limit | fails with 413; nothing it did counts |
 //! | brings its request, the id is known | answered from the earlier one; what it changed is void |
 //! | brings its request, the key is free, ran on the applied state | changes, messages and outcome take effect |
 //! | brings its request, otherwise | the request goes into the mailbox and will run again; the activation is void |
@@ -22,7 +23,7 @@ use bytes::Bytes;
 
 use crate::rule::accept::{self, First};
 use crate::rule::complete::By;
-use crate::rule::{complete, mailbox, route, state};
+use crate::rule::{complete, mailbox, route, state, state_size};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, mut turn: Turn) -> Result<(), ReadError> {
@@ -43,6 +44,15 @@ fn excess(turn: &Turn) -> Option<Failure> {
         return too_large(format!("the turn sends {messages} messages, more than allowed"));
     }
     state::excess(&turn.changes).and_then(too_large)
+}
+
+/// Returns the failure of a turn that grows the state of its object past the limit.
+fn state_excess<V: View>(
+    txn: &Txn<'_, V>,
+    object: Option<(&ObjectId, &ObjectRow)>,
+    turn: &Turn,
+) -> Result<Option<Failure>, ReadError> {
+    object.map_or(Ok(None), |(object, row)| state_size::excess(txn, object, row, &turn.changes, false))
 }
 
 fn with_request<V: View>(
@@ -82,6 +92,10 @@ fn with_request<V: View>(
         return accept::accept(txn, request, invoke, First::Due);
     }
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: None });
+    if let Some(failure) = state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)? {
+        reject(txn, object, &turn);
+        return complete::complete_at_once(txn, id, &invoke, target, complete::failed(failure));
+    }
     commit(txn, id, object.as_ref().zip(state), &turn, invoke.state_ttl_ms)?;
     complete::complete_at_once(txn, id, &invoke, target, turn.outcome.unwrap_or_default())
 }
@@ -102,7 +116,7 @@ fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> 
         reject(txn, object, &turn);
         return Ok(());
     }
-    if let Some(failure) = excess(&turn) {
+    if let Some(failure) = excess(&turn).or(state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)?) {
         // It would do so again, so this is its end.
         reject(txn, object, &turn);
         return complete::complete(txn, id, &row, complete::failed(failure), By::Flow, true);

@@ -8,7 +8,8 @@
 //! | the id is known and under way | the request waits for the same result, unless too many do already |
 //! | its time has not come | scheduled, a timer starts it |
 //! | an edit of a state that nothing is before | carried out by [`super::edit`] |
-//! | exclusive | takes the last place of its class in the object's mailbox, or is refused when that is full |
+//! | exclusive | takes the last place of its class in the object's mailbox |
+//! | exclusive, the mailbox is full | refused, unless its sender has committed it |
 //! | otherwise | its attempt is due |
 
 use abide_model::command::{Access, Form, Invoke, Target};
@@ -17,6 +18,7 @@ use abide_model::error::{INVALID_REQUEST, MAILBOX_FULL};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits;
 use abide_model::protocol::{Code, Failure, Input, RawMessage, Value};
+use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
     Completions, InvocationRow, Invocations, JournalRow, Journals, Objects, Status, TimerKey, TimerKind,
 };
@@ -45,6 +47,31 @@ pub(crate) fn accept<V: View>(
     invoke: Invoke,
     first: First,
 ) -> Result<(), ReadError> {
+    accept_with(txn, request, invoke, first, WhenFull::Refuse)
+}
+
+/// Accepts an invocation that a handler or schedule has committed.
+///
+/// The sender cannot take it back, so it queues even in a full mailbox. Leaving it in the outbox would block the messages for
+/// all other keys of the partition, including the results that the holder of the full key may wait for.
+pub(crate) fn accept_committed<V: View>(txn: &mut Txn<'_, V>, invoke: Invoke) -> Result<(), ReadError> {
+    let when_full = if txn.has_quotas() { WhenFull::Queue } else { WhenFull::Refuse };
+    accept_with(txn, 0, invoke, First::Due, when_full)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WhenFull {
+    Refuse,
+    Queue,
+}
+
+fn accept_with<V: View>(
+    txn: &mut Txn<'_, V>,
+    request: u64,
+    invoke: Invoke,
+    first: First,
+    when_full: WhenFull,
+) -> Result<(), ReadError> {
     let (id, target) = match validate(&invoke) {
         Ok(valid) => valid,
         Err(failure) => return refuse(txn, request, &invoke, failure),
@@ -54,7 +81,10 @@ pub(crate) fn accept<V: View>(
     }
     let due = Millis(invoke.execute_at);
     let later = due > txn.now();
-    if !later && let Some(failure) = mailbox_full(txn, &target)? {
+    if !later
+        && when_full == WhenFull::Refuse
+        && let Some(failure) = mailbox_full(txn, &target)?
+    {
         return refuse(txn, request, &invoke, failure);
     }
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: later.then_some(due) });
@@ -204,12 +234,15 @@ pub(crate) fn record<V: View>(
     };
     let now = txn.now();
     let life = txn.next_life();
-    txn.insert::<Journals>(&(id, 0), &JournalRow::new(RawMessage::new(Code::INPUT, &input), now));
+    let entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), now);
+    txn.insert::<Journals>(&(id, 0), &entry);
+    let is_counted = txn.has_quotas() && target.form() == Form::Flow;
     InvocationRow {
         target: Some(target),
         created_at: now.0,
         modified_at: now.0,
         journal_len: 1,
+        journal_bytes: if is_counted { journal_entry_bytes(&entry.payload) } else { 0 },
         sinks: invoke.sink.iter().cloned().collect(),
         invoked_by: invoke.invoked_by.clone(),
         idempotency_key: invoke.idempotency_key.clone(),
@@ -225,14 +258,20 @@ pub(crate) fn record<V: View>(
     }
 }
 
-/// Why the object of `target` takes no further exclusive invocation, if that is so.
-pub(crate) fn mailbox_full<V: View>(txn: &Txn<'_, V>, target: &Target) -> Result<Option<Failure>, ReadError> {
+/// Returns the refusal for a further invocation of `target`, if its mailbox is full.
+pub(crate) fn mailbox_full<V: View>(txn: &mut Txn<'_, V>, target: &Target) -> Result<Option<Failure>, ReadError> {
     let Some(object) = target.exclusive_object() else { return Ok(None) };
-    let state = txn.get::<Objects>(&object)?.unwrap_or_default();
-    Ok((state.queued() >= limits::MAILBOX_MAX).then(|| {
-        let text = format!("the mailbox of {object} is full ({} invocations); retry later", limits::MAILBOX_MAX);
-        Failure::new(u32::from(MAILBOX_FULL.0), text)
-    }))
+    let mut state = txn.get::<Objects>(&object)?.unwrap_or_default();
+    let limit = txn.quotas.mailbox;
+    if state.queued() < limit {
+        return Ok(None);
+    }
+    // The mailbox may have filled before an upgrade, or under a higher limit.
+    if !state.crowded && txn.has_quotas() {
+        mailbox::save(txn, &object, &mut state);
+    }
+    let text = format!("the mailbox of {object} is full ({limit} invocations); retry later");
+    Ok(Some(Failure::new(u32::from(MAILBOX_FULL.0), text)))
 }
 
 /// Answers that `invoke` is not accepted; a message that nobody waits for becomes a dead letter.

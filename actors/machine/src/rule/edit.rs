@@ -7,6 +7,7 @@
 //! | the object is idle, or it is of a workflow, where nothing queues | carried out with its acceptance |
 //! | something is before it | waits in the mailbox, as a turn does; cancelled and killed as a turn is |
 //! | the state is not the expected one | ends with 409 |
+//! | grows the state past its limit | ends with 413 |
 //! | otherwise | a new version of the state; ends with an empty success |
 //! | leaves no field of an object that becomes idle | the object's row goes as well |
 
@@ -19,7 +20,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::complete::{self, By};
-use super::state;
+use super::{state, state_size};
 use crate::txn::Txn;
 
 /// What killed, cancelled and outdated work answers with.
@@ -67,13 +68,17 @@ pub(crate) fn carry_out<V: View>(
     input: &Bytes,
 ) -> Result<Edited, ReadError> {
     let edit = read(input).map_err(|error| ReadError(format!("an edit of {object} was accepted, but {error}")))?;
-    let version = txn.get::<Objects>(object)?.unwrap_or_default().version();
+    let stored = txn.get::<Objects>(object)?.unwrap_or_default();
+    let version = stored.version();
     if let Some(expected) = edit.expected.filter(|expected| *expected != version) {
         let text = format!(
             "the state of {object} has version {} by writer {}, not the expected version {} by writer {}; read it again",
             version.version, version.writer, expected.version, expected.writer
         );
         return Ok(Edited { outcome: complete::failed(Failure::new(CONFLICT, text)), emptied: false });
+    }
+    if let Some(failure) = state_size::excess(txn, object, &stored, &edit.changes, edit.replace)? {
+        return Ok(Edited { outcome: complete::failed(failure), emptied: false });
     }
     if edit.replace {
         state::clear(txn, object)?;

@@ -5,7 +5,7 @@
 //! | cancelled or killed; an operator's edit of a state | no |
 //! | what a workflow's `run` refuses: its result is kept for whoever asks | no |
 //! | one-way | yes |
-//! | one-way and not accepted by its target: mailbox full, over a limit | yes |
+//! | one-way and not accepted by its target, because it is malformed or too large | yes |
 //! | its attempts are exhausted, and no invocation or schedule waits for it | yes |
 //! | otherwise | no: whoever waits is told |
 //!
@@ -17,7 +17,8 @@
 //! | redrive under an id that is malformed, of another partition, known | 400, 400, 409; the letter stays | not found |
 //! | redrive into a full mailbox | refused, the letter stays | not found |
 //!
-//! A service has a bounded number of letters; the oldest ones go and are counted.
+//! A service keeps its newest [`LETTERS_MAX`] letters. Older letters of clients are dropped and counted. Older letters of
+//! handlers stay, because the sender has committed and no other copy exists.
 
 use abide_model::command::{Access, Form, Invoke, LetterOrder, Outcome, OutcomeKind, Target};
 use abide_model::effect::Answer;
@@ -26,7 +27,7 @@ use abide_model::id::InvocationId;
 use abide_model::limits::LETTERS_MAX;
 use abide_model::protocol::{Code, Failure, Header, Input, Notification, NotificationId, RawMessage, SIGNAL_CANCEL};
 use abide_model::table::key::KeyWriter;
-use abide_model::table::{InvocationRow, Journals, LetterBounds, LetterRow, Letters, Table};
+use abide_model::table::{InvocationRow, Journals, LetterBounds, LetterBoundsRow, LetterRow, Letters, Table};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
@@ -148,7 +149,10 @@ fn letter<V: View>(
 fn add<V: View>(txn: &mut Txn<'_, V>, letter: LetterRow) -> Result<(), ReadError> {
     let service = letter.target.as_ref().map(|target| target.service.clone()).unwrap_or_default();
     let mut bounds = txn.get::<LetterBounds>(&service)?.unwrap_or_default();
-    if bounds.count >= LETTERS_MAX
+    // A leader that has not learned of the upgrade yet still writes older entries. These must not drop kept letters.
+    if txn.has_quotas() || bounds.oldest > 0 {
+        make_room(txn, &service, &mut bounds)?;
+    } else if bounds.count >= LETTERS_MAX
         && let Some(seq) = oldest(txn, &service)?
     {
         txn.delete::<Letters>(&(service.clone(), seq));
@@ -162,7 +166,31 @@ fn add<V: View>(txn: &mut Txn<'_, V>, letter: LetterRow) -> Result<(), ReadError
     Ok(())
 }
 
-/// The number of the service's oldest letter among those that were there before this command.
+/// Drops the oldest of the newest [`LETTERS_MAX`] letters, or skips it for good if a handler sent it.
+fn make_room<V: View>(txn: &mut Txn<'_, V>, service: &str, bounds: &mut LetterBoundsRow) -> Result<(), ReadError> {
+    let key = |seq| Letters::encode_key(&(service.to_owned(), seq));
+    while bounds.count.saturating_sub(bounds.kept) >= LETTERS_MAX {
+        let Some(letter) = txn.get_at::<Letters>(&key(bounds.oldest))? else {
+            // An operator or an older build removed it.
+            let Some((_, next)) = txn.first_keys::<Letters>(&key(bounds.oldest), &key(bounds.next), 1)?.pop() else {
+                break;
+            };
+            bounds.oldest = next;
+            continue;
+        };
+        if letter.invoked_by.is_empty() {
+            txn.delete_at::<Letters>(key(bounds.oldest));
+            bounds.count -= 1;
+            bounds.dropped += 1;
+        } else {
+            bounds.kept += 1;
+        }
+        bounds.oldest += 1;
+    }
+    Ok(())
+}
+
+/// Returns the number of the oldest letter that existed before this command. Only entries of older builds need this scan.
 fn oldest<V: View>(txn: &Txn<'_, V>, service: &str) -> Result<Option<u64>, ReadError> {
     let mut prefix = KeyWriter::new(Letters::TAG);
     prefix.text(service);
@@ -187,6 +215,7 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: &LetterOrder) -> R
     txn.delete::<Letters>(&key);
     let mut bounds = txn.get::<LetterBounds>(&key.0)?.unwrap_or_default();
     bounds.count = bounds.count.saturating_sub(1);
+    bounds.kept = bounds.kept.saturating_sub(u64::from(order.seq < bounds.oldest));
     txn.put::<LetterBounds>(&key.0, &bounds);
     Ok(answer)
 }
@@ -213,6 +242,8 @@ fn redrive<V: View>(txn: &mut Txn<'_, V>, letter: LetterRow, order: &LetterOrder
         journal_retention_ms: letter.journal_retention_ms,
         state_ttl_ms: letter.state_ttl_ms,
         one_way: true,
+        // The sender decides whether the letter of a second failure may be dropped.
+        invoked_by: if txn.has_quotas() { letter.invoked_by } else { Bytes::new() },
         restarted_from: letter.invocation,
         awakeable_token: order.awakeable_token.clone(),
         ..Invoke::default()

@@ -15,8 +15,10 @@
 use abide_model::command::{Form, Priority, Target};
 use abide_model::effect::{Effect, Work};
 use abide_model::id::{InvocationId, ObjectId};
+use abide_model::quota;
 use abide_model::table::{
-    Empty, InvocationRow, Invocations, Lanes, MailboxRow, Mailboxes, ObjectRow, Objects, Place, Status,
+    CrowdedMailboxes, Empty, InvocationRow, Invocations, Lanes, MailboxRow, Mailboxes, ObjectRow, Objects, Place,
+    Status,
 };
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
@@ -70,6 +72,17 @@ fn remove<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, place: Place) {
     }
 }
 
+/// Writes the row of an object whose mailbox changed, and updates the index of crowded mailboxes.
+pub(crate) fn save<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, state: &mut ObjectRow) {
+    let crowded = txn.has_quotas() && quota::is_crowded(state.queued(), txn.quotas.mailbox);
+    match (std::mem::replace(&mut state.crowded, crowded), crowded) {
+        (false, true) => txn.insert::<CrowdedMailboxes>(object, &Empty {}),
+        (true, false) => txn.delete::<CrowdedMailboxes>(object),
+        _ => {}
+    }
+    txn.put::<Objects>(object, state);
+}
+
 /// Puts an accepted invocation behind all others of its class and its object, and starts it when the object is idle.
 pub(crate) fn enqueue<V: View>(
     txn: &mut Txn<'_, V>,
@@ -91,7 +104,7 @@ pub(crate) fn enqueue<V: View>(
     if idle {
         state.set_holding(class);
     }
-    txn.put::<Objects>(&object, &state);
+    save(txn, &object, &mut state);
     put(txn, &object, place, id);
     row.mailbox_seq = Some(place.seq);
     row.status = Some(Status::Queued(Empty {}));
@@ -121,7 +134,7 @@ pub(crate) fn leave<V: View>(
     }
     let (mut by_turn, mut emptied) = (by_turn, false);
     while let Some((next, id)) = advance(txn, object, &mut state)? {
-        txn.put::<Objects>(object, &state);
+        save(txn, object, &mut state);
         let mut row = txn
             .get::<Invocations>(&id)?
             .ok_or_else(|| ReadError(format!("invocation {id} is in the mailbox of {object} but has no row")))?;
@@ -146,7 +159,7 @@ pub(crate) fn leave<V: View>(
         }
         return Ok(());
     }
-    txn.put::<Objects>(object, &state);
+    save(txn, object, &mut state);
     if emptied { edit::forget_emptied(txn, object) } else { Ok(()) }
 }
 

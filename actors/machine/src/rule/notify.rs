@@ -6,6 +6,7 @@ use abide_model::error::{NOT_FOUND, OVERLOADED};
 use abide_model::id::{InvocationId, ScheduleId};
 use abide_model::limits;
 use abide_model::protocol::{Code, Failure, Notification, NotificationId, NotificationResult, RawMessage, Value, Void};
+use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{Completions, InvocationRow, Invocations, JournalRow, Journals, Status};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
@@ -32,6 +33,9 @@ pub(crate) fn append_entry<V: View>(
 ) -> u32 {
     let index = row.journal_len;
     row.journal_len += 1;
+    if row.journal_bytes > 0 {
+        row.journal_bytes += journal_entry_bytes(&entry.payload);
+    }
     row.modified_at = txn.now().0;
     txn.insert::<Journals>(&(id, index), entry);
     index

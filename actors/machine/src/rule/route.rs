@@ -6,8 +6,7 @@ use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Outbox, SequenceRow, Sequences};
 use abide_model::view::{ReadError, View};
 
-use super::accept::{self, First};
-use super::{control, notify, signal};
+use super::{accept, control, notify, signal};
 use crate::txn::Txn;
 
 /// Sends `body` to the partition that it names. Malformed messages, which only a bug can make, go nowhere.
@@ -36,9 +35,9 @@ pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: ParcelBody) -> Resul
 /// Takes a message that this partition received, from itself or another one.
 pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, parcel: Parcel) -> Result<(), ReadError> {
     match parcel.body {
-        Some(ParcelBody::Invoke(invoke)) => accept::accept(txn, 0, *invoke, First::Due),
+        Some(ParcelBody::Invoke(invoke)) => accept::accept_committed(txn, *invoke),
         Some(ParcelBody::Response(response)) => notify::respond_here(txn, response),
-        Some(ParcelBody::Signal(it)) => signal::deliver(txn, &it).map(drop),
+        Some(ParcelBody::Signal(it)) => signal::deliver_committed(txn, &it),
         Some(ParcelBody::Control(it)) => control::carry_out(txn, &it).map(drop),
         Some(ParcelBody::Attach(it)) => notify::attach(txn, it),
         Some(ParcelBody::Peek(it)) => notify::peek(txn, it),

@@ -8,7 +8,7 @@
 //! | paused | appended | appended and resumed; a turn ends |
 //! | queued, scheduled | dropped | ends with 409, nothing is kept |
 //! | completed, unknown | dropped | dropped |
-//! | with a journal that is nearly full | refused | refused when it is full; kill ends it |
+//! | with a journal that is nearly full | refused, unless a handler has committed it | refused when it is full; kill ends it |
 //!
 //! The completion of an awakeable is a signal by number. To those who do not have the token that the awakeable's id carries,
 //! the invocation is unknown.
@@ -21,6 +21,7 @@ use abide_model::limits;
 use abide_model::protocol::{
     Code, Failure, Input, Notification, NotificationId, NotificationResult, SIGNAL_CANCEL, SignalId, SignalResult, Void,
 };
+use abide_model::quota::JOURNAL_BYTES;
 use abide_model::table::{Completions, InvocationRow, Invocations, Journals, Status, TimerKey, TimerKind, Timers};
 use abide_model::view::{ReadError, View};
 use subtle::ConstantTimeEq as _;
@@ -32,8 +33,29 @@ use crate::txn::Txn;
 /// Length of a journal from which on signals of others are refused, so that they cannot keep its flow from going on.
 const SIGNALLED_ENTRIES_MAX: u32 = limits::JOURNAL_ENTRIES_MAX - limits::JOURNAL_ENTRIES_FOR_FLOW;
 
-/// Gives the signal to its target.
+/// Gives the signal of a client or operator to its target.
 pub(crate) fn deliver<V: View>(txn: &mut Txn<'_, V>, signal: &Signal) -> Result<Answer, ReadError> {
+    deliver_with(txn, signal, true)
+}
+
+/// Gives the signal of a handler to its target, even if the journal is full: the sender would never learn of a refusal.
+pub(crate) fn deliver_committed<V: View>(txn: &mut Txn<'_, V>, signal: &Signal) -> Result<(), ReadError> {
+    let may_refuse = !txn.has_quotas();
+    deliver_with(txn, signal, may_refuse).map(drop)
+}
+
+/// Returns whether the journal has room for a signal. The last tenth is reserved for the flow and its cancellation.
+fn has_room<V: View>(txn: &Txn<'_, V>, row: &InvocationRow, is_cancel: bool) -> bool {
+    let limit = txn.quotas.journal_bytes;
+    match (row.journal_bytes, is_cancel) {
+        (0, true) => row.journal_len < limits::JOURNAL_ENTRIES_MAX,
+        (0, false) => row.journal_len < SIGNALLED_ENTRIES_MAX,
+        (bytes, true) => bytes < limit,
+        (bytes, false) => bytes < limit - limit / 10,
+    }
+}
+
+fn deliver_with<V: View>(txn: &mut Txn<'_, V>, signal: &Signal, may_refuse: bool) -> Result<Answer, ReadError> {
     let Some(id) = InvocationId::from_bytes(&signal.target) else { return Ok(Answer::NotFound) };
     let Some(mut row) = txn.get::<Invocations>(&id)? else {
         return Ok(if txn.get::<Completions>(&id)?.is_some() { Answer::AlreadyCompleted } else { Answer::NotFound });
@@ -57,12 +79,12 @@ pub(crate) fn deliver<V: View>(txn: &mut Txn<'_, V>, signal: &Signal) -> Result<
         }),
     };
     let is_cancel = signal.signal == Some(SignalId::Index(SIGNAL_CANCEL));
-    let room = if is_cancel { limits::JOURNAL_ENTRIES_MAX } else { SIGNALLED_ENTRIES_MAX };
-    if row.journal_len >= room && accept::can_listen(&row) {
-        let text = format!(
-            "the journal of {id} has {} entries; it takes no further signals, and kill ends it",
-            row.journal_len
-        );
+    if may_refuse && !has_room(txn, &row, is_cancel) && accept::can_listen(&row) {
+        let size = match row.journal_bytes {
+            0 => format!("{} entries", row.journal_len),
+            bytes => format!("{bytes} of {} bytes (`{}`)", txn.quotas.journal_bytes, JOURNAL_BYTES.name),
+        };
+        let text = format!("the journal of {id} has {size}; it takes no further signals, and kill ends it");
         return Ok(Answer::Refused(Failure::new(u32::from(OVERLOADED.0), text)));
     }
     if is_cancel {

@@ -22,7 +22,7 @@ use abide_model::table::{
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::expiry;
+use super::{expiry, state_size};
 use crate::txn::Txn;
 
 /// Whether a field with this name and value is more than an object may have.
@@ -44,9 +44,9 @@ pub(crate) fn write<V: View>(
     changes: &[FieldChange],
 ) -> Result<(), ReadError> {
     let mut row = txn.get::<Objects>(object)?.unwrap_or_default();
-    let place = row.fields.clone();
+    let (place, bytes) = (row.fields.clone(), row.state_bytes);
     write_of(txn, object, &mut row, changes)?;
-    if row.fields != place {
+    if row.fields != place || row.state_bytes != bytes {
         txn.put::<Objects>(object, &row);
     }
     Ok(())
@@ -61,8 +61,13 @@ pub(crate) fn write_of<V: View>(
 ) -> Result<(), ReadError> {
     let begins = row.is_stateless() && txn.has_small_states();
     let Some(mut fields) = row.fields_here()?.or_else(|| begins.then(Fields::new)) else {
+        row.state_bytes = if txn.has_quotas() { state_size::apart(txn, object, row)? } else { 0 };
         for FieldChange { field, value } in changes {
             let key = (object.clone(), field.clone());
+            if txn.has_quotas() {
+                let grown = row.state_bytes + state_size::of_field(field, value.as_ref());
+                row.state_bytes = grown.saturating_sub(state_size::of_stored(txn, &key)?);
+            }
             match value {
                 Some(value) => txn.put::<States>(&key, &StateRow { value: value.clone() }),
                 None => txn.delete::<States>(&key),
@@ -78,6 +83,9 @@ pub(crate) fn write_of<V: View>(
     }
     row.fields = Some(FieldsPlace::here(&fields).unwrap_or_else(|| {
         for (field, value) in fields {
+            if txn.has_quotas() {
+                row.state_bytes += state_size::of_field(&field, Some(&value));
+            }
             txn.put::<States>(&(object.clone(), field), &StateRow { value });
         }
         FieldsPlace::Apart(Empty {})
@@ -112,7 +120,8 @@ pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<
         }
     }
     // Those that come next may be small.
-    if let Some(mut row) = row.filter(|row| row.fields.is_some() || txn.has_small_states()) {
+    if let Some(mut row) = row.filter(|row| row.fields.is_some() || row.state_bytes > 0 || txn.has_small_states()) {
+        row.state_bytes = 0;
         row.fields = FieldsPlace::here(&Fields::new());
         txn.put::<Objects>(object, &row);
     }

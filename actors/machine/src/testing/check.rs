@@ -6,10 +6,11 @@ use abide_model::command::{Form, Priority};
 use abide_model::id::{InvocationId, ScheduleId};
 use abide_model::limits::{LETTERS_MAX, SCHEDULE_ACTIVE_MAX, SCHEDULE_FAULT_BYTES_MAX, SINKS_MAX};
 use abide_model::protocol::{Code, Input};
+use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
-    Completions, Counts, Direction, Expiries, Expiry, Failures, Group, Invocations, Journals, Lanes, LetterBounds,
-    Letters, Listing, Listings, Mailboxes, Objects, Outbox, Place, Promises, Ready, Schedules, Sequences, States,
-    Status, TimerKind, Timers,
+    Completions, Counts, CrowdedMailboxes, Direction, Expiries, Expiry, Failures, Group, Invocations, Journals, Lanes,
+    LetterBounds, Letters, Listing, Listings, Mailboxes, Objects, Outbox, Place, Promises, Ready, Schedules, Sequences,
+    States, Status, TimerKind, Timers,
 };
 
 use super::Rows;
@@ -19,6 +20,7 @@ mod cluster;
 
 pub(super) fn structure(rows: &Rows, listed: bool) {
     cluster::structure(rows);
+    sizes(rows);
     let invocations: BTreeMap<_, _> = rows.all::<Invocations>().into_iter().collect();
 
     // The index: what the rows say, all of it and nothing else, once there is one.
@@ -213,7 +215,9 @@ pub(super) fn structure(rows: &Rows, listed: bool) {
     }
     for (service, bounds) in &bounds {
         assert_eq!(letters.get(service).copied().unwrap_or_default(), bounds.count, "letters of {service}");
-        assert!(bounds.count <= LETTERS_MAX);
+        assert!(bounds.count - bounds.kept <= LETTERS_MAX);
+        let skipped = rows.all::<Letters>().into_iter().filter(|((of, seq), _)| of == service && *seq < bounds.oldest);
+        assert_eq!(skipped.count() as u64, bounds.kept, "kept letters of {service}");
     }
 
     // Outbox: nothing beyond the numbers that were given out.
@@ -221,4 +225,20 @@ pub(super) fn structure(rows: &Rows, listed: bool) {
     for ((to, seq), _) in rows.all::<Outbox>() {
         assert!(sequences.get(&(Direction::Sent, to)).is_some_and(|row| (1..=row.last).contains(&seq)));
     }
+}
+
+/// Checks stored sizes and the index of crowded mailboxes against the rows that they describe.
+fn sizes(rows: &Rows) {
+    for (id, row) in rows.all::<Invocations>().into_iter().filter(|(_, row)| row.journal_bytes > 0) {
+        let entries = (0..row.journal_len).filter_map(|index| rows.row::<Journals>(&(id, index)));
+        assert_eq!(row.journal_bytes, entries.map(|entry| journal_entry_bytes(&entry.payload)).sum::<u64>(), "{id}");
+    }
+    let objects = rows.all::<Objects>();
+    for (object, row) in objects.iter().filter(|(_, row)| row.state_bytes > 0) {
+        let fields = rows.all::<States>().into_iter().filter(|((of, _), _)| of == object);
+        let bytes: usize = fields.map(|((_, field), row)| field.len() + row.value.len()).sum();
+        assert_eq!(row.state_bytes, bytes as u64, "{object}");
+    }
+    let crowded = objects.into_iter().filter(|(_, row)| row.crowded).map(|(object, _)| object);
+    assert!(crowded.eq(rows.all::<CrowdedMailboxes>().into_iter().map(|(object, _)| object)));
 }

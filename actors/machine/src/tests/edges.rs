@@ -1,5 +1,6 @@
 //! What a message, a journal and a log of a former build may meet at the edges of the rules.
 
+use abide_model::codec;
 use abide_model::command::{Append, Body, Command, Invoke, StateEdit, Turn};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::ObjectId;
@@ -28,8 +29,9 @@ fn sending(send: Invoke) -> Body {
 }
 
 #[test]
-fn a_message_into_a_full_mailbox_becomes_a_letter() {
+fn message_to_full_mailbox_in_older_entry_becomes_a_letter() {
     let mut world = World::new();
+    world.machine.set_version(codec::LEVEL_9 - 1);
     let full: ObjectId = object("full");
     world.rows.0.insert(
         Objects::encode_key(&full),
@@ -72,8 +74,9 @@ fn a_workflow_whose_result_is_not_kept_leaves_nothing() {
 }
 
 #[test]
-fn signals_leave_room_for_the_flow() {
+fn signals_in_older_entries_leave_room_for_the_flow() {
     let mut world = World::new();
+    world.machine.set_version(codec::LEVEL_9 - 1);
     let flow = world.start_flow(1, plain_flow());
     let mut refused = 0;
     for number in 0..JOURNAL_ENTRIES_MAX {

@@ -23,6 +23,7 @@ fn golden_bytes() {
             Command::new(Body::FireTimers(FireTimers {})),
         ],
         cut: 5,
+        quotas: None,
     };
     let bytes = codec::encode(&entry);
     let mut expected = vec![1, 0x08, 0xe8, 0x07, 0x12, 4, 0x12, 2, 8, 2, 0x12, 47, 8, 9, 0x22, 43, 0x0a, 24];

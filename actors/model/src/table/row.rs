@@ -142,6 +142,13 @@ pub struct InvocationRow {
     /// Whether it was cancelled because its journal is full.
     #[prost(bool, tag = "30")]
     pub full: bool,
+    /// Size of the journal, as counted by [`crate::quota::journal_entry_bytes`]. 0 for turns, and for flows that were accepted
+    /// before [`crate::codec::LEVEL_9`]: those keep their limit in entries.
+    #[prost(uint64, tag = "31")]
+    pub journal_bytes: u64,
+    /// The value of `journal_bytes` when `full` was set. The room for compensation counts from there.
+    #[prost(uint64, tag = "32")]
+    pub full_at_bytes: u64,
     /// The time that a delayed invocation was accepted for, in ms since the Unix epoch; otherwise 0. Repeated requests return it.
     /// Since [`crate::codec::LEVEL_9`].
     #[prost(uint64, tag = "40")]
@@ -369,6 +376,12 @@ pub struct LetterBoundsRow {
     /// How many were dropped because there were too many.
     #[prost(uint64, tag = "3")]
     pub dropped: u64,
+    /// The search for the next letter to drop starts at this number.
+    #[prost(uint64, tag = "4")]
+    pub oldest: u64,
+    /// Number of letters below `oldest`. Handlers sent them, so only an operator removes them.
+    #[prost(uint64, tag = "5")]
+    pub kept: u64,
 }
 
 /// A schedule.
@@ -484,6 +497,12 @@ pub struct ObjectRow {
     /// ([`crate::codec::SMALL_STATES`]): then they are in [`super::States`].
     #[prost(oneof = "FieldsPlace", tags = "10, 11")]
     pub fields: Option<FieldsPlace>,
+    /// Whether the object has a row in [`super::CrowdedMailboxes`].
+    #[prost(bool, tag = "12")]
+    pub crowded: bool,
+    /// Bytes of the names and values of its fields in [`super::States`]; 0 when there are none or they are not counted yet.
+    #[prost(uint64, tag = "13")]
+    pub state_bytes: u64,
 }
 
 impl ObjectRow {

@@ -161,7 +161,9 @@ fn golden_failures_letters_and_schedules() {
             244, 3, 0x12, 1, b'x', 48, 1, 56, 2, 64, 3, 0x4a, 1, 8, 80, 4, 88, 5, 96, 6
         ]
     );
-    let bounds = LetterBoundsRow { next: 3, count: 2, dropped: 1 };
+    let bounds = LetterBoundsRow { next: 3, count: 2, dropped: 1, oldest: 0, kept: 0 };
+    let moved = LetterBoundsRow { oldest: 2, kept: 1, ..bounds };
+    assert_eq!(LetterBounds::encode_value(&moved).as_ref(), [1, 8, 3, 16, 2, 24, 1, 32, 2, 40, 1]);
     assert_eq!(LetterBounds::encode_value(&bounds).as_ref(), [1, 8, 3, 16, 2, 24, 1]);
     let schedule = ScheduleRow {
         definition: Some(ScheduleDefinition { name: "n".into(), ..ScheduleDefinition::default() }),

@@ -83,6 +83,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         };
         let mut partition = Partition::open(settings, recovered, overlay)?;
         partition.handle(Input::Features(self.features), clock::now())?;
+        partition.set_quotas(self.quotas());
         partition.handle(Input::Yield(!self.disk.is_healthy()), clock::now())?;
         let durable = partition.applied_index();
         self.cluster.note_applied(id, durable);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
+use abide_model::quota::Quotas;
 use abide_partition::Input;
 use abide_placement::Wanted;
 use abide_storage::{LogStore, StateStore};
@@ -52,6 +53,12 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(())
     }
 
+    /// Returns the limits that the settings of the cluster give.
+    pub(super) fn quotas(&self) -> Quotas {
+        let wanted = self.cluster.wanted();
+        Quotas::from_settings(|setting| wanted.number(setting))
+    }
+
     /// Makes what the meta group says known on this node.
     pub(super) fn publish_meta(&mut self) -> Result<(), Fatal> {
         if !std::mem::take(&mut self.meta_changed) {
@@ -65,6 +72,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 deployments.publish(&wanted);
             }
             self.cluster.set_wanted(wanted);
+            let quotas = self.quotas();
+            self.slots.values_mut().for_each(|slot| slot.partition.set_quotas(quotas));
             if std::mem::replace(&mut self.features, level) != level {
                 tracing::info!(level, "features are in force");
                 for id in self.hosted() {

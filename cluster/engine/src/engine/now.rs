@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use abide_api::{Cause, HandlerNow, Now, Time, Trouble, TroubleKind};
+use abide_api::{Cause, CrowdedMailbox, HandlerNow, Now, Time, Trouble, TroubleKind};
 use abide_inspect::{self as inspect, Affected, Tally};
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
+use abide_model::quota;
 use abide_model::view::{RawView, RowKey};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tokio::time::Instant;
 
 use super::Engine;
@@ -27,7 +28,8 @@ impl Engine {
     /// What needs somebody now, and what is under way.
     pub async fn now(&self) -> Now {
         let partitions = (0..self.partitions()).map(PartitionId);
-        let found = join_all(partitions.map(|partition| async move { (partition, self.tally(partition).await) })).await;
+        let tallies = join_all(partitions.map(|partition| async move { (partition, self.tally(partition).await) }));
+        let (found, mailboxes) = join(tallies, self.crowded_mailboxes()).await;
         let (mut tally, mut silent) = (Tally::default(), Vec::new());
         for (partition, counted) in found {
             match counted {
@@ -50,7 +52,18 @@ impl Engine {
             }
         }
         let handlers = with_activity(tally.handlers(), self.activity().await);
-        Now { at: Time(self.clock()), troubles, handlers, silent }
+        Now { at: Time(self.clock()), troubles, handlers, silent, mailboxes }
+    }
+
+    /// Returns the longest mailboxes that are at least half full, of the partitions that answer.
+    async fn crowded_mailboxes(&self) -> Vec<CrowdedMailbox> {
+        let limit = self.cluster().wanted().number(&quota::MAILBOX);
+        let read = |partition| self.look(PartitionId(partition), move |view| inspect::crowded_mailboxes(view, limit));
+        let mut found: Vec<_> =
+            join_all((0..self.partitions()).map(read)).await.into_iter().flatten().flatten().collect();
+        found.sort_by_key(|mailbox| std::cmp::Reverse(mailbox.queued));
+        found.truncate(QUEUES_MAX);
+        found
     }
 
     /// What handlers did of late, on this node and on the others that answer.

@@ -43,6 +43,8 @@ struct PartitionMetrics {
     timers_due: Gauge,
     outbox: Gauge,
     letters: Gauge,
+    mailboxes_crowded: Gauge,
+    mailboxes_full: Gauge,
     /// By status, in the order of [`StatusKind::ALL`].
     invocations: [Gauge; StatusKind::ALL.len()],
     leader: Gauge,
@@ -63,6 +65,8 @@ impl DriverMetrics {
                 overlay_bytes: gauge!("abide_overlay_bytes", "partition" => partition.clone()),
                 timers_due: gauge!("abide_timers_due", "partition" => partition.clone()),
                 outbox: gauge!("abide_outbox_messages", "partition" => partition.clone()),
+                mailboxes_crowded: gauge!("abide_mailboxes_crowded", "partition" => partition.clone()),
+                mailboxes_full: gauge!("abide_mailboxes_full", "partition" => partition.clone()),
                 letters: gauge!("abide_dead_letters", "partition" => partition.clone()),
                 invocations: StatusKind::ALL.map(
                     |status| gauge!("abide_invocations", "partition" => partition.clone(), "status" => status.word()),
@@ -180,6 +184,12 @@ impl DriverMetrics {
     /// Timers that are due and have not fired.
     pub fn set_timers_due(&self, partition: PartitionId, timers: u64) {
         self.set(partition, |metrics| &metrics.timers_due, timers);
+    }
+
+    /// Sets the number of mailboxes that are at least half full, and of those that are full.
+    pub fn set_mailboxes(&self, partition: PartitionId, crowded: u64, full: u64) {
+        self.set(partition, |metrics| &metrics.mailboxes_crowded, crowded);
+        self.set(partition, |metrics| &metrics.mailboxes_full, full);
     }
 
     /// Dead letters of the partition.

@@ -7,6 +7,7 @@ use abide_model::codec;
 use abide_model::command::{Body, Entry as CommandEntry};
 use abide_model::effect::Effect;
 use abide_model::id::{Millis, PartitionId};
+use abide_model::quota::Quotas;
 use abide_model::table::{Applied, Outbox, Table};
 use abide_model::view::{View, Write, WriteOp};
 use abide_storage::StateStore;
@@ -76,6 +77,7 @@ impl<S: StateStore> Partition<S> {
         self.begin_cut(entry.cut, leads)?;
         self.machine.advance_time(Millis(entry.proposed_at));
         self.machine.set_version(raft_entry.data.first().copied().unwrap_or(codec::VERSION));
+        self.machine.set_quotas(entry.quotas.unwrap_or(Quotas::IMPLIED));
         let mut hash = Xxh3::with_seed(self.applied.state_hash);
         hash.update(&raft_entry.index.to_be_bytes());
         // Many short pieces cost more than a copy of them.

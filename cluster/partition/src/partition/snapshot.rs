@@ -12,6 +12,7 @@ use abide_storage::{LogPosition, LogReset, LogWrite, StateStore};
 use raft::{Ready, SnapshotStatus};
 
 use super::{InFlight, Partition};
+use crate::finished::Finished;
 use crate::wire::{Kind, Message, SnapshotPoint};
 use crate::{Output, PartitionError};
 
@@ -98,6 +99,8 @@ impl<S: StateStore> Partition<S> {
         self.now = self.now.max(Millis(applied.log_time));
         self.applied = applied;
         self.hashes.clear();
+        // The skipped entries may have purged these flows or reused their ids.
+        self.finished = Finished::new(self.settings.finished_bytes);
         if self.recent.take().is_some() {
             self.remember();
         }

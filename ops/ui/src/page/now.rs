@@ -11,8 +11,9 @@ use crate::text::{self, As};
 
 pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
     let (now, cluster) = (api.get::<Now>("/now").await, api.get::<Cluster>("/cluster").await);
-    let calm = now.as_ref().is_ok_and(|now| now.troubles.is_empty() && now.silent.is_empty())
-        && cluster.as_ref().is_ok_and(|cluster| cluster.problems.iter().all(|of| of.severity == Severity::Note));
+    let calm =
+        now.as_ref().is_ok_and(|now| now.troubles.is_empty() && now.mailboxes.is_empty() && now.silent.is_empty())
+            && cluster.as_ref().is_ok_and(|cluster| cluster.problems.iter().all(|of| of.severity == Severity::Note));
     Ok(Page::new(
         "Now",
         html! {
@@ -44,6 +45,9 @@ fn troubles(now: &Now) -> Markup {
             div class="trouble bad" {
                 p { strong { "Not everything is known: " } "partitions " (now.silent.join(", ")) " do not answer." }
             }
+        }
+        @for mailbox in &now.mailboxes {
+            div class={ "trouble " (if mailbox.is_full() { "bad" } else { "warn" }) } { p { (mailbox.sentence()) } }
         }
         @for trouble in &now.troubles { (self::trouble(trouble)) }
     }

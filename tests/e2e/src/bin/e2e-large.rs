@@ -67,6 +67,21 @@ impl Hoard {
         Ok(text.len())
     }
 
+    /// Runs a number of steps that each return this many bytes.
+    async fn steps(&mut self, cx: &mut Flow, size: (usize, usize)) -> Result<usize, Terminal> {
+        let (count, bytes) = size;
+        let mut total = 0;
+        for _ in 0..count {
+            total += cx.run("large", || async move { Ok("x".repeat(bytes)) }).await?.len();
+        }
+        Ok(total)
+    }
+
+    /// Holds the key until a signal arrives.
+    async fn hold(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.signal::<()>("go").await
+    }
+
     /// Sends this much to another one, five times at once.
     async fn send(&mut self, cx: &mut Flow, bytes: usize) -> Result<(), Terminal> {
         let to = format!("{}'s friend", cx.key());

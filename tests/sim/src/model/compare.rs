@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::ops::ControlFlow;
 
+use abide_model::command::Form;
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::protocol::NotificationId;
+use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{
     self, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Expiries, Expiry, ExpiryKey,
     Failures, FailuresRow, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters,
@@ -154,6 +156,13 @@ fn expected(part: &Part, id: InvocationId, inv: &Inv) -> InvocationRow {
         restarted_from: inv.terms.repeats.clone(),
         has_failures: inv.history.1 > 0,
         full: false,
+        journal_bytes: match inv.target.form() {
+            Form::Flow => {
+                inv.journal.iter().map(|(_, payload)| payload.len() as u64 + JOURNAL_ENTRY_OVERHEAD_BYTES).sum()
+            }
+            Form::Turn | Form::Edit => 0,
+        },
+        full_at_bytes: 0,
     }
 }
 
@@ -256,9 +265,10 @@ fn expiries<V: View>(view: &V, part: &Part, rows: &BTreeMap<ObjectId, ObjectRow>
 
 fn letters<V: View>(view: &V, part: &Part) -> Check {
     same(Invariant::I19Letters, part, "letters", &all::<Letters, V>(view)?, &pairs(&part.letters))?;
-    let expected = part.letter_counts.iter().map(|(service, (next, dropped))| {
+    let expected = part.letter_counts.iter().map(|(service, (next, dropped, oldest))| {
         let count = part.letters.keys().filter(|key| key.0 == *service).count() as u64;
-        (service.clone(), LetterBoundsRow { next: *next, count, dropped: *dropped })
+        let kept = part.letters.keys().filter(|key| key.0 == *service && key.1 < *oldest).count() as u64;
+        (service.clone(), LetterBoundsRow { next: *next, count, dropped: *dropped, oldest: *oldest, kept })
     });
     same(Invariant::I19Letters, part, "letter bounds", &all::<LetterBounds, V>(view)?, &expected.collect())
 }

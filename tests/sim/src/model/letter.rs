@@ -74,14 +74,17 @@ impl Part {
     fn leave_letter(&mut self, letter: LetterRow) {
         self.lettered += 1;
         let service = letter.target.as_ref().map(|target| target.service.clone()).unwrap_or_default();
-        let of_service = self.letters.keys().filter(|key| key.0 == service);
-        if of_service.clone().count() as u64 >= LETTERS_MAX
-            && let Some(oldest) = of_service.min().cloned()
-        {
-            self.letters.remove(&oldest);
-            self.letter_counts.entry(service.clone()).or_default().1 += 1;
-        }
         let counts = self.letter_counts.entry(service.clone()).or_default();
+        let newest = self.letters.keys().filter(|key| key.0 == service && key.1 >= counts.2);
+        if newest.clone().count() as u64 >= LETTERS_MAX
+            && let Some(oldest) = newest.min().cloned()
+        {
+            counts.2 = oldest.1 + 1;
+            if self.letters[&oldest].invoked_by.is_empty() {
+                self.letters.remove(&oldest);
+                counts.1 += 1;
+            }
+        }
         self.letters.insert((service, counts.0), letter);
         counts.0 += 1;
     }
@@ -103,6 +106,7 @@ impl Part {
                 journal_retention_ms: letter.journal_retention_ms,
                 state_ttl_ms: letter.state_ttl_ms,
                 one_way: true,
+                invoked_by: letter.invoked_by,
                 restarted_from: letter.invocation,
                 awakeable_token: order.awakeable_token.clone(),
                 ..Invoke::default()

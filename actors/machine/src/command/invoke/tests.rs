@@ -105,7 +105,7 @@ fn a_delayed_one_waits_for_its_time_and_queues_only_then() {
 /// The table of an object whose mailbox is at its limit, and nothing else of it: enough for the rule.
 fn full() -> World {
     let mut world = World::new();
-    let row = ObjectRow { head: 5, tail: 5 + limits::MAILBOX_MAX, ..ObjectRow::default() };
+    let row = ObjectRow { head: 5, tail: 5 + limits::MAILBOX_MAX, crowded: true, ..ObjectRow::default() };
     world.rows.0.insert(Objects::encode_key(&object("k")), Objects::encode_value(&row));
     world
 }

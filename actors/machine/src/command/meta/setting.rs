@@ -9,6 +9,7 @@
 
 use abide_model::command::SetSetting;
 use abide_model::effect::Answer;
+use abide_model::quota;
 use abide_model::setting::{SETTINGS, Setting};
 use abide_model::table::{SettingRow, Settings};
 use abide_model::view::{ReadError, View};
@@ -22,6 +23,9 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetSetting) -> Res
         let shown: String = order.name.chars().take(64).collect();
         return Ok(refusal::invalid(format!("there is no setting `{shown}`, only {}", names.join(", "))));
     };
+    if !txn.has_quotas() && quota::SETTINGS.contains(setting) {
+        return Ok(refusal::invalid(format!("`{}` can be set once all nodes are upgraded", setting.name)));
+    }
     let before = txn.get::<Settings>(&order.name)?;
     match (order.value, before) {
         (None, None) => {}
@@ -42,6 +46,14 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetSetting) -> Res
 mod tests {
     use super::*;
     use crate::command::meta::words::*;
+
+    #[test]
+    fn quota_in_older_entry_is_refused() {
+        let mut world = cluster(2);
+        assert_eq!(ask(&mut world, set("mailbox_max", Some("50"))), Answer::Done);
+        world.machine.set_version(abide_model::codec::LEVEL_9 - 1);
+        assert_eq!(code(unchanged(&mut world, set("mailbox_max", Some("60")))), 400);
+    }
 
     #[test]
     fn settings_are_set_and_lose_their_values() {

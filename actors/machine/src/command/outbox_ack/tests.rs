@@ -39,4 +39,6 @@ fn what_was_taken_leaves() {
     send(&mut world, 5);
     assert_eq!(numbers(&world), [5]);
     assert_eq!(world.rows.row::<Sequences>(&(Direction::Sent, PartitionId(1))).unwrap().last, 5);
+    world.apply(ack(1, 5));
+    assert_eq!(numbers(&world), []);
 }

@@ -25,6 +25,7 @@ use abide_model::protocol::{
     Call, Code, CompletePromise, InvocationTarget, Notification, NotificationId, OneWayCall, PlainCommand,
     PromiseCommand, RawMessage, StateKeyCommand,
 };
+use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{CompletionRow, InvocationRow, Invocations, JournalRow, Journals, TimerKey, TimerKind};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
@@ -116,6 +117,9 @@ fn begin<V: View>(
     for (index, entry) in (0..).zip(&entries) {
         txn.insert::<Journals>(&(new, index), entry);
         row.journal_len = index + 1;
+    }
+    if txn.has_quotas() && accept::can_listen(&row) {
+        row.journal_bytes = entries.iter().map(|entry| journal_entry_bytes(&entry.payload)).sum();
     }
     txn.emit(Effect::Accepted { request: 0, invocation: new, known: false, execute_at: None });
     txn.insert::<Invocations>(&new, &row);

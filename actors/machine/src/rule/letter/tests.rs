@@ -58,7 +58,7 @@ fn a_failed_one_way_flow_leaves_a_letter() {
         ..LetterRow::default()
     };
     assert_eq!(letters(&world), [(("S".into(), 0), expected)]);
-    assert_eq!(bounds(&world), LetterBoundsRow { next: 1, count: 1, dropped: 0 });
+    assert_eq!(bounds(&world), LetterBoundsRow { next: 1, count: 1, ..LetterBoundsRow::default() });
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_redriven_one_runs_again_and_its_letter_is_gone() {
     let effects = world.ask(5, to(0, bytes(id(50))));
     assert_eq!(others(&effects), [accepted(0, id(50)), start(id(50)), answered(5, Answer::Created(id(50)))]);
     assert!(letters(&world).is_empty());
-    assert_eq!(bounds(&world), LetterBoundsRow { next: 1, count: 0, dropped: 0 });
+    assert_eq!(bounds(&world), LetterBoundsRow { next: 1, count: 0, ..LetterBoundsRow::default() });
     let row = world.row(id(50));
     assert!(row.one_way);
     assert_eq!((row.target, row.restarted_from), (Some(flow_on("k")), bytes(id(1))));
@@ -175,7 +175,7 @@ fn what_cannot_be_redriven_stays() {
         assert_eq!(refusal(&world.changes_nothing(5, to(0, redrive_as))), Some(code));
     }
     // The mailbox is full.
-    let full = ObjectRow { head: 0, tail: MAILBOX_MAX, ..ObjectRow::default() };
+    let full = ObjectRow { head: 0, tail: MAILBOX_MAX, crowded: true, ..ObjectRow::default() };
     let mut crowded = world.clone();
     crowded.rows.0.insert(Objects::encode_key(&object("k")), Objects::encode_value(&full));
     let command = abide_model::command::Command { request: 5, body: Some(to(0, bytes(id(50)))) };
@@ -209,7 +209,7 @@ fn the_oldest_letters_go() {
     for seq in 3..3 + LETTERS_MAX {
         world.rows.0.insert(Letters::encode_key(&("S".into(), seq)), Letters::encode_value(&letter));
     }
-    let full = LetterBoundsRow { next: 3 + LETTERS_MAX, count: LETTERS_MAX, dropped: 2 };
+    let full = LetterBoundsRow { next: 3 + LETTERS_MAX, count: LETTERS_MAX, dropped: 2, oldest: 0, kept: 0 };
     world.rows.0.insert(LetterBounds::encode_key(&"S".into()), LetterBounds::encode_value(&full));
     let other = Target { service: "R".into(), ..flow_on("k") };
     for (n, target) in [(2, flow_on("k")), (3, other)] {
@@ -219,7 +219,10 @@ fn the_oldest_letters_go() {
     let all: Vec<_> = letters(&world).into_iter().map(|(key, _)| key).collect();
     assert_eq!((all[0].clone(), all[1].clone()), (("R".into(), 0), ("S".into(), 4)));
     assert_eq!(all.last().unwrap(), &("S".into(), 3 + LETTERS_MAX));
-    assert_eq!(bounds(&world), LetterBoundsRow { next: 4 + LETTERS_MAX, count: LETTERS_MAX, dropped: 3 });
+    assert_eq!(
+        bounds(&world),
+        LetterBoundsRow { next: 4 + LETTERS_MAX, count: LETTERS_MAX, dropped: 3, oldest: 4, kept: 0 }
+    );
 }
 
 /// What broke a limit is the sender's fault as any other failure.

@@ -807,3 +807,41 @@ fn a_change_of_members_survives_a_loss_of_power() {
     group.tick(60);
     assert!(group.leader().is_some());
 }
+
+#[test]
+fn installed_snapshot_drops_remembered_flows() {
+    use abide_model::command::{Control, Verb};
+
+    let mut group = Group::of(&[1, 2, 3]).elected();
+    let leader = group.leader().unwrap();
+    let late = *group.replicas.keys().find(|replica| **replica != leader).unwrap();
+    let id = InvocationId { partition_key: PartitionKey(1), unique: 999 };
+    let target = Some(Target { service: "S".into(), form: Form::Flow as i32, ..Target::default() });
+    let invoke = Invoke { id: id.to_bytes().to_vec().into(), target, ..Invoke::default() };
+    group.propose(Command::new(Body::Invoke(Box::new(invoke))));
+    group.propose(Command::new(Body::Control(Control::new(id, Verb::Kill))));
+    group.tick(5);
+    let remembers =
+        |group: &Group| group.replicas[&late].partition.looked().get::<table::Completions>(&id).unwrap().is_some();
+    assert!(remembers(&group));
+    group.isolate(late);
+    group.count(1, 40);
+    group.tick(10);
+    group.checkpoint(leader);
+    group.cut.clear();
+    group.tick(60);
+    assert!(!remembers(&group));
+}
+
+#[test]
+fn followers_apply_the_quotas_of_the_leader() {
+    let mut group = Group::of(&[1, 2, 3]).elected();
+    let leader = group.leader().unwrap();
+    group.replicas.get_mut(&leader).unwrap().partition.set_quotas(Quotas { state_bytes: 0, ..Quotas::IMPLIED });
+    group.count(1, 9);
+    group.handle(leader, Input::Features(codec::features()));
+    group.count(10, 10);
+    group.tick(5);
+    group.agree(&[1, 2, 3]);
+    assert_eq!(group.value(leader).as_deref(), Some("9"));
+}

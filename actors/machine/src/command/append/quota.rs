@@ -1,0 +1,96 @@
+//! The limits that a flow can reach: the size of its journal, and the size of its object's state.
+
+use abide_model::command::{FieldChange, FlowMessage, Outcome, OutcomeKind};
+use abide_model::error::{CANCELLED, TOO_LARGE};
+use abide_model::limits::{JOURNAL_ENTRIES_MAX, JOURNAL_ENTRIES_TO_END};
+use abide_model::protocol::{Code, Failure, SetState, StateKeyCommand};
+use abide_model::quota::{JOURNAL_BYTES, JOURNAL_ENTRY_OVERHEAD_BYTES};
+use abide_model::table::{InvocationRow, Objects};
+use abide_model::view::{ReadError, View};
+
+use super::Attempt;
+use crate::rule::state_size;
+use crate::txn::Txn;
+
+/// Returns whether the flow has to be cancelled, or was, because its journal is full.
+pub(super) fn is_full<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> bool {
+    match row.journal_bytes {
+        0 => row.journal_len >= JOURNAL_ENTRIES_MAX,
+        bytes => row.full || bytes >= txn.quotas.journal_bytes,
+    }
+}
+
+/// Returns whether a cancelled flow has also used up its room for compensation, which is a quarter of the limit.
+pub(super) fn is_exhausted<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> bool {
+    match row.journal_bytes {
+        0 => row.journal_len >= JOURNAL_ENTRIES_MAX + JOURNAL_ENTRIES_TO_END,
+        bytes => row.full && bytes >= row.full_at_bytes + txn.quotas.journal_bytes / 4,
+    }
+}
+
+/// Returns the failure that names the limit of a full journal.
+pub(super) fn journal_failure<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Failure {
+    if row.journal_bytes == 0 {
+        let text = format!("the journal has reached its limit of {JOURNAL_ENTRIES_MAX} entries");
+        return Failure::new(u32::from(TOO_LARGE.0), text);
+    }
+    let text = format!(
+        "the flow was cancelled because its journal reached the limit of {} bytes ({} entries, each counted as its payload plus \
+         {JOURNAL_ENTRY_OVERHEAD_BYTES} bytes): split the work over several invocations, or raise the cluster setting `{}`",
+        txn.quotas.journal_bytes, row.journal_len, JOURNAL_BYTES.name
+    );
+    Failure::coded(413, TOO_LARGE, text)
+}
+
+/// Replaces the bare "cancelled" of a flow whose journal is full with the reason.
+pub(super) fn with_reason<V: View>(txn: &Txn<'_, V>, row: &InvocationRow, outcome: Outcome) -> Outcome {
+    match &outcome.kind {
+        Some(OutcomeKind::Failure(failure))
+            if row.full && txn.has_quotas() && failure.code == u32::from(CANCELLED.0) =>
+        {
+            Outcome::failure(journal_failure(txn, row))
+        }
+        _ => outcome,
+    }
+}
+
+/// Returns the number of leading messages that form one change of state. Flows journal the old value of a field between writes.
+pub(super) fn state_change_len(messages: &[FlowMessage]) -> usize {
+    const CODES: [Code; 4] = [Code::SET_STATE, Code::CLEAR_STATE, Code::CLEAR_ALL_STATE, Code::GET_EAGER_STATE];
+    messages.iter().take_while(|message| CODES.iter().any(|code| u32::from(code.0) == message.code)).count()
+}
+
+/// Returns the failure of consecutive writes that together grow the state past its limit.
+///
+/// They are judged as one, so a flow can move data between fields and a refusal leaves no partial change.
+pub(super) fn state_excess<V: View>(
+    txn: &Txn<'_, V>,
+    attempt: &Attempt,
+    messages: &[FlowMessage],
+) -> Result<Option<Failure>, ReadError> {
+    let Some(object) = attempt.object.as_ref().filter(|_| attempt.exclusive && !messages.is_empty()) else {
+        return Ok(None);
+    };
+    let row = txn.get::<Objects>(object)?.unwrap_or_default();
+    if state_size::has_room(txn, &row, messages.iter().map(|message| message.payload.len() as u64).sum()) {
+        return Ok(None);
+    }
+    let (mut changes, mut replace) = (Vec::new(), false);
+    for raw in messages.iter().map(FlowMessage::raw) {
+        let decoded = match raw.code {
+            Code::SET_STATE => {
+                raw.decode::<SetState>().map(|set| (set.key, Some(set.value.unwrap_or_default().content)))
+            }
+            Code::CLEAR_STATE => raw.decode::<StateKeyCommand>().map(|clear| (clear.key, None)),
+            Code::CLEAR_ALL_STATE => {
+                (changes, replace) = (Vec::new(), true);
+                continue;
+            }
+            _ => continue,
+        };
+        // The attempt stops at a malformed message.
+        let Ok((key, value)) = decoded else { break };
+        changes.push(FieldChange { field: String::from_utf8_lossy(&key).into_owned(), value });
+    }
+    state_size::excess(txn, object, &row, &changes, replace)
+}

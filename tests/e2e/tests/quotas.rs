@@ -1,0 +1,72 @@
+//! Mailboxes, state and journals at the limits that the settings of the cluster give them.
+
+use e2e::look::counted;
+use e2e::wait::until;
+use e2e::{Process, Program};
+use hyper::Method;
+use serde_json::{Value, json};
+
+async fn start_with(setting: &str, value: u64) -> (Program, Process) {
+    let program = Program::new(env!("CARGO_BIN_EXE_e2e-large"));
+    let process = program.start();
+    let request = process.admin.request(Method::PUT, &format!("/cluster/settings/{setting}"));
+    request.header("content-type", "application/json").body(json!({ "value": value }).to_string()).ok::<Value>().await;
+    (program, process)
+}
+
+async fn wait_for_report(process: &Process, queued: u64, metric: &str, warning: &str) {
+    let expected = json!([{ "service": "Hoard", "key": "a's friend", "queued": queued, "limit": 10 }]);
+    until("the mailbox is reported", || async {
+        let now: Value = process.admin.get("/now").ok().await;
+        let count: f64 = counted(&process.admin, metric).await.values().sum();
+        let is_reported = now["mailboxes"] == expected && count > 0.0 && process.said().contains(warning);
+        is_reported.then_some(()).ok_or((now, count))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn full_mailbox_is_reported_and_loses_no_message() {
+    let (program, process) = start_with("mailbox_max", 10).await;
+    let holder = process.ingress.post("/Hoard/a's%20friend/hold/send").expect().await.invocation();
+    process.ingress.json("/Hoard/a/send", 1).ok::<()>().await;
+    wait_for_report(&process, 6, "abide_mailboxes_crowded", "a mailbox is half full").await;
+    for _ in 0..5 {
+        process.ingress.json("/Hoard/a/send", 1).ok::<()>().await;
+    }
+    wait_for_report(&process, 31, "abide_mailboxes_full", "a mailbox is full").await;
+    process.kill();
+
+    let process = program.start();
+    let refused = process.ingress.json("/Hoard/a's%20friend/receive", "x").expect().await;
+    assert_eq!((refused.status, refused.field("abide_code")), (429, "AB0430".into()));
+    process.admin.request(Method::PATCH, &format!("/invocations/{holder}/kill")).expect().await;
+    until("all messages have run", || async {
+        let size: usize = process.ingress.post("/Hoard/a's%20friend/size").ok().await;
+        let now: Value = process.admin.get("/now").ok().await;
+        (size == 30 && now["mailboxes"].is_null()).then_some(()).ok_or((size, now))
+    })
+    .await;
+    process.stop();
+}
+
+#[tokio::test]
+async fn state_past_its_limit_is_refused_and_unchanged() {
+    let (_program, process) = start_with("state_bytes_max", 10_000).await;
+    process.ingress.json("/Hoard/a/fill", 1_000).ok::<usize>().await;
+    for path in ["/Hoard/a/fill", "/Hoard/a/fill_slowly"] {
+        let refused = process.ingress.json(path, 2_000).expect().await;
+        assert!(refused.status == 413 && refused.text().contains("state_bytes_max"), "{}", refused.text());
+        assert_eq!(process.ingress.post("/Hoard/a/size").ok::<usize>().await, 2_000);
+    }
+    process.ingress.json("/Hoard/a/fill", 10).ok::<usize>().await;
+    process.stop();
+}
+
+#[tokio::test]
+async fn flow_with_full_journal_answers_with_the_limit() {
+    let (_program, process) = start_with("journal_bytes_max", 1 << 20).await;
+    let failed = process.ingress.json("/Hoard/a/steps", (100, 20_000)).expect().await;
+    assert!(failed.status == 413 && failed.text().contains("journal_bytes_max"), "{}", failed.text());
+    process.stop();
+}
