@@ -122,6 +122,8 @@ const NODE: &[MetricDoc] = &[
     doc("abide_timers_fired_total", Counter, &[], "timers", "Timers that fired."),
     doc("abide_timer_late_seconds", Histogram, &[], "seconds", "How long after its due time a timer fired."),
     doc("abide_outbox_messages", Gauge, PARTITION, "messages", "Messages that other partitions have not taken yet."),
+    doc("abide_mailboxes_crowded", Gauge, PARTITION, "mailboxes", "Mailboxes that are at least half full, where this node leads: `GET /now` names them."),
+    doc("abide_mailboxes_full", Gauge, PARTITION, "mailboxes", "Mailboxes that refuse clients, where this node leads."),
     doc("abide_dead_letters", Gauge, PARTITION, "letters", "One-way invocations that failed and wait for an operator: `GET /deadletters` lists them."),
     doc("abide_partition_leader", Gauge, PARTITION, "", "1 where this node leads the partition."),
     doc("abide_partition_term", Gauge, PARTITION, "", "The partition's term; it grows with every election."),
