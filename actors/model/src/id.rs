@@ -1,6 +1,7 @@
 //! Identifiers. Every id is a type with one printed form, which logs, errors, HTTP and the CLI share.
 
 use std::fmt;
+use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -26,8 +27,9 @@ impl ParseIdError {
     }
 }
 
-/// Milliseconds since the Unix epoch; in the rules always the log's own time, never a clock reading.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// A point in time, in milliseconds since the Unix epoch. Its JSON is that number. Arithmetic with [`Duration`] saturates.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[serde(transparent)]
 pub struct Millis(pub u64);
 
 impl Millis {
@@ -41,6 +43,42 @@ impl Millis {
     #[must_use]
     pub fn plus(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))
+    }
+}
+
+impl Add<Duration> for Millis {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        self.plus(Self::of(duration))
+    }
+}
+
+impl AddAssign<Duration> for Millis {
+    fn add_assign(&mut self, duration: Duration) {
+        *self = *self + duration;
+    }
+}
+
+impl Sub<Duration> for Millis {
+    type Output = Self;
+
+    fn sub(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(Self::of(duration)))
+    }
+}
+
+impl SubAssign<Duration> for Millis {
+    fn sub_assign(&mut self, duration: Duration) {
+        *self = *self - duration;
+    }
+}
+
+impl Sub for Millis {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 }
 
