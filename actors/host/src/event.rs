@@ -135,6 +135,8 @@ pub struct StartAttempt {
     pub version: Option<String>,
     /// Failed attempts since the last stored entry.
     pub failures: u32,
+    /// The failure of the last of those attempts. It carries the failure counts of steps.
+    pub last_failure: Option<abide_model::protocol::Failure>,
     /// All entries, from the Input at index 0. Empty for turns.
     pub journal: Vec<JournalRow>,
     /// The object's state as applied now. Empty for un-keyed services.

@@ -212,7 +212,7 @@ fn set_active<P: Port>(env: &Env<P>, running: &Running) {
 }
 
 fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn Execution>>, Fault> {
-    let StartAttempt { work, failures, journal, fields, version, idempotency_key, weight, .. } = start;
+    let StartAttempt { work, failures, last_failure, journal, fields, version, idempotency_key, weight, .. } = start;
     let target = work.target;
     let service = env.code(&target.service, &target.handler, version.as_deref())?;
     let handler = service.resolve(&target).map_err(Fault::missing)?;
@@ -224,7 +224,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         return Ok(Guarded::new(remote.begin(start, handler)));
     }
     match catch(|| Attempt::start(start, &service.executable, handler)) {
-        Ok(Ok(attempt)) => Ok(Guarded::new(Box::new(attempt))),
+        Ok(Ok(attempt)) => Ok(Guarded::new(Box::new(attempt.retrying(last_failure.as_ref())))),
         Ok(Err(error)) => {
             let failure = error.failure();
             let failure = Failure { message: format!("AB{:04}: {}", failure.code, failure.message), ..failure };

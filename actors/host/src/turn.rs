@@ -8,6 +8,7 @@ use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH, TOO_LARGE};
 use abide_model::id::InvocationId;
 use abide_model::limits;
 use abide_model::protocol::{Failure, Header};
+use abide_sdk::__private::fields_after_turn;
 use abide_sdk::service::{Fields, Instance, StateError};
 use abide_sdk::turn::{Read, Turn, TurnStart};
 use bytes::Bytes;
@@ -166,13 +167,14 @@ pub(crate) fn run<P: Port>(
         let mut cx = Turn::new(start(env, request));
         let result = instance.turn(handler, &mut cx, request.input.clone());
         let cancels = cx.cancelled();
-        result.map(|value| instance.fields().map(|fields| (value, fields, cx.into_sends(), cancels)))
+        let value = result.map_err(failed)?;
+        let fields = fields_after_turn(service.executable.as_ref(), instance.as_ref(), before);
+        let fields = fields.map_err(|error| Stop::Broken(Fault::state(&error)))?.map_err(failed)?;
+        Ok((value, fields, cx.into_sends(), cancels))
     });
     service.metrics.turn(handler, begun.elapsed());
     let (value, fields, sends, cancels) = match ran {
-        Ok(Ok(Ok(done))) => done,
-        Ok(Ok(Err(error))) => return Err(Stop::Broken(Fault::state(&error))),
-        Ok(Err(failure)) => return Err(failed(failure)),
+        Ok(done) => done?,
         Err(panic) => return Err(Stop::Broken(Fault::panic(&panic))),
     };
     let count = sends.len() + cancels.len();

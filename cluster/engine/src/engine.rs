@@ -9,11 +9,13 @@ mod loans;
 mod look;
 mod now;
 mod order;
+pub(crate) mod replay;
 mod route;
 mod rule;
 mod schedules;
 mod serve;
 mod snapshots;
+mod validate;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -226,13 +228,16 @@ impl Engine {
     /// Gives an invocation what it waits for, as an operator: an awakeable is completed by its number, without its token.
     ///
     /// # Errors
-    /// [`EngineError::Refused`].
+    /// As [`Engine::complete_awakeable`].
     pub async fn answer(
         &self,
         target: InvocationId,
         signal: SignalId,
         result: SignalResult,
     ) -> Result<Answer, EngineError> {
+        if let SignalId::Index(number) = signal {
+            self.check_awakeable(target, number, None, &result).await?;
+        }
         let body = Body::Signal(Signal {
             target: Bytes::copy_from_slice(&target.to_bytes()),
             signal: Some(signal),
@@ -245,8 +250,9 @@ impl Engine {
     /// Completes an awakeable. [`Answer::NotFound`] when its id was not given out by the invocation it names.
     ///
     /// # Errors
-    /// [`EngineError::Refused`].
+    /// [`EngineError::Invalid`] when the flow could not read the value, which leaves the awakeable open; [`EngineError::Refused`].
     pub async fn complete_awakeable(&self, id: AwakeableId, result: SignalResult) -> Result<Answer, EngineError> {
+        self.check_awakeable(id.invocation, id.signal, Some(id.token_bytes()), &result).await?;
         let body = Body::Signal(Signal::completing(id, Some(result)));
         self.control_with(id.invocation.partition_key, body).await
     }

@@ -11,6 +11,7 @@
 //! | `transport` | the client that repeats what was not answered |
 //! | `rehearsal` | recorded flows against other code |
 //! | `crashes` | a test again and again, with a crash at every commit |
+//! | `cancellations`, `observer` | the same with a cancellation at every await; events of flows that the log lacks |
 //! | [`cluster`] | several nodes, with a network that fails |
 //! | `shared` | what they share: trace, faults, the way into the process that runs |
 //! | `trace`, `stuck`, `seed` | what a failing test prints |
@@ -18,10 +19,12 @@
 //! Time is tokio's, paused ([`crate::clock`] follows it); randomness comes from the seed (`random` is reseeded for
 //! every process). Nothing else of the engine knows that it is in a world.
 
+mod cancellations;
 pub mod cluster;
 mod crashes;
 mod disk;
 mod machine;
+mod observer;
 mod rehearsal;
 mod run;
 mod seed;
@@ -47,6 +50,7 @@ use serde::Serialize;
 
 pub use crate::request::EngineError;
 pub use abide_api::{InvocationDetails, Status};
+pub use cancellations::cancel_at_every_await;
 pub use crashes::{Crashes, crash_at_every_commit};
 use machine::{Machine, Plan};
 pub use rehearsal::{Stranded, rehearse};
@@ -103,6 +107,7 @@ pub struct WorldBuilder {
     epoch: Millis,
     patience: u64,
     seed: Option<u64>,
+    cancel_at: Option<usize>,
 }
 
 impl WorldBuilder {
@@ -215,8 +220,11 @@ impl WorldBuilder {
             idle: self.idle,
             seed: self.seed.unwrap_or_default(),
         };
+        if let Some(conflict) = plan.registry.conflict() {
+            panic!("{conflict}");
+        }
         let schedules = self.schedules;
-        run::run(plan, self.epoch, self.patience, crashes, async move |world: World| {
+        run::run(plan, self.epoch, self.patience, crashes, self.cancel_at, async move |world: World| {
             for schedule in schedules {
                 world.declare(schedule).await;
             }
@@ -238,6 +246,7 @@ impl Default for WorldBuilder {
             epoch: EPOCH,
             patience: PATIENCE,
             seed: None,
+            cancel_at: None,
         }
     }
 }
@@ -355,11 +364,11 @@ impl World {
     /// Completes an awakeable with a value.
     ///
     /// # Errors
-    /// [`EngineError::Refused`]; [`EngineError::Invalid`] when the value does not encode.
+    /// [`EngineError::Refused`]; [`EngineError::Invalid`] when the value does not encode or does not fit the awaited type.
     pub async fn resolve_awakeable(&self, id: AwakeableId, value: &impl Serialize) -> Result<Answer, EngineError> {
-        let content = serde_json::to_vec(value)
+        let content = abide_sdk::__private::encode(value)
             .map_err(|error| EngineError::Invalid { reason: format!("the value does not encode: {error}") })?;
-        self.signal(id, SignalResult::Value(Value { content: content.into() })).await
+        self.signal(id, SignalResult::Value(Value { content })).await
     }
 
     /// Completes an awakeable with a failure.

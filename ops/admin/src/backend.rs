@@ -48,6 +48,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
         limit: usize,
         after: Option<&str>,
     ) -> impl Future<Output = Asked<Page<String, String>>> + Send;
+    fn check_edit(&self, object: &ObjectId, edit: &StateEdit) -> impl Future<Output = Asked<()>> + Send;
     fn edit(&self, object: ObjectId, edit: &StateEdit) -> Asked<(InvocationId, Pending)>;
     fn letters(
         &self,
@@ -137,6 +138,10 @@ impl Backend for Engine {
         after: Option<&str>,
     ) -> impl Future<Output = Asked<Page<String, String>>> + Send {
         self.keys(service, prefix, limit, after)
+    }
+
+    fn check_edit(&self, object: &ObjectId, edit: &StateEdit) -> impl Future<Output = Asked<()>> + Send {
+        self.check_edit(object, edit)
     }
 
     fn edit(&self, object: ObjectId, edit: &StateEdit) -> Asked<(InvocationId, Pending)> {

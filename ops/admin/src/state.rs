@@ -122,6 +122,7 @@ async fn carry_out<E: Backend>(
     applied: StatusCode,
 ) -> Result<Response, AdminError> {
     check(&edit)?;
+    admin.engine.check_edit(&object, &edit).await?;
     let (id, pending) = admin.engine.edit(object, &edit)?;
     let completion = match timeout(EDIT_WAIT, pending).await {
         Ok(told) => told.unwrap_or(Err(Refusal::OutcomeUnknown)).map_err(EngineError::from)?,

@@ -150,6 +150,10 @@ impl Backend for Fake {
     }
 
     /// By key: `fail` conflicts, `queue` waits for ever, `lost` loses the answer.
+    async fn check_edit(&self, _: &ObjectId, _: &StateEdit) -> Asked<()> {
+        Ok(())
+    }
+
     fn edit(&self, object: ObjectId, edit: &StateEdit) -> Asked<(InvocationId, Pending)> {
         let (responder, receiver) = oneshot::channel();
         let end = |outcome| Ok(Completion { invocation: id(70), outcome, expires_at: None });

@@ -47,7 +47,7 @@ pub struct ServerBuilder {
 type Hint = Box<dyn FnOnce(&Running) -> String>;
 
 impl ServerBuilder {
-    /// Binds an object, a service or a workflow. A later one replaces an earlier one of the same name.
+    /// Binds an object, a service or a workflow. The node refuses to start if two types have the same name.
     #[must_use]
     pub fn bind<T: Handlers>(mut self) -> Self {
         self.registry = self.registry.bind::<T>();
@@ -203,6 +203,9 @@ pub struct Running(Node);
 impl Running {
     /// Blocks.
     fn start(config: &Config, registry: &Registry, schedules: Vec<Schedule>) -> Result<Self, StartError> {
+        if let Some(conflict) = registry.conflict() {
+            return Err(StartError::System { what: "the node", source: std::io::Error::other(conflict) });
+        }
         let node = Node::start(config, registry)?;
         for schedule in schedules {
             let name = schedule.name.clone();

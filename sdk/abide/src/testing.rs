@@ -71,6 +71,11 @@
 //! twice, as in life; their results are recorded once. As every result is therefore kept, a result can be asked for until
 //! [`WorldBuilder::retention`] is over.
 //!
+//! **Cancellations.** [`cancel_at_every_await`] repeats a test and cancels a flow at each point where one waits. Use it to check
+//! that a saga undoes its work. A `dropped` line in the trace names the fields whose changes a returned error discarded.
+//!
+//! **Stored values.** A world reads state, step results and arguments back when they are written, and refuses any that differ.
+//!
 //! **When a test fails**, the trace is printed: every durable command and every effect with its virtual time; and the seed.
 //! `ABIDE_SEED=… cargo test …` runs it again in exactly the same way, as far as the code under test has no randomness of
 //! its own (such as the order of a `HashMap`, or `tokio::select!` without `biased`).

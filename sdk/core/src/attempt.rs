@@ -38,7 +38,12 @@ use bytes::Bytes;
 use crate::Flow;
 use crate::service::{Executable, Fields, FlowFuture, HandlerResult, Instance};
 use crate::state::StateError;
+use crate::state::capture::capture;
 use engine::Engine;
+
+/// Name of the metadata in which the failure of an attempt carries the failure counts of its steps.
+#[doc(hidden)]
+pub const STEP_FAILURES_METADATA: &str = "abide-step-failures";
 
 /// Where a flow's time comes from; what the flow reads is journaled.
 pub trait Clock {
@@ -146,6 +151,11 @@ pub trait Execution {
         false
     }
 
+    /// Returns how often the step that failed this attempt has failed, including this time.
+    fn step_failures(&self) -> Option<u32> {
+        None
+    }
+
     /// Journal entries below this index are known to the code, where that may be less than it was told.
     fn seen(&self) -> Option<u32> {
         None
@@ -168,11 +178,32 @@ impl Attempt {
         let (mut engine, input) = Engine::new(start, service.descriptor().kind)?;
         let instance = service.instantiate(engine.initial_state())?;
         if engine.is_exclusive() {
-            engine.saw_state(instance.fields()?);
+            engine.saw_state(instance.as_ref())?;
         }
         let engine = Rc::new(RefCell::new(engine));
         let future = instance.flow(handler, Flow::new(Rc::clone(&engine)), input);
         Ok(Self { engine, future: Some(future) })
+    }
+
+    /// Continues the failure counts of steps from `previous`, the failure of the last attempt.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn retrying(self, previous: Option<&Failure>) -> Self {
+        if let Some(previous) = previous {
+            self.engine.borrow_mut().restore_failures(previous);
+        }
+        self
+    }
+
+    /// Rehearses the flow and checks `body` against the type of its awakeable number `signal`. Returns `None` if the code does not
+    /// reach that awakeable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_awakeable(self, signal: u32, body: &[u8]) -> Option<Result<(), String>> {
+        let engine = Rc::clone(&self.engine);
+        self.rehearse().ok()?;
+        let check = *engine.borrow().awakeables.get(&signal)?;
+        Some(check(body))
     }
 
     /// Runs the code through its journal and no further: no step begins, nothing is sent. For tests of code that is to go on with
@@ -191,11 +222,12 @@ impl Attempt {
 
 impl Execution for Attempt {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
-        let Some(mut future) = self.future.take() else {
+        let Some(mut future) = self.future.take_if(|_| !self.engine.borrow().is_held()) else {
             return Progress::Pending { messages: Vec::new(), waiting: None };
         };
         self.engine.borrow_mut().polled_by(cx.waker());
         loop {
+            self.engine.borrow_mut().set_polled_running(false);
             let polled = {
                 let _scope = scope::enter(&self.engine);
                 future.as_mut().poll(cx)
@@ -212,13 +244,19 @@ impl Execution for Attempt {
             }
             match polled {
                 Poll::Ready((instance, result)) => return finish(&mut engine, instance.as_ref(), result),
-                Poll::Pending if engine.reveal_next() || engine.start_steps() => {}
+                Poll::Pending if engine.reveal_next() => {}
+                Poll::Pending if engine.hold_for_cancellation() => {
+                    self.future = Some(future);
+                    return Progress::Pending { messages: Vec::new(), waiting: None };
+                }
+                Poll::Pending if engine.start_steps() => {}
                 Poll::Pending => {
-                    if let Some(failure) = engine.stuck_in_replay() {
+                    let stuck = engine.stuck_in_replay().map(|failure| (failure, None));
+                    if let Some((failure, next)) = stuck.or_else(|| engine.step_failure()) {
                         let messages = engine.flush();
                         drop(engine);
                         drop(future);
-                        return Progress::Failed { messages, failure, next: None };
+                        return Progress::Failed { messages, failure, next };
                     }
                     let messages = engine.flush();
                     let waiting = engine.waiting();
@@ -242,6 +280,10 @@ impl Execution for Attempt {
         self.engine.borrow().waiting()
     }
 
+    fn step_failures(&self) -> Option<u32> {
+        self.engine.borrow().reported_failures()
+    }
+
     fn committed(&mut self) {
         self.engine.borrow_mut().committed();
     }
@@ -252,10 +294,9 @@ impl Execution for Attempt {
 fn finish(engine: &mut Engine, instance: &dyn Instance, result: HandlerResult) -> Progress {
     let result = bounded(format_args!("the result"), result);
     if engine.is_exclusive() && (result.is_ok() || engine.missed_some()) {
-        match instance.fields() {
-            Ok(fields) => engine.stage_state(fields),
-            Err(error) => engine.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
-        }
+        engine.stage_state(capture(engine.is_replaying(), || instance.fields()));
+    } else if engine.is_exclusive() {
+        engine.report_dropped(instance);
     }
     if !engine.has_failed() {
         engine.end(result);

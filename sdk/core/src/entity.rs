@@ -320,14 +320,14 @@ struct Held<T>(T);
 
 impl<T: Handlers> Instance for Held<T> {
     fn fields(&self) -> Result<Fields, StateError> {
-        self.0.save()
+        crate::state::capture::save(&self.0)
     }
 
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {
         let result = self.0.turn(handler, cx, input);
         match cx.refused() {
             None => result,
-            Some(callee) => Err(Failure::new(500, format!("the argument of a message to `{callee}` does not encode"))),
+            Some(reason) => Err(Failure::new(500, reason)),
         }
     }
 

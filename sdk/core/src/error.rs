@@ -1,5 +1,6 @@
 //! Failures: of handlers, of steps, and of calls.
 
+use std::any::Any;
 use std::fmt;
 use std::time::Duration;
 
@@ -55,7 +56,8 @@ impl Terminal {
     }
 }
 
-/// Why a step of a flow failed. Every `std` error converts into one that is retried; a [`Terminal`] ends the step.
+/// The error of a step. `std` errors, boxed errors, `anyhow::Error` and strings convert into one that is retried. A [`Terminal`]
+/// ends the step, also inside a box or an `anyhow::Error`.
 pub struct StepError {
     kind: StepErrorKind,
 }
@@ -90,9 +92,14 @@ impl StepError {
     }
 }
 
-impl<E: std::error::Error + 'static> From<E> for StepError {
+impl<E: Into<Box<dyn std::error::Error>> + 'static> From<E> for StepError {
     fn from(error: E) -> Self {
-        let error: Box<dyn std::error::Error> = Box::new(error);
+        // Boxing an `anyhow::Error` hides the type inside it.
+        let wrapped = (&error as &dyn Any).downcast_ref::<anyhow::Error>();
+        if let Some(terminal) = wrapped.and_then(anyhow::Error::downcast_ref::<Terminal>) {
+            return Self { kind: StepErrorKind::Terminal(terminal.clone()) };
+        }
+        let error: Box<dyn std::error::Error> = error.into();
         match error.downcast::<Terminal>() {
             Ok(terminal) => Self { kind: StepErrorKind::Terminal(*terminal) },
             Err(error) => Self { kind: StepErrorKind::Retryable(error) },
@@ -357,11 +364,26 @@ impl<E: fmt::Display> fmt::Display for CallError<E> {
 
 impl<E: fmt::Debug + fmt::Display> std::error::Error for CallError<E> {}
 
-impl<E: HandlerError> From<CallError<E>> for Terminal {
-    fn from(error: CallError<E>) -> Self {
-        match error {
-            CallError::Terminal { code, message } => Self { code, message },
-            other => Self::new(other.code(), other.to_string()),
+/// Errors that `?` converts into a [`Terminal`]. The trait exists to give all other errors a hint from the compiler.
+#[diagnostic::on_unimplemented(
+    label = "choose a status for this error: `.map_err(|error| Terminal::new(400, error.to_string()))?`"
+)]
+pub trait IntoTerminal {
+    /// Converts the error.
+    fn into_terminal(self) -> Terminal;
+}
+
+impl<E: IntoTerminal> From<E> for Terminal {
+    fn from(error: E) -> Self {
+        error.into_terminal()
+    }
+}
+
+impl<E: HandlerError> IntoTerminal for CallError<E> {
+    fn into_terminal(self) -> Terminal {
+        match self {
+            Self::Terminal { code, message } => Terminal { code, message },
+            other => Terminal::new(other.code(), other.to_string()),
         }
     }
 }

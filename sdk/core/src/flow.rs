@@ -7,7 +7,7 @@ mod promise;
 mod request;
 mod step;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::future::IntoFuture;
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use abide_model::id::{AwakeableId, InvocationId, Millis};
 use abide_model::protocol::{
     AwakeableResult, Code, CompleteAwakeable, Failure, Header, RawMessage, SignalId, Sleep as SleepCommand, Value,
 };
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -40,9 +41,12 @@ pub use step::Step;
 /// An operation begins when its method is called, except for [`Flow::run`] and calls, which begin when they are first
 /// polled or awaited. Several operations can be under way at once, see [`Flow::join`] and [`Flow::race`].
 ///
-/// What the handler changes of its object is durable with the next operation. When it returns an error, only what it changed since
-/// the last one is undone. In functions of your own that take `&mut self` (`self.step(cx).await`) nobody sees the object between
-/// their operations: others see what they changed when they return, and an error keeps all of it.
+/// Changes of the object become durable with the next operation. Returning an error drops the changes since the last one; call
+/// [`Flow::save`] to keep them. Changes inside a helper that takes `&mut self` (`self.step(cx).await`) become visible after the helper
+/// returns, and an error keeps all of them.
+///
+/// In a shared flow (`&self`), `self` is the state from the start of the flow, even after a long wait. To get the current state,
+/// call a handler that reads it: `cx.object::<Self>(cx.key()).status().await`.
 ///
 /// A journal has room for 10,000 entries. Then the flow is cancelled, and has 1,000 more to undo what it did. What goes on for
 /// years ends in time, and sends its object the next round: `cx.object::<Self>(&cx.key()).round().send_after(day)`.
@@ -51,17 +55,24 @@ pub use step::Step;
 /// clean up with further operations before it returns.
 pub struct Flow {
     engine: Rc<RefCell<Engine>>,
+    key: OnceCell<String>,
 }
 
 impl Flow {
     pub(crate) fn new(engine: Rc<RefCell<Engine>>) -> Self {
-        Self { engine }
+        Self { engine, key: OnceCell::new() }
     }
 
     /// Key of this object; empty for services.
     #[must_use]
     pub fn key(&self) -> String {
         self.engine.borrow().key.clone().unwrap_or_default()
+    }
+
+    /// Returns the key as `&str`. Unlike `key`, this method has the same type in every context.
+    #[must_use]
+    pub fn key_str(&self) -> &str {
+        self.key.get_or_init(|| self.key())
     }
 
     /// This invocation.
@@ -110,6 +121,9 @@ impl Flow {
     /// A [`Terminal`] is not retried: it is the step's result. So is one with code 413 in place of a value of more than 16 MiB
     /// ([`abide_model::limits::RESULT_BYTES_MAX`]).
     ///
+    /// `?` accepts `std` errors, boxed errors, `anyhow::Error` and strings. When one of several joined steps fails, the running ones
+    /// finish and are journaled before the retry, and no new one starts. Each step counts its own failures.
+    ///
     /// ```
     /// # use abide_sdk::{Flow, StepError, Terminal};
     /// async fn pay(cx: &Flow) -> Result<String, Terminal> {
@@ -130,6 +144,35 @@ impl Flow {
         T: Serialize + DeserializeOwned + 'static,
     {
         Step::new(Rc::clone(&self.engine), name, action)
+    }
+
+    /// Makes the changes of the object durable, so that returning an error does not drop them. The journal shows a step `save`.
+    ///
+    /// ```
+    /// # extern crate abide_sdk as abide;
+    /// # use abide::prelude::*;
+    /// # #[object]
+    /// # struct Stock { reserved: u32 }
+    /// #[handlers]
+    /// impl Stock {
+    ///     async fn ship(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+    ///         self.reserved += 1;
+    ///         if let Err(error) = cx.run("ship", || async { Ok(()) }).await {
+    ///             self.reserved -= 1;
+    ///             cx.save().await?;
+    ///             return Err(error);
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    /// # fn main() {}
+    /// ```
+    ///
+    /// # Errors
+    /// [`Terminal`] if the flow is cancelled meanwhile. The changes are kept in that case too.
+    pub fn save(&self) -> impl Future<Output = Result<(), Terminal>> + use<> {
+        // The `.await` journals the state, and a step starts only when everything before it is durable.
+        self.run("save", || std::future::ready(Ok(())))
     }
 
     /// Waits for `duration`, durably: also when the process dies meanwhile.
@@ -156,14 +199,22 @@ impl Flow {
         Operation::new(&self.engine, op)
     }
 
-    /// A place where the outside world can complete this flow: its id, to be handed out, and the future.
+    /// Creates a value that another system supplies later, such as a webhook. Returns its id and its future.
     ///
-    /// Whoever has the id can complete it, also from outside the cluster, and nobody else can: an id cannot be computed from that
-    /// of the invocation. Give it to those who are to answer, and to no one else.
+    /// | request to the ingress | body | the future returns |
+    /// |---|---|---|
+    /// | `POST /restate/awakeables/{id}/resolve` | JSON of a `T` | the value |
+    /// | `POST /restate/awakeables/{id}/reject` | a message | a [`Terminal`] with code 500 |
+    ///
+    /// Both answer 202. A body that is not JSON of a `T` gets 400, and the awakeable stays open. With `T = ()` any body is accepted.
+    /// The node finds `T` by replaying the flow without its steps. It checks only for valid JSON if it lacks the flow's version, or
+    /// if the journal exceeds 2,000 entries or 4 MiB.
+    ///
+    /// The id cannot be guessed and is the only credential that these requests need, so treat it as a secret.
     #[must_use = "hand out the id and await the future"]
     pub fn awakeable<T: DeserializeOwned + 'static>(&self) -> (AwakeableId, Awaited<T>) {
         let mut engine = self.engine.borrow_mut();
-        let signal = engine.allocate_signal();
+        let signal = engine.allocate_signal(|body| wire::decode::<T>(body).map(drop));
         let id = AwakeableId { invocation: engine.id, token: engine.awakeable_token, signal };
         let op = engine.begin_signal(SignalId::Index(signal));
         drop(engine);
@@ -175,7 +226,7 @@ impl Flow {
     /// # Errors
     /// [`Terminal`] when `value` does not encode.
     pub fn resolve_awakeable(&self, id: AwakeableId, value: &impl Serialize) -> Result<(), Terminal> {
-        let content = wire::encode(value).map_err(does_not_encode)?;
+        let content = encode(&self.engine, value)?;
         self.complete_awakeable(id, AwakeableResult::Value(Value { content }));
         Ok(())
     }
@@ -333,6 +384,8 @@ impl Flow {
     }
 }
 
-fn does_not_encode(reason: String) -> Terminal {
-    Terminal::new(500, format!("the value does not encode: {reason}"))
+/// Encodes the value of a signal, awakeable or promise.
+fn encode(engine: &RefCell<Engine>, value: &impl Serialize) -> Result<Bytes, Terminal> {
+    let admitted = wire::Encoded::new(value).and_then(|value| engine.borrow_mut().admit(value));
+    admitted.map_err(|reason| Terminal::new(500, format!("the value does not encode: {reason}")))
 }

@@ -47,7 +47,11 @@
 //! [`KeptHandlers`]. State outlives the struct that it was stored by; see [`macro@object`] for what may change.
 //!
 //! A turn that ends with `Err` changes nothing. A flow that ends with `Err` keeps the state it had at its last `.await`, where it
-//! was journaled; what it changed after that is dropped.
+//! was journaled; later changes are dropped unless it calls [`Flow::save`].
+//!
+//! State, arguments and step results are stored as JSON, which has no NaN and no infinity. Writing one fails with the name of the
+//! field. Tests in `abide::testing` also read every value back, and so find `Some(None)` or `skip_serializing_if` without `default`.
+//! `HashMap` and `HashSet` work in all of them. Their order differs in every replay, so sort the entries before a flow acts on each.
 //!
 //! What a handler takes and answers is described by a JSON Schema where its types have one: numbers, texts, lists and maps do, and
 //! types of your own with `#[derive(schemars::JsonSchema)]` and `schemars = "1"` in the manifest. The web UI makes forms of it, and `/services/{name}/openapi` a
@@ -60,12 +64,15 @@ pub mod attempt;
 pub mod client;
 #[doc(hidden)]
 pub mod macro_support;
+#[doc(hidden)]
+pub mod observer;
 pub mod service;
 pub mod turn;
 
 mod entity;
 mod error;
 mod flow;
+mod json;
 mod payload;
 mod random;
 mod registry;
@@ -75,6 +82,8 @@ mod wire;
 
 pub use abide_macros::{handlers, object, service, workflow};
 pub use abide_model::command::Priority;
+#[doc(inline)]
+pub use abide_model::protocol::Header;
 pub use client::{Client, Transport, TransportError};
 pub use entity::{Entity, Executor, Handlers, KeptHandlers, Keyed, Object, Service, Workflow};
 pub use error::{
@@ -96,6 +105,9 @@ pub mod __private {
     pub use abide_macros::test;
 
     pub use crate::macro_support;
+    pub use crate::state::capture::fields_after_turn;
+    pub use crate::state::edit::check_edit;
+    pub use crate::wire::encode;
 }
 
 /// Everything that handlers need.

@@ -60,6 +60,29 @@ impl<T, E> IsResult<Result<T, E>> {
     pub const YES: bool = true;
 }
 
+/// Tells contexts from user types of the same name: an inherent constant takes precedence over that of [`NoContext`].
+pub struct IsContext<T: ?Sized>(std::marker::PhantomData<T>);
+
+/// The fallback of [`IsContext`].
+pub trait NoContext {
+    /// Whether the type is a context.
+    const YES: bool = false;
+}
+
+impl<T: ?Sized> NoContext for IsContext<T> {}
+
+/// The contexts of handlers.
+pub trait HandlerContext {}
+
+impl HandlerContext for Turn {}
+impl HandlerContext for Read {}
+impl HandlerContext for Flow {}
+
+impl<T: HandlerContext> IsContext<T> {
+    /// Whether the type is a context.
+    pub const YES: bool = true;
+}
+
 /// The state of an object, read.
 ///
 /// # Errors
@@ -126,9 +149,13 @@ pub fn documentation(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// The argument of a request, where it is encoded.
-pub fn reference<T: Serialize>(argument: &T) -> &T {
-    argument
+/// Sets the argument of `request`. Typed clients know that it can be decoded, so test worlds check its round trip.
+pub fn with_argument<A: Serialize + DeserializeOwned, C, T, E>(
+    mut request: Request<C, T, E>,
+    argument: &A,
+) -> Request<C, T, E> {
+    request.input = wire::Encoded::verified(argument);
+    request
 }
 
 /// The argument in `input`.

@@ -1,5 +1,6 @@
 //! All services that one process can run.
 
+use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -18,6 +19,7 @@ struct Inner {
     /// All there is now.
     current: RwLock<Arc<Catalog>>,
     revision: AtomicU64,
+    conflict: Option<String>,
 }
 
 /// Services as of one moment.
@@ -52,6 +54,12 @@ impl Registry {
     #[must_use]
     pub fn builder() -> RegistryBuilder {
         RegistryBuilder::default()
+    }
+
+    /// Describes two bound types that share one service name. A node does not start with such a registry.
+    #[must_use]
+    pub fn conflict(&self) -> Option<&str> {
+        self.0.conflict.as_deref()
     }
 
     /// The service of this name.
@@ -139,25 +147,40 @@ impl std::fmt::Debug for Registry {
     }
 }
 
-/// Collects services for a [`Registry`]. A later service replaces an earlier one of the same name.
+/// Collects services for a [`Registry`]. Binding a type again replaces its earlier binding. Two types with one name are a
+/// [conflict](Registry::conflict).
 #[derive(Default)]
 pub struct RegistryBuilder {
     services: BTreeMap<String, Arc<dyn Executable>>,
     kept: BTreeMap<(String, String), Arc<dyn Executable>>,
+    /// The bound types, by service name and kept version.
+    types: BTreeMap<(&'static str, Option<&'static str>), (TypeId, &'static str)>,
+    conflict: Option<String>,
 }
 
 impl RegistryBuilder {
+    fn reserve_name<T: Handlers>(mut self, kept: Option<&'static str>) -> Self {
+        let (id, name) = (TypeId::of::<T>(), type_name::<T>());
+        if let Some((_, other)) = self.types.insert((T::NAME, kept), (id, name)).filter(|(other, _)| *other != id) {
+            self.conflict = Some(format!(
+                "`{other}` and `{name}` are both bound as `{}`; rename one with `name = \"…\"` in its attribute",
+                T::NAME
+            ));
+        }
+        self
+    }
+
     /// Adds the object, service or workflow `T`.
     #[must_use]
     pub fn bind<T: Handlers>(self) -> Self {
-        self.with(Arc::new(Executor::<T>::new()))
+        self.reserve_name::<T>(None).with(Arc::new(Executor::<T>::new()))
     }
 
     /// Adds the un-keyed service `T`, whose instances are made by `make`: the way to give a service what it needs, such
     /// as a connection pool.
     #[must_use]
     pub fn bind_with<T: Handlers + crate::Service>(self, make: impl Fn() -> T + Send + Sync + 'static) -> Self {
-        self.with(Arc::new(Executor::with(move |_| Ok(make()))))
+        self.reserve_name::<T>(None).with(Arc::new(Executor::with(move |_| Ok(make()))))
     }
 
     /// Adds the object or workflow `T`, whose handlers use something that is not state: `prepare` puts it into fields with
@@ -206,14 +229,14 @@ impl RegistryBuilder {
     /// ```
     #[must_use]
     pub fn bind_prepared<T: Handlers + crate::Keyed>(self, prepare: impl Fn(&mut T) + Send + Sync + 'static) -> Self {
-        self.with(Arc::new(Executor::with(move |fields| {
+        self.reserve_name::<T>(None).with(Arc::new(Executor::with(move |fields| {
             let mut instance = T::load(fields)?;
             prepare(&mut instance);
             Ok(instance)
         })))
     }
 
-    /// Adds an erased service.
+    /// Adds an erased service, replacing any service of the same name.
     #[must_use]
     pub fn with(mut self, service: Arc<dyn Executable>) -> Self {
         self.services.insert(service.descriptor().name.clone(), service);
@@ -223,7 +246,7 @@ impl RegistryBuilder {
     /// Keeps `T`, code of an earlier version, beside the current one: only flows that started on that version run it.
     #[must_use]
     pub fn keep<T: KeptHandlers>(self) -> Self {
-        self.keep_with(Arc::new(Executor::<T>::new()))
+        self.reserve_name::<T>(Some(T::VERSION)).keep_with(Arc::new(Executor::<T>::new()))
     }
 
     /// As [`RegistryBuilder::keep`], erased: only flows that started on it run it.
@@ -238,6 +261,11 @@ impl RegistryBuilder {
     #[must_use]
     pub fn build(self) -> Registry {
         let bound = Catalog { services: self.services, kept: self.kept };
-        Registry(Arc::new(Inner { current: RwLock::new(Arc::new(bound.clone())), bound, revision: AtomicU64::new(0) }))
+        Registry(Arc::new(Inner {
+            current: RwLock::new(Arc::new(bound.clone())),
+            bound,
+            revision: AtomicU64::new(0),
+            conflict: self.conflict,
+        }))
     }
 }

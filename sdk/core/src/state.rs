@@ -1,7 +1,10 @@
 //! State of objects: every field of the struct is stored under its serde name, as JSON.
 
+pub(crate) mod capture;
 mod decode;
+pub(crate) mod edit;
 mod encode;
+mod nan;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -56,7 +59,8 @@ impl StateError {
 /// Fields of `state`: those serde serializes, so `rename`, `skip` and the like count. A unit struct has none.
 ///
 /// # Errors
-/// [`StateError`] when `state` is not a struct with named fields, or a field does not serialize to JSON.
+/// [`StateError`] when `state` is not a struct with named fields, or a field does not serialize to JSON. That includes NaN and
+/// infinities.
 pub fn encode_fields<S: Serialize>(state: &S) -> Result<Fields, StateError> {
     state.serialize(encode::FieldsSerializer).map_err(StateError::new::<S>)
 }

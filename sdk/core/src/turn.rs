@@ -89,6 +89,12 @@ impl Turn {
         self.start.id
     }
 
+    /// Returns the key as `&str`. Unlike `key`, this method has the same type in every context.
+    #[must_use]
+    pub fn key_str(&self) -> &str {
+        self.key()
+    }
+
     /// Current time, the same throughout the turn.
     #[must_use]
     pub fn now(&self) -> Millis {
@@ -173,11 +179,11 @@ impl Turn {
     }
 
     /// Makes the turn fail: an argument could not be encoded.
-    pub(crate) fn refuse(&self, callee: String) {
-        self.refused.replace(Some(callee));
+    pub(crate) fn refuse(&self, reason: String) {
+        self.refused.replace(Some(reason));
     }
 
-    /// The callee whose argument could not be encoded.
+    /// Returns the reason given to [`Turn::refuse`].
     pub(crate) fn refused(&self) -> Option<String> {
         self.refused.borrow().clone()
     }
@@ -205,6 +211,12 @@ impl Read {
     #[must_use]
     pub fn id(&self) -> InvocationId {
         self.start.id
+    }
+
+    /// Returns the key as `&str`. Unlike `key`, this method has the same type in every context.
+    #[must_use]
+    pub fn key_str(&self) -> &str {
+        self.key()
     }
 
     /// Current time.

@@ -7,14 +7,70 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// JSON of `value`, or what is wrong with it.
-pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
-    serde_json::to_vec(value).map(Bytes::from).map_err(|error| error.to_string())
+use crate::attempt::scope;
+use crate::json::{Scan, Sets, equivalent};
+use crate::observer;
+
+/// The JSON of a value.
+#[derive(Default)]
+pub(crate) struct Encoded {
+    pub(crate) bytes: Bytes,
+    /// The reason why decoding `bytes` would not return the value.
+    pub(crate) loss: Option<String>,
+    /// The hash sets in the value; collected during replay only.
+    pub(crate) sets: Option<Sets>,
 }
 
-/// As [`encode`], but `()` is an empty body.
+impl Encoded {
+    /// Encodes `value` and checks its numbers.
+    pub(crate) fn new<T: Serialize>(value: &T) -> Result<Self, String> {
+        let json = to_json(value)?;
+        let scan = Scan::of(value, &json, scope::is_replaying());
+        let loss = scan.as_ref().and_then(Scan::lost_number);
+        Ok(Self { bytes: json.into(), loss, sets: scan.and_then(|scan| scan.sets) })
+    }
+
+    /// Like [`Encoded::new`], and checks the whole round trip in a test world.
+    pub(crate) fn verified<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
+        let mut encoded = Self::new(value)?;
+        if encoded.loss.is_none() && observer::is_installed() {
+            encoded.loss = round_trip(value).err();
+        }
+        Ok(encoded)
+    }
+
+    /// Returns the bytes, unless they lose a part of the value.
+    pub(crate) fn lossless(self) -> Result<Bytes, String> {
+        self.loss.map_or(Ok(self.bytes), Err)
+    }
+}
+
+fn to_json<T: Serialize>(value: &T) -> Result<String, String> {
+    serde_json::to_string(value).map_err(|error| error.to_string())
+}
+
+fn round_trip<T: Serialize + DeserializeOwned>(value: &T) -> Result<(), String> {
+    let json = to_json(value)?;
+    let decoded: T = serde_json::from_str(&json).map_err(|error| format!("the value cannot be read back: {error}"))?;
+    let again = to_json(&decoded)?;
+    if !equivalent(json.as_bytes(), again.as_bytes(), &Sets::ALL) {
+        return Err(format!("`{json:.200}` is read back as `{again:.200}`"));
+    }
+    let kept = Scan::of(&decoded, &again, false);
+    Scan::of(value, &json, false).and_then(|scan| scan.lost_some(kept.as_ref())).map_or(Ok(()), Err)
+}
+
+/// Returns the JSON of `value`.
+///
+/// # Errors
+/// The value does not serialize, or contains NaN or an infinity.
+pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
+    Encoded::new(value)?.lossless()
+}
+
+/// Encodes the result of a handler; `()` is an empty body. NaN and infinities become `null`, which HTTP callers can read.
 pub(crate) fn encode_result<T: Serialize + 'static>(value: &T) -> Result<Bytes, String> {
-    if TypeId::of::<T>() == TypeId::of::<()>() { Ok(Bytes::new()) } else { encode(value) }
+    if TypeId::of::<T>() == TypeId::of::<()>() { Ok(Bytes::new()) } else { to_json(value).map(Bytes::from) }
 }
 
 /// The value in a body. An empty body is `null`; `()` is read from any body.

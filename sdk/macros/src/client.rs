@@ -5,7 +5,7 @@ use quote::{format_ident, quote, quote_spanned};
 use syn::spanned::Spanned as _;
 
 use crate::handlers::Handler;
-use crate::signature::Returns;
+use crate::signature::{Returns, Shape};
 
 pub(crate) fn expand(entity: &Ident, handlers: &[Handler]) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
@@ -22,7 +22,7 @@ pub(crate) fn expand(entity: &Ident, handlers: &[Handler]) -> TokenStream {
         }
 
         #[allow(dead_code, unreachable_pub, private_interfaces, private_bounds, clippy::needless_pass_by_value)]
-        impl<C: #support::Caller> #client<C> {
+        impl<__C: #support::Caller> #client<__C> {
             #(#methods)*
         }
 
@@ -41,15 +41,29 @@ pub(crate) fn expand(entity: &Ident, handlers: &[Handler]) -> TokenStream {
 
 fn method(handler: &Handler) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
-    let Handler { ident, name, docs, entity, signature, options, .. } = handler;
-    let (parameter, argument) = match &signature.argument {
+    let Handler { ident, name, docs, entity, signature, options, conditions, .. } = handler;
+    // No local variables: they could shadow the parameter.
+    let request = quote! {
+        #support::Request::new(
+            ::core::clone::Clone::clone(&self.caller),
+            <#entity as #support::Entity>::NAME,
+            ::core::clone::Clone::clone(&self.key),
+            #name,
+            ::core::option::Option::None::<&()>,
+        )
+    };
+    let (parameter, request) = match &signature.argument {
         Some(argument) => {
             let (parameter, ty) = (&argument.name, &argument.ty);
-            let encoded = quote_spanned!(ty.span()=> #support::reference::<#ty>(&#parameter));
-            (quote!(, #parameter: #ty), quote!(::core::option::Option::Some(#encoded)))
+            let request = quote_spanned!(ty.span()=> #support::with_argument::<#ty, _, _, _>(#request, &#parameter));
+            (quote!(, #parameter: #ty), request)
         }
-        None => (quote!(), quote!(::core::option::Option::None::<&()>)),
+        None => (quote!(), request),
     };
+    // `Into::into` would be chosen before a method with `&self`. Clients of the other shapes keep their released signature.
+    let by_value =
+        (ident == "into" || ident == "try_into") && matches!(signature.shape, Shape::ServiceTurn | Shape::SharedFlow);
+    let receiver = if by_value { quote!(self) } else { quote!(&self) };
     let (value, error) = match &signature.returns {
         Returns::Plain(None) => (quote!(()), quote!(#support::NoError)),
         Returns::Plain(Some(ty)) => (quote!(#ty), quote!(#support::NoError)),
@@ -61,14 +75,13 @@ fn method(handler: &Handler) -> TokenStream {
             (quote!(<#whole as #support::Fallible>::Value), quote!(<#whole as #support::Fallible>::Error))
         }
     };
-    let inside = options.private.then(|| quote!(where C: #support::InsideCaller));
+    let inside = options.private.then(|| quote!(where __C: #support::InsideCaller));
     let docs = if docs.is_empty() { format!("Requests `{name}`.", name = name.value()) } else { docs.clone() };
     quote! {
         #[doc = #docs]
-        pub fn #ident(&self #parameter) -> #support::Request<C, #value, #error> #inside {
-            let caller = ::core::clone::Clone::clone(&self.caller);
-            let key = ::core::clone::Clone::clone(&self.key);
-            #support::Request::new(caller, <#entity as #support::Entity>::NAME, key, #name, #argument)
+        #(#[cfg(#conditions)])*
+        pub fn #ident(#receiver #parameter) -> #support::Request<__C, #value, #error> #inside {
+            #request
         }
     }
 }

@@ -38,7 +38,8 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
             format!("the fields of {what} need names, under which they are stored: `struct Name {{ field: Type }}`");
         return Err(Error::new(item.fields.span(), message));
     }
-    let derives = Derives::of(&item.attrs);
+    let mut derives = Derives::of(&item.attrs);
+    derives.default = derives.default || options.own_default || crate::own_default::exists(&item.ident);
     if role == Role::Service && !derives.default && !options.bound_with {
         check_defaults(&item.fields)?;
     }
@@ -201,6 +202,7 @@ impl Derives {
 struct Options {
     name: Option<LitStr>,
     bound_with: bool,
+    own_default: bool,
     private: bool,
     version: Option<LitStr>,
     /// Path of the function that brings stored fields up to date.
@@ -217,6 +219,9 @@ impl Options {
                 Ok(())
             } else if meta.path.is_ident("version") {
                 options.version = Some(options::version(&meta)?);
+                Ok(())
+            } else if meta.path.is_ident("own_default") {
+                options.own_default = true;
                 Ok(())
             } else if meta.path.is_ident("private") {
                 options.private = true;
@@ -240,8 +245,9 @@ impl Options {
                     Role::Service => "`bound_with`, ",
                 };
                 let known = RunOptions::KNOWN;
-                Err(meta
-                    .error(format!("unknown option; there are `name = \"…\"`, `version = 2`, `private`, {own}{known}")))
+                Err(meta.error(format!(
+                    "unknown option; there are `name = \"…\"`, `version = 2`, `private`, `own_default`, {own}{known}"
+                )))
             }
         });
         syn::parse::Parser::parse2(parser, tokens)?;

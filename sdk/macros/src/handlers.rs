@@ -2,9 +2,11 @@
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{quote, quote_spanned};
+use syn::ext::IdentExt as _;
 use syn::spanned::Spanned as _;
 use syn::{Error, ImplItem, ImplItemFn, ItemImpl, LitStr, PathArguments, Result, Type, parse_quote};
 
+use crate::namesakes::Namesakes;
 use crate::options::{self, Options, documentation};
 use crate::signature::{self, Argument, Returns, Shape, Signature};
 use crate::{awaits, client, kept};
@@ -17,6 +19,8 @@ pub(crate) struct Handler {
     pub(crate) docs: String,
     pub(crate) options: Options,
     pub(crate) signature: Signature,
+    /// The predicates of its `#[cfg]` attributes.
+    pub(crate) conditions: Vec<TokenStream>,
 }
 
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
@@ -26,8 +30,13 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let entity = entity(&item)?;
     let mut handlers: Vec<Handler> = Vec::new();
     let mut faults = Faults(None);
+    let (namesakes, mut assertions) = (Namesakes::of(&item), TokenStream::new());
     for method in item.items.iter_mut().filter_map(method) {
-        match Handler::read(&entity, method).and_then(|handler| distinct(handler, &handlers)) {
+        if let Some(assertion) = namesakes.plain_method(method) {
+            assertions.extend(assertion);
+            continue;
+        }
+        match Handler::read(&entity, method).and_then(|handler| distinct(handler, &handlers, &mut assertions)) {
             Ok(handler) => handlers.extend(handler),
             Err(fault) => {
                 faults.add(fault);
@@ -43,14 +52,14 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
             TokenStream::new()
         }),
         None => {
-            let implementation = implementation(&entity, &quote!(self), &handlers);
+            let implementation = implementation(&entity, &quote!(*self), &handlers);
             let run = faults.0.is_none().then(|| check_run(&entity, &handlers));
             let client = client::expand(&entity, &handlers);
             quote!(#implementation #run #client)
         }
     };
     let faults = faults.0.map(Error::into_compile_error);
-    Ok(quote!(#item #generated #faults))
+    Ok(quote!(#item #generated #assertions #faults))
 }
 
 /// What is wrong with a block, all of it in one message to the compiler.
@@ -116,12 +125,18 @@ fn entity(item: &ItemImpl) -> Result<Ident> {
     }
 }
 
-/// `handler`, unless one of `others` has its name.
-fn distinct(handler: Option<Handler>, others: &[Handler]) -> Result<Option<Handler>> {
+/// Returns `handler`, unless one of `others` has its name. With `#[cfg]`, the compiler decides through `assertions`.
+fn distinct(handler: Option<Handler>, others: &[Handler], assertions: &mut TokenStream) -> Result<Option<Handler>> {
     let Some(handler) = handler else { return Ok(None) };
-    if others.iter().any(|other| other.name.value() == handler.name.value()) {
+    for other in others.iter().filter(|other| other.name.value() == handler.name.value()) {
         let message = format!("there is another handler named `{}`", handler.name.value());
-        return Err(Error::new(handler.name.span(), message));
+        let error = Error::new(handler.name.span(), message);
+        let conditions: Vec<_> = handler.conditions.iter().chain(&other.conditions).collect();
+        if conditions.is_empty() {
+            return Err(error);
+        }
+        let error = error.into_compile_error();
+        assertions.extend(quote!(#(#[cfg(#conditions)])* #error));
     }
     Ok(Some(handler))
 }
@@ -144,12 +159,21 @@ impl Handler {
             return Err(Error::new(span, message));
         }
         let ident = method.sig.ident.clone();
-        let name = options.name.clone().unwrap_or_else(|| LitStr::new(&ident.to_string(), ident.span()));
+        let name = options.name.clone().unwrap_or_else(|| LitStr::new(&ident.unraw().to_string(), ident.span()));
         let docs = documentation(&method.attrs);
-        Ok(Some(Self { entity: entity.clone(), ident, name, docs, options, signature }))
+        let conditions = options::conditions(&method.attrs);
+        Ok(Some(Self { entity: entity.clone(), ident, name, docs, options, signature, conditions }))
     }
 
-    fn descriptor(&self) -> TokenStream {
+    /// Returns the names under which the handler is registered. Earlier releases registered `fn r#type` as `r#type`, and stored
+    /// invocations may still use that name.
+    fn names(&self) -> impl Iterator<Item = LitStr> {
+        let spelled = self.ident.to_string();
+        let is_raw = self.options.name.is_none() && spelled != self.name.value();
+        std::iter::once(self.name.clone()).chain(is_raw.then(|| LitStr::new(&spelled, self.ident.span())))
+    }
+
+    fn descriptor(&self, name: &LitStr) -> TokenStream {
         let support = quote!(::abide::__private::macro_support);
         let (access, form) = match self.signature.shape {
             Shape::ExclusiveTurn => (quote!(Exclusive), quote!(Turn)),
@@ -163,11 +187,12 @@ impl Handler {
         } else {
             quote!(#support::Access::#access)
         };
-        let (name, docs) = (&self.name, &self.docs);
+        let (conditions, docs) = (&self.conditions, &self.docs);
         let public = if self.options.private { quote!(false) } else { quote!(<#entity as #support::Entity>::PUBLIC) };
         let options = self.options.run.expression();
         let (input, output) = self.payloads();
         quote! {
+            #(#[cfg(#conditions)])*
             #support::HandlerDescriptor {
                 name: #name.into(),
                 access: #access,
@@ -250,9 +275,9 @@ impl Handler {
     }
 
     /// The arm of the dispatching `match`; `receiver` is what the method is called on.
-    fn arm(&self, index: usize, receiver: &TokenStream) -> TokenStream {
+    fn arm(&self, pattern: &TokenStream, receiver: &TokenStream) -> TokenStream {
         let support = quote!(::abide::__private::macro_support);
-        let (ident, name) = (&self.ident, &self.name);
+        let Self { entity, ident, name, conditions, .. } = self;
         let (read, pass) = match &self.signature.argument {
             Some(argument) => {
                 let ty = &argument.ty;
@@ -262,7 +287,9 @@ impl Handler {
             None => (quote!(#support::no_argument(#name, &input)?;), quote!()),
         };
         let wait = self.signature.is_flow().then(|| quote!(.await));
-        let called = quote!(#receiver.#ident(cx #pass)#wait);
+        let mutable = matches!(self.signature.shape, Shape::ExclusiveTurn | Shape::ExclusiveFlow).then(|| quote!(mut));
+        // A method call could resolve to a trait method, such as `Handlers::turn` or `Into::into`.
+        let called = quote!(#entity::#ident(&#mutable #receiver, cx #pass)#wait);
         let answered = match &self.signature.returns {
             Returns::Plain(None) => quote!(#support::answer(#name, #called)),
             Returns::Plain(Some(ty)) => quote_spanned!(ty.span()=> #support::answer(#name, #called)),
@@ -277,7 +304,7 @@ impl Handler {
                 quote_spanned!(whole.span()=> #support::answer_result(#name, #called, #check))
             }
         };
-        quote!(#index => { #read #answered })
+        quote!(#(#[cfg(#conditions)])* #pattern => { #read #answered })
     }
 }
 
@@ -310,11 +337,15 @@ fn check_run(entity: &Ident, handlers: &[Handler]) -> TokenStream {
 /// The implementation of `Handlers` for `entity`, whose methods are called on `receiver`.
 pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &[Handler]) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
-    let descriptors = handlers.iter().map(Handler::descriptor);
-    let requirements = handlers.iter().map(Handler::requirement).chain(handlers.iter().map(Handler::plain_answer));
+    let named: Vec<_> = handlers.iter().flat_map(|handler| handler.names().map(move |name| (handler, name))).collect();
+    let descriptors = named.iter().map(|(handler, name)| handler.descriptor(name));
+    let requirements = handlers.iter().map(|handler| {
+        let (conditions, requirement, answer) = (&handler.conditions, handler.requirement(), handler.plain_answer());
+        quote!(#(#[cfg(#conditions)])* { #requirement #answer })
+    });
     let arms = |shapes: &[Shape]| -> Vec<TokenStream> {
-        let numbered = handlers.iter().enumerate().filter(|(_, handler)| shapes.contains(&handler.signature.shape));
-        numbered.map(|(index, handler)| handler.arm(index, receiver)).collect()
+        let numbered = named.iter().enumerate().filter(|(_, (handler, _))| shapes.contains(&handler.signature.shape));
+        numbered.map(|(index, (handler, _))| handler.arm(&number_pattern(&named[..index]), receiver)).collect()
     };
     let turns = arms(&[Shape::ExclusiveTurn, Shape::ServiceTurn]);
     let reads = arms(&[Shape::SharedTurn]);
@@ -348,7 +379,7 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
         }
     });
     quote! {
-        #[allow(clippy::needless_update, clippy::needless_borrow)]
+        #[allow(clippy::needless_update, clippy::needless_borrow, clippy::borrow_deref_ref)]
         impl #support::Handlers for #entity {
             fn handlers() -> ::std::vec::Vec<#support::HandlerDescriptor> {
                 #[allow(unused_imports)]
@@ -362,4 +393,13 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
             #flow
         }
     }
+}
+
+/// Returns the pattern for the number of the handler after `earlier`. Handlers that `#[cfg]` removes have no number.
+fn number_pattern(earlier: &[(&Handler, LitStr)]) -> TokenStream {
+    let index = earlier.len();
+    let conditional =
+        earlier.iter().map(|(handler, _)| &handler.conditions).filter(|conditions| !conditions.is_empty());
+    let removed: Vec<_> = conditional.map(|all| quote!(usize::from(!::core::cfg!(all(#(#all),*))))).collect();
+    if removed.is_empty() { quote!(#index) } else { quote!(number if number == #index #(- #removed)*) }
 }

@@ -11,7 +11,9 @@ mod client;
 mod entity;
 mod handlers;
 mod kept;
+mod namesakes;
 mod options;
+mod own_default;
 mod signature;
 mod test;
 
@@ -20,7 +22,7 @@ use proc_macro::TokenStream;
 /// Makes a struct an object: its fields are the state of each key, stored by name as JSON.
 ///
 /// `Serialize`, `Deserialize` and `Default` are derived unless they are derived already; a derive has to stand below
-/// `#[object]`.
+/// `#[object]`. An `impl Default` in the same module replaces the derive, and sets the state of new keys.
 ///
 /// # Options
 /// All are optional. Durations are `500ms`, `10s`, `5m`, `2h`, `7d`; rates `100/s`, `5/m`, `10/30s`.
@@ -30,6 +32,7 @@ use proc_macro::TokenStream;
 /// | `name = "…"` | another name than the struct's |
 /// | `version = 2` | version of the code, a number or a text, for flows that are to finish on the code they started on; without it they go on with the current code |
 /// | `private` | only other handlers reach it; for one handler: `#[handler(private)]` |
+/// | `own_default` | do not derive `Default`; needed if your `impl` is in another module, behind `#[cfg]`, or written by a macro |
 /// | `migrate = path` | see below |
 /// | `retention = "7d"` | how long results are kept |
 /// | `journal_retention = "1d"` | how long journals of completed flows are kept |
@@ -97,6 +100,9 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// A handler takes at most one argument. It is fallible when the last name of its return type ends with `Result`; the
 /// error has to implement `HandlerError`. Methods without a context are left alone.
 ///
+/// Your own types may be named `Turn`, `Read` or `Flow`; write the context as `abide::Turn` then. A helper that borrows such a type
+/// exactly as a handler borrows its context belongs in another `impl` block.
+///
 /// `#[handler(…)]` above a method sets options: `name = "…"`; `private` for handlers that only other handlers may call;
 /// and what [`macro@object`] has, for this handler alone: `retry(…)`, `retention`, `journal_retention`, `priority`,
 /// `request_priority`, `credentials`, `concurrency`, `rate`, `key_rate`.
@@ -116,6 +122,7 @@ pub fn handlers(options: TokenStream, item: TokenStream) -> TokenStream {
 /// `#[abide::test(bind(Account, Mailer))]` binds objects and services. Further options, all of them optional: `world =
 /// builder()`, an expression for a `WorldBuilder` to begin with; `seed = 7`; `partitions = 1`; and
 /// `crash_at_every_commit`, which runs the test once as it is, and then with a crash before and after every commit.
+/// `cancel_at_every_await` likewise repeats the test with a cancellation at every point where a flow waits.
 ///
 /// The function takes the `World`, and returns nothing or a `Result`.
 #[proc_macro_attribute]

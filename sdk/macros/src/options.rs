@@ -259,3 +259,9 @@ pub(crate) fn documentation(attributes: &[Attribute]) -> String {
     });
     lines.collect::<Vec<_>>().join("\n").trim().to_owned()
 }
+
+/// Returns the predicates of the `#[cfg(…)]` attributes.
+pub(crate) fn conditions(attributes: &[Attribute]) -> Vec<TokenStream> {
+    let lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());
+    lists.filter(|list| list.path.is_ident("cfg")).map(|list| list.tokens.clone()).collect()
+}

@@ -1,6 +1,7 @@
 //! What a method's signature says about the handler it is.
 
 use proc_macro2::{Ident, Span};
+use syn::ext::IdentExt as _;
 use syn::spanned::Spanned as _;
 use syn::{Error, FnArg, GenericArgument, ImplItemFn, Pat, PatType, PathArguments, Receiver, Result, ReturnType, Type};
 
@@ -48,7 +49,7 @@ pub(crate) enum Returns {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Context {
+pub(crate) enum Context {
     Turn,
     Read,
     Flow,
@@ -68,7 +69,9 @@ pub(crate) fn read(method: &ImplItemFn, marked: bool) -> Result<Option<Signature
     }
     let receiver = receiver(method)?;
     let first = typed.first().and_then(|input| context(&input.ty));
-    let Some((kind, mutable, span)) = first.filter(|_| contexts.len() == 1) else {
+    // An owned argument of such a name is a user type.
+    let is_repeated = typed.iter().skip(1).any(|input| is_reference(&input.ty) && context(&input.ty).is_some());
+    let Some((kind, mutable, span)) = first.filter(|_| !is_repeated) else {
         let message = "the context is the first parameter after `self`, and the only one: \
                        `fn name(&mut self, cx: &mut Turn, argument: Type)`";
         return Err(Error::new(contexts[0].2, message));
@@ -83,7 +86,7 @@ pub(crate) fn read(method: &ImplItemFn, marked: bool) -> Result<Option<Signature
     Ok(Some(Signature { shape, context: span, argument, returns: returns(&signature.output)? }))
 }
 
-fn typed(input: &FnArg) -> Option<&PatType> {
+pub(crate) fn typed(input: &FnArg) -> Option<&PatType> {
     match input {
         FnArg::Typed(typed) => Some(typed),
         FnArg::Receiver(_) => None,
@@ -110,14 +113,24 @@ fn receiver(method: &ImplItemFn) -> Result<bool> {
     }
 }
 
-/// Which context a type refers to, whether mutably, and where.
-fn context(ty: &Type) -> Option<(Context, bool, Span)> {
-    let (inner, mutable) = match ty {
-        Type::Reference(reference) => (&*reference.elem, reference.mutability.is_some()),
-        other => (other, false),
-    };
-    let Type::Path(path) = inner else { return None };
-    let kind = match path.path.segments.last()?.ident.to_string().as_str() {
+pub(crate) fn is_reference(ty: &Type) -> bool {
+    matches!(ty, Type::Reference(_))
+}
+
+/// Returns `T` for `T`, `&T` and `&mut T`.
+pub(crate) fn referent(ty: &Type) -> &Type {
+    match ty {
+        Type::Reference(reference) => &reference.elem,
+        other => other,
+    }
+}
+
+/// Returns the context that `ty` names, whether it is borrowed mutably, and its span.
+pub(crate) fn context(ty: &Type) -> Option<(Context, bool, Span)> {
+    let mutable = matches!(ty, Type::Reference(reference) if reference.mutability.is_some());
+    let Type::Path(path) = referent(ty) else { return None };
+    let last = path.path.segments.last().filter(|last| last.arguments.is_none())?;
+    let kind = match last.ident.to_string().as_str() {
         "Turn" => Context::Turn,
         "Read" => Context::Read,
         "Flow" => Context::Flow,
@@ -170,11 +183,15 @@ fn argument(input: &PatType) -> Result<Argument> {
         _ => {}
     }
     let name = match &*input.pat {
-        Pat::Ident(pattern) => pattern.ident.to_string().trim_start_matches('_').to_owned(),
-        _ => String::new(),
+        Pat::Ident(pattern) => {
+            // Without its underscore a name may be a keyword (`_type`) or no identifier at all (`_1`).
+            let trimmed = pattern.ident.unraw().to_string().trim_start_matches('_').to_owned();
+            let is_valid = trimmed != "gen" && syn::parse_str::<Ident>(&trimmed).is_ok();
+            if is_valid { Ident::new(&trimmed, pattern.ident.span()) } else { pattern.ident.clone() }
+        }
+        other => Ident::new("argument", other.span()),
     };
-    let name = if name.is_empty() { "argument" } else { &name };
-    Ok(Argument { name: Ident::new(name, input.pat.span()), ty })
+    Ok(Argument { name, ty })
 }
 
 fn returns(output: &ReturnType) -> Result<Returns> {

@@ -33,10 +33,11 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
         async fn test(#inputs) -> #returned #body
         ::abide::testing::TestOutcome::assert_success(test(world).await);
     });
-    let run = if options.crashes {
-        quote!(::abide::testing::crash_at_every_commit(|| #builder, #test))
-    } else {
+    let run = if options.runners.is_empty() {
         quote!(#builder.run(#test))
+    } else {
+        let runners = &options.runners;
+        quote!(#(::abide::testing::#runners(|| #builder, #test);)*)
     };
     Ok(quote! {
         #(#attributes)*
@@ -53,7 +54,8 @@ struct Options {
     world: Option<Expr>,
     seed: Option<Expr>,
     partitions: Option<Expr>,
-    crashes: bool,
+    /// The functions of `abide::testing` that repeat the test with faults.
+    runners: Vec<Ident>,
 }
 
 impl Parse for Options {
@@ -70,10 +72,10 @@ impl Parse for Options {
                 "world" => options.world = Some(value(input)?),
                 "seed" => options.seed = Some(value(input)?),
                 "partitions" => options.partitions = Some(value(input)?),
-                "crash_at_every_commit" => options.crashes = true,
+                "crash_at_every_commit" | "cancel_at_every_await" => options.runners.push(name),
                 _ => {
-                    let known = "`bind(Type, …)`, `world = builder`, `seed = n`, `partitions = n` and \
-                                 `crash_at_every_commit`";
+                    let known = "`bind(Type, …)`, `world = builder`, `seed = n`, `partitions = n`, \
+                                 `crash_at_every_commit` and `cancel_at_every_await`";
                     return Err(Error::new(name.span(), format!("unknown option; known are {known}")));
                 }
             }

@@ -12,7 +12,7 @@ use abide_model::id::{InvocationId, PartitionId};
 use abide_model::limits::JOURNAL_ENTRIES_MAX;
 use abide_model::protocol::{Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, Suspension};
 use abide_model::table::Awaiting;
-use abide_sdk::attempt::Progress;
+use abide_sdk::attempt::{Progress, STEP_FAILURES_METADATA};
 use bytes::Bytes;
 use tokio::time::{Instant, Sleep};
 
@@ -139,6 +139,10 @@ impl<P: Port> Driver<P> {
                     };
                     if !self.pin(slot).await {
                         return;
+                    }
+                    if let Some(count) = slot.attempt.borrow().as_ref().and_then(|attempt| attempt.step_failures()) {
+                        // The handler's policy applies to each step, whatever other steps did meanwhile.
+                        self.failures = count.saturating_sub(1);
                     }
                     let fault = match failure.code == u32::from(JOURNAL_MISMATCH.0) {
                         true => Fault::mismatch(failure),
@@ -278,7 +282,9 @@ impl<P: Port> Driver<P> {
         let mut failure = fault.failure;
         if matches!(next, Next::Fail(_)) {
             // It becomes the result, which callers see.
-            failure.metadata.retain(|fact| ![PLACE_METADATA, STACK_METADATA].contains(&fact.key.as_str()));
+            failure
+                .metadata
+                .retain(|fact| ![PLACE_METADATA, STACK_METADATA, STEP_FAILURES_METADATA].contains(&fact.key.as_str()));
         }
         self.tell(&failure, next);
         let body = Body::AttemptFailed(AttemptFailed {

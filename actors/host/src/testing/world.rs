@@ -334,6 +334,7 @@ impl World {
             attempt: row.attempt,
             version: self.pinned.get(&id).cloned(),
             failures: row.work.failures,
+            last_failure: None,
             journal: row.journal.clone(),
             fields: fields.unwrap_or_default(),
             idempotency_key: None,

@@ -129,6 +129,7 @@ pub(super) fn attempt<V: View>(
         attempt: row.attempt,
         version: row.version,
         failures: row.failures,
+        last_failure: row.last_failure.filter(|_| row.failures > 0),
         journal: if is_flow { journal } else { Vec::new() },
         fields,
     }))

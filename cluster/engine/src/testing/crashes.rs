@@ -61,7 +61,7 @@ impl Crashes {
     }
 }
 
-fn check(ran: Ran<()>, seed: u64, at: &str) {
+pub(super) fn check(ran: Ran<()>, seed: u64, at: &str) {
     let Err(failed) = ran.result else { return };
     let reason = match failed {
         Failed::Stuck(report) => report,

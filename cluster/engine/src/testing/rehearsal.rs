@@ -2,14 +2,12 @@
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::Rc;
 
 use abide_api::Recording;
-use abide_model::command::Access;
-use abide_model::id::{InvocationId, Millis};
-use abide_model::table::JournalRow;
+use abide_model::id::Millis;
 use abide_sdk::Registry;
-use abide_sdk::attempt::{Attempt, AttemptStart, Clock};
+
+use crate::engine::replay;
 
 /// Recorded flows that would not go on with the code they were given.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,49 +65,10 @@ pub fn rehearse(registry: &Registry, recordings: &str) -> Result<usize, Stranded
     if stranded.is_empty() { Ok(count) } else { Err(Stranded(stranded)) }
 }
 
-/// When all that was recorded happened.
-struct Past;
-
-impl Clock for Past {
-    fn now(&self) -> Millis {
-        Millis(0)
-    }
-}
-
 fn one(registry: &Registry, recording: &Recording) -> Result<(), String> {
-    let Recording { id, service, handler, key, version, state, journal } = recording;
-    let id = id.parse::<InvocationId>().map_err(|error| error.to_string())?;
-    let code = match version {
-        Some(version) => registry.version(service, version),
-        None => registry.get(service),
-    };
-    let code = code.ok_or_else(|| match version {
-        Some(version) => format!("there is no code of version `{version}`: keep it, or leave the version as it was"),
-        None => "the service is not bound".to_owned(),
-    })?;
-    let handlers = &code.descriptor().handlers;
-    let number = handlers.iter().position(|known| known.name == *handler).ok_or("there is no such handler")?;
-    let row = |entry: &abide_api::RecordedEntry| JournalRow {
-        code: entry.code,
-        payload: entry.payload.0.clone().into(),
-        ..JournalRow::default()
-    };
-    let start = AttemptStart {
-        id,
-        key: key.clone(),
-        shared: handlers[number].access == Access::Shared,
-        fields: state.iter().map(|(field, value)| (field.clone(), value.0.clone().into())).collect(),
-        journal: journal.iter().map(row).collect(),
-        failures: 0,
-        clock: Rc::new(Past),
-        idempotency_key: None,
-        weight: Default::default(),
-    };
-    let run = || Attempt::start(start, &code, number).map_err(|error| error.failure())?.rehearse();
-    match catch_unwind(AssertUnwindSafe(run)) {
-        Ok(rehearsed) => rehearsed.map_err(|failure| failure.message),
-        Err(_) => Err("the code panicked".to_owned()),
-    }
+    let code = replay::code(registry, recording)?;
+    let run = || replay::attempt(&code, recording, Millis(0))?.rehearse().map_err(|failure| failure.message);
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err("the code panicked".to_owned()))
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use tokio::task::LocalSet;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::machine::{Plan, Stepped};
+use super::observer::FlowObserver;
 use super::shared::Shared;
 use super::{Crash, Inner, World, stuck};
 use crate::clock;
@@ -31,6 +32,8 @@ pub(super) struct Ran<T> {
     pub(super) trace: String,
     /// Synced batches of the log.
     pub(super) commits: u64,
+    /// Distinct points at which flows waited.
+    pub(super) awaits: usize,
 }
 
 /// Why there is no result.
@@ -46,9 +49,12 @@ pub(super) fn run<T>(
     epoch: Millis,
     turns_max: u64,
     crashes: Vec<Crash>,
+    cancel_at: Option<usize>,
     body: impl AsyncFnOnce(World) -> T,
 ) -> Ran<T> {
     let shared = Shared::new(plan.seed, crashes);
+    let observer = Rc::new(FlowObserver::new(Arc::clone(&shared), cancel_at));
+    let _installed = abide_sdk::observer::install(observer.clone());
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -74,7 +80,7 @@ pub(super) fn run<T>(
         Ok(Err(report)) => Err(Failed::Stuck(report)),
         Err(panic) => Err(Failed::Panic(panic)),
     };
-    Ran { result, trace: shared.trace_text(), commits: shared.commits() }
+    Ran { result, trace: shared.trace_text(), commits: shared.commits(), awaits: observer.awaits() }
 }
 
 /// Carries the test to its end, or to where nothing can happen any more.

@@ -137,6 +137,12 @@ impl Trace {
         self.line(&text);
     }
 
+    /// Notes the fields whose changes the error of a flow has discarded.
+    pub(super) fn dropped(&mut self, invocation: InvocationId, fields: &[String]) {
+        let (target, fields) = (self.target(&invocation.to_bytes()), short(&fields.join("`, `")));
+        self.line(&format!("dropped     {target} {invocation} changes of `{fields}`; `cx.save().await?` keeps them"));
+    }
+
     fn target(&self, id: &[u8]) -> String {
         let target = InvocationId::from_bytes(id).and_then(|id| self.targets.get(&id));
         target.cloned().unwrap_or_else(|| "-".to_owned())

@@ -136,6 +136,24 @@ async fn scheduled_ones_come_in_their_order() {
 }
 
 #[tokio::test]
+async fn state_edit_that_does_not_fit_the_type_is_refused() {
+    let world = Headless::default();
+    let engine = &world.engine;
+    assert_eq!(world_add(engine, "a", 5).await, "5");
+    for (field, value) in [("value", json!("many")), ("valeu", json!(1))] {
+        let change = json!({ "set": { field: value } });
+        let replacement = json!({ "object_key": "a", "new_state": { field: value.to_string().into_bytes() } });
+        for (method, path, body) in [(Method::PATCH, "state/a", change), (Method::POST, "state", replacement)] {
+            let (status, error) = ask(engine, method, &format!("/services/Counter/{path}"), &body.to_string()).await;
+            assert_eq!(status, 400, "{error}");
+            assert!(error["message"].as_str().unwrap().contains(&format!("field `{field}`")), "{error}");
+        }
+    }
+    assert_eq!(world_add(engine, "a", 1).await, "6");
+    world.stop().unwrap();
+}
+
+#[tokio::test]
 async fn state_is_edited_between_turns() {
     let world = Headless::default();
     let engine = &world.engine;

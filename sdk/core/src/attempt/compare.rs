@@ -2,10 +2,13 @@
 
 use abide_model::error::JOURNAL_MISMATCH;
 use abide_model::protocol::{
-    Call, Code, CompleteAwakeable, CompletePromise, Failure, GetEagerState, InvocationTarget, OneWayCall, Output,
-    OutputResult, PlainCommand, PromiseCommand, PromiseResult, RawMessage, SendSignal, SetState, SignalId, Sleep,
-    StateKeyCommand,
+    AwakeableResult, Call, Code, CompleteAwakeable, CompletePromise, Failure, GetEagerState, InvocationTarget,
+    OneWayCall, Output, OutputResult, PlainCommand, PromiseCommand, PromiseResult, RawMessage, SendSignal, SetState,
+    SignalId, SignalResult, Sleep, StateKeyCommand,
 };
+use bytes::Bytes;
+
+use crate::json::{Sets, equivalent};
 
 const ADVICE: &str = "the code of a flow must do the same on every execution: keep outside effects, time and chance in \
                       `cx.run`, `cx.now` and `cx.random`, give changed code another `version`, and keep the previous \
@@ -13,8 +16,8 @@ const ADVICE: &str = "the code of a flow must do the same on every execution: ke
                       invocation finish";
 
 /// The failure that says how `issued` differs from entry `index` of the journal; `None` when they are the same.
-pub(super) fn difference(index: u32, recorded: &RawMessage, issued: &RawMessage) -> Option<Failure> {
-    if same(recorded, issued) {
+pub(super) fn difference(index: u32, recorded: &RawMessage, issued: &RawMessage, sets: &Sets) -> Option<Failure> {
+    if same(recorded, issued, sets) {
         return None;
     }
     let (journal, code) = (describe(recorded), describe(issued));
@@ -48,30 +51,69 @@ fn mismatch(index: u32, journal: &str, code: &str) -> Failure {
     Failure::new(u32::from(JOURNAL_MISMATCH.0), text)
 }
 
-fn same(recorded: &RawMessage, issued: &RawMessage) -> bool {
+fn same(recorded: &RawMessage, issued: &RawMessage, sets: &Sets) -> bool {
     if recorded.code != issued.code {
         return false;
     }
-    // What depends on the moment, or is an answer and not a question, may differ.
+    let both = [recorded, issued];
+    // Times and the answers to reads may differ between attempts.
     recorded.payload == issued.payload
         || match recorded.code {
-            Code::SLEEP => equal::<Sleep>(recorded, issued, |sleep| sleep.wake_up_time = 0),
-            Code::ONE_WAY_CALL => equal::<OneWayCall>(recorded, issued, |send| send.invoke_time = 0),
-            Code::GET_EAGER_STATE => equal::<GetEagerState>(recorded, issued, |read| read.result = None),
+            Code::SLEEP => equal::<Sleep>(both, sets, |sleep| {
+                sleep.wake_up_time = 0;
+                None
+            }),
+            Code::GET_EAGER_STATE => equal::<GetEagerState>(both, sets, |read| {
+                read.result = None;
+                None
+            }),
+            Code::ONE_WAY_CALL => equal::<OneWayCall>(both, sets, |send| {
+                send.invoke_time = 0;
+                strip_raw_prefix(&mut send.handler_name);
+                Some(&mut send.parameter)
+            }),
+            Code::CALL => equal::<Call>(both, sets, |call| {
+                strip_raw_prefix(&mut call.handler_name);
+                Some(&mut call.parameter)
+            }),
+            Code::SET_STATE => equal::<SetState>(both, sets, |set| set.value.as_mut().map(|value| &mut value.content)),
+            Code::SEND_SIGNAL => equal::<SendSignal>(both, sets, |signal| match &mut signal.result {
+                Some(SignalResult::Value(value)) => Some(&mut value.content),
+                _ => None,
+            }),
+            Code::COMPLETE_AWAKEABLE => equal::<CompleteAwakeable>(both, sets, |complete| match &mut complete.result {
+                Some(AwakeableResult::Value(value)) => Some(&mut value.content),
+                _ => None,
+            }),
+            Code::COMPLETE_PROMISE => equal::<CompletePromise>(both, sets, |complete| match &mut complete.result {
+                Some(PromiseResult::Value(value)) => Some(&mut value.content),
+                _ => None,
+            }),
+            // Results are not scanned for sets. The caller receives the recorded one.
+            Code::OUTPUT => equal::<Output>(both, &Sets::ALL, |output| match &mut output.result {
+                Some(OutputResult::Value(value)) => Some(&mut value.content),
+                _ => None,
+            }),
             _ => false,
         }
 }
 
-fn equal<M>(recorded: &RawMessage, issued: &RawMessage, blur: fn(&mut M)) -> bool
-where
-    M: DecodedMessage,
-{
+/// Journals of earlier releases name the handler `fn r#type` with its prefix.
+fn strip_raw_prefix(handler: &mut String) {
+    if handler.starts_with("r#") {
+        handler.drain(..2);
+    }
+}
+
+/// Compares two messages. `normalize` clears the fields that may differ, and returns the JSON, which is compared by value.
+fn equal<M: DecodedMessage>(both: [&RawMessage; 2], sets: &Sets, normalize: fn(&mut M) -> Option<&mut Bytes>) -> bool {
     let read = |message: &RawMessage| {
         let mut decoded = M::read(message)?;
-        blur(&mut decoded);
-        Some(decoded)
+        let json = normalize(&mut decoded).map(std::mem::take).unwrap_or_default();
+        Some((decoded, json))
     };
-    read(recorded).is_some_and(|recorded| read(issued) == Some(recorded))
+    let [Some(recorded), Some(issued)] = both.map(read) else { return false };
+    recorded.0 == issued.0 && equivalent(&recorded.1, &issued.1, sets)
 }
 
 /// Completion ids that a command uses.
@@ -210,8 +252,8 @@ mod tests {
 
     #[test]
     fn the_moment_of_a_sleep_may_differ_but_not_its_completion() {
-        assert_eq!(difference(1, &sleep(5, 1), &sleep(9, 1)), None);
-        let failure = difference(1, &sleep(5, 1), &sleep(5, 2)).unwrap();
+        assert_eq!(difference(1, &sleep(5, 1), &sleep(9, 1), &Sets::default()), None);
+        let failure = difference(1, &sleep(5, 1), &sleep(5, 2), &Sets::default()).unwrap();
         assert_eq!(failure.code, 570);
         assert!(failure.message.contains("entry 1") && failure.message.contains("sleep (completion 2)"), "{failure:?}");
     }

@@ -1,6 +1,7 @@
 //! The state of an attempt that its operations share: the rest of the journal to replay, what was issued, what is
 //! waited for.
 
+mod failures;
 mod reveals;
 mod state;
 mod steps;
@@ -19,14 +20,21 @@ use abide_model::table::JournalRow;
 use bytes::Bytes;
 
 use super::{AttemptError, AttemptStart, Clock, compare};
+use crate::json::Sets;
+use crate::observer::{self, Observer};
 use crate::random::Random;
 use crate::service::{Fields, HandlerResult, Kind};
+use crate::state::capture::Report;
+use failures::StepFailures;
 
 /// Number of an operation, in the order in which the code began them.
 pub(crate) type OpId = u64;
 
 /// What an operation came to: a notification's result, or the failure in it.
 pub(crate) type OpResult = Result<NotificationResult, Failure>;
+
+/// Checks that a body decodes as the type that an awakeable expects.
+pub(crate) type BodyCheck = fn(&[u8]) -> Result<(), String>;
 
 /// Something that user code may wait for.
 struct Op {
@@ -78,10 +86,21 @@ pub(crate) struct Engine {
     pub(crate) workflow: bool,
     shared: bool,
     clock: Rc<dyn Clock>,
-    failures: u32,
+    failures: StepFailures,
+    /// The test world, if the flow runs in one.
+    observer: Option<Rc<dyn Observer>>,
+    /// The observer holds the flow until its cancellation arrives.
+    held: bool,
+    cancelled: bool,
+    /// The hash sets in the values that were encoded during replay.
+    sets: Sets,
+    /// The types of the awakeables, by signal number; collected in rehearsals only.
+    pub(super) awakeables: BTreeMap<u32, BodyCheck>,
 
     initial: Fields,
     seen: Fields,
+    /// The findings in `seen`.
+    seen_report: Report,
     /// There are stored fields that the struct has not, or not in this form.
     outdated: bool,
     /// Fields whose first value is in the journal; for shared flows everything is, once `introduced`.
@@ -150,9 +169,15 @@ impl Engine {
             workflow: kind == Kind::Workflow,
             shared: start.shared,
             clock: start.clock,
-            failures: start.failures,
+            failures: StepFailures::new(start.failures),
+            observer: observer::current(),
+            held: false,
+            cancelled: false,
+            sets: Sets::default(),
+            awakeables: BTreeMap::new(),
             initial: start.fields,
             seen: Fields::new(),
+            seen_report: Report::default(),
             outdated: false,
             recorded: BTreeSet::new(),
             introduced: false,
@@ -187,6 +212,12 @@ impl Engine {
     /// From now on no step starts.
     pub(super) fn rehearse(&mut self) {
         self.rehearsing = true;
+        self.observer = None;
+    }
+
+    /// Returns whether the journal has commands that the code has not issued yet.
+    pub(super) fn is_replaying(&self) -> bool {
+        !self.replay.is_empty()
     }
 
     pub(crate) fn now(&self) -> Millis {
@@ -200,10 +231,13 @@ impl Engine {
         id
     }
 
-    /// The next signal number.
-    pub(crate) fn allocate_signal(&mut self) -> u32 {
+    /// Returns the signal number of a new awakeable.
+    pub(crate) fn allocate_signal(&mut self, check: BodyCheck) -> u32 {
         let index = self.next_signal;
         self.next_signal += 1;
+        if self.rehearsing {
+            self.awakeables.insert(index, check);
+        }
         index
     }
 
@@ -226,7 +260,7 @@ impl Engine {
                 self.out.push(message);
                 continue;
             };
-            if let Some(failure) = compare::difference(index, &recorded, &message) {
+            if let Some(failure) = compare::difference(index, &recorded, &message, &self.sets) {
                 self.fail(failure, None);
             }
         }
@@ -247,7 +281,7 @@ impl Engine {
     /// The oldest uncommitted flush is durable: results of its steps now have their place among the events.
     pub(super) fn committed(&mut self) {
         self.committed = (self.committed + 1).min(self.flushed);
-        self.failures = 0;
+        self.failures.progressed();
         while self.local.front().is_some_and(|step| step.flush.is_some_and(|flush| flush <= self.committed)) {
             let Some(step) = self.local.pop_front() else { return };
             let later = |event: &Event| self.staged_at(&event.on).is_some_and(|at| at > step.staged_at);
@@ -286,11 +320,6 @@ impl Engine {
 
     pub(super) fn take_failure(&mut self) -> Option<(Failure, Option<Next>)> {
         self.failure.take()
-    }
-
-    /// Failed attempts since the last stored entry.
-    pub(crate) fn failures(&self) -> u32 {
-        self.failures
     }
 
     /// Spreads the retries of different invocations; the same for the same invocation and count.

@@ -3,11 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use abide_model::error::STATE_MISMATCH;
-use abide_model::protocol::Failure;
-
 use super::engine::Engine;
 use crate::entity::Entity;
+use crate::state::capture::{capture, save};
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<RefCell<Engine>>>> = const { RefCell::new(None) };
@@ -37,16 +35,17 @@ impl Drop for Scope {
 /// nothing.
 pub fn at_await<T: Entity>(entity: &T) {
     let Some(engine) = CURRENT.with_borrow(Clone::clone) else { return };
-    let fields = entity.save();
+    let replaying = engine.borrow().is_replaying();
+    let state = capture(replaying, || save(entity));
     let mut engine = engine.borrow_mut();
-    match fields {
-        Ok(fields) => {
-            engine.stage_state(fields);
-            engine.settle();
-            engine.saw_all();
-        }
-        Err(error) => engine.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
-    }
+    engine.stage_state(state);
+    engine.settle();
+    engine.saw_all();
+}
+
+/// Returns whether this thread is polling a flow that has journal entries left to replay.
+pub(crate) fn is_replaying() -> bool {
+    CURRENT.with_borrow(|engine| engine.as_ref().is_some_and(|engine| engine.borrow().is_replaying()))
 }
 
 /// What was awaited is over, and did not change the object on the way: an error may undo what is changed from here on.

@@ -139,7 +139,8 @@ where
     }
 
     fn outgoing(self, start: Start) -> Result<(OutsideCaller, OutgoingRequest), String> {
-        let input = self.input.map_err(|reason| format!("the argument does not encode: {reason}"))?;
+        let input = self.input.and_then(wire::Encoded::lossless);
+        let input = input.map_err(|reason| format!("the argument does not encode: {reason}"))?;
         let target = self.target;
         let request = OutgoingRequest {
             service: target.service,

@@ -6,12 +6,11 @@ use std::time::Duration;
 use abide_model::command::Priority;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::Header;
-use bytes::Bytes;
 use serde::Serialize;
 
 use super::TurnCaller;
 use crate::turn::OutgoingSend;
-use crate::wire;
+use crate::wire::{self, Encoded};
 
 /// Who calls: decides what can be done with a [`Request`].
 pub trait Caller: Clone {}
@@ -34,7 +33,7 @@ pub struct Request<C, T, E> {
     pub(crate) caller: C,
     pub(crate) target: RequestTarget,
     /// The encoded argument, or why it does not encode.
-    pub(crate) input: Result<Bytes, String>,
+    pub(crate) input: Result<Encoded, String>,
     pub(crate) idempotency_key: Option<String>,
     pub(crate) headers: Vec<Header>,
     result: PhantomData<fn() -> (T, E)>,
@@ -57,7 +56,7 @@ impl<C: Caller, T, E> Request<C, T, E> {
         handler: impl Into<String>,
         argument: Option<&A>,
     ) -> Self {
-        let input = argument.map_or(Ok(Bytes::new()), |argument| wire::encode(argument));
+        let input = argument.map_or_else(|| Ok(Encoded::default()), Encoded::new);
         let target = RequestTarget { service: service.into(), key, handler: handler.into() };
         Self { caller, target, input, idempotency_key: None, headers: Vec::new(), result: PhantomData }
     }
@@ -113,7 +112,13 @@ impl<T, E> Request<TurnCaller<'_>, T, E> {
     fn push(self, execute_at: Option<Millis>) {
         let turn = self.caller.turn;
         let RequestTarget { service, key, handler } = self.target;
-        let Ok(input) = self.input else { return turn.refuse(format!("{service}/{handler}")) };
+        let input = match self.input.and_then(Encoded::lossless) {
+            Ok(input) => input,
+            Err(reason) => {
+                return turn
+                    .refuse(format!("the argument of a message to `{service}/{handler}` does not encode: {reason}"));
+            }
+        };
         let (idempotency_key, headers) = (self.idempotency_key, self.headers);
         turn.push(OutgoingSend { service, handler, key, input, execute_at, idempotency_key, headers });
     }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 
 use super::Slept;
 use crate::attempt::scope;
-use crate::error::Terminal;
+use crate::error::{IntoTerminal, Terminal};
 
 /// The result of the first or of the second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,9 +174,9 @@ impl<F: Future> Future for SelectAll<F> {
 #[error("timed out")]
 pub struct Elapsed;
 
-impl From<Elapsed> for Terminal {
-    fn from(elapsed: Elapsed) -> Self {
-        Self::new(408, elapsed.to_string())
+impl IntoTerminal for Elapsed {
+    fn into_terminal(self) -> Terminal {
+        Terminal::new(408, self.to_string())
     }
 }
 

@@ -8,11 +8,10 @@ use abide_model::protocol::{Code, InvocationTarget, RawMessage, SendSignal, Sign
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::does_not_encode;
+use super::encode;
 use super::operation::{Awaited, Operation};
 use crate::attempt::engine::{self, Engine};
 use crate::error::Terminal;
-use crate::wire;
 
 /// Another invocation, see [`crate::Flow::invocation`].
 #[derive(Clone)]
@@ -61,7 +60,7 @@ impl InvocationHandle {
     /// # Errors
     /// [`Terminal`] when `value` does not encode.
     pub fn signal(&self, name: impl Into<String>, value: &impl Serialize) -> Result<(), Terminal> {
-        let content = wire::encode(value).map_err(does_not_encode)?;
+        let content = encode(&self.engine, value)?;
         let signal = SendSignal {
             target_invocation_id: self.id.to_string(),
             signal_id: Some(SignalId::Name(name.into())),

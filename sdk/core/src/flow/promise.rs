@@ -10,11 +10,10 @@ use abide_model::protocol::{Code, CompletePromise, Failure, PromiseCommand, Prom
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::does_not_encode;
+use super::encode;
 use super::operation::{Awaited, Operation};
 use crate::attempt::engine::Engine;
 use crate::error::Terminal;
-use crate::wire;
 
 /// A promise of this workflow, see [`crate::Flow::promise`]. Awaiting it waits until it is completed.
 #[must_use = "a promise does nothing until it is awaited, looked at or completed"]
@@ -63,9 +62,9 @@ impl<T: Serialize> Promise<T> {
     /// Completes the promise with a value. Await the answer to know whether this was the first completion: later ones
     /// change nothing and fail with code 409.
     pub fn resolve(&self, value: &T) -> Awaited<()> {
-        match wire::encode(value) {
+        match encode(&self.engine, value) {
             Ok(content) => self.complete(PromiseResult::Value(Value { content })),
-            Err(reason) => Operation::refused(does_not_encode(reason)),
+            Err(failure) => Operation::refused(failure),
         }
     }
 }

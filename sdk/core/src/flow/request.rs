@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use abide_model::command::Next;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::{Call, Code, Failure, NotificationResult, OneWayCall, RawMessage};
 use serde::de::DeserializeOwned;
@@ -57,12 +58,15 @@ where
     fn begin_send(self, at: Option<Millis>) -> Sent {
         let shared = self.caller.engine;
         let mut engine = shared.borrow_mut();
+        // A new build can repair a type that does not serialize. A refused value would be the same in every attempt.
+        let next = self.input.is_ok().then_some(Next::Fail(true));
+        let input = self.input.and_then(|input| engine.admit(input));
         let completion = engine.allocate_completion();
         let command = OneWayCall {
             service_name: self.target.service,
             handler_name: self.target.handler,
-            parameter: self.input.unwrap_or_else(|reason| {
-                engine.fail(Failure::new(500, format!("the argument of a send does not encode: {reason}")), None);
+            parameter: input.unwrap_or_else(|reason| {
+                engine.fail(Failure::new(500, format!("the argument of a send does not encode: {reason}")), next);
                 bytes::Bytes::new()
             }),
             invoke_time: at.map(|at| at.0).unwrap_or_default(),
@@ -90,7 +94,7 @@ where
     fn into_future(self) -> CallFuture<T, E> {
         let shared = self.caller.engine;
         let mut engine = shared.borrow_mut();
-        let parameter = match self.input {
+        let parameter = match self.input.and_then(|input| engine.admit(input)) {
             Ok(parameter) => parameter,
             Err(reason) => {
                 let message = format!("the argument does not encode: {reason}");

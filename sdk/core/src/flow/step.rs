@@ -19,7 +19,7 @@ use crate::attempt::engine::{Engine, OpId, OpResult};
 use crate::attempt::{bounded, other_type};
 use crate::error::{StepError, Terminal};
 use crate::retry::RetryPolicy;
-use crate::wire;
+use crate::wire::{self, Encoded};
 
 /// A step, see [`crate::Flow::run`]. It begins when it is first polled.
 #[must_use = "a step does nothing until it is awaited"]
@@ -38,9 +38,9 @@ enum State<F, Fut> {
     Waiting { begun: Begun, action: F },
     /// Its action is under way.
     Running { begun: Begun, since: Millis, action: Pin<Box<Fut>>, _running: Running },
-    /// Its action has ended; its result is not revealed yet.
+    /// Its action has ended. Its result is not revealed yet, or it has failed and waits for the next attempt.
     Ended { begun: Begun },
-    /// Its result was taken, or the attempt has failed.
+    /// Its result was taken.
     Done,
 }
 
@@ -82,35 +82,35 @@ where
         self
     }
 
-    /// Journals what the action came to; `false` when the attempt has failed by it.
-    fn journal(&self, begun: &Begun, since: Millis, result: Result<T, StepError>) -> bool {
+    /// Journals the result of the action, unless the step will be retried.
+    fn journal(&self, begun: &Begun, since: Millis, result: Result<T, StepError>) {
         let result = match result {
-            Ok(value) => wire::encode(&value)
+            Ok(value) => Encoded::verified(&value)
+                .and_then(Encoded::lossless)
                 .map_err(|reason| Failure::new(500, format!("the result of step `{}`: {reason}", self.name))),
             Err(error) => match error.into_terminal() {
                 Ok(terminal) => Err(terminal.failure()),
-                Err(error) => match self.retryable(&with_causes(error.as_ref())) {
+                Err(error) => match self.retryable(begun.completion, &with_causes(error.as_ref())) {
                     Some(exhausted) => Err(exhausted),
-                    None => return false,
+                    None => return,
                 },
             },
         };
         let result = bounded(format_args!("the result of step `{}`", self.name), result);
         self.engine.borrow_mut().complete_step(begun.op, begun.completion, &self.name, since, result);
-        true
     }
 
     /// Fails the attempt, or gives the step's failure when its own policy is exhausted.
-    fn retryable(&self, error: &str) -> Option<Failure> {
+    fn retryable(&self, completion: u32, error: &str) -> Option<Failure> {
         let mut engine = self.engine.borrow_mut();
-        let failures = engine.failures().saturating_add(1);
+        let failures = engine.count_failure(completion);
         let jitter = engine.jitter(failures);
         let next = self.retry.map(|policy| policy.after(failures, jitter));
         let failure = Failure::new(500, format!("step `{}`: {error}", self.name));
         if matches!(next, Some(Next::Fail(_))) {
             return Some(failure);
         }
-        engine.fail(failure, next);
+        engine.fail_step(completion, failure, next);
         None
     }
 
@@ -178,12 +178,11 @@ where
                         return self.finish(result);
                     }
                     let Poll::Ready(result) = action.as_mut().poll(cx) else {
+                        self.engine.borrow_mut().set_polled_running(true);
                         self.state = State::Running { begun, since, action, _running };
                         return Poll::Pending;
                     };
-                    if !self.journal(&begun, since, result) {
-                        return Poll::Pending;
-                    }
+                    self.journal(&begun, since, result);
                     self.state = State::Ended { begun };
                     return Poll::Pending;
                 }

@@ -7,6 +7,7 @@ use serde::de::{DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visi
 use serde::forward_to_deserialize_any;
 
 use super::FieldError;
+use super::nan::NullAsNan;
 use crate::service::Fields;
 
 pub(super) struct FieldsDeserializer<'de> {
@@ -51,7 +52,7 @@ impl<'de> MapAccess<'de> for Entries<'de> {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, FieldError> {
         let (name, value) = self.current.take().ok_or_else(|| FieldError::plain("a value without a key"))?;
         let mut json = serde_json::Deserializer::from_slice(value);
-        seed.deserialize(&mut json).and_then(|read| json.end().map(|()| read)).map_err(|error| FieldError {
+        seed.deserialize(NullAsNan(&mut json)).and_then(|read| json.end().map(|()| read)).map_err(|error| FieldError {
             field: Some(name.to_owned()),
             found: Some(shortened(value)),
             reason: error.to_string(),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::ser::{Impossible, SerializeMap, SerializeStruct, Serializer};
 
-use super::FieldError;
+use super::{FieldError, capture};
 use crate::service::Fields;
 
 pub(super) struct FieldsSerializer;
@@ -18,12 +18,13 @@ pub(super) struct Collector {
 
 impl Collector {
     fn put<T: Serialize + ?Sized>(&mut self, name: String, value: &T) -> Result<(), FieldError> {
-        match serde_json::to_vec(value) {
+        let json = serde_json::to_string(value).map_err(|error| error.to_string());
+        match json.and_then(|json| capture::record(&name, value, &json).map(|()| json)) {
             Ok(json) => {
                 self.fields.insert(name, Bytes::from(json));
                 Ok(())
             }
-            Err(error) => Err(FieldError { field: Some(name), found: None, reason: error.to_string() }),
+            Err(reason) => Err(FieldError { field: Some(name), found: None, reason }),
         }
     }
 }

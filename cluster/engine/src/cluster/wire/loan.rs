@@ -6,7 +6,7 @@ use abide_host::StartAttempt;
 use abide_model::command::{Command, Target};
 use abide_model::effect::Work;
 use abide_model::id::{InvocationId, NodeId, PartitionId};
-use abide_model::protocol::Header;
+use abide_model::protocol::{Failure, Header};
 use abide_model::table::JournalRow;
 use abide_sdk::attempt::Weight;
 use bytes::Bytes;
@@ -62,6 +62,8 @@ pub(crate) struct WireAttempt {
     pub(crate) fields: BTreeMap<String, Bytes>,
     #[prost(bool, tag = "15")]
     pub(crate) awaited: bool,
+    #[prost(message, optional, tag = "16")]
+    pub(crate) last_failure: Option<Failure>,
 }
 
 /// What happened to attempts that the receiver runs: entries of one attempt, in order.
@@ -110,6 +112,7 @@ impl WireAttempt {
             input,
             headers,
             work_failures,
+            last_failure: start.last_failure,
             life,
             awaited,
             term,
@@ -131,6 +134,7 @@ impl WireAttempt {
         let partition = PartitionId(partition);
         let (idempotency_key, weight) = (None, Weight::default());
         Some(StartAttempt {
+            last_failure: self.last_failure,
             partition,
             work,
             object,
@@ -174,6 +178,7 @@ mod tests {
             attempt: 7,
             version: Some("1".into()),
             failures: 8,
+            last_failure: Some(Failure::new(500, "down")),
             journal: vec![entry],
             fields: [("total".to_owned(), Bytes::from_static(b"100"))].into(),
             idempotency_key: None,

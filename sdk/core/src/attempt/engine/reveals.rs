@@ -6,6 +6,7 @@ use abide_model::table::{Awaiting, JournalRow};
 use super::Event;
 use super::{Engine, OpId, OpKind, cancel_message};
 use crate::attempt::compare;
+use crate::observer::AwaitPoint;
 
 impl Engine {
     /// A notification was appended to the journal.
@@ -15,7 +16,10 @@ impl Engine {
             return;
         }
         match Event::decode(&message) {
-            Ok(event) => self.events.push_back(event),
+            Ok(event) => {
+                self.held &= !event.is_cancel();
+                self.events.push_back(event);
+            }
             Err(reason) => self.fail(compare::unreadable(index, &reason), None),
         }
     }
@@ -95,11 +99,13 @@ impl Engine {
 
     /// Passes the cancellation on to callees whose result is outstanding, and interrupts everything that is awaited.
     fn cancel(&mut self) {
+        self.cancelled = true;
         let ids: Vec<String> = self.children.values().filter_map(|id| self.callee(*id)).collect();
         for target_invocation_id in ids {
             let message = cancel_message(target_invocation_id);
             // Earlier builds did not pass it on to a callee whose id came after the cancellation.
-            let differs = |(index, recorded): &(u32, _)| compare::difference(*index, recorded, &message).is_some();
+            let differs =
+                |(index, recorded): &(u32, _)| compare::difference(*index, recorded, &message, &self.sets).is_some();
             if !self.replay.front().is_some_and(differs) {
                 self.stage(message);
                 self.settle();
@@ -117,6 +123,23 @@ impl Engine {
             Some((_, Ok(NotificationResult::InvocationId(id)))) => Some(id.clone()),
             _ => None,
         }
+    }
+
+    /// Reports the current await to the test world. Returns whether the flow has to stand still until it is cancelled.
+    pub(in crate::attempt) fn hold_for_cancellation(&mut self) -> bool {
+        let Some(observer) = &self.observer else { return false };
+        if self.cancelled || self.is_replaying() || self.events.iter().any(Event::is_cancel) {
+            return false;
+        }
+        let mut awaited = self.ops.iter().filter(|(_, op)| op.awaited && op.kind != OpKind::Timeout);
+        let Some((&operation, _)) = awaited.next_back() else { return false };
+        self.held =
+            observer.cancels_at(AwaitPoint { invocation: self.id, operation, step_running: self.steps_running > 0 });
+        self.held
+    }
+
+    pub(in crate::attempt) fn is_held(&self) -> bool {
+        self.held
     }
 
     /// What the code waits for, when nothing else can wake it.

@@ -2,15 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use abide_model::command::Next;
+use abide_model::error::STATE_MISMATCH;
 use abide_model::protocol::{
-    Code, EagerStateResult, GetEagerState, GetEagerStateKeys, RawMessage, SetState, StateKeyCommand, StateKeys, Value,
-    Void,
+    Code, EagerStateResult, Failure, GetEagerState, GetEagerStateKeys, RawMessage, SetState, StateKeyCommand,
+    StateKeys, Value, Void,
 };
 use bytes::Bytes;
 
 use super::Engine;
 use crate::attempt::compare;
-use crate::service::Fields;
+use crate::json::{Sets, equivalent};
+use crate::service::{Fields, Instance, StateError};
+use crate::state::capture::{Report, capture};
 
 impl Engine {
     /// The state that the flow saw when it first began.
@@ -22,10 +26,21 @@ impl Engine {
         self.key.is_some() && !self.shared
     }
 
-    /// What the state looks like before the handler runs: only differences from it are changes.
-    pub(in crate::attempt) fn saw_state(&mut self, fields: Fields) {
-        self.outdated = self.initial.iter().any(|(field, stored)| fields.get(field) != Some(stored));
-        self.seen = fields;
+    /// Records the state before the handler runs. Only differences from it are changes.
+    pub(in crate::attempt) fn saw_state(&mut self, instance: &dyn Instance) -> Result<(), StateError> {
+        (self.seen, self.seen_report) = capture(false, || instance.fields())?;
+        if self.initial.iter().any(|(field, stored)| self.seen.get(field) != Some(stored)) {
+            // Hash collections have another order each time they are loaded.
+            let (fields, report) = capture(true, || instance.fields())?;
+            self.sets.extend(report.sets);
+            self.outdated =
+                self.initial.iter().any(|(field, stored)| !self.same_value(Some(stored), fields.get(field)));
+        }
+        Ok(())
+    }
+
+    fn same_value(&self, before: Option<&Bytes>, after: Option<&Bytes>) -> bool {
+        before.zip(after).is_some_and(|(before, after)| equivalent(before, after, &self.sets))
     }
 
     pub(super) fn restore_state(&mut self) -> Result<(), String> {
@@ -52,18 +67,72 @@ impl Engine {
         Ok(())
     }
 
-    /// Stages the changes from the state last seen to `fields`, before everything that is staged.
-    pub(crate) fn stage_state(&mut self, fields: Fields) {
-        let changes = match self.renewal(&fields) {
+    /// Stages the changes since the state was last seen, before everything else that is staged.
+    pub(in crate::attempt) fn stage_state(&mut self, state: Result<(Fields, Report), StateError>) {
+        let (fields, mut report) = match state {
+            Ok(state) => state,
+            Err(error) => return self.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
+        };
+        let replaying = self.is_replaying();
+        if replaying {
+            self.sets.extend(report.sets.take());
+            self.skip_redundant_writes(&fields);
+        } else if let Some(failure) = report.refusal(|field| self.allowed_non_finite(field, &fields)) {
+            // A retry would compute the same state, and hold the key meanwhile.
+            return self.fail(failure, Some(Next::Fail(true)));
+        }
+        self.seen_report = report;
+        let changes = match self.renewal(&fields, replaying) {
             Some(renewal) => {
                 self.outdated = false;
                 renewal
             }
-            None => self.changes(&self.seen, &fields),
+            None => self.changes(&self.seen, &fields, replaying),
         };
         self.recorded.extend(changes.touched);
         self.seen = fields;
         self.staged.splice(0..0, changes.messages);
+    }
+
+    /// Returns how many NaNs `field` may keep: those that are stored already, or are part of an unchanged default.
+    fn allowed_non_finite(&self, field: &str, fields: &Fields) -> usize {
+        let is_stored = self.initial.contains_key(field) || self.recorded.contains(field);
+        if is_stored || self.seen.get(field) == fields.get(field) { self.seen_report.non_finite(field) } else { 0 }
+    }
+
+    /// Removes the next writes from the replay if they change no value.
+    ///
+    /// A live attempt writes a field whenever its bytes change. For a rebuilt hash collection that depends on chance, so replay
+    /// ignores such writes both in the journal and in the code.
+    fn skip_redundant_writes(&mut self, fields: &Fields) {
+        let (mut place, mut changed) = (0, BTreeSet::new());
+        loop {
+            let is_first = self.replay.get(place).is_some_and(|(_, read)| read.code == Code::GET_EAGER_STATE);
+            let last = place + usize::from(is_first);
+            let Some((field, value)) = self.replay.get(last).and_then(|(_, message)| written(message)) else { return };
+            if changed.contains(&field) {
+                // A second write belongs to a later await.
+                return;
+            }
+            let current = fields.get(&field);
+            if self.same_value(self.seen.get(&field), current) && self.same_value(value.as_ref(), current) {
+                self.replay.drain(place..=last);
+                self.recorded.insert(field);
+            } else {
+                changed.insert(field);
+                place = last + 1;
+            }
+        }
+    }
+
+    /// Reports to the test world the changes of `instance` that an error drops.
+    pub(in crate::attempt) fn report_dropped(&self, instance: &dyn Instance) {
+        let Some(observer) = &self.observer else { return };
+        let Ok((fields, report)) = capture(true, || instance.fields()) else { return };
+        let dropped = Vec::from_iter(changed_fields(&self.seen, &fields, report.sets.as_ref()));
+        if !dropped.is_empty() {
+            observer.dropped(self.id, &dropped);
+        }
     }
 
     /// The state is known as it was at the last operation.
@@ -79,8 +148,8 @@ impl Engine {
     /// The changes that also bring state up to date that was stored by code with other fields: as a whole and together
     /// with the first change, as a turn does it. Otherwise a renamed field would be stored under both names. `None` when
     /// there is nothing of it to be done, or the journal shows that it was not done here: that was code with other fields.
-    fn renewal(&self, fields: &Fields) -> Option<Changes> {
-        if !self.outdated || *fields == self.seen {
+    fn renewal(&self, fields: &Fields, replaying: bool) -> Option<Changes> {
+        if !self.outdated || self.replay.is_empty() && *fields == self.seen {
             return None;
         }
         let mut stored = self.initial.clone();
@@ -90,19 +159,17 @@ impl Engine {
                 None => stored.remove(field),
             };
         }
-        let changes = self.changes(&stored, fields);
+        let changes = self.changes(&stored, fields, replaying);
         let mut issued = changes.messages.iter();
         let mut told = self.replay.iter().zip(&mut issued);
         let as_recorded =
-            told.all(|((index, recorded), issued)| compare::difference(*index, recorded, issued).is_none());
+            told.all(|((index, recorded), issued)| compare::difference(*index, recorded, issued, &self.sets).is_none());
         (self.replay.is_empty() || as_recorded && issued.next().is_none()).then_some(changes)
     }
 
-    /// What leads from `before` to `after`.
-    fn changes(&self, before: &Fields, after: &Fields) -> Changes {
-        let gone = before.keys().filter(|field| !after.contains_key(*field));
-        let set = after.iter().filter(|(field, value)| before.get(*field) != Some(value)).map(|(field, _)| field);
-        let touched: BTreeSet<String> = gone.chain(set).cloned().collect();
+    /// Returns the commands that turn `before` into `after`.
+    fn changes(&self, before: &Fields, after: &Fields, replaying: bool) -> Changes {
+        let touched = changed_fields(before, after, replaying.then_some(&self.sets));
         let mut messages = Vec::new();
         for field in &touched {
             let key = Bytes::from(field.clone().into_bytes());
@@ -139,6 +206,24 @@ struct Changes {
     /// Names of the changed fields.
     touched: BTreeSet<String>,
     messages: Vec<RawMessage>,
+}
+
+/// Returns the names of the fields that differ: by value with `sets`, otherwise by bytes.
+fn changed_fields(before: &Fields, after: &Fields, sets: Option<&Sets>) -> BTreeSet<String> {
+    let same = |old: &Bytes, new: &Bytes| sets.map_or_else(|| old == new, |sets| equivalent(old, new, sets));
+    let gone = before.keys().filter(|field| !after.contains_key(*field));
+    let set = after.iter().filter(|(field, new)| !before.get(*field).is_some_and(|old| same(old, new)));
+    gone.chain(set.map(|(field, _)| field)).cloned().collect()
+}
+
+/// Returns the field that `message` sets or clears, and its new value.
+fn written(message: &RawMessage) -> Option<(String, Option<Bytes>)> {
+    let (key, value) = match message.code {
+        Code::SET_STATE => message.decode().ok().map(|SetState { key, value, .. }| (key, value))?,
+        Code::CLEAR_STATE => (message.decode::<StateKeyCommand>().ok()?.key, None),
+        _ => return None,
+    };
+    Some((String::from_utf8_lossy(&key).into_owned(), value.map(|value| value.content)))
 }
 
 fn eager_state(key: &Bytes, fields: &Fields) -> RawMessage {

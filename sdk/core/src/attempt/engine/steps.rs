@@ -8,6 +8,10 @@ use bytes::Bytes;
 
 use super::{Engine, Event, LocalStep, OpId, OpKind};
 use crate::attempt::compare;
+use crate::wire::Encoded;
+
+/// Name of the step that records that a value was refused.
+const REFUSAL: &str = "refused value";
 
 impl Engine {
     /// Begins a step; its id in the journal, and the operation.
@@ -25,13 +29,13 @@ impl Engine {
         if self.replay[place].1.code != Code::RUN {
             // Its place in the queue tells what the journal has instead.
             let (index, recorded) = &self.replay[place];
-            if let Some(failure) = compare::difference(*index, recorded, &issued) {
+            if let Some(failure) = compare::difference(*index, recorded, &issued, &self.sets) {
                 self.fail(failure, None);
             }
             return;
         }
         let Some((index, recorded)) = self.replay.remove(place) else { return };
-        if let Some(failure) = compare::difference(index, &recorded, &issued) {
+        if let Some(failure) = compare::difference(index, &recorded, &issued, &self.sets) {
             self.fail(failure, None);
         }
     }
@@ -58,6 +62,7 @@ impl Engine {
             && self.staged.is_empty()
             && self.out.is_empty()
             && self.flushed == self.committed
+            && !self.has_failed_step()
             && self.next_event().is_none()
     }
 
@@ -106,6 +111,20 @@ impl Engine {
             self.saw_all();
         }
         value
+    }
+
+    /// Returns the bytes of a value that the flow is about to send, or the reason for refusing it.
+    ///
+    /// Earlier releases sent values that cannot be read back. A refusal is journaled, so replay can tell it from their commands.
+    pub(crate) fn admit(&mut self, value: Encoded) -> Result<Bytes, String> {
+        self.sets.extend(value.sets);
+        let Some(loss) = value.loss else { return Ok(value.bytes) };
+        let refusal = run_message(self.next_completion, REFUSAL);
+        if self.is_replaying() && self.replay.iter().all(|(_, recorded)| *recorded != refusal) {
+            return Ok(value.bytes);
+        }
+        let recorded = self.instant_step(REFUSAL, |_| serde_json::Value::from(loss.as_str()).to_string().into());
+        Err(serde_json::from_slice(&recorded).unwrap_or(loss))
     }
 
     fn has_known_result(&self, id: OpId) -> bool {

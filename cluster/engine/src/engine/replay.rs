@@ -1,0 +1,54 @@
+//! Prepares attempts of recorded flows, to rehearse them outside the handler host.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use abide_api::{RecordedEntry, Recording};
+use abide_model::command::Access;
+use abide_model::id::{InvocationId, Millis};
+use abide_model::table::JournalRow;
+use abide_sdk::Registry;
+use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Weight};
+use abide_sdk::service::Executable;
+
+struct StoppedClock(Millis);
+
+impl Clock for StoppedClock {
+    fn now(&self) -> Millis {
+        self.0
+    }
+}
+
+/// Returns the code that the flow runs on, or the reason why `registry` lacks it.
+pub(crate) fn code(registry: &Registry, recording: &Recording) -> Result<Arc<dyn Executable>, String> {
+    match &recording.version {
+        Some(version) => registry
+            .version(&recording.service, version)
+            .ok_or_else(|| format!("there is no code of version `{version}`: keep it, or leave the version as it was")),
+        None => registry.get(&recording.service).ok_or_else(|| "the service is not bound".to_owned()),
+    }
+}
+
+/// Returns an attempt of the flow whose clock shows `now`. Runs user code, which may panic.
+pub(crate) fn attempt(code: &Arc<dyn Executable>, recording: &Recording, now: Millis) -> Result<Attempt, String> {
+    let Recording { id, handler, key, state, journal, .. } = recording;
+    let handlers = &code.descriptor().handlers;
+    let number = handlers.iter().position(|known| known.name == *handler).ok_or("there is no such handler")?;
+    let row = |entry: &RecordedEntry| JournalRow {
+        code: entry.code,
+        payload: entry.payload.0.clone().into(),
+        ..JournalRow::default()
+    };
+    let start = AttemptStart {
+        id: id.parse::<InvocationId>().map_err(|error| error.to_string())?,
+        key: key.clone(),
+        shared: handlers[number].access == Access::Shared,
+        fields: state.iter().map(|(field, value)| (field.clone(), value.0.clone().into())).collect(),
+        journal: journal.iter().map(row).collect(),
+        failures: 0,
+        clock: Rc::new(StoppedClock(now)),
+        idempotency_key: None,
+        weight: Weight::default(),
+    };
+    Attempt::start(start, code, number).map_err(|error| error.to_string())
+}

@@ -1,0 +1,142 @@
+//! Checks values from outside against the Rust types that will read them, before they enter the log.
+//!
+//! Services of deployments choose their own encodings, so their values are not checked.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use abide_api::{Binary, Recording};
+use abide_host::Refusal;
+use abide_model::command::StateEdit;
+use abide_model::id::{InvocationId, ObjectId};
+use abide_model::protocol::{Input, SignalResult};
+use abide_model::table::Journals;
+use abide_model::view::View as _;
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+use subtle::ConstantTimeEq as _;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::{Engine, replay};
+use crate::request::EngineError;
+use crate::{clock, tasks};
+
+/// Longest time spent on finding the type of an awakeable. After that, any JSON is accepted.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Engine {
+    /// Checks that the object's type can read its current state after `edit`, and knows every field that the edit sets.
+    ///
+    /// # Errors
+    /// [`EngineError::Invalid`] with the name of the field; [`EngineError::Refused`].
+    pub async fn check_edit(&self, object: &ObjectId, edit: &StateEdit) -> Result<(), EngineError> {
+        // Removing all state is the last resort for a broken object, so it needs no check.
+        let is_reset = edit.replace && edit.changes.is_empty();
+        let code = self.0.registry.get(&object.service).filter(|code| !is_reset && code.remote().is_none());
+        let Some(code) = code else { return Ok(()) };
+        let (stored, edit) = (self.state(object.clone()).await?.fields, edit.clone());
+        let checked = run_user_code(move || abide_sdk::__private::check_edit(code.as_ref(), &stored, &edit)).await;
+        checked.ok_or(Refusal::ShuttingDown)?.map_err(EngineError::invalid)
+    }
+
+    /// Checks that flow `id` can read `result` from its awakeable number `signal`. Operators need no `token`.
+    pub(super) async fn check_awakeable(
+        &self,
+        id: InvocationId,
+        signal: u32,
+        token: Option<Bytes>,
+        result: &SignalResult,
+    ) -> Result<(), EngineError> {
+        let body = match result {
+            SignalResult::Value(value) => value.content.clone(),
+            SignalResult::Void(_) => Bytes::new(),
+            SignalResult::Failure(_) => return Ok(()),
+        };
+        let engine = self.clone();
+        let check = async move {
+            let found = timeout(CHECK_TIMEOUT, engine.check_body(id, signal, token, body.clone())).await;
+            match found.unwrap_or_else(|_| Err(Refusal::NotLeader.into())) {
+                Ok(checked) => {
+                    checked.map_err(|reason| EngineError::invalid(format!("{reason}; the awakeable stays open")))
+                }
+                // Unlike this read, the completion itself waits for a leader.
+                Err(refused) => check_json(&body).map_err(|_| refused),
+            }
+        };
+        match &self.0.others {
+            // The check needs Tokio's timers, and an embedded client may use another executor.
+            Some(others) if Handle::try_current().is_err() => {
+                let (sender, receiver) = oneshot::channel();
+                others.runtime.spawn(async move { drop(sender.send(check.await)) });
+                receiver.await.map_err(|_| Refusal::ShuttingDown)?
+            }
+            _ => check.await,
+        }
+    }
+
+    /// Returns the verdict on `body`. Only the flow's code knows the type, so this replays its journal.
+    async fn check_body(
+        &self,
+        id: InvocationId,
+        signal: u32,
+        token: Option<Bytes>,
+        body: Bytes,
+    ) -> Result<Result<(), String>, EngineError> {
+        let Some(flow) = self.addressed_flow(id, token).await? else { return Ok(Ok(())) };
+        let Ok(code) = replay::code(&self.0.registry, &flow) else { return Ok(check_json(&body)) };
+        if code.remote().is_some() {
+            return Ok(Ok(()));
+        }
+        // State first: a newer journal restores the fields that the flow has changed, but an older one does not.
+        let fields = match flow.key {
+            Some(key) => self.state(ObjectId { service: flow.service, key }).await?.fields,
+            None => Default::default(),
+        };
+        // One page of the journal bounds the cost of the replay.
+        let page = self.look(self.partition(id), move |view| abide_inspect::recording(view, id, 0)).await?;
+        let Some((mut flow, None)) = page else { return Ok(check_json(&body)) };
+        let (value, now) = (body.clone(), clock::now());
+        let typed = run_user_code(move || {
+            flow.state = fields.into_iter().map(|(field, value)| (field, Binary(value.into()))).collect();
+            replay::attempt(&code, &flow, now).ok()?.check_awakeable(signal, &value)
+        });
+        Ok(match typed.await.flatten() {
+            Some(Ok(())) => Ok(()),
+            Some(Err(reason)) => {
+                check_json(&body).and(Err(format!("the value does not fit the awaited type: {reason}")))
+            }
+            None => check_json(&body),
+        })
+    }
+
+    /// Returns the flow without its journal. A wrong token finds none, so it reveals nothing and starts no replay.
+    async fn addressed_flow(&self, id: InvocationId, token: Option<Bytes>) -> Result<Option<Recording>, EngineError> {
+        self.look(self.partition(id), move |view| {
+            let Some((flow, _)) = abide_inspect::recording(view, id, u32::MAX)? else { return Ok(None) };
+            let Some(input) = view.get::<Journals>(&(id, 0))? else { return Ok(None) };
+            let expected = input.message().decode::<Input>()?.awakeable_token;
+            Ok(token.is_none_or(|token| expected.is_empty() || bool::from(expected.ct_eq(&token))).then_some(flow))
+        })
+        .await
+    }
+}
+
+/// An empty body stands for `null`.
+fn check_json(body: &[u8]) -> Result<(), String> {
+    if body.is_empty() {
+        return Ok(());
+    }
+    if body.starts_with("\u{feff}".as_bytes()) {
+        return Err("the body is not JSON: it starts with a byte-order mark".to_owned());
+    }
+    serde_json::from_slice::<IgnoredAny>(body).map(drop).map_err(|error| format!("the body is not JSON: {error}"))
+}
+
+/// Runs `work` where it may block. Returns `None` if it panics or the node stops.
+async fn run_user_code<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let work = move || catch_unwind(AssertUnwindSafe(work)).ok();
+    // A test world stays on one thread, so that equal seeds give equal runs.
+    if abide_sdk::observer::is_installed() { work() } else { tasks::blocking(work).await? }
+}

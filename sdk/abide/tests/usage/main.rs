@@ -1,0 +1,20 @@
+//! Ordinary Rust in handlers, tested against the real engine.
+#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+
+mod collections;
+mod names;
+mod sagas;
+mod steps;
+mod values;
+mod webhooks;
+
+use std::fmt::{Debug, Display};
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[track_caller]
+fn assert_fails<T: Debug, E: Display>(result: Result<T, E>, expected: &str) {
+    let text = result.unwrap_err().to_string();
+    assert!(text.contains(expected), "{text}");
+}

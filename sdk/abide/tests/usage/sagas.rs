@@ -1,0 +1,107 @@
+//! Flows that undo their work after an error or a cancellation.
+
+use std::cell::RefCell;
+use std::panic::catch_unwind;
+
+use abide::prelude::*;
+use abide::testing::{World, cancel_at_every_await};
+
+use crate::SECOND;
+
+#[object]
+struct Stock {
+    reserved: u8,
+    stage: u8,
+}
+
+impl Stock {
+    async fn deliver(&mut self, cx: &Flow) -> Result<(), Terminal> {
+        cx.run("pack", || async { Ok(()) }).await?;
+        self.stage = 1;
+        cx.sleep(SECOND).await?;
+        self.stage = 2;
+        cx.object::<Self>("other").reserved().await?;
+        self.stage = 3;
+        cx.run("drive", || async {
+            tokio::time::sleep(SECOND).await;
+            Ok(())
+        })
+        .await?;
+        self.stage = 4;
+        Ok(())
+    }
+}
+
+#[handlers]
+impl Stock {
+    fn reserved(&self, _cx: &Read) -> u8 {
+        self.reserved
+    }
+
+    async fn ship(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        self.deliver(cx).await
+    }
+
+    async fn sell(&mut self, cx: &mut Flow, (pays, saves): (bool, bool)) -> Result<(), Terminal> {
+        self.reserved += 1;
+        let paid =
+            cx.run("pay", || async { if pays { Ok(()) } else { Err(StepError::terminal(402, "declined")) } }).await;
+        if paid.is_err() {
+            self.reserved -= 1;
+            if saves {
+                cx.save().await?;
+            }
+        }
+        paid
+    }
+
+    async fn watch(&self, cx: &mut Flow) -> Result<(u8, u8), Terminal> {
+        cx.object::<Self>(cx.key()).sell((true, true)).await?;
+        Ok((self.reserved, cx.object::<Self>(cx.key()).reserved().await?))
+    }
+}
+
+#[abide::test(bind(Stock), crash_at_every_commit, cancel_at_every_await)]
+async fn undo_with_save_survives_the_error(world: World) {
+    world.client().object::<Stock>("a").sell((false, true)).await.unwrap_err();
+    assert_eq!(world.state::<Stock>("a").reserved, 0);
+    assert!(!world.trace().contains("dropped"));
+}
+
+#[abide::test(bind(Stock))]
+async fn undo_without_save_shows_in_the_trace(world: World) {
+    world.client().object::<Stock>("a").sell((false, false)).await.unwrap_err();
+    let trace = world.trace();
+    let line = trace.lines().find(|line| line.contains("dropped")).unwrap();
+    assert!(line.contains("Stock/a/sell") && line.contains("changes of `reserved`;"), "{line}");
+}
+
+#[test]
+fn cancel_at_every_await_reaches_each_await() {
+    let stages = RefCell::new(Vec::new());
+    cancel_at_every_await(
+        || World::builder().bind::<Stock>(),
+        async |world| {
+            let shipped = world.client().object::<Stock>("a").ship().await.or_terminal();
+            let stage = world.state::<Stock>("a").stage;
+            assert_eq!(shipped.is_err_and(|error| error.is_cancelled()), stage < 4);
+            stages.borrow_mut().push(stage);
+        },
+    );
+    assert_eq!(stages.into_inner(), [4, 0, 1, 2, 3, 3]);
+}
+
+#[test]
+fn cancel_at_every_await_finds_a_lost_undo() {
+    let test = async |world: World| {
+        let sold = world.client().object::<Stock>("a").sell((true, false)).await;
+        assert_eq!(world.state::<Stock>("a").reserved, u8::from(sold.is_ok()));
+    };
+    let panic = catch_unwind(|| cancel_at_every_await(|| World::builder().bind::<Stock>(), test)).unwrap_err();
+    assert!(panic.downcast_ref::<String>().unwrap().contains("with a cancellation at await 1 of 1"));
+}
+
+#[abide::test(bind(Stock), crash_at_every_commit)]
+async fn shared_flow_gets_fresh_state_from_a_read_handler(world: World) {
+    assert_eq!(world.client().object::<Stock>("a").watch().await.unwrap(), (0, 1));
+}

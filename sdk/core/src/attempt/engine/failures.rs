@@ -1,0 +1,101 @@
+//! Retryable failures of steps.
+//!
+//! A failed step stays pending while other steps are running, so their results reach the journal. No new step starts meanwhile.
+//! Cancellations and timeouts still reach the code, and a failure is void once the code no longer waits for its step.
+//!
+//! The counts per step travel to the next attempt in the metadata of the attempt's failure.
+
+use std::collections::BTreeMap;
+
+use abide_model::command::Next;
+use abide_model::protocol::{Failure, Metadata, NotificationId};
+
+use super::Engine;
+use crate::attempt::STEP_FAILURES_METADATA;
+
+/// Most steps whose counts are passed on. Later steps are counted once earlier ones have ended.
+const COUNTED_STEPS_MAX: usize = 1_000;
+
+#[derive(Default)]
+pub(super) struct StepFailures {
+    /// Failed executions, by completion id.
+    counts: BTreeMap<u32, u32>,
+    /// Failed attempts since the last stored entry. Used for every step if the previous attempt left no counts.
+    fallback: u32,
+    /// The failures of this attempt and the decisions of the steps' own policies, by completion id.
+    pending: BTreeMap<u32, (Failure, Option<Next>)>,
+    /// Whether the last poll reached a running step. A step that the code does not poll would never finish.
+    polled_running: bool,
+    /// The count of the step that failed the attempt.
+    reported: Option<u32>,
+}
+
+impl StepFailures {
+    pub(super) fn new(fallback: u32) -> Self {
+        Self { fallback, ..Self::default() }
+    }
+
+    pub(super) fn progressed(&mut self) {
+        self.fallback = 0;
+    }
+}
+
+impl Engine {
+    /// Continues the counts in `previous`, the failure of the last attempt.
+    pub(in crate::attempt) fn restore_failures(&mut self, previous: &Failure) {
+        let found = previous.metadata.iter().find(|fact| fact.key == STEP_FAILURES_METADATA);
+        if let Some(counts) = found.and_then(|fact| serde_json::from_str(&fact.value).ok()) {
+            self.failures = StepFailures { counts, ..StepFailures::default() };
+        }
+    }
+
+    /// Counts a failed execution of a step, and returns the step's total.
+    pub(crate) fn count_failure(&mut self, completion: u32) -> u32 {
+        let count = self.failures.counts.entry(completion).or_insert(self.failures.fallback);
+        *count = count.saturating_add(1);
+        *count
+    }
+
+    /// Fails the attempt once the running steps have ended.
+    pub(crate) fn fail_step(&mut self, completion: u32, failure: Failure, next: Option<Next>) {
+        self.failures.pending.insert(completion, (failure, next));
+    }
+
+    pub(crate) fn set_polled_running(&mut self, polled: bool) {
+        self.failures.polled_running = polled;
+    }
+
+    pub(super) fn has_failed_step(&self) -> bool {
+        self.failures.pending.keys().any(|completion| self.is_open(*completion))
+    }
+
+    fn is_open(&self, completion: u32) -> bool {
+        self.op_for(&NotificationId::Completion(completion)).is_some()
+    }
+
+    /// Returns the failure of the attempt, if a step has failed and no other can still finish.
+    ///
+    /// Among several failures a pause wins, then the handler's policy, then the longest delay.
+    pub(in crate::attempt) fn step_failure(&mut self) -> Option<(Failure, Option<Next>)> {
+        if self.failures.polled_running && self.steps_running > 0 {
+            return None;
+        }
+        let StepFailures { counts, pending, .. } = &self.failures;
+        let open = pending.iter().filter(|(completion, _)| self.is_open(**completion));
+        let (completion, decided) = open.max_by_key(|(completion, (_, next))| match next {
+            Some(Next::RetryAfter(ms)) => (0, *ms),
+            None => (1, counts.get(completion).copied().map_or(0, u64::from)),
+            Some(Next::Pause(_) | Next::Fail(_)) => (2, 0),
+        })?;
+        let (mut failure, next) = decided.clone();
+        let kept = counts.iter().filter(|(completion, _)| self.is_open(**completion)).take(COUNTED_STEPS_MAX);
+        let value = serde_json::to_string(&kept.collect::<BTreeMap<_, _>>()).expect("integers serialize");
+        failure.metadata.push(Metadata { key: STEP_FAILURES_METADATA.to_owned(), value });
+        self.failures.reported = counts.get(completion).copied();
+        Some((failure, next))
+    }
+
+    pub(in crate::attempt) fn reported_failures(&self) -> Option<u32> {
+        self.failures.reported
+    }
+}

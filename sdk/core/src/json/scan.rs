@@ -1,0 +1,228 @@
+//! A serializer that writes nothing, and finds the parts of a value that its JSON does not show.
+
+use serde::Serialize;
+use serde::ser::{self, Serializer};
+use serde_json::{Error, Result};
+
+use super::Sets;
+
+/// The occurrences of one kind of value.
+#[derive(Default)]
+pub(crate) struct Occurrences {
+    pub(crate) count: usize,
+    /// Path of the first one, such as `.items[2].price`.
+    path: String,
+}
+
+impl Occurrences {
+    fn subject(&self) -> String {
+        match self.path.trim_start_matches('.') {
+            "" => "the value".to_owned(),
+            path => format!("`{path}`"),
+        }
+    }
+}
+
+/// The findings in one value.
+#[derive(Default)]
+pub(crate) struct Scan {
+    /// NaN and infinities, which `serde_json` writes as `null`.
+    pub(crate) non_finite: Occurrences,
+    /// `Some(None)` and other `Some` values that are written as `null`.
+    null_somes: Occurrences,
+    /// The hash sets, if requested.
+    pub(crate) sets: Option<Sets>,
+}
+
+impl Scan {
+    /// Scans `value`, whose encoding is `json`. Returns `None` when the text shows that there is nothing to find.
+    pub(crate) fn of<T: Serialize + ?Sized>(value: &T, json: &str, with_sets: bool) -> Option<Self> {
+        if !(json.contains("null") || with_sets && json.contains('[')) {
+            return None;
+        }
+        let mut scan = Self { sets: with_sets.then(Sets::default), ..Self::default() };
+        value.serialize(&mut scan).ok()?;
+        Some(scan)
+    }
+
+    /// Describes the first number that JSON cannot hold.
+    pub(crate) fn lost_number(&self) -> Option<String> {
+        let found = &self.non_finite;
+        (found.count > 0).then(|| format!("{} is NaN or infinite, which JSON cannot store", found.subject()))
+    }
+
+    /// Describes a `Some` that is missing in `decoded`, the scan of the value after a round trip.
+    pub(crate) fn lost_some(&self, decoded: Option<&Self>) -> Option<String> {
+        let (found, kept) = (&self.null_somes, decoded.map_or(0, |scan| scan.null_somes.count));
+        (found.count > kept)
+            .then(|| format!("{} is a `Some` that is stored as `null` and read back as `None`", found.subject()))
+    }
+
+    /// Scans a nested value. Paths are built on the way back, so values without findings allocate nothing.
+    fn nested<T: Serialize + ?Sized>(&mut self, value: &T, segment: impl Fn() -> String) -> Result<()> {
+        let before = [self.non_finite.count, self.null_somes.count];
+        value.serialize(&mut *self)?;
+        for (found, before) in [&mut self.non_finite, &mut self.null_somes].into_iter().zip(before) {
+            if before == 0 && found.count > 0 {
+                found.path.insert_str(0, &segment());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether `T` is a hash set of any crate. Serde has no notion of sets, so only the type's name shows it.
+fn is_hash_set<T>() -> bool {
+    std::any::type_name::<T>().split('<').next().is_some_and(|name| name.ends_with("HashSet"))
+}
+
+macro_rules! leaves {
+    ($is_null:literal: $($method:ident($($type:ty),*))*) => {
+        $(fn $method(self, $(_: $type),*) -> Result<bool> { Ok($is_null) })*
+    };
+}
+
+macro_rules! containers {
+    ($($kind:ident $method:ident($($type:ty),*))*) => {$(
+        type $kind = Container<'a>;
+
+        fn $method(self, $(_: $type),*) -> Result<Container<'a>> { Ok(Container { scan: self, index: 0 }) }
+    )*};
+}
+
+impl<'a> Serializer for &'a mut Scan {
+    /// Whether the value stands for `null`.
+    type Ok = bool;
+    type Error = Error;
+
+    leaves! {
+        false: serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
+        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
+        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
+        serialize_unit_variant(&'static str, u32, &'static str)
+    }
+
+    leaves! { true: serialize_none() serialize_unit() serialize_unit_struct(&'static str) }
+
+    containers! {
+        SerializeSeq serialize_seq(Option<usize>)
+        SerializeTuple serialize_tuple(usize)
+        SerializeTupleStruct serialize_tuple_struct(&'static str, usize)
+        SerializeTupleVariant serialize_tuple_variant(&'static str, u32, &'static str, usize)
+        SerializeMap serialize_map(Option<usize>)
+        SerializeStruct serialize_struct(&'static str, usize)
+        SerializeStructVariant serialize_struct_variant(&'static str, u32, &'static str, usize)
+    }
+
+    fn serialize_f32(self, value: f32) -> Result<bool> {
+        self.serialize_f64(value.into())
+    }
+
+    fn serialize_f64(self, value: f64) -> Result<bool> {
+        self.non_finite.count += usize::from(!value.is_finite());
+        Ok(false)
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<bool> {
+        let is_null = value.serialize(&mut *self)?;
+        self.null_somes.count += usize::from(is_null);
+        Ok(is_null)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<bool> {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        value: &T,
+    ) -> Result<bool> {
+        self.nested(value, || format!(".{variant}")).map(|()| false)
+    }
+
+    fn collect_str<T: std::fmt::Display + ?Sized>(self, _: &T) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<bool> {
+        let mut members = (self.sets.is_some() && is_hash_set::<I>()).then(Vec::new);
+        for (index, item) in items.into_iter().enumerate() {
+            self.nested(&item, || format!("[{index}]"))?;
+            if let Some(members) = &mut members {
+                members.push(item);
+            }
+        }
+        if let (Some(sets), Some(members)) = (&mut self.sets, members) {
+            sets.insert(&serde_json::to_string(&members)?);
+        }
+        Ok(false)
+    }
+}
+
+/// A sequence, map or struct that is being scanned.
+pub(crate) struct Container<'a> {
+    scan: &'a mut Scan,
+    index: usize,
+}
+
+impl Container<'_> {
+    fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        self.index += 1;
+        self.scan.nested(value, || format!("[{}]", self.index - 1))
+    }
+
+    fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<()> {
+        self.scan.nested(value, || format!(".{name}"))
+    }
+}
+
+macro_rules! members {
+    ($($kind:ident $method:ident => $target:ident($($name:ident)?))*) => {$(
+        impl ser::$kind for Container<'_> {
+            type Ok = bool;
+            type Error = Error;
+
+            fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Result<()> {
+                self.$target($($name,)? value)
+            }
+
+            fn end(self) -> Result<bool> {
+                Ok(false)
+            }
+        }
+    )*};
+}
+
+members! {
+    SerializeSeq serialize_element => element()
+    SerializeTuple serialize_element => element()
+    SerializeTupleStruct serialize_field => element()
+    SerializeTupleVariant serialize_field => element()
+    SerializeStruct serialize_field => field(name)
+    SerializeStructVariant serialize_field => field(name)
+}
+
+impl ser::SerializeMap for Container<'_> {
+    type Ok = bool;
+    type Error = Error;
+
+    /// `serde_json` itself refuses keys that it cannot write.
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, _: &T) -> Result<()> {
+        Ok(())
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        self.element(value)
+    }
+
+    fn serialize_entry<K: Serialize + ?Sized, V: Serialize + ?Sized>(&mut self, key: &K, value: &V) -> Result<()> {
+        self.scan.nested(value, || format!("[{}]", serde_json::to_string(key).unwrap_or_default()))
+    }
+
+    fn end(self) -> Result<bool> {
+        Ok(false)
+    }
+}

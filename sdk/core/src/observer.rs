@@ -1,0 +1,53 @@
+//! The hook through which `abide::testing` observes the handlers of its thread.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use abide_model::id::InvocationId;
+
+thread_local! {
+    static OBSERVER: RefCell<Option<Rc<dyn Observer>>> = const { RefCell::new(None) };
+}
+
+/// A point at which a flow waits. It is the same in every attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AwaitPoint {
+    /// The flow.
+    pub invocation: InvocationId,
+    pub(crate) operation: u64,
+    pub(crate) step_running: bool,
+}
+
+/// Receives events that the journal does not show. While one is installed, every written value is also read back.
+pub trait Observer {
+    /// A flow returned an error, which dropped its latest changes of `fields`.
+    fn dropped(&self, invocation: InvocationId, fields: &[String]);
+
+    /// A flow waits at `point`. Returning `true` holds it there until it receives a cancellation.
+    fn cancels_at(&self, point: AwaitPoint) -> bool;
+}
+
+/// Restores the previous observer when dropped.
+pub struct ObserverGuard(Option<Rc<dyn Observer>>);
+
+impl Drop for ObserverGuard {
+    fn drop(&mut self) {
+        OBSERVER.set(self.0.take());
+    }
+}
+
+/// Installs the observer of this thread.
+#[must_use]
+pub fn install(observer: Rc<dyn Observer>) -> ObserverGuard {
+    ObserverGuard(OBSERVER.replace(Some(observer)))
+}
+
+/// Returns whether this thread has an observer.
+#[must_use]
+pub fn is_installed() -> bool {
+    OBSERVER.with_borrow(Option::is_some)
+}
+
+pub(crate) fn current() -> Option<Rc<dyn Observer>> {
+    OBSERVER.with_borrow(Clone::clone)
+}

@@ -1,0 +1,130 @@
+//! Finds the fields of an object that would not be read back as they were written.
+//!
+//! [`Entity::save`] returns only bytes, and users may implement it. The findings of the encoder therefore pass through a
+//! thread-local report.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use abide_model::error::STATE_MISMATCH;
+use abide_model::protocol::Failure;
+use serde::Serialize;
+
+use super::StateError;
+use crate::json::{Scan, Sets, equivalent};
+use crate::service::{Executable, Fields, Instance};
+use crate::{Entity, observer};
+
+thread_local! {
+    static REPORT: RefCell<Option<Report>> = const { RefCell::new(None) };
+}
+
+/// The findings in the state of one object.
+#[derive(Default)]
+pub(crate) struct Report {
+    scans: BTreeMap<String, Scan>,
+    /// The hash sets, if requested.
+    pub(crate) sets: Option<Sets>,
+    /// A failed round trip; checked in test worlds only.
+    unreadable: Option<String>,
+}
+
+impl Report {
+    /// Returns the number of NaNs and infinities in `field`.
+    pub(crate) fn non_finite(&self, field: &str) -> usize {
+        self.scans.get(field).map_or(0, |scan| scan.non_finite.count)
+    }
+
+    /// Returns the failure for state that must not be written. `allowed` returns how many NaNs a field has stored already:
+    /// earlier releases accepted them, and those objects have to stay usable.
+    pub(crate) fn refusal(&self, allowed: impl Fn(&str) -> usize) -> Option<Failure> {
+        let number = self.scans.iter().find_map(|(field, scan)| {
+            let reason = scan.lost_number().filter(|_| scan.non_finite.count > allowed(field))?;
+            Some(format!("field `{field}`: {reason}"))
+        });
+        let reason = number.or_else(|| self.unreadable.clone())?;
+        Some(Failure::coded(500, STATE_MISMATCH, format!("the state was not stored: {reason}")))
+    }
+}
+
+/// Restores the outer report, also when user code panics.
+struct ReportGuard(Option<Report>);
+
+impl Drop for ReportGuard {
+    fn drop(&mut self) {
+        REPORT.set(self.0.take());
+    }
+}
+
+/// Runs `save` and returns the findings with the fields. The caller decides whether to refuse them.
+pub(crate) fn capture(
+    with_sets: bool,
+    save: impl FnOnce() -> Result<Fields, StateError>,
+) -> Result<(Fields, Report), StateError> {
+    let report = Report { sets: with_sets.then(Sets::default), ..Report::default() };
+    let _outer = ReportGuard(REPORT.replace(Some(report)));
+    Ok((save()?, REPORT.take().unwrap_or_default()))
+}
+
+/// Adds an encoded field to the report. Outside [`capture`], a lost number is an error.
+pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &str) -> Result<(), String> {
+    let with_sets = REPORT.with_borrow(|report| report.as_ref().is_some_and(|report| report.sets.is_some()));
+    let Some(mut scan) = Scan::of(value, json, with_sets) else { return Ok(()) };
+    REPORT.with_borrow_mut(|report| {
+        let Some(report) = report else { return scan.lost_number().map_or(Ok(()), Err) };
+        if let Some(sets) = &mut report.sets {
+            sets.extend(scan.sets.take());
+        }
+        if scan.non_finite.count > 0 || observer::is_installed() {
+            report.scans.insert(field.to_owned(), scan);
+        }
+        Ok(())
+    })
+}
+
+/// Saves `entity`. In a test world, also reads the fields back and reports the first difference.
+pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
+    let fields = entity.save()?;
+    if T::KIND.is_keyed()
+        && observer::is_installed()
+        && let Some(mut report) = REPORT.take()
+    {
+        report.unreadable = round_trip::<T>(&fields, &report);
+        REPORT.set(Some(report));
+    }
+    Ok(fields)
+}
+
+fn round_trip<T: Entity>(fields: &Fields, report: &Report) -> Option<String> {
+    let (again, kept) = match capture(false, || T::load(fields)?.save()) {
+        Ok(decoded) => decoded,
+        Err(error) => return Some(format!("it cannot be read back: {error}")),
+    };
+    fields.keys().chain(again.keys()).find_map(|field| {
+        let reason = match (fields.get(field), again.get(field)) {
+            (Some(written), Some(read)) if equivalent(written, read, &Sets::ALL) => {
+                report.scans.get(field)?.lost_some(kept.scans.get(field))?
+            }
+            _ => "another value is read back".to_owned(),
+        };
+        Some(format!("field `{field}`: {reason}"))
+    })
+}
+
+/// Returns the state of `instance` after a turn that began with `before`, or the failure that refuses it.
+///
+/// # Errors
+/// [`StateError`] when a field does not serialize.
+pub fn fields_after_turn(
+    service: &dyn Executable,
+    instance: &dyn Instance,
+    before: &Fields,
+) -> Result<Result<Fields, Failure>, StateError> {
+    let (fields, report) = capture(false, || instance.fields())?;
+    if report.refusal(|_| 0).is_none() {
+        return Ok(Ok(fields));
+    }
+    let (_, stored) = capture(false, || service.instantiate(before)?.fields())?;
+    let allowed = |field: &str| if before.contains_key(field) { stored.non_finite(field) } else { 0 };
+    Ok(report.refusal(allowed).map_or(Ok(fields), Err))
+}

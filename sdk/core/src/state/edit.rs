@@ -1,0 +1,112 @@
+//! Validates an operator's edit with the type of the object.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use abide_model::command::StateEdit;
+use bytes::Bytes;
+use serde_json::Value;
+
+use super::StateError;
+use super::capture::{Report, capture};
+use crate::json::{Sets, equivalent};
+use crate::service::{Executable, Fields};
+
+/// Most members of one field that are tested for being unknown. Each test decodes the state twice.
+const PROBES_MAX: usize = 32;
+
+/// Checks that `service` can read `stored` after `edit`, and uses every value that the edit sets. Runs user code.
+///
+/// Faults in fields that the edit does not change are ignored, so an operator can repair one field at a time.
+///
+/// # Errors
+/// The reason for refusing the edit, with the name of the field.
+pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -> Result<(), String> {
+    let mut fields = if edit.replace { Fields::new() } else { stored.clone() };
+    for change in &edit.changes {
+        match &change.value {
+            Some(value) => fields.insert(change.field.clone(), value.clone()),
+            None => fields.remove(&change.field),
+        };
+    }
+    let mut changed = fields.clone();
+    changed.retain(|field, value| stored.get(field) != Some(value));
+    let (read, report) = loop {
+        match reload(service, &fields) {
+            Ok(reloaded) => break reloaded,
+            Err(StateError { field: Some(field), .. })
+                if !changed.contains_key(&field) && fields.contains_key(&field) =>
+            {
+                fields.remove(&field);
+            }
+            Err(_) if changed.is_empty() && reload(service, stored).is_err() => return Ok(()),
+            Err(error) => return Err(error.to_string()),
+        }
+    };
+    let object = &service.descriptor().name;
+    for (field, value) in &changed {
+        if report.non_finite(field) > 0 {
+            return Err(format!("state of `{object}`, field `{field}`: expected a finite number"));
+        }
+        if let Some(pointer) = unknown_member(service, &fields, &read, field, value) {
+            return Err(format!("`{object}` has no field `{field}{}`", pointer.replace('/', ".")));
+        }
+    }
+    Ok(())
+}
+
+/// Decodes `fields` and encodes them again.
+fn reload(service: &dyn Executable, fields: &Fields) -> Result<(Fields, Report), StateError> {
+    catch_unwind(AssertUnwindSafe(|| capture(false, || service.instantiate(fields)?.fields()))).unwrap_or_else(|_| {
+        let reason = "the code that reads it panicked".to_owned();
+        Err(StateError { object: service.descriptor().name.clone(), field: None, found: None, reason })
+    })
+}
+
+/// Returns the JSON pointer of a part of `value` that the type ignores; an empty one for the whole field.
+///
+/// A name that is missing in `read` may still be an alias, be migrated, or be skipped when empty. It is unknown only if values of
+/// other types in its place change nothing.
+fn unknown_member(
+    service: &dyn Executable,
+    fields: &Fields,
+    read: &Fields,
+    field: &str,
+    value: &Bytes,
+) -> Option<String> {
+    let decode = |json: &Bytes| serde_json::from_slice::<Value>(json).ok();
+    let given = decode(value)?;
+    let mut missing = Vec::new();
+    find_missing(&given, read.get(field).and_then(decode).as_ref(), String::new(), &mut missing);
+    let is_unchanged = |other: &Fields| {
+        other.keys().eq(read.keys()) && other.values().zip(read.values()).all(|(a, b)| equivalent(a, b, &Sets::ALL))
+    };
+    missing.into_iter().find(|pointer| {
+        [Value::from(true), Value::from("?")].into_iter().all(|probe| {
+            let (mut probed, mut fields) = (given.clone(), fields.clone());
+            let Some(member) = probed.pointer_mut(pointer) else { return false };
+            *member = probe;
+            fields.insert(field.to_owned(), probed.to_string().into());
+            reload(service, &fields).is_ok_and(|(other, _)| is_unchanged(&other))
+        })
+    })
+}
+
+/// Collects the pointers of the parts of `given` that `read` lacks.
+fn find_missing(given: &Value, read: Option<&Value>, pointer: String, missing: &mut Vec<String>) {
+    match (given, read) {
+        _ if missing.len() == PROBES_MAX => {}
+        (_, None) => missing.push(pointer),
+        (Value::Object(given), Some(Value::Object(read))) => {
+            for (name, member) in given {
+                let escaped = name.replace('~', "~0").replace('/', "~1");
+                find_missing(member, read.get(name), format!("{pointer}/{escaped}"), missing);
+            }
+        }
+        (Value::Array(given), Some(Value::Array(read))) => {
+            for (index, (given, read)) in given.iter().zip(read).enumerate() {
+                find_missing(given, Some(read), format!("{pointer}/{index}"), missing);
+            }
+        }
+        _ => {}
+    }
+}
