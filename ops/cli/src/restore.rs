@@ -1,7 +1,7 @@
 //! `abide cluster restore`: a cluster from its snapshots, and what it lost.
 
 use std::path::PathBuf;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use abide_api::{Time, span};
 use abide_model::codec;
@@ -49,12 +49,11 @@ pub(crate) struct Args {
 }
 
 fn time(text: &str) -> Result<Millis, String> {
-    if let Ok(at) = humantime::parse_rfc3339_weak(text) {
-        let since = at.duration_since(UNIX_EPOCH).map_err(|_| "it is before 1970".to_owned())?;
-        return Ok(Millis::default().plus(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)));
+    if text.contains([':', '-', '/']) || text.parse::<u64>().is_ok_and(|number| number > 0) {
+        return abide_api::input::time_or_utc(text).map_err(|error| format!("{error}, or a duration such as `2h`"));
     }
-    let ago =
-        humantime::parse_duration(text).map_err(|_| "expected a date or a duration, `2026-05-01T12:00:00Z` or `2h`")?;
+    let ago = abide_api::input::duration(text)
+        .map_err(|error| format!("{error}, or a date such as `2026-05-01T12:00:00Z`"))?;
     Ok(Millis(now().0.saturating_sub(Millis::of(ago))))
 }
 

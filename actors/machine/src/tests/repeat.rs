@@ -1,8 +1,8 @@
 //! Whatever a flow did, it can be repeated from any of its entries, or is refused.
 
-use abide_model::command::{Body, Control, Next, Verb};
+use abide_model::command::{Body, Control, Invoke, Next, Verb};
 use abide_model::effect::{Answer, Effect};
-use abide_model::id::InvocationId;
+use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::RawMessage;
 use abide_model::table::{Completions, Invocations, Journals, Status};
 use proptest::prelude::*;
@@ -66,4 +66,25 @@ proptest! {
         world.apply(order(id(50), Verb::Kill));
         prop_assert!(world.timers().iter().all(|timer| timer.invocation != id(50)));
     }
+}
+
+#[test]
+fn delayed_send_repeated_in_any_status_returns_the_first_time() {
+    let send =
+        |execute_at| invoked(Invoke { execute_at, retention_ms: 60_000, one_way: true, ..invoke(1, plain_flow()) });
+    let execute_at = Some(Millis(2000));
+    let repeated = Effect::Accepted { request: 5, invocation: id(1), known: true, execute_at };
+    let mut world = World::new();
+    let mut older = world.clone();
+    world.apply(send(2000));
+    assert_eq!(world.ask(5, send(2500))[0], repeated, "scheduled");
+    world.at(2000).apply(fire());
+    assert_eq!(world.ask(5, send(3000))[0], repeated, "running");
+    world.append(id(1), vec![output("ok"), end()]);
+    assert_eq!(world.ask(5, send(3000))[0], repeated, "completed");
+
+    older.machine.set_version(abide_model::codec::LEVEL_9 - 1);
+    older.apply(send(2000));
+    assert_eq!(older.row(id(1)).execute_at, 0, "released builds do not store it");
+    assert_eq!(older.ask(5, send(2500))[0], repeated);
 }

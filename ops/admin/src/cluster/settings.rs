@@ -42,14 +42,15 @@ pub(super) async fn set<H: ClusterControl>(
         Value::Number(number) => number.to_string(),
         other => return Err(AdminError::invalid(format!("`value` is {}, not {other}", setting.expected()))),
     };
-    // Durations are stored in milliseconds.
-    let is_duration = [SNAPSHOT_INTERVAL, REPLACE_AFTER].contains(setting);
-    let value = if is_duration && value.contains(char::is_alphabetic) {
-        abide_api::input::duration(&value).map_err(AdminError::invalid)?.as_millis().to_string()
-    } else {
-        value
-    };
-    change(&*control, setting, Some(value)).await
+    change(&*control, setting, Some(stored_form(setting, value).map_err(AdminError::invalid)?)).await
+}
+
+/// Converts a duration with units to milliseconds, for the settings that are durations.
+fn stored_form(setting: &Setting, value: String) -> Result<String, String> {
+    if [SNAPSHOT_INTERVAL, REPLACE_AFTER].contains(setting) && value.contains(char::is_alphabetic) {
+        return Ok(abide_api::input::duration(&value)?.as_millis().to_string());
+    }
+    Ok(value)
 }
 
 pub(super) async fn unset<H: ClusterControl>(
@@ -94,5 +95,18 @@ fn describe(setting: &Setting, wanted: &Wanted) -> abide_api::Setting {
         set: wanted.settings.contains_key(setting.name),
         expected: setting.expected().to_string(),
         what: setting.what.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn duration_with_units_is_stored_in_milliseconds() {
+        for text in ["10m", "PT10M", "600000"] {
+            assert_eq!(stored_form(&REPLACE_AFTER, text.into()).unwrap(), "600000");
+        }
+        assert!(stored_form(&SNAPSHOT_INTERVAL, "10M".into()).is_err());
     }
 }

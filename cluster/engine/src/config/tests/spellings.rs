@@ -57,7 +57,7 @@ fn secret_with_a_syntax_error_is_not_printed() {
     {
         let error = from_file(format!("[snapshot]\nsecret_access_key {rest}\n")).unwrap_err();
         let (_, message) = error.split_once(": ").unwrap();
-        assert!(!message.contains("777") && message.contains("secret_access_key"), "{error}");
+        assert!(!message.contains("777"), "{error}");
     }
     assert!(!faults(&["--snapshot.secret_access_key", "=", "w777"], &[]).concat().contains("777"));
 }

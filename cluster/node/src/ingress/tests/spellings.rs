@@ -36,7 +36,7 @@ async fn send_with_an_unclear_time_is_refused() {
 #[tokio::test]
 async fn body_saved_in_other_ways_is_equal_or_names_the_cause() {
     let door = Door::open(settings());
-    assert_eq!(post(door.addr, "/Greeter/echo", "\u{feff}[1]\r\n").await.text(), "[1]\r\n");
+    assert_eq!(post(door.addr, "/Greeter/echo", "\u{feff}[1]\r\n").await.body, "[1]\r\n");
     for (body, cause) in [(&b"\xff\xfe1\0"[..], "byte-order mark"), (b"1\0", "UTF-16"), (b"\"\xe4\"", "not UTF-8")] {
         let mut client = Client::connect(door.addr).await;
         let head = "POST /Greeter/echo/send HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json";
