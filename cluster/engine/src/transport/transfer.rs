@@ -112,9 +112,10 @@ pub(crate) fn packed(message: abide_partition::Message, exported: &Exported) -> 
 
 /// Cuts the exported rows into parts until `give` wants no more.
 pub(crate) fn read_parts(exported: &Exported, mut give: impl FnMut(Part) -> bool) -> Result<(), String> {
-    let rows = exported.rows.lock().unwrap_or_else(PoisonError::into_inner);
+    // The lock is held for one page only: `give` waits for the network, and other followers read the same export.
+    let rows = || exported.rows.lock().unwrap_or_else(PoisonError::into_inner);
     let mut builder = PartBuilder::new();
-    for row in paged_rows(|after| rows.page(after, PAGE_BYTES)) {
+    for row in paged_rows(|after| rows().page(after, PAGE_BYTES)) {
         let (key, value) = row.map_err(|error| error.to_string())?;
         exported.bytes_read.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
         if let Some(part) = builder.push(key, &value).map_err(|error| error.to_string())?
@@ -208,4 +209,43 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, TransferError> + Send + 'static,
 ) -> Result<T, TransferError> {
     tasks::blocking(work).await.ok_or(TransferError::Stopping)?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+    use std::sync::atomic::AtomicU64;
+
+    use abide_model::id::Millis;
+    use abide_partition::SnapshotPoint;
+    use abide_storage::{MemState, Overlay};
+
+    use super::*;
+
+    #[test]
+    fn export_is_readable_while_another_receiver_stalls() {
+        let state = MemState::new();
+        load_rows(&state, 0, 0, [(Bytes::from_static(b"a"), Bytes::new())]).unwrap();
+        let exported = Exported {
+            partition: PartitionId(0),
+            point: SnapshotPoint::default(),
+            log_time: Millis(0),
+            state_hash: 0,
+            cut: 0,
+            taken_at: Millis(0),
+            rows: Mutex::new(Overlay::new(0, Arc::new(state)).export().unwrap().unwrap()),
+            bytes_read: AtomicU64::new(0),
+        };
+        let mut rows = 0;
+        let stalled = |_| {
+            assert!(exported.rows.try_lock().is_ok(), "the first receiver holds the export");
+            let second = |part: Part| {
+                rows += part.descriptor.rows;
+                true
+            };
+            read_parts(&exported, second).is_ok()
+        };
+        read_parts(&exported, stalled).unwrap();
+        assert_eq!(rows, 1);
+    }
 }
