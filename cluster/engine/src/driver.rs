@@ -19,6 +19,7 @@ mod disk_health;
 mod dispatch;
 mod event;
 mod evidence;
+mod gauges;
 #[cfg(feature = "testing")]
 pub(crate) mod inspect;
 mod load;
@@ -224,8 +225,8 @@ pub struct Driver<L, S> {
     /// There are no other nodes, as of the last tick.
     alone: bool,
     stopping: bool,
-    /// Who waits until this node leads nothing that another one could.
-    retiring: Option<oneshot::Sender<()>>,
+    /// Set for good when the node begins to stop. The senders are notified once no leadership is left to hand over.
+    retiring: Option<Vec<oneshot::Sender<()>>>,
     /// Who watches, in the test world.
     #[cfg(feature = "testing")]
     probe: Option<Arc<dyn inspect::Probe>>,
@@ -259,6 +260,7 @@ struct Slot<S> {
     deposed: Option<u64>,
     /// When it last handed its leadership over because of the disk.
     urged: Option<Instant>,
+    invocations: gauges::InvocationCounts,
 }
 
 impl<S: StateStore> Slot<S> {
@@ -516,7 +518,9 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             Event::Query(query) => self.query(*query),
             Event::Loan(event) => self.loan(*event),
             Event::Retire(done) => {
-                self.retiring = Some(done);
+                self.retiring.get_or_insert_default().push(done);
+                // Report it at once, so that other nodes do not pick this one as a leader.
+                self.chores.status.next = Instant::now();
                 Ok(())
             }
             Event::Stop => {
@@ -533,10 +537,11 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 
     /// Time to the first thing that is due by itself, ticks apart; `None` when nothing is.
     pub(crate) fn time_to_work(&self) -> Option<Duration> {
-        if !self.starts.is_empty() || self.can_fire() || self.slots.values().any(|slot| slot.dirty) {
+        let now = Instant::now();
+        let has_work = |slot: &Slot<S>| slot.dirty || slot.rounds.is_due(now);
+        if !self.starts.is_empty() || self.can_fire() || self.slots.values().any(has_work) {
             return Some(Duration::ZERO);
         }
-        let now = Instant::now();
         let time = clock::now();
         let timers = self.slots.values().filter_map(Slot::timeout).min();
         let timers = timers.map(|due| self.time_to_fire(due, time, now));
@@ -547,8 +552,17 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 
     /// Checkpoints cannot keep up: new work waits outside, where the bounded queue refuses it.
     fn is_choked(&self) -> bool {
-        let bytes: usize = self.slots.values().map(|slot| slot.partition.view().bytes()).sum();
-        bytes > 2 * self.settings.overlay_bytes
+        self.overlay_bytes() > 2 * self.settings.overlay_bytes
+    }
+
+    /// Returns whether checkpoints are so far behind that entries and deliveries from other nodes are dropped. The limit is above
+    /// that for requests, because dropped messages have to be sent again.
+    fn is_flooded(&self) -> bool {
+        self.overlay_bytes() > 3 * self.settings.overlay_bytes
+    }
+
+    fn overlay_bytes(&self) -> usize {
+        self.slots.values().map(|slot| slot.partition.view().bytes()).sum()
     }
 
     /// There is no room for requests.
@@ -779,14 +793,18 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.report_mailboxes();
         self.metrics.set_attempts_borrowed(self.loans.borrowed());
         self.metrics.set_clock(clock::off(), clock::ahead());
-        for (id, slot) in &self.slots {
+        for (id, slot) in &mut self.slots {
             let partition = &slot.partition;
             let stats = partition.stats();
             self.metrics.set_replica(*id, &stats);
             self.metrics.set_timers_due(*id, load::timers_due(partition.view(), stats.timers_from, clock::now()));
             self.metrics.set_letters(*id, load::letters(partition.view()));
-            let counted = if stats.leading { load::invocations(partition.view()) } else { BTreeMap::new() };
-            self.metrics.set_invocations(*id, &counted);
+            if stats.leading {
+                slot.invocations.refresh(partition.view());
+            } else {
+                slot.invocations = gauges::InvocationCounts::default();
+            }
+            self.metrics.set_invocations(*id, &slot.invocations.totals());
         }
     }
 

@@ -1,6 +1,5 @@
 //! What handler threads need of the tables: an object's state with its mailbox, an attempt with its journal.
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use abide_host::{HostEvent, Queued, StartAttempt};
@@ -9,8 +8,8 @@ use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
-    self, Counts, Fields, InvocationRow, Invocations, JournalRow, Journals, Lane, Lanes, LetterBounds, MailboxRow,
-    Mailboxes, ObjectRow, Objects, Status, StatusKind, Table, TimerKind, Timers,
+    self, Fields, InvocationRow, Invocations, JournalRow, Journals, Lane, Lanes, LetterBounds, MailboxRow, Mailboxes,
+    ObjectRow, Objects, Status, Table, TimerKind, Timers,
 };
 use abide_model::view::{ReadError, View};
 use abide_sdk::attempt::Weight;
@@ -22,9 +21,6 @@ const QUEUE_MAX: usize = 256;
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// Due timers are counted up to here.
 const TIMERS_COUNTED_MAX: u64 = 1_000;
-/// Groups of invocations that are counted at most for each status: every key that is waited for is one, and must not keep others
-/// from being counted.
-const GROUPS_COUNTED_MAX: usize = 10_000;
 
 /// An object's applied state, and the first of its mailbox.
 pub(super) fn object<V: View>(view: &V, object: ObjectId, activation: ActivationId) -> Result<HostEvent, ReadError> {
@@ -161,21 +157,6 @@ pub(super) fn letters<V: View>(view: &V) -> u64 {
     count
 }
 
-/// Invocations that have not ended or have failed, by status, for the metric.
-pub(super) fn invocations<V: View>(view: &V) -> BTreeMap<StatusKind, u64> {
-    let count = |status: StatusKind| {
-        let bound = |status: u8| [Counts::TAG, status];
-        let (mut count, mut left) = (0, GROUPS_COUNTED_MAX);
-        let _ = view.scan_bytes::<Counts>(&bound(status as u8), &bound(status as u8 + 1), &mut |_, row| {
-            count += row.count;
-            left -= 1;
-            if left > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        });
-        (status, count)
-    };
-    StatusKind::ALL.into_iter().map(count).collect()
-}
-
 /// As [`fields`], of an object whose row is not known.
 pub(super) fn state<V: View>(view: &V, object: &ObjectId) -> Result<Fields, ReadError> {
     fields(view, object, &view.get::<Objects>(object)?.unwrap_or_default())
@@ -204,35 +185,4 @@ fn invocation<V: View>(view: &V, id: InvocationId) -> Result<InvocationRow, Read
 
 fn work<V: View>(view: &V, id: InvocationId, row: &InvocationRow) -> Result<Work, ReadError> {
     Work::read(id, row, view.get::<Journals>(&(id, 0))?.as_ref())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use abide_model::table::{CountRow, Group};
-    use abide_model::view::{Write, WriteOp};
-    use abide_storage::{MemState, Overlay};
-
-    use super::*;
-
-    #[test]
-    fn many_that_wait_do_not_hide_a_paused_one() {
-        let group = |status, key: usize| Group {
-            status,
-            service: "S".into(),
-            handler: "h".into(),
-            code: 0,
-            detail: key.to_string(),
-        };
-        let waiting = (0..GROUPS_COUNTED_MAX + 1).map(|key| group(StatusKind::Queued, key));
-        let value = Counts::encode_value(&CountRow { count: 2 });
-        let writes = waiting
-            .chain([group(StatusKind::Paused, 0)])
-            .map(|group| Write { key: Counts::encode_key(&group), op: WriteOp::Put(value.clone()) });
-        let mut overlay = Overlay::new(0, Arc::new(MemState::new()));
-        overlay.apply(writes.collect());
-        let counts = invocations(&overlay);
-        assert_eq!((counts[&StatusKind::Paused], counts[&StatusKind::Running]), (2, 0));
-    }
 }

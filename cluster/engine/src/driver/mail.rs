@@ -7,7 +7,7 @@ use abide_model::codec;
 use abide_model::command::{Body, Command};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::limits::{COMMAND_BYTES_MAX, ENTRY_BYTES_SOFT_MAX};
-use abide_partition::{Bounds, Input, Message};
+use abide_partition::{Bounds, Dropped, Input, Message};
 use abide_storage::{LogStore, StateStore};
 use bytes::Bytes;
 use prost::Message as _;
@@ -133,7 +133,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         match input {
             PeerInput::Letter { partition, message } => self.letter(partition, message),
             // It is made again; meanwhile it would only wait.
-            PeerInput::Propose { .. } if self.is_stuck() => Ok(()),
+            PeerInput::Propose { .. } if self.is_stuck() || self.is_flooded() => Ok(()),
             PeerInput::Propose { partition, command } => self.propose(partition, *command),
             PeerInput::Wish(wish) => self.wish(wish),
             PeerInput::Status { from, status } => {
@@ -154,9 +154,19 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     fn letter(&mut self, partition: PartitionId, message: Box<Message>) -> Result<(), Fatal> {
         if self.host_replica(partition, ReplicaId::from_u64(message.to))? {
             self.hear(partition, &message);
+            if !message.entries.is_empty() && !self.takes_entries(partition) {
+                // Heartbeats still pass, so no election starts, and the leader sends the entries again.
+                self.metrics.message_dropped(Dropped::Full);
+                return Ok(());
+            }
             self.handle(partition, Input::Receive(message))?;
         }
         Ok(())
+    }
+
+    /// Returns whether this node has room for more entries of a partition that it follows. Meta is small and always has room.
+    fn takes_entries(&self, partition: PartitionId) -> bool {
+        partition == PartitionId::META || !self.is_flooded()
     }
 
     /// Carries out a wish about a group that this node leads.

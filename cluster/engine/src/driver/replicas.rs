@@ -15,6 +15,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::answer::What;
+use super::gauges::InvocationCounts;
 use super::rounds::Rounds;
 use super::snapshots::Exports;
 use super::{Driver, Fatal, Slot};
@@ -103,6 +104,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             condemned: false,
             deposed: None,
             urged: None,
+            invocations: InvocationCounts::default(),
         };
         self.slots.insert(id, slot);
         self.cluster.set_hosted(id, true);
@@ -200,7 +202,13 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 
     /// Hands leaderships over while the node is about to stop, as often as it gets them.
     pub(super) fn retire(&mut self) -> Result<(), Fatal> {
-        let Some(done) = self.retiring.take() else { return Ok(()) };
+        if self.retiring.is_none() {
+            return Ok(());
+        }
+        let statuses = self.cluster.statuses();
+        // A node that stops as well would hand the leadership back.
+        let stays =
+            |replica| statuses.get(&node_of(replica)).is_none_or(|told| told.connected && !told.status.stopping);
         let mut left = false;
         for id in self.hosted() {
             let partition = &self.slots[&id].partition;
@@ -210,15 +218,16 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             let stats = partition.stats();
             let voters = &stats.members.voters;
             let heirs = stats.progress.iter().filter(|progress| progress.active && voters.contains(&progress.replica));
+            let heirs = heirs.filter(|progress| stays(progress.replica));
             if let Some(heir) = heirs.max_by_key(|progress| progress.matched).copied() {
                 left = true;
                 self.handle(id, Input::Transfer { replica: heir.replica })?;
             }
         }
-        if left && !done.is_closed() {
-            self.retiring = Some(done);
-        } else {
-            let _ = done.send(());
+        if !left {
+            for done in self.retiring.iter_mut().flat_map(std::mem::take) {
+                let _ = done.send(());
+            }
         }
         Ok(())
     }

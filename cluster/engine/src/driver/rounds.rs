@@ -66,7 +66,7 @@ impl Rounds {
     }
 
     /// Whether a round is to begin: one is wanted and none is under way, or the one under way has got lost.
-    fn is_due(&self, now: Instant) -> bool {
+    pub(super) fn is_due(&self, now: Instant) -> bool {
         match self.under_way {
             Some((_, _, since)) => now.duration_since(since) >= ROUND_TIME,
             None => self.wanted > self.confirmed,
