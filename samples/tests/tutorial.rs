@@ -11,6 +11,8 @@ use abide::testing::{World, crash_at_every_commit};
 mod first;
 #[path = "../tutorial/main-2.rs"]
 mod second;
+#[path = "../tutorial/main-3.rs"]
+mod third;
 
 #[path = "../tutorial/card-1.rs"]
 mod mistaken;

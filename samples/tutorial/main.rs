@@ -1,16 +1,19 @@
 mod card;
 mod closing;
+mod room;
 mod tab;
 #[cfg(test)]
 mod tests;
 mod till;
 
 use card::Card;
+use room::Room;
 use tab::Tab;
 use till::Till;
 
 fn main() -> std::process::ExitCode {
     abide::Server::builder()
+        .bind::<Room>()
         .bind::<Tab>()
         .bind::<Till>()
         .bind_with(|| Card::new("card.txt".into()))
