@@ -53,7 +53,10 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
     };
     let support = quote!(::abide::__private::macro_support);
     let keyed = || {
-        let load = quote_spanned!(ident.span()=> #support::load::<Self>(fields));
+        // Locals must not take the hygiene of `ident`, which may come from the caller of a `macro_rules`.
+        let span = proc_macro2::Span::call_site().located_at(ident.span());
+        let (fields, this) = (quote_spanned!(span=> fields), quote_spanned!(span=> self));
+        let load = quote_spanned!(ident.span()=> #support::load::<Self>(#fields));
         let load = match &options.migrate {
             Some(migrate) => quote!({
                 let mut fields = ::core::clone::Clone::clone(fields);
@@ -64,7 +67,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
             }),
             None => load,
         };
-        (state_attributes(&item, &derives), load, quote_spanned!(ident.span()=> #support::save::<Self>(self)))
+        (state_attributes(&item, &derives), load, quote_spanned!(ident.span()=> #support::save::<Self>(#this)))
     };
     let (kind, (attributes, load, save)) = match role {
         Role::Object => (quote!(Object), keyed()),

@@ -281,7 +281,9 @@ impl Handler {
         let (read, pass) = match &self.signature.argument {
             Some(argument) => {
                 let ty = &argument.ty;
-                let read = quote_spanned!(ty.span()=> #support::argument::<#ty>(#name, &input)?);
+                // A local must not take the span of `ty`, which may come from the caller of a `macro_rules`.
+                let input = quote!(input);
+                let read = quote_spanned!(ty.span()=> #support::argument::<#ty>(#name, &#input)?);
                 (quote!(let argument = #read;), quote!(, argument))
             }
             None => (quote!(#support::no_argument(#name, &input)?;), quote!()),

@@ -190,3 +190,28 @@ fn world_with_two_types_of_one_name_does_not_start() {
 async fn type_bound_twice_uses_the_later_binding(world: World) {
     assert_eq!(world.client().service::<Pipe>().turn().await.unwrap(), 9);
 }
+
+macro_rules! register {
+    ($name:ident, $value:ty) => {
+        #[object]
+        struct $name {
+            value: $value,
+        }
+
+        #[handlers]
+        impl $name {
+            async fn set(&mut self, cx: &mut abide::Flow, value: $value) -> Result<(), Terminal> {
+                self.value = value;
+                cx.save().await
+            }
+        }
+    };
+}
+
+register!(Flag, bool);
+
+#[abide::test(bind(Flag))]
+async fn object_written_by_macro_rules_compiles_and_runs(world: World) {
+    world.client().object::<Flag>("a").set(true).await.unwrap();
+    assert!(world.state::<Flag>("a").value);
+}
