@@ -233,10 +233,10 @@ impl Engine {
         &self,
         target: InvocationId,
         signal: SignalId,
-        result: SignalResult,
+        mut result: SignalResult,
     ) -> Result<Answer, EngineError> {
         if let SignalId::Index(number) = signal {
-            self.check_awakeable(target, number, None, &result).await?;
+            self.check_awakeable(target, number, None, &mut result).await?;
         }
         let body = Body::Signal(Signal {
             target: Bytes::copy_from_slice(&target.to_bytes()),
@@ -251,8 +251,8 @@ impl Engine {
     ///
     /// # Errors
     /// [`EngineError::Invalid`] when the flow could not read the value, which leaves the awakeable open; [`EngineError::Refused`].
-    pub async fn complete_awakeable(&self, id: AwakeableId, result: SignalResult) -> Result<Answer, EngineError> {
-        self.check_awakeable(id.invocation, id.signal, Some(id.token_bytes()), &result).await?;
+    pub async fn complete_awakeable(&self, id: AwakeableId, mut result: SignalResult) -> Result<Answer, EngineError> {
+        self.check_awakeable(id.invocation, id.signal, Some(id.token_bytes()), &mut result).await?;
         let body = Body::Signal(Signal::completing(id, Some(result)));
         self.control_with(id.invocation.partition_key, body).await
     }

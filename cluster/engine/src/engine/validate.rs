@@ -5,6 +5,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use abide_api::input::json_body;
 use abide_api::{Binary, Recording};
 use abide_host::Refusal;
 use abide_model::command::StateEdit;
@@ -41,13 +42,14 @@ impl Engine {
         checked.ok_or(Refusal::ShuttingDown)?.map_err(EngineError::invalid)
     }
 
-    /// Checks that flow `id` can read `result` from its awakeable number `signal`. Operators need no `token`.
+    /// Checks that flow `id` can read `result` from its awakeable number `signal`. Operators need no `token`. Removes a
+    /// byte-order mark from the value for a native flow.
     pub(super) async fn check_awakeable(
         &self,
         id: InvocationId,
         signal: u32,
         token: Option<Bytes>,
-        result: &SignalResult,
+        result: &mut SignalResult,
     ) -> Result<(), EngineError> {
         let body = match result {
             SignalResult::Value(value) => value.content.clone(),
@@ -62,10 +64,10 @@ impl Engine {
                     checked.map_err(|reason| EngineError::invalid(format!("{reason}; the awakeable stays open")))
                 }
                 // Unlike this read, the completion itself waits for a leader.
-                Err(refused) => check_json(&body).map_err(|_| refused),
+                Err(refused) => check_json(&body).ok().filter(|json| *json == body).ok_or(refused),
             }
         };
-        match &self.0.others {
+        let accepted = match &self.0.others {
             // The check needs Tokio's timers, and an embedded client may use another executor.
             Some(others) if Handle::try_current().is_err() => {
                 let (sender, receiver) = oneshot::channel();
@@ -73,21 +75,25 @@ impl Engine {
                 receiver.await.map_err(|_| Refusal::ShuttingDown)?
             }
             _ => check.await,
+        }?;
+        if let SignalResult::Value(value) = result {
+            value.content = accepted;
         }
+        Ok(())
     }
 
-    /// Returns the verdict on `body`. Only the flow's code knows the type, so this replays its journal.
+    /// Returns the body to deliver, or the reason for refusing it. Only the flow's code knows the type, so this replays its journal.
     async fn check_body(
         &self,
         id: InvocationId,
         signal: u32,
         token: Option<Bytes>,
         body: Bytes,
-    ) -> Result<Result<(), String>, EngineError> {
-        let Some(flow) = self.addressed_flow(id, token).await? else { return Ok(Ok(())) };
+    ) -> Result<Result<Bytes, String>, EngineError> {
+        let Some(flow) = self.addressed_flow(id, token).await? else { return Ok(Ok(body)) };
         let Ok(code) = replay::code(&self.0.registry, &flow) else { return Ok(check_json(&body)) };
         if code.remote().is_some() {
-            return Ok(Ok(()));
+            return Ok(Ok(body));
         }
         // State first: a newer journal restores the fields that the flow has changed, but an older one does not.
         let fields = match flow.key {
@@ -97,13 +103,14 @@ impl Engine {
         // One page of the journal bounds the cost of the replay.
         let page = self.look(self.partition(id), move |view| abide_inspect::recording(view, id, 0)).await?;
         let Some((mut flow, None)) = page else { return Ok(check_json(&body)) };
+        let body = check_json(&body).unwrap_or(body);
         let (value, now) = (body.clone(), clock::now());
         let typed = run_user_code(move || {
             flow.state = fields.into_iter().map(|(field, value)| (field, Binary(value.into()))).collect();
             replay::attempt(&code, &flow, now).ok()?.check_awakeable(signal, &value)
         });
         Ok(match typed.await.flatten() {
-            Some(Ok(())) => Ok(()),
+            Some(Ok(())) => Ok(body),
             Some(Err(reason)) => {
                 check_json(&body).and(Err(format!("the value does not fit the awaited type: {reason}")))
             }
@@ -123,15 +130,13 @@ impl Engine {
     }
 }
 
-/// An empty body stands for `null`.
-fn check_json(body: &[u8]) -> Result<(), String> {
-    if body.is_empty() {
-        return Ok(());
+/// Returns `body` without a byte-order mark if it is JSON. An empty body stands for `null`.
+fn check_json(body: &Bytes) -> Result<Bytes, String> {
+    let json = json_body(body)?;
+    if !json.is_empty() {
+        serde_json::from_slice::<IgnoredAny>(json).map_err(|error| format!("the body is not JSON: {error}"))?;
     }
-    if body.starts_with("\u{feff}".as_bytes()) {
-        return Err("the body is not JSON: it starts with a byte-order mark".to_owned());
-    }
-    serde_json::from_slice::<IgnoredAny>(body).map(drop).map_err(|error| format!("the body is not JSON: {error}"))
+    Ok(body.slice_ref(json))
 }
 
 /// Runs `work` where it may block. Returns `None` if it panics or the node stops.

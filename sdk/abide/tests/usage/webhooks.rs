@@ -74,7 +74,7 @@ async fn unreadable_body_gets_400_and_leaves_the_awakeable_open() {
         (&amount, "{}", 400, "expected u32"),
         (&amount, "", 400, "expected u32"),
         (&without_token, "{}", 202, ""),
-        (&amount, "7", 202, ""),
+        (&amount, "\u{feff}7", 202, ""),
         (&ping, "status=ok", 202, ""),
     ] {
         let response = resolve(node.ingress(), id, body);
