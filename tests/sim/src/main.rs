@@ -65,8 +65,13 @@ fn run_real(_: &Arguments) -> ExitCode {
 fn run_real(arguments: &Arguments) -> ExitCode {
     let named = |name: &str| sim::real::Rule::ALL.into_iter().find(|rule| rule.name() == name);
     let rule = arguments.rule.as_ref().and_then(|(name, is_broken)| Some((named(name)?, *is_broken)));
-    if arguments.rule.is_some() && rule.is_none() {
-        println!("there is no such rule; there are: {:?}", sim::real::Rule::ALL.map(sim::real::Rule::name));
+    let canary = arguments.rule.as_ref().and_then(|(name, is_broken)| {
+        sim::real::WIRE_CANARIES.into_iter().find_map(|(known, canary)| (known == name).then_some((canary, *is_broken)))
+    });
+    if arguments.rule.is_some() && rule.is_none() && canary.is_none() {
+        let rules = sim::real::Rule::ALL.map(sim::real::Rule::name).join(", ");
+        let canaries = sim::real::WIRE_CANARIES.map(|(name, _)| name).join(", ");
+        println!("unknown rule; use one of {rules}, {canaries}");
         return ExitCode::from(2);
     }
     let (begun, mut simulated, mut failed) = (Instant::now(), std::time::Duration::ZERO, 0);
@@ -75,9 +80,10 @@ fn run_real(arguments: &Arguments) -> ExitCode {
         sim::real::print_trace();
     }
     for seed in arguments.start..arguments.start + arguments.seeds {
-        let report = match rule {
-            Some((rule, is_broken)) => sim::real::aim(seed, rule, is_broken),
-            None => sim::real::run(seed),
+        let report = match (rule, canary) {
+            (Some((rule, is_broken)), _) => sim::real::aim(seed, rule, is_broken),
+            (None, Some((canary, is_active))) => sim::real::aim_at_copies(seed, canary, is_active),
+            (None, None) => sim::real::run(seed),
         };
         simulated += report.elapsed;
         for (kind, count) in report.requests {

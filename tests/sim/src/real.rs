@@ -19,13 +19,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
-pub use abide::testing::cluster::Rule;
 use abide::testing::cluster::{ClusterPlan, SimulatedCluster};
+pub use abide::testing::cluster::{Rule, WireCanary};
 use tokio::time::{Instant, sleep};
 
 use crate::rng::Rng;
 use crate::violation::{Check, Invariant, Violation, check};
-use app::{Once, Relay, Tally};
+use app::{Brief, Once, Relay, Tally};
 use clients::{Believed, Clients};
 use faults::Faults;
 
@@ -84,9 +84,22 @@ pub fn aim(seed: u64, rule: Rule, is_broken: bool) -> Report {
     play(Faults::aim(seed, rule), is_broken.then_some(rule), AIMED_CALM_MAX)
 }
 
+/// The canaries for forwarded requests, with their names on the command line.
+pub const WIRE_CANARIES: [(&str, WireCanary); 3] = [
+    ("results-are-fresh", WireCanary::StaleResults),
+    ("runs-join", WireCanary::ForeignRuns),
+    ("sends-run-once", WireCanary::UncheckedSends),
+];
+
+/// Runs a seed with reused keys and broken connections. The seed should fail only if the canary `is_active`.
+#[must_use]
+pub fn aim_at_copies(seed: u64, canary: WireCanary, is_active: bool) -> Report {
+    play(Faults::aim_at_copies(seed, canary, is_active), None, AIMED_CALM_MAX)
+}
+
 fn play(faults: Faults, broken: Option<Rule>, calm_max: Duration) -> Report {
     let seed = faults.seed;
-    let registry = abide::Registry::builder().bind::<Tally>().bind::<Relay>().bind::<Once>().build();
+    let registry = abide::Registry::builder().bind::<Tally>().bind::<Relay>().bind::<Once>().bind::<Brief>().build();
     let mut plan = ClusterPlan::new(registry, seed);
     faults.shape(&mut plan);
     plan.broken = broken;

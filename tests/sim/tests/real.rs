@@ -1,7 +1,7 @@
 //! Whole nodes under the simulator, a few seeds of them: `cargo run -p sim --release --features real -- --real --seeds 100` runs
 //! more.
 
-use sim::real::{Rule, aim, run};
+use sim::real::{Rule, WIRE_CANARIES, aim, aim_at_copies, run};
 
 /// First seed and number of seeds.
 const SEEDS: std::ops::Range<u64> = 0..6;
@@ -18,9 +18,22 @@ fn whole_nodes_keep_their_promises() {
             *requests.entry(kind).or_insert(0) += count;
         }
     }
-    for kind in
-        ["turn", "message", "flow", "passed on", "relayed", "nap", "attach", "workflow", "not accepted", "unknown"]
-    {
+    for kind in [
+        "turn",
+        "message",
+        "flow",
+        "passed on",
+        "relayed",
+        "nap",
+        "attach",
+        "workflow",
+        "reused call",
+        "reused send",
+        "brief send",
+        "reused run",
+        "not accepted",
+        "unknown",
+    ] {
         assert!(
             requests.get(kind).is_some_and(|count| *count > 0),
             "no request of {SEEDS:?} ended as `{kind}`: {requests:?}"
@@ -49,6 +62,24 @@ fn is_noticed(rule: Rule) {
     assert!(kept.is_none(), "{} is kept: {}", rule.name(), kept.expect("checked"));
     let noticed = (0..NOTICED_WITHIN).any(|seed| aim(seed, rule, true).violation.is_some());
     assert!(noticed, "{} is broken, and no seed notices", rule.name());
+}
+
+#[test]
+fn reused_keys_with_broken_connections_run_once() {
+    for (name, canary) in WIRE_CANARIES {
+        for seed in 0..2 {
+            let violation = aim_at_copies(seed, canary, false).violation;
+            assert!(violation.is_none(), "{name}, seed {seed}: {violation:?}");
+        }
+    }
+}
+
+#[test]
+fn wire_canaries_when_active_are_noticed() {
+    for (name, canary) in WIRE_CANARIES {
+        let noticed = (0..NOTICED_WITHIN).any(|seed| aim_at_copies(seed, canary, true).violation.is_some());
+        assert!(noticed, "no seed notices {name}");
+    }
 }
 
 #[test]

@@ -10,7 +10,9 @@
 //! | `node` | a computer: disks, clock, one process after the other |
 //! | `process` | what ends together with a process and sees its clock |
 //! | `network` | frames, requests and snapshots on their way |
+//! | `forwarding` | broken connections and canaries for forwarded requests |
 
+mod forwarding;
 mod network;
 mod node;
 mod process;
@@ -22,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use abide_model::id::{Millis, PartitionId};
+use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::limits::TURN_BYTES_MAX;
 use abide_partition::{Bounds, Dropped};
 use abide_sdk::{Client, Registry};
@@ -40,9 +42,11 @@ use crate::config::LEADER_PATIENCE;
 use crate::driver::PeerInput;
 pub use crate::driver::Rule;
 use crate::driver::inspect::Probe;
+use crate::engine::Order;
 use crate::random;
 use crate::request::Retention;
 pub use abide_partition::TAIL_BYTES;
+pub use forwarding::WireCanary;
 use network::Network;
 pub use network::Pace;
 use node::Machine;
@@ -246,6 +250,20 @@ impl SimulatedCluster {
     /// How fast everything between nodes is from now on.
     pub fn set_pace(&self, pace: Pace) {
         self.0.network.set_pace(pace);
+    }
+
+    /// Breaks the connections of `breaks` in 10,000 forwarded calls and sends from now on.
+    #[doc(hidden)]
+    pub fn disturb_forwarding(&self, breaks: u64, canary: Option<WireCanary>) {
+        self.0.network.disturb_forwarding(breaks, canary);
+    }
+
+    /// Orders a purge through the node at `place`. Returns whether the leader answered.
+    #[doc(hidden)]
+    pub async fn purge(&self, place: usize, id: InvocationId) -> bool {
+        let Some(process) = self.0.machines.borrow()[place].process.clone() else { return false };
+        let engine = process.engine;
+        self.ask(place, |_| async move { engine.control(id, Order::Purge).await.is_ok() }).await == Ok(true)
     }
 
     /// What partitions tell each other is lost from now on, on the same node, too; or it is not.

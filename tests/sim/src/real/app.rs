@@ -35,6 +35,21 @@ impl Tally {
         *times
     }
 
+    /// Notes the request and returns its number, so that a stale result shows.
+    fn echo(&mut self, _cx: &mut Turn, asked: Asked) -> u64 {
+        self.count(asked.request)
+    }
+
+    #[handler(retention = "1s")]
+    fn echo_brief(&mut self, _cx: &mut Turn, asked: Asked) -> u64 {
+        self.count(asked.request)
+    }
+
+    #[handler(retention = "0s")]
+    fn echo_unkept(&mut self, _cx: &mut Turn, asked: Asked) -> u64 {
+        self.count(asked.request)
+    }
+
     fn seen(&self, _cx: &Read) -> BTreeMap<u64, u32> {
         self.seen.clone()
     }
@@ -51,6 +66,13 @@ impl Tally {
         cx.sleep(Duration::from_millis(pause)).await?;
         let to = asked.to.clone();
         cx.object::<Self>(&to).note(asked).await.or_terminal()
+    }
+}
+
+impl Tally {
+    fn count(&mut self, request: u64) -> u64 {
+        *self.seen.entry(request).or_default() += 1;
+        request
     }
 }
 
@@ -85,5 +107,17 @@ impl Once {
         let (to, request) = (asked.to.clone(), asked.request);
         cx.object::<Tally>(&to).note(asked).await.or_terminal()?;
         Ok(request)
+    }
+}
+
+/// A workflow whose key is free again as soon as its run ends.
+#[workflow(retention = "0s")]
+pub(super) struct Brief;
+
+#[handlers]
+impl Brief {
+    async fn run(&mut self, cx: &mut Flow, asked: Asked) -> Result<u64, Terminal> {
+        let to = asked.to.clone();
+        cx.object::<Tally>(&to).echo(asked).await.or_terminal()
     }
 }

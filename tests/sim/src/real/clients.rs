@@ -1,5 +1,7 @@
 //! Clients: requests of all kinds at any node, and what their senders believe of them.
 
+mod reuse;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -13,6 +15,7 @@ use super::app::{Asked, Once, Relay, Tally};
 use super::faults::Faults;
 use crate::rng::Rng;
 use crate::violation::{Check, Invariant, Violation};
+pub(super) use reuse::Reuse;
 
 /// Objects that note requests.
 const KEYS: u64 = 6;
@@ -150,7 +153,9 @@ impl Clients {
         self.inner.borrow_mut().working += 1;
         while !self.inner.borrow().leaving {
             sleep(Duration::from_millis(rng.range(1, self.faults.think_ms))).await;
-            if rng.chance(self.faults.workflows) {
+            if self.faults.reuses > 0 && rng.chance(self.faults.reuses) {
+                self.reuse_key(&cluster, &mut rng).await;
+            } else if rng.chance(self.faults.workflows) {
                 self.run_workflow(&cluster, &mut rng).await;
             } else {
                 self.request(&cluster, &mut rng).await;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use abide::testing::cluster::{ClusterPlan, Pace, Rule, SimulatedCluster, TAIL_BYTES};
+use abide::testing::cluster::{ClusterPlan, Pace, Rule, SimulatedCluster, TAIL_BYTES, WireCanary};
 use tokio::time::{Instant, sleep};
 
-use super::clients::Kind;
+use super::clients::{Kind, Reuse};
 use crate::rng::Rng;
 
 /// Everything that a seed decides.
@@ -61,8 +61,16 @@ pub(super) struct Faults {
     patience: u64,
     /// Runs of workflows, in 10,000 of all requests.
     pub(super) workflows: u64,
+    /// Series of requests with one key, in 10,000 of all requests.
+    pub(super) reuses: u64,
+    pub(super) reuse_kinds: &'static [Reuse],
+    /// Broken connections per 10,000 forwarded requests.
+    breaks: u64,
+    canary: Option<WireCanary>,
 }
 
+/// One seed in this many runs a cluster of two nodes.
+const TWO_NODES_EVERY: u64 = 5;
 /// Longest time between two faults, in ms.
 const PAUSE_MAX: u64 = 1_500;
 /// A link that nobody notices, in bytes a millisecond.
@@ -84,7 +92,7 @@ impl Faults {
     pub(super) fn draw(seed: u64) -> Self {
         let mut rng = Rng::stream(seed, "plan");
         let class = |rng: &mut Rng, most: u64| if rng.chance(5_000) { rng.range(1, most) } else { 0 };
-        Self {
+        let faults = Self {
             seed,
             joins: if rng.chance(8_000) { 2 } else { usize::try_from(rng.range(2, 4)).unwrap_or(2) },
             gap: if rng.chance(5_000) { 500 } else { 20_000 },
@@ -112,12 +120,17 @@ impl Faults {
             cut_state: class(&mut rng, 10_000),
             patience: if rng.chance(5_000) { PATIENCE } else { rng.range(100, 3_000) },
             workflows: WORKFLOWS,
-        }
+            reuses: rng.range(500, 3_000),
+            reuse_kinds: Reuse::ALL,
+            breaks: class(&mut rng, 3_000),
+            canary: None,
+        };
+        if seed % TWO_NODES_EVERY == TWO_NODES_EVERY - 1 { Self { joins: 1, ..faults } } else { faults }
     }
 
-    /// Only what shows soon whether the drivers keep a rule.
-    pub(super) fn aim(seed: u64, rule: Rule) -> Self {
-        let quiet = Self {
+    /// Three nodes and busy clients, without faults.
+    fn quiet(seed: u64) -> Self {
+        Self {
             seed,
             joins: 2,
             gap: 200,
@@ -145,7 +158,27 @@ impl Faults {
             cut_state: 0,
             patience: PATIENCE,
             workflows: WORKFLOWS,
+            reuses: 0,
+            reuse_kinds: Reuse::ALL,
+            breaks: 0,
+            canary: None,
+        }
+    }
+
+    /// Returns the requests and faults that expose `canary` quickly.
+    pub(super) fn aim_at_copies(seed: u64, canary: WireCanary, is_active: bool) -> Self {
+        let reuse_kinds: &[Reuse] = match canary {
+            WireCanary::StaleResults => &[Reuse::Call],
+            WireCanary::ForeignRuns => &[Reuse::Run],
+            _ => &[Reuse::Send, Reuse::PlainSend],
         };
+        let canary = is_active.then_some(canary);
+        Self { reuses: 10_000, reuse_kinds, breaks: 3_000, canary, storm: 6_000, ..Self::quiet(seed) }
+    }
+
+    /// Returns the faults that quickly show whether the drivers keep `rule`.
+    pub(super) fn aim(seed: u64, rule: Rule) -> Self {
+        let quiet = Self::quiet(seed);
         match rule {
             Rule::CopiesJoin => Self { swing: 10_000, nap: 1_000, ..quiet },
             // Only what has no state that would fence it off.
@@ -222,6 +255,7 @@ impl Faults {
 
     /// Nodes join, and things fail, until the storm is over. One node is down at a time, now and then all.
     pub(super) async fn rage(self, cluster: &SimulatedCluster, rng: &mut Rng) {
+        cluster.disturb_forwarding(self.breaks, self.canary);
         let storm = Duration::from_millis(self.storm);
         let mut until = Instant::now() + storm;
         for _ in 0..self.joins {
@@ -291,6 +325,7 @@ impl Faults {
 
     /// Everything is well from now on.
     pub(super) fn calm(self, cluster: &SimulatedCluster) {
+        cluster.disturb_forwarding(0, None);
         cluster.set_pace(self.pace());
         for place in 0..cluster.len() {
             cluster.set_clock(place, Duration::ZERO);

@@ -21,6 +21,7 @@ use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::forwarding::{ForwardingFaults, Orphan, WireCanary};
 use super::process::ProcessTasks;
 use crate::changes::Changes;
 use crate::cluster::wire::{Request, Told};
@@ -70,6 +71,7 @@ struct Inner {
 struct State {
     random: ChaCha8Rng,
     pace: Pace,
+    forwarding: ForwardingFaults,
     processes: BTreeMap<NodeId, Process>,
     /// Directions in which nothing arrives.
     cut: BTreeSet<(NodeId, NodeId)>,
@@ -123,6 +125,7 @@ impl Network {
         let state = State {
             random: ChaCha8Rng::seed_from_u64(seed),
             pace: Pace::default(),
+            forwarding: ForwardingFaults::default(),
             processes: BTreeMap::new(),
             cut: BTreeSet::new(),
             broken: BTreeSet::new(),
@@ -142,6 +145,39 @@ impl Network {
 
     pub(crate) fn set_pace(&self, pace: Pace) {
         self.state().pace = pace;
+    }
+
+    pub(crate) fn disturb_forwarding(&self, breaks: u64, canary: Option<WireCanary>) {
+        let forwarding = &mut self.state().forwarding;
+        (forwarding.breaks, forwarding.canary) = (breaks, canary);
+    }
+
+    /// Like [`Network::ask`], with the faults of forwarded requests.
+    async fn ask_disturbed(&self, from: NodeId, to: NodeId, mut request: Request) -> Result<Told, AskFailed> {
+        let (held, orphan) = {
+            let State { forwarding, random, .. } = &mut *self.state();
+            forwarding.apply_canary(&mut request);
+            (forwarding.release(from, to, &request), forwarding.strike(from, to, &request, random))
+        };
+        let deliver = |request: Request, delay: Duration| {
+            let network = self.clone();
+            tokio::spawn(async move {
+                sleep(delay).await;
+                // The answer is lost with the connection.
+                let _ = network.ask(Some(from), to, request).await;
+            });
+        };
+        if let Some(held) = held {
+            deliver(held, Duration::ZERO);
+            sleep(RESET).await;
+        }
+        match orphan {
+            None => return self.ask(Some(from), to, request).await,
+            Some(Orphan::Late(delay)) => deliver(request, delay),
+            Some(Orphan::Lost | Orphan::Held) => {}
+        }
+        sleep(RESET).await;
+        Err(AskFailed::Unknown("the connection was reset".into()))
     }
 
     /// A process of a node is there.
@@ -439,7 +475,7 @@ impl Asker for Way {
         patience: Duration,
     ) -> Pin<Box<dyn Future<Output = Result<Told, AskFailed>> + Send + '_>> {
         Box::pin(async move {
-            let asked = timeout(patience, self.network.ask(Some(self.node), to, request)).await;
+            let asked = timeout(patience, self.network.ask_disturbed(self.node, to, request)).await;
             asked.unwrap_or_else(|_| Err(AskFailed::Unknown("it takes too long".into())))
         })
     }

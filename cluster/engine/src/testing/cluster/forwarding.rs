@@ -1,0 +1,101 @@
+//! Faults of forwarded calls and sends: connections that break while a request is in flight, and canaries.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use abide_model::id::NodeId;
+use bytes::Bytes;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::Rng as _;
+
+use crate::cluster::wire::{Ask, Forwarded, Request};
+
+/// Longest time for which a request outlives its connection, in ms.
+const LATE_MS_MAX: u64 = 3_000;
+
+/// Removes from forwarded requests a fact that the leader needs to run them exactly once. The simulator must notice.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WireCanary {
+    /// The leader answers a call with any result that it remembers for the id.
+    StaleResults,
+    /// The leader takes a retried workflow run for another caller's.
+    ForeignRuns,
+    /// The leader does not check sends for earlier copies.
+    UncheckedSends,
+}
+
+/// The fate of a request whose connection broke.
+pub(super) enum Orphan {
+    Lost,
+    /// It arrives after this delay, possibly after its retry has ended.
+    Late(Duration),
+    /// It arrives just before its retry, which then finds it proposed and not yet applied.
+    Held,
+}
+
+#[derive(Default)]
+pub(super) struct ForwardingFaults {
+    /// Broken connections per 10,000 forwarded requests.
+    pub(super) breaks: u64,
+    pub(super) canary: Option<WireCanary>,
+    /// [`Orphan::Held`] requests by sender, receiver and invocation id.
+    held: BTreeMap<(NodeId, NodeId, Bytes), Request>,
+}
+
+impl ForwardingFaults {
+    pub(super) fn apply_canary(&self, request: &mut Request) {
+        match (self.canary, &mut request.ask) {
+            (Some(WireCanary::StaleResults), Some(Ask::Call(call))) => {
+                (call.repeated, call.since) = (true, 0);
+            }
+            (Some(WireCanary::ForeignRuns), Some(Ask::Call(Forwarded { repeated: true, invoke: Some(run), .. })))
+                if run.target.as_ref().is_some_and(|target| target.run_object().is_some()) =>
+            {
+                run.idempotency_key = None;
+            }
+            (Some(WireCanary::UncheckedSends), Some(Ask::Send(send) | Ask::SendAgain(send))) => {
+                request.ask = Some(Ask::Send(Forwarded { repeated: false, since: 0, ..send.clone() }));
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the held copy that must arrive just before `request`.
+    pub(super) fn release(&mut self, from: NodeId, to: NodeId, request: &Request) -> Option<Request> {
+        self.held.remove(&(from, to, invocation(request)?))
+    }
+
+    /// Decides whether the connection of `request` breaks.
+    pub(super) fn strike(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        request: &Request,
+        random: &mut ChaCha8Rng,
+    ) -> Option<Orphan> {
+        let id = invocation(request)?;
+        if self.breaks == 0 || random.next_u64() % 10_000 >= self.breaks {
+            return None;
+        }
+        Some(match random.next_u64() % 4 {
+            0 => Orphan::Lost,
+            1 => Orphan::Late(Duration::ZERO),
+            2 => Orphan::Late(Duration::from_millis(random.next_u64() % LATE_MS_MAX)),
+            _ => {
+                self.held.insert((from, to, id), request.clone());
+                Orphan::Held
+            }
+        })
+    }
+}
+
+fn invocation(request: &Request) -> Option<Bytes> {
+    match request.ask.as_ref()? {
+        Ask::Call(forwarded) | Ask::Send(forwarded) | Ask::SendAgain(forwarded) => {
+            Some(forwarded.invoke.as_ref()?.id.clone())
+        }
+        _ => None,
+    }
+}
