@@ -238,6 +238,9 @@ impl Recorder {
     }
 }
 
+/// The client number of operations that are never retried. [`History::measure`] leaves them out.
+pub const UNMEASURED: usize = usize::MAX;
+
 /// Everything that was asked for, in the order of asking.
 #[derive(Clone, Debug, Default)]
 pub struct History {
@@ -279,7 +282,7 @@ impl History {
     pub fn measure(&self, from: Micros, to: Micros) -> Measure {
         let mut measure = Measure::default();
         let mut completions = vec![from, to];
-        let operations = self.operations.iter().filter(|operation| operation.action != Action::Wait);
+        let operations = self.operations.iter().filter(|op| op.action != Action::Wait && op.client != UNMEASURED);
         for operation in operations.filter(|op| op.invoked <= to && op.ended >= from) {
             measure.operations += 1;
             let latency = Duration::from_micros(operation.ended - operation.invoked);

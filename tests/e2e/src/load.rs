@@ -7,6 +7,7 @@
 //! A client believes what it is told: what was not accepted is asked for anew, under another key. If it was accepted all the
 //! same, it has its effect twice, and the checkers see it.
 
+mod edges;
 mod waits;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,6 +21,7 @@ use crate::history::{Action, Heard, History, Operation, Outcome, Recorder, hear}
 use crate::http::{Http, Sent};
 use crate::random::Random;
 use crate::wait;
+pub use edges::MAILBOX_MAX;
 use waits::Waits;
 
 /// So many accounts the bank has.
@@ -46,6 +48,8 @@ pub struct Mix {
     pub bankers: usize,
     /// Clients that wait for one result each, from the start of the load to its end.
     pub waits: usize,
+    /// Adds two clients that reuse idempotency keys and one that sends an object twice [`MAILBOX_MAX`] messages.
+    pub edges: bool,
     /// The longest rest between two operations of a client.
     pub rest: Duration,
     /// A node that does not answer by then is given up for the next one.
@@ -61,6 +65,7 @@ impl Default for Mix {
             ledgers: 4,
             bankers: 4,
             waits: 0,
+            edges: false,
             rest: Duration::from_millis(60),
             attempt: Duration::from_secs(1),
             patience: Duration::from_secs(20),
@@ -85,6 +90,8 @@ struct Office {
     closing: AtomicBool,
     /// Operations per slot, by kind.
     used: [[AtomicU64; 4]; 3],
+    reused_keys: AtomicU64,
+    full_mailboxes: AtomicU64,
 }
 
 /// The kinds of objects with slots.
@@ -104,7 +111,8 @@ impl Load {
         let (name, recorder) = (Recorder::number(), Recorder::default());
         let (closing, used) = (AtomicBool::new(false), Default::default());
         let nodes = RwLock::new(nodes);
-        let office = Arc::new(Office { name, nodes, mix, recorder, closing, used });
+        let (reused_keys, full_mailboxes) = Default::default();
+        let office = Arc::new(Office { name, nodes, mix, recorder, closing, used, reused_keys, full_mailboxes });
         for account in 0..ACCOUNTS {
             let path = format!("/Account/{}/deposit", office.account(account));
             wait::until("the bank is open", || async {
@@ -122,7 +130,11 @@ impl Load {
             let client = Client { number, node: number % count_of_nodes, office: Arc::clone(&office) };
             tokio::spawn(client.work(random.fork()))
         });
-        let clients = clients.collect();
+        let mut clients: Vec<_> = clients.collect();
+        if mix.edges {
+            clients.extend((0..2).map(|_| tokio::spawn(Arc::clone(&office).reuse_keys(random.fork()))));
+            clients.push(tokio::spawn(Arc::clone(&office).fill_mailboxes(random.fork())));
+        }
         let waits = Waits::begin(&office).await;
         Self { office, clients, waits }
     }
@@ -160,6 +172,10 @@ impl Load {
             client.await.unwrap();
         }
         self.waits.end(&self.office).await;
+        if self.office.mix.edges {
+            let Office { reused_keys, full_mailboxes, .. } = &*self.office;
+            crate::report(&format!("  {reused_keys:?} keys reused, {full_mailboxes:?} mailboxes seen full"));
+        }
         let mut history = self.office.recorder.history();
         for operation in &mut history.operations {
             let Outcome::Unknown(seen) = &operation.outcome else { continue };

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::cluster::{Cluster, Plan, REPLICAS};
 use crate::history::{Action, History, Outcome};
 use crate::http::Http;
-use crate::load::{Load, Mix};
+use crate::load::{Load, MAILBOX_MAX, Mix};
 use crate::random::Random;
 use crate::{Cli, report, verdict, wait};
 
@@ -122,7 +122,8 @@ impl Year {
     pub async fn step(&mut self, step: Step, random: &mut Random) {
         // Of the objects of earlier steps nothing is asked any more.
         fs::write(self.cluster.ledger(), "").unwrap();
-        let load = Load::start(self.doors(), Mix::default(), random).await;
+        self.cli(self.cluster.running()[0]).ok(&format!("cluster config set mailbox_max {MAILBOX_MAX}"));
+        let load = Load::start(self.doors(), Mix { edges: true, ..Mix::default() }, random).await;
         tokio::time::sleep(Duration::from_millis(500)).await;
         match step {
             Step::Join => self.join(random).await,

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use e2e::cluster::Plan;
-use e2e::load::{Load, Mix};
+use e2e::load::{Load, MAILBOX_MAX, Mix};
 use e2e::nemesis::Fault;
 use e2e::netns::{self, Network, Place};
 use e2e::random::Random;
@@ -53,7 +53,7 @@ async fn make(plan: Plan) {
     let mut random = Random::from_environment();
     let chosen = std::env::var("E2E_FAULTS").ok();
     let chosen = |fault: Fault| chosen.as_ref().is_none_or(|chosen| chosen.split(',').any(|name| name == fault.name()));
-    let mix = Mix { waits: WAITS, ..Mix::default() };
+    let mix = Mix { waits: WAITS, edges: true, ..Mix::default() };
     let mut table = Table::default();
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let build = if cfg!(debug_assertions) { "debug" } else { "release" };
@@ -75,6 +75,10 @@ async fn make(plan: Plan) {
     table.notes.push(format!(
         "{WAITS} more clients wait for one result each through all runs of a fault: calls with and without an idempotency key, and \
          attaches. They are in no other column."
+    ));
+    table.notes.push(format!(
+        "Two more clients reuse idempotency keys after retentions of 0 and 1 s, and one overfills mailboxes of {MAILBOX_MAX}. They \
+         count in the last three columns only."
     ));
     table.notes.push(
         "clock-ahead-at-restart: the node is killed, comes back an hour ahead, and its clock is corrected while it runs. \
@@ -118,6 +122,9 @@ async fn make(plan: Plan) {
 }
 
 async fn strike(cluster: &mut Cluster, fault: Fault, mix: Mix, random: &mut Random) -> Row {
+    let node = cluster.node(0);
+    Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress)
+        .ok(&format!("cluster config set mailbox_max {MAILBOX_MAX}"));
     let load = Load::start(cluster.doors(), mix, random).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (mut windows, mut recoveries) = (Vec::new(), Vec::new());

@@ -84,14 +84,44 @@ struct Entry {
 impl Ledger {
     /// Answers which entry it is.
     fn append(&mut self, cx: &mut Turn, entry: Entry) -> usize {
-        let line = format!("append {} {} {} {}", cx.key(), entry.operation, self.entries.len(), entry.value);
-        ledger::note(&line).expect("the ledger can be written");
-        self.entries.push(entry);
-        self.entries.len() - 1
+        self.push(cx, entry)
+    }
+
+    #[handler(retention = "1s")]
+    fn append_brief(&mut self, cx: &mut Turn, entry: Entry) -> usize {
+        self.push(cx, entry)
+    }
+
+    #[handler(retention = "0s")]
+    fn append_unkept(&mut self, cx: &mut Turn, entry: Entry) -> usize {
+        self.push(cx, entry)
+    }
+
+    /// Blocks another ledger for a second and sends it all entries meanwhile.
+    fn flood(&mut self, cx: &mut Turn, flood: (String, Vec<Entry>)) {
+        let (to, entries) = flood;
+        cx.object::<Self>(&to).hold().send();
+        for entry in entries {
+            cx.object::<Self>(&to).append(entry).send();
+        }
+    }
+
+    async fn hold(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.sleep(Duration::from_secs(1)).await?;
+        Ok(())
     }
 
     fn entries(&self, _cx: &Read) -> Vec<Entry> {
         self.entries.clone()
+    }
+}
+
+impl Ledger {
+    fn push(&mut self, cx: &Turn, entry: Entry) -> usize {
+        let line = format!("append {} {} {} {}", cx.key(), entry.operation, self.entries.len(), entry.value);
+        ledger::note(&line).expect("the ledger can be written");
+        self.entries.push(entry);
+        self.entries.len() - 1
     }
 }
 
