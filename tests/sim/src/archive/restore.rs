@@ -44,7 +44,7 @@ impl World {
         let order =
             FillOrder { as_of: None, newest_of_each, cluster_id, features: codec::features(), without: [].into() };
         let filled = self.archive.runtime.block_on(fill(&repository, &order, &store));
-        let Filled { log, report } = match (filled, expected.iter().position(Option::is_none)) {
+        let Filled { log, report, .. } = match (filled, expected.iter().position(Option::is_none)) {
             (Ok(filled), None) => filled,
             (Err(RestoreError::NothingSound { partition, .. }), Some(p)) if partition.0 as usize == p => return Ok(()),
             (Ok(_), Some(p)) => return wrong(format!("p{p} has no sound snapshot, and was restored")),
