@@ -67,7 +67,7 @@ use checkpoint::Checkpoints;
 pub use cuts::Unsaved;
 use disk::Disk;
 pub use event::{DriverHandle, Events};
-pub(crate) use event::{Event, PeerInput, Query};
+pub(crate) use event::{Event, PeerInput, Query, SendCopy};
 use loans::Loans;
 pub(crate) use loans::{Lender, Loan, LoanEvent, News, attempt_of};
 use log::Log;

@@ -1,64 +1,130 @@
-//! Results of plain calls that were applied of late.
+//! The results that a replica applied recently.
 //!
-//! The result of a call without an idempotency key is told once and not kept in the tables (decision 0004). When the
-//! leader dies between the commit and the answer, whoever passed the request on asks the next leader, under the same
-//! invocation id. Every replica therefore remembers the last results it has applied, in memory: a repeated request is
-//! answered from here, and never executed again. What the memory does not reach back to is unknown, and said to be.
+//! The tables keep a result only for its retention, which is zero for plain calls. A node retries a request under the same id
+//! when the leader or the connection fails. Every replica remembers its latest results, so the leader can answer such a retry
+//! without running it again.
+//!
+//! Ids that derive from a key are reused after a purge, a kill or the retention. Two facts tie a result to a request: the
+//! invocation ended after the request's `since` index, and a command with the request's token created it.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use abide_model::command::{Outcome, OutcomeKind};
+use abide_model::command::{Body, Command, Outcome, OutcomeKind};
+use abide_model::effect::Effect;
 use abide_model::id::InvocationId;
 use abide_model::limits::{RECENT_RESULT_BYTES_MAX, RECENT_RESULTS_MAX};
 use bytes::Bytes;
 
-/// What is known of a request that is repeated.
+/// A replica's memory of one request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Recent {
-    /// It was executed.
+    /// The request ran and had this result.
     Done(Box<Outcome>),
-    /// It was not executed in the part of the log that was asked about.
+    /// No invocation with this id ended after the given index, and no command with the token created one.
     NotDone,
-    /// That part begins before what is remembered.
+    /// The request may have run: it is still active, the memory is too short, or another request with the id ended meanwhile.
     Unknown,
+}
+
+/// The creation of an invocation, its end, or both.
+#[derive(Debug)]
+struct Milestone {
+    index: u64,
+    /// Token of the request that created the invocation here; 0 for a mere end.
+    token: u64,
+    outcome: Option<Outcome>,
+    /// Number of the previous milestone of the same id.
+    previous: Option<u64>,
+    id: InvocationId,
 }
 
 #[derive(Debug)]
 pub(crate) struct RecentResults {
-    /// Everything applied behind this index is remembered.
+    /// All milestones after this index are present.
     since: u64,
-    by_id: BTreeMap<InvocationId, Outcome>,
-    order: VecDeque<(u64, InvocationId)>,
+    /// Oldest first, numbered from `evicted` on.
+    order: VecDeque<Milestone>,
+    evicted: u64,
+    /// Number of the latest milestone of each id.
+    latest: BTreeMap<InvocationId, u64>,
     bytes: usize,
 }
 
+/// Returns the token of the client request in `command`, or 0.
+pub(crate) fn token_of(command: &Command) -> u64 {
+    let invoke = match &command.body {
+        Some(Body::Invoke(invoke)) => Some(invoke),
+        Some(Body::Turn(turn)) => turn.accept.as_ref(),
+        Some(Body::AttemptFailed(failed)) => failed.accept.as_ref(),
+        _ => None,
+    };
+    invoke.map_or(0, |invoke| invoke.request_token)
+}
+
 impl RecentResults {
-    /// Remembers what is applied behind `index`.
     pub(crate) fn since(index: u64) -> Self {
-        Self { since: index, by_id: BTreeMap::new(), order: VecDeque::new(), bytes: 0 }
+        Self { since: index, order: VecDeque::new(), evicted: 0, latest: BTreeMap::new(), bytes: 0 }
     }
 
-    pub(crate) fn record(&mut self, index: u64, id: InvocationId, outcome: &Outcome) {
-        self.bytes += cost(outcome);
-        if let Some(before) = self.by_id.insert(id, detached(outcome)) {
-            self.bytes -= cost(&before);
-        } else {
-            self.order.push_back((index, id));
-        }
-        while self.order.len() > RECENT_RESULTS_MAX || self.bytes > RECENT_RESULT_BYTES_MAX {
-            let Some((index, oldest)) = self.order.pop_front() else { break };
-            self.bytes -= self.by_id.remove(&oldest).as_ref().map_or(0, cost);
-            self.since = self.since.max(index);
+    /// Records the effects of one command, whose request has `token`.
+    pub(crate) fn observe(&mut self, index: u64, mut token: u64, effects: &[Effect]) {
+        for effect in effects {
+            match effect {
+                Effect::Accepted { invocation, known, .. } if token != 0 => {
+                    if !known {
+                        self.record(index, *invocation, token, None);
+                    }
+                    // Later acceptances belong to messages that the turn sent.
+                    token = 0;
+                }
+                Effect::Completed { invocation, outcome, expires_at: None, .. } => {
+                    self.record(index, *invocation, 0, Some(detached(outcome)));
+                }
+                _ => {}
+            }
         }
     }
 
-    /// What became of a request that was first made when the log was applied at least up to `index`.
-    pub(crate) fn find(&self, id: InvocationId, index: u64) -> Recent {
-        match self.by_id.get(&id) {
-            Some(outcome) => Recent::Done(Box::new(outcome.clone())),
-            None if index >= self.since => Recent::NotDone,
-            None => Recent::Unknown,
+    fn record(&mut self, index: u64, id: InvocationId, token: u64, outcome: Option<Outcome>) {
+        self.bytes += outcome.as_ref().map_or(0, cost);
+        match self.order.back_mut() {
+            // A turn that starts and ends in one entry takes one place.
+            Some(last) if last.outcome.is_none() && token == 0 && (last.id, last.index) == (id, index) => {
+                last.outcome = outcome
+            }
+            _ => {
+                let previous = self.latest.insert(id, self.evicted + self.order.len() as u64);
+                self.order.push_back(Milestone { index, token, outcome, previous, id });
+            }
         }
+        // Staying below the limit keeps the next push from doubling the buffer.
+        while self.order.len() >= RECENT_RESULTS_MAX || self.bytes > RECENT_RESULT_BYTES_MAX {
+            let Some(oldest) = self.order.pop_front() else { break };
+            if let Some(newer) = self.latest.remove(&oldest.id).filter(|number| *number != self.evicted) {
+                self.latest.insert(oldest.id, newer);
+            }
+            self.evicted += 1;
+            self.bytes -= oldest.outcome.as_ref().map_or(0, cost);
+            self.since = self.since.max(oldest.index);
+        }
+    }
+
+    pub(crate) fn find(&self, id: InvocationId, since: u64) -> Recent {
+        self.find_request(id, 0, since)
+    }
+
+    /// Looks up a request that was first sent after index `since` was applied. Without a token, any later end of `id` counts.
+    pub(crate) fn find_request(&self, id: InvocationId, token: u64, since: u64) -> Recent {
+        let at = |number: Option<u64>| self.order.get(usize::try_from(number?.checked_sub(self.evicted)?).ok()?);
+        let newest_first = std::iter::successors(at(self.latest.get(&id).copied()), |milestone| at(milestone.previous));
+        let mut next_end = None;
+        for milestone in newest_first.take_while(|milestone| milestone.index > since) {
+            next_end = milestone.outcome.as_ref().or(next_end);
+            if milestone.token == token || (token == 0 && next_end.is_some()) {
+                return next_end.map_or(Recent::Unknown, |outcome| Recent::Done(Box::new(outcome.clone())));
+            }
+        }
+        if next_end.is_none() && since >= self.since { Recent::NotDone } else { Recent::Unknown }
     }
 }
 
@@ -92,40 +158,75 @@ mod tests {
         Outcome { kind: Some(OutcomeKind::Success(Bytes::from(vec![0; bytes]))) }
     }
 
+    fn created(n: u128) -> Effect {
+        Effect::Accepted { request: 1, invocation: id(n), known: false, execute_at: None }
+    }
+
+    fn ended(n: u128, outcome: Outcome) -> Effect {
+        Effect::Completed { invocation: id(n), target: Default::default(), outcome, expires_at: None }
+    }
+
+    fn done(bytes: usize) -> Recent {
+        Recent::Done(Box::new(outcome(bytes)))
+    }
+
     #[test]
-    fn a_result_is_found_and_its_absence_is_known_as_far_as_memory_reaches() {
+    fn find_before_memory_begins_is_unknown() {
         let mut recent = RecentResults::since(10);
-        recent.record(11, id(1), &outcome(3));
-        assert_eq!(recent.find(id(1), 0), Recent::Done(Box::new(outcome(3))));
-        assert_eq!(recent.find(id(2), 10), Recent::NotDone);
-        assert_eq!(recent.find(id(2), 9), Recent::Unknown);
+        recent.observe(11, 0, &[ended(1, outcome(3))]);
+        assert_eq!(recent.find_request(id(1), 0, 0), done(3));
+        assert_eq!(recent.find_request(id(2), 0, 10), Recent::NotDone);
+        assert_eq!(recent.find_request(id(2), 0, 9), Recent::Unknown);
     }
 
-    /// 300 calls of 1 MiB each kept 300 MiB in the memory of every follower, although their results were short.
     #[test]
-    fn a_result_does_not_keep_the_entry_that_it_came_in() {
-        let entry = Bytes::from(vec![7; 1 << 20]);
+    fn find_end_before_the_request_is_not_done() {
         let mut recent = RecentResults::since(0);
-        recent.record(1, id(1), &Outcome::success(entry.slice(10..13)));
-        assert!(entry.is_unique(), "the entry is kept");
-        assert_eq!(recent.find(id(1), 0), Recent::Done(Box::new(Outcome::success(Bytes::from_static(&[7; 3])))));
+        recent.observe(11, 0, &[ended(1, outcome(3))]);
+        assert_eq!(recent.find_request(id(1), 0, 11), Recent::NotDone);
     }
 
     #[test]
-    fn memory_is_bounded_and_says_where_it_begins() {
+    fn find_reused_id_returns_each_request_its_own_result() {
+        let mut recent = RecentResults::since(0);
+        recent.observe(1, 71, &[created(1), ended(1, outcome(1))]);
+        recent.observe(2, 72, &[created(1)]);
+        recent.observe(3, 0, &[ended(1, outcome(2))]);
+        recent.observe(4, 73, &[created(1)]);
+        let found = [71, 72, 73, 74].map(|token| recent.find_request(id(1), token, 0));
+        assert_eq!(found, [done(1), done(2), Recent::Unknown, Recent::Unknown]);
+        assert_eq!(recent.find_request(id(1), 74, 3), Recent::NotDone);
+    }
+
+    #[test]
+    fn result_sliced_from_an_entry_releases_the_entry() {
+        let entry = Bytes::from(vec![0; 1 << 20]);
+        let mut recent = RecentResults::since(0);
+        recent.observe(1, 0, &[ended(1, Outcome::success(entry.slice(10..13)))]);
+        assert!(entry.is_unique());
+        assert_eq!(recent.find_request(id(1), 0, 0), done(3));
+    }
+
+    #[test]
+    fn eviction_of_an_older_end_keeps_the_newer_one() {
         let mut recent = RecentResults::since(0);
         let half = RECENT_RESULT_BYTES_MAX / 2;
-        for n in 1..=3 {
-            recent.record(n, id(u128::from(n)), &outcome(half));
+        for (index, n, bytes) in [(1, 1, 1), (2, 2, half), (3, 1, 2), (4, 3, half)] {
+            recent.observe(index, 0, &[ended(n, outcome(bytes))]);
         }
-        assert_eq!((recent.find(id(1), 0), recent.find(id(9), 1)), (Recent::Unknown, Recent::NotDone));
-        assert!(matches!(recent.find(id(3), 0), Recent::Done(_)));
+        assert_eq!(recent.find_request(id(1), 0, 2), done(2));
+        assert_eq!(
+            (recent.find_request(id(2), 0, 1), recent.find_request(id(9), 0, 2)),
+            (Recent::Unknown, Recent::NotDone)
+        );
+    }
+
+    #[test]
+    fn memory_with_many_results_stays_bounded() {
         let mut recent = RecentResults::since(0);
-        for n in 0..=RECENT_RESULTS_MAX as u64 {
-            recent.record(n, id(u128::from(n)), &outcome(0));
+        for n in 0..2 * RECENT_RESULTS_MAX as u64 {
+            recent.observe(n, 0, &[ended(n.into(), outcome(1))]);
         }
-        assert_eq!((recent.order.len(), recent.by_id.len()), (RECENT_RESULTS_MAX, RECENT_RESULTS_MAX));
-        recent.record(0, id(1), &outcome(5));
-        assert_eq!((recent.order.len(), recent.bytes), (RECENT_RESULTS_MAX, 5), "a repeated id takes one place");
+        assert_eq!([recent.order.len(), recent.latest.len(), recent.bytes], [RECENT_RESULTS_MAX - 1; 3]);
     }
 }

@@ -251,7 +251,6 @@ impl World {
         wait: Wait,
     ) -> Option<Said> {
         let partition = &node.slots.get(&p)?.partition;
-        let since = if self.config.canary == Some(Canary::UnboundRecent) { u64::MAX } else { since };
         if self.config.canary == Some(Canary::SkipRecent) {
             return None;
         }
@@ -265,6 +264,7 @@ impl World {
                 Some(Said::Completed(outcome, Box::default()))
             }
             Recent::NotDone => None,
+            Recent::Unknown if self.config.canary == Some(Canary::UnboundRecent) => None,
             Recent::Unknown if !first => {
                 self.counts.recent_unknown += 1;
                 Some(Said::Unknown)

@@ -1,21 +1,23 @@
 //! Carries out orders, queries and effects.
 
+mod copies;
+
 use abide_host::{Completion, DirectCall, HostEvent, Job, Order, Refusal, Responder};
-use abide_model::command::{Body, Command, Form, Invoke, Outcome, OutcomeKind, Target};
+use abide_model::command::{Command, Form, Invoke, Outcome, OutcomeKind, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::table::{Completions, Invocations, Table as _};
 use abide_model::view::{RawView, ReadError, View};
-use abide_partition::{PartitionError, Recent};
+use abide_partition::PartitionError;
 use abide_storage::{LogStore, StateStore};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::answer::{Held, What};
-use super::event::{Overtaken, Query};
+use super::event::Query;
 use super::rule::Rule;
 use super::{Driver, Fatal, load};
-use crate::request::{Accepted, Freshness};
+use crate::request::Freshness;
 
 /// The memory of shorter arguments is not counted with the bodies of requests.
 const COPIED_BYTES_MIN: usize = 64 << 10;
@@ -36,7 +38,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         }
         match job {
             Job::Propose { body, waiter } => {
-                let request = waiter.map_or(0, |waiter| self.waiters.call(partition, waiter.id, waiter.responder));
+                let request =
+                    waiter.map_or(0, |waiter| self.waiters.call(partition, waiter.id, None, waiter.responder));
                 self.propose(partition, Command { request, body: Some(body) })
             }
             Job::Answer { activation, outcome, call } => {
@@ -97,29 +100,14 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             return Ok(());
         }
         match query {
-            Query::Call { partition, invoke, responder, .. } => {
-                let Some(id) = invoke.id() else { return Ok(()) };
-                let request = self.waiters.call(partition, id, responder);
-                self.propose(partition, Command { request, body: Some(Body::Invoke(Box::new(invoke))) })
-            }
+            Query::Call { partition, invoke, responder, .. } => self.propose_call(partition, invoke, responder),
             Query::Again { partition, invoke, since, responder } => {
-                let Some(id) = invoke.id() else { return Ok(()) };
-                let found = self.overtaken(partition, id, since)?;
-                self.again(partition, id, invoke, found, responder)
+                self.call_copy(partition, invoke, since, None, responder)
             }
             Query::PassedOn { partition, invoke, since, forgotten, responder } => {
-                self.passed_on(partition, invoke, since, forgotten, responder)
+                self.call_copy(partition, invoke, since, Some(forgotten), responder)
             }
-            Query::Send { partition, invoke, since, responder } => {
-                if let Some(since) = since
-                    && let Some(known) = self.sent(partition, &invoke, since)?
-                {
-                    let _ = responder.send(known);
-                    return Ok(());
-                }
-                let request = self.waiters.send(partition, responder);
-                self.propose(partition, Command { request, body: Some(Body::Invoke(Box::new(invoke))) })
-            }
+            Query::Send { partition, invoke, copy, responder } => self.send_copy(partition, invoke, copy, responder),
             Query::Control { partition, body, responder } => {
                 let request = self.waiters.control(partition, responder);
                 self.propose(partition, Command { request, body: Some(body) })
@@ -137,113 +125,6 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 Ok(())
             }
         }
-    }
-
-    /// The first copy of a call that another node passes on: a turn runs at once, everything else is proposed.
-    fn passed_on(
-        &mut self,
-        partition: PartitionId,
-        invoke: Invoke,
-        since: u64,
-        forgotten: oneshot::Sender<u64>,
-        responder: Responder,
-    ) -> Result<(), Fatal> {
-        let Some(id) = invoke.id() else { return Ok(()) };
-        match self.overtaken(partition, id, since)? {
-            Overtaken::Forgotten(now) => drop(forgotten.send(now)),
-            Overtaken::No { leadership } if invoke.target.as_ref().map_or(Form::Turn, Target::form) == Form::Turn => {
-                if !self.host.has_room(id.partition_key) {
-                    let _ = responder.send(Err(Refusal::Overloaded));
-                    return Ok(());
-                }
-                let call = DirectCall { partition, invoke: Box::new(invoke), leadership: Some(leadership), responder };
-                // Behind the event by which the thread hears of this leadership.
-                self.tell(id, HostEvent::Call(Box::new(call)));
-            }
-            found => return self.again(partition, id, invoke, found, responder),
-        }
-        Ok(())
-    }
-
-    /// A request of which an earlier copy may have been taken, by this leader or one before: it is proposed only when that is
-    /// known not to be so. This leader's tables and memory have everything that an earlier one committed.
-    fn again(
-        &mut self,
-        partition: PartitionId,
-        id: InvocationId,
-        invoke: Invoke,
-        found: Overtaken,
-        responder: Responder,
-    ) -> Result<(), Fatal> {
-        match found {
-            Overtaken::Done(completion) => {
-                let _ = responder.send(Ok(*completion));
-                Ok(())
-            }
-            Overtaken::Forgotten(_) => {
-                let _ = responder.send(Err(Refusal::OutcomeUnknown));
-                Ok(())
-            }
-            // Proposed again, it might be applied behind the end of the first copy. Most invocations leave no record, so it would
-            // be executed again.
-            Overtaken::Known if self.is_copy(partition, id, &invoke)? && self.keeps(Rule::CopiesJoin) => {
-                self.attach(partition, id, responder)
-            }
-            // The machine refuses the second run of a workflow.
-            Overtaken::Known | Overtaken::No { .. } => {
-                let request = self.waiters.call(partition, id, responder);
-                self.propose(partition, Command { request, body: Some(Body::Invoke(Box::new(invoke))) })
-            }
-        }
-    }
-
-    /// What became of a send whose earlier copy may have been taken; `None` when it was not.
-    fn sent(
-        &self,
-        partition: PartitionId,
-        invoke: &Invoke,
-        since: u64,
-    ) -> Result<Option<Result<Accepted, Refusal>>, Fatal> {
-        let Some(invocation) = invoke.id() else { return Ok(None) };
-        let execute_at = (invoke.execute_at > 0).then_some(Millis(invoke.execute_at));
-        Ok(match self.overtaken(partition, invocation, since)? {
-            Overtaken::Known | Overtaken::Done(_) => Some(Ok(Accepted { invocation, known: true, execute_at })),
-            Overtaken::Forgotten(_) => Some(Err(Refusal::OutcomeUnknown)),
-            Overtaken::No { .. } => None,
-        })
-    }
-
-    /// Whether the invocation that is known under the id of `invoke` was made by a copy of the same request. Others have an id
-    /// of their own, or one that their idempotency key gives to all who use it. The run of a workflow has the same id in every
-    /// request; its key, which the engine gives to each call, is in its row.
-    fn is_copy(&self, partition: PartitionId, id: InvocationId, invoke: &Invoke) -> Result<bool, Fatal> {
-        if invoke.target.as_ref().is_none_or(|target| target.run_object().is_none()) {
-            return Ok(true);
-        }
-        let view = self.view(partition);
-        let key = match self.read(partition, view.get::<Invocations>(&id))? {
-            Some(row) => row.idempotency_key,
-            None => self.read(partition, view.get::<Completions>(&id))?.and_then(|row| row.idempotency_key),
-        };
-        let is_copy = key.is_some() && key == invoke.idempotency_key;
-        Ok(is_copy && self.keeps(Rule::RunsAnswer) || !self.keeps(Rule::RunsHaveOneCaller))
-    }
-
-    /// Whether an invocation was taken already, by this leader or one before.
-    fn overtaken(&self, partition: PartitionId, id: InvocationId, since: u64) -> Result<Overtaken, Fatal> {
-        let known =
-            self.waiters.is_proposed(id) || self.is_active(partition, id)? || self.stored(partition, id)?.is_some();
-        if known {
-            return Ok(Overtaken::Known);
-        }
-        let replica = &self.slots[&partition].partition;
-        Ok(match replica.recent(id, since) {
-            Recent::Done(outcome) => {
-                Overtaken::Done(Box::new(Completion { invocation: id, outcome: *outcome, expires_at: None }))
-            }
-            Recent::Unknown => Overtaken::Forgotten(replica.applied_index()),
-            Recent::NotDone => Overtaken::No { leadership: replica.leading().unwrap_or_default() },
-        })
     }
 
     /// Whether the replica of this node is known to be new enough without asking.
@@ -285,7 +166,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             let _ = responder.send(Ok(completion));
         } else if self.is_active(partition, id)? {
             self.waiters.attach(id, responder);
-        } else if let Err(responder) = self.waiters.join(id, responder) {
+        } else if let Err(responder) = self.waiters.join(id, None, responder) {
             let _ = responder.send(Err(Refusal::NotFound));
         }
         Ok(())

@@ -33,32 +33,26 @@ pub(crate) enum Event {
     Stop,
 }
 
-/// What became of an invocation, as far as its leader knows.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Overtaken {
-    /// It was never taken.
-    No {
-        /// The leadership under which that is so: after it another node may take it.
-        leadership: u64,
-    },
-    /// It is proposed or under way, or its result is in the tables.
-    Known,
-    /// It was executed.
-    Done(Box<Completion>),
-    /// What happened since then is forgotten. Now it is this index.
-    Forgotten(u64),
+/// Which copy of a send the leader received. `since` is an index that was applied before the first copy left.
+#[derive(Debug)]
+pub(crate) enum SendCopy {
+    /// No other copy exists, or an older node sent it without an index.
+    Unchecked,
+    /// A forwarded first copy. If a retry may have overtaken it, it is dropped and `start_over` receives a newer index.
+    First { since: u64, start_over: oneshot::Sender<u64> },
+    /// With `retained`, the retention outlasts the retries, so the tables would still show an earlier copy.
+    Retry { since: u64, retained: bool },
 }
 
 /// A request to the tables of a partition.
 pub(crate) enum Query {
     /// Accept an invocation and answer when it is complete. `leadership` is as in [`abide_host::DirectCall::leadership`].
     Call { partition: PartitionId, invoke: Invoke, leadership: Option<u64>, responder: Responder },
-    /// Accept an invocation and answer when it is accepted. `since` is as in [`Query::Again`], of a request that was made before and
-    /// leaves no record by which the machine would know it.
+    /// Accept an invocation and answer when it is accepted.
     Send {
         partition: PartitionId,
         invoke: Invoke,
-        since: Option<u64>,
+        copy: SendCopy,
         responder: oneshot::Sender<Result<Accepted, Refusal>>,
     },
     /// Answer when an invocation is complete.

@@ -10,11 +10,15 @@ use tokio::sync::oneshot;
 
 use crate::request::Accepted;
 
+pub(super) type SendResponder = oneshot::Sender<Result<Accepted, Refusal>>;
+
 #[derive(Default)]
 pub(super) struct Waiters {
     last_request: u64,
     completions: BTreeMap<InvocationId, Vec<Waiting>>,
     requests: BTreeMap<u64, (PartitionId, Request)>,
+    /// Request numbers of proposed sends, by id and request token.
+    sends: BTreeMap<(InvocationId, u64), u64>,
 }
 
 /// Somebody who wants the result of an invocation.
@@ -26,15 +30,23 @@ struct Waiting {
 
 /// What a request number stands for.
 enum Request {
-    Call(InvocationId),
-    Send(oneshot::Sender<Result<Accepted, Refusal>>),
+    /// The key names the caller of a workflow's run.
+    Call(InvocationId, Option<String>),
+    /// The key in `sends`, and one responder for each copy.
+    Send((InvocationId, u64), Vec<SendResponder>),
     Control(oneshot::Sender<Result<Answer, Refusal>>),
 }
 
 impl Waiters {
     /// A call: answered on completion, or when it is refused.
-    pub(super) fn call(&mut self, partition: PartitionId, id: InvocationId, responder: Responder) -> u64 {
-        let request = self.request(partition, Request::Call(id));
+    pub(super) fn call(
+        &mut self,
+        partition: PartitionId,
+        id: InvocationId,
+        caller: Option<&str>,
+        responder: Responder,
+    ) -> u64 {
+        let request = self.request(partition, Request::Call(id, caller.map(str::to_owned)));
         self.wait(id, request, responder);
         request
     }
@@ -42,9 +54,27 @@ impl Waiters {
     pub(super) fn send(
         &mut self,
         partition: PartitionId,
-        responder: oneshot::Sender<Result<Accepted, Refusal>>,
+        id: InvocationId,
+        token: u64,
+        responder: SendResponder,
     ) -> u64 {
-        self.request(partition, Request::Send(responder))
+        let request = self.request(partition, Request::Send((id, token), vec![responder]));
+        self.sends.insert((id, token), request);
+        request
+    }
+
+    /// Shares the answer of a proposed copy of the same send. Returns the responder if there is none.
+    pub(super) fn join_send(
+        &mut self,
+        id: InvocationId,
+        token: u64,
+        responder: SendResponder,
+    ) -> Result<(), SendResponder> {
+        let proposed = self.sends.get(&(id, token)).and_then(|request| self.requests.get_mut(request));
+        let Some((_, Request::Send(_, responders))) = proposed else { return Err(responder) };
+        responders.retain(|responder| !responder.is_closed());
+        responders.push(responder);
+        Ok(())
     }
 
     pub(super) fn control(
@@ -59,26 +89,21 @@ impl Waiters {
         self.wait(id, 0, responder);
     }
 
-    /// Whether a call of the invocation is proposed and neither accepted nor refused yet.
-    pub(super) fn is_proposed(&self, id: InvocationId) -> bool {
-        self.proposed(id).is_some()
-    }
-
-    /// Waits for the same answer as a call of the invocation that is proposed and neither accepted nor refused yet. Gives the
-    /// responder back when there is none.
-    pub(super) fn join(&mut self, id: InvocationId, responder: Responder) -> Result<(), Responder> {
-        match self.proposed(id) {
-            Some(request) => {
-                self.wait(id, request, responder);
-                Ok(())
-            }
-            None => Err(responder),
-        }
-    }
-
-    fn proposed(&self, id: InvocationId) -> Option<u64> {
-        let waiting = self.completions.get(&id)?;
-        waiting.iter().map(|waiting| waiting.request).find(|request| self.requests.contains_key(request))
+    /// Shares the answer of a call of `id` that is proposed and not yet applied. Returns the responder if there is none.
+    /// With `caller`, only that caller's call counts.
+    pub(super) fn join(
+        &mut self,
+        id: InvocationId,
+        caller: Option<&str>,
+        responder: Responder,
+    ) -> Result<(), Responder> {
+        let mut requests = self.completions.get(&id).into_iter().flatten().map(|waiting| waiting.request);
+        let proposed = requests.find(|request| {
+            matches!(self.requests.get(request), Some((_, Request::Call(_, key))) if caller.is_none() || key.as_deref() == caller)
+        });
+        let Some(request) = proposed else { return Err(responder) };
+        self.wait(id, request, responder);
+        Ok(())
     }
 
     fn wait(&mut self, id: InvocationId, request: u64, responder: Responder) {
@@ -93,11 +118,12 @@ impl Waiters {
 
     pub(super) fn accepted(&mut self, request: u64, invocation: InvocationId, known: bool, execute_at: Option<Millis>) {
         match self.requests.remove(&request).map(|(_, request)| request) {
-            Some(Request::Send(responder)) => {
-                let _ = responder.send(Ok(Accepted { invocation, known, execute_at }));
+            Some(Request::Send(name, responders)) => {
+                self.sends.remove(&name);
+                answer_all(responders, &Ok(Accepted { invocation, known, execute_at }));
             }
             // A call waits on for its completion.
-            Some(Request::Call(_) | Request::Control(_)) | None => {}
+            Some(Request::Call(..) | Request::Control(_)) | None => {}
         }
     }
 
@@ -106,10 +132,11 @@ impl Waiters {
             (Some(Request::Control(responder)), answer) => {
                 let _ = responder.send(Ok(answer));
             }
-            (Some(Request::Send(responder)), answer) => {
-                let _ = responder.send(Err(refusal(answer)));
+            (Some(Request::Send(name, responders)), answer) => {
+                self.sends.remove(&name);
+                answer_all(responders, &Err(refusal(answer)));
             }
-            (Some(Request::Call(id)), answer) => {
+            (Some(Request::Call(id, _)), answer) => {
                 // Others may wait for the same invocation, which another request of theirs may have created.
                 let Some(waiting) = self.completions.get_mut(&id) else { return };
                 let refusal = refusal(answer);
@@ -140,10 +167,13 @@ impl Waiters {
     pub(super) fn lose(&mut self, partition: PartitionId, partitions: u32, refusal: &Refusal) {
         for (_, (_, request)) in self.requests.extract_if(.., |_, (of, _)| *of == partition) {
             match request {
-                Request::Send(responder) => drop(responder.send(Err(refusal.clone()))),
+                Request::Send(name, responders) => {
+                    self.sends.remove(&name);
+                    answer_all(responders, &Err(refusal.clone()));
+                }
                 Request::Control(responder) => drop(responder.send(Err(refusal.clone()))),
                 // Told below.
-                Request::Call(_) => {}
+                Request::Call(..) => {}
             }
         }
         let of = |id: &InvocationId| PartitionId::of(id.partition_key, partitions) == partition;
@@ -158,6 +188,12 @@ impl Waiters {
         self.last_request += 1;
         self.requests.insert(self.last_request, (partition, request));
         self.last_request
+    }
+}
+
+fn answer_all(responders: Vec<SendResponder>, answer: &Result<Accepted, Refusal>) {
+    for responder in responders {
+        let _ = responder.send(answer.clone());
     }
 }
 
@@ -188,7 +224,7 @@ mod tests {
         let mut waiters = Waiters::default();
         let (first, mut one) = oneshot::channel();
         let (second, mut two) = oneshot::channel();
-        let request = waiters.call(PartitionId(0), id(), first);
+        let request = waiters.call(PartitionId(0), id(), None, first);
         waiters.attach(id(), second);
         waiters.accepted(request, id(), false, None);
         let completion = Completion { invocation: id(), outcome: Outcome::default(), expires_at: None };
@@ -202,7 +238,7 @@ mod tests {
     fn a_refused_call_is_answered() {
         let mut waiters = Waiters::default();
         let (sender, mut receiver) = oneshot::channel();
-        let request = waiters.call(PartitionId(0), id(), sender);
+        let request = waiters.call(PartitionId(0), id(), None, sender);
         waiters.answered(request, Answer::Refused(Failure::new(u32::from(MAILBOX_FULL.0), "full")));
         assert_eq!(receiver.try_recv().unwrap(), Err(Refusal::MailboxFull));
     }
@@ -213,8 +249,8 @@ mod tests {
         let mut waiters = Waiters::default();
         let (first, mut one) = oneshot::channel();
         let (second, mut two) = oneshot::channel();
-        let refused = waiters.call(PartitionId(0), id(), first);
-        let accepted = waiters.call(PartitionId(0), id(), second);
+        let refused = waiters.call(PartitionId(0), id(), None, first);
+        let accepted = waiters.call(PartitionId(0), id(), None, second);
         waiters.answered(refused, Answer::Refused(Failure::new(u32::from(MAILBOX_FULL.0), "full")));
         assert_eq!(one.try_recv().unwrap(), Err(Refusal::MailboxFull));
         assert!(two.try_recv().is_err());
@@ -232,12 +268,12 @@ mod tests {
         let (first, mut one) = oneshot::channel();
         let (copy, mut two) = oneshot::channel();
         let (late, _) = oneshot::channel();
-        let request = waiters.call(PartitionId(0), id(), first);
-        assert!(waiters.is_proposed(id()) && waiters.join(id(), copy).is_ok());
+        let request = waiters.call(PartitionId(0), id(), None, first);
+        assert!(waiters.join(id(), None, copy).is_ok());
         waiters.answered(request, Answer::Refused(Failure::new(u32::from(MAILBOX_FULL.0), "full")));
         assert_eq!(one.try_recv().unwrap(), Err(Refusal::MailboxFull));
         assert_eq!(two.try_recv().unwrap(), Err(Refusal::MailboxFull));
-        assert!(!waiters.is_proposed(id()) && waiters.join(id(), late).is_err());
+        assert!(waiters.join(id(), None, late).is_err());
     }
 
     #[test]
@@ -246,7 +282,7 @@ mod tests {
         let (call, mut one) = oneshot::channel();
         let (control, mut two) = oneshot::channel();
         let (other, mut three) = oneshot::channel();
-        waiters.call(PartitionId(0), id(), call);
+        waiters.call(PartitionId(0), id(), None, call);
         waiters.control(PartitionId(0), control);
         waiters.control(PartitionId(1), other);
         waiters.lose(PartitionId(0), 2, &Refusal::OutcomeUnknown);

@@ -4,6 +4,8 @@
 //! when it was executed already, from its tables or from what it remembers of its log ([`abide_partition::Recent`]). So
 //! nothing is executed twice, and a failover is no error. What cannot be known is unknown, and said to be.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use abide_host::{Completion, DirectCall, Refusal, Responder};
@@ -19,7 +21,7 @@ use super::Engine;
 use crate::cluster::wire::{Ask, Forwarded, Known, Proposal, Request, Told};
 use crate::cluster::{AskFailed, Route};
 use crate::config;
-use crate::driver::{Query, Rule};
+use crate::driver::{Query, Rule, SendCopy};
 use crate::random;
 use crate::request::{Accepted, Freshness};
 
@@ -35,6 +37,8 @@ const INDEX_PATIENCE: Duration = Duration::from_secs(2);
 const LARGE_BYTES_MIN: usize = 64 << 10;
 /// How long the results of such flows are kept at least.
 const LARGE_RETENTION: Duration = Duration::from_secs(10 * 60);
+/// Retention that must remain for a retry to rely on the tables. It covers a delayed copy and differences between clocks.
+const RETENTION_MARGIN: Duration = Duration::from_secs(5 * 60);
 /// How long a leader may still answer when another one was heard of.
 const GRACE: Duration = Duration::from_millis(100);
 /// Pause before a leader is asked again, unless one makes itself known before.
@@ -174,6 +178,7 @@ impl Engine {
     }
 
     async fn routed_result(&self, partition: PartitionId, form: Form, invoke: Invoke) -> Asked<Completion> {
+        let invoke = self.with_token(invoke);
         let repeats_freely = is_read(&invoke);
         let mut since = if repeats_freely { 0 } else { self.index_before(partition).await };
         // Nobody can have executed it before it was sent for the first time.
@@ -200,10 +205,7 @@ impl Engine {
                         Ok(Told::Completed(completion)) => completion.read().ok_or(Refusal::OutcomeUnknown),
                         // It was not taken, so no copy is under way but what a repetition may meet.
                         Ok(Told::Overtaken(now)) if repeated.is_none() => {
-                            if now <= since {
-                                tokio::time::sleep(PAUSE).await;
-                            }
-                            since = since.max(now);
+                            since = start_over(since, now).await;
                             continue;
                         }
                         Ok(_) => Err(Refusal::OutcomeUnknown),
@@ -218,6 +220,14 @@ impl Engine {
                 return result.map_err(|refusal| self.after(repeated.is_some(), refusal));
             }
         }
+    }
+
+    /// Marks a request whose id others may use, so that a leader recognizes its copies.
+    fn with_token(&self, invoke: Invoke) -> Invoke {
+        if self.0.others.is_none() || !shares_its_id(&invoke) {
+            return invoke;
+        }
+        Invoke { request_token: random::u64().max(1), ..invoke }
     }
 
     /// The highest index of a partition that this node knows of, before it passes a call on for the first time. One that
@@ -236,25 +246,34 @@ impl Engine {
 
     /// Hands in an invocation, again and again until it is known to be accepted or not.
     pub(super) async fn route_send(&self, partition: PartitionId, invoke: Invoke) -> Asked<Accepted> {
-        // Copies of one that leaves a record of its end are known by that, others by what a leader remembers of its log.
-        let recorded = invoke.retention_ms > 0 || self.0.others.is_none();
-        let since = if recorded { 0 } else { self.index_before(partition).await };
-        let shared = shares_its_id(&invoke);
+        let invoke = self.with_token(invoke);
+        // Leaders take index 0 for a send without an index. No request is in the first entry of a log.
+        let since = if self.0.others.is_none() { 0 } else { self.index_before(partition).await.max(1) };
+        let since = Arc::new(AtomicU64::new(since));
+        let (shared, begun) = (shares_its_id(&invoke), Instant::now());
         let accepted = self.route(partition, Copies::Known, move |engine, route, repeated| {
-            let invoke = invoke.clone();
-            let again = repeated && !recorded;
+            let (invoke, since) = (invoke.clone(), Arc::clone(&since));
+            let retained = invoke.retention_ms > Millis::of(begun.elapsed() + RETENTION_MARGIN);
             Box::pin(async move {
                 match route {
-                    Route::Here => engine.send_here(partition, invoke, again.then_some(since)).await,
-                    Route::There(node) => {
-                        let forwarded =
-                            Forwarded { partition: partition.0, invoke: Some(invoke), repeated: again, since };
-                        let ask = if again { Ask::SendAgain(forwarded) } else { Ask::Send(forwarded) };
-                        match engine.ask_leader(partition, node, ask, ASK_PATIENCE).await? {
-                            Told::Accepted(accepted) => accepted.read().ok_or(Refusal::OutcomeUnknown),
-                            _ => Err(Refusal::OutcomeUnknown),
-                        }
+                    Route::Here if repeated => {
+                        let copy = SendCopy::Retry { since: since.load(Ordering::Relaxed), retained };
+                        engine.send_here(partition, invoke, copy).await
                     }
+                    Route::Here => engine.send_here(partition, invoke, SendCopy::Unchecked).await,
+                    Route::There(node) => loop {
+                        let index = since.load(Ordering::Relaxed);
+                        let forwarded =
+                            Forwarded { partition: partition.0, invoke: Some(invoke.clone()), repeated, since: index };
+                        let ask = if repeated && !retained { Ask::SendAgain(forwarded) } else { Ask::Send(forwarded) };
+                        match engine.ask_leader(partition, node, ask, ASK_PATIENCE).await? {
+                            Told::Accepted(accepted) => break accepted.read().ok_or(Refusal::OutcomeUnknown),
+                            Told::Overtaken(now) if !repeated => {
+                                since.store(start_over(index, now).await, Ordering::Relaxed)
+                            }
+                            _ => break Err(Refusal::OutcomeUnknown),
+                        }
+                    },
                     Route::Nobody => Err(Refusal::NotLeader),
                 }
             })
@@ -326,15 +345,9 @@ impl Engine {
         .await
     }
 
-    /// `since` is as in [`Query::Send`].
-    pub(super) async fn send_here(
-        &self,
-        partition: PartitionId,
-        invoke: Invoke,
-        since: Option<u64>,
-    ) -> Asked<Accepted> {
+    pub(super) async fn send_here(&self, partition: PartitionId, invoke: Invoke, copy: SendCopy) -> Asked<Accepted> {
         let (responder, receiver) = oneshot::channel();
-        self.0.driver.query(Query::Send { partition, invoke, since, responder })?;
+        self.0.driver.query(Query::Send { partition, invoke, copy, responder })?;
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 
@@ -389,7 +402,7 @@ impl Engine {
     /// took the last one does not say that nothing was accepted.
     fn after(&self, interrupted: bool, refusal: Refusal) -> Refusal {
         match refusal {
-            Refusal::NotLeader | Refusal::Overloaded | Refusal::ShuttingDown
+            Refusal::NotLeader | Refusal::Overloaded | Refusal::MailboxFull | Refusal::ShuttingDown
                 if interrupted && self.keeps(Rule::RefusalsAreTrue) =>
             {
                 Refusal::OutcomeUnknown
@@ -450,6 +463,14 @@ pub(super) fn is_read(invoke: &Invoke) -> bool {
     let reads =
         |target: &Target| target.form() == Form::Turn && target.access() == Access::Shared && target.key.is_some();
     invoke.target.as_ref().is_some_and(reads) && invoke.idempotency_key.is_none() && invoke.execute_at == 0
+}
+
+/// Returns the index for a first copy that the leader returned. Pauses if the index is no newer, to avoid a busy loop.
+async fn start_over(since: u64, applied: u64) -> u64 {
+    if applied <= since {
+        tokio::time::sleep(PAUSE).await;
+    }
+    since.max(applied)
 }
 
 fn completes_awakeable(body: &Body) -> bool {

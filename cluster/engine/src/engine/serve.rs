@@ -13,10 +13,9 @@ use tokio::sync::oneshot;
 use super::Engine;
 use super::route::is_read;
 use crate::cluster::wire::{
-    Activities, Ask, Forwarded, Proposal, Row, Rows, RowsFound, Told, WireAccepted, WireAnswer, WireCompletion,
-    WireRefusal,
+    Activities, Ask, Forwarded, Proposal, Row, Rows, RowsFound, Told, WireAnswer, WireCompletion, WireRefusal,
 };
-use crate::driver::Query;
+use crate::driver::{Query, SendCopy};
 
 /// Rows that one answer carries at most.
 const ROWS_MAX: u32 = 2_000;
@@ -63,10 +62,10 @@ impl Served {
 #[derive(Default)]
 pub(super) struct Serving(Mutex<HashMap<RequestName, Waiting>>);
 
-/// What all copies of a request have in common: the id of the invocation, and the idempotency key. The id of a workflow's run is
-/// the same for all callers; the engine gives each call of it a key, so that only the first caller gets the result.
+/// The id, idempotency key and request token, which all copies of a request share. Older nodes send no token, but they give
+/// each call of a workflow's run its own key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct RequestName(InvocationId, Option<String>);
+struct RequestName(InvocationId, Option<String>, u64);
 
 impl Serving {
     fn all(&self) -> MutexGuard<'_, HashMap<RequestName, Waiting>> {
@@ -112,8 +111,8 @@ impl Engine {
     pub(crate) async fn serve(&self, ask: Ask) -> Told {
         let told = match ask {
             Ask::Call(forwarded) => self.serve_call(forwarded).await,
-            Ask::Send(forwarded) => self.serve_send(forwarded, false).await.map(Told::Accepted),
-            Ask::SendAgain(forwarded) => self.serve_send(forwarded, true).await.map(Told::Accepted),
+            Ask::Send(forwarded) => self.serve_send(forwarded, true).await,
+            Ask::SendAgain(forwarded) => self.serve_send(forwarded, false).await,
             Ask::Attach(known) => match InvocationId::from_bytes(&known.id) {
                 Some(id) => self.serve_attach(id).await.map(|done| Told::Completed((&done).into())),
                 None => Err(Refusal::NotFound),
@@ -145,7 +144,7 @@ impl Engine {
         let id = invoke.id().ok_or(Refusal::NotFound)?;
         let others = self.0.others.as_ref().ok_or(Refusal::NotLeader)?;
         let (sender, receiver) = oneshot::channel();
-        let name = RequestName(id, invoke.idempotency_key.clone());
+        let name = RequestName(id, invoke.idempotency_key.clone(), invoke.request_token);
         if self.0.serving.join(name.clone(), sender) {
             let engine = self.clone();
             // It goes on when the connection breaks: whoever asks again finds it.
@@ -175,11 +174,20 @@ impl Engine {
         if form == Form::Turn { taken.told().await.map(Served::Told) } else { Ok(taken) }
     }
 
-    async fn serve_send(&self, forwarded: Forwarded, again: bool) -> Asked<WireAccepted> {
-        let Forwarded { partition, invoke, since, .. } = forwarded;
+    /// `retained` is as in [`SendCopy::Retry`].
+    async fn serve_send(&self, forwarded: Forwarded, retained: bool) -> Asked<Told> {
+        let Forwarded { partition, invoke, repeated, since } = forwarded;
         let invoke = invoke.ok_or(Refusal::NotFound)?;
-        let accepted = self.send_here(PartitionId(partition), invoke, again.then_some(since)).await?;
-        Ok((&accepted).into())
+        let (start_over, mut newer_index) = oneshot::channel();
+        let copy = match (repeated, since) {
+            (true, _) => SendCopy::Retry { since, retained },
+            (false, 0) => SendCopy::Unchecked,
+            (false, _) => SendCopy::First { since, start_over },
+        };
+        match self.send_here(PartitionId(partition), invoke, copy).await {
+            Ok(accepted) => Ok(Told::Accepted((&accepted).into())),
+            Err(refusal) => newer_index.try_recv().map(Told::Overtaken).map_err(|_| refusal),
+        }
     }
 
     async fn serve_attach(&self, id: InvocationId) -> Asked<Completion> {

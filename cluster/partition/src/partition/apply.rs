@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use abide_model::codec;
 use abide_model::command::{Body, Entry as CommandEntry};
 use abide_model::effect::Effect;
-use abide_model::id::{Millis, PartitionId};
+use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::quota::Quotas;
 use abide_model::table::{Applied, Outbox, Table};
 use abide_model::view::{View, Write, WriteOp};
@@ -15,7 +15,7 @@ use raft::eraftpb::{Entry, EntryType};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Partition;
-use crate::recent::RecentResults;
+use crate::recent::{Recent, token_of};
 use crate::shipping::Window;
 use crate::{Output, PartitionError};
 
@@ -34,6 +34,12 @@ impl<S: StateStore> Partition<S> {
         let applied = self.applied.index;
         self.raft.mut_store().evict(applied, keep);
         Ok(())
+    }
+
+    /// Looks up a request that was first sent after index `since` was applied. `token` is its `request_token`.
+    #[must_use]
+    pub fn recent_request(&self, id: InvocationId, token: u64, since: u64) -> Recent {
+        self.recent.as_ref().map_or(Recent::Unknown, |recent| recent.find_request(id, token, since))
     }
 
     /// A tick has passed for what is under way to other partitions.
@@ -89,6 +95,7 @@ impl<S: StateStore> Partition<S> {
                 Some(Body::LeaderStart(start)) if leads => self.started(start.term),
                 _ => {}
             }
+            let token = token_of(&command);
             let transition = self
                 .machine
                 .apply(&self.overlay, command)
@@ -103,7 +110,7 @@ impl<S: StateStore> Partition<S> {
                 .map_err(|source| PartitionError::State { partition, source })?;
             self.overlay.apply(transition.writes);
             if let Some(recent) = &mut self.recent {
-                remember(recent, raft_entry.index, &transition.effects);
+                recent.observe(raft_entry.index, token, &transition.effects);
             }
             if leads {
                 for effect in transition.effects {
@@ -171,15 +178,6 @@ impl<S: StateStore> Partition<S> {
                 }
             }
             other => self.outputs.push_back(Output::Effect(other)),
-        }
-    }
-}
-
-/// Remembers the results that no table keeps.
-fn remember(recent: &mut RecentResults, index: u64, effects: &[Effect]) {
-    for effect in effects {
-        if let Effect::Completed { invocation, outcome, expires_at: None, .. } = effect {
-            recent.record(index, *invocation, outcome);
         }
     }
 }

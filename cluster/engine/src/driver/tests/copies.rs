@@ -83,8 +83,30 @@ impl Steps {
 
     fn send(&mut self, invoke: &Invoke, since: Option<u64>) -> oneshot::Receiver<Result<Accepted, Refusal>> {
         let (responder, answer) = oneshot::channel();
-        self.driver.query(Query::Send { partition: P0, invoke: invoke.clone(), since, responder }).unwrap();
+        let copy = since.map_or(SendCopy::Unchecked, |since| SendCopy::Retry { since, retained: false });
+        self.driver.query(Query::Send { partition: P0, invoke: invoke.clone(), copy, responder }).unwrap();
         answer
+    }
+
+    /// Remembers results as in a cluster. Returns the applied index.
+    fn remember(&mut self) -> u64 {
+        let replica = &mut self.driver.slots.get_mut(&P0).unwrap().partition;
+        replica.remember();
+        replica.applied_index()
+    }
+
+    fn finish_turn(&mut self) {
+        let end = self.until(|body| matches!(body, Body::Turn(_)));
+        self.driver.order(end).unwrap();
+        self.step();
+    }
+
+    fn forward(&mut self, invoke: &Invoke, since: u64) -> (Answer, oneshot::Receiver<u64>) {
+        let ((responder, answer), (forgotten, index)) = (oneshot::channel(), oneshot::channel());
+        self.driver
+            .query(Query::PassedOn { partition: P0, invoke: invoke.clone(), since, forgotten, responder })
+            .unwrap();
+        (answer, index)
     }
 
     /// Hands a call to the handler threads.
@@ -229,5 +251,55 @@ fn what_began_under_another_leadership_is_refused() {
         assert_eq!(told(answer), Err(Refusal::NotLeader));
     }
     assert_eq!(steps.value(), None);
+    steps.host.stop();
+}
+
+#[test]
+fn forwarded_call_with_a_reused_id_runs_again() {
+    let mut steps = Steps::new();
+    let since = steps.remember();
+    let [first, second] =
+        [1, 2].map(|request_token| Invoke { request_token, idempotency_key: Some("k".into()), ..add(1) });
+    let _waiting = steps.forward(&first, since);
+    steps.finish_turn();
+    assert_eq!(told(&mut steps.again(&second)), Err(Refusal::OutcomeUnknown));
+
+    let newer = steps.forward(&second, since).1.try_recv().unwrap();
+    let (mut answer, _) = steps.forward(&second, newer);
+    steps.finish_turn();
+    assert_eq!(told(&mut answer), Ok("2".into()));
+    assert_eq!(told(&mut steps.again(&first)), Ok("1".into()));
+    steps.host.stop();
+}
+
+#[test]
+fn workflow_retry_before_the_apply_joins_its_own_run() {
+    let mut steps = Steps::new();
+    drop(steps.call(&run("one")));
+    drop(steps.call(&run("two")));
+    let (mut own, mut other) = (steps.again(&run("one")), steps.again(&run("two")));
+    let end = steps.until(|body| matches!(body, Body::Append(_)));
+    steps.driver.order(end).unwrap();
+    steps.step();
+    assert_eq!(told(&mut own), Ok("3".into()));
+    assert!(matches!(told(&mut other), Err(Refusal::Invalid(why)) if why.code == 409));
+    steps.host.stop();
+}
+
+#[test]
+fn send_overtaken_by_its_retry_is_dropped() {
+    let mut steps = Steps::new();
+    let since = steps.remember();
+    let retries = [steps.send(&add(1), Some(since)), steps.send(&add(1), Some(since))];
+    steps.finish_turn();
+    assert!(retries.into_iter().all(|mut retry| retry.try_recv().unwrap().is_ok()));
+
+    let ((responder, _answer), (start_over, mut index)) = (oneshot::channel(), oneshot::channel());
+    let copy = SendCopy::First { since, start_over };
+    steps.driver.query(Query::Send { partition: P0, invoke: add(1), copy, responder }).unwrap();
+    steps.step();
+    assert!(index.try_recv().unwrap() > since);
+    assert!(!steps.is_under_way(&add(1)));
+    assert_eq!(steps.value(), Some("1".into()));
     steps.host.stop();
 }

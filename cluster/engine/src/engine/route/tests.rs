@@ -277,11 +277,7 @@ async fn who_goes_away_leaves_no_request_at_the_other_node() {
 async fn an_interrupted_send_is_repeated_until_it_is_known() {
     let desk = Desk::new();
     desk.hear(40);
-    for (retention_ms, idempotency_key, expected) in [
-        (1, None, vec![(false, 0), (false, 0), (false, 0)]),
-        (0, None, vec![(false, 40), (true, 40), (true, 40)]),
-        (1, Some("i".to_owned()), vec![(false, 0), (false, 0), (false, 0)]),
-    ] {
+    for (retention_ms, idempotency_key) in [(1, None), (0, None), (1, Some("i".to_owned())), (86_400_000, None)] {
         let known = idempotency_key.is_some();
         let invoke = Invoke { retention_ms, idempotency_key, ..call(Access::Exclusive) };
         let accepted = WireAccepted { id: invoke.id.clone(), known: true, execute_at: None };
@@ -289,7 +285,18 @@ async fn an_interrupted_send_is_repeated_until_it_is_known() {
         *desk.leader.answers.lock().unwrap() = [lost(), Ok(busy), Ok(Told::Accepted(accepted))].into();
         let accepted = desk.engine.route_send(P0, invoke).await.unwrap();
         assert_eq!(accepted.known, known, "only others' requests count");
-        assert_eq!(desk.copies(), expected);
+        assert_eq!(desk.copies(), [(false, 40), (true, 40), (true, 40)]);
         desk.leader.copies.lock().unwrap().clear();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn send_returned_by_the_leader_starts_over_at_its_index() {
+    let desk = Desk::new();
+    desk.hear(40);
+    let full = Told::Refused(Refusal::MailboxFull.into());
+    *desk.leader.answers.lock().unwrap() = [Ok(Told::Overtaken(70)), lost(), Ok(full)].into();
+    let answer = desk.engine.route_send(P0, call(Access::Exclusive)).await;
+    assert_eq!(desk.copies(), [(false, 40), (false, 70), (true, 70)]);
+    assert_eq!(answer, Err(Refusal::OutcomeUnknown), "the lost copy may still find room");
 }

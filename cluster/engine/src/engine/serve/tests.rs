@@ -120,19 +120,23 @@ async fn a_send_that_comes_again_is_looked_for_and_told_as_it_is() {
     let invoke = Invoke { idempotency_key: None, ..run("") };
     let forwarded = Forwarded { partition: 2, invoke: Some(invoke.clone()), repeated: true, since: 5 };
     let accepted = Accepted { invocation: invoke.id().unwrap(), known: true, execute_at: None };
-    for (ask, looked_for, told) in [
-        (Ask::Send(forwarded.clone()), None, Ok(accepted)),
-        (Ask::SendAgain(forwarded.clone()), Some(5), Ok(accepted)),
-        (Ask::SendAgain(forwarded), Some(5), Err(Refusal::OutcomeUnknown)),
+    for (ask, trusts_tables, told) in [
+        (Ask::Send(forwarded.clone()), true, Ok(accepted)),
+        (Ask::SendAgain(forwarded.clone()), false, Ok(accepted)),
+        (Ask::SendAgain(forwarded), false, Err(Refusal::OutcomeUnknown)),
     ] {
         let engine = desk.engine.clone();
         let served = tokio::spawn(async move { engine.serve(ask).await });
-        let Some(Query::Send { partition: PartitionId(2), invoke: sent, since, responder }) =
-            desk.queries().await.pop()
+        let Some(Query::Send {
+            partition: PartitionId(2),
+            invoke: sent,
+            copy: SendCopy::Retry { since: 5, retained },
+            responder,
+        }) = desk.queries().await.pop()
         else {
             panic!("no send")
         };
-        assert_eq!((sent, since), (invoke.clone(), looked_for));
+        assert_eq!((sent, retained), (invoke.clone(), trusts_tables));
         responder.send(told.clone()).unwrap();
         let heard = match served.await.unwrap() {
             Told::Accepted(accepted) => Ok(accepted.read().unwrap()),

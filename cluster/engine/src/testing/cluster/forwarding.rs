@@ -49,6 +49,9 @@ impl ForwardingFaults {
         match (self.canary, &mut request.ask) {
             (Some(WireCanary::StaleResults), Some(Ask::Call(call))) => {
                 (call.repeated, call.since) = (true, 0);
+                if let Some(invoke) = &mut call.invoke {
+                    invoke.request_token = 0;
+                }
             }
             (Some(WireCanary::ForeignRuns), Some(Ask::Call(Forwarded { repeated: true, invoke: Some(run), .. })))
                 if run.target.as_ref().is_some_and(|target| target.run_object().is_some()) =>
