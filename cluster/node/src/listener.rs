@@ -5,6 +5,9 @@
 //! buffer sizes.
 //! The time bound is one timer per connection, not per request: a tick that finds no request in flight, none begun since the
 //! last tick, and no answer whose client gets on with it, closes the connection.
+//!
+//! HTTP/1.1 can announce the end of a connection only in a response. After a stop, every response therefore carries
+//! `connection: close`, and idle connections stay open for `LINGER_TIME`, because a request may be on its way.
 
 mod progress;
 
@@ -14,11 +17,11 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response, Version, header};
 use hyper::body::{Body, Incoming};
 use hyper::service::Service;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -47,6 +50,8 @@ const H2_HEADER_BYTES_MAX: u32 = 64 << 10;
 const PROGRESS_BYTES_MIN: u64 = 4 << 10;
 /// How long a peer whose idle connection is being closed may take to agree.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
+/// Time after a stop in which an open connection can still deliver one request.
+const LINGER_TIME: Duration = Duration::from_millis(250);
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 1_024;
 /// Clients that have closed their side and are waited for at the same time; the requests of more end at once.
@@ -176,21 +181,7 @@ impl Listener {
         let places = Shares::new(settings.connections_max);
         let mut connections = JoinSet::new();
         let mut stopped = pin!(stop.requested());
-        loop {
-            let accepted = tokio::select! {
-                () = &mut stopped => break,
-                Some(_) = connections.join_next() => continue,
-                accepted = self.socket.accept() => accepted,
-            };
-            let (stream, client) = match accepted {
-                Ok((stream, client)) => (stream, client.ip()),
-                Err(error) => {
-                    // Out of file descriptors, or the peer is gone already. Connections that end free descriptors.
-                    tracing::debug!(%error, "a connection was not accepted");
-                    sleep(Duration::from_millis(20)).await;
-                    continue;
-                }
-            };
+        let open = |connections: &mut JoinSet<()>, stream: TcpStream, client: IpAddr, service: S| {
             let mut place = places.part(client);
             if !place.grow(1) {
                 settings.rejections.count(Rejection::Connections);
@@ -200,7 +191,7 @@ impl Listener {
                         drop(permit);
                     });
                 }
-                continue;
+                return;
             }
             // Answers are small and written whole: waiting for more bytes would only delay them.
             let _ = stream.set_nodelay(true);
@@ -210,13 +201,30 @@ impl Listener {
                 stop: stop.clone(),
                 half_closed: Arc::clone(&half_closed),
             };
-            let served = connection.run(stream, service(client));
+            let served = connection.run(stream, service);
             connections.spawn(async move {
                 served.await;
                 drop(place);
             });
+        };
+        loop {
+            let accepted = tokio::select! {
+                () = &mut stopped => break,
+                Some(_) = connections.join_next() => continue,
+                accepted = self.socket.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, client)) => open(&mut connections, stream, client.ip(), service(client.ip())),
+                Err(error) => {
+                    // Out of file descriptors, or the peer is gone already. Connections that end free descriptors.
+                    tracing::debug!(%error, "a connection was not accepted");
+                    sleep(Duration::from_millis(20)).await;
+                }
+            }
         }
-        drop(self.socket);
+        for (stream, client) in close(self.socket) {
+            open(&mut connections, stream, client, service(client));
+        }
         let all = async { while connections.join_next().await.is_some() {} };
         if timeout(drain, all).await.is_ok() {
             return Drained::default();
@@ -225,6 +233,18 @@ impl Listener {
         connections.shutdown().await;
         Drained { cut }
     }
+}
+
+/// Closes the socket and returns the connections in its backlog, whose clients may have sent a request already.
+fn close(socket: TcpListener) -> Vec<(TcpStream, IpAddr)> {
+    // Tokio accepts only after a readiness event, which may not have arrived yet.
+    let Ok(socket) = socket.into_std() else { return Vec::new() };
+    let accept = || {
+        let (stream, client) = socket.accept().ok()?;
+        stream.set_nonblocking(true).ok()?;
+        Some((TcpStream::from_std(stream).ok()?, client.ip()))
+    };
+    std::iter::from_fn(accept).take(BACKLOG as usize).collect()
 }
 
 fn builder() -> Builder<TokioExecutor> {
@@ -289,11 +309,14 @@ impl Connection {
         let mut closing = Closing::No;
         let ended = loop {
             tokio::select! {
-                ended = &mut connection => break ended,
+                // The connection reads a waiting request before a timer can close it as idle.
+                biased;
                 () = &mut stopped, if closing == Closing::No => {
-                    closing = Closing::Stop;
-                    connection.as_mut().graceful_shutdown();
+                    closing = Closing::Linger;
+                    activity.stopping.store(true, Ordering::Relaxed);
+                    tick.as_mut().reset(Instant::now() + LINGER_TIME);
                 }
+                ended = &mut connection => break ended,
                 () = &mut tick => {
                     let now_begun = activity.begun.load(Ordering::Relaxed);
                     let gets_on = activity.written.swap(0, Ordering::Relaxed) >= PROGRESS_BYTES_MIN;
@@ -303,6 +326,10 @@ impl Connection {
                         // It did not end by itself although nothing is in flight: a head that does not come to its end.
                         self.settings.rejections.count(Rejection::HeadTime);
                         return;
+                    } else if closing == Closing::Linger {
+                        closing = Closing::Stop;
+                        connection.as_mut().graceful_shutdown();
+                        self.settings.idle_time
                     } else if idle && closing == Closing::No {
                         closing = Closing::Idle;
                         connection.as_mut().graceful_shutdown();
@@ -329,6 +356,8 @@ impl Connection {
 enum Closing {
     No,
     Idle,
+    /// The node stops, and the connection still takes a request.
+    Linger,
     Stop,
 }
 
@@ -349,6 +378,8 @@ struct Activity {
     in_flight: AtomicU32,
     /// Bytes that the peer has taken since the last tick.
     written: AtomicU64,
+    /// The next response is the last one.
+    stopping: AtomicBool,
 }
 
 /// A service that notes the activity of its connection.
@@ -357,7 +388,7 @@ struct Observed<S> {
     activity: Arc<Activity>,
 }
 
-impl<S: Service<Request<Incoming>>> Service<Request<Incoming>> for Observed<S> {
+impl<B, S: Service<Request<Incoming>, Response = Response<B>>> Service<Request<Incoming>> for Observed<S> {
     type Response = S::Response;
     type Error = S::Error;
     type Future = InFlight<S::Future>;
@@ -365,7 +396,8 @@ impl<S: Service<Request<Incoming>>> Service<Request<Incoming>> for Observed<S> {
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         self.activity.begun.fetch_add(1, Ordering::Relaxed);
         self.activity.in_flight.fetch_add(1, Ordering::Relaxed);
-        InFlight { inner: self.inner.call(request), _end: End(Arc::clone(&self.activity)) }
+        let is_http1 = request.version() < Version::HTTP_2;
+        InFlight { inner: self.inner.call(request), is_http1, end: End(Arc::clone(&self.activity)) }
     }
 }
 
@@ -373,15 +405,22 @@ pin_project_lite::pin_project! {
     struct InFlight<F> {
         #[pin]
         inner: F,
-        _end: End,
+        is_http1: bool,
+        end: End,
     }
 }
 
-impl<F: Future> Future for InFlight<F> {
+impl<B, E, F: Future<Output = Result<Response<B>, E>>> Future for InFlight<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.project().inner.poll(cx)
+        let this = self.project();
+        this.inner.poll(cx).map_ok(|mut response| {
+            if *this.is_http1 && this.end.0.stopping.load(Ordering::Relaxed) {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        })
     }
 }
 
@@ -396,6 +435,55 @@ impl Drop for End {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Sends one request and returns the head of the response, which has no body.
+    async fn exchange(stream: &mut TcpStream) -> io::Result<String> {
+        stream.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await?;
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(stream.read_u8().await?.into());
+        }
+        Ok(head)
+    }
+
+    fn serve(listener: Listener, stop: &Stop) -> tokio::task::JoinHandle<Drained> {
+        let rejections = Arc::new(Rejections::new("ingress"));
+        let settings = Settings { connections_max: 100, idle_time: IDLE_TIME, open: Gauge::noop(), rejections };
+        let service = |_| hyper::service::service_fn(|_| std::future::ready(Ok(Response::new(String::new()))));
+        tokio::spawn(listener.serve(service, settings, stop.clone(), IDLE_TIME))
+    }
+
+    #[tokio::test]
+    async fn stop_answers_busy_connections_and_announces_the_close() {
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into(), "ingress").unwrap();
+        let (addr, stop) = (listener.addr(), Stop::default());
+        let server = serve(listener, &stop);
+        let mut idle = TcpStream::connect(addr).await.unwrap();
+        exchange(&mut idle).await.unwrap();
+        let mut clients = JoinSet::new();
+        for _ in 0..20 {
+            let mut stream = TcpStream::connect(addr).await.unwrap();
+            exchange(&mut stream).await.unwrap();
+            clients.spawn(async move { while !exchange(&mut stream).await.unwrap().contains("connection: close") {} });
+        }
+        stop.request();
+        clients.join_all().await;
+        assert_eq!(server.await.unwrap(), Drained { cut: 0 });
+    }
+
+    #[tokio::test]
+    async fn stop_answers_connections_in_the_backlog() {
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into(), "ingress").unwrap();
+        let mut clients = JoinSet::new();
+        for _ in 0..20 {
+            let mut stream = TcpStream::connect(listener.addr()).await.unwrap();
+            clients.spawn(async move { exchange(&mut stream).await.unwrap() });
+        }
+        let stop = Stop::default();
+        stop.request();
+        serve(listener, &stop).await.unwrap();
+        assert!(clients.join_all().await.iter().all(|head| head.contains("connection: close")));
+    }
 
     #[tokio::test]
     async fn a_reserved_address_refuses_until_it_is_listened_at() {
