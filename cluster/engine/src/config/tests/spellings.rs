@@ -64,7 +64,7 @@ fn secret_with_a_syntax_error_is_not_printed() {
 
 #[test]
 fn environment_with_quotes_and_line_ends_gives_the_same_settings() {
-    let mut expected = Config { data: "/home/ada/abide".into(), ..Config::default() };
+    let mut expected = Config { data: "/srv/ada/abide".into(), ..Config::default() };
     expected.ingress.addr.set_port(81);
     expected.admin.allow_remote = true;
     expected.deployments.private = true;
@@ -87,7 +87,7 @@ fn environment_with_quotes_and_line_ends_gives_the_same_settings() {
     for form in ["{}", "{}\r", "\"{}\"", "'{}'\r", " {} "] {
         let values = variables.map(|(name, value)| (name, form.replace("{}", value)));
         let env: Vec<_> =
-            values.iter().map(|(name, value)| (*name, value.as_str())).chain([("HOME", "/home/ada")]).collect();
+            values.iter().map(|(name, value)| (*name, value.as_str())).chain([("HOME", "/srv/ada")]).collect();
         assert_eq!(config(&[], &env), expected, "{form:?}");
     }
     assert_eq!(config(&["--join", r#"["[::1]:1", "localhost:2"]"#], &[]).cluster.join, expected.cluster.join);
