@@ -18,8 +18,9 @@ fi
 [ -x python/.venv/bin/hypercorn ] || python3 -m venv python/.venv
 python/.venv/bin/pip install --quiet --disable-pip-version-check -r python/requirements.txt 'restate-sdk[client]==1.3.0'
 npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock
-# Clients, which the samples do without.
-npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock --no-save @restatedev/restate-sdk-clients@1.17.2
+# The tests also use the clients and the `restate` command. Its install script only reports telemetry, so scripts are off.
+SCARF_ANALYTICS=false npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock --no-save --ignore-scripts \
+    @restatedev/restate-sdk-clients@1.17.2 @restatedev/restate@1.7.12
 typescript/node_modules/.bin/node --version
 for package in rust ../../tests/e2e/services/rust; do
     CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --manifest-path "$package/Cargo.toml" --target-dir rust/target

@@ -2,7 +2,7 @@
 
 use abide_model::command::{Access, Form, Invoke, Priority, Target};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
-use abide_model::limits;
+use abide_model::limits::SizeLimits;
 use abide_model::protocol::{Failure, Header};
 use abide_sdk::service::{Executable, Kind, Options};
 use bytes::Bytes;
@@ -147,10 +147,19 @@ fn key(service: &str, kind: Kind, given: Option<String>) -> Result<Option<String
 /// # Errors
 /// [`Inadmissible::TooLong`].
 pub fn check_lengths(key: Option<&str>, idempotency_key: Option<&str>, input: usize) -> Result<(), Inadmissible> {
+    check_against(&SizeLimits::NEWEST, key, idempotency_key, input)
+}
+
+pub(crate) fn check_against(
+    sizes: &SizeLimits,
+    key: Option<&str>,
+    idempotency_key: Option<&str>,
+    input: usize,
+) -> Result<(), Inadmissible> {
     let lengths = [
-        ("the key", key.map_or(0, str::len), limits::KEY_BYTES_MAX),
-        ("the idempotency key", idempotency_key.map_or(0, str::len), limits::IDEMPOTENCY_KEY_BYTES_MAX),
-        ("the argument", input, limits::BODY_BYTES_MAX),
+        ("the key", key.map_or(0, str::len), sizes.key),
+        ("the idempotency key", idempotency_key.map_or(0, str::len), sizes.idempotency_key),
+        ("the argument", input, sizes.body),
     ];
     match lengths.into_iter().find(|(_, length, max)| length > max) {
         Some((what, _, max)) => Err(Inadmissible::TooLong { what, max }),

@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 
 use crate::env::Env;
 use crate::event::HostEvent;
+use crate::format::LogFormat;
 use crate::metrics::overloaded_mailbox;
 use crate::port::{DirectCall, Port, Refusal};
 use crate::settings::HostSettings;
@@ -163,6 +164,7 @@ struct Inner {
     mailbox: usize,
     partitions: u32,
     overloaded: Counter,
+    format: LogFormat,
 }
 
 struct Way {
@@ -196,7 +198,19 @@ pub(crate) fn calls_in(events: &[HostEvent]) -> usize {
 impl HostHandle {
     fn new(shards: Vec<Way>, settings: &HostSettings) -> Self {
         let (mailbox, partitions) = (settings.mailbox, settings.partitions);
-        Self(Arc::new(Inner { shards, mailbox, partitions, overloaded: overloaded_mailbox() }))
+        Self(Arc::new(Inner {
+            shards,
+            mailbox,
+            partitions,
+            overloaded: overloaded_mailbox(),
+            format: settings.format.clone(),
+        }))
+    }
+
+    /// Returns the log format that the handler threads observe.
+    #[must_use]
+    pub fn format(&self) -> &LogFormat {
+        &self.0.format
     }
 
     /// Hands a direct call to the thread of its target, without waiting.

@@ -26,6 +26,7 @@ mod clock;
 mod env;
 pub mod event;
 mod flow;
+pub mod format;
 mod guard;
 mod host;
 pub mod metrics;

@@ -1,7 +1,11 @@
 //! What handlers send and call, resolved by the registry of this node into complete invocations.
 
+mod size;
+
 use abide_model::command::{FlowMessage, Invoke};
 use abide_model::id::{InvocationId, Millis};
+use abide_model::limits::REPEATED_ARGUMENT_BYTES_MAX;
+use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Call, Code, Failure, OneWayCall, RawMessage};
 use abide_sdk::service::Kind;
 use abide_sdk::turn::OutgoingSend;
@@ -16,6 +20,21 @@ use crate::port::Port;
 struct Callee<'a> {
     service: &'a str,
     handler: &'a str,
+    scope: Option<&'a str>,
+}
+
+/// The scope field of a Call, since version 7 of the service protocol.
+#[derive(prost::Message)]
+struct CallScope {
+    #[prost(string, optional, tag = "7")]
+    scope: Option<String>,
+}
+
+/// The scope field of a OneWayCall.
+#[derive(prost::Message)]
+struct SendScope {
+    #[prost(string, optional, tag = "8")]
+    scope: Option<String>,
 }
 
 /// The invocation that a turn sends.
@@ -23,7 +42,7 @@ struct Callee<'a> {
 /// # Errors
 /// The failure of the turn, when the callee is not registered or the wish is malformed.
 pub(crate) fn send<P: Port>(env: &Env<P>, caller: InvocationId, send: OutgoingSend) -> Result<Invoke, Failure> {
-    let callee = Callee { service: &send.service, handler: &send.handler };
+    let callee = Callee { service: &send.service, handler: &send.handler, scope: None };
     let wish = Wish {
         key: send.key,
         input: send.input,
@@ -39,16 +58,19 @@ pub(crate) fn send<P: Port>(env: &Env<P>, caller: InvocationId, send: OutgoingSe
 /// A message of a flow with its callee, if it is a call.
 ///
 /// # Errors
-/// The failure of the attempt, when the callee is not registered or the call is malformed.
+/// The failure of the attempt, when the callee is not registered or the message is malformed or too large.
 pub(crate) fn message<P: Port>(
     env: &Env<P>,
     caller: InvocationId,
     message: RawMessage,
 ) -> Result<FlowMessage, Failure> {
-    let callee = match message.code {
+    size::check(&message, env.settings.format.sizes())?;
+    let malformed = |error: abide_model::codec::CodecError| Failure::new(500, error.to_string());
+    let mut callee = match message.code {
         Code::CALL => {
-            let call: Call = message.decode().map_err(|error| Failure::new(500, error.to_string()))?;
-            let callee = Callee { service: &call.service_name, handler: &call.handler_name };
+            let call: Call = message.decode().map_err(malformed)?;
+            let CallScope { scope } = message.decode().map_err(malformed)?;
+            let callee = Callee { service: &call.service_name, handler: &call.handler_name, scope: scope.as_deref() };
             let wish = Wish {
                 key: Some(call.key),
                 input: call.parameter,
@@ -61,8 +83,9 @@ pub(crate) fn message<P: Port>(
             Some(resolve(env, caller, callee, wish)?)
         }
         Code::ONE_WAY_CALL => {
-            let call: OneWayCall = message.decode().map_err(|error| Failure::new(500, error.to_string()))?;
-            let callee = Callee { service: &call.service_name, handler: &call.handler_name };
+            let call: OneWayCall = message.decode().map_err(malformed)?;
+            let SendScope { scope } = message.decode().map_err(malformed)?;
+            let callee = Callee { service: &call.service_name, handler: &call.handler_name, scope: scope.as_deref() };
             let wish = Wish {
                 key: Some(call.key),
                 input: call.parameter,
@@ -76,6 +99,9 @@ pub(crate) fn message<P: Port>(
         }
         _ => None,
     };
+    if let Some(callee) = callee.as_mut().filter(|callee| callee.input.len() > REPEATED_ARGUMENT_BYTES_MAX) {
+        callee.input = Bytes::new();
+    }
     Ok(FlowMessage { callee: callee.map(Box::new), ..FlowMessage::from(message) })
 }
 
@@ -89,10 +115,18 @@ fn resolve<P: Port>(env: &Env<P>, caller: InvocationId, callee: Callee<'_>, wish
     }
     // The protocol has an empty one where there is none.
     let key = wish.key.filter(|key| !key.is_empty() || descriptor.kind != Kind::Service);
-    let wish = Wish { key, ..wish };
+    let mut wish = Wish { key, ..wish };
+    // A handler that forwards its own headers does not pass on its scope.
+    wish.headers.retain(|header| header.key != scope::HEADER);
+    if let Some(name) = callee.scope.filter(|name| !name.is_empty()) {
+        let scope = Scope::new(name).map_err(|error| Failure::new(400, error.to_string()))?;
+        scope.qualify_request(wish.key.as_mut(), wish.idempotency_key.as_mut());
+        wish.headers.push(scope.header());
+    }
     let (options, kept) = (service.options(number), env.settings.retention);
     let admitted = admit(&*service.executable, number, options, wish, kept, env.now(), || env.random.u128());
-    let (_, invoke) = admitted.map_err(|error| {
+    let admitted = admitted.and_then(|(_, invoke)| env.settings.format.check(&invoke).map(|()| invoke));
+    let invoke = admitted.map_err(|error| {
         let mut failure = Failure::from(error);
         failure.message = format!("{}/{} cannot be called: {}", callee.service, callee.handler, failure.message);
         failure

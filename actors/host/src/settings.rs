@@ -7,6 +7,7 @@ use abide_model::limits::{RETENTION_DEFAULT_MS, TURN_BYTES_MAX};
 use abide_sdk::service::RetryPolicy;
 
 use crate::admission::Retention;
+use crate::format::LogFormat;
 
 /// How handlers are run. Each bound is per thread or per object as said, so memory grows with `threads`.
 #[derive(Clone, Debug)]
@@ -47,6 +48,8 @@ pub struct HostSettings {
     pub object_bytes: usize,
     /// Most bytes of what a turn takes, changes, sends and answers together, at most [`TURN_BYTES_MAX`], which is the default.
     pub turn_bytes: usize,
+    /// The cluster's log format, which decides the size limits.
+    pub format: LogFormat,
     /// The clock by which sleeps and delays are reckoned; has to be the node's. Default: the operating system's.
     pub clock: fn() -> Millis,
     /// Makes fresh ids and jitter repeatable, for tests. Default: from the operating system.
@@ -75,6 +78,7 @@ impl Default for HostSettings {
             objects: 20_000,
             object_bytes: 64 << 20,
             turn_bytes: TURN_BYTES_MAX,
+            format: LogFormat::default(),
             clock: crate::clock::system,
             seed: None,
         }

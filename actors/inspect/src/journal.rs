@@ -7,10 +7,11 @@ use abide_api::{Binary, Content, Journal, JournalEntry, RecordedEntry, Recording
 use abide_model::codec::CodecError;
 use abide_model::command::Form;
 use abide_model::id::{InvocationId, Millis};
+use abide_model::protocol::credentials::{MASK, is_credential};
 use abide_model::protocol::{
     AwakeableResult, Call, Code, CompleteAwakeable, CompletePromise, EagerStateResult, GetEagerState,
-    GetEagerStateKeys, Input, InvocationTarget, Notification, NotificationId, NotificationResult, OneWayCall, Output,
-    OutputResult, PlainCommand, PromiseCommand, PromiseResult, RawMessage, SendSignal, SetState, SignalId,
+    GetEagerStateKeys, Header, Input, InvocationTarget, Notification, NotificationId, NotificationResult, OneWayCall,
+    Output, OutputResult, PlainCommand, PromiseCommand, PromiseResult, RawMessage, SendSignal, SetState, SignalId,
     SignalResult, Sleep, StateKeyCommand, StateKeys, Value,
 };
 use abide_model::table::{Completions, Invocations, JournalRow, Journals};
@@ -68,7 +69,10 @@ pub fn recording(
         return Ok(None);
     };
     let (rows, next) = rows(view, id, from..row.journal_len, LOOK_ROWS_MAX)?;
-    let entry = |row: JournalRow| RecordedEntry { code: row.code, payload: Binary(row.payload.to_vec()) };
+    let entry = |row: JournalRow| RecordedEntry {
+        code: row.code,
+        payload: Binary(mask_credentials(row.message()).payload.to_vec()),
+    };
     let recording = Recording {
         id: id.to_string(),
         service: target.service,
@@ -79,6 +83,28 @@ pub fn recording(
         journal: rows.into_iter().map(entry).collect(),
     };
     Ok(Some((recording, next)))
+}
+
+/// Masks the credential headers of a request or a call. Entries without any keep their exact bytes.
+fn mask_credentials(entry: RawMessage) -> RawMessage {
+    let mask = |headers: &mut [Header]| {
+        let mut found = false;
+        for header in headers.iter_mut().filter(|header| is_credential(&header.key)) {
+            MASK.clone_into(&mut header.value);
+            found = true;
+        }
+        found
+    };
+    let code = entry.code;
+    let masked = match code {
+        Code::INPUT => entry.decode().map(|mut it: Input| mask(&mut it.headers).then(|| RawMessage::new(code, &it))),
+        Code::CALL => entry.decode().map(|mut it: Call| mask(&mut it.headers).then(|| RawMessage::new(code, &it))),
+        Code::ONE_WAY_CALL => {
+            entry.decode().map(|mut it: OneWayCall| mask(&mut it.headers).then(|| RawMessage::new(code, &it)))
+        }
+        _ => Ok(None),
+    };
+    masked.ok().flatten().unwrap_or(entry)
 }
 
 /// How many entries are kept of the journal of `id`; `None` when there is no such invocation.

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use abide_api::{Content, Header, LetterDetails, LetterPlace};
 use abide_model::id::PartitionId;
 use abide_model::protocol;
+use abide_model::protocol::credentials::masked;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{LetterRow, Letters, Table};
 use abide_model::view::{RawView, ReadError, View};
@@ -59,11 +60,11 @@ impl Letter {
         }
     }
 
-    /// It with its input and headers.
+    /// Returns the letter with its input and headers. Credentials are masked.
     #[must_use]
     pub fn details(&self) -> LetterDetails {
         let Content { value, value_base64, value_cut } = content(&self.row.input);
-        let header = |header: &protocol::Header| Header { key: header.key.clone(), value: header.value.clone() };
+        let header = |header: &protocol::Header| Header { key: header.key.clone(), value: masked(header).to_owned() };
         LetterDetails {
             letter: self.summary(),
             input: value,

@@ -19,20 +19,23 @@ use abide_model::command::{
     Append, AttemptFailed, Body, Command, Deliver, Next, Outcome, Parcel, ParcelBody, Response, Signal, Turn,
 };
 use abide_model::error::TOO_LARGE;
-use abide_model::limits::{COMMAND_BYTES_MAX, RESULT_BYTES_MAX};
+use abide_model::limits::{COMMAND_BYTES_MAX, FAILURE_MESSAGE_BYTES_MAX, RESULT_BYTES_MAX, SizeLimits, TURN_BYTES_MAX};
 use abide_model::protocol::{Failure, SignalResult};
 use prost::Message as _;
 
-/// The command as it may enter the log, and its encoded length in bytes, at most [`COMMAND_BYTES_MAX`].
+/// Returns the command as it may enter a log entry of `version`, and its encoded length in bytes.
 ///
 /// # Errors
-/// The failure for whoever waits, code 413: nothing of the command may enter the log.
-pub fn fit(command: Command) -> Result<(Command, usize), Failure> {
+/// A failure with code 413 when no part of the command may enter the log.
+pub fn fit(command: Command, version: u8) -> Result<(Command, usize), Failure> {
+    // Delivered messages were in the sender's log, so every node accepts their size even if this one has not seen the upgrade yet.
+    let is_delivery = matches!(command.body, Some(Body::Deliver(_)));
+    let max = if is_delivery { COMMAND_BYTES_MAX } else { SizeLimits::of(version).command };
     let bytes = command.encoded_len();
-    if bytes <= COMMAND_BYTES_MAX {
+    if bytes <= max {
         return Ok((command, bytes));
     }
-    let failure = too_large(bytes);
+    let failure = too_large(bytes, max);
     let Command { request, body } = command;
     let body = match body {
         Some(Body::Turn(turn)) => Body::Turn(without_effects(turn, failure.clone())),
@@ -45,12 +48,21 @@ pub fn fit(command: Command) -> Result<(Command, usize), Failure> {
     };
     let command = Command { request, body: Some(body) };
     let bytes = command.encoded_len();
-    if bytes <= COMMAND_BYTES_MAX { Ok((command, bytes)) } else { Err(failure) }
+    if bytes <= max { Ok((command, bytes)) } else { Err(failure) }
 }
 
-fn too_large(bytes: usize) -> Failure {
-    let text =
-        format!("{bytes} bytes at once are more than the log takes, {COMMAND_BYTES_MAX}; do it in several steps");
+/// Returns `failure`, shortened if a row with both it and `input` would be too large to send to another node. The limits before
+/// format 9 kept the two below this size.
+pub(crate) fn failure_beside(input: &[u8], failure: &Failure) -> Failure {
+    if input.len() + failure.encoded_len() <= TURN_BYTES_MAX {
+        return failure.clone();
+    }
+    let end = failure.message.floor_char_boundary(FAILURE_MESSAGE_BYTES_MAX);
+    Failure::new(failure.code, &failure.message[..end])
+}
+
+fn too_large(bytes: usize, max: usize) -> Failure {
+    let text = format!("{bytes} bytes at once are more than the log takes, {max}; do it in several steps");
     Failure::coded(413, TOO_LARGE, text)
 }
 
@@ -93,7 +105,7 @@ mod tests {
 
     fn fitted(body: Body) -> Result<Body, u32> {
         let command = Command { request: 7, body: Some(body) };
-        let (command, bytes) = fit(command).map_err(|failure| failure.code)?;
+        let (command, bytes) = fit(command, abide_model::codec::newest()).map_err(|failure| failure.code)?;
         assert_eq!((command.request, bytes), (7, command.encoded_len()));
         Ok(command.body.unwrap())
     }

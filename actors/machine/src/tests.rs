@@ -2,6 +2,7 @@
 
 mod arbitrary;
 mod edges;
+mod formats;
 mod lives;
 mod network;
 mod older;

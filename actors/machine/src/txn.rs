@@ -9,6 +9,7 @@ use abide_model::codec;
 use abide_model::command::Parcel;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, PartitionId};
+use abide_model::limits::SizeLimits;
 use abide_model::quota::Quotas;
 use abide_model::table::{InvocationRow, Invocations, Journals, Table};
 use abide_model::view::{ReadError, RowKey, View, Write, WriteOp};
@@ -118,6 +119,21 @@ impl<'v, V: View> Txn<'v, V> {
 
     pub(crate) fn now(&self) -> Millis {
         self.now
+    }
+
+    /// Returns the size limits of the entry's format.
+    pub(crate) fn sizes(&self) -> &'static SizeLimits {
+        SizeLimits::of(self.version)
+    }
+
+    /// Returns whether a deployment's call may queue for a key that one of its callers holds.
+    pub(crate) fn queues_cyclic_calls(&self) -> bool {
+        self.version >= codec::LEVEL_9
+    }
+
+    /// Returns whether the retained journal of a successful invocation loses the request's credentials.
+    pub(crate) fn drops_credentials(&self) -> bool {
+        self.version >= codec::LEVEL_9
     }
 
     pub(crate) fn leader_term(&self) -> u64 {

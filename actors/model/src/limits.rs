@@ -1,15 +1,19 @@
 //! Every limit of the platform by name, with its unit and its reason. Related limits are asserted at compile time.
 
-/// Largest request body or handler input, in bytes (reliability 3.4).
-pub const BODY_BYTES_MAX: usize = 8 << 20;
+mod sizes;
+
+pub use sizes::{REPEATED_ARGUMENT_BYTES_MAX, SizeLimits};
+
+/// Largest request body or handler input, in bytes.
+pub const BODY_BYTES_MAX: usize = 32 << 20;
 /// Longest object key, in bytes of UTF-8. Far below the 65,535 bytes that the store accepts for a whole key.
-pub const KEY_BYTES_MAX: usize = 1 << 10;
+pub const KEY_BYTES_MAX: usize = 4 << 10;
 /// Longest idempotency key, in bytes of UTF-8.
-pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 4 << 10;
 /// Longest service, handler or state field name, in bytes.
 pub const NAME_BYTES_MAX: usize = 256;
 /// Largest value of one state field, in bytes.
-pub const STATE_VALUE_BYTES_MAX: usize = 4 << 20;
+pub const STATE_VALUE_BYTES_MAX: usize = 32 << 20;
 /// Journal entries at which a flow that was accepted before [`crate::codec::LEVEL_9`] is cancelled. Later flows have
 /// [`crate::quota::JOURNAL_BYTES`] instead.
 pub const JOURNAL_ENTRIES_MAX: u32 = 10_000;
@@ -22,12 +26,12 @@ pub const MAILBOX_MAX: u64 = 100_000;
 /// Most messages that one turn may send.
 pub const SENDS_PER_TURN_MAX: usize = 1_000;
 /// Most bytes of what a turn does: its input, the fields that it changed, its messages and its result together.
-pub const TURN_BYTES_MAX: usize = 16 << 20;
+pub const TURN_BYTES_MAX: usize = 33 << 20;
 /// Largest result of a step, and of a handler, in bytes.
-pub const RESULT_BYTES_MAX: usize = 16 << 20;
+pub const RESULT_BYTES_MAX: usize = 32 << 20;
 /// Most bytes of one command. Everything that carries a command between nodes has room for it (`abide-node` asserts it).
 /// Whoever makes a command checks its size, and the door of the log does; a larger one never enters it.
-pub const COMMAND_BYTES_MAX: usize = 24 << 20;
+pub const COMMAND_BYTES_MAX: usize = 35 << 20;
 /// Most commands in one log entry; nothing larger was measured to help (engine prototype §9.2).
 pub const COMMANDS_PER_ENTRY_MAX: usize = 512;
 /// An entry is closed once its commands reach this many bytes.
@@ -45,12 +49,12 @@ pub const RECENT_RESULT_BYTES_MAX: usize = 2 << 20;
 pub const TIMERS_PER_COMMAND_MAX: usize = 256;
 /// Most outbox messages that travel in one delivery.
 pub const DELIVERY_MESSAGES_MAX: usize = 256;
-/// Request headers: how many.
-pub const HEADERS_MAX: usize = 64;
+/// Most headers of a request. The HTTP/1 parser refuses more than 100 without naming a limit.
+pub const HEADERS_MAX: usize = 96;
 /// Request headers: bytes of all names and values together.
 pub const HEADER_BYTES_MAX: usize = 32 << 10;
 /// Longest request path with query, in bytes.
-pub const URL_BYTES_MAX: usize = 8 << 10;
+pub const URL_BYTES_MAX: usize = 16 << 10;
 /// How long the result of an invocation with an idempotency key, or of a send, is kept by default, in ms.
 pub const RETENTION_DEFAULT_MS: u64 = 24 * 60 * 60 * 1000;
 /// Most failed attempts of an invocation that are kept for display.
@@ -97,8 +101,9 @@ pub const FAILURE_MESSAGE_BYTES_MAX: usize = 16 << 10;
 // A turn with the headers and the names around it is one command.
 const _: () = assert!(TURN_BYTES_MAX + (1 << 20) < COMMAND_BYTES_MAX);
 const _: () = assert!(RESULT_BYTES_MAX + (1 << 20) < COMMAND_BYTES_MAX);
-// So is a call of a flow, which has its argument twice: as the flow said it, and in the invocation that it makes.
-const _: () = assert!(2 * (BODY_BYTES_MAX + HEADER_BYTES_MAX) + (1 << 20) < COMMAND_BYTES_MAX);
+// So is a flow's call, which has its headers and a small argument twice.
+const _: () = assert!(BODY_BYTES_MAX + 2 * HEADER_BYTES_MAX + (1 << 20) < COMMAND_BYTES_MAX);
+const _: () = assert!(2 * REPEATED_ARGUMENT_BYTES_MAX <= BODY_BYTES_MAX);
 const _: () = assert!(STATE_VALUE_BYTES_MAX < TURN_BYTES_MAX);
 const _: () = assert!(JOURNAL_ENTRIES_FOR_FLOW < JOURNAL_ENTRIES_MAX);
 const _: () = assert!(KEY_BYTES_MAX + 2 * NAME_BYTES_MAX < 60_000);

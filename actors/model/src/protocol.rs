@@ -3,6 +3,9 @@
 //! Field numbers and type codes are wire facts, see `service-protocol.md` §2.4. The bytes of an entry are stored and
 //! replayed exactly as they were received.
 
+pub mod credentials;
+pub mod scope;
+
 use bytes::Bytes;
 use prost::Message;
 
@@ -214,6 +217,7 @@ pub struct Void {}
 
 /// A request header.
 #[derive(Clone, PartialEq, Eq, Message)]
+#[prost(skip_debug)]
 pub struct Header {
     /// Lower-case name.
     #[prost(string, tag = "1")]

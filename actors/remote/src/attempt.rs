@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use crate::exchange::Heard;
 use crate::frame::{self, Frame};
 use crate::message::{
-    AWAITING_ON, Ack, AwaitingOn, COMMAND_ACK, Error, Future, RUN_ACK, SuspensionOnFuture, scope, with_target_id,
+    AWAITING_ON, Ack, AwaitingOn, COMMAND_ACK, Error, Future, RUN_ACK, SuspensionOnFuture, for_protocol, with_target_id,
 };
 use crate::outbox::Outbox;
 
@@ -256,13 +256,6 @@ impl Execution for RemoteAttempt {
                     self.open.said = said.and_then(|it| it.awaiting_on).map(Future::leaves);
                 }
                 code if code.is_command() && code != Code::INPUT => {
-                    // Carried out without it, the call would reach another object.
-                    if let Some(scope) = scope(&message).filter(|_| self.protocol >= FUTURES) {
-                        return violation(
-                            messages,
-                            format!("it calls into the scope `{scope}`, and there are none here"),
-                        );
-                    }
                     if let Some(refusal) = self.rights.refusal(code) {
                         return violation(messages, refusal);
                     }
@@ -294,7 +287,7 @@ impl Execution for RemoteAttempt {
         {
             return self.tell(&RawMessage::new(RUN_ACK, &Ack { of: id }));
         }
-        self.tell(&message);
+        self.tell(&for_protocol(message, self.protocol));
     }
 
     fn committed(&mut self) {
@@ -445,19 +438,6 @@ mod tests {
         let suspension: Suspension = messages[0].decode().unwrap();
         assert_eq!((suspension.waiting_completions, suspension.waiting_signals), (vec![1, 2], vec![1]));
         assert_eq!(suspension.waiting_named_signals, ["s"]);
-    }
-
-    #[test]
-    fn a_call_into_a_scope_is_not_carried_out_without_it() {
-        // The second one has an idempotency key where a Call has its scope.
-        for (code, payload, refused) in [
-            (Code::CALL, &[0x3a, 1, b's'][..], true),
-            (Code::ONE_WAY_CALL, &[0x3a, 1, b'k'], false),
-            (Code::ONE_WAY_CALL, &[0x42, 1, b's'], true),
-        ] {
-            let (mut attempt, _more) = attempt(7, vec![message(code, payload)]);
-            assert_eq!(matches!(poll(&mut attempt), Progress::Failed { .. }), refused, "{code}");
-        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::command::Next;
+use abide_model::error::TOO_LARGE;
 use abide_model::protocol::{Code, Failure};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
@@ -15,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::endpoint::{Endpoint, Stream, with_causes};
-use crate::frame::{Decoder, Frame};
+use crate::frame::{Decoder, Frame, TooLarge};
 use crate::manifest::Carriage;
 use crate::outbox::Outbox;
 
@@ -122,7 +123,7 @@ impl Exchange {
                         None => return Err(failed("the response ended before the handler did")),
                         Some(frame) => decoder.push(&frame.map_err(broken)?.into_data().unwrap_or_default()),
                     }
-                    while let Some(frame) = decoder.next().map_err(|error| failed(error.to_string()))? {
+                    while let Some(frame) = decoder.next().map_err(too_large)? {
                         let is_last = matches!(frame.message.code, Code::END | Code::SUSPENSION | Code::ERROR);
                         if self.heard.send(Heard::Message(frame)).await.is_err() || is_last {
                             return Ok(());
@@ -158,6 +159,11 @@ type Ended = (Failure, Option<Next>);
 
 fn failed(text: impl Into<String>) -> Ended {
     (Failure::new(500, text), None)
+}
+
+/// Fails the invocation, because a retry would send the same message.
+fn too_large(error: TooLarge) -> Ended {
+    (Failure::coded(413, TOO_LARGE, error.to_string()), Some(Next::Fail(true)))
 }
 
 /// What a status other than 200 means (service protocol §2.1).

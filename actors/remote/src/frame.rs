@@ -1,12 +1,13 @@
 //! Frames: eight bytes that say what a message is and how long, then the message (service protocol §2.2).
 
+use abide_model::limits::RESULT_BYTES_MAX;
 use abide_model::protocol::{Code, RawMessage};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 /// Type, flags and length.
 const HEAD: usize = 8;
-/// Largest message that is taken. What a command of the log takes at most is less.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 20;
+/// Largest message, in bytes: one value with the names and headers around it.
+pub(crate) const MESSAGE_BYTES_MAX: usize = RESULT_BYTES_MAX + (256 << 10);
 
 /// The flag of a message whose sender wants to be told when it is in the journal.
 const REQUESTED_ACK: u16 = 0x8000;
@@ -22,7 +23,7 @@ pub(crate) struct Frame {
 /// A message that is larger than [`MESSAGE_BYTES_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a message of {0} bytes, and {MESSAGE_BYTES_MAX} is the most: keep large values elsewhere and give their place"
+    "the handler sent a message of {0} bytes, and the limit for a value is {RESULT_BYTES_MAX}: store large values elsewhere"
 )]
 pub(crate) struct TooLarge(usize);
 

@@ -301,7 +301,7 @@ impl Manifest {
 
     /// Its services as the platform sees them, in its order. `id` is that of the deployment.
     #[must_use]
-    pub fn descriptors(&self, id: &str, credentials: bool, defaults: Defaults) -> Vec<ServiceDescriptor> {
+    pub fn descriptors(&self, id: &str, credentials: Option<bool>, defaults: Defaults) -> Vec<ServiceDescriptor> {
         self.services.iter().map(|service| service.descriptor(id, credentials, defaults)).collect()
     }
 
@@ -406,9 +406,9 @@ impl Service {
         }
     }
 
-    /// The service as the platform sees it, with `version` for its code. Its handlers are given the credentials of requests if `credentials`
-    /// says so.
-    pub(crate) fn descriptor(&self, version: &str, credentials: bool, defaults: Defaults) -> ServiceDescriptor {
+    /// The service as the platform sees it, with `version` for its code. `credentials` selects all credential headers, none, or the
+    /// default ones.
+    pub(crate) fn descriptor(&self, version: &str, credentials: Option<bool>, defaults: Defaults) -> ServiceDescriptor {
         let handlers = self.handlers.iter().map(|handler| {
             let access = self.access(handler).unwrap_or(Access::Shared);
             let mut options = handler.terms.options(&self.terms);
@@ -428,7 +428,8 @@ impl Service {
                 documentation: handler.documentation.clone(),
             }
         });
-        let credentials: Option<&'static [&'static str]> = credentials.then_some(&CREDENTIALS);
+        let credentials: Option<&'static [&'static str]> =
+            credentials.map(|all| if all { &CREDENTIALS[..] } else { &[] });
         ServiceDescriptor {
             name: self.name.clone(),
             kind: self.kind(),
@@ -599,7 +600,7 @@ mod tests {
         .unwrap();
         assert_eq!(manifest.protocol(), Ok(7));
         let cart = &manifest.services[0];
-        let descriptor = cart.descriptor("dp_1", false, Defaults::default());
+        let descriptor = cart.descriptor("dp_1", None, Defaults::default());
         let handlers = descriptor.handlers.iter().take(2).map(|handler| {
             (handler.name.as_str(), handler.access, handler.public, handler.input.clone(), handler.output.clone())
         });
@@ -615,7 +616,7 @@ mod tests {
         assert_eq!((descriptor.kind, descriptor.version.as_str()), (Kind::Object, "dp_1"));
         assert_eq!(descriptor.options.credentials, None);
         assert_eq!(
-            cart.descriptor("dp_1", true, Defaults::default()).options_of(0).credentials,
+            cart.descriptor("dp_1", Some(true), Defaults::default()).options_of(0).credentials,
             Some(&CREDENTIALS[..])
         );
         let carriages = cart.carriages(Defaults::default());
@@ -643,7 +644,7 @@ mod tests {
             ..ServiceWish::default()
         };
         manifest.obey(&[wish, ServiceWish { service: "Gone".into(), ..ServiceWish::default() }]);
-        let cart = manifest.services[0].descriptor("dp_1", false, Defaults::default());
+        let cart = manifest.services[0].descriptor("dp_1", None, Defaults::default());
         let (ms, run) = (Duration::from_millis, cart.options_of(0));
         assert!(!cart.handlers[0].public);
         assert_eq!((run.retention, run.journal_retention, run.abort), (Some(ms(8)), Some(ms(6)), Some(ms(9))));

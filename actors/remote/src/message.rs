@@ -1,7 +1,8 @@
 //! Messages that are no journal entries (service protocol §2.4).
 
 use abide_model::id::InvocationId;
-use abide_model::protocol::{Code, InvocationTarget, RawMessage};
+use abide_model::protocol::scope::Scope;
+use abide_model::protocol::{Code, InvocationTarget, Notification, NotificationResult, RawMessage};
 use abide_model::table::Awaiting;
 use bytes::Bytes;
 use prost::Message;
@@ -41,7 +42,10 @@ pub(crate) struct Start {
     pub(crate) duration_since_last_stored_entry: u64,
     #[prost(uint64, tag = "9")]
     pub(crate) random_seed: u64,
-    /// Of version 7.
+    /// Since version 7.
+    #[prost(string, optional, tag = "10")]
+    pub(crate) scope: Option<String>,
+    /// Since version 7.
     #[prost(string, optional, tag = "12")]
     pub(crate) idempotency_key: Option<String>,
 }
@@ -170,24 +174,20 @@ pub(crate) struct Ack {
     pub(crate) of: u32,
 }
 
-/// The fields of calls in version 7 that name a *scope*, in which keys and limits are apart from those of others. There are none here.
-#[derive(Clone, PartialEq, Eq, Message)]
-struct Scoped {
-    /// Of a Call.
-    #[prost(string, optional, tag = "7")]
-    call: Option<String>,
-    /// Of a OneWayCall.
-    #[prost(string, optional, tag = "8")]
-    send: Option<String>,
-}
+/// The first protocol version in which failures have metadata.
+const FAILURE_METADATA: u32 = 6;
 
-/// The scope that a command names.
-pub(crate) fn scope(command: &RawMessage) -> Option<String> {
-    match command.code {
-        Code::CALL => command.decode::<Scoped>().ok()?.call,
-        Code::ONE_WAY_CALL => command.decode::<Scoped>().ok()?.send,
-        _ => None,
+/// Returns a journal entry as a deployment of version `protocol` can use it. An SDK fails the attempt when a handler rethrows a failure
+/// with metadata that the version cannot carry.
+pub(crate) fn for_protocol(entry: RawMessage, protocol: u32) -> RawMessage {
+    if protocol < FAILURE_METADATA
+        && entry.code.is_notification()
+        && let Ok(Notification { id, result: Some(NotificationResult::Failure(mut failure)) }) = entry.decode()
+    {
+        failure.metadata.clear();
+        return RawMessage::new(entry.code, &Notification { id, result: Some(NotificationResult::Failure(failure)) });
     }
+    entry
 }
 
 /// The targets of AttachInvocation and GetInvocationOutput that are not given by id.
@@ -209,6 +209,8 @@ struct IdempotentTarget {
     handler: String,
     #[prost(string, tag = "4")]
     idempotency_key: String,
+    #[prost(string, tag = "5")]
+    scope: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -217,6 +219,8 @@ struct WorkflowTarget {
     name: String,
     #[prost(string, tag = "2")]
     key: String,
+    #[prost(string, tag = "3")]
+    scope: String,
 }
 
 /// The command with the id of the invocation that it names in another way, by which journals know it.
@@ -228,8 +232,18 @@ pub(crate) fn with_target_id(command: RawMessage) -> RawMessage {
         return command;
     }
     let id = match command.decode::<NamedTarget>() {
-        Ok(NamedTarget { workflow: Some(target), .. }) => InvocationId::workflow(&target.name, &target.key),
-        Ok(NamedTarget { idempotent: Some(target), .. }) => {
+        Ok(NamedTarget { workflow: Some(mut target), .. }) => {
+            if !target.scope.is_empty() {
+                let Ok(scope) = Scope::new(&target.scope) else { return command };
+                target.key = scope.qualify(&target.key);
+            }
+            InvocationId::workflow(&target.name, &target.key)
+        }
+        Ok(NamedTarget { idempotent: Some(mut target), .. }) => {
+            if !target.scope.is_empty() {
+                let Ok(scope) = Scope::new(&target.scope) else { return command };
+                scope.qualify_request(target.key.as_mut(), Some(&mut target.idempotency_key));
+            }
             let key = target.key.as_deref().filter(|key| !key.is_empty());
             InvocationId::idempotent(&target.service, key, &target.handler, &target.idempotency_key)
         }
@@ -246,7 +260,7 @@ mod tests {
 
     #[test]
     fn targets_by_name_get_an_id_and_stay_what_they_are() {
-        let workflow = WorkflowTarget { name: "Signup".into(), key: "ann".into() };
+        let workflow = WorkflowTarget { name: "Signup".into(), key: "ann".into(), scope: String::new() };
         let named = NamedTarget { idempotent: None, workflow: Some(workflow) };
         // As the protocol has it: one of several.
         #[derive(Clone, PartialEq, Eq, prost::Oneof)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use abide_model::command::Access;
+use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Code, Input, RawMessage};
 use abide_model::table::JournalRow;
 use abide_sdk::attempt::{AttemptStart, Execution};
@@ -18,7 +19,7 @@ use crate::endpoint::Endpoint;
 use crate::exchange::Exchange;
 use crate::frame;
 use crate::manifest::{Carriage, Defaults, EagerState, Manifest, PROTOCOL_MAX, ProtocolMode};
-use crate::message::{START, Start, StateEntry};
+use crate::message::{START, Start, StateEntry, for_protocol};
 use crate::outbox::Outbox;
 
 const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-invocation-id");
@@ -31,11 +32,11 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 const UNDER_WAY_MAX: usize = 32;
 
 /// The services of deployment `id`, whose attempts are carried by `runtime`. The id is the version of their code: invocations finish on
-/// the deployment on which they started. With `credentials` its handlers are given the headers of requests that prove who sends them.
+/// the deployment on which they started. `credentials` selects all credential headers, none, or the default ones.
 pub fn services(
     id: &str,
     manifest: &Manifest,
-    credentials: bool,
+    credentials: Option<bool>,
     defaults: Defaults,
     endpoint: &Arc<Endpoint>,
     runtime: &Handle,
@@ -81,11 +82,14 @@ impl Executable for RemoteService {
 }
 
 impl Remote for RemoteService {
-    fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution> {
+    fn begin(&self, mut start: AttemptStart, handler: usize) -> Box<dyn Execution> {
+        let input = start.journal.first().map(JournalRow::message).filter(|first| first.code == Code::INPUT);
+        let input: Input = input.and_then(|input| input.decode().ok()).unwrap_or_default();
+        let scope = take_scope(&mut start, &input);
         let carriage = self.carriages[handler].clone();
         let outbox = Outbox::default();
         let headers = headers(&start, self.protocol);
-        write(&start, self.protocol, &carriage.state, &outbox);
+        write(&start, &input.awakeable_token, scope, self.protocol, &carriage.state, &outbox);
         if !self.is_open || carriage.inactivity.is_zero() {
             outbox.close();
         }
@@ -116,6 +120,18 @@ impl Remote for RemoteService {
     }
 }
 
+/// Returns the scope of the invocation and removes it from the qualified key, because the protocol has separate fields.
+fn take_scope(start: &mut AttemptStart, input: &Input) -> Option<String> {
+    let qualified = start.key.as_mut().or(start.idempotency_key.as_mut());
+    let from_key = qualified.and_then(|qualified| {
+        let (scope, key) = Scope::split(qualified)?;
+        let name = scope.name().to_owned();
+        *qualified = key.to_owned();
+        Some(name)
+    });
+    from_key.or_else(|| Some(input.headers.iter().find(|header| header.key == scope::HEADER)?.value.clone()))
+}
+
 fn content_type(protocol: u32) -> String {
     format!("application/vnd.restate.invocation.v{protocol}")
 }
@@ -133,14 +149,19 @@ fn headers(start: &AttemptStart, protocol: u32) -> HeaderMap {
 }
 
 /// Sends the start, and the journal behind it.
-fn write(start: &AttemptStart, protocol: u32, eager: &EagerState, outbox: &Outbox) {
-    let input = start.journal.first().map(JournalRow::message).filter(|first| first.code == Code::INPUT);
-    let token = input.and_then(|input| input.decode::<Input>().ok()).map(|input| input.awakeable_token);
+fn write(
+    start: &AttemptStart,
+    token: &[u8],
+    scope: Option<String>,
+    protocol: u32,
+    eager: &EagerState,
+    outbox: &Outbox,
+) {
     let bytes = start.id.to_bytes();
     let state = |(key, value): (&String, &Bytes)| StateEntry { key: key.clone().into(), value: value.clone() };
     let last = start.journal.last().map_or(0, |entry| entry.appended_at);
     let message = Start {
-        id: [&bytes[..], &token.unwrap_or_default()].concat().into(),
+        id: [&bytes[..], token].concat().into(),
         debug_id: start.id.to_string(),
         known_entries: u32::try_from(start.journal.len()).unwrap_or(u32::MAX),
         state_map: match eager {
@@ -153,11 +174,12 @@ fn write(start: &AttemptStart, protocol: u32, eager: &EagerState, outbox: &Outbo
         retry_count_since_last_stored_entry: start.failures,
         duration_since_last_stored_entry: start.clock.now().0.saturating_sub(last),
         random_seed: seed(&bytes),
+        scope: scope.filter(|_| protocol >= FUTURES),
         idempotency_key: start.idempotency_key.clone().filter(|_| protocol >= FUTURES),
     };
     outbox.push(start.weight.hold(frame::encode(&RawMessage::new(START, &message))), 0);
     for (index, entry) in (1..).zip(&start.journal) {
-        outbox.push(start.weight.hold(frame::encode(&entry.message())), index);
+        outbox.push(start.weight.hold(frame::encode(&for_protocol(entry.message(), protocol))), index);
     }
 }
 

@@ -76,8 +76,10 @@ pub struct Ingress {
     pub connections_max: u32,
     /// Most requests in flight, those that wait for their results included; further ones are answered 429. Default 250,000.
     pub requests_max: u32,
-    /// Largest request body; larger ones are answered 413. Default and upper bound 8 MiB.
+    /// Largest request body; larger ones are answered 413. Default and upper bound 32 MiB.
     pub body_bytes_max: ByteSize,
+    /// Whether handlers may receive credential headers. `false` removes them from every request before it is stored. Default true.
+    pub credentials: bool,
     /// Origins, `scheme://host[:port]`, whose web pages may call every public handler and read the answers, with the browser of
     /// whoever looks at them. `*` is every page of the web. Pages that come from the node's own address need no entry. Default
     /// empty.
@@ -340,6 +342,7 @@ impl Default for Ingress {
             connections_max: 10_000,
             requests_max: 250_000,
             body_bytes_max: ByteSize(limits::BODY_BYTES_MAX as u64),
+            credentials: true,
             origins: Vec::new(),
             hosts: Vec::new(),
         }
@@ -490,7 +493,7 @@ impl Config {
         check(
             (1..=limits::BODY_BYTES_MAX as u64).contains(&self.ingress.body_bytes_max.0),
             "ingress.body_bytes_max",
-            "must be between 1 B and 8 MiB, the largest request that the log takes",
+            "must be between 1 B and 32 MiB, the largest request that the log takes",
         );
         check(
             self.ingress.origins.iter().all(|origin| is_origin(origin)),

@@ -78,7 +78,7 @@ impl Deployments {
             manifest.obey(&row.wishes);
             let endpoint = Endpoint::new(&row.uri, row.http1, &row.headers, self.caller());
             let endpoint = Arc::new(endpoint.map_err(|error| error.to_string())?);
-            let (credentials, defaults) = (row.credentials, self.0.defaults);
+            let (credentials, defaults) = (row.credentials_choice(), self.0.defaults);
             Ok::<_, String>(abide_remote::services(id, &manifest, credentials, defaults, &endpoint, &self.0.runtime))
         };
         made().unwrap_or_else(|reason| {

@@ -29,6 +29,7 @@ use abide_model::command::{Outcome, Priority};
 use abide_model::effect::Answer as Verdict;
 use abide_model::id::{AwakeableId, InvocationId, Millis};
 use abide_model::limits;
+use abide_model::protocol::credentials::is_credential;
 use abide_model::protocol::{Failure, SignalResult, Value, Void};
 use axum::extract::ConnectInfo;
 use bytes::Bytes;
@@ -70,6 +71,8 @@ pub struct Settings {
     pub pace: Pace,
     /// See [`IDLE_TIME`].
     pub idle_time: Duration,
+    /// Whether handlers may receive credential headers.
+    credentials: bool,
     /// What web pages may do.
     origins: OriginPolicy,
 }
@@ -84,6 +87,7 @@ impl Settings {
             body_bytes_max: config.body_bytes_max.bytes(),
             pace: Pace::default(),
             idle_time: IDLE_TIME,
+            credentials: config.credentials,
             origins: OriginPolicy::ingress(config, addr),
         }
     }
@@ -152,6 +156,8 @@ struct Front<E> {
     /// Places of requests in flight.
     places: Arc<Shares>,
     origins: OriginPolicy,
+    /// Whether handlers may receive credential headers.
+    credentials: bool,
     door: DoorMetrics,
     rejections: Arc<Rejections>,
     health: Health,
@@ -165,6 +171,7 @@ impl<E: Requests> Front<E> {
             uploads: Uploads::new(settings.body_bytes_max, BODIES_BYTES_MAX, settings.pace),
             places: Shares::new(settings.requests_max as usize),
             origins: settings.origins.clone(),
+            credentials: settings.credentials,
             door: DoorMetrics::new("ingress"),
             rejections: Arc::new(Rejections::new("ingress")),
             health,
@@ -246,7 +253,7 @@ impl<E: Requests> Front<E> {
             return Err(IngressError::NotReady(Phase::Removed));
         }
         match route {
-            Route::Invoke { service, key, handler, send } => {
+            Route::Invoke { scope, service, key, handler, send } => {
                 let found = directory.get(&service).and_then(|service| service.handler(&handler));
                 let Some(found) = found else {
                     let (service, handler) = (service.into_owned(), handler.into_owned());
@@ -266,6 +273,10 @@ impl<E: Requests> Front<E> {
                     execute_at: None,
                 };
                 self.complete(&mut invoke, found, head, body, send).await?;
+                if let Some(scope) = scope {
+                    scope.qualify_request(invoke.key.as_mut(), invoke.idempotency_key.as_mut());
+                    invoke.headers.push(scope.header());
+                }
                 if send { self.send(invoke).await } else { self.call(invoke, found).await }
             }
             Route::Result { of, wait } => {
@@ -328,6 +339,9 @@ impl<E: Requests> Front<E> {
         invoke.idempotency_key = request::idempotency_key(&head.headers)?;
         invoke.execute_at = self.start(head.uri.query().unwrap_or_default(), send)?;
         invoke.headers = headers::for_handler(head, handler);
+        if !self.credentials {
+            invoke.headers.retain(|header| !is_credential(&header.key));
+        }
         let priority = Priority::of_headers(&invoke.headers);
         if priority.map_err(|error| EngineError::Invalid { reason: error.to_string() })?.is_some()
             && !handler.request_priority

@@ -215,7 +215,7 @@ impl<S: StateStore> Partition<S> {
     fn take_command(&mut self, command: Command) {
         let request = command.request;
         self.cuts.hear_of(&command);
-        match size::fit(command) {
+        match size::fit(command, self.entry_version) {
             Ok(sized) => {
                 self.pending.push_back(sized);
                 self.queued += 1;

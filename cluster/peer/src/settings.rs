@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use crate::error::PeerError;
 
 /// Most bytes of a frame, a request, an answer or a part that the protocol carries.
-pub const FRAME_BYTES_MAX: usize = 32 << 20;
+pub const FRAME_BYTES_MAX: usize = 40 << 20;
 
 /// Bounds of what is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ pub const PART_RAW_BYTES_SPREAD: u64 = 1 << 20;
 /// A part is closed before it exceeds this many raw bytes, boundary or not; only a single larger row makes a larger part.
 pub const PART_RAW_BYTES_MAX: u64 = 8 << 20;
 
-/// Bytes of the key and value of one row. Rows of the state are far smaller (values of objects end at 4 MiB).
+/// Bytes of the key and value of one row. Rows of the state are smaller: a field's value has at most 32 MiB.
 pub const ROW_BYTES_MAX: u64 = 64 << 20;
 
 /// Raw bytes that a reader accepts of a part: one row of [`ROW_BYTES_MAX`] and its framing.

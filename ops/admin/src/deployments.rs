@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use abide_api::{DeployedService, Deployment, DeploymentBody, DeploymentChange, Deployments, ServiceChange, Time};
+use abide_api::{
+    DeployedService, Deployment, DeploymentBody, DeploymentChange, DeploymentNotice, Deployments, NATIVE_DEPLOYMENT,
+    ServiceChange, Time,
+};
 use abide_engine::delay;
 use abide_engine::engine::{DeploymentChange as Change, Engine, NewDeployment, Registered};
 use abide_model::id::Millis;
 use abide_model::protocol::Header;
+use abide_model::protocol::credentials::MASK;
 use abide_model::table::{DeploymentRow, ServiceWish};
-use abide_remote::{Manifest, ProtocolMode};
+use abide_remote::{Manifest, PROTOCOL_MAX, PROTOCOL_MIN, ProtocolMode};
 use axum::Router;
 use axum::extract::{OriginalUri, Path, RawQuery, State};
 use axum::http::{StatusCode, header};
@@ -18,29 +22,32 @@ use bytes::Bytes;
 
 use super::answer::{self, AdminError};
 use super::request::{self, Parameters};
-use super::services::{self, Defaults};
+use super::services::{self, Defaults, Reader};
 
-/// Stands for the value of a header, which may be a secret.
-const HIDDEN: &str = "*****";
+const CREDENTIALS_NOTICE: &str = "Handlers receive the `authorization` and `cookie` headers, which are stored with each request. \
+                                  `abide deployments update ID --credentials false` removes them.";
 
 /// What the requests need.
 #[derive(Clone)]
 struct Registrar {
     engine: Engine,
     defaults: Defaults,
+    /// The start of this node, shown as the creation time of the native deployment.
+    started_at: Millis,
 }
 
 pub(super) fn router(engine: Engine, defaults: Defaults) -> Router {
     Router::new()
         .route("/deployments", get(list).post(register))
         .route("/deployments/{id}", get(describe).patch(change).delete(remove))
-        .with_state(Registrar { engine, defaults })
+        .with_state(Registrar { started_at: engine.clock(), engine, defaults })
 }
 
-async fn list(State(admin): State<Registrar>) -> Response {
+async fn list(State(admin): State<Registrar>, reader: Reader) -> Response {
     let mut deployments = admin.engine.deployments();
     deployments.sort_by_key(|(_, row)| std::cmp::Reverse(row.revision));
-    let mut deployments: Vec<_> = deployments.iter().map(|(id, row)| admin.document(id, row)).collect();
+    let mut deployments: Vec<_> = deployments.iter().map(|(id, row)| admin.document(id, row, reader)).collect();
+    deployments.extend(admin.native(reader));
     let services = deployments.iter_mut().flat_map(|deployment| &mut deployment.services);
     for handler in services.flat_map(|deployed| &mut deployed.service.handlers) {
         (handler.input_json_schema, handler.output_json_schema) = (None, None);
@@ -48,14 +55,22 @@ async fn list(State(admin): State<Registrar>) -> Response {
     answer::json(&Deployments { deployments, identity: admin.engine.deployments_identity() })
 }
 
-async fn describe(State(admin): State<Registrar>, Path(id): Path<String>) -> Result<Response, AdminError> {
+async fn describe(
+    State(admin): State<Registrar>,
+    reader: Reader,
+    Path(id): Path<String>,
+) -> Result<Response, AdminError> {
+    if id == NATIVE_DEPLOYMENT {
+        return Ok(answer::json(&admin.native(reader).ok_or_else(|| unknown(&id))?));
+    }
     let found = admin.engine.deployments().into_iter().find(|(known, _)| *known == id);
     let (id, row) = found.ok_or_else(|| unknown(&id))?;
-    Ok(answer::json(&admin.document(&id, &row)))
+    Ok(answer::json(&admin.document(&id, &row, reader)))
 }
 
 async fn register(
     State(admin): State<Registrar>,
+    reader: Reader,
     OriginalUri(uri): OriginalUri,
     body: Bytes,
 ) -> Result<Response, AdminError> {
@@ -71,21 +86,32 @@ async fn register(
         metadata: body.metadata.unwrap_or_default(),
         dry_run: body.dry_run,
     };
-    let (is_dry, is_forced) = (new.dry_run, new.force);
+    let is_forced = new.force;
     let Registered { id, row, known } = admin.engine.register(new).await?;
     if is_v2 && known && !is_forced {
         return Err(AdminError::conflict(format!("{} is registered as {id} already: say `force`", row.uri)));
     }
-    let status = if known || is_dry { StatusCode::OK } else { StatusCode::CREATED };
+    let mut document = admin.document(&id, &row, reader);
+    if document.credentials {
+        document.info.push(DeploymentNotice { message: CREDENTIALS_NOTICE.to_owned() });
+    }
+    // Restate's command reads 200 as "already registered", also in a dry run.
+    let status = if known && !is_v2 { StatusCode::OK } else { StatusCode::CREATED };
     let location = [(header::LOCATION, format!("deployments/{id}"))];
-    Ok((location, answer::json_with(status, &admin.document(&id, &row))).into_response())
+    Ok((location, answer::json_with(status, &document)).into_response())
 }
 
 fn headers(given: BTreeMap<String, String>) -> Vec<Header> {
     given.into_iter().map(|(key, value)| Header { key, value }).collect()
 }
 
-async fn change(State(admin): State<Registrar>, Path(id): Path<String>, body: Bytes) -> Result<Response, AdminError> {
+async fn change(
+    State(admin): State<Registrar>,
+    reader: Reader,
+    Path(id): Path<String>,
+    body: Bytes,
+) -> Result<Response, AdminError> {
+    refuse_native(&id)?;
     let body: DeploymentChange = request::json(&body)?;
     let change = Change {
         uri: body.uri,
@@ -96,7 +122,7 @@ async fn change(State(admin): State<Registrar>, Path(id): Path<String>, body: By
         dry_run: body.dry_run,
     };
     let Registered { id, row, .. } = admin.engine.change_deployment(&id, change).await?;
-    Ok(answer::json(&admin.document(&id, &row)))
+    Ok(answer::json(&admin.document(&id, &row, reader)))
 }
 
 /// How an operator wants a service to run.
@@ -118,14 +144,16 @@ pub(super) fn wish(service: String, body: &[u8]) -> Result<ServiceWish, AdminErr
 /// Without `force` only what nobody needs is removed.
 async fn remove(
     State(admin): State<Registrar>,
+    reader: Reader,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
+    refuse_native(&id)?;
     let engine = &admin.engine;
     let found = engine.deployments().into_iter().find(|(known, _)| *known == id);
     let (id, row) = found.ok_or_else(|| unknown(&id))?;
     if Parameters(query).get("force").as_deref() != Some("true") {
-        let current = admin.document(&id, &row).services.into_iter();
+        let current = admin.document(&id, &row, reader).services.into_iter();
         let names: Vec<_> = current.filter(|it| it.current.as_deref() == Some(&id)).map(|it| it.service.name).collect();
         if !names.is_empty() {
             let text = format!(
@@ -148,19 +176,52 @@ fn unknown(id: &str) -> AdminError {
     AdminError::not_found(format!("The requested deployment '{id}' does not exist"))
 }
 
+fn refuse_native(id: &str) -> Result<(), AdminError> {
+    if id == NATIVE_DEPLOYMENT {
+        return Err(AdminError::conflict(
+            "these services are compiled into the node: start another build to change them",
+        ));
+    }
+    Ok(())
+}
+
 impl Registrar {
-    fn document(&self, id: &str, row: &DeploymentRow) -> Deployment {
+    /// Describes the services that are compiled into this node, if there are any. Restate's tools look up the deployment of every
+    /// service and require the fields of an HTTP deployment.
+    fn native(&self, reader: Reader) -> Option<Deployment> {
+        let services = self.engine.registry().bound().map(|service| DeployedService {
+            service: services::metadata(service.descriptor(), &self.defaults, reader, |_| None),
+            current: Some(NATIVE_DEPLOYMENT.to_owned()),
+        });
+        let services: Vec<_> = services.collect();
+        (!services.is_empty()).then(|| Deployment {
+            id: NATIVE_DEPLOYMENT.to_owned(),
+            kind: "http".to_owned(),
+            uri: "abide://native".to_owned(),
+            protocol_type: "BidiStream".to_owned(),
+            http_version: "HTTP/2.0".to_owned(),
+            credentials: self.defaults.credentials,
+            created_at: Some(Time(self.started_at)),
+            min_protocol_version: PROTOCOL_MIN,
+            max_protocol_version: PROTOCOL_MAX,
+            sdk_version: Some(concat!("abide/", env!("CARGO_PKG_VERSION")).to_owned()),
+            services,
+            ..Deployment::default()
+        })
+    }
+
+    fn document(&self, id: &str, row: &DeploymentRow, reader: Reader) -> Deployment {
         let manifest = Manifest::parse(&row.manifest).ok().map(|mut manifest| {
             manifest.obey(&row.wishes);
             manifest
         });
-        let found = |manifest: &Manifest| manifest.descriptors(id, row.credentials, self.defaults.deployments);
+        let found = |manifest: &Manifest| manifest.descriptors(id, row.credentials_choice(), self.defaults.deployments);
         let services = manifest.as_ref().map(found).unwrap_or_default().into_iter().map(|service| DeployedService {
-            service: services::metadata(&service, &self.defaults, |_| Some(row.revision)),
+            service: services::metadata(&service, &self.defaults, reader, |_| Some(row.revision)),
             current: self.engine.registry().get(&service.name).map(|current| current.descriptor().version.clone()),
         });
         let is_open = manifest.as_ref().is_none_or(|manifest| manifest.protocol_mode == ProtocolMode::BidiStream);
-        let hidden = |header: &Header| (header.key.clone(), HIDDEN.to_owned());
+        let hidden = |header: &Header| (header.key.clone(), MASK.to_owned());
         Deployment {
             id: id.to_owned(),
             kind: "http".to_owned(),
@@ -169,7 +230,8 @@ impl Registrar {
             http_version: if row.http1 { "HTTP/1.1" } else { "HTTP/2.0" }.to_owned(),
             additional_headers: row.headers.iter().map(hidden).collect::<BTreeMap<_, _>>(),
             metadata: row.metadata.clone(),
-            credentials: row.credentials,
+            credentials: self.defaults.credentials && !row.withholds_credentials,
+            info: Vec::new(),
             created_at: (row.created_at != 0).then_some(Time(Millis(row.created_at))),
             min_protocol_version: manifest.as_ref().map_or(0, |manifest| manifest.min_protocol_version),
             max_protocol_version: manifest.as_ref().map_or(0, |manifest| manifest.max_protocol_version),

@@ -44,10 +44,10 @@ use tokio::time::Instant;
 pub use self::answer::AdminError;
 use self::backend::Backend;
 pub use self::cluster::problems::serious;
-use self::services::Defaults;
+use self::services::{Defaults, Reader};
 
-/// Largest request body: a whole state as lists of numbers takes several times its bytes.
-pub const BODY_BYTES_MAX: usize = 4 * limits::BODY_BYTES_MAX;
+/// Largest request body, in bytes: the largest input or state field with the JSON around it.
+pub const BODY_BYTES_MAX: usize = limits::BODY_BYTES_MAX + (1 << 20);
 
 /// How long a count is told to whoever asks.
 const NOW_TIME: Duration = Duration::from_secs(1);
@@ -108,8 +108,8 @@ impl<E: Backend> AdminState<E> {
         api.clone().merge(abide_ui::router(api))
     }
 
-    fn metadata(&self, service: &ServiceDescriptor) -> Service {
-        services::metadata(service, &self.defaults, |deployment| self.engine.revision(deployment))
+    fn metadata(&self, service: &ServiceDescriptor, reader: Reader) -> Service {
+        services::metadata(service, &self.defaults, reader, |deployment| self.engine.revision(deployment))
     }
 
     fn find(&self, name: &str) -> Result<ServiceDescriptor, AdminError> {
@@ -130,6 +130,9 @@ fn routes<E: Backend>(admin: Arc<AdminState<E>>, beside: Router) -> Router {
         .route("/services/{name}/openapi", get(service_openapi::<E>))
         .route("/services/{name}/handlers", get(handlers::<E>))
         .route("/services/{name}/handlers/{handler}", get(handler::<E>))
+        // Restate's tools list both. Abide has no Kafka integration, so there are none.
+        .route("/subscriptions", get(async || answer::json(&serde_json::json!({ "subscriptions": [] }))))
+        .route("/kafka-clusters", get(async || answer::json(&serde_json::json!({ "clusters": [] }))))
         .route("/invocations", get(invocations::list::<E>))
         .route("/invocations/{id}", get(invocations::describe::<E>).merge(delete(orders::end::<E>)))
         .route("/invocations/{id}/journal", get(invocations::journal::<E>))
@@ -210,19 +213,20 @@ async fn openapi() -> Response {
 }
 
 async fn configure<E: Backend>(
+    reader: Reader,
     State(admin): Shared<E>,
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<Response, AdminError> {
     admin.engine.configure(deployments::wish(name.clone(), &body)?).await?;
-    Ok(answer::json(&admin.metadata(&admin.find(&name)?)))
+    Ok(answer::json(&admin.metadata(&admin.find(&name)?, reader)))
 }
 
 async fn service_openapi<E: Backend>(
     State(admin): Shared<E>,
     Path(name): Path<String>,
 ) -> Result<Response, AdminError> {
-    let service = admin.metadata(&admin.find(&name)?);
+    let service = admin.metadata(&admin.find(&name)?, Reader::Other);
     Ok(answer::json(&abide_api::openapi::service(&service, &ingress(&admin))))
 }
 
@@ -240,23 +244,32 @@ async fn now<E: Backend>(State(admin): Shared<E>) -> Response {
     response
 }
 
-async fn services<E: Backend>(State(admin): Shared<E>) -> Response {
-    let services = (admin.services)().iter().map(|service| admin.metadata(service)).collect();
+async fn services<E: Backend>(reader: Reader, State(admin): Shared<E>) -> Response {
+    let services = (admin.services)().iter().map(|service| admin.metadata(service, reader)).collect();
     answer::json(&Services { services })
 }
 
-async fn service<E: Backend>(State(admin): Shared<E>, Path(name): Path<String>) -> Result<Response, AdminError> {
-    Ok(answer::json(&admin.metadata(&admin.find(&name)?)))
+async fn service<E: Backend>(
+    reader: Reader,
+    State(admin): Shared<E>,
+    Path(name): Path<String>,
+) -> Result<Response, AdminError> {
+    Ok(answer::json(&admin.metadata(&admin.find(&name)?, reader)))
 }
 
-async fn handlers<E: Backend>(State(admin): Shared<E>, Path(name): Path<String>) -> Result<Response, AdminError> {
+async fn handlers<E: Backend>(
+    reader: Reader,
+    State(admin): Shared<E>,
+    Path(name): Path<String>,
+) -> Result<Response, AdminError> {
     let service = admin.find(&name)?;
     let numbers = 0..service.handlers.len();
-    let handlers = numbers.map(|number| services::handler(&service, number, &admin.defaults)).collect();
+    let handlers = numbers.map(|number| services::handler(&service, number, &admin.defaults, reader)).collect();
     Ok(answer::json(&Handlers { handlers }))
 }
 
 async fn handler<E: Backend>(
+    reader: Reader,
     State(admin): Shared<E>,
     Path((name, handler)): Path<(String, String)>,
 ) -> Result<Response, AdminError> {
@@ -264,7 +277,7 @@ async fn handler<E: Backend>(
     let found = service.handlers.iter().position(|known| known.name == handler).ok_or_else(|| {
         AdminError::not_found(format!("The requested handler '{handler}' of service '{name}' does not exist"))
     })?;
-    Ok(answer::json(&services::handler(&service, found, &admin.defaults)))
+    Ok(answer::json(&services::handler(&service, found, &admin.defaults, reader)))
 }
 
 #[cfg(test)]

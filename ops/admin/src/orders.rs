@@ -52,7 +52,8 @@ fn deployment(text: Option<&str>, default: Deployment) -> Result<Deployment, Adm
     match text {
         None => Ok(default),
         Some("keep") => Ok(Deployment::Keep),
-        Some("latest" | NATIVE_DEPLOYMENT) => Ok(Deployment::Latest),
+        // Earlier releases showed `dp_native` as the id.
+        Some("latest" | "dp_native" | NATIVE_DEPLOYMENT) => Ok(Deployment::Latest),
         // The id of a deployment is the version of its code.
         Some(version) if !version.is_empty() => Ok(Deployment::Version(version.to_owned())),
         Some(_) => Err(AdminError::invalid("write keep, latest, a deployment, or a version of the code")),

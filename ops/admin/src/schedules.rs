@@ -9,6 +9,8 @@ use abide_api::Invoked;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits;
+use abide_model::protocol::Header;
+use abide_model::protocol::credentials::{MASK, is_credential};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Path, RawQuery, State};
@@ -140,9 +142,28 @@ async fn put<S: Schedules>(
     };
     let mut body = body::read(&read(body).await?)?;
     let (paused, version) = (body.paused, body.version.take());
-    let schedule = body::schedule(body, name.clone())?;
+    let mut schedule = body::schedule(body, name.clone())?;
+    unmask(&*schedules, &name, &mut schedule.headers).await?;
     schedules.write(&name, ScheduleWrite::Put { schedule, create_only, paused }, version.as_deref()).await?;
     described(&*schedules, &name).await
+}
+
+/// Replaces masked credentials with their stored values, so that a client can read a schedule and write it back.
+async fn unmask<S: Schedules>(schedules: &S, name: &str, headers: &mut [Header]) -> Result<(), AdminError> {
+    for header in headers {
+        if header.value != MASK || !is_credential(&header.key) {
+            continue;
+        }
+        let stored = match schedules.describe(name).await {
+            Err(EngineError::UnknownSchedule { .. }) => Vec::new(),
+            found => found?.definition().headers,
+        };
+        let stored = stored.into_iter().find(|stored| stored.key.eq_ignore_ascii_case(&header.key));
+        *header = stored.ok_or_else(|| {
+            AdminError::invalid(format!("the header `{}` is masked: send its real value", header.key))
+        })?;
+    }
+    Ok(())
 }
 
 async fn reschedule<S: Schedules>(
@@ -152,7 +173,9 @@ async fn reschedule<S: Schedules>(
 ) -> Result<Response, AdminError> {
     let mut body = body::read(&read(body).await?)?;
     let version = body.version.take();
-    schedules.write(&name, ScheduleWrite::Change(body::change(body)?), version.as_deref()).await?;
+    let mut change = body::change(body)?;
+    unmask(&*schedules, &name, change.headers.as_deref_mut().unwrap_or_default()).await?;
+    schedules.write(&name, ScheduleWrite::Change(change), version.as_deref()).await?;
     described(&*schedules, &name).await
 }
 

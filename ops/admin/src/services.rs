@@ -1,10 +1,14 @@
 //! Service metadata (service protocol §5.2).
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use abide_api::{Handler, HandlerKind, Limits, NATIVE_DEPLOYMENT, RetryPolicy, Service, ServiceKind};
 use abide_model::command::Access;
 use abide_sdk::service::{self as retry, Exhausted, Kind, Media, Options, Payload, Rate, ServiceDescriptor};
+use axum::extract::FromRequestParts;
+use axum::http::header::USER_AGENT;
+use axum::http::request::Parts;
 
 use abide_engine::config::units::friendly;
 use abide_engine::config::{self, Config};
@@ -19,6 +23,8 @@ pub(super) struct Defaults {
     suspend_after: Duration,
     retry: retry::RetryPolicy,
     pub(super) deployments: abide_remote::Defaults,
+    /// Whether the ingress passes credential headers on.
+    pub(super) credentials: bool,
 }
 
 impl From<&Config> for Defaults {
@@ -28,14 +34,34 @@ impl From<&Config> for Defaults {
             suspend_after: config.handlers.suspend_after,
             retry: config.retry.policy(),
             deployments: config.deployment_defaults(),
+            credentials: config.ingress.credentials,
         }
     }
 }
 
-/// What is told of a service. `revision` knows deployments.
+/// The program that reads a service's description.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reader {
+    /// The `abide` command. Its earlier releases fail on a handler without `journal_retention`.
+    AbideCommand,
+    /// Any other program. Restate's tools show each retention of a handler as an override.
+    Other,
+}
+
+impl<S: Sync> FromRequestParts<S> for Reader {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        let is_command = parts.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"abide-cli/"));
+        Ok(if is_command { Self::AbideCommand } else { Self::Other })
+    }
+}
+
+/// Describes a service. `revision` knows deployments.
 pub(super) fn metadata(
     service: &ServiceDescriptor,
     defaults: &Defaults,
+    reader: Reader,
     revision: impl FnOnce(&str) -> Option<u64>,
 ) -> Service {
     let options = &service.options;
@@ -51,7 +77,7 @@ pub(super) fn metadata(
             Kind::Object => ServiceKind::VirtualObject,
             Kind::Workflow => ServiceKind::Workflow,
         },
-        handlers: (0..service.handlers.len()).map(|number| handler(service, number, defaults)).collect(),
+        handlers: (0..service.handlers.len()).map(|number| handler(service, number, defaults, reader)).collect(),
         deployment_id: deployment.unwrap_or(NATIVE_DEPLOYMENT).to_owned(),
         revision: deployment.and_then(revision).unwrap_or(1),
         public: service.handlers.iter().any(|handler| handler.public),
@@ -70,12 +96,16 @@ pub(super) fn metadata(
     }
 }
 
-/// What is told of its handler with this number.
-pub(super) fn handler(service: &ServiceDescriptor, number: usize, defaults: &Defaults) -> Handler {
+/// Describes the handler with this number.
+pub(super) fn handler(service: &ServiceDescriptor, number: usize, defaults: &Defaults, reader: Reader) -> Handler {
     let handler = &service.handlers[number];
     let (options, own, runs) = (service.options_of(number), &handler.options, handler.access == Access::Workflow);
-    let default = if runs { defaults.retention.workflow } else { defaults.retention.completed };
-    let kept = friendly(options.retention.unwrap_or(default));
+    // A deployment's `run` handler carries the node's default unless it sets a retention.
+    let kept = own.retention.filter(|kept| !runs || *kept != defaults.deployments.workflow).map(friendly);
+    let journal = match reader {
+        Reader::AbideCommand => options.journal_retention.or(Some(defaults.retention.journal)),
+        Reader::Other => own.journal_retention,
+    };
     Handler {
         name: handler.name.clone(),
         kind: service.kind.is_keyed().then_some(match handler.access {
@@ -86,15 +116,15 @@ pub(super) fn handler(service: &ServiceDescriptor, number: usize, defaults: &Def
         documentation: handler.documentation.clone(),
         metadata: options.metadata,
         // A workflow's run takes no idempotency key.
-        idempotency_retention: (!runs).then(|| kept.clone()),
-        workflow_completion_retention: runs.then_some(kept),
-        journal_retention: friendly(options.journal_retention.unwrap_or(defaults.retention.journal)),
+        idempotency_retention: kept.clone().filter(|_| !runs),
+        workflow_completion_retention: kept.filter(|_| runs),
+        journal_retention: journal.map(friendly),
         inactivity_timeout: own.inactivity.map(friendly),
         abort_timeout: own.abort.map(friendly),
         enable_lazy_state: own.lazy_state,
         public: handler.public,
-        input_description: words(&handler.input),
-        output_description: words(&handler.output),
+        input_description: content_type(&handler.input),
+        output_description: content_type(&handler.output),
         input_json_schema: handler.input.schema().cloned(),
         output_json_schema: handler.output.schema().cloned(),
         retry_policy: handler.options.retry.as_ref().map(policy).unwrap_or_default(),
@@ -102,13 +132,13 @@ pub(super) fn handler(service: &ServiceDescriptor, number: usize, defaults: &Def
     }
 }
 
-/// As the reference says it.
-fn words(payload: &Payload) -> String {
+/// Returns the content type of a payload, or `none`.
+fn content_type(payload: &Payload) -> String {
     match payload {
         Payload::Nothing => "none".to_owned(),
-        Payload::Json | Payload::Described(_) => "value of content-type 'application/json'".to_owned(),
+        Payload::Json | Payload::Described(_) => "application/json".to_owned(),
         Payload::Media(Media { content_type: None, .. }) => "none".to_owned(),
-        Payload::Media(Media { content_type: Some(media), .. }) => format!("value of content-type '{media}'"),
+        Payload::Media(Media { content_type: Some(media), .. }) => media.clone(),
     }
 }
 

@@ -27,10 +27,10 @@ pub struct DeploymentBody {
     /// Services may become ones of another kind.
     #[serde(default)]
     pub breaking: bool,
-    /// Handlers there are given the headers `authorization`, `proxy-authorization` and `cookie` of requests. What handlers are given is
-    /// stored.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub credentials: bool,
+    /// Handlers receive the headers `authorization` and `cookie` by default, which are stored with the request. `false` removes them,
+    /// and `true` adds `proxy-authorization`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<bool>,
     /// Nothing changes; the answer says what would.
     #[serde(default)]
     pub dry_run: bool,
@@ -81,9 +81,12 @@ pub struct Deployment {
     /// What tools are to know of it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
-    /// Its handlers are given the headers of requests that prove who sends them.
+    /// Whether its handlers receive the credential headers of requests to this node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub credentials: bool,
+    /// Notices for the operator, in the answer to a registration.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub info: Vec<DeploymentNotice>,
     /// When it was first registered; absent for one that only would be.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<Time>,
@@ -98,6 +101,13 @@ pub struct Deployment {
     pub services: Vec<DeployedService>,
 }
 
+/// A notice about a deployment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeploymentNotice {
+    /// The text.
+    pub message: String,
+}
+
 /// A service of a deployment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DeployedService {
@@ -109,7 +119,7 @@ pub struct DeployedService {
     pub current: Option<String>,
 }
 
-/// All deployments, the latest first.
+/// All deployments, the latest first. The services that are compiled into the node come last.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Deployments {

@@ -10,7 +10,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// All that the code of a flow is given after a crash: `abide::testing::rehearse` gives it to other code. It holds what the flow
-/// was sent and what its steps answered, secrets included.
+/// was sent and what its steps answered, secrets included. Only credential headers are masked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Recording {
     /// The invocation.

@@ -67,6 +67,8 @@ pub const ROUTES: &[Route] = &[
         .takes(of::<DeploymentChange>)
         .answers(of::<Deployment>),
     delete("/deployments/{id}", "Forgets one").query(&[("force", "true: even if invocations need it")]),
+    get("/subscriptions", "An empty list for Restate's tools: Abide has no Kafka subscriptions"),
+    get("/kafka-clusters", "An empty list for Restate's tools: Abide connects to no Kafka cluster"),
     // Invocations.
     get("/invocations", "Those that match").query(&[FILTER, LIMIT, AFTER]).answers(of::<Invocations>),
     get("/invocations/{id}", "All that is known of one").answers(of::<InvocationDetails>),

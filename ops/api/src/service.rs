@@ -8,8 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The deployment of all handlers that are compiled into a node.
-pub const NATIVE_DEPLOYMENT: &str = "dp_native";
+/// The deployment of all handlers that are compiled into a node. Restate's tools require `dp_1` and 22 base-62 digits.
+pub const NATIVE_DEPLOYMENT: &str = "dp_10000000000000000native";
 
 /// Kind of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -165,14 +165,15 @@ pub struct Handler {
     /// What its author says for tools.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
-    /// How long results are kept.
+    /// Retention of results, if the handler overrides its service's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_retention: Option<String>,
-    /// How long the result and the state of the workflow that it runs are kept.
+    /// Retention of the result and the state of the workflow that it runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workflow_completion_retention: Option<String>,
-    /// How long journals are kept.
-    pub journal_retention: String,
+    /// Retention of journals, if the handler overrides its service's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub journal_retention: Option<String>,
     /// After which time a waiting attempt leaves memory, where it says so itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inactivity_timeout: Option<String>,
@@ -184,9 +185,9 @@ pub struct Handler {
     pub enable_lazy_state: Option<bool>,
     /// Whether it can be called from outside.
     pub public: bool,
-    /// What it takes, in words.
+    /// The content type of its argument, or `none`.
     pub input_description: String,
-    /// What it answers, in words.
+    /// The content type of its result, or `none`.
     pub output_description: String,
     /// The JSON Schema of what it takes, where its type has one.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -63,7 +63,7 @@ pub struct StateReplacement {
     pub version: Option<String>,
     /// The object.
     pub object_key: String,
-    /// A scope of the reference; Abide has none, and refuses it.
+    /// The scope of the object, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
     /// Bytes by field.

@@ -62,9 +62,12 @@ pub(crate) struct Register {
     /// Services may become ones of another kind.
     #[arg(long)]
     breaking: bool,
-    /// Give its handlers the headers `authorization`, `proxy-authorization` and `cookie` of requests; they are stored then.
+    /// Pass `proxy-authorization` to its handlers as well as `authorization` and `cookie`. All are stored with the request.
     #[arg(long)]
     credentials: bool,
+    /// Remove `authorization` and `cookie` from requests to its handlers.
+    #[arg(long, conflicts_with = "credentials")]
+    no_credentials: bool,
 }
 
 /// What is to be different.
@@ -109,7 +112,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
                 use_http_11: register.use_http_11,
                 force: Some(register.force),
                 breaking: register.breaking,
-                credentials: register.credentials,
+                credentials: (register.credentials || register.no_credentials).then_some(register.credentials),
                 dry_run: true,
             };
             let found = context.admin.ask_with::<Deployment>(&Method::POST, &path, &body)?;
@@ -184,6 +187,9 @@ fn preview(found: &Deployment, style: &Style) -> String {
         let handlers: Vec<_> = service.service.handlers.iter().map(|it| clean(&it.name)).collect();
         let (kind, name) = (service.service.kind.word(), clean(&service.service.name));
         out.push_str(&format!("  {kind} {name}: {} ({})\n", change(service), handlers.join(", ")));
+    }
+    for notice in &found.info {
+        out.push_str(&format!("{}\n", clean(&notice.message)));
     }
     out
 }

@@ -52,8 +52,8 @@ pub struct Rate {
     pub per: Duration,
 }
 
-/// Headers that prove who sends a request. Handlers are given only those that they ask for ([`Options::credentials`]).
-pub const CREDENTIALS: [&str; 3] = ["authorization", "proxy-authorization", "cookie"];
+/// Headers that authenticate a caller. [`Options::credentials`] selects those that a handler receives.
+pub const CREDENTIALS: [&str; 3] = abide_model::protocol::credentials::NAMES;
 
 /// What a service or a handler says about how it is run. A handler's word beats its service's, and that the node's
 /// settings.
@@ -73,8 +73,8 @@ pub struct Options {
     /// Whether requests from outside may choose their priority, with the header `x-abide-priority`. No by default: who is in a
     /// hurry would be before everybody else. Other handlers may always.
     pub request_priority: Option<bool>,
-    /// Which of the [`CREDENTIALS`] in the headers of requests from outside it is given, in lower case. None by default: what a
-    /// handler is given is stored, in the journal, in dead letters and in snapshots.
+    /// The [`CREDENTIALS`] that the handler receives from HTTP requests, in lower case. The default is `authorization` and `cookie`.
+    /// They are stored with the request, so use an empty list for handlers that do not read them.
     pub credentials: Option<&'static [&'static str]>,
     /// Most attempts of flows at a time on one node; further ones wait.
     pub concurrency: Option<u32>,

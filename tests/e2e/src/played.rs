@@ -229,6 +229,12 @@ pub const OUTPUT: u16 = 0x0401;
 pub const SET_STATE: u16 = 0x0403;
 /// Begins a sleep.
 pub const SLEEP: u16 = 0x040C;
+/// Calls a handler.
+pub const CALL: u16 = 0x040D;
+/// Sends a one-way message.
+pub const SEND: u16 = 0x040E;
+/// Carries the result of a step.
+pub const RUN_RESULT: u16 = 0x0005;
 /// Begins a step.
 pub const RUN: u16 = 0x0411;
 /// Waits for an invocation.

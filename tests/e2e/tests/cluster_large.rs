@@ -48,7 +48,7 @@ async fn a_room_says_too_much_at_once_and_others_go_on() {
         }
         let refused = too_much.await.unwrap();
         assert_eq!(refused.status, 413, "{}", refused.text());
-        assert!(refused.text().contains("at most 16777216 bytes together"), "{}", refused.text());
+        assert!(refused.text().contains("at most 34603008 bytes together"), "{}", refused.text());
     }
     latencies.sort_unstable();
     let (count, median, slowest) = (latencies.len(), latencies[latencies.len() / 2], latencies[latencies.len() - 1]);
@@ -63,26 +63,25 @@ async fn a_room_says_too_much_at_once_and_others_go_on() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn turns_and_flows_that_do_too_much_fail_and_leave_nothing() {
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-large"), 3).await;
-    // A field holds a little less, because of its quotes.
-    let field = 4 * MIB - 2;
+    let field = 4 * MIB;
     is_refused(&cluster, 0, "/Hoard/a/fill", field, "changed fields").await;
-    is_refused(&cluster, 1, "/Hoard/a/answer", 17 * MIB, "the result has").await;
+    is_refused(&cluster, 1, "/Hoard/a/answer", 33 * MIB, "the result has").await;
     is_refused(&cluster, 2, "/Hoard/a/step", 34_000_000, "the result of step `large`").await;
     is_refused(&cluster, 0, "/Hoard/a/fill_slowly", field, "between two awaits").await;
     assert_eq!(cluster.node(1).ingress.get("/Hoard/a/size").ok::<usize>().await, 0);
 
     // The largest that is allowed goes through.
-    for (place, handler, bytes) in [(0, "fill", MIB), (1, "step", 15 * MIB), (2, "fill_slowly", MIB + 1)] {
+    for (place, handler, bytes) in [(0, "fill", MIB), (1, "step", 33_000_000), (2, "fill_slowly", MIB + 1)] {
         let answer = ask(&cluster, place, &format!("/Hoard/b/{handler}"), bytes).await;
         assert_eq!((answer.status, answer.json::<usize>()), (200, bytes), "{handler}");
     }
-    let answer = ask(&cluster, 1, "/Hoard/b/answer", 15 * MIB).await;
-    assert_eq!((answer.status, answer.body.len()), (200, 15 * MIB + 2));
+    let answer = ask(&cluster, 1, "/Hoard/b/answer", 32 * MIB - 2).await;
+    assert_eq!((answer.status, answer.body.len()), (200, 32 * MIB));
     // Together these are more than one command.
-    assert_eq!(ask(&cluster, 1, "/Hoard/e/send", 3 * MIB).await.status, 200);
+    assert_eq!(ask(&cluster, 1, "/Hoard/e/send", 9 * MIB).await.status, 200);
     wait::until("all of it has arrived", || async {
         let size: usize = cluster.node(2).ingress.get("/Hoard/e%27s%20friend/size").ok().await;
-        if size == 15 * MIB { Ok(()) } else { Err(size) }
+        if size == 45 * MIB { Ok(()) } else { Err(size) }
     })
     .await;
     cluster.wait_healthy().await;

@@ -1,5 +1,7 @@
 //! Services in other languages: the samples, with the SDKs as they are published, beside handlers in Rust.
 
+mod restate_command;
+
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -351,7 +353,7 @@ async fn operations(process: &Process, name: &str, own: &str) {
         sent.ok::<(String, Option<String>, String)>().await
     };
     let (color, credentials, first) = asked().await;
-    assert_eq!((color.as_str(), credentials), ("red", None), "{name}");
+    assert_eq!((color.as_str(), credentials.as_deref()), ("red", Some("Bearer b")), "{name}");
     assert_ne!(asked().await.2, first, "{name}: each invocation has its own random numbers");
 }
 

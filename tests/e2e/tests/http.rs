@@ -68,7 +68,7 @@ async fn what_is_wrong_with_a_request_is_told_and_changes_nothing() {
     let http = &process.ingress;
     http.json("/Counter/c/add", 7).ok::<i64>().await;
     let add = || http.json("/Counter/c/add", 1);
-    let long = "k".repeat(1_025);
+    let long = "k".repeat(4_097);
     let mibs = |size: usize| vec![b' '; size << 20];
     let cases = [
         (http.json("/Nobody/c/add", 1), 404, "Nobody"),
@@ -81,10 +81,10 @@ async fn what_is_wrong_with_a_request_is_told_and_changes_nothing() {
         (http.post("/Counter/c/secret"), 400, "`Counter/secret` is not public"),
         (http.post("/Counter/c/add").header("content-type", "text/plain").body("1"), 400, "application/json"),
         (http.post("/Counter/c/add").body("1"), 400, "content-type"),
-        (http.json(&format!("/Counter/{long}/add"), 1), 400, "the key is longer than 1024 bytes"),
-        (add().key("i".repeat(257)), 400, "the idempotency key is longer than 256 bytes"),
-        (http.json("/Counter/c/add", 1).body([b"1".to_vec(), mibs(8)].concat()), 413, "larger than"),
-        (http.json(&format!("/Counter/c/add?{}", "q".repeat(8_200)), 1), 414, "longer than"),
+        (http.json(&format!("/Counter/{long}/add"), 1), 400, "the key is longer than 4096 bytes"),
+        (add().key("i".repeat(4_097)), 400, "the idempotency key is longer than 4096 bytes"),
+        (http.json("/Counter/c/add", 1).body([b"1".to_vec(), mibs(32)].concat()), 413, "larger than"),
+        (http.json(&format!("/Counter/c/add?{}", "q".repeat(16_400)), 1), 414, "longer than"),
         (add().header("x-large", "h".repeat(33_000)), 431, "headers"),
         (http.json("/Counter/c/add?delay=1s", 1), 400, "only sends can be delayed"),
         (http.json("/Counter/c/add/send?delay=soon", 1), 400, "bad delay"),

@@ -1,5 +1,11 @@
 //! The rules of the service protocol, as a service sees them that breaks some of them. What SDKs do is in `deployments.rs`.
 
+mod calls;
+mod credentials;
+mod registration;
+mod scopes;
+mod sizes;
+
 use std::ops::Deref;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

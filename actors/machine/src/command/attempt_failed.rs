@@ -39,7 +39,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
             return accept::refuse(txn, request, &invoke, failure);
         }
         // Before acceptance: a failure does not count for an invocation that was there already.
-        if accept::validate(&invoke).is_ok() && accept::answer_if_known(txn, request, id, &invoke)? {
+        if accept::validate(&invoke, txn.sizes()).is_ok() && accept::answer_if_known(txn, request, id, &invoke)? {
             return Ok(());
         }
         accept::accept(txn, request, *invoke, First::Failed)?;

@@ -37,13 +37,13 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, mut turn: Turn)
 }
 
 /// The failure of a turn that did more than it may.
-fn excess(turn: &Turn) -> Option<Failure> {
+fn excess(turn: &Turn, sizes: &limits::SizeLimits) -> Option<Failure> {
     let too_large = |what: String| Some(Failure::new(u32::from(TOO_LARGE.0), what));
     let messages = turn.sends.len() + turn.cancels.len();
     if messages > limits::SENDS_PER_TURN_MAX {
         return too_large(format!("the turn sends {messages} messages, more than allowed"));
     }
-    state::excess(&turn.changes).and_then(too_large)
+    state::excess(&turn.changes, sizes).and_then(too_large)
 }
 
 /// Returns the failure of a turn that grows the state of its object past the limit.
@@ -63,13 +63,14 @@ fn with_request<V: View>(
     turn: Turn,
 ) -> Result<(), ReadError> {
     let object = invoke.target.as_ref().and_then(Target::exclusive_object);
-    let valid = accept::validate(&invoke).and_then(|(accepted, target)| match excess(&turn) {
-        Some(failure) => Err(failure),
-        None if accepted != id => {
-            Err(Failure::new(u32::from(INVALID_REQUEST.0), "the turn and its request have different ids"))
-        }
-        None => Ok(target),
-    });
+    let valid =
+        accept::validate(&invoke, txn.sizes()).and_then(|(accepted, target)| match excess(&turn, txn.sizes()) {
+            Some(failure) => Err(failure),
+            None if accepted != id => {
+                Err(Failure::new(u32::from(INVALID_REQUEST.0), "the turn and its request have different ids"))
+            }
+            None => Ok(target),
+        });
     let target = match valid {
         Ok(target) => target,
         Err(failure) => {
@@ -116,7 +117,8 @@ fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> 
         reject(txn, object, &turn);
         return Ok(());
     }
-    if let Some(failure) = excess(&turn).or(state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)?) {
+    if let Some(failure) = excess(&turn, txn.sizes()).or(state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)?)
+    {
         // It would do so again, so this is its end.
         reject(txn, object, &turn);
         return complete::complete(txn, id, &row, complete::failed(failure), By::Flow, true);

@@ -72,7 +72,7 @@ fn accept_with<V: View>(
     first: First,
     when_full: WhenFull,
 ) -> Result<(), ReadError> {
-    let (id, target) = match validate(&invoke) {
+    let (id, target) = match validate(&invoke, txn.sizes()) {
         Ok(valid) => valid,
         Err(failure) => return refuse(txn, request, &invoke, failure),
     };
@@ -133,25 +133,25 @@ pub(crate) fn admit<V: View>(
 }
 
 /// The id and target of a well-formed invocation.
-pub(crate) fn validate(invoke: &Invoke) -> Result<(InvocationId, Target), Failure> {
+pub(crate) fn validate(invoke: &Invoke, sizes: &limits::SizeLimits) -> Result<(InvocationId, Target), Failure> {
     let invalid = |what: &str| Failure::new(u32::from(INVALID_REQUEST.0), what);
     let id = invoke.id().ok_or_else(|| invalid("the invocation id is malformed"))?;
     let target = invoke.target.clone().ok_or_else(|| invalid("the invocation has no target"))?;
     let names_fit = [&target.service, &target.handler].iter().all(|name| name.len() <= limits::NAME_BYTES_MAX);
-    if !names_fit || target.key.as_ref().is_some_and(|key| key.len() > limits::KEY_BYTES_MAX) {
+    if !names_fit || target.key.as_ref().is_some_and(|key| key.len() > sizes.key) {
         return Err(invalid("a name or key of the target is longer than allowed"));
     }
-    if invoke.idempotency_key.as_ref().is_some_and(|key| key.len() > limits::IDEMPOTENCY_KEY_BYTES_MAX) {
+    if invoke.idempotency_key.as_ref().is_some_and(|key| key.len() > sizes.idempotency_key) {
         return Err(invalid("the idempotency key is longer than allowed"));
     }
-    if invoke.input.len() > limits::BODY_BYTES_MAX {
+    if invoke.input.len() > sizes.body {
         return Err(invalid("the input is longer than allowed"));
     }
     if target.form() == Form::Edit {
         if edit::object(&target).is_none() {
             return Err(invalid("the edit names nothing that has a state"));
         }
-        edit::read(&invoke.input).map_err(|error| invalid(&error))?;
+        edit::read(&invoke.input, sizes).map_err(|error| invalid(&error))?;
     } else if target.workflow || target.access() == Access::Workflow {
         validate_workflow(id, &target).map_err(invalid)?;
     }

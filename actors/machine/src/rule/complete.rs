@@ -3,7 +3,8 @@
 use abide_model::command::{Invoke, Outcome, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, ObjectId};
-use abide_model::protocol::Failure;
+use abide_model::protocol::credentials::is_credential;
+use abide_model::protocol::{Code, Failure, Input, RawMessage};
 use abide_model::table::{
     CompletionRow, Completions, Expiry, ExpiryKey, Failures, InvocationRow, Invocations, Journals, Ready, Status,
     TimerKey, TimerKind, Timers,
@@ -65,6 +66,9 @@ pub(crate) fn end<V: View>(
     let keeps_journal = keep && row.journal_retention_ms > 0;
     if !keeps_journal {
         expiry::drop_journal(txn, id, row.journal_len);
+    } else if txn.drops_credentials() && !outcome.is_failure() {
+        // After a failure they stay, because a restart runs the handler with the stored request.
+        drop_credentials(txn, id)?;
     }
     txn.delete::<Ready>(&id);
     txn.delete::<Invocations>(&id);
@@ -82,6 +86,19 @@ pub(crate) fn end<V: View>(
     txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None });
     if by != By::Turn {
         txn.emit(Effect::Abort { invocation: id, object: voided(row, by) });
+    }
+    Ok(())
+}
+
+/// Removes the credential headers from the journal's Input entry.
+fn drop_credentials<V: View>(txn: &mut Txn<'_, V>, id: InvocationId) -> Result<(), ReadError> {
+    let Some(mut entry) = txn.get::<Journals>(&(id, 0))? else { return Ok(()) };
+    let mut input: Input = entry.message().decode()?;
+    let before = input.headers.len();
+    input.headers.retain(|header| !is_credential(&header.key));
+    if input.headers.len() < before {
+        entry.payload = RawMessage::new(Code::INPUT, &input).payload;
+        txn.put::<Journals>(&(id, 0), &entry);
     }
     Ok(())
 }

@@ -13,6 +13,7 @@
 
 use abide_model::command::{Outcome, StateEdit, Target};
 use abide_model::id::{InvocationId, ObjectId};
+use abide_model::limits::SizeLimits;
 use abide_model::protocol::Failure;
 use abide_model::table::{InvocationRow, Objects};
 use abide_model::view::{ReadError, View};
@@ -40,9 +41,9 @@ pub(crate) fn object(target: &Target) -> Option<ObjectId> {
 }
 
 /// Reads the input of an edit, or says what is wrong with it.
-pub(crate) fn read(input: &Bytes) -> Result<StateEdit, String> {
+pub(crate) fn read(input: &Bytes, sizes: &SizeLimits) -> Result<StateEdit, String> {
     let edit = StateEdit::decode(input.clone()).map_err(|error| format!("the state edit does not decode: {error}"))?;
-    state::excess(&edit.changes).map_or(Ok(edit), Err)
+    state::excess(&edit.changes, sizes).map_or(Ok(edit), Err)
 }
 
 /// Carries out an edit that nothing is before, and ends it.
@@ -67,7 +68,9 @@ pub(crate) fn carry_out<V: View>(
     row: &InvocationRow,
     input: &Bytes,
 ) -> Result<Edited, ReadError> {
-    let edit = read(input).map_err(|error| ReadError(format!("an edit of {object} was accepted, but {error}")))?;
+    // The entry that accepted the edit may have had a newer format than this one.
+    let edit = read(input, &SizeLimits::NEWEST)
+        .map_err(|error| ReadError(format!("an edit of {object} was accepted, but {error}")))?;
     let stored = txn.get::<Objects>(object)?.unwrap_or_default();
     let version = stored.version();
     if let Some(expected) = edit.expected.filter(|expected| *expected != version) {

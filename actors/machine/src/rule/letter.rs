@@ -130,12 +130,13 @@ fn letter<V: View>(
     (input, headers): (Bytes, Vec<Header>),
     failure: &Failure,
 ) -> LetterRow {
+    let failure = crate::size::failure_beside(&input, failure);
     LetterRow {
         invocation: Bytes::copy_from_slice(&id.to_bytes()),
         target: Some(target),
         input,
         headers,
-        failure: Some(failure.clone()),
+        failure: Some(failure),
         created_at: row.created_at,
         failed_at: txn.now().0,
         attempt: row.attempt,
@@ -248,7 +249,7 @@ fn redrive<V: View>(txn: &mut Txn<'_, V>, letter: LetterRow, order: &LetterOrder
         awakeable_token: order.awakeable_token.clone(),
         ..Invoke::default()
     };
-    if let Err(failure) = accept::validate(&invoke) {
+    if let Err(failure) = accept::validate(&invoke, txn.sizes()) {
         return Ok(refusal::invalid(failure.message));
     }
     accept::accept(txn, 0, invoke, First::Due)?;

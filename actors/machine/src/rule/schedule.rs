@@ -146,14 +146,14 @@ fn fault<V: View>(txn: &Txn<'_, V>, id: ScheduleId, definition: &ScheduleDefinit
     if spec.len() > limits::SCHEDULE_SPEC_BYTES_MAX {
         return too_long("time", limits::SCHEDULE_SPEC_BYTES_MAX);
     }
-    if key.as_ref().is_some_and(|key| key.len() > limits::KEY_BYTES_MAX) {
-        return too_long("key", limits::KEY_BYTES_MAX);
+    if key.as_ref().is_some_and(|key| key.len() > txn.sizes().key) {
+        return too_long("key", txn.sizes().key);
     }
-    if input.len() > limits::BODY_BYTES_MAX {
-        return too_long("input", limits::BODY_BYTES_MAX);
+    if input.len() > txn.sizes().body {
+        return too_long("input", txn.sizes().body);
     }
     let header_bytes: usize = headers.iter().map(|header| header.key.len() + header.value.len()).sum();
-    if headers.len() > limits::HEADERS_MAX || header_bytes > limits::HEADER_BYTES_MAX {
+    if headers.len() > txn.sizes().headers || header_bytes > limits::HEADER_BYTES_MAX {
         return Some("the schedule has more or longer headers than allowed".into());
     }
     if id != ScheduleId::of(name) {
@@ -201,7 +201,7 @@ fn trigger<V: View>(
     row: &mut ScheduleRow,
     invoke: Invoke,
 ) -> Result<Answer, ReadError> {
-    if let Err(failure) = accept::validate(&invoke) {
+    if let Err(failure) = accept::validate(&invoke, txn.sizes()) {
         return Ok(refusal::invalid(failure.message));
     }
     run(txn, id, row, invoke)?;
@@ -239,7 +239,7 @@ fn fire<V: View>(
     row.skipped = row.skipped.saturating_add(surplus as u64);
     let mut cancelled: Vec<Bytes> = Vec::new();
     for invoke in fire.runs.into_iter().skip(surplus) {
-        if let Err(failure) = accept::validate(&invoke) {
+        if let Err(failure) = accept::validate(&invoke, txn.sizes()) {
             row.skipped = row.skipped.saturating_add(1);
             row.last_fault = cut(&failure.message);
             continue;

@@ -26,13 +26,13 @@ use super::{expiry, state_size};
 use crate::txn::Txn;
 
 /// Whether a field with this name and value is more than an object may have.
-pub(crate) fn is_too_wide(field: &str, value: Option<&Bytes>) -> bool {
-    field.len() > limits::NAME_BYTES_MAX || value.is_some_and(|value| value.len() > limits::STATE_VALUE_BYTES_MAX)
+pub(crate) fn is_too_wide(field: &str, value: Option<&Bytes>, sizes: &limits::SizeLimits) -> bool {
+    field.len() > limits::NAME_BYTES_MAX || value.is_some_and(|value| value.len() > sizes.state_value)
 }
 
 /// Says which of `changes` is more than an object may have; `None` when all are fine.
-pub(crate) fn excess(changes: &[FieldChange]) -> Option<String> {
-    let wide = changes.iter().find(|change| is_too_wide(&change.field, change.value.as_ref()))?;
+pub(crate) fn excess(changes: &[FieldChange], sizes: &limits::SizeLimits) -> Option<String> {
+    let wide = changes.iter().find(|change| is_too_wide(&change.field, change.value.as_ref(), sizes))?;
     let name: String = wide.field.chars().take(64).collect();
     Some(format!("state field `{name}` has a longer name or value than allowed"))
 }

@@ -174,7 +174,7 @@ pub struct DeploymentRow {
     /// How often it was changed since its last registration.
     #[prost(uint64, tag = "8")]
     pub changes: u64,
-    /// Whether its handlers are given the headers of requests that prove who sends them.
+    /// Whether its handlers receive all credential headers, not only the default ones.
     #[prost(bool, tag = "9")]
     pub credentials: bool,
     /// What operators want of its services, in place of what the manifest says. A new registration forgets it.
@@ -183,6 +183,17 @@ pub struct DeploymentRow {
     /// What whoever registered it says of it, for tools. Since [`DEPLOYMENT_METADATA`](crate::codec::DEPLOYMENT_METADATA).
     #[prost(btree_map = "string, string", tag = "11")]
     pub metadata: BTreeMap<String, String>,
+    /// Whether its handlers receive no credential headers. Proposed only from [`LEVEL_9`](crate::codec::LEVEL_9) on.
+    #[prost(bool, tag = "12")]
+    pub withholds_credentials: bool,
+}
+
+impl DeploymentRow {
+    /// Returns the operator's choice between all credential headers and none, or `None` for the default.
+    #[must_use]
+    pub fn credentials_choice(&self) -> Option<bool> {
+        (self.credentials || self.withholds_credentials).then_some(self.credentials)
+    }
 }
 
 /// What operators want of a service of a deployment. Times are in ms.

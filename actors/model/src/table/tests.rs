@@ -343,6 +343,7 @@ fn golden_cluster() {
         created_at: 9,
         changes: 2,
         credentials: true,
+        withholds_credentials: false,
         wishes: vec![wish],
         metadata: [("m".to_owned(), "x".to_owned())].into(),
     };

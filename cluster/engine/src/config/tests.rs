@@ -93,7 +93,7 @@ fn all_faults_are_listed_together() {
     assert_eq!(faults.len(), 9, "{text}");
     for part in [
         "a.toml: `ingress.adr` is unknown; did you mean `ingress.addr`?",
-        "a.toml: `ingress.body_bytes_max` must be between 1 B and 8 MiB",
+        "a.toml: `ingress.body_bytes_max` must be between 1 B and 32 MiB",
         "a.toml: `handlers.idle` = 5: invalid type: integer `5`, expected a string",
         "--partitions: `partitions` = \"many\": invalid type",
         "--no-such-thing: `no_such_thing` is unknown; the nearest setting is",

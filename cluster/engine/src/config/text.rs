@@ -16,7 +16,11 @@ pub(super) const DOCS: &[(&str, &str)] = &[
         "ingress.requests_max",
         "Most requests in flight, those that wait for their results included; further ones are answered 429.",
     ),
-    ("ingress.body_bytes_max", "Largest request body, at most 8 MiB; larger ones are answered 413."),
+    ("ingress.body_bytes_max", "Largest request body, at most 32 MiB; larger ones are answered 413."),
+    (
+        "ingress.credentials",
+        "Whether handlers may receive authorization and cookie headers. false removes them before a request is stored.",
+    ),
     (
         "ingress.origins",
         "Origins whose web pages may call every public handler and read the answers, with the browser of whoever looks at \

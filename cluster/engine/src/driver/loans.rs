@@ -34,7 +34,8 @@ const UNDER_WAY_MAX: usize = 4_096;
 /// only 4,096 may. Further ones wait as if nobody had their code.
 const LENT_MAX: usize = 1_024;
 /// Largest attempt that is lent, with its journal and state: it travels as one request. A larger one waits for its code here.
-const LOAN_BYTES_MAX: usize = abide_peer::FRAME_BYTES_MAX - (2 << 20);
+/// Builds before log format 9 accept requests of up to 32 MiB.
+const LOAN_BYTES_MAX: usize = 30 << 20;
 /// How long after a loan that broke the next attempt begins.
 const PAUSE_MS: u64 = 500;
 

@@ -64,6 +64,10 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         if !std::mem::take(&mut self.meta_changed) {
             return Ok(());
         }
+        if !self.settings.meta {
+            // A node without a cluster, as in `abide::testing`, has no older peers.
+            return self.set_features(abide_model::codec::features());
+        }
         let Some(slot) = self.slots.get(&PartitionId::META) else { return Ok(()) };
         if let Some(wanted) = self.read(PartitionId::META, Wanted::read(slot.partition.view()))? {
             let level = wanted.cluster.features;
@@ -74,11 +78,18 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             self.cluster.set_wanted(wanted);
             let quotas = self.quotas();
             self.slots.values_mut().for_each(|slot| slot.partition.set_quotas(quotas));
-            if std::mem::replace(&mut self.features, level) != level {
-                tracing::info!(level, "features are in force");
-                for id in self.hosted() {
-                    self.handle(id, Input::Features(level))?;
-                }
+            self.set_features(level)?;
+        }
+        Ok(())
+    }
+
+    /// Passes a changed feature level to the partitions and the handler threads.
+    fn set_features(&mut self, level: u32) -> Result<(), Fatal> {
+        if std::mem::replace(&mut self.features, level) != level {
+            tracing::info!(level, "features are in force");
+            self.host.format().set_features(level);
+            for id in self.hosted() {
+                self.handle(id, Input::Features(level))?;
             }
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use abide_host::Refusal;
-use abide_model::codec::{DEPLOYMENT_CHANGES, DEPLOYMENT_METADATA, DEPLOYMENTS};
+use abide_model::codec::{DEPLOYMENT_CHANGES, DEPLOYMENT_METADATA, DEPLOYMENTS, LEVEL_9};
 use abide_model::command::{Body, Deploy, MetaAction, MetaOrder, Undeploy};
 use abide_model::effect::Answer;
 use abide_model::error::{CONFLICT, UNSUPPORTED};
@@ -35,8 +35,8 @@ pub struct NewDeployment {
     pub force: bool,
     /// Services may become ones of another kind.
     pub breaking: bool,
-    /// Whether its handlers are given the headers of requests that prove who sends them, which are then stored.
-    pub credentials: bool,
+    /// Whether its handlers receive all credential headers or none. `None` passes `authorization` and `cookie`.
+    pub credentials: Option<bool>,
     /// For tools.
     pub metadata: BTreeMap<String, String>,
     /// Only says what would be registered.
@@ -129,8 +129,9 @@ impl Engine {
     pub async fn register(&self, new: NewDeployment) -> Result<Registered, DeploymentError> {
         let wanted = self.0.cluster.wanted();
         self.check_features(match &new {
+            NewDeployment { credentials: Some(false), .. } => LEVEL_9,
             NewDeployment { metadata, .. } if !metadata.is_empty() => DEPLOYMENT_METADATA,
-            NewDeployment { credentials: true, .. } => DEPLOYMENT_CHANGES,
+            NewDeployment { credentials: Some(true), .. } => DEPLOYMENT_CHANGES,
             _ => DEPLOYMENTS,
         })?;
         let uri = new.uri.trim_end_matches('/').to_owned();
@@ -145,13 +146,18 @@ impl Engine {
             Some((id, row)) => (id, Some(row)),
             None => (new_id(&uri, &wanted.deployments), None),
         };
+        // An operator's choice survives `force`, because Restate's tools cannot repeat it.
+        let credentials = new.credentials.or_else(|| known.as_ref()?.credentials_choice());
         let row = DeploymentRow {
             uri,
             manifest: json,
             http1: new.http1,
             headers: new.headers,
             sdk: sdk.unwrap_or_default(),
-            credentials: new.credentials,
+            credentials: credentials == Some(true),
+            withholds_credentials: credentials == Some(false),
+            // Only a dry run shows this number; the machine assigns the real one.
+            revision: wanted.deployments.values().map(|row| row.revision).max().unwrap_or(0) + 1,
             metadata: new.metadata,
             ..DeploymentRow::default()
         };
@@ -163,7 +169,7 @@ impl Engine {
     /// # Errors
     /// [`DeploymentError`].
     pub async fn change_deployment(&self, id: &str, change: DeploymentChange) -> Result<Registered, DeploymentError> {
-        self.check_features(DEPLOYMENT_CHANGES)?;
+        self.check_features(if change.credentials == Some(false) { LEVEL_9 } else { DEPLOYMENT_CHANGES })?;
         let before = self.deployment(id)?;
         let uri = change.uri.map_or_else(|| before.uri.clone(), |uri| uri.trim_end_matches('/').to_owned());
         let headers = change.headers.unwrap_or_else(|| before.headers.clone());
@@ -180,6 +186,7 @@ impl Engine {
             headers,
             sdk: sdk.unwrap_or_default(),
             credentials: change.credentials.unwrap_or(before.credentials),
+            withholds_credentials: change.credentials.map_or(before.withholds_credentials, |pass| !pass),
             ..before.clone()
         };
         self.deploy(id.to_owned(), row, Some(before), true, change.dry_run).await

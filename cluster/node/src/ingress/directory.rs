@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use abide_model::command::{Access, Form, Target};
+use abide_model::protocol::credentials::PASSED_BY_DEFAULT;
 use abide_sdk::Registry;
 #[cfg(doc)]
 use abide_sdk::service::Options;
@@ -186,7 +187,7 @@ impl Service {
                 takes: media(&handler.input).cloned(),
                 gives: Given::of(&handler.output),
                 request_priority: options.request_priority.unwrap_or_default(),
-                credentials: options.credentials.unwrap_or_default(),
+                credentials: options.credentials.unwrap_or(&PASSED_BY_DEFAULT),
                 run: handler.access == Access::Workflow,
                 metrics: HandlerMetrics::new(&descriptor.name, &handler.name)
                     .telling(activity.of(&descriptor.name, &handler.name)),

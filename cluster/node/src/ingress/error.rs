@@ -251,6 +251,7 @@ impl From<PathError> for IngressError {
     fn from(error: PathError) -> Self {
         match error {
             PathError::Shape(expected) => Self::BadPath(expected),
+            PathError::Scope(error) => EngineError::Invalid { reason: error.to_string() }.into(),
             PathError::Encoding => Self::PathEncoding,
             PathError::UnknownService(name) => Self::UnknownService(name),
         }

@@ -4,7 +4,7 @@
 //! | header | handlers |
 //! |---|---|
 //! | of the connection, of idempotency | do not get it |
-//! | `authorization`, `proxy-authorization`, `cookie` | get those that they ask for by name ([`Options::credentials`]) |
+//! | `authorization`, `proxy-authorization`, `cookie` | get those in [`Options::credentials`], unless `ingress.credentials` is off |
 //! | `x-abide-read` | get it: how old an answer may be is the caller's to say |
 //! | `x-abide-priority` | get it when they let requests choose ([`Options::request_priority`]); others refuse the request |
 //! | `x-abide-…`, `x-restate-…` | get those that the platform sets |
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_for_those_who_ask() {
+    fn credentials_follow_the_handlers_list() {
         let sent = [("Authorization", "Bearer a"), ("cookie", "b=c"), ("proxy-authorization", "Basic d")];
         assert_eq!(given(&[], &sent), [PATH]);
         assert_eq!(given(&["cookie"], &sent), [PATH, "cookie: b=c"]);

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use abide_model::protocol::scope::{InvalidScope, Scope};
 use abide_sdk::service::Kind;
 use percent_encoding::percent_decode_str;
 
@@ -17,8 +18,14 @@ pub(super) enum Wait {
 /// A path understood.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Route<'a> {
-    /// `/{service}[/{key}]/{handler}[/send]`, `/restate/call|send/…`.
-    Invoke { service: Cow<'a, str>, key: Option<Cow<'a, str>>, handler: Cow<'a, str>, send: bool },
+    /// `/{service}[/{key}]/{handler}[/send]`, `/restate[/scope/{scope}]/call|send/…`.
+    Invoke {
+        scope: Option<Scope<'a>>,
+        service: Cow<'a, str>,
+        key: Option<Cow<'a, str>>,
+        handler: Cow<'a, str>,
+        send: bool,
+    },
     /// `/restate/invocation/…`, `/restate/workflow/…`, `/restate/attach|output/{id}`.
     Result { of: Target<'a>, wait: Wait },
     /// `/restate/attach|output` with a target in the body.
@@ -58,12 +65,15 @@ pub(super) enum PathError {
     Encoding,
     /// It has the shape of an invocation, but the service is not bound.
     UnknownService(String),
+    /// The scope's name is not valid.
+    Scope(InvalidScope),
 }
 
 const SHAPES: &str = "expected /{service}/{handler}[/send], /{object}/{key}/{handler}[/send] or /restate/…";
 const KEYED: &str = "the service is an object: expected /{object}/{key}/{handler}[/send]";
 const UNKEYED: &str = "the service has no keys: expected /{service}/{handler}[/send]";
-const RESERVED: &str = "expected /restate/{call,send,invocation,workflow,attach,output,lookup,awakeables,a,health}/…";
+const RESERVED: &str =
+    "expected /restate/{call,send,scope,invocation,workflow,attach,output,lookup,awakeables,a,health}/…";
 
 /// More segments than any shape has.
 const SEGMENTS_MAX: usize = 8;
@@ -84,7 +94,7 @@ pub(super) fn parse(path: &str, kind: impl Fn(&str) -> Option<Kind>) -> Result<R
     }
     match &buffer[..count] {
         ["restate", rest @ ..] => reserved(rest, kind),
-        segments => invoke(segments, None, kind),
+        segments => invoke(segments, None, None, kind),
     }
 }
 
@@ -92,6 +102,7 @@ pub(super) fn parse(path: &str, kind: impl Fn(&str) -> Option<Kind>) -> Result<R
 fn invoke<'a>(
     segments: &[&'a str],
     send: Option<bool>,
+    scope: Option<Scope<'a>>,
     kind: impl Fn(&str) -> Option<Kind>,
 ) -> Result<Route<'a>, PathError> {
     let longest = if send.is_some() { 3 } else { 4 };
@@ -109,7 +120,7 @@ fn invoke<'a>(
         ([handler, "send"], None) => (decode(handler)?, true),
         _ => return Err(PathError::Shape(if kind.is_keyed() { KEYED } else { UNKEYED })),
     };
-    Ok(Route::Invoke { service, key, handler, send })
+    Ok(Route::Invoke { scope, service, key, handler, send })
 }
 
 fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Result<Route<'a>, PathError> {
@@ -119,8 +130,12 @@ fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Re
         _ => None,
     };
     let route = match *segments {
-        ["call", ref rest @ ..] => return invoke(rest, Some(false), kind),
-        ["send", ref rest @ ..] => return invoke(rest, Some(true), kind),
+        ["call", ref rest @ ..] => return invoke(rest, Some(false), None, kind),
+        ["send", ref rest @ ..] => return invoke(rest, Some(true), None, kind),
+        ["scope", name, verb @ ("call" | "send"), ref rest @ ..] => {
+            let scope = Scope::new(name).map_err(PathError::Scope)?;
+            return invoke(rest, Some(verb == "send"), Some(scope), kind);
+        }
         ["health"] => Some(Route::Health),
         ["lookup"] => Some(Route::Lookup),
         [verb] => wait(verb).map(|wait| Route::ResultByBody { wait }),
@@ -182,7 +197,7 @@ mod tests {
     }
 
     fn invoke<'a>(service: &'a str, key: Option<&'a str>, handler: &'a str, send: bool) -> Route<'a> {
-        Route::Invoke { service: service.into(), key: key.map(Into::into), handler: handler.into(), send }
+        Route::Invoke { scope: None, service: service.into(), key: key.map(Into::into), handler: handler.into(), send }
     }
 
     fn result(of: Target<'_>, wait: Wait) -> Route<'_> {
@@ -261,7 +276,8 @@ mod tests {
             ("/restate/call/Nobody/k/add", PathError::UnknownService("Nobody".into())),
             ("/restate", PathError::Shape(RESERVED)),
             ("/restate/", PathError::Shape(RESERVED)),
-            ("/restate/scope/s/call/Greeter/hi", PathError::Shape(RESERVED)),
+            ("/restate/scope/s/Greeter/hi", PathError::Shape(RESERVED)),
+            ("/restate/scope/a%20b/call/Greeter/hi", PathError::Scope(InvalidScope)),
             ("/restate/invocation/inv_1x", PathError::Shape(RESERVED)),
             ("/restate/invocation/inv_1x/cancel", PathError::Shape(RESERVED)),
             ("/restate/invocation/a/b/attach", PathError::Shape(RESERVED)),

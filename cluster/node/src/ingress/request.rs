@@ -135,7 +135,10 @@ mod tests {
         assert_eq!(key("tx-1").unwrap().as_deref(), Some("tx-1"));
         assert_eq!(key("").unwrap().as_deref(), Some(""));
         assert!(key(&"k".repeat(limits::IDEMPOTENCY_KEY_BYTES_MAX)).is_ok());
-        assert!(matches!(key(&"k".repeat(257)), Err(IngressError::IdempotencyKeyTooLong)));
+        assert!(matches!(
+            key(&"k".repeat(limits::IDEMPOTENCY_KEY_BYTES_MAX + 1)),
+            Err(IngressError::IdempotencyKeyTooLong)
+        ));
         assert_eq!(idempotency_key(&head(&[]).headers).unwrap(), None);
     }
 }

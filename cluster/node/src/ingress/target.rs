@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use abide_model::id::InvocationId;
+use abide_model::protocol::scope::Scope;
 use abide_sdk::service::Kind;
 use serde::Deserialize;
 
@@ -15,9 +16,21 @@ use super::request::{check_idempotency_key, check_key};
 #[derive(Deserialize)]
 #[serde(tag = "target", rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
 enum TargetBody {
-    Invocation { invocation_id: String },
-    IdempotentInvocation { service: String, key: Option<String>, handler: String, idempotency_key: String },
-    Workflow { workflow_name: String, workflow_key: String },
+    Invocation {
+        invocation_id: String,
+    },
+    IdempotentInvocation {
+        service: String,
+        key: Option<String>,
+        handler: String,
+        idempotency_key: String,
+        scope: Option<String>,
+    },
+    Workflow {
+        workflow_name: String,
+        workflow_key: String,
+        scope: Option<String>,
+    },
 }
 
 /// The invocation that a JSON body means.
@@ -25,16 +38,28 @@ pub(super) fn read(body: &[u8]) -> Result<Target<'static>, IngressError> {
     let body: TargetBody = serde_json::from_slice(body).map_err(|error| IngressError::LookupBody(error.to_string()))?;
     Ok(match body {
         TargetBody::Invocation { invocation_id } => Target::Id(Cow::Owned(invocation_id)),
-        TargetBody::IdempotentInvocation { service, key, handler, idempotency_key } => Target::Idempotent {
-            service: service.into(),
-            key: key.map(Cow::Owned),
-            handler: handler.into(),
-            idempotency_key: idempotency_key.into(),
-        },
-        TargetBody::Workflow { workflow_name, workflow_key } => {
+        TargetBody::IdempotentInvocation { service, mut key, handler, mut idempotency_key, scope } => {
+            if let Some(name) = scope {
+                parse_scope(&name)?.qualify_request(key.as_mut(), Some(&mut idempotency_key));
+            }
+            Target::Idempotent {
+                service: service.into(),
+                key: key.map(Cow::Owned),
+                handler: handler.into(),
+                idempotency_key: idempotency_key.into(),
+            }
+        }
+        TargetBody::Workflow { workflow_name, mut workflow_key, scope } => {
+            if let Some(name) = scope {
+                workflow_key = parse_scope(&name)?.qualify(&workflow_key);
+            }
             Target::Workflow { name: workflow_name.into(), key: workflow_key.into() }
         }
     })
+}
+
+fn parse_scope(name: &str) -> Result<Scope<'_>, IngressError> {
+    Scope::new(name).map_err(|error| IngressError::LookupBody(error.to_string()))
 }
 
 /// The id of a target, and what it runs. It need not exist; when it is computed from the names of a service and a handler, these must,

@@ -31,11 +31,11 @@ async fn frames_arrive_in_order_in_both_directions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_and_empty_frames_pass() {
     let (one, two) = pair().await;
-    let large = Bytes::from(vec![7; 32 << 20]);
+    let large = Bytes::from(vec![7; 40 << 20]);
     one.peers.send(2, Bytes::new()).unwrap();
     one.peers.send(2, large.clone()).unwrap();
     one.peers.send(2, Bytes::from_static(b"end")).unwrap();
-    assert_eq!(one.peers.send(2, vec![0; (32 << 20) + 1].into()), Err(SendError::TooLarge { limit: 32 << 20 }));
+    assert_eq!(one.peers.send(2, vec![0; (40 << 20) + 1].into()), Err(SendError::TooLarge { limit: 40 << 20 }));
     two.until_frames(3).await;
     let frames = two.frames();
     assert!(frames[0].1.is_empty() && frames[1].1 == large && &*frames[2].1 == b"end");

@@ -84,7 +84,8 @@ async fn an_incomplete_transfer_is_never_taken_for_a_complete_one() {
     assert!(tokio::time::timeout(Duration::from_millis(200), transfer).await.is_err());
     cut(1).await;
     // A part is too large.
-    let large = stream::iter([Bytes::from_static(b"a"), Bytes::from(vec![0; (32 << 20) + 1]), Bytes::new()]);
+    let large =
+        stream::iter([Bytes::from_static(b"a"), Bytes::from(vec![0; abide_peer::FRAME_BYTES_MAX + 1]), Bytes::new()]);
     // Not before the handler sees the first part.
     let large = large.then(|part| async {
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -3,6 +3,7 @@
 use abide_api::{Schedule, ScheduleStatus, Time};
 use abide_model::command::{CatchUp, Overlap};
 use abide_model::id::{InvocationId, Millis};
+use abide_model::protocol::credentials::masked;
 use abide_schedule::Spec;
 use serde_json::value::to_raw_value;
 
@@ -74,7 +75,11 @@ pub(super) fn details(details: &ScheduleDetails, now: Millis) -> abide_api::Sche
         schedule: summary(details, now),
         version: Some(version_text(&details.row)),
         input,
-        headers: definition.headers.into_iter().map(|header| (header.key, header.value)).collect(),
+        headers: definition
+            .headers
+            .into_iter()
+            .map(|header| (header.key.clone(), masked(&header).to_owned()))
+            .collect(),
         upcoming: details.upcoming(now, UPCOMING).into_iter().map(Time).collect(),
         active_runs: details.active().iter().map(ToString::to_string).collect(),
     }

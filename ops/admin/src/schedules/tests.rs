@@ -213,7 +213,7 @@ async fn what_is_wrong_is_pointed_at() {
         (json!({ "headers": { "no spaces": "v" } }), "`no spaces` is not a name of a header"),
         (json!({ "headers": { "x": "a\nb" } }), "the value of the header `x` has characters"),
         (json!({ "input": "x".repeat(70_000) }), "the input of the schedule is longer than 65536 bytes"),
-        (json!({ "key": "k".repeat(2_000) }), "the key of the schedule is longer than 1024 bytes"),
+        (json!({ "key": "k".repeat(5_000) }), "the key of the schedule is longer than 4096 bytes"),
     ] {
         let mut body = nightly();
         for (field, value) in changes.as_object().unwrap() {

@@ -131,7 +131,7 @@ async fn malformed_edits_are_refused() {
         (Method::POST, "/services/Counter/state", "{", 400),
         (Method::POST, "/services/Counter/state", "{\"object_key\":1,\"new_state\":{}}", 422),
         (Method::POST, "/services/Counter/state", "{\"object_key\":\"a\",\"new_state\":{\"n\":[256]}}", 422),
-        (Method::POST, "/services/Counter/state", "{\"object_key\":\"a\",\"new_state\":{},\"scope\":\"s\"}", 400),
+        (Method::POST, "/services/Counter/state", "{\"object_key\":\"a\",\"new_state\":{},\"scope\":\"a b\"}", 400),
         (Method::POST, "/services/Nobody/state", "{\"object_key\":\"a\",\"new_state\":{}}", 404),
         (Method::POST, "/services/Greeter/state", "{\"object_key\":\"a\",\"new_state\":{}}", 400),
         (Method::PATCH, "/services/Counter/state/a", "{}", 400),

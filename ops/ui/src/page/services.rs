@@ -1,6 +1,6 @@
 //! What is bound: services, their handlers, and what holds for them.
 
-use abide_api::{Deployments, Handler, Limits, RetryPolicy, Service, Services};
+use abide_api::{Deployments, Handler, Limits, NATIVE_DEPLOYMENT, RetryPolicy, Service, Services};
 use maud::{Markup, html};
 
 use super::{Page, part};
@@ -36,13 +36,14 @@ pub(super) async fn list(api: &Api) -> Result<Page, Fault> {
 
 /// Services that run elsewhere.
 fn elsewhere(found: &Deployments) -> Markup {
+    let remote: Vec<_> = found.deployments.iter().filter(|deployment| deployment.id != NATIVE_DEPLOYMENT).collect();
     html! {
-        @if found.deployments.is_empty() { p { "No service runs elsewhere: all are part of the program." } } @else {
+        @if remote.is_empty() { p { "No service runs elsewhere: all are part of the program." } } @else {
             div class="wide" {
                 table class="stack" {
                     thead { tr { th { "Address" } th { "Services" } th { "SDK" } th { "Registered" } } }
                     tbody {
-                        @for deployment in &found.deployments {
+                        @for deployment in remote {
                             tr {
                                 td { (deployment.uri) br; span class="faint" { (deployment.id) } }
                                 td {

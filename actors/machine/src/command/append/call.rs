@@ -19,17 +19,21 @@ pub(super) fn call<V: View>(
     raw: RawMessage,
     callee: Option<Invoke>,
 ) -> StepResult {
-    let Some((callee, id)) = callee.and_then(|callee| callee.id().map(|id| (callee, id))) else {
+    let Some((mut callee, id)) = callee.and_then(|callee| callee.id().map(|id| (callee, id))) else {
         return Ok(Err(Violation::new(format!("{} without a callee that this cluster knows", raw.code))));
     };
     let completions = if raw.code == Code::CALL {
-        raw.decode::<Call>().map(|call| (call.invocation_id_notification_idx, Some(call.result_completion_id)))
+        raw.decode::<Call>()
+            .map(|call| (call.invocation_id_notification_idx, Some(call.result_completion_id), call.parameter))
     } else {
-        raw.decode::<OneWayCall>().map(|call| (call.invocation_id_notification_idx, None))
+        raw.decode::<OneWayCall>().map(|call| (call.invocation_id_notification_idx, None, call.parameter))
     };
-    let Ok((id_completion, result_completion)) = completions else {
+    let Ok((id_completion, result_completion, argument)) = completions else {
         return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
     };
+    if argument.len() > limits::REPEATED_ARGUMENT_BYTES_MAX {
+        callee.input = argument;
+    }
     let awaited = raw.code == Code::CALL;
     attempt.append(txn, raw);
     let notification = Notification {
@@ -37,7 +41,15 @@ pub(super) fn call<V: View>(
         result: Some(NotificationResult::InvocationId(id.to_string())),
     };
     notify::append_and_tell(txn, attempt.id, &mut attempt.row, Code::CALL_INVOCATION_ID, &notification);
-    let chain = if awaited { chain(attempt) } else { Vec::new() };
+    let mut chain = if awaited { chain(attempt) } else { Vec::new() };
+    if txn.queues_cyclic_calls()
+        && attempt.row.version.as_ref().is_some_and(|version| version.starts_with("dp_"))
+        && let Some(holder) = holder_of_key(&chain, &callee)
+    {
+        // The service protocol lets this call wait, because its caller may time out. The callee starts only after the holder has
+        // ended, so neither the holder nor its callers wait for it then.
+        chain.drain(..=holder);
+    }
     if let (Some(completion), Some(failure)) = (result_completion, deadlock(&chain, &callee)) {
         let id = Some(NotificationId::Completion(completion));
         let notification = Notification { id, result: Some(NotificationResult::Failure(failure)) };
@@ -71,11 +83,16 @@ fn deadlock(chain: &[Holder], callee: &Invoke) -> Option<Failure> {
         let text = format!("{} calls wait for one another, more than {}", chain.len(), limits::CALL_CHAIN_MAX);
         return Some(Failure::coded(508, DEADLOCK, text));
     }
-    let wanted = callee.target.as_ref()?.exclusive_object()?;
-    let first = chain.iter().position(|holder| holder.service == wanted.service && holder.key == wanted.key)?;
+    let first = holder_of_key(chain, callee)?;
     let mut cycle: Vec<_> = chain[first..].iter().map(|holder| format!("{}/{}", holder.service, holder.key)).collect();
-    cycle.push(wanted.to_string());
+    cycle.push(cycle[0].clone());
     Some(Failure::coded(508, DEADLOCK, format!("the call would wait for itself: {}", cycle.join(" → "))))
+}
+
+/// Returns the position in `chain` of the invocation that holds the key that `callee` needs.
+fn holder_of_key(chain: &[Holder], callee: &Invoke) -> Option<usize> {
+    let wanted = callee.target.as_ref()?.exclusive_object()?;
+    chain.iter().position(|holder| holder.service == wanted.service && holder.key == wanted.key)
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ pub(super) fn complete<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw
     let Some(result) = command.result else {
         return Ok(Err(Violation::new(format!("promise `{}` is completed with nothing", key.1))));
     };
-    if matches!(&result, PromiseResult::Value(value) if value.content.len() > limits::STATE_VALUE_BYTES_MAX) {
+    if matches!(&result, PromiseResult::Value(value) if value.content.len() > txn.sizes().state_value) {
         return Ok(Err(Violation::new(format!("the value of promise `{}` is longer than allowed", key.1))));
     }
     attempt.append(txn, raw);

@@ -25,7 +25,7 @@ pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: R
             };
             let Some(field) = field(&set.key) else { return Ok(Err(bad_field())) };
             let value = set.value.unwrap_or_default().content;
-            if state::is_too_wide(&field, Some(&value)) {
+            if state::is_too_wide(&field, Some(&value), txn.sizes()) {
                 let text = format!("state field `{field}` has {} bytes, more than allowed", value.len());
                 return Ok(Err(Violation::new(text)));
             }

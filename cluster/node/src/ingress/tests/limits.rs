@@ -35,9 +35,9 @@ async fn refused<F: Future<Output = Reply>>(
 #[tokio::test]
 async fn url() {
     let path = |len: usize| format!("/Greeter/echo?{}", "x".repeat(len - "/Greeter/echo?".len()));
-    refused(settings(), Rejection::Url, 414, "AB0413", |addr| async move { call(addr, &path(8193)).await }).await;
+    refused(settings(), Rejection::Url, 414, "AB0413", |addr| async move { call(addr, &path(16_385)).await }).await;
     let door = Door::open(settings());
-    assert_eq!(call(door.addr, &path(8192)).await.status, 200);
+    assert_eq!(call(door.addr, &path(16_384)).await.status, 200);
 }
 
 #[tokio::test]
@@ -48,9 +48,9 @@ async fn number_of_headers() {
         request(addr, "POST /Greeter/echo", &headers, "").await
     };
     // The client adds host and content-length.
-    refused(settings(), Rejection::Headers, 431, "AB0413", |addr| ask(addr, headers(63))).await;
+    refused(settings(), Rejection::Headers, 431, "AB0413", |addr| ask(addr, headers(95))).await;
     let door = Door::open(settings());
-    assert_eq!(ask(door.addr, headers(62)).await.status, 200);
+    assert_eq!(ask(door.addr, headers(94)).await.status, 200);
     // Far beyond it, the parser itself refuses.
     assert_eq!(ask(door.addr, headers(500)).await.status, 431);
 }
@@ -99,9 +99,9 @@ async fn chunked_body() {
 #[tokio::test]
 async fn the_largest_body_is_served() {
     let door = Door::open(settings());
-    let body = "1".repeat(8 << 20);
-    assert_eq!(post(door.addr, "/Greeter/echo", &body).await.body.len(), 8 << 20);
-    assert_eq!(post(door.addr, "/Greeter/echo", &"1".repeat((8 << 20) + 1)).await.status, 413);
+    let body = "1".repeat(32 << 20);
+    assert_eq!(post(door.addr, "/Greeter/echo", &body).await.body.len(), 32 << 20);
+    assert_eq!(post(door.addr, "/Greeter/echo", &"1".repeat((32 << 20) + 1)).await.status, 413);
 }
 
 #[tokio::test]
@@ -121,22 +121,22 @@ async fn slow_body() {
 #[tokio::test]
 async fn key() {
     let path = |len: usize| format!("/Counter/{}/add", "k".repeat(len));
-    refused(settings(), Rejection::Key, 400, "AB0413", |addr| async move { post(addr, &path(1025), "1").await }).await;
+    refused(settings(), Rejection::Key, 400, "AB0413", |addr| async move { post(addr, &path(4097), "1").await }).await;
     let door = Door::open(settings());
-    assert_eq!(post(door.addr, &path(1024), "1").await.status, 200);
+    assert_eq!(post(door.addr, &path(4096), "1").await.status, 200);
     // Bytes once decoded are what counts.
-    let encoded = format!("/Counter/{}/add", "%C3%A9".repeat(513));
+    let encoded = format!("/Counter/{}/add", "%C3%A9".repeat(2049));
     assert_eq!(post(door.addr, &encoded, "1").await.status, 400);
 }
 
 #[tokio::test]
 async fn idempotency_key() {
     refused(settings(), Rejection::IdempotencyKey, 400, "AB0413", |addr| async move {
-        request(addr, "POST /Greeter/echo", &[("idempotency-key", &"i".repeat(257))], "").await
+        request(addr, "POST /Greeter/echo", &[("idempotency-key", &"i".repeat(4097))], "").await
     })
     .await;
     refused(settings(), Rejection::IdempotencyKey, 400, "AB0413", |addr| async move {
-        get(addr, &format!("/restate/invocation/Greeter/echo/{}/output", "i".repeat(257))).await
+        get(addr, &format!("/restate/invocation/Greeter/echo/{}/output", "i".repeat(4097))).await
     })
     .await;
 }

@@ -1,0 +1,59 @@
+//! The log format that is in force in the cluster.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use abide_model::codec::{self, LEVEL_9};
+use abide_model::command::Invoke;
+use abide_model::limits::SizeLimits;
+use abide_model::protocol::scope;
+
+use crate::admission::{Inadmissible, check_against};
+
+/// The cluster's log format, shared by all clones. It is the oldest format until the driver sets it.
+#[derive(Clone, Debug, Default)]
+pub struct LogFormat(Arc<AtomicU8>);
+
+impl LogFormat {
+    /// Sets the format from the cluster's feature level.
+    pub fn set_features(&self, level: u32) {
+        self.0.store(codec::entry_version(level), Ordering::Relaxed);
+    }
+
+    /// Returns the size limits that every node supports.
+    #[must_use]
+    pub fn sizes(&self) -> &'static SizeLimits {
+        SizeLimits::of(self.0.load(Ordering::Relaxed))
+    }
+
+    /// Checks that every node can run an admitted invocation.
+    ///
+    /// # Errors
+    /// [`Inadmissible`] when it needs the scopes or limits of a format that is not in force yet.
+    pub fn check(&self, invoke: &Invoke) -> Result<(), Inadmissible> {
+        if self.0.load(Ordering::Relaxed) >= LEVEL_9 {
+            return Ok(());
+        }
+        if invoke.headers.iter().any(|header| header.key == scope::HEADER) {
+            return Err(Inadmissible::Invalid("some nodes run a build without scopes: upgrade them first".to_owned()));
+        }
+        let key = invoke.target.as_ref().and_then(|target| target.key.as_deref());
+        check_against(self.sizes(), key, invoke.idempotency_key.as_deref(), invoke.input.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scopes_and_large_arguments_need_format_9() {
+        let scoped = Invoke { headers: vec![scope::Scope::new("s").unwrap().header()], ..Invoke::default() };
+        let large = Invoke { input: vec![0; 12 << 20].into(), ..Invoke::default() };
+        let format = LogFormat::default();
+        for (level, accepted) in [(8, false), (9, true)] {
+            format.set_features(level);
+            assert_eq!([&scoped, &large].map(|invoke| format.check(invoke).is_ok()), [accepted; 2]);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Restate's own command line against a node that also has native services.
+
+use std::process::{Command, Stdio};
+
+use abide_api::NATIVE_DEPLOYMENT;
+use e2e::{Program, wait};
+use serde_json::{Value, json};
+
+use super::{MODES, Sdk, installed, probe};
+
+#[tokio::test]
+async fn restate_command_registers_lists_describes_and_configures() {
+    let Some((folder, launcher)) = installed("typescript", "node_modules/.bin/restate") else { return };
+    let Some((name, service)) = probe(Sdk::TypeScript, &MODES[0], "") else { return };
+    let program = Program::new(env!("CARGO_BIN_EXE_e2e-bank"));
+    let process = program.start();
+    let restate = |arguments: &str, expected: &[&str]| {
+        let mut command = Command::new(folder.join("node_modules/.bin/node"));
+        command.arg(&launcher).arg("--yes").args(arguments.split(' ')).stdin(Stdio::null());
+        // The developer's own profile, tokens and proxies must not apply.
+        command.env_clear().current_dir(program.path("")).env("RESTATE_CLI_CONFIG_HOME", program.path("restate"));
+        command.env("RESTATE_ADMIN_URL", process.admin.base()).env("RESTATE_INGRESS_URL", process.ingress.base());
+        let output = command.env("DO_NOT_TRACK", "1").env("NO_COLOR", "1").output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success(), "restate {arguments}: {text}");
+        for part in expected {
+            assert!(text.contains(part), "restate {arguments} does not print `{part}`: {text}");
+        }
+        text
+    };
+    wait::until("the service listens", || async {
+        let answer = process.admin.json("/deployments", json!({ "uri": service.uri, "dry_run": true })).expect().await;
+        if answer.status < 300 { Ok(()) } else { Err(answer.text()) }
+    })
+    .await;
+
+    let register = format!("deployments register {}", service.uri);
+    restate(&register, &[&name]);
+    assert!(!process.ingress.post(&format!("/{name}/k/kept")).ok::<bool>().await);
+    restate(&register, &["already exists"]);
+    restate(&format!("{register} --force"), &[&name]);
+    let described: Value = process.admin.get(&format!("/services/{name}")).ok().await;
+    let id = described["deployment_id"].as_str().unwrap();
+
+    restate("deployments list", &[id, &service.uri, NATIVE_DEPLOYMENT, "Account"]);
+    restate("services list", &[&name, "Account"]);
+    for (id, name, handler) in [(id, name.as_str(), "together"), (NATIVE_DEPLOYMENT, "Account", "deposit")] {
+        restate(&format!("deployments describe {id}"), &[id, name]);
+        restate(&format!("services describe {name}"), &[id, handler, "application/json"]);
+        let settings = restate(&format!("services config view {name}"), &["Journal retention"]);
+        assert!(!settings.contains(handler), "`{handler}` overrides nothing: {settings}");
+    }
+    restate(&format!("services config patch {name} --journal-retention 3h"), &[]);
+    restate(&format!("services config view {name}"), &["3h"]);
+    restate("subscriptions list", &[]);
+    restate("kafka-clusters list", &[]);
+    process.stop();
+}

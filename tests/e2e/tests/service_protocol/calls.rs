@@ -1,0 +1,49 @@
+//! Calls that a deployment's handler makes.
+
+use e2e::played::CALL;
+
+use super::*;
+
+fn call_add(attempt: &mut Attempt, key: &str) {
+    attempt.say(CALL, &[(1, Text("Cart")), (2, Text("add")), (5, Text(key)), (10, Number(1)), (11, Number(2))]);
+}
+
+#[tokio::test]
+async fn self_call_waits_and_why_names_the_cycle() {
+    let (process, mut played) = play(6, object(json!({}))).await;
+    let answer = call(&process, "/Cart/k/add");
+    let mut attempt = played.attempt().await;
+    let id = attempt.journal().await.0.text(2);
+    call_add(&mut attempt, "k");
+    let callee = attempt.hear().await.unwrap().text(16);
+    let details: Value = process.admin.get(&format!("/invocations/{id}")).ok().await;
+    let last = &details["why"]["links"][1];
+    assert_eq!((&last["cause"], &last["invocation_id"]), (&json!("cycle"), &json!(callee)), "{details}");
+
+    sleep(&mut attempt, 10, 3);
+    assert_eq!(attempt.hear().await.unwrap().number(1), 3, "the sleep wins the race");
+    attempt.finish("0");
+    assert_eq!(answer.await.unwrap().status, 200);
+    assert_eq!(played.attempt().await.journal().await.0.text(2), callee);
+}
+
+#[tokio::test]
+async fn failure_metadata_is_left_out_in_protocol_5() {
+    for (protocol, has_metadata) in [(5, false), (6, true)] {
+        let (process, mut played) = play(protocol, object(json!({}))).await;
+        let _answer = call(&process, "/Cart/a/add");
+        let mut caller = played.attempt().await;
+        caller.journal().await;
+        call_add(&mut caller, "b");
+        caller.hear().await.unwrap();
+        // The platform fails the callee, with its error code as metadata.
+        played.attempt().await.say(SET_STATE, &[(1, Text(&"n".repeat(300)))]);
+        let live = caller.hear().await.unwrap();
+        caller.fail(500, "replay", &[]);
+        let replayed = played.attempt().await.journal().await.1.pop().unwrap();
+        for notification in [live, replayed] {
+            let failure = &notification.all(6)[0];
+            assert_eq!((failure.number(1), !failure.all(3).is_empty()), (413, has_metadata), "version {protocol}");
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! The answers of the admin API that Restate's tools depend on.
+
+use abide_api::NATIVE_DEPLOYMENT;
+
+use super::*;
+
+#[tokio::test]
+async fn dry_run_answers_with_the_status_and_revision_of_a_registration() {
+    let (process, known) = play(6, object(json!({}))).await;
+    let services = [object(json!({}))];
+    let manifest = json!({ "protocolMode": "BIDI_STREAM", "minProtocolVersion": 5, "maxProtocolVersion": 6, "services": services });
+    let new = Played::start(&manifest).await;
+    for (path, body, status, revision) in [
+        ("/deployments", json!({ "uri": new.uri, "dry_run": true }), 201, 2),
+        ("/deployments", json!({ "uri": known.uri, "dry_run": true }), 200, 1),
+        ("/deployments", json!({ "uri": known.uri, "dry_run": true, "force": true }), 200, 2),
+        ("/v2/deployments", json!({ "uri": new.uri, "dry_run": true }), 201, 2),
+        ("/v2/deployments", json!({ "uri": known.uri, "dry_run": true }), 201, 2),
+        ("/v2/deployments", json!({ "uri": known.uri, "force": true }), 201, 2),
+    ] {
+        let answer = process.admin.json(path, &body).expect().await;
+        assert_eq!(
+            (answer.status, &answer.field("services")[0]["revision"]),
+            (status, &json!(revision)),
+            "{path} {body}"
+        );
+        assert!(answer.field("info")[0]["message"].as_str().unwrap().contains("stored"));
+    }
+    let remove = format!("/deployments/{NATIVE_DEPLOYMENT}?force=true");
+    assert_eq!(process.admin.request("DELETE".parse().unwrap(), &remove).expect().await.status, 409);
+}
+
+#[tokio::test]
+async fn handlers_list_only_their_own_retentions() {
+    let handlers = json!([{ "name": "add", "journalRetention": 60_000 }, { "name": "show" }]);
+    let (process, _played) = play(6, object(json!({ "handlers": handlers }))).await;
+    for (agent, inherited) in [("restate-cli", Value::Null), ("abide-cli/0.1.0", json!("1d"))] {
+        let service: Value = process.admin.get("/services/Cart").header("user-agent", agent).ok().await;
+        let (add, show) = (&service["handlers"][0], &service["handlers"][1]);
+        assert_eq!((&add["journal_retention"], &show["journal_retention"]), (&json!("1m"), &inherited));
+        assert_eq!(
+            (&add["idempotency_retention"], &add["output_description"]),
+            (&Value::Null, &json!("application/json"))
+        );
+    }
+}

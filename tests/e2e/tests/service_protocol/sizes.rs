@@ -1,0 +1,78 @@
+//! The largest values, keys and header lists.
+
+use e2e::played::{CALL, OUTPUT, RUN_RESULT};
+
+use super::*;
+
+const LIMIT: usize = 32 << 20;
+
+fn set_state(attempt: &mut Attempt, value: &[u8]) {
+    attempt.say(SET_STATE, &[(1, Text("a")), (3, Raw(&message(&[(1, Raw(value))])))]);
+}
+
+fn run_step(attempt: &mut Attempt, value: &[u8]) {
+    attempt.say(RUN, &[(11, Number(1))]);
+    attempt.say(RUN_RESULT, &[(1, Number(1)), (14, Raw(value))]);
+}
+
+fn call_show(attempt: &mut Attempt, value: &[u8]) {
+    let fields =
+        [(1, Text("Cart")), (2, Text("show")), (3, Raw(value)), (5, Text("k")), (10, Number(2)), (11, Number(3))];
+    attempt.say(CALL, &fields);
+}
+
+fn output(attempt: &mut Attempt, value: &[u8]) {
+    attempt.say(OUTPUT, &[(14, Raw(&message(&[(1, Raw(value))])))]);
+}
+
+#[tokio::test]
+async fn values_of_32_mib_are_accepted() {
+    let (process, mut played) = play(6, object(json!({}))).await;
+    let value = "1".repeat(LIMIT);
+    let id = process.ingress.post("/Cart/k/add/send").expect().await.invocation();
+    let mut attempt = played.attempt().await;
+    attempt.journal().await;
+    run_step(&mut attempt, value.as_bytes());
+    assert_eq!(attempt.hear().await.unwrap().all(5)[0].bytes(1).len(), LIMIT);
+    set_state(&mut attempt, value.as_bytes());
+    call_show(&mut attempt, value.as_bytes());
+    let mut callee = played.attempt().await;
+    callee.accept();
+    let (start, journal) = callee.journal().await;
+    assert_eq!((start.all(4)[0].bytes(2).len(), journal[0].all(14)[0].bytes(1).len()), (LIMIT, LIMIT));
+    attempt.finish("1");
+    callee.finish(&value);
+    for (id, bytes) in [(id, 1), (start.text(2), LIMIT)] {
+        let answer = process.ingress.get(&format!("/restate/invocation/{id}/attach")).expect().await;
+        assert_eq!((answer.status, answer.body.len()), (200, bytes));
+    }
+}
+
+#[tokio::test]
+async fn oversized_value_fails_the_invocation_and_frees_the_key() {
+    let (process, mut played) = play(6, object(json!({}))).await;
+    let value = vec![b'1'; LIMIT + 1];
+    // The frame's head announces 64 MiB.
+    let huge_frame = |attempt: &mut Attempt, _: &[u8]| attempt.say_bytes(vec![4, 1, 0, 0, 4, 0, 0, 0]);
+    for send in [set_state, run_step, call_show, output, huge_frame] {
+        let answer = call(&process, "/Cart/k/add");
+        let mut attempt = played.attempt().await;
+        assert!(attempt.journal().await.0.all(4).is_empty(), "no state was stored");
+        send(&mut attempt, &value);
+        let answer = answer.await.unwrap();
+        assert_eq!((answer.status, answer.header("x-restate-error-source")), (413, "invocation"));
+        assert!(answer.text().contains(&LIMIT.to_string()), "{}", answer.text());
+    }
+}
+
+#[tokio::test]
+async fn long_keys_and_70_headers_are_accepted() {
+    let (process, mut played) = play(7, object(json!({}))).await;
+    let (key, idempotency_key) = ("k".repeat(1_500), "i".repeat(300));
+    let request = process.ingress.post(&format!("/Cart/{key}/add/send")).key(&idempotency_key);
+    let request = (0..70).fold(request, |request, n| request.header("x-many", n.to_string()));
+    assert_eq!(request.expect().await.status, 202);
+    let (start, journal) = played.attempt().await.journal().await;
+    assert_eq!((start.text(6), start.text(12)), (key, idempotency_key));
+    assert_eq!(journal[0].all(1).iter().filter(|header| header.text(1) == "x-many").count(), 70);
+}
