@@ -220,6 +220,29 @@ impl Attempt {
     }
 }
 
+/// These methods work without importing [`Execution`].
+impl Attempt {
+    /// See [`Execution::poll`].
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
+        Execution::poll(self, cx)
+    }
+
+    /// See [`Execution::salvage`].
+    pub fn salvage(&mut self) -> Vec<RawMessage> {
+        Execution::salvage(self)
+    }
+
+    /// See [`Execution::notify`].
+    pub fn notify(&mut self, index: u32, entry: JournalRow) {
+        Execution::notify(self, index, entry);
+    }
+
+    /// See [`Execution::committed`].
+    pub fn committed(&mut self) {
+        Execution::committed(self);
+    }
+}
+
 impl Execution for Attempt {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
         let Some(mut future) = self.future.take_if(|_| !self.engine.borrow().is_held()) else {

@@ -8,7 +8,7 @@ mod outside;
 mod request;
 mod transport;
 
-pub use abide_model::protocol::SignalResult;
+pub use abide_model::protocol::{SignalId, SignalResult};
 #[cfg(feature = "http")]
 pub use http::{HttpTransport, InvalidBase, InvalidToken};
 pub use outside::{AwakeableClient, Client, InvocationClient, OutsideCaller};

@@ -221,6 +221,9 @@ impl std::error::Error for NoError {}
 
 impl HandlerError for NoError {}
 
+#[diagnostic::do_not_recommend]
+impl HandlerError for serde_json::Value {}
+
 /// The failure that carries `error` to the caller.
 pub(crate) fn encode_error<E: HandlerError>(error: &E) -> Failure {
     let json = serde_json::to_string(error);

@@ -12,7 +12,7 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
 use abide::Handlers;
-use abide::attempt::{Attempt, Execution, Progress};
+use abide::attempt::{Attempt, Progress};
 use abide::prelude::*;
 use abide::service::Fields;
 use abide_model::protocol::{Code, NotificationId, NotificationResult, RawMessage, Value};

@@ -8,7 +8,6 @@ mod machine;
 
 use std::cell::{Cell, RefCell};
 
-use abide::attempt::Execution as _;
 use abide::prelude::*;
 use abide_model::command::Next;
 use abide_model::protocol::{Code, Failure, Input, Metadata, NotificationId, NotificationResult, RawMessage, Value};

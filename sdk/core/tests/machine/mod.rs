@@ -14,7 +14,7 @@ use abide_model::id::{InvocationId, Millis, PartitionKey};
 use abide_model::protocol::*;
 use abide_model::table::{Awaiting, JournalRow};
 use abide_sdk::Handlers;
-use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Execution, Progress};
+use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Progress};
 use abide_sdk::service::{Executable, Fields, Registry};
 use bytes::Bytes;
 
