@@ -185,7 +185,16 @@
 //! clients. The feature `http` brings the client for programs that talk to a node over HTTP, and `https` the same over TLS; `axum`
 //! makes errors of calls responses of a web program. The feature `testing`, for `[dev-dependencies]`, brings `abide::testing`: the engine in memory, with virtual time.
 
-pub use abide_sdk::*;
+#[doc(hidden)]
+pub use abide_sdk::{__private, macro_support};
+pub use abide_sdk::{
+    AnyError, Awaited, CODE_METADATA, CallError, CallFuture, Client, ERROR_METADATA, Either, Elapsed, Entity, Executor,
+    Exhausted, Flow, HandlerError, Handlers, Header, InvocationHandle, Join, JoinAll, KeptHandlers, Keyed, NoError,
+    Object, Operation, OrDomain, OrTerminal, OutgoingSend, Priority, Promise, Race, Read, Registry, RegistryBuilder,
+    RetryPolicy, SelectAll, Sent, Service, Slept, State, StateError, Step, StepError, Terminal, Timeout, Transport,
+    TransportError, Turn, TurnStart, UnknownTarget, Workflow, attempt, client, decode_fields, encode_fields, handlers,
+    object, prelude, service, turn, workflow,
+};
 
 #[cfg(feature = "server")]
 mod logging;

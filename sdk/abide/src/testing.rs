@@ -82,4 +82,7 @@
 //!
 //! **Before a release** [`rehearse`] runs the new code through the journals of flows that are under way in the cluster.
 
-pub use abide_node::testing::*;
+pub use abide_node::testing::{
+    Crashes, EngineError, Faults, InvocationDetails, Side, Status, Stranded, TestOutcome, World, WorldBuilder,
+    cancel_at_every_await, cluster, crash_at_every_commit, rehearse,
+};

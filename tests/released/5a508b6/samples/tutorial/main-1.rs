@@ -1,0 +1,32 @@
+use abide::prelude::*;
+
+/// Something on the menu.
+#[derive(Serialize, Deserialize)]
+struct Item {
+    name: String,
+    cents: u64,
+}
+
+/// What a table has ordered and not paid. There is one for every key: here, the number of the table.
+#[object]
+struct Tab {
+    cents: u64,
+}
+
+#[handlers]
+impl Tab {
+    /// Puts something on the tab; answers what is on it.
+    fn order(&mut self, _cx: &mut Turn, item: Item) -> u64 {
+        self.cents += item.cents;
+        self.cents
+    }
+
+    /// What is on it.
+    fn total(&self, _cx: &Read) -> u64 {
+        self.cents
+    }
+}
+
+fn main() -> std::process::ExitCode {
+    abide::Server::builder().bind::<Tab>().serve()
+}
