@@ -170,13 +170,14 @@ async fn storm_and_calm(
     }
 }
 
-/// What the nodes tell their operators, but for what passes only with hours: logs that a wrong clock took along.
+/// Returns the problems that nodes report, except those that calm cannot end: logs ahead of the clock, and a cluster of two.
 fn problems(cluster: &SimulatedCluster) -> Vec<String> {
     let all = (0..cluster.len()).flat_map(|place| match cluster.known(place) {
         Some(known) => abide_admin::serious(&known),
         None => vec![format!("place {place} takes no requests")],
     });
-    all.filter(|problem| !problem.starts_with("the logs that ")).collect()
+    let is_small = |problem: &str| cluster.len() == 2 && problem.starts_with("2 nodes are active of the 3 ");
+    all.filter(|problem| !problem.starts_with("the logs that ") && !is_small(problem)).collect()
 }
 
 /// Compares what clients were told with what was executed.
