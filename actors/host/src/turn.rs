@@ -167,6 +167,7 @@ pub(crate) fn run<P: Port>(
         let mut cx = Turn::new(start(env, request));
         let result = instance.turn(handler, &mut cx, request.input.clone());
         let cancels = cx.cancelled();
+        let failed = |failure| failed(failure, env.settings.format.sizes().result);
         let value = result.map_err(failed)?;
         let fields = fields_after_turn(service.executable.as_ref(), instance.as_ref(), before);
         let fields = fields.map_err(|error| Stop::Broken(Fault::state(&error)))?.map_err(failed)?;
@@ -184,18 +185,16 @@ pub(crate) fn run<P: Port>(
         return Err(too_large(text));
     }
     let changes = changes(before, &fields);
-    if let Some(large) = changes.iter().find(|change| size(change) > limits::STATE_VALUE_BYTES_MAX) {
+    let sizes = env.settings.format.sizes();
+    if let Some(large) = changes.iter().find(|change| size(change) > sizes.state_value) {
         let (field, size) = (&large.field, size(large));
-        return Err(too_large(format!(
-            "field `{field}` has {size} bytes, more than {}",
-            limits::STATE_VALUE_BYTES_MAX
-        )));
+        return Err(too_large(format!("field `{field}` has {size} bytes, more than {}", sizes.state_value)));
     }
     let sends = sends.into_iter().map(|send| outgoing::send(env, request.id, send));
     let sends = sends.collect::<Result<_, _>>().map_err(Stop::Failed)?;
     let cancels = cancels.iter().map(|id| Bytes::copy_from_slice(&id.to_bytes())).collect();
     let done = Done { value, fields, changes, messages: Messages { sends, cancels } };
-    check_whole(request, &done, env.settings.turn_bytes)?;
+    check_whole(request, &done, env.settings.turn_bytes.min(sizes.turn))?;
     Ok(done)
 }
 
@@ -229,21 +228,20 @@ pub(crate) fn read<P: Port>(
     let begun = Instant::now();
     let ran = catch(|| instance.read(handler, &Read::new(start(env, request)), request.input.clone()));
     service.metrics.turn(handler, begun.elapsed());
+    let max = env.settings.format.sizes().result;
     match ran {
-        Ok(Ok(value)) if value.len() > limits::RESULT_BYTES_MAX => {
-            Err(too_large(format!("the result has {} bytes, more than {}", value.len(), limits::RESULT_BYTES_MAX)))
+        Ok(Ok(value)) if value.len() > max => {
+            Err(too_large(format!("the result has {} bytes, more than {max}", value.len())))
         }
-        Ok(result) => result.map_err(failed),
+        Ok(result) => result.map_err(|failure| failed(failure, max)),
         Err(panic) => Err(Stop::Broken(Fault::panic(&panic))),
     }
 }
 
 /// The handler's own failure, unless that is too large itself.
-fn failed(failure: Failure) -> Stop {
+fn failed(failure: Failure, max: usize) -> Stop {
     match failure.encoded_len() {
-        bytes if bytes > limits::RESULT_BYTES_MAX => {
-            too_large(format!("the error has {bytes} bytes, more than {}", limits::RESULT_BYTES_MAX))
-        }
+        bytes if bytes > max => too_large(format!("the error has {bytes} bytes, more than {max}")),
         _ => Stop::Failed(failure),
     }
 }

@@ -161,9 +161,9 @@ fn failed(text: impl Into<String>) -> Ended {
     (Failure::new(500, text), None)
 }
 
-/// Fails the invocation, because a retry would send the same message.
+/// Fails the invocation for an oversized entry, because a retry would send it again. A garbled response fails only the attempt.
 fn too_large(error: TooLarge) -> Ended {
-    (Failure::coded(413, TOO_LARGE, error.to_string()), Some(Next::Fail(true)))
+    (Failure::coded(413, TOO_LARGE, error.to_string()), error.is_journal_entry().then_some(Next::Fail(true)))
 }
 
 /// What a status other than 200 means (service protocol §2.1).

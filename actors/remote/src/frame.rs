@@ -23,9 +23,20 @@ pub(crate) struct Frame {
 /// A message that is larger than [`MESSAGE_BYTES_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the handler sent a message of {0} bytes, and the limit for a value is {RESULT_BYTES_MAX}: store large values elsewhere"
+    "the handler sent a message of {bytes} bytes, and the limit for a value is {RESULT_BYTES_MAX}: store large values elsewhere"
 )]
-pub(crate) struct TooLarge(usize);
+pub(crate) struct TooLarge {
+    code: Code,
+    bytes: usize,
+}
+
+impl TooLarge {
+    /// Returns whether the type is a protocol command or a step's result. Other types suggest that the bytes are no frame at all.
+    pub(crate) fn is_journal_entry(self) -> bool {
+        self.code == Code::PROPOSE_RUN_COMPLETION
+            || (Code::OUTPUT.0..=Code::COMPLETE_AWAKEABLE.0).contains(&self.code.0)
+    }
+}
 
 /// The bytes of a message on the wire.
 pub(crate) fn encode(message: &RawMessage) -> Bytes {
@@ -53,7 +64,7 @@ impl Decoder {
         let mut head = &head[..];
         let (code, flags, length) = (head.get_u16(), head.get_u16(), head.get_u32() as usize);
         if length > MESSAGE_BYTES_MAX {
-            return Err(TooLarge(length));
+            return Err(TooLarge { code: Code(code), bytes: length });
         }
         if self.0.len() < HEAD + length {
             self.0.reserve(HEAD + length - self.0.len());
@@ -135,6 +146,6 @@ mod tests {
     fn what_is_too_large_is_refused_before_it_arrives() {
         let mut decoder = Decoder::default();
         decoder.push(&[4, 1, 0, 0, 2, 0, 0, 1]);
-        assert_eq!(decoder.next(), Err(TooLarge(MESSAGE_BYTES_MAX + 1)));
+        assert_eq!(decoder.next().unwrap_err().bytes, MESSAGE_BYTES_MAX + 1);
     }
 }

@@ -312,6 +312,7 @@ impl Engine {
             state_ttl_ms: descriptor.options.state_ttl.map_or(0, Millis::of),
             ..Invoke::default()
         };
+        self.0.host.format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
         Ok((id, self.invoke(self.partition(id), Form::Edit, invoke)?))
     }
 
@@ -395,6 +396,7 @@ impl Engine {
         };
         let admitted = admit(&*executable, index, &options, wish, self.0.retention, self.clock(), random::u128);
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
+        self.0.host.format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
         let key = invoke.target.as_ref().and_then(|target| target.key.as_deref());
         let admitted = self.0.limiter.admit(&service, index, key, clock::steady());
         admitted.map_err(|retry_after| Refusal::RateLimited { retry_after })?;

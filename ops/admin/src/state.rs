@@ -10,6 +10,7 @@ use abide_model::command::{FieldChange, OutcomeKind, StateEdit, StateVersion};
 use abide_model::error;
 use abide_model::id::ObjectId;
 use abide_model::limits;
+use abide_model::protocol::scope::Scope;
 use axum::body::Bytes as Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
@@ -73,9 +74,9 @@ pub(super) async fn replace<E: Backend>(
     Path(service): Path<String>,
     body: Body,
 ) -> Result<Response, AdminError> {
-    let StateReplacement { version, object_key, scope, new_state } = request::json(&body)?;
-    if scope.is_some() {
-        return Err(AdminError::invalid("scopes are not supported; leave `scope` out"));
+    let StateReplacement { version, mut object_key, scope, new_state } = request::json(&body)?;
+    if let Some(name) = scope {
+        object_key = Scope::new(&name).map_err(|error| AdminError::invalid(error.to_string()))?.qualify(&object_key);
     }
     let changes = new_state.into_iter().map(|(field, value)| change_of(field, Some(value.into())));
     let edit = StateEdit { expected: expected(version.as_deref())?, replace: true, changes: changes.collect() };

@@ -332,7 +332,7 @@ async fn services_are_described() {
     for (field, value) in [
         ("name", json!("Counter")),
         ("ty", json!("VirtualObject")),
-        ("deployment_id", json!("dp_native")),
+        ("deployment_id", json!(abide_api::NATIVE_DEPLOYMENT)),
         ("revision", json!(1)),
         ("public", json!(true)),
         ("idempotency_retention", json!("1d")),
@@ -375,5 +375,5 @@ async fn services_say_what_holds_for_them() {
     }
     let (_, run) = ask(Method::GET, "/services/Signup/handlers/run").await;
     assert_eq!((&run["ty"], &run["idempotency_retention"]), (&json!("Workflow"), &Value::Null));
-    assert_eq!(run["journal_retention"], "1h");
+    assert_eq!(run["journal_retention"], Value::Null, "only its service sets one");
 }

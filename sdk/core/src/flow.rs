@@ -118,7 +118,7 @@ impl Flow {
     ///
     /// `action` runs again only if the process dies before its value is durable, or if it fails. An error of `action`
     /// fails the attempt and the step is tried again, by the handler's retry policy or the step's own ([`Step::retry`]).
-    /// A [`Terminal`] is not retried: it is the step's result. So is one with code 413 in place of a value of more than 16 MiB
+    /// A [`Terminal`] is not retried: it is the step's result. So is one with code 413 in place of a value of more than 32 MiB
     /// ([`abide_model::limits::RESULT_BYTES_MAX`]).
     ///
     /// `?` accepts `std` errors, boxed errors, `anyhow::Error` and strings. When one of several joined steps fails, the running ones

@@ -47,7 +47,7 @@ pub struct OutgoingSend {
 /// Context of a handler `fn (&mut self, cx: &mut Turn, …)`, and of a service's `fn (&self, cx: &mut Turn, …)`.
 ///
 /// State, messages and the reply of a turn commit together. When the handler returns an error, its changes and its
-/// messages are dropped. With its argument they have at most 16 MiB ([`abide_model::limits::TURN_BYTES_MAX`]); a turn that did
+/// messages are dropped. With its argument they have at most 33 MiB ([`abide_model::limits::TURN_BYTES_MAX`]); a turn that did
 /// more did nothing, and fails with code 413.
 pub struct Turn {
     start: TurnStart,
@@ -113,7 +113,7 @@ impl Turn {
         self.random.borrow_mut().u128()
     }
 
-    /// Request headers, in lower case. Of requests from outside without credentials, unless the handler asks for them
+    /// Request headers, in lower case. They include `authorization` and `cookie` unless the service or the node removes them
     /// ([`crate::service::Options::credentials`]).
     #[must_use]
     pub fn headers(&self) -> &[Header] {

@@ -40,7 +40,7 @@ use proc_macro::TokenStream;
 /// | `retry(initial = "1s", factor = 2.0, max_interval = "1m", max_attempts = 5, exhausted = "pause")` | what follows failed attempts |
 /// | `priority = "high"` | exclusive handlers are taken from the mailbox of a busy object before `"normal"` ones, and these before `"low"` ones |
 /// | `request_priority = true` | requests from outside may choose their priority; without it only other handlers may |
-/// | `credentials = ["authorization", "cookie"]` | headers of requests from outside that handlers are given only when they ask for them: what they are given is stored |
+/// | `credentials = ["authorization", "cookie"]` | the credential headers that handlers receive, by default these two; they are stored with the request, and `[]` removes them |
 /// | `concurrency = 10` | most attempts of flows at a time, on one node |
 /// | `rate = "100/s"`, `key_rate = "5/s"` | most requests that a node accepts, in all and for each key |
 ///

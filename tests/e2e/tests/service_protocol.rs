@@ -210,7 +210,7 @@ async fn what_goes_wrong_elsewhere_is_told_in_words() {
     let (process, mut played) = play(6, object(json!({}))).await;
     let sent = process.ingress.json("/Cart/k/add/send", 1).expect().await.invocation();
     type Fault = (fn(Attempt), &'static str);
-    let faults: [Fault; 10] = [
+    let faults: [Fault; 9] = [
         (|attempt| attempt.refuse(404, &[]), "does not have the handler any more"),
         (|attempt| attempt.refuse(415, &[]), "does not speak this version"),
         (|attempt| attempt.refuse(413, &[]), "more than the deployment takes"),
@@ -218,8 +218,7 @@ async fn what_goes_wrong_elsewhere_is_told_in_words() {
         (|attempt| attempt.refuse(200, &[("content-type", "text/html")]), "content type `text/html`"),
         (|mut attempt| attempt.accept(), "ended before the handler did"),
         (|mut attempt| attempt.say_bytes(&[4, 1, 0, 0, 0, 0, 0, 9, 1][..]), "ended within a message"),
-        (|mut attempt| attempt.say_bytes(&[4, 1, 0, 0, 0xff, 0, 0, 0][..]), "is the most"),
-        (|mut attempt| attempt.say_bytes(vec![0x7f; 64]), "is the most"),
+        (|mut attempt| attempt.say_bytes(vec![0x7f; 64]), "the limit for a value"),
         (
             |attempt| attempt.fail(500, "no money", &[(4, Number(0)), (6, Number(0x0400))]),
             "no money (at command 0, Input)",

@@ -167,9 +167,17 @@ impl<P: Port> Driver<P> {
         let mut resolved = Vec::with_capacity(messages.len());
         let mut unresolved = None;
         for message in messages {
+            let code = message.code;
             match outgoing::message(&self.env, self.id, message) {
                 Ok(message) => resolved.push(message),
                 Err(failure) => {
+                    if code == Code::SET_STATE && !self.is_remote {
+                        // The fields that a native flow changes between two awaits are stored together or not at all.
+                        let is_write = |message: &mut FlowMessage| {
+                            matches!(message.raw().code, Code::SET_STATE | Code::CLEAR_STATE | Code::GET_EAGER_STATE)
+                        };
+                        while resolved.pop_if(is_write).is_some() {}
+                    }
                     unresolved = Some(failure);
                     break;
                 }
@@ -181,9 +189,9 @@ impl<P: Port> Driver<P> {
             // A stored command is progress: the machine counts failures from there.
             self.failures = 0;
         }
-        let parts = match parts(resolved) {
+        let parts = match parts(resolved, self.env.settings.format.sizes()) {
             Ok(parts) => parts,
-            Err(failure) => return Appended::Failed(failure, self.without_hope()),
+            Err(failure) => return Appended::Failed(failure, Some(Next::Fail(true))),
         };
         slot.undurable.borrow_mut().push_back(parts.len());
         for part in parts {
@@ -193,15 +201,10 @@ impl<P: Port> Driver<P> {
             }
         }
         unresolved.map_or(Appended::Yes, |failure| {
-            // The same code with the same journal would be refused again. Only what is not registered may be one day.
-            let next = if [400, 413].contains(&failure.code) { self.without_hope() } else { None };
-            Appended::Failed(failure, next)
+            // A retry would be too large again. A malformed call can be fixed in a deployment, and a missing callee can be registered.
+            let is_terminal = failure.code == 413 || failure.code == 400 && !self.is_remote;
+            Appended::Failed(failure, is_terminal.then_some(Next::Fail(true)))
         })
-    }
-
-    /// What follows when this code would do the same again. That of a deployment may be another one by then.
-    fn without_hope(&self) -> Option<Next> {
-        (!self.is_remote).then_some(Next::Fail(true))
     }
 
     /// Code that took the invocation on and did nothing for its journal is to go on with it all the same. `false` when the attempt was given

@@ -2,30 +2,30 @@
 
 use abide_model::command::FlowMessage;
 use abide_model::error::TOO_LARGE;
-use abide_model::limits::{COMMAND_BYTES_MAX, TURN_BYTES_MAX};
+use abide_model::limits::SizeLimits;
 use abide_model::protocol::{Code, Failure};
 use prost::Message as _;
 
 /// Room for what a command says besides its messages.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// The messages in one part, or in several when they are more than [`TURN_BYTES_MAX`]. What has to take effect at once stays
+/// The messages in one part, or in several when they are more than [`SizeLimits::turn`]. What has to take effect at once stays
 /// together: a change of the state and the command that follows it, a step and its result.
 ///
 /// # Errors
 /// The failure of the flow, when some that have to stay together are too large: it would do the same again.
-pub(super) fn parts(messages: Vec<FlowMessage>) -> Result<Vec<Vec<FlowMessage>>, Failure> {
+pub(super) fn parts(messages: Vec<FlowMessage>, sizes: &SizeLimits) -> Result<Vec<Vec<FlowMessage>>, Failure> {
     let total: usize = messages.iter().map(FlowMessage::encoded_len).sum();
-    if total <= TURN_BYTES_MAX {
+    if total <= sizes.turn {
         return Ok(if messages.is_empty() { Vec::new() } else { vec![messages] });
     }
     let (mut parts, mut last_bytes) = (Vec::<Vec<FlowMessage>>::new(), usize::MAX);
     for group in groups(messages) {
         let bytes: usize = group.iter().map(FlowMessage::encoded_len).sum();
-        if bytes > COMMAND_BYTES_MAX - HEAD_BYTES_MAX {
-            return Err(too_large(bytes));
+        if bytes > sizes.command - HEAD_BYTES_MAX {
+            return Err(too_large(bytes, sizes.command));
         }
-        match parts.last_mut().filter(|_| last_bytes.saturating_add(bytes) <= TURN_BYTES_MAX) {
+        match parts.last_mut().filter(|_| last_bytes.saturating_add(bytes) <= sizes.turn) {
             Some(part) => {
                 last_bytes += bytes;
                 part.extend(group);
@@ -68,10 +68,8 @@ fn belongs_to_next(code: Code) -> bool {
     )
 }
 
-fn too_large(bytes: usize) -> Failure {
-    let text = format!(
-        "a flow may read and change less than {COMMAND_BYTES_MAX} bytes of state between two awaits, not {bytes}"
-    );
+fn too_large(bytes: usize, max: usize) -> Failure {
+    let text = format!("a flow may record less than {max} bytes of state and results between two awaits, not {bytes}");
     Failure::coded(413, TOO_LARGE, text)
 }
 
@@ -87,7 +85,8 @@ mod tests {
             payload: vec![0; mib * MIB].into(),
             callee: None,
         };
-        let parts = parts(messages.iter().map(message).collect()).map_err(|failure| failure.code)?;
+        let parts = parts(messages.iter().map(message).collect(), &SizeLimits::BEFORE_LEVEL_9)
+            .map_err(|failure| failure.code)?;
         let read = |message: &FlowMessage| (message.raw().code, message.payload.len() / MIB);
         Ok(parts.iter().map(|part| part.iter().map(read).collect()).collect())
     }
