@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn what_is_too_large_is_refused_before_it_arrives() {
         let mut decoder = Decoder::default();
-        decoder.push(&[4, 1, 0, 0, 2, 0, 0, 1]);
+        decoder.push(&[4, 1, 0, 0, 2, 4, 0, 1]);
         assert_eq!(decoder.next().unwrap_err().bytes, MESSAGE_BYTES_MAX + 1);
     }
 }

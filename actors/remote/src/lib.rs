@@ -4,8 +4,8 @@
 //! it says takes effect as if a native flow had done it.
 //!
 //! *Idea.* The entries of every journal are messages of that protocol already. So a deployment's service is one more
-//! [`Executable`](abide_sdk::service::Executable), whose attempts are exchanges over HTTP: everything else, from retries to the
-//! deadlock check, is that of native flows.
+//! [`Executable`](abide_sdk::service::Executable), whose attempts are exchanges over HTTP: everything else, from retries to
+//! cancellation, is that of native flows.
 //!
 //! | file | what it is |
 //! |---|---|

@@ -32,7 +32,11 @@ pub(super) fn delivery(first: u64, invokes: impl IntoIterator<Item = Invoke>) ->
 
 /// Returns a message that becomes a dead letter on arrival.
 pub(super) fn invalid(n: u64, invoked_by: Bytes) -> Invoke {
-    Invoke { idempotency_key: Some(text(300)), invoked_by, ..sent(n.into(), "k") }
+    Invoke {
+        idempotency_key: Some(text(abide_model::limits::IDEMPOTENCY_KEY_BYTES_MAX + 1)),
+        invoked_by,
+        ..sent(n.into(), "k")
+    }
 }
 
 fn text(len: usize) -> String {

@@ -83,7 +83,7 @@ fn secrets_are_not_printed() {
 fn all_faults_are_listed_together() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.toml");
-    fs::write(&file, "[ingress]\nadr = \"127.0.0.1:1\"\nbody_bytes_max = \"9 MiB\"\n[handlers]\nidle = 5\n").unwrap();
+    fs::write(&file, "[ingress]\nadr = \"127.0.0.1:1\"\nbody_bytes_max = \"33 MiB\"\n[handlers]\nidle = 5\n").unwrap();
     let path = file.to_str().unwrap();
     let faults = faults(
         &["--config", path, "--partitions", "many", "--no-such-thing", "1", "stray", "--admin", "0.0.0.0:9070"],
