@@ -2,21 +2,21 @@
 
 mod check;
 mod run;
+mod state;
 mod write;
 
 pub use abide_model::command::{CatchUp, Overlap};
 
-use abide_model::command::ScheduleDefinition;
 use abide_model::id::{InvocationId, Millis, ScheduleId};
 use abide_model::protocol::Header;
-use abide_model::table::ScheduleRow;
 use abide_schedule::Spec;
 use bytes::Bytes;
 use serde::Serialize;
 
 pub use check::check_name;
 pub(crate) use run::{Runner, order};
-pub use write::{ScheduleWrite, version_text};
+pub use state::{ScheduleSettings, ScheduleState};
+pub use write::ScheduleWrite;
 
 /// A schedule as its owner describes it. Checked when it is handed in.
 ///
@@ -173,7 +173,8 @@ impl Schedule {
     }
 
     /// A schedule that exists; a rule that cannot be read is empty.
-    pub fn of(definition: ScheduleDefinition) -> Self {
+    pub fn of(definition: impl Into<ScheduleSettings>) -> Self {
+        let definition = definition.into();
         let mut schedule = Self::new(definition.name.clone(), When::Cron(String::new()));
         match definition.spec.parse() {
             Ok(Spec::Cron(cron)) => {
@@ -257,14 +258,14 @@ impl ScheduleChange {
 pub struct ScheduleDetails {
     /// Its id.
     pub id: ScheduleId,
-    /// Its row.
-    pub row: ScheduleRow,
+    /// Its settings, progress and counters.
+    pub row: ScheduleState,
 }
 
 impl ScheduleDetails {
     /// As its owner described it.
     #[must_use]
-    pub fn definition(&self) -> ScheduleDefinition {
+    pub fn definition(&self) -> ScheduleSettings {
         self.row.definition.clone().unwrap_or_default()
     }
 

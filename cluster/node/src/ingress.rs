@@ -342,12 +342,18 @@ impl<E: Requests> Front<E> {
         if !self.credentials {
             invoke.headers.retain(|header| !is_credential(&header.key));
         }
-        let priority = Priority::of_headers(&invoke.headers);
-        if priority.map_err(|error| EngineError::Invalid { reason: error.to_string() })?.is_some()
-            && !handler.request_priority
-        {
-            let (service, handler) = (invoke.service.clone(), invoke.handler.clone());
-            return Err(IngressError::PriorityOfRequest { service, handler });
+        if handler.request_priority {
+            Priority::of_headers(&invoke.headers)
+                .map_err(|error| EngineError::Invalid { reason: error.to_string() })?;
+        } else if invoke.headers.iter().any(|header| header.key == Priority::HEADER) {
+            invoke.headers.retain(|header| header.key != Priority::HEADER);
+            handler.priority_warning.call_once(|| {
+                tracing::warn!(
+                    service = invoke.service,
+                    handler = invoke.handler,
+                    "the header `x-abide-priority` is ignored; declare the handler with `request_priority = true` to honour it"
+                );
+            });
         }
         if let Some(takes) = &handler.takes {
             invoke.input = self.read(body).await?;

@@ -1,6 +1,6 @@
 //! Invocations as operators look at them.
 
-use abide_api::{Invocations, Time};
+use abide_api::{Invocation, Invocations, Time};
 use axum::extract::{Path, RawQuery, State};
 use axum::response::Response;
 
@@ -16,7 +16,8 @@ pub(super) async fn list<E: Backend>(
     let parameters = Parameters(query);
     let filter = request::filter(parameters.get("filter").as_deref().unwrap_or_default())?;
     let after = parameters.get("after").map(|text| request::cursor(&text)).transpose()?;
-    let page = admin.engine.list(filter, parameters.limit()?, after).await?;
+    let mut page = admin.engine.list(filter, parameters.limit()?, after).await?;
+    page.items.iter_mut().for_each(Invocation::fill_aliases);
     Ok(answer::json(&Invocations { invocations: page.items, next: page.next.map(|next| next.to_string()) }))
 }
 
@@ -27,6 +28,7 @@ pub(super) async fn describe<E: Backend>(
 ) -> Result<Response, AdminError> {
     let id = request::id(&id)?;
     let mut found = admin.engine.describe(id).await?.ok_or_else(|| AdminError::unknown_invocation(id))?;
+    found.summary.fill_aliases();
     found.summary.why = admin.engine.why(id).await;
     found.spent = abide_inspect::spent(&found, Time(admin.engine.clock()));
     Ok(answer::json(&found))

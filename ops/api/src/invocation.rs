@@ -70,6 +70,18 @@ impl fmt::Display for Status {
     }
 }
 
+impl PartialEq<&str> for Status {
+    fn eq(&self, word: &&str) -> bool {
+        self.word() == *word
+    }
+}
+
+impl PartialEq<Status> for &str {
+    fn eq(&self, status: &Status) -> bool {
+        status == self
+    }
+}
+
 /// How an invocation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -166,8 +178,7 @@ pub struct Invocation {
     pub journal_size: u32,
     /// The deployment of its code.
     pub deployment_id: String,
-    /// The version of the code that it is pinned to.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The version of the code that it is pinned to, or null.
     pub version: Option<String>,
     /// The idempotency key that it was accepted with.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -209,6 +220,28 @@ pub struct Invocation {
     /// Why it is not done. In lists only what it waits for itself, not what that waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<Why>,
+    /// The older name of `retry_count`.
+    #[serde(default)]
+    pub failures: u32,
+    /// The older name of `scheduled_start_at`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scheduled_at: Option<Time>,
+    /// The code of `last_failure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_failure_error_code: Option<u32>,
+    /// The older name of `journal_size`, in Rust only.
+    #[serde(skip)]
+    pub journal_len: u32,
+}
+
+impl Invocation {
+    /// Sets the fields that repeat other fields under older names. Call this before the document goes to a user.
+    pub fn fill_aliases(&mut self) {
+        self.failures = self.retry_count;
+        self.scheduled_at = self.scheduled_start_at;
+        self.last_failure_error_code = self.last_failure.as_ref().map(|failure| failure.code);
+        self.journal_len = self.journal_size;
+    }
 }
 
 /// A page of invocations.

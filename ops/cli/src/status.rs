@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use abide_api::{Now, Services, Status, Trouble, TroubleKind, Version, span};
-use serde::Serialize;
+use abide_api::{Now, Status, Trouble, TroubleKind, Version, span};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use ureq::http::Method;
 
 use crate::Context;
@@ -15,6 +16,17 @@ use crate::text::{Style, Tone, clean, count};
 
 /// Troubles that are told; the web UI and lists have all.
 const TROUBLES_MAX: usize = 10;
+
+/// Most invocations per status that are counted on a node without `/now`.
+const COUNTED_MAX: usize = 1000;
+
+/// A list of which only the length matters, so that the entries of any build can be read.
+#[derive(Deserialize)]
+struct CountedPage {
+    #[serde(rename = "services", alias = "invocations")]
+    items: Vec<IgnoredAny>,
+    next: Option<IgnoredAny>,
+}
 
 /// What is known of the node. One that does not serve says little.
 #[derive(Serialize)]
@@ -49,16 +61,34 @@ pub(crate) fn run(context: &Context) -> Result<(), CliError> {
         now: None,
     };
     if health.is_ok() {
-        let now = context.admin.get::<Now>(&Path::of(["now"]))?;
-        known.services = Some(context.admin.get::<Services>(&Path::of(["services"]))?.services.len());
-        known.invocations = Some(now.counts());
-        known.now = Some(now);
+        known.services = Some(context.admin.get::<CountedPage>(&Path::of(["services"]))?.items.len());
+        match context.admin.get::<Now>(&Path::of(["now"])) {
+            Ok(now) => (known.invocations, known.now) = (Some(now.counts()), Some(now)),
+            Err(CliError::Answered { status: 404, .. }) => known.invocations = Some(count_by_listing(context)?),
+            Err(error) => return Err(error),
+        }
     }
     if context.output.is_json() && health.is_err() {
         return health.map(drop);
     }
     context.output.result(&known, |style| render(&known, style))?;
     health.map(drop)
+}
+
+/// Counts the unfinished invocations of an older node, which has no `/now`.
+fn count_by_listing(context: &Context) -> Result<BTreeMap<Status, u64>, CliError> {
+    let mut counts = BTreeMap::new();
+    for status in Status::ALL.into_iter().filter(|status| *status != Status::Completed) {
+        let path = Path::of(["invocations"]).with("filter", Some(format!("status={status}")));
+        let page = context.admin.get::<CountedPage>(&path.with("limit", Some(COUNTED_MAX)))?;
+        if !page.items.is_empty() {
+            counts.insert(status, page.items.len() as u64);
+        }
+        if page.next.is_some() {
+            context.output.note(&format!("this node runs an older build: more invocations may be {status} than shown"));
+        }
+    }
+    Ok(counts)
 }
 
 fn render(known: &Known, style: &Style) -> String {

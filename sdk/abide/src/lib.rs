@@ -208,7 +208,9 @@ pub mod testing;
 #[cfg(feature = "server")]
 pub use abide_node::request::EngineError;
 #[cfg(feature = "server")]
-pub use abide_node::schedule::{CatchUp, Overlap, Schedule, ScheduleChange, ScheduleDetails, When};
+pub use abide_node::schedule::{
+    CatchUp, Overlap, Schedule, ScheduleChange, ScheduleDetails, ScheduleSettings, ScheduleState, When,
+};
 #[cfg(feature = "server")]
 pub use schedules::Schedules;
 #[cfg(feature = "server")]

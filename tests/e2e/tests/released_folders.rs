@@ -48,6 +48,9 @@ async fn check_content(process: &Process) {
     let delayed = only("/invocations?filter=status%3Dscheduled", "invocations").await;
     assert_eq!(delayed["target"], "Account/k4/deposit");
     assert!(delayed["scheduled_start_at"].as_str().unwrap().starts_with("2036-12-21"), "{delayed}");
+    // Scripts written for `3afbe5d` read these fields.
+    assert_eq!(delayed["scheduled_at"], delayed["scheduled_start_at"]);
+    assert!(delayed["failures"] == 0 && delayed.get("version").is_some(), "{delayed}");
     let schedule = only("/schedules", "schedules").await;
     assert!(schedule["name"] == "yearly" && schedule.to_string().contains("0 3 1 1 *"), "{schedule}");
     assert_eq!(only("/deadletters", "deadletters").await["target"], "Account/k6/deposit");
@@ -103,6 +106,12 @@ async fn released_cluster_partly_upgraded_allows_rollback() {
             cluster.restart(1);
             cluster.wait_healthy().await;
             assert_eq!(cluster.node(1).ingress.json("/Account/gold/deposit", 1).ok::<i64>().await, balance);
+            for node in [cluster.node(0), cluster.node(1)] {
+                let cli = e2e::Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
+                for command in ["status", "cluster status", "services list", "invocations list"] {
+                    cli.ok(command);
+                }
+            }
         }
         cluster.end();
     }

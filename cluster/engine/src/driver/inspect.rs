@@ -84,14 +84,18 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Everything known about an invocation.
     pub(crate) fn invocation(&self, id: InvocationId) -> Result<Option<InvocationDetails>, Fatal> {
         let partition = PartitionId::of(id.partition_key, self.settings.partitions);
-        self.read(partition, describe(self.view(partition), id))
+        let mut found = self.read(partition, describe(self.view(partition), id))?;
+        if let Some(details) = &mut found {
+            details.summary.fill_aliases();
+        }
+        Ok(found)
     }
 
     /// Everything known about a schedule.
     pub(crate) fn schedule(&self, id: ScheduleId) -> Result<Option<ScheduleDetails>, Fatal> {
         let partition = PartitionId::of(id.partition_key(), self.settings.partitions);
         let row = self.read(partition, self.view(partition).get::<Schedules>(&id))?;
-        Ok(row.map(|row| ScheduleDetails { id, row }))
+        Ok(row.map(|row| ScheduleDetails { id, row: row.into() }))
     }
 
     /// Invocations that are not completed, by partition.

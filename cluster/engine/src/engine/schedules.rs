@@ -101,7 +101,7 @@ impl Engine {
     /// As [`Engine::schedules_put`].
     pub async fn schedules_declare(&self, schedule: Schedule) -> Result<Declared, EngineError> {
         let known = match self.schedules_describe(&schedule.name).await {
-            Ok(known) => Some(known.definition()),
+            Ok(known) => Some(known.definition().into()),
             Err(EngineError::UnknownSchedule { .. }) => None,
             Err(error) => return Err(error),
         };
@@ -168,7 +168,7 @@ impl Engine {
     pub async fn schedules_describe(&self, name: &str) -> Result<ScheduleDetails, EngineError> {
         let (id, found) = (ScheduleId::of(name), self.schedule_row(name).await?);
         let row = found.ok_or_else(|| EngineError::UnknownSchedule { name: name.to_owned() })?;
-        Ok(ScheduleDetails { id, row })
+        Ok(ScheduleDetails { id, row: row.into() })
     }
 
     /// Skips everything that becomes due until the schedule is resumed.
@@ -199,7 +199,7 @@ impl Engine {
     pub async fn schedules_trigger(&self, name: &str) -> Result<InvocationId, EngineError> {
         let known = self.schedules_describe(name).await?.definition();
         let now = clock::wall();
-        let (id, invoke) = self.runner().run(&known, now, now)?;
+        let (id, invoke) = self.runner().run(&known.into(), now, now)?;
         self.order_schedule(name, ScheduleAction::Trigger(invoke)).await?;
         self.until_known(id).await?;
         Ok(id)
@@ -266,7 +266,7 @@ fn scan(view: &dyn RawView, after: Option<ScheduleId>, limit: usize) -> Result<V
     let mut found = Vec::new();
     view.scan_bytes::<Schedules>(&from, &to, &mut |id, row| {
         if Some(id) != after && found.len() < limit {
-            found.push(ScheduleDetails { id, row });
+            found.push(ScheduleDetails { id, row: row.into() });
         }
         if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;

@@ -1,6 +1,7 @@
 use abide::prelude::*;
 use abide_model::command::{Access, Form, ScheduleFire};
 use abide_model::limits::SCHEDULE_CATCH_UP_MAX;
+use abide_model::table::ScheduleRow;
 use abide_sdk::Registry;
 
 use super::*;
@@ -147,6 +148,7 @@ fn a_definition_can_be_taken_apart_and_put_together() {
     for schedule in [header, single, Schedule::every("e", "1h30m").call("Sweeper", "sweep")] {
         let definition = schedule.definition(NOW).unwrap().1;
         assert_eq!(Schedule::of(definition.clone()).definition(NOW.plus(5)).unwrap().1, definition);
+        assert_eq!(definition, ScheduleSettings::from(definition.clone()).into());
     }
 }
 
@@ -175,7 +177,7 @@ fn faults_of_a_declaration() {
 
 #[test]
 fn the_times_to_come_begin_with_the_one_that_is_due() {
-    let details = |row| ScheduleDetails { id: ScheduleId::of("nightly"), row };
+    let details = |row: ScheduleRow| ScheduleDetails { id: ScheduleId::of("nightly"), row: row.into() };
     let mut row = row(&nightly(), Millis(NOW.0 + 500));
     let times = |row: &ScheduleRow| -> Vec<String> {
         details(row.clone()).upcoming(NOW, 2).into_iter().map(|at| abide_api::Time(at).to_string()).collect()

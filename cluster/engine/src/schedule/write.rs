@@ -82,7 +82,6 @@ impl ScheduleWrite {
 }
 
 /// Returns the version of a schedule as the admin API shows it.
-#[must_use]
-pub fn version_text(row: &ScheduleRow) -> String {
+pub(super) fn version_text(row: &ScheduleRow) -> String {
     format!("{:016x}", row.version())
 }

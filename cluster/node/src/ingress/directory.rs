@@ -4,7 +4,7 @@
 //! answered like a name that does not exist, without a look at every place where one is used.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Once, PoisonError, RwLock};
 
 use abide_model::command::{Access, Form, Target};
 use abide_model::protocol::credentials::PASSED_BY_DEFAULT;
@@ -103,6 +103,8 @@ pub(super) struct Handler {
     pub(super) is_deployed: bool,
     /// Whether requests may choose their priority.
     pub(super) request_priority: bool,
+    /// Limits the warning about an ignored priority to one per handler.
+    pub(super) priority_warning: Once,
     /// What it takes, where a deployment says so. Others take JSON.
     pub(super) takes: Option<Media>,
     /// What it answers, where a deployment says so. Others answer JSON.
@@ -187,6 +189,7 @@ impl Service {
                 takes: media(&handler.input).cloned(),
                 gives: Given::of(&handler.output),
                 request_priority: options.request_priority.unwrap_or_default(),
+                priority_warning: Once::new(),
                 credentials: options.credentials.unwrap_or(&PASSED_BY_DEFAULT),
                 run: handler.access == Access::Workflow,
                 metrics: HandlerMetrics::new(&descriptor.name, &handler.name)

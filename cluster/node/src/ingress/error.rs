@@ -1,7 +1,6 @@
 //! Everything the ingress itself answers with an error, and how each is answered. The one place for status codes.
 
 use abide_host::port::Refusal;
-use abide_model::command::Priority;
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::InvocationId;
 use abide_model::limits;
@@ -30,12 +29,6 @@ pub(super) enum IngressError {
     Private { service: String, handler: String },
     #[error("`{0}` is not a workflow")]
     NotAWorkflow(String),
-    #[error(
-        "`{service}/{handler}` does not let requests choose their priority: leave out the header `{}`, or declare the handler with \
-         `request_priority = true`",
-        Priority::HEADER
-    )]
-    PriorityOfRequest { service: String, handler: String },
     #[error("method not allowed; allowed: {0}")]
     Method(&'static str),
     #[error("bad delay: {0}")]
@@ -142,7 +135,6 @@ impl IngressError {
             | Self::PathEncoding
             | Self::Private { .. }
             | Self::NotAWorkflow(_)
-            | Self::PriorityOfRequest { .. }
             | Self::BadDelay(_)
             | Self::DelayOnCall
             | Self::DelayAndTime

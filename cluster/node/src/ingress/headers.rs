@@ -6,7 +6,7 @@
 //! | of the connection, of idempotency | do not get it |
 //! | `authorization`, `proxy-authorization`, `cookie` | get those in [`Options::credentials`], unless `ingress.credentials` is off |
 //! | `x-abide-read` | get it: how old an answer may be is the caller's to say |
-//! | `x-abide-priority` | get it when they let requests choose ([`Options::request_priority`]); others refuse the request |
+//! | `x-abide-priority` | get it when they let requests choose ([`Options::request_priority`]); for others it is dropped, with a warning |
 //! | `x-abide-…`, `x-restate-…` | get those that the platform sets |
 //! | anything else | get it |
 //!
@@ -75,8 +75,17 @@ mod tests {
         let metrics = HandlerMetrics::new("Counter", "add");
         let (takes, gives) = (None, None);
         let (reads, is_deployed) = (false, false);
-        let handler =
-            Handler { reads, is_deployed, takes, gives, request_priority: true, credentials, run: false, metrics };
+        let handler = Handler {
+            reads,
+            is_deployed,
+            takes,
+            gives,
+            request_priority: true,
+            priority_warning: std::sync::Once::new(),
+            credentials,
+            run: false,
+            metrics,
+        };
         for_handler(&head, &handler).iter().map(|header| format!("{}: {}", header.key, header.value)).collect()
     }
 

@@ -7,7 +7,7 @@ use abide_model::protocol::credentials::masked;
 use abide_schedule::Spec;
 use serde_json::value::to_raw_value;
 
-use abide_engine::schedule::{ScheduleDetails, version_text};
+use abide_engine::schedule::ScheduleDetails;
 
 /// Times to come that are told.
 const UPCOMING: usize = 5;
@@ -73,7 +73,7 @@ pub(super) fn details(details: &ScheduleDetails, now: Millis) -> abide_api::Sche
     };
     abide_api::ScheduleDetails {
         schedule: summary(details, now),
-        version: Some(version_text(&details.row)),
+        version: Some(details.row.version.clone()),
         input,
         headers: definition
             .headers

@@ -61,13 +61,16 @@ impl Schedules for Fake {
     async fn list(&self, after: Option<&str>, limit: usize) -> Result<Vec<ScheduleDetails>, EngineError> {
         let rows = self.0.lock().unwrap();
         let rows = rows.iter().filter(|(name, _)| after.is_none_or(|after| name.as_str() > after));
-        Ok(rows.map(|(name, row)| ScheduleDetails { id: ScheduleId::of(name), row: row.clone() }).take(limit).collect())
+        Ok(rows
+            .map(|(name, row)| ScheduleDetails { id: ScheduleId::of(name), row: row.clone().into() })
+            .take(limit)
+            .collect())
     }
 
     async fn describe(&self, name: &str) -> Result<ScheduleDetails, EngineError> {
         let mut found = ScheduleRow::default();
         self.change(name, |row| found = row.clone())?;
-        Ok(ScheduleDetails { id: ScheduleId::of(name), row: found })
+        Ok(ScheduleDetails { id: ScheduleId::of(name), row: found.into() })
     }
 
     async fn pause(&self, name: &str) -> Result<(), EngineError> {

@@ -111,6 +111,8 @@ async fn invocations_are_described_with_their_journal() {
         ("version", json!("v1")),
         ("schedule", json!("nightly")),
         ("journal_size", json!(5)),
+        ("last_failure_error_code", json!(500)),
+        ("failures", details["retry_count"].clone()),
         ("waiting_for_result", json!(3)),
         ("attempts_failed", json!(11)),
         (

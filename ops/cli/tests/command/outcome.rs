@@ -181,3 +181,19 @@ fn status_counts_what_is_under_way() {
     assert!(ran.code == 1 && ran.out.contains("not ready") && ran.err.contains("stopping"), "{ran:?}");
     assert_eq!(stopping.run(&["status", "--json"]).json()["error"]["status"], 503);
 }
+
+#[test]
+fn status_older_node_without_now_counts_by_listing() {
+    let version = r#"{"version":"0.1.0","min_admin_api_version":2,"max_admin_api_version":4,
+        "ingress_endpoint":"http://127.0.0.1:8080/","features":{}}"#;
+    let fake = Fake::start(&[
+        ("GET /version", 200, version),
+        ("GET /health", 200, ""),
+        ("GET /services", 200, r#"{"services":[{"name":"A"}]}"#),
+        ("GET /invocations?filter=status%3Dpaused", 200, r#"{"invocations":[{},{}],"next":"p3"}"#),
+        ("GET /invocations", 200, r#"{"invocations":[]}"#),
+    ]);
+    let ran = fake.run(&["status"]);
+    assert!(ran.code == 0 && ran.out.contains("invocations  2 paused\n"), "{ran:?}");
+    assert!(ran.err.contains("more invocations may be paused"), "{ran:?}");
+}

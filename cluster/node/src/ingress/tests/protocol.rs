@@ -97,10 +97,17 @@ async fn priorities_are_checked_and_handed_on() {
         assert_eq!((reply.status, &body["abide_code"]), (400, &"AB0400".into()));
         assert!(body["message"].as_str().unwrap().contains("write `high`, `normal` or `low`"), "{body}");
     }
-    let refused = request(door.addr, "POST /Counter/k/echo", &[("x-abide-priority", "high")], "").await;
-    assert_eq!((refused.status, &refused.json()["abide_code"]), (400, &"AB0400".into()));
-    assert!(refused.json()["message"].as_str().unwrap().contains("`request_priority = true`"), "{refused:?}");
     assert_eq!(door.engine.asked(|asked| asked.requests.len()), 3);
+}
+
+#[tokio::test]
+async fn priority_without_permission_is_ignored() {
+    let door = Door::open(settings());
+    for word in ["high", "urgent"] {
+        let reply = request(door.addr, "POST /Counter/k/echo", &[("x-abide-priority", word)], "").await;
+        assert_eq!(reply.status, 200, "{reply:?}");
+        assert_eq!(Priority::of_headers(&door.engine.last_request().headers), Ok(None));
+    }
 }
 
 /// Every error that the ingress makes: status, code of the body, stable code, source.
