@@ -10,7 +10,9 @@ use crate::signature::{Returns, Shape};
 pub(crate) fn expand(entity: &Ident, handlers: &[Handler]) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
     let client = format_ident!("{entity}Client", span = entity.span());
-    let methods = handlers.iter().map(method);
+    // The type parameter must not hide a user type.
+    let caller = if entity == "C" || handlers.iter().any(mentions_c) { quote!(__C) } else { quote!(C) };
+    let methods = handlers.iter().map(|handler| method(handler, &caller));
     let docs = format!("Client of [`{entity}`]: a method per handler. Each gives a request, to be sent or awaited.");
     quote! {
         #[doc = #docs]
@@ -22,7 +24,7 @@ pub(crate) fn expand(entity: &Ident, handlers: &[Handler]) -> TokenStream {
         }
 
         #[allow(dead_code, unreachable_pub, private_interfaces, private_bounds, clippy::needless_pass_by_value)]
-        impl<__C: #support::Caller> #client<__C> {
+        impl<#caller: #support::Caller> #client<#caller> {
             #(#methods)*
         }
 
@@ -39,7 +41,16 @@ pub(crate) fn expand(entity: &Ident, handlers: &[Handler]) -> TokenStream {
     }
 }
 
-fn method(handler: &Handler) -> TokenStream {
+fn mentions_c(handler: &Handler) -> bool {
+    let argument = handler.signature.argument.as_ref().map(|argument| &argument.ty);
+    let result = match &handler.signature.returns {
+        Returns::Plain(ty) => ty.as_ref(),
+        Returns::Fallible { whole, .. } => Some(whole),
+    };
+    quote!(#argument, #result).to_string().split(|c: char| !c.is_alphanumeric()).any(|word| word == "C")
+}
+
+fn method(handler: &Handler, caller: &TokenStream) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
     let Handler { ident, name, docs, entity, signature, options, conditions, .. } = handler;
     // No local variables: they could shadow the parameter.
@@ -75,12 +86,12 @@ fn method(handler: &Handler) -> TokenStream {
             (quote!(<#whole as #support::Fallible>::Value), quote!(<#whole as #support::Fallible>::Error))
         }
     };
-    let inside = options.private.then(|| quote!(where __C: #support::InsideCaller));
+    let inside = options.private.then(|| quote!(where #caller: #support::InsideCaller));
     let docs = if docs.is_empty() { format!("Requests `{name}`.", name = name.value()) } else { docs.clone() };
     quote! {
         #[doc = #docs]
         #(#[cfg(#conditions)])*
-        pub fn #ident(#receiver #parameter) -> #support::Request<__C, #value, #error> #inside {
+        pub fn #ident(#receiver #parameter) -> #support::Request<#caller, #value, #error> #inside {
             #request
         }
     }

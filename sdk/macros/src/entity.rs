@@ -248,9 +248,8 @@ impl Options {
                     Role::Service => "`bound_with`, ",
                 };
                 let known = RunOptions::KNOWN;
-                Err(meta.error(format!(
-                    "unknown option; there are `name = \"…\"`, `version = 2`, `private`, `own_default`, {own}{known}"
-                )))
+                Err(meta
+                    .error(format!("unknown option; there are `name = \"…\"`, `version = 2`, `private`, {own}{known}")))
             }
         });
         syn::parse::Parser::parse2(parser, tokens)?;
