@@ -21,8 +21,9 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::{Engine, replay};
+use crate::clock;
 use crate::request::EngineError;
-use crate::{clock, tasks};
+use crate::tasks;
 
 /// Longest time spent on finding the type of an awakeable. After that, any JSON is accepted.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
