@@ -254,6 +254,8 @@ struct Slot<S> {
     leads_since: Option<Instant>,
     /// Looks in a row at which it differed from others, and no majority said who is right.
     disputes: u32,
+    /// See [`crate::cluster::wire::ReplicaStatus::copy_of`].
+    copy_of: Option<u64>,
     /// It was found to be wrong, and answers nobody any more.
     condemned: bool,
     /// The term of another leader, of which it may not hear before its write is durable.
@@ -471,6 +473,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                     slot.partition.remember();
                 }
             }
+            self.answers.drop_abandoned();
             self.guard_disk()?;
             self.look_after_snapshots()?;
             self.retire()?;

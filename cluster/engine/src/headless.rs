@@ -162,6 +162,17 @@ impl Headless {
     }
 
     fn start_with(registry: Registry, log: MemLog, state: MemState, overlay_bytes: usize) -> Self {
+        Self::start_prepared(registry, log, state, overlay_bytes, |_| {})
+    }
+
+    /// Calls `prepare` before the driver runs.
+    pub(crate) fn start_prepared(
+        registry: Registry,
+        log: MemLog,
+        state: MemState,
+        overlay_bytes: usize,
+        prepare: impl FnOnce(&mut Driver<MemLog, MemState>),
+    ) -> Self {
         let partitions = 4;
         let state = Arc::new(state);
         let (handle, events) = DriverHandle::new(1024);
@@ -181,6 +192,7 @@ impl Headless {
             deployments: None,
         };
         let mut driver = Driver::open(log.clone(), &state, settings, surroundings, &registry).unwrap();
+        prepare(&mut driver);
         let (ready, is_ready) = std::sync::mpsc::channel::<()>();
         let thread = std::thread::spawn(move || driver.run(|| drop(ready)));
         let _ = is_ready.recv();

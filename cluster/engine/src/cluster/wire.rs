@@ -161,6 +161,9 @@ pub struct ReplicaStatus {
     /// Its newest snapshot outside of the nodes, as far as the node knows.
     #[prost(message, optional, tag = "14")]
     pub saved: Option<SavedStatus>,
+    /// The replica whose snapshot it was built from, until it has applied entries on which all voters agree.
+    #[prost(uint64, optional, tag = "20")]
+    pub copy_of: Option<u64>,
 }
 
 /// A snapshot outside of the nodes.

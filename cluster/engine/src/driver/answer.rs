@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
-use abide_host::DirectCall;
+use abide_host::{DirectCall, Refusal};
 use abide_model::command::Outcome;
 use abide_model::id::{ActivationId, ObjectId, PartitionId};
 
@@ -10,6 +10,12 @@ use super::Query;
 
 /// Void activations and disturbed objects that are remembered; older ones have no results under way any more.
 const VOID_MAX: usize = 65_536;
+/// Reads that may wait in one partition. Further ones are refused as overloaded.
+const HELD_MAX: usize = 16_384;
+/// Queries that one pass runs per partition, so that a backlog does not delay ticks and writes.
+pub(super) const QUERIES_PER_PASS_MAX: usize = 256;
+/// An inspection scans many rows, so it counts as this many queries.
+const LOOK_COST: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Answers {
@@ -39,9 +45,35 @@ pub(super) enum What {
     Query(Box<Query>),
 }
 
+impl What {
+    /// Returns its share of [`QUERIES_PER_PASS_MAX`].
+    pub(super) fn cost(&self) -> usize {
+        match self {
+            Self::Query(query) if matches!(**query, Query::Look { .. }) => LOOK_COST,
+            Self::Query(_) => 1,
+            Self::Answer { .. } | Self::Activate(_) => 0,
+        }
+    }
+}
+
 impl Answers {
+    /// Queues `held`, or refuses it if the queue is full. Activations always fit, because an object requests one at a time.
     pub(super) fn hold(&mut self, partition: PartitionId, held: Held) {
-        self.held.entry(partition).or_default().push_back(held);
+        let queue = self.held.entry(partition).or_default();
+        let is_full = queue.len() >= HELD_MAX;
+        match held.what {
+            What::Query(query) if is_full => query.refuse(Refusal::Overloaded),
+            What::Answer { call, .. } if is_full => drop(call.responder.send(Err(Refusal::Overloaded))),
+            _ => queue.push_back(held),
+        }
+    }
+
+    /// Drops the queries whose callers have gone. Results need no such care: only a leader holds them, and a leader without a
+    /// quorum steps down.
+    pub(super) fn drop_abandoned(&mut self) {
+        for queue in self.held.values_mut() {
+            queue.retain(|held| !matches!(&held.what, What::Query(query) if query.is_abandoned_read()));
+        }
     }
 
     /// Everything the activation made is void.

@@ -13,7 +13,7 @@ use abide_storage::{LogStore, StateStore};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::answer::{Held, What};
+use super::answer::{Held, QUERIES_PER_PASS_MAX, What};
 use super::event::Query;
 use super::rule::Rule;
 use super::{Driver, Fatal, load};
@@ -320,13 +320,20 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Carries out what waited for the records before it, and for the quorum.
     pub(super) fn release_held(&mut self) -> Result<(), Fatal> {
         for id in self.hosted() {
+            let mut cost = 0;
             while let Some(slot) = self.slots.get(&id)
                 && let Some(held) = {
                     let (ticket, rounds) = (slot.partition.applied_ticket(), &slot.rounds);
                     self.answers.take(id, ticket, |round| rounds.is_confirmed(round))
                 }
             {
+                cost += held.what.cost();
                 self.carry_out_held(id, held.what)?;
+                if cost >= QUERIES_PER_PASS_MAX {
+                    // The next pass starts at once and runs the rest.
+                    self.slots.entry(id).and_modify(|slot| slot.dirty = true);
+                    break;
+                }
             }
         }
         Ok(())
@@ -342,7 +349,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             What::Query(query) => match *query {
                 Query::Attach { partition, id, responder } => self.attach(partition, id, responder),
                 Query::Output { partition, id, responder } => self.output(partition, id, responder),
-                Query::Look { partition, look } => {
+                Query::Look { partition, look, .. } => {
                     let looked = look(Ok(&self.slots[&partition].partition.looked()));
                     self.read(partition, looked)
                 }

@@ -1,5 +1,7 @@
 //! Everything that can wake the driver.
 
+use std::sync::Weak;
+
 use abide_host::{Completion, Order, Port, Refusal, Refused, Responder};
 use abide_model::command::{Body, Command, Invoke};
 use abide_model::effect::Answer;
@@ -74,8 +76,8 @@ pub(crate) enum Query {
     },
     /// Run a shared turn on the state of this node's replica, if that is new enough.
     Read { partition: PartitionId, invoke: Invoke, freshness: Freshness, responder: Responder },
-    /// A look into the tables.
-    Look { partition: PartitionId, look: Look },
+    /// Inspects the tables. `caller` is alive while the result is awaited.
+    Look { partition: PartitionId, look: Look, caller: Weak<()> },
     /// A signal or an operator's order.
     Control { partition: PartitionId, body: Body, responder: oneshot::Sender<Result<Answer, Refusal>> },
 }
@@ -97,6 +99,16 @@ impl Query {
             Self::Control { responder, .. } => drop(responder.send(Err(refusal))),
             // It does not read what is not there, so it cannot fail.
             Self::Look { look, .. } => drop(look(Err(refusal))),
+        }
+    }
+
+    /// Returns whether the query changes nothing and its caller has gone.
+    pub(super) fn is_abandoned_read(&self) -> bool {
+        match self {
+            Self::Attach { responder, .. } | Self::Read { responder, .. } => responder.is_closed(),
+            Self::Output { responder, .. } => responder.is_closed(),
+            Self::Look { caller, .. } => caller.strong_count() == 0,
+            _ => false,
         }
     }
 

@@ -101,6 +101,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             exports: Exports::default(),
             leads_since: None,
             disputes: 0,
+            copy_of: None,
             condemned: false,
             deposed: None,
             urged: None,

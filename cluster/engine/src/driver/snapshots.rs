@@ -271,6 +271,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             (slot.last_checkpoint, slot.commands) = (Instant::now(), 0);
             self.cluster.note_applied(id, slot.durable);
         }
+        self.note_copy(id);
         self.sweeper.sweep(id, old);
     }
 

@@ -109,6 +109,7 @@ fn replica_status<S: StateStore>(id: PartitionId, slot: &Slot<S>, saved: Option<
         committed: stats.committed,
         applied: stats.applied,
         durable: slot.durable,
+        copy_of: slot.copy_of,
         members: stats.leading.then_some(stats.members),
         progress: stats
             .progress

@@ -13,6 +13,7 @@ use crate::headless::{Counter, Headless, Signup, settings};
 use crate::request::InvokeRequest;
 
 mod copies;
+mod group;
 mod schedules;
 mod snapshots;
 

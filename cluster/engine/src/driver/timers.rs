@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(driver.time_to_fire(due, time, now), Duration::ZERO);
         for _ in 0..=BEHIND_MAX {
             let look = Box::new(|_: Result<&dyn abide_model::view::RawView, _>| Ok(()));
-            handle.query(Query::Look { partition: PartitionId(0), look }).unwrap();
+            handle.query(Query::Look { partition: PartitionId(0), look, caller: std::sync::Weak::new() }).unwrap();
         }
         assert_eq!(driver.time_to_fire(due, time, now), LOOK_AGAIN);
         assert_eq!(driver.time_to_fire(Millis(11), time, now), Duration::from_millis(2));

@@ -1,20 +1,22 @@
 //! Compares the replicas of this node with what other nodes tell of theirs.
 //!
-//! * **Odd one out.** Replicas of a group chain a hash over all they write, so at equal index all have the same (invariant
-//!   I9). One that differs from what a majority has is wrong, by a fault of its disk, its memory or its build: it stops
-//!   serving at once, what it has is saved for people, and it is rebuilt from the others as another replica. When no side
-//!   has a majority, nobody can tell, and an alarm rises.
+//! * **Divergence.** Replicas chain a hash over their writes, so equal indexes have equal hashes (invariant I9). A replica that
+//!   a majority of voters contradicts stops, saves evidence and is rebuilt, unless the quorum needs it. Without such a majority
+//!   an alarm rises and no replica is removed. A snapshot carries the faults of its source, so a copy and its source count as
+//!   one witness until the copy has applied entries on which all voters agree.
 //! * **Forgotten.** A replica that was removed may never hear of it, because nobody speaks to it any more.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use abide_model::id::{PartitionId, ReplicaId};
+use abide_partition::Members;
 use abide_storage::{LogStore, StateStore};
 use tokio::time::Instant;
 
 use super::evidence;
 use super::{Driver, Fatal};
+use crate::cluster::node_of;
 use crate::cluster::wire::ReplicaStatus;
 
 /// How often.
@@ -47,13 +49,17 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         }
         let told = self.cluster.statuses();
         for id in self.hosted() {
-            let others: Vec<&ReplicaStatus> = told
+            let mut others: Vec<&ReplicaStatus> = told
                 .iter()
-                .filter(|(node, told)| **node != self.settings.node && told.connected)
+                .filter(|(node, _)| **node != self.settings.node)
                 .flat_map(|(_, told)| &told.status.replicas)
                 .filter(|replica| replica.partition == id.0)
                 .collect();
-            self.compare(id, &others)?;
+            self.confirm_copy(id, &others);
+            others.retain(|other| told.get(&node_of(other.replica)).is_some_and(|told| told.connected));
+            let stays =
+                |replica| told.get(&node_of(replica)).is_some_and(|told| told.is_alive(now) && !told.status.stopping);
+            self.compare(id, &others, stays)?;
             if self.is_forgotten(id, &others) {
                 tracing::info!(partition = %id, "its group has let this replica go");
                 self.remove_replica(id)?;
@@ -62,12 +68,39 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(())
     }
 
-    fn compare(&mut self, id: PartitionId, others: &[&ReplicaStatus]) -> Result<(), Fatal> {
+    /// Records that a replica has installed its leader's snapshot.
+    pub(super) fn note_copy(&mut self, id: PartitionId) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        let statuses = self.cluster.statuses();
+        slot.copy_of = slot.partition.leader().map(|leader| {
+            let mut replicas = statuses.values().flat_map(|told| &told.status.replicas);
+            replicas.find(|other| (other.partition, other.replica) == (id.0, leader)).map_or(leader, witness)
+        });
+    }
+
+    /// Makes a copy a witness of its own once every other voter shares a hash that the copy computed itself.
+    fn confirm_copy(&mut self, id: PartitionId, others: &[&ReplicaStatus]) {
+        let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.copy_of.is_some()) else { return };
+        let own = slot.partition.hash_points();
+        let agrees = |voter: &u64| {
+            let mut points = others.iter().filter(|other| other.replica == *voter).flat_map(|other| &other.hashes);
+            *voter == slot.partition.replica() || points.any(|point| own.contains(&(point.index, point.hash)))
+        };
+        if slot.partition.members().voters.iter().all(agrees) {
+            slot.copy_of = None;
+        }
+    }
+
+    fn compare(
+        &mut self,
+        id: PartitionId,
+        others: &[&ReplicaStatus],
+        stays: impl Fn(u64) -> bool,
+    ) -> Result<(), Fatal> {
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
-        let members = slot.partition.members();
-        let voters = members.voters.len();
-        let members = others.iter().copied().filter(|replica| members.contains(replica.replica));
-        let verdict = judge(slot.partition.hash_points().iter().copied(), members, voters);
+        let (members, replica) = (slot.partition.members(), slot.partition.replica());
+        let points = slot.partition.hash_points().iter().copied();
+        let verdict = judge(replica, slot.copy_of.unwrap_or(replica), points, others, &members);
         slot.disputes = if matches!(verdict, Verdict::Disputed { .. }) { slot.disputes.saturating_add(1) } else { 0 };
         match verdict {
             Verdict::Disputed { .. } if slot.disputes < DISPUTES_MIN => Ok(()),
@@ -78,6 +111,11 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                     partition = %id, index,
                     "replicas differ, and no majority says which one is right: compare them before trusting either"
                 );
+                Ok(())
+            }
+            Verdict::Wrong { index, .. } if is_needed(replica, &members, others, stays) => {
+                self.metrics.diverged(id);
+                tracing::error!(partition = %id, index, "this replica has diverged, and is kept while the quorum needs it");
                 Ok(())
             }
             Verdict::Wrong { index, own, others } => self.quarantine(id, index, own, others),
@@ -151,29 +189,58 @@ impl Own {
     }
 }
 
-/// Compares the points of a replica with those that other members tell.
-fn judge<'a>(
-    own: impl Iterator<Item = (u64, u64)>,
-    others: impl Iterator<Item = &'a ReplicaStatus>,
-    voters: usize,
+/// Returns the replica whose state `status` vouches for.
+fn witness(status: &ReplicaStatus) -> u64 {
+    status.copy_of.unwrap_or(status.replica)
+}
+
+/// Returns whether `count` finds a majority of the voters, and of the outgoing voters during a change of members.
+fn is_majority(members: &Members, count: impl Fn(&[u64]) -> usize) -> bool {
+    let carries = |voters: &[u64]| count(voters) > voters.len() / 2;
+    carries(&members.voters) && (!members.is_joint() || carries(&members.voters_outgoing))
+}
+
+/// Returns whether the group would lack a quorum without `replica`. The leader may know newer members than this replica.
+fn is_needed(replica: u64, members: &Members, others: &[&ReplicaStatus], stays: impl Fn(u64) -> bool) -> bool {
+    let remain = |voters: &[u64]| {
+        others
+            .iter()
+            .filter(|other| other.replica != replica && voters.contains(&other.replica) && stays(other.replica))
+            .count()
+    };
+    let reported = others.iter().filter_map(|other| other.members.as_ref());
+    !reported.chain([members]).all(|members| is_majority(members, remain))
+}
+
+/// Compares the hash points of `replica` with those of the other voters.
+fn judge(
+    replica: u64,
+    own_witness: u64,
+    points: impl Iterator<Item = (u64, u64)>,
+    others: &[&ReplicaStatus],
+    members: &Members,
 ) -> Verdict {
-    let mut told: BTreeMap<u64, BTreeMap<u64, usize>> = BTreeMap::new();
-    for point in others.flat_map(|replica| &replica.hashes) {
-        *told.entry(point.index).or_default().entry(point.hash).or_default() += 1;
-    }
+    let votes = |replica| members.voters.contains(&replica) || members.voters_outgoing.contains(&replica);
     let mut verdict = Verdict::Sound;
-    for (index, own) in own {
-        let Some(hashes) = told.get(&index) else { continue };
-        let Some((hash, count)) = hashes.iter().filter(|(hash, _)| **hash != own).max_by_key(|(_, count)| **count)
-        else {
-            continue;
+    for (index, own) in points {
+        let hash_of =
+            |other: &ReplicaStatus| other.hashes.iter().find(|point| point.index == index).map(|point| point.hash);
+        let wins = |hash: u64| {
+            is_majority(members, |voters| {
+                let agreeing =
+                    others.iter().filter(|other| voters.contains(&other.replica) && hash_of(other) == Some(hash));
+                let this = (hash == own && voters.contains(&replica)).then_some(own_witness);
+                agreeing.map(|other| witness(other)).chain(this).collect::<BTreeSet<_>>().len()
+            })
         };
-        if *count > voters / 2 {
-            return Verdict::Wrong { index, own, others: *hash };
-        }
-        let with_me = 1 + hashes.get(&own).copied().unwrap_or(0);
-        if with_me <= voters / 2 {
-            verdict = Verdict::Disputed { index };
+        let hashes = others.iter().filter(|other| votes(other.replica)).filter_map(|other| hash_of(other));
+        for hash in hashes.filter(|hash| *hash != own) {
+            if wins(hash) {
+                return Verdict::Wrong { index, own, others: hash };
+            }
+            if !wins(own) {
+                verdict = Verdict::Disputed { index };
+            }
         }
     }
     verdict
@@ -184,14 +251,50 @@ mod tests {
     use super::*;
     use crate::cluster::wire::HashPoint;
 
-    fn replica(points: &[(u64, u64)]) -> ReplicaStatus {
+    fn replica(replica: u64, points: &[(u64, u64)]) -> ReplicaStatus {
         let hashes = points.iter().map(|(index, hash)| HashPoint { index: *index, hash: *hash }).collect();
-        ReplicaStatus { hashes, ..ReplicaStatus::default() }
+        ReplicaStatus { replica, hashes, ..ReplicaStatus::default() }
     }
 
-    fn judged(own: &[(u64, u64)], others: &[&[(u64, u64)]], voters: usize) -> Verdict {
-        let others: Vec<ReplicaStatus> = others.iter().map(|points| replica(points)).collect();
-        judge(own.iter().copied(), others.iter(), voters)
+    /// Judges replica 1. The others are numbered from 2, and those above `voters` are learners.
+    fn judged(own: &[(u64, u64)], others: &[&[(u64, u64)]], voters: u64) -> Verdict {
+        let others: Vec<_> = (2..).zip(others).map(|(number, points)| replica(number, points)).collect();
+        judge(1, 1, own.iter().copied(), &others.iter().collect::<Vec<_>>(), &Members::of(1..=voters))
+    }
+
+    #[test]
+    fn learners_are_judged_and_do_not_judge() {
+        assert_eq!(judged(&[(64, 1)], &[&[(64, 9)]], 1), Verdict::Sound);
+        assert_eq!(judged(&[(64, 1)], &[&[], &[(64, 9)], &[(64, 9)]], 3), Verdict::Disputed { index: 64 });
+        let learner = judge(2, 2, [(64, 9)].into_iter(), &[&replica(1, &[(64, 1)])], &Members::of([1]));
+        assert_eq!(learner, Verdict::Wrong { index: 64, own: 9, others: 1 });
+    }
+
+    #[test]
+    fn new_voters_do_not_outvote_the_only_outgoing_voter() {
+        let members = Members { voters_outgoing: vec![1], ..Members::of([1, 2, 3]) };
+        let others = [2, 3].map(|number| replica(number, &[(64, 9)]));
+        assert_eq!(judge(1, 1, [(64, 1)].into_iter(), &others.each_ref(), &members), Verdict::Disputed { index: 64 });
+    }
+
+    #[test]
+    fn copies_of_one_snapshot_are_one_witness() {
+        for sources in [[Some(1), Some(1)], [None, Some(2)]] {
+            let others = [(2, sources[0]), (3, sources[1])]
+                .map(|(number, copy_of)| ReplicaStatus { copy_of, ..replica(number, &[(64, 9)]) });
+            let verdict = judge(1, 1, [(64, 1)].into_iter(), &others.each_ref(), &Members::of([1, 2, 3]));
+            assert_eq!(verdict, Verdict::Disputed { index: 64 });
+        }
+    }
+
+    #[test]
+    fn replica_is_needed_unless_a_quorum_remains() {
+        let (members, others) = (Members::of([1, 2, 3]), [2, 3].map(|number| replica(number, &[])));
+        assert!(!is_needed(1, &members, &others.each_ref(), |_| true));
+        assert!(is_needed(1, &members, &others.each_ref(), |replica| replica != 3));
+        assert!(is_needed(1, &Members::of([1]), &others.each_ref(), |_| true));
+        let leader = ReplicaStatus { members: Some(Members::of([1, 2])), ..replica(2, &[]) };
+        assert!(is_needed(1, &Members::of([2]), &[&leader], |_| true), "it has not applied its promotion yet");
     }
 
     #[test]
@@ -221,7 +324,7 @@ mod tests {
             leads: true,
             term,
             applied,
-            members: Some(abide_partition::Members::of(members.iter().copied())),
+            members: Some(Members::of(members.iter().copied())),
             ..ReplicaStatus::default()
         };
         let own = Own { replica: 9, term: 3, applied: 50, open_for: NEW_TIME };

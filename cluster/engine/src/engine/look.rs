@@ -346,7 +346,8 @@ impl Engine {
             let _ = responder.send(seen);
             Ok(())
         });
-        self.0.driver.query(Query::Look { partition, look })?;
+        let waiting = Arc::new(());
+        self.0.driver.query(Query::Look { partition, look, caller: Arc::downgrade(&waiting) })?;
         match timeout(LOOK_PATIENCE, receiver).await {
             Ok(seen) => seen.unwrap_or(Err(Refusal::OutcomeUnknown)),
             // No quorum says that the tables are new enough.

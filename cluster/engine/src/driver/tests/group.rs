@@ -1,0 +1,237 @@
+//! Several drivers that a test steps by hand, connected by a queue of frames.
+
+use std::sync::Mutex;
+
+use abide_model::command::FireTimers;
+use bytes::Bytes;
+
+use super::*;
+use crate::cluster::wire::Wish;
+use crate::request::Freshness;
+
+const P0: PartitionId = PartitionId(0);
+
+#[derive(Default)]
+struct Frames(Mutex<Vec<(NodeId, Bytes)>>);
+
+impl Post for Frames {
+    fn send(&self, to: NodeId, frame: Bytes) {
+        self.0.lock().unwrap().push((to, frame));
+    }
+}
+
+/// The replicas of one partition. The first one leads.
+struct Group {
+    drivers: Vec<Driver<MemLog, MemState>>,
+    sent: Vec<Arc<Frames>>,
+    _hosts: Vec<Host>,
+}
+
+fn replica(node: u32) -> u64 {
+    ReplicaId::first(NodeId(node)).to_u64()
+}
+
+impl Group {
+    fn new(voters: u32, learners: u32) -> Self {
+        let nodes = || (1..=voters + learners).map(NodeId);
+        let (mut drivers, mut sent, mut hosts) = (Vec::new(), Vec::new(), Vec::new());
+        for node in nodes() {
+            let registry = Registry::builder().build();
+            let (handle, events) = DriverHandle::new(1024);
+            let host = Host::start(registry.clone(), handle, HostSettings::default()).unwrap();
+            let (cluster, frames) = (Cluster::new(node), Arc::new(Frames::default()));
+            cluster.set_contacts(nodes().filter(|other| *other != node).collect());
+            let surroundings = Surroundings {
+                events,
+                host: host.handle(),
+                cluster,
+                post: Some(Arc::clone(&frames) as Arc<dyn Post>),
+                snapshots: None,
+                lender: None,
+                unsaved: None,
+                deployments: None,
+            };
+            let settings = DriverSettings {
+                node,
+                meta: true,
+                writers: Writers::InPlace,
+                checkpoint_interval: Duration::from_secs(3600),
+                ..settings(1, 1 << 20)
+            };
+            let state = Arc::new(MemState::new());
+            let mut driver = Driver::open(MemLog::new(), &state, settings, surroundings, &registry).unwrap();
+            // Only `Group::tick` lets time pass.
+            driver.chores.tick.interval = Duration::from_secs(3600);
+            driver.lead().unwrap();
+            drivers.push(driver);
+            sent.push(frames);
+            hosts.push(host);
+        }
+        let mut group = Self { drivers, sent, _hosts: hosts };
+        let learners = (voters + 1..=voters + learners).map(replica).collect();
+        let wish = Wish { voters: (1..=voters).map(replica).collect(), learners, ..Wish::default() };
+        group.drivers[0].wish(wish).unwrap();
+        group.tick(10);
+        assert!(group.drivers[0].leads(P0) && !group.partition(0).members().is_joint());
+        group
+    }
+
+    fn partition(&self, place: usize) -> &Partition<MemState> {
+        &self.drivers[place].slots[&P0].partition
+    }
+
+    /// Steps every driver once and delivers its frames.
+    fn step(&mut self) {
+        for place in 0..self.drivers.len() {
+            self.drivers[place].step().unwrap();
+            let from = self.drivers[place].settings.node;
+            for (to, frame) in std::mem::take(&mut *self.sent[place].0.lock().unwrap()) {
+                for input in decode_frame(from, &frame) {
+                    self.drivers[to.0 as usize - 1].peer(input).unwrap();
+                }
+            }
+        }
+    }
+
+    fn tick(&mut self, ticks: usize) {
+        for _ in 0..ticks {
+            for driver in &mut self.drivers {
+                let now = Instant::now();
+                (driver.chores.tick.next, driver.chores.status.next, driver.chores.watch.next) = (now, now, now);
+            }
+            (0..8).for_each(|_| self.step());
+        }
+    }
+
+    fn append(&mut self, entries: usize) {
+        for _ in 0..entries {
+            self.drivers[0].propose(P0, Command::new(Body::FireTimers(FireTimers {}))).unwrap();
+            self.step();
+        }
+        self.tick(1);
+    }
+
+    /// Starts a linearizable read. It has no target, so the driver answers it without a handler.
+    fn read(&mut self, place: usize) -> crate::request::Pending {
+        let (responder, answer) = oneshot::channel();
+        let invoke = abide_model::command::Invoke::default();
+        let read = Query::Read { partition: P0, invoke, freshness: Freshness::Linear, responder };
+        self.drivers[place].query(read).unwrap();
+        answer
+    }
+
+    fn retire(&mut self, place: usize) -> oneshot::Receiver<()> {
+        let (done, retired) = oneshot::channel();
+        self.drivers[place].take(Event::Retire(done)).unwrap();
+        retired
+    }
+}
+
+#[test]
+fn read_during_a_round_starts_the_next_round_without_a_tick() {
+    let mut group = Group::new(3, 0);
+    let mut first = group.read(0);
+    group.step();
+    let mut second = group.read(0);
+    group.step();
+    assert!(first.try_recv().is_ok() && second.try_recv().is_err());
+    assert_eq!(group.drivers[0].time_to_work(), Some(Duration::ZERO));
+}
+
+#[test]
+fn nodes_stopping_together_do_not_pass_leadership_around() {
+    let mut group = Group::new(3, 0);
+    let term = group.partition(0).stats().term;
+    let retired = [0, 1, 2].map(|place| group.retire(place));
+    group.step();
+    group.tick(20);
+    assert_eq!(group.partition(0).stats().term, term);
+    assert!(retired.into_iter().all(|mut retired| retired.try_recv().is_ok()));
+}
+
+#[test]
+fn stopping_leader_skips_a_node_that_has_retired() {
+    for (stopping, staying) in [(1, 2), (2, 1)] {
+        let mut group = Group::new(3, 0);
+        let term = group.partition(0).stats().term;
+        let mut retired = group.retire(stopping);
+        group.tick(2);
+        assert!(retired.try_recv().is_ok());
+        let _retired = group.retire(0);
+        group.tick(5);
+        assert!(group.drivers[staying].leads(P0));
+        assert_eq!(group.partition(0).stats().term, term + 1);
+    }
+}
+
+#[test]
+fn follower_with_a_hanging_checkpoint_stops_appending_and_catches_up_later() {
+    let mut group = Group::new(3, 0);
+    let follower = &mut group.drivers[2];
+    follower.settings.overlay_bytes = 1;
+    let (hanging, _) = follower.slots.get_mut(&P0).unwrap().partition.begin_checkpoint().unwrap();
+    let before = group.partition(2).stats();
+    group.append(20);
+    group.tick(30);
+    let after = group.partition(2).stats();
+    assert_eq!((after.last, after.term), (before.last, before.term));
+    assert!(group.partition(0).applied_index() >= before.last + 20);
+
+    let follower = &mut group.drivers[2];
+    follower.state.write(hanging.writes()).unwrap();
+    follower.slots.get_mut(&P0).unwrap().partition.end_checkpoint();
+    group.tick(10);
+    assert_eq!(group.partition(2).applied_index(), group.partition(0).applied_index());
+}
+
+#[test]
+fn only_voter_keeps_its_replica_when_the_learner_diverges() {
+    let mut group = Group::new(1, 1);
+    group.append(64);
+    group.tick(1);
+    let voter = &mut group.drivers[0];
+    let mut status = (*voter.cluster.statuses()[&NodeId(2)].status).clone();
+    status.replicas[0].hashes[0].hash ^= 1;
+    voter.cluster.told(NodeId(2), status);
+    voter.chores.watch.next = Instant::now();
+    voter.watch_replicas().unwrap();
+    assert!(voter.leads(P0));
+}
+
+#[test]
+fn reads_without_a_quorum_are_bounded_and_dropped_with_their_callers() {
+    let mut group = Group::new(3, 0);
+    let mut reads: Vec<_> = (0..20_000).map(|_| group.read(1)).collect();
+    assert_eq!(reads.last_mut().unwrap().try_recv(), Ok(Err(abide_host::Refusal::Overloaded)));
+    reads.truncate(3);
+    let follower = &mut group.drivers[1];
+    follower.chores.tick.next = Instant::now();
+    follower.step().unwrap();
+    assert_eq!(follower.answers.lose(P0).len(), 3);
+}
+
+#[test]
+fn reads_after_the_quorum_returns_run_in_several_passes() {
+    let mut group = Group::new(3, 0);
+    let mut reads: Vec<_> = (0..1_000).map(|_| group.read(0)).collect();
+    group.step();
+    group.step();
+    reads.retain_mut(|read| read.try_recv().is_err());
+    assert!((500..1_000).contains(&reads.len()), "{} reads are left", reads.len());
+    while group.drivers[0].time_to_work() == Some(Duration::ZERO) {
+        group.drivers[0].step().unwrap();
+    }
+    assert!(reads.iter_mut().all(|read| read.try_recv().is_ok()));
+}
+
+#[test]
+fn copy_becomes_a_witness_after_applying_entries() {
+    let mut group = Group::new(3, 0);
+    let reported = |group: &Group| group.drivers[0].cluster.statuses()[&NodeId(3)].status.replicas[0].copy_of;
+    group.drivers[2].note_copy(P0);
+    group.tick(2);
+    assert_eq!(reported(&group), Some(replica(1)));
+    group.append(64);
+    group.tick(3);
+    assert_eq!(reported(&group), None);
+}
