@@ -104,7 +104,6 @@ pub struct Service {
     /// What follows failed attempts.
     pub retry_policy: RetryPolicy,
     /// The version of the code.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// State is forgotten when it was not changed for this long.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -51,6 +51,8 @@ async fn check_content(process: &Process) {
     // Scripts written for `3afbe5d` read these fields.
     assert_eq!(delayed["scheduled_at"], delayed["scheduled_start_at"]);
     assert!(delayed["failures"] == 0 && delayed.get("version").is_some(), "{delayed}");
+    let service: Value = process.admin.get("/services/Account").ok().await;
+    assert_eq!(service.get("version"), Some(&Value::Null), "{service}");
     let schedule = only("/schedules", "schedules").await;
     assert!(schedule["name"] == "yearly" && schedule.to_string().contains("0 3 1 1 *"), "{schedule}");
     assert_eq!(only("/deadletters", "deadletters").await["target"], "Account/k6/deposit");
