@@ -11,6 +11,7 @@ mod invocations;
 mod invoke;
 mod letters;
 mod orders;
+mod query;
 mod request;
 mod schedules;
 mod services;
@@ -66,6 +67,7 @@ pub fn router(
     let beside = schedules::router(engine.clone())
         .merge(deployments::router(engine.clone(), Defaults::from(config)))
         .merge(cluster::router(cluster::NodeControl { engine: engine.clone(), transport }))
+        .merge(query::router(engine.clone()))
         .merge(snapshots::router(engine.clone()));
     AdminState { beside, ..AdminState::new(engine.clone(), services, config, ingress, metrics, health) }.router()
 }

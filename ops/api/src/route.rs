@@ -67,6 +67,7 @@ pub const ROUTES: &[Route] = &[
         .takes(of::<DeploymentChange>)
         .answers(of::<Deployment>),
     delete("/deployments/{id}", "Forgets one").query(&[("force", "true: even if invocations need it")]),
+    post("/query", "Counts a deployment's unfinished invocations for Restate's command; other SQL is refused"),
     get("/subscriptions", "An empty list for Restate's tools: Abide has no Kafka subscriptions"),
     get("/kafka-clusters", "An empty list for Restate's tools: Abide connects to no Kafka cluster"),
     // Invocations.

@@ -54,5 +54,27 @@ async fn restate_command_registers_lists_describes_and_configures() {
     restate(&format!("services config view {name}"), &["3h"]);
     restate("subscriptions list", &[]);
     restate("kafka-clusters list", &[]);
+
+    // The command counts the invocations that still run on an older deployment.
+    for key in 0..7 {
+        process.ingress.post(&format!("/{name}/{key}/cancelled/send")).expect().await.invocation();
+    }
+    let query =
+        |text: &str| process.admin.json("/query", json!({ "query": text })).header("accept", "application/json");
+    let count = format!(
+        "select count(1) as n from sys_invocation_status where pinned_deployment_id = '{id}' and status != 'completed'"
+    );
+    wait::until("all have started", || async {
+        let rows = query(&count).expect().await.field("rows");
+        if rows == json!([{ "n": 7 }]) { Ok(()) } else { Err(rows.to_string()) }
+    })
+    .await;
+    assert_eq!(query(&format!("{count} and 1 = 0")).expect().await.status, 422);
+    let (_, newer) = probe(Sdk::TypeScript, &MODES[0], "").unwrap();
+    super::register(&process.admin, &newer).await;
+    for arguments in [&format!("services describe {name}"), "deployments list --extra"] {
+        let text = restate(arguments, &[]);
+        assert!(text.lines().any(|line| line.contains(id) && line.contains(" 7 ")), "{text}");
+    }
     process.stop();
 }

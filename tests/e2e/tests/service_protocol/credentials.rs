@@ -36,7 +36,10 @@ async fn credentials_pass_unless_the_operator_forbids_it() {
         // Registering again keeps the choice.
         (None, &[]),
     ] {
-        let body = json!({ "uri": played.uri, "force": true, "credentials": choice });
+        let mut body = json!({ "uri": played.uri, "force": true });
+        if let Some(choice) = choice {
+            body["credentials"] = Value::Bool(choice);
+        }
         process.admin.json("/deployments", body).ok::<Value>().await;
         send(&process, "/Cart/k/add/send").await;
         assert_eq!(received(&mut played).await, expected, "{choice:?}");
