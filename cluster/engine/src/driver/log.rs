@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use abide_model::id::PartitionId;
+use abide_model::limits::WRITE_BYTES_SOFT_MAX;
 use abide_storage::{LogBatch, LogStore, LogWrite, StorageError};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use tokio::time::Instant;
@@ -16,6 +17,9 @@ use super::{Fatal, Writers};
 
 /// So long the driver waits for a batch before it goes on without it. A tick: nobody misses it for less.
 pub(super) const PATIENCE: Duration = super::TICK;
+
+/// Time that a healthy disk may take for each MiB above the usual size of a batch.
+const TIME_PER_EXTRA_MIB: Duration = Duration::from_millis(100);
 
 /// The log, and what is being written to it.
 pub(super) struct Log<L> {
@@ -36,6 +40,7 @@ struct Writing {
     sync: bool,
     commands: usize,
     since: Instant,
+    allowance: Duration,
 }
 
 /// A batch that is in the log.
@@ -45,6 +50,8 @@ pub(super) struct Written {
     /// Commands in it that were not in the log before.
     pub(super) commands: usize,
     pub(super) took: Duration,
+    /// The part of `took` that the size of the batch does not explain.
+    pub(super) delay: Duration,
 }
 
 /// The log comes back.
@@ -79,6 +86,7 @@ impl<L: LogStore> Log<L> {
             sync: batch.sync,
             commands,
             since: Instant::now(),
+            allowance: allowance(&batch),
         };
         let store = self.store.take().ok_or(Fatal::LogThread)?;
         self.writing = Some(writing);
@@ -100,6 +108,7 @@ impl<L: LogStore> Log<L> {
             sync: writing.sync,
             commands: writing.commands,
             took: done.took,
+            delay: done.took.saturating_sub(writing.allowance),
         });
         Ok(())
     }
@@ -126,9 +135,12 @@ impl<L: LogStore> Log<L> {
         self.writing.is_some()
     }
 
-    /// How long the sync that is under way has been.
+    /// Returns the age of the sync in flight, less the time that the size of its batch explains.
     pub(super) fn syncing_for(&self) -> Option<Duration> {
-        self.writing.as_ref().filter(|writing| writing.sync).map(|writing| writing.since.elapsed())
+        self.writing
+            .as_ref()
+            .filter(|writing| writing.sync)
+            .map(|writing| writing.since.elapsed().saturating_sub(writing.allowance))
     }
 
     /// The log itself; waits for the batch that is under way.
@@ -144,6 +156,14 @@ impl<L: LogStore> Log<L> {
     pub(super) fn commit(&mut self, write: LogWrite) -> Result<(), Fatal> {
         Ok(self.store()?.commit(&LogBatch { writes: vec![write], sync: true })?)
     }
+}
+
+/// Returns the extra time for a batch with large entries. Without it, each leader would judge its disk slow and hand over before the
+/// entry commits, and the next leader would repeat the step.
+fn allowance(batch: &LogBatch) -> Duration {
+    let bytes: usize = batch.writes.iter().flat_map(|write| &write.entries).map(|entry| entry.data.len()).sum();
+    let extra_mib = bytes.saturating_sub(WRITE_BYTES_SOFT_MAX) >> 20;
+    TIME_PER_EXTRA_MIB * u32::try_from(extra_mib).unwrap_or(u32::MAX)
 }
 
 fn work_off<L: LogStore>(queue: &Receiver<(Box<L>, LogBatch)>, report: &Sender<Done<L>>) {
@@ -164,6 +184,20 @@ fn write<L: LogStore>(mut store: Box<L>, batch: &LogBatch) -> Done<L> {
 mod tests {
     use super::*;
     use abide_storage::{HardState, LogEntry, MemLog, RecoveredLog};
+
+    #[tokio::test(start_paused = true)]
+    async fn large_batch_does_not_count_as_a_slow_sync() {
+        let second = Duration::from_secs(1);
+        for (bytes, counted) in [(WRITE_BYTES_SOFT_MAX, second), (32 << 20, Duration::ZERO)] {
+            let entry =
+                LogEntry { index: 1, term: 1, kind: abide_storage::EntryKind::Normal, data: vec![0; bytes].into() };
+            let writes = vec![LogWrite { entries: vec![entry], ..LogWrite::default() }];
+            let mut log = Log::start(MemLog::new(), Writers::Threads);
+            log.begin(LogBatch { writes, sync: true }, 1, false).unwrap();
+            tokio::time::advance(second).await;
+            assert_eq!(log.syncing_for(), Some(counted));
+        }
+    }
 
     /// A disk that syncs when it is told to.
     struct Hanging {
