@@ -159,6 +159,7 @@ impl Refusal {
             Self::OutcomeUnknown | Self::Interrupted => error::OUTCOME_UNKNOWN,
             Self::NotLeader => error::NO_LEADER,
             Self::NotFound => error::NOT_FOUND,
+            Self::Invalid(failure) if failure.code == 507 => error::DISK_FULL,
             Self::Invalid(_) => error::INVALID_REQUEST,
         }
     }

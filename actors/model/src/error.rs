@@ -33,6 +33,7 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (JOURNAL_GONE, "journal is gone"),
     (UNSUPPORTED, "not possible for this kind of invocation"),
     (NOT_STARTED, "invocation has not started"),
+    (DISK_FULL, "disk almost full"),
     (DEADLOCK, "deadlock"),
     (RATE_LIMITED, "rate limit reached"),
     (NO_CODE, "no code of the pinned version"),
@@ -82,6 +83,8 @@ pub const JOURNAL_GONE: ErrorCode = ErrorCode(411);
 pub const UNSUPPORTED: ErrorCode = ErrorCode(422);
 /// The invocation has not started, so the order has no meaning yet.
 pub const NOT_STARTED: ErrorCode = ErrorCode(425);
+/// A node that the partition needs has less free disk space than its reserve; nothing was accepted.
+pub const DISK_FULL: ErrorCode = ErrorCode(507);
 /// A call would wait for itself.
 pub const DEADLOCK: ErrorCode = ErrorCode(508);
 /// A rate limit of the service, handler or key is reached; nothing was accepted.

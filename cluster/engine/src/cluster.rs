@@ -4,6 +4,7 @@
 //! wanted), and what nodes tell each other a few times a second (what is). The driver writes, everybody reads.
 
 mod addresses;
+mod space;
 pub mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ use crate::clock;
 use crate::health::{Health, Phase};
 use crate::shutdown::Stop;
 use addresses::Addresses;
+pub use space::DiskSpace;
 use wire::{BackupStatus, FullStatus, NodeAddress, NodeStatus};
 
 /// After this long without a word a node is taken for dead.
@@ -106,6 +108,7 @@ struct Inner {
     claim: Mutex<Option<Claim>>,
     /// The last replica of each group that was on this node and is gone for ever.
     buried: Mutex<BTreeMap<PartitionId, u64>>,
+    space: space::SpaceState,
     changes: Changes,
 }
 
@@ -209,6 +212,7 @@ impl Cluster {
             unreached: Mutex::default(),
             claim: Mutex::default(),
             buried: Mutex::default(),
+            space: space::SpaceState::default(),
             changes: Changes::new(),
         }))
     }
@@ -476,6 +480,7 @@ impl Cluster {
         });
         let pace = pace.collect();
         all.insert(node, Told { at, status: Arc::new(status), connected, clock, pace });
+        self.0.space.note(&all);
     }
 
     /// What every node last said of itself.

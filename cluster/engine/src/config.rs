@@ -204,6 +204,9 @@ pub struct Storage {
     /// Applied changes are written in bulk at least this often. Default 10 s.
     #[serde(with = "units::duration")]
     pub checkpoint_interval: Duration,
+    /// Free disk space below which new invocations are refused with 507. Default 256 MiB. At most a quarter of the file system is
+    /// reserved; 0 turns the reserve off.
+    pub reserve_bytes: ByteSize,
 }
 
 /// How long results are kept.
@@ -393,7 +396,11 @@ impl Default for Handlers {
 
 impl Default for Storage {
     fn default() -> Self {
-        Self { overlay_bytes: ByteSize::mib(16), checkpoint_interval: Duration::from_secs(10) }
+        Self {
+            overlay_bytes: ByteSize::mib(16),
+            checkpoint_interval: Duration::from_secs(10),
+            reserve_bytes: ByteSize::mib(256),
+        }
     }
 }
 

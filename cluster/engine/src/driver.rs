@@ -385,6 +385,10 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     ///
     /// On an error the driver must be kept until the process has ended: dropping it would close databases that failed.
     pub fn run(&mut self, ready: impl FnOnce()) -> Result<(), Fatal> {
+        self.run_until_stopped(ready).map_err(|fatal| self.checkpoints.root_cause(fatal))
+    }
+
+    fn run_until_stopped(&mut self, ready: impl FnOnce()) -> Result<(), Fatal> {
         self.lead()?;
         ready();
         while !self.stopping {
@@ -793,6 +797,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             return;
         }
         self.flow_times.next_second();
+        let space = self.cluster.space();
+        self.metrics.set_disk_space(space.free, space.reserve);
         self.report_mailboxes();
         self.metrics.set_attempts_borrowed(self.loans.borrowed());
         self.metrics.set_clock(clock::off(), clock::ahead());

@@ -397,6 +397,9 @@ impl Engine {
         let admitted = admit(&*executable, index, &options, wish, self.0.retention, self.clock(), random::u128);
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
         self.0.host.format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
+        if one_way || !route::is_read(&invoke) {
+            self.0.cluster.check_space(self.partition(id))?;
+        }
         let key = invoke.target.as_ref().and_then(|target| target.key.as_deref());
         let admitted = self.0.limiter.admit(&service, index, key, clock::steady());
         admitted.map_err(|retry_after| Refusal::RateLimited { retry_after })?;

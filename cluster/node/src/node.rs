@@ -3,6 +3,7 @@
 //! Starting: data directory, databases, handler threads, driver (every partition leads before anything is served), doors.
 //! Stopping: the same backwards, so that what was accepted is finished or safely in the log.
 
+mod disk;
 mod second_cluster;
 mod start;
 

@@ -92,6 +92,7 @@ impl AdminError {
             422 => (422, error::UNSUPPORTED),
             425 => (425, error::NOT_STARTED),
             430 => (429, error::MAILBOX_FULL),
+            507 => (507, error::DISK_FULL),
             572 => (409, error::NO_CODE),
             _ => (409, error::CONFLICT),
         };

@@ -1,11 +1,12 @@
-//! A disk that takes no more bytes: the process ends, and everything that was acknowledged is there once there is room.
+//! A disk that is almost full refuses new invocations. When a write fails, the process ends, and
+//! everything that was acknowledged is there once there is room.
 
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use e2e::{Answer, Http, Program};
+use e2e::{Answer, Http, Program, wait};
 use serde_json::Value;
 
 const CLIENTS: usize = 4;
@@ -100,7 +101,57 @@ async fn a_small_disk() {
     };
     let mut program =
         Program::new(env!("CARGO_BIN_EXE_e2e-actors")).env("ABIDE_DATA", disk.0.join("data").to_str().unwrap());
+    program.set_env("ABIDE_STORAGE__RESERVE_BYTES", "0");
     fill_and_compare(&mut program, |_| disk.grow()).await;
+}
+
+async fn until_status(http: &Http, path: &str, status: u16) -> Answer {
+    wait::until("the status changes", || async {
+        let answer = http.json(path, 1).expect().await;
+        if answer.status == status { Ok(answer) } else { Err(answer.text()) }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn full_disk_refuses_writes_allows_purges_and_starts_again() {
+    let Some(disk) = SmallDisk::mount() else {
+        e2e::report("full_disk: the test of the reserve is SKIPPED, mounting a tmpfs is not permitted here");
+        return;
+    };
+    let (data, other) = (disk.0.join("data"), disk.0.join("other"));
+    let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors")).env("ABIDE_DATA", data.to_str().unwrap());
+    let process = program.start();
+    let id = process.ingress.json("/Counter/kept/add/send", 7).expect().await.invocation();
+    assert_eq!(process.ingress.get(&format!("/restate/invocation/{id}/attach")).ok::<i64>().await, 7);
+    let ballast = || data.join("BALLAST").metadata().map_or(0, |file| file.len());
+    wait::until("the ballast is allocated", || async { if ballast() > 0 { Ok(()) } else { Err(()) } }).await;
+
+    std::fs::write(&other, vec![1; 8 << 20]).unwrap();
+    assert_eq!(until_status(&process.ingress, "/Counter/probe/add", 507).await.field("abide_code"), "AB0507");
+    assert_eq!(process.ingress.json("/Counter/kept/add/send", 1).expect().await.status, 507);
+    assert_eq!(process.ingress.get("/Counter/kept/get").ok::<i64>().await, 7);
+    let purged = process.admin.request("PATCH".parse().unwrap(), &format!("/invocations/{id}/purge")).expect().await;
+    assert_eq!(purged.status, 200, "{}", purged.text());
+    let metrics = process.admin.get("/metrics").expect().await.text();
+    let free = metrics.lines().find_map(|line| line.strip_prefix("abide_disk_free_bytes ")).unwrap();
+    assert!((1..12 << 20).contains(&free.parse::<u64>().unwrap()), "{free}");
+
+    // Another program takes the rest, and a state edit is still allowed to write.
+    std::fs::write(disk.0.join("rest"), vec![1; 8 << 20]).unwrap_err();
+    let edit = serde_json::json!({ "object_key": "probe", "new_state": { "value": ([vec![b' '; 64 << 10], vec![b'1']].concat()) } });
+    let _ = process.admin.json("/services/Counter/state", edit).answer().await;
+    assert_eq!(process.ended().code, Some(EXIT_FATAL));
+    let note = std::fs::read_to_string(data.join("DISK-SUSPECT")).unwrap();
+    assert!(note.contains("the disk is full") && note.contains("No space left"), "{note}");
+
+    std::fs::write(disk.0.join("more"), vec![1; 8 << 20]).unwrap_err();
+    let process = program.start();
+    assert!(!data.join("DISK-SUSPECT").exists());
+    assert_eq!(process.ingress.json("/Counter/kept/add", 1).expect().await.status, 507);
+    std::fs::remove_file(other).unwrap();
+    assert_eq!(until_status(&process.ingress, "/Counter/kept/add", 200).await.json::<i64>(), 8);
+    process.stop();
 }
 
 /// A file system in memory.

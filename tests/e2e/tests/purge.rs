@@ -42,7 +42,7 @@ async fn write(http: &Http, round: usize) {
 async fn space_of_results_that_expire_is_used_again() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let program = program.env("ABIDE_RETENTION__COMPLETED", "2s").env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "500ms");
-    let program = program.env("ABIDE_STORAGE__OVERLAY_BYTES", "1 MiB");
+    let program = program.env("ABIDE_STORAGE__OVERLAY_BYTES", "1 MiB").env("ABIDE_STORAGE__RESERVE_BYTES", "0");
     let process = program.start();
     let mut left = Vec::new();
     for round in 0..ROUNDS {

@@ -108,6 +108,9 @@ pub struct NodeStatus {
     /// What it has for others that had no room a moment ago.
     #[prost(message, repeated, tag = "10")]
     pub full: Vec<FullStatus>,
+    /// Whether its disk has less free space than its reserve.
+    #[prost(bool, tag = "11")]
+    pub disk_low: bool,
     /// The highest feature level of its build; 0 for builds up to level 8, which do not report it.
     #[prost(uint32, tag = "20")]
     pub features: u32,

@@ -95,6 +95,10 @@ pub(super) const DOCS: &[(&str, &str)] = &[
     ),
     ("storage.checkpoint_interval", "Applied changes are written in bulk at least this often."),
     (
+        "storage.reserve_bytes",
+        "Free disk space below which new invocations get 507. At most a quarter of the disk; 0 turns it off.",
+    ),
+    (
         "retention.completed",
         "How long results of invocations with an idempotency key and of sends are kept after completion.",
     ),

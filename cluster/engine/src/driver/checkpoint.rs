@@ -17,6 +17,9 @@ use super::{Driver, Fatal, Slot, Writers};
 /// again before it answers: those of the checkpoint under way, and those since it began.
 const REPLAY_COMMANDS_SOFT_MAX: usize = 32_768;
 
+/// Time for the checkpoint thread to report an error after the store has begun to refuse reads.
+const REPORT_TIME: Duration = Duration::from_millis(100);
+
 /// Writes checkpoints to the state store, each atomically, and syncs them together.
 type WriteOut = Arc<dyn Fn(&[&Checkpoint]) -> Result<(), StorageError> + Send + Sync>;
 
@@ -89,6 +92,18 @@ impl Checkpoints {
             Way::Finished => false,
         };
         if taken { Ok(()) } else { Err(Fatal::CheckpointThread) }
+    }
+
+    /// Returns the error of a failed checkpoint if `fatal` is only its consequence, and otherwise `fatal`.
+    pub(super) fn root_cause(&self, fatal: Fatal) -> Fatal {
+        if !matches!(
+            fatal,
+            Fatal::CheckpointThread | Fatal::Partition(_) | Fatal::Storage(StorageError::Poisoned { .. })
+        ) {
+            return fatal;
+        }
+        let mut reports = std::iter::from_fn(|| self.done.recv_timeout(REPORT_TIME).ok());
+        reports.find_map(|done| done.result.err()).map_or(fatal, Fatal::Storage)
     }
 
     /// The queue of what is finished.
@@ -184,5 +199,24 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         let trimmed = slot.partition.log_start();
         self.metrics.trimmed(through.saturating_sub(trimmed));
         self.handle(partition, Input::Trim { through })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ended_checkpoint_thread_is_reported_with_its_storage_error() {
+        let (mut driver, host, _) = super::super::tests::asked();
+        let (checkpoint, through) = driver.slots.values_mut().next().unwrap().partition.begin_checkpoint().unwrap();
+        let full: WriteOut =
+            Arc::new(|_| Err(StorageError::Indeterminate { store: "state", reason: "No space left".into() }));
+        let (report, done) = crossbeam_channel::unbounded();
+        work(vec![Job { partition: PartitionId(0), generation: 0, through, checkpoint }], &report, &full);
+        let checkpoints = Checkpoints { way: Way::Finished, done, write: full };
+        let fatal = checkpoints.root_cause(Fatal::CheckpointThread);
+        assert!(fatal.to_string().contains("No space left"), "{fatal}");
+        host.stop();
     }
 }

@@ -59,6 +59,10 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         if let Some(age) = syncing_for {
             self.disk.health.waits(age, self.disk.begun.elapsed());
         }
+        if self.cluster.space().is_low() {
+            // A slow disk is better than a full one.
+            self.hand_over(Duration::MAX, "almost full")?;
+        }
         let healthy = self.disk.is_healthy();
         if std::mem::replace(&mut self.disk.told_healthy, healthy) != healthy {
             self.tell_of_disk(healthy)?;
@@ -67,7 +71,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             return Ok(());
         }
         if self.disk.health.is_slow() {
-            self.hand_over()?;
+            self.hand_over(self.disk.health.delay(), "slow")?;
         }
         let idle = self.disk.last_sync.elapsed() >= PROBE_INTERVAL && !self.log.is_writing();
         // One that has a vote has written before.
@@ -100,9 +104,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     }
 
     /// Hands every leadership over for which there is a better node.
-    fn hand_over(&mut self) -> Result<(), Fatal> {
+    fn hand_over(&mut self, own_delay: Duration, fault: &str) -> Result<(), Fatal> {
         let told = self.cluster.statuses();
-        let own_delay = self.disk.health.delay();
         for id in self.hosted() {
             if !self.leads(id) || self.slots[&id].partition.is_alone() {
                 continue;
@@ -127,7 +130,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             let Some(heir) = disk_health::choose(heirs, stats.last, own_delay) else { continue };
             if let Some(slot) = self.slots.get_mut(&id) {
                 if slot.urged.is_none() {
-                    tracing::info!(partition = %id, to = %node_of(heir), "leadership is handed over: the disk is slow");
+                    tracing::info!(partition = %id, to = %node_of(heir), "leadership is handed over: the disk is {fault}");
                 }
                 slot.urged = Some(Instant::now());
             }
@@ -161,5 +164,5 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 
 /// Whether a node that said this can take a leadership over.
 fn is_of_use(told: &Told) -> bool {
-    told.connected && told.at.elapsed() < TOLD_MAX && !told.status.stopping
+    told.connected && told.at.elapsed() < TOLD_MAX && !told.status.stopping && !told.status.disk_low
 }

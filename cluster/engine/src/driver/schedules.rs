@@ -102,9 +102,10 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(())
     }
 
-    /// Whether a schedule is due, and its runs may enter the log: while checkpoints cannot keep up, they wait.
+    /// Whether a schedule is due, and its runs may enter the log: they wait while checkpoints cannot keep up or the disk is
+    /// almost full.
     pub(super) fn can_fire(&self) -> bool {
-        !self.schedules.due.is_empty() && !self.is_choked()
+        !self.schedules.due.is_empty() && !self.is_choked() && !self.cluster.space().is_low()
     }
 }
 

@@ -245,7 +245,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Where the rows of a snapshot for a replica are to be loaded; `None` when they are of no use, or while another one is
     /// being loaded or removed.
     pub(super) fn begin_restore(&mut self, id: PartitionId, replica: ReplicaId) -> Result<Option<Load>, Fatal> {
-        if !self.host_replica(id, replica)? || self.restores.0.contains_key(&id) {
+        let is_full = id != PartitionId::META && self.cluster.space().is_low();
+        if is_full || !self.host_replica(id, replica)? || self.restores.0.contains_key(&id) {
             return Ok(None);
         }
         let Some(slot) = self.slots.get(&id) else { return Ok(None) };

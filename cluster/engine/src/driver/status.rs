@@ -43,6 +43,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             logs_ahead_ms: clock::ahead(),
             cut: self.cluster.cut(),
             full: self.outgoing.full(),
+            disk_low: self.cluster.space().is_low(),
             features: abide_model::codec::features(),
             backup: Some(self.cluster.backup().clone()),
         };

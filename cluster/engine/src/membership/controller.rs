@@ -123,7 +123,9 @@ impl Witness {
             let silent = now.duration_since(*heard);
             let alive = told.get(node).is_some_and(|told| told.is_alive(now));
             // These nodes would give a leadership away again.
-            let slow = told.get(node).is_some_and(|told| told.status.disk_delay_ms > 0 || told.status.stopping);
+            let slow = told
+                .get(node)
+                .is_some_and(|told| told.status.disk_delay_ms > 0 || told.status.disk_low || told.status.stopping);
             seen.alive.insert(*node, Liveness { alive, silent_ms: if alive { 0 } else { Millis::of(silent) }, slow });
         }
         for (node, told) in &told {

@@ -30,6 +30,8 @@ pub struct DriverMetrics {
     attempts_lent: Counter,
     attempts_borrowed: Gauge,
     disk_slow: Gauge,
+    disk_free: Gauge,
+    disk_reserve: Gauge,
     clock_off: Gauge,
     logs_ahead: Gauge,
     messages_dropped: [Counter; Dropped::ALL.len()],
@@ -93,6 +95,8 @@ impl DriverMetrics {
             attempts_lent: counter!("abide_attempts_lent_total"),
             attempts_borrowed: gauge!("abide_attempts_borrowed"),
             disk_slow: gauge!("abide_disk_slow"),
+            disk_free: gauge!("abide_disk_free_bytes"),
+            disk_reserve: gauge!("abide_disk_reserve_bytes"),
             clock_off: gauge!("abide_clock_off_seconds"),
             logs_ahead: gauge!("abide_logs_ahead_seconds"),
             messages_dropped: Dropped::ALL
@@ -143,6 +147,12 @@ impl DriverMetrics {
     pub fn timer_fired(&self, late: Duration) {
         self.timers_fired.increment(1);
         self.timer_late.record(late.as_secs_f64());
+    }
+
+    /// Sets the free space of the data folder's file system and the reserve, in bytes.
+    pub fn set_disk_space(&self, free: u64, reserve: u64) {
+        self.disk_free.set(free as f64);
+        self.disk_reserve.set(reserve as f64);
     }
 
     /// Whether the log's disk is too slow to lead with.

@@ -10,7 +10,7 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ use abide_host::{Host, HostSettings};
 use abide_model::codec;
 use abide_model::command::NodeInfo;
 use abide_model::id::NodeId;
-use abide_partition::Bounds;
+use abide_partition::{Bounds, PartitionError};
 use abide_peer::{PeerSettings, Peers, ProtocolRange, TlsFiles, TlsMode, TlsSettings};
 use abide_remote::{Caller, Identity as DeploymentIdentity};
 use abide_sdk::Registry;
@@ -50,6 +50,7 @@ use abide_storage::{
 };
 use tokio::runtime::Runtime;
 
+use super::disk::DataDisk;
 use super::{EXIT_FATAL, Node, StartError, second_cluster};
 use crate::ingress::{self, Ingress};
 use crate::listener::{Listener, Reserved};
@@ -59,8 +60,6 @@ use crate::operators;
 const PROTOCOL: ProtocolRange = ProtocolRange { min: 1, max: 1 };
 /// Folder in the data directory for what people look at after a replica was found to be wrong.
 const EVIDENCE: &str = "evidence";
-/// File in the data directory that says that the disk failed; an operator looks at it before trusting the disk again.
-const DISK_SUSPECT: &str = "DISK-SUSPECT";
 
 pub(super) fn start(config: &Config, registry: &Registry) -> Result<Node, StartError> {
     config.validate()?;
@@ -177,6 +176,7 @@ fn identify(start: &Start<'_>, at_peer: TcpListener, addresses: &Addresses) -> R
         Some(_) => {
             let data = open_data(config, None, &store_uuid)?;
             data.check_may_serve()?;
+            DataDisk::new(config).make_room();
             let start = data.begin_start(clock)?;
             (Some(data), start)
         }
@@ -240,6 +240,8 @@ fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Re
     step("databases");
     let partitions = identity.partitions;
     let cluster = Cluster::new(*node);
+    let disk = DataDisk::new(config);
+    disk.publish(&cluster);
     cluster.set_own_address(&member.info.address, member.peers.boot_id());
     let known = cluster.clone();
     let log = FormatGuard::new(log, &data, move || level_bound(&known));
@@ -277,8 +279,8 @@ fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Re
     step("logs");
     let (ready, is_ready) = std::sync::mpsc::channel();
     let driver_thread = spawn("abide-driver", move || {
-        let suspect = data.path().join(DISK_SUSPECT);
         let tell = || {
+            disk.clear_suspect();
             // Nobody listens when the start was given up meanwhile.
             let _ = ready.send(());
         };
@@ -286,8 +288,11 @@ fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Re
         // The databases are still open here: closing them could wait for the disk that just failed.
         match catch_unwind(run) {
             Ok(Ok(())) => {}
-            Ok(Err(fatal)) => give_up(&fatal.to_string(), matches!(fatal, Fatal::Storage(_)).then_some(&suspect)),
-            Err(_) => give_up("the driver panicked", None),
+            Ok(Err(fatal @ (Fatal::Storage(_) | Fatal::Partition(PartitionError::State { .. })))) => {
+                give_up(&disk.record_failure(&fatal.to_string()))
+            }
+            Ok(Err(fatal)) => give_up(&fatal.to_string()),
+            Err(_) => give_up("the driver panicked"),
         }
         // The directory is free for others only when nothing of this node can write to it any more.
         drop(opened);
@@ -354,10 +359,11 @@ fn serve(
         )),
         peer_runtime.spawn(controller::run(engine.clone(), Arc::new(transport.clone()), stop.clone())),
         runtime.spawn(metrics::upkeep(stop.clone())),
+        runtime.spawn(DataDisk::new(config).watch(cluster.clone(), stop.clone())),
         runtime.spawn(archive::export_ages(cluster.clone(), identity.partitions, stop.clone())),
     ];
     let too_old = announce(engine.clone(), peers.clone(), config.cluster.join.clone(), node, info);
-    runtime.spawn(async move { give_up(&too_old.await.to_string(), None) });
+    runtime.spawn(async move { give_up(&too_old.await.to_string()) });
     if founded_here {
         runtime.spawn(second_cluster::watch(cluster.clone(), health.clone(), config.data.clone()));
     }
@@ -551,13 +557,8 @@ fn spawn(name: &'static str, run: impl FnOnce() + Send + 'static) -> Result<Join
         .map_err(|source| StartError::System { what: name, source })
 }
 
-/// Ends the process at once: what is under way is unknown, and nothing may be acknowledged after it. `suspect` is where
-/// to leave a note when the disk failed.
-fn give_up(reason: &str, suspect: Option<&PathBuf>) -> ! {
+/// Ends the process at once, because the outcome of writes in flight is unknown and nothing may be acknowledged after them.
+fn give_up(reason: &str) -> ! {
     tracing::error!(reason, "cannot go on; the process ends, a restart finds everything that was acknowledged");
-    if let Some(suspect) = suspect {
-        // Best effort: the disk may be the very thing that failed.
-        let _ = std::fs::write(suspect, format!("{reason}\n"));
-    }
     std::process::exit(EXIT_FATAL)
 }

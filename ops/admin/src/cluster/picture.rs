@@ -78,6 +78,10 @@ impl Picture {
         self.is_alive(node) && self.told.get(&node).is_some_and(|told| told.status.stopping)
     }
 
+    pub(super) fn is_disk_low(&self, node: NodeId) -> bool {
+        self.told.get(&node).is_some_and(|told| told.status.disk_low)
+    }
+
     /// How long syncs of its disk take, where a node says that it is slow.
     pub(super) fn disk_delay_ms(&self, node: NodeId) -> Option<u64> {
         let told = self.told.get(&node).filter(|_| self.is_alive(node))?;

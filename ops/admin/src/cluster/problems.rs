@@ -110,6 +110,13 @@ fn of_node(picture: &Picture, node: NodeId) -> Option<Problem> {
         let text = format!("{node} is stopping and gives its leaderships away");
         return Some(Problem { severity: Severity::Note, about, text });
     }
+    if picture.is_disk_low(node) {
+        let text = format!(
+            "the disk of {node} is almost full, and partitions that need the node refuse new invocations: free space or \
+             enlarge the disk"
+        );
+        return Some(Problem { severity: Severity::Bad, about, text });
+    }
     if let Some(delay) = picture.disk_delay_ms(node) {
         let led = picture.led_by(node).count();
         let next = match led {

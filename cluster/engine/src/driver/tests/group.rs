@@ -235,3 +235,24 @@ fn copy_becomes_a_witness_after_applying_entries() {
     group.tick(3);
     assert_eq!(reported(&group), None);
 }
+
+#[test]
+fn full_disk_refuses_invocations_only_when_the_quorum_needs_it() {
+    let full = crate::cluster::DiskSpace { free: 1, reserve: 100 };
+    let refusing =
+        |group: &Group| group.drivers.iter().filter(|driver| driver.cluster.check_space(P0).is_err()).count();
+    let mut group = Group::new(3, 0);
+    group.drivers[2].cluster.set_space(full);
+    let before = group.partition(2).applied_index();
+    group.append(5);
+    assert_eq!((refusing(&group), group.partition(2).applied_index()), (0, before));
+
+    group.drivers[0].cluster.set_space(full);
+    group.tick(10);
+    assert!(group.drivers[1].leads(P0), "the node with room takes over, and still commits");
+    assert_eq!(refusing(&group), 3);
+
+    group.drivers[0].cluster.set_space(crate::cluster::DiskSpace { free: 100, ..full });
+    group.tick(1);
+    assert_eq!(refusing(&group), 0);
+}
