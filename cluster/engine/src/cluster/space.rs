@@ -1,12 +1,14 @@
 //! Free disk space of the nodes, and the partitions that refuse new invocations because of it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use abide_host::Refusal;
 use abide_model::error::DISK_FULL;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::protocol::Failure;
+use abide_partition::Members;
 use tokio::time::Instant;
 
 use super::{Cluster, Route, Told, node_of};
@@ -72,22 +74,29 @@ impl Cluster {
             Route::There(node) => node,
             Route::Nobody => return own_low.then_some(self.node()),
         };
-        let (statuses, now) = (self.all_told(), Instant::now());
-        // `None` for a node that is down.
-        let is_low = |node: &NodeId| match *node == self.node() {
-            true => Some(own_low),
-            false => statuses.get(node).filter(|told| told.is_alive(now)).map(|told| told.status.disk_low),
-        };
-        if is_low(&leader) == Some(true) {
+        if self.is_low(leader) == Some(true) {
             return Some(leader);
         }
-        let group = statuses.get(&leader)?.status.replicas.iter().find(|replica| replica.partition == partition.0)?;
-        let members = group.members.as_ref()?;
+        let status = Arc::clone(&self.all_told().get(&leader)?.status);
+        let group = status.replicas.iter().find(|replica| replica.partition == partition.0)?;
+        self.full_voter(group.members.as_ref()?)
+    }
+
+    /// Returns a node with low space if the voters with room are no quorum.
+    pub(crate) fn full_voter(&self, members: &Members) -> Option<NodeId> {
         [&members.voters, &members.voters_outgoing].into_iter().find_map(|voters| {
             let nodes = || voters.iter().copied().map(node_of);
-            let with_room = nodes().filter(|node| is_low(node) == Some(false)).count();
-            nodes().find(|node| with_room <= voters.len() / 2 && is_low(node) == Some(true))
+            let with_room = nodes().filter(|node| self.is_low(*node) == Some(false)).count();
+            nodes().find(|node| with_room <= voters.len() / 2 && self.is_low(*node) == Some(true))
         })
+    }
+
+    /// Returns `None` for a node that is down.
+    fn is_low(&self, node: NodeId) -> Option<bool> {
+        if node == self.node() {
+            return Some(self.space().is_low());
+        }
+        self.all_told().get(&node).filter(|told| told.is_alive(Instant::now())).map(|told| told.status.disk_low)
     }
 
     /// Refuses with 507 if `partition` has no room for a new invocation.

@@ -167,7 +167,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Returns whether this node has room for more entries of a partition that it follows. Meta is small and always has room.
     fn takes_entries(&self, partition: PartitionId) -> bool {
         // A replica that the quorum needs goes on, so that purges commit. New invocations are refused meanwhile.
-        let saves_space = self.cluster.space().is_critical() && self.cluster.full_node(partition).is_none();
+        let saves_space = self.cluster.space().is_critical()
+            && self.cluster.full_voter(&self.slots[&partition].partition.members()).is_none();
         partition == PartitionId::META || !(saves_space || self.is_flooded())
     }
 
