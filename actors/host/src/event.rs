@@ -4,7 +4,7 @@ use abide_model::command::StateVersion;
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::table::JournalRow;
-use abide_sdk::attempt::Weight;
+use abide_sdk::attempt::{StoredJournal, Weight};
 
 use crate::port::DirectCall;
 
@@ -137,12 +137,21 @@ pub struct StartAttempt {
     pub failures: u32,
     /// The failure of the last of those attempts. It carries the failure counts of steps.
     pub last_failure: Option<abide_model::protocol::Failure>,
-    /// All entries, from the Input at index 0. Empty for turns.
+    /// All entries, from the Input at index 0; with `stored`, only the Input. Empty for turns.
     pub journal: Vec<JournalRow>,
+    /// The whole journal, if it is too large to load at once.
+    pub stored: Option<StoredJournal>,
     /// The object's state as applied now. Empty for un-keyed services.
     pub fields: Fields,
     /// The idempotency key of the request that made the invocation.
     pub idempotency_key: Option<String>,
-    /// What it weighs while it is on its way to code elsewhere.
+    /// Counts the attempt's memory until it is sent to its deployment, or until native code ends.
     pub weight: Weight,
+}
+
+impl StartAttempt {
+    /// Returns the number of journal entries, loaded or not.
+    pub(crate) fn journal_len(&self) -> u32 {
+        self.stored.as_ref().map_or(u32::try_from(self.journal.len()).unwrap_or(u32::MAX), StoredJournal::entries)
+    }
 }

@@ -114,7 +114,7 @@ impl<P: Port> Flows<P> {
         self.abort(id);
         self.env.metrics.flow_attempts.increment(1);
         let driver = Driver::new(Rc::clone(&self.env), &start);
-        let seen = Cell::new(u32::try_from(start.journal.len()).unwrap_or(u32::MAX));
+        let seen = Cell::new(start.journal_len());
         let number = start.attempt;
         let attempt = match begin(&self.env, start) {
             Ok(attempt) => attempt,
@@ -212,7 +212,9 @@ fn set_active<P: Port>(env: &Env<P>, running: &Running) {
 }
 
 fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn Execution>>, Fault> {
-    let StartAttempt { work, failures, last_failure, journal, fields, version, idempotency_key, weight, .. } = start;
+    let StartAttempt {
+        work, failures, last_failure, journal, stored, fields, version, idempotency_key, weight, ..
+    } = start;
     let target = work.target;
     let service = env.code(&target.service, &target.handler, version.as_deref())?;
     let handler = service.resolve(&target).map_err(Fault::missing)?;
@@ -221,9 +223,13 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     let (id, key) = (work.id, target.key);
     let start = AttemptStart { id, key, shared, fields, journal, failures, clock, idempotency_key, weight };
     if let Some(remote) = service.executable.remote() {
-        return Ok(Guarded::new(remote.begin(start, handler)));
+        let attempt = match &stored {
+            Some(stored) => remote.begin_stored(start, stored, handler),
+            None => Ok(remote.begin(start, handler)),
+        };
+        return attempt.map(Guarded::new).map_err(|reason| Fault::error(Failure::new(500, reason)));
     }
-    match catch(|| Attempt::start(start, &service.executable, handler)) {
+    match catch(|| Attempt::start_stored(start, stored, &service.executable, handler)) {
         Ok(Ok(attempt)) => Ok(Guarded::new(Box::new(attempt.retrying(last_failure.as_ref())))),
         Ok(Err(error)) => {
             let failure = error.failure();

@@ -143,12 +143,16 @@ impl RemoteAttempt {
             completions: BTreeMap::new(),
         };
         for (index, entry) in (0..).zip(journal) {
-            let message = entry.message();
-            attempt.acks.commands += u32::from(message.code.is_command());
-            attempt.note(index, &message);
-            attempt.told = index + 1;
+            attempt.replayed(index, &entry.message());
         }
         attempt
+    }
+
+    /// Records that the outbox has entry `index` of the journal with which the attempt starts.
+    pub(crate) fn replayed(&mut self, index: u32, entry: &RawMessage) {
+        self.acks.commands += u32::from(entry.code.is_command());
+        self.note(index, entry);
+        self.told = index + 1;
     }
 
     /// Takes entry number `index` of the journal into account.

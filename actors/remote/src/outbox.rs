@@ -2,16 +2,20 @@
 //!
 //! A request that fails before anybody answered it is sent again, from its beginning: until then everything is kept.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http_body::Frame;
 
 /// A request with more bytes is not kept for another connection once one has all of it.
 const KEPT_BYTES_MAX: usize = 64 << 10;
+/// Small pieces are joined into frames of up to this many bytes. HTTP/2 servers treat a flood of tiny frames as an attack.
+const JOINED_BYTES_MAX: usize = 16 << 10;
 
 /// Clones are the same one.
 #[derive(Clone, Debug, Default)]
@@ -20,7 +24,7 @@ pub(crate) struct Outbox(Arc<Mutex<Inner>>);
 #[derive(Debug, Default)]
 struct Inner {
     /// Bytes, and the journal entries that are known to whoever has them and all before.
-    frames: Vec<(Bytes, u32)>,
+    frames: VecDeque<(Piece, u32)>,
     /// So many were dropped, because they will not be sent again.
     dropped: usize,
     /// So many were given to the connection.
@@ -35,6 +39,22 @@ struct Inner {
     waker: Option<Waker>,
 }
 
+#[derive(Clone)]
+enum Piece {
+    Loaded(Bytes),
+    /// Read from the store each time a connection asks for it.
+    Stored(Arc<dyn Fn() -> Option<Bytes> + Send + Sync>),
+}
+
+impl fmt::Debug for Piece {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Loaded(bytes) => bytes.fmt(f),
+            Self::Stored(_) => f.write_str("Stored"),
+        }
+    }
+}
+
 impl Outbox {
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -42,10 +62,20 @@ impl Outbox {
 
     /// Sends bytes, with which journal entries below `seen` are known. Nothing happens when the body has ended.
     pub(crate) fn push(&self, bytes: Bytes, seen: u32) {
+        self.push_piece(bytes.len(), Piece::Loaded(bytes), seen);
+    }
+
+    /// As [`Outbox::push`], for about `len` bytes that `read` loads when the connection is ready for them. If `read` fails, the
+    /// body ends early, which fails the attempt.
+    pub(crate) fn push_stored(&self, len: usize, read: impl Fn() -> Option<Bytes> + Send + Sync + 'static, seen: u32) {
+        self.push_piece(len, Piece::Stored(Arc::new(read)), seen);
+    }
+
+    fn push_piece(&self, len: usize, piece: Piece, seen: u32) {
         let mut inner = self.inner();
         if !inner.closed {
-            inner.bytes += bytes.len();
-            inner.frames.push((bytes, seen));
+            inner.bytes += len;
+            inner.frames.push_back((piece, seen));
             inner.wake();
         }
     }
@@ -105,6 +135,18 @@ impl Outbox {
 }
 
 impl Inner {
+    /// Appends the next pieces to `first` while they fit into one frame, and counts them as given.
+    fn join_following(&mut self, first: Bytes) -> Bytes {
+        let mut rest = BytesMut::new();
+        while let Some((Piece::Loaded(bytes), seen)) = self.frames.get(self.given - self.dropped)
+            && first.len() + rest.len() + bytes.len() <= JOINED_BYTES_MAX
+        {
+            rest.extend_from_slice(bytes);
+            (self.given, self.seen) = (self.given + 1, *seen);
+        }
+        if rest.is_empty() { first } else { [&first[..], &rest[..]].concat().into() }
+    }
+
     fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
@@ -140,9 +182,18 @@ impl http_body::Body for Body {
             return Poll::Ready(None);
         }
         let next = inner.given - inner.dropped;
-        if let Some((bytes, seen)) = inner.frames.get(next).cloned() {
+        if let Some((piece, seen)) = inner.frames.get(next).cloned() {
+            let bytes = match piece {
+                Piece::Loaded(bytes) => Some(bytes),
+                Piece::Stored(read) => read(),
+            };
+            let Some(bytes) = bytes else {
+                inner.closed = true;
+                return Poll::Ready(None);
+            };
             inner.given += 1;
             inner.seen = seen;
+            let bytes = inner.join_following(bytes);
             inner.forget();
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
@@ -171,6 +222,15 @@ mod tests {
                 Poll::Pending => return text,
             }
         }
+    }
+
+    #[test]
+    fn unreadable_stored_piece_ends_the_body() {
+        let outbox = Outbox::default();
+        outbox.push_stored(5, || Some(Bytes::from_static(b"input")), 1);
+        outbox.push_stored(5, || None, 2);
+        outbox.push(Bytes::from_static(b"later"), 3);
+        assert_eq!((read(&mut outbox.body()).as_str(), outbox.seen()), ("input.", 1));
     }
 
     #[test]

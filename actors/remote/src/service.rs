@@ -6,7 +6,7 @@ use abide_model::command::Access;
 use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Code, Input, RawMessage};
 use abide_model::table::JournalRow;
-use abide_sdk::attempt::{AttemptStart, Execution};
+use abide_sdk::attempt::{AttemptStart, Execution, StoredJournal};
 use abide_sdk::service::{Executable, Fields, Instance, Kind, Remote, ServiceDescriptor, StateError};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -82,17 +82,69 @@ impl Executable for RemoteService {
 }
 
 impl Remote for RemoteService {
-    fn begin(&self, mut start: AttemptStart, handler: usize) -> Box<dyn Execution> {
+    fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution> {
+        let entries = u32::try_from(start.journal.len()).unwrap_or(u32::MAX);
+        let end = JournalEnd { entries, appended_at: start.journal.last().map_or(0, |entry| entry.appended_at) };
+        let (attempt, exchange) = self.prepare(start, end, handler);
+        self.launch(exchange);
+        Box::new(attempt)
+    }
+
+    fn begin_stored(
+        &self,
+        start: AttemptStart,
+        stored: &StoredJournal,
+        handler: usize,
+    ) -> Result<Box<dyn Execution>, String> {
+        let (entries, loaded, weight, protocol) =
+            (stored.entries(), start.journal.len(), start.weight.clone(), self.protocol);
+        let end = JournalEnd { entries, appended_at: stored.read(entries.saturating_sub(1))?.appended_at };
+        let (mut attempt, exchange) = self.prepare(start, end, handler);
+        let encode = move |entry: JournalRow| weight.hold(frame::encode(&for_protocol(entry.message(), protocol)));
+        for index in (0..entries).skip(loaded) {
+            let entry = stored.read(index)?;
+            attempt.replayed(index, &entry.message());
+            if entry.payload.len() <= StoredJournal::KEPT_BYTES_MAX {
+                exchange.outbox.push(encode(entry), index + 1);
+            } else {
+                let (stored, encode) = (stored.clone(), encode.clone());
+                exchange.outbox.push_stored(
+                    entry.payload.len(),
+                    move || stored.read(index).ok().map(&encode),
+                    index + 1,
+                );
+            }
+        }
+        self.launch(exchange);
+        Ok(Box::new(attempt))
+    }
+}
+
+/// The length of a journal and the log time of its last entry.
+#[derive(Clone, Copy)]
+struct JournalEnd {
+    entries: u32,
+    appended_at: u64,
+}
+
+impl RemoteService {
+    /// Sends the request of an exchange whose outbox has the whole journal.
+    fn launch(&self, exchange: Exchange) {
+        if !self.is_open || exchange.carriage.inactivity.is_zero() {
+            exchange.outbox.close();
+        }
+        self.runtime.spawn(exchange.run());
+    }
+
+    /// Creates an attempt and its exchange, with the loaded entries in the outbox.
+    fn prepare(&self, mut start: AttemptStart, end: JournalEnd, handler: usize) -> (RemoteAttempt, Exchange) {
         let input = start.journal.first().map(JournalRow::message).filter(|first| first.code == Code::INPUT);
         let input: Input = input.and_then(|input| input.decode().ok()).unwrap_or_default();
         let scope = take_scope(&mut start, &input);
         let carriage = self.carriages[handler].clone();
         let outbox = Outbox::default();
         let headers = headers(&start, self.protocol);
-        write(&start, &input.awakeable_token, scope, self.protocol, &carriage.state, &outbox);
-        if !self.is_open || carriage.inactivity.is_zero() {
-            outbox.close();
-        }
+        write(&start, end, &input.awakeable_token, scope, self.protocol, &carriage.state, &outbox);
         let (sender, heard) = mpsc::channel(UNDER_WAY_MAX);
         let segment = |text: &str| utf8_percent_encode(text, SEGMENT).to_string();
         let exchange = Exchange {
@@ -109,14 +161,13 @@ impl Remote for RemoteService {
             heard: sender,
             carriage,
         };
-        self.runtime.spawn(exchange.run());
         let (kind, access) = (self.descriptor.kind, self.descriptor.handlers[handler].access);
         let rights = Rights {
             state: kind.is_keyed(),
             change: kind.is_keyed() && access != Access::Shared,
             promises: kind == Kind::Workflow,
         };
-        Box::new(RemoteAttempt::new(outbox, heard, self.protocol, rights, &start.journal))
+        (RemoteAttempt::new(outbox, heard, self.protocol, rights, &start.journal), exchange)
     }
 }
 
@@ -151,6 +202,7 @@ fn headers(start: &AttemptStart, protocol: u32) -> HeaderMap {
 /// Sends the start, and the journal behind it.
 fn write(
     start: &AttemptStart,
+    end: JournalEnd,
     token: &[u8],
     scope: Option<String>,
     protocol: u32,
@@ -159,11 +211,10 @@ fn write(
 ) {
     let bytes = start.id.to_bytes();
     let state = |(key, value): (&String, &Bytes)| StateEntry { key: key.clone().into(), value: value.clone() };
-    let last = start.journal.last().map_or(0, |entry| entry.appended_at);
     let message = Start {
         id: [&bytes[..], token].concat().into(),
         debug_id: start.id.to_string(),
-        known_entries: u32::try_from(start.journal.len()).unwrap_or(u32::MAX),
+        known_entries: end.entries,
         state_map: match eager {
             EagerState::All => start.fields.iter().map(state).collect(),
             EagerState::Some(keys) => start.fields.iter().filter(|(key, _)| keys.contains(key)).map(state).collect(),
@@ -172,7 +223,7 @@ fn write(
         partial_state: *eager != EagerState::All || start.key.is_none(),
         key: start.key.clone().unwrap_or_default(),
         retry_count_since_last_stored_entry: start.failures,
-        duration_since_last_stored_entry: start.clock.now().0.saturating_sub(last),
+        duration_since_last_stored_entry: start.clock.now().0.saturating_sub(end.appended_at),
         random_seed: seed(&bytes),
         scope: scope.filter(|_| protocol >= FUTURES),
         idempotency_key: start.idempotency_key.clone().filter(|_| protocol >= FUTURES),

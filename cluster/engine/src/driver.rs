@@ -366,7 +366,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             commands_since_sync: 0,
             reads: ReadNames::new(settings.node, settings.start),
             meta_changed: true,
-            features: 0,
+            // Without a meta group no other build shares the log.
+            features: if settings.meta { 0 } else { abide_model::codec::features() },
             chores: Chores::new(now),
             alone: false,
             stopping: false,
@@ -800,6 +801,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         let space = self.cluster.space();
         self.metrics.set_disk_space(space.free, space.reserve);
         self.report_mailboxes();
+        self.carried.set_gauges();
         self.metrics.set_attempts_borrowed(self.loans.borrowed());
         self.metrics.set_clock(clock::off(), clock::ahead());
         for (id, slot) in &mut self.slots {

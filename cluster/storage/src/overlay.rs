@@ -57,6 +57,12 @@ impl<S: StateStore> Overlay<S> {
         *self = Self::open(partition, generation, Arc::clone(&self.base));
     }
 
+    /// Returns a view of the rows that checkpoints have written. It also sees later checkpoints.
+    #[must_use]
+    pub fn stored(&self) -> Self {
+        Self { prefix: self.prefix, active: Layer::default(), sealed: None, frozen: None, base: Arc::clone(&self.base) }
+    }
+
     /// The store below.
     #[must_use]
     pub fn base(&self) -> &Arc<S> {

@@ -15,10 +15,13 @@
 mod compare;
 pub(crate) mod engine;
 pub(crate) mod scope;
+mod stored;
 mod weight;
 
 pub(crate) use compare::other_type;
 pub use scope::at_await;
+#[doc(hidden)]
+pub use stored::StoredJournal;
 pub use weight::Weight;
 
 use std::cell::RefCell;
@@ -175,7 +178,21 @@ impl Attempt {
     /// # Errors
     /// [`AttemptError`] when state or journal cannot be read.
     pub fn start(start: AttemptStart, service: &Arc<dyn Executable>, handler: usize) -> Result<Self, AttemptError> {
-        let (mut engine, input) = Engine::new(start, service.descriptor().kind)?;
+        Self::start_stored(start, None, service, handler)
+    }
+
+    /// As [`Attempt::start`]. The entries after those in `start` are read from `stored`.
+    ///
+    /// # Errors
+    /// [`AttemptError`] when state or journal cannot be read.
+    #[doc(hidden)]
+    pub fn start_stored(
+        start: AttemptStart,
+        stored: Option<StoredJournal>,
+        service: &Arc<dyn Executable>,
+        handler: usize,
+    ) -> Result<Self, AttemptError> {
+        let (mut engine, input) = Engine::new(start, stored, service.descriptor().kind)?;
         let instance = service.instantiate(engine.initial_state())?;
         if engine.is_exclusive() {
             engine.saw_state(instance.as_ref())?;
@@ -358,7 +375,7 @@ mod tests {
         assert_eq!(bounded(format_args!("it"), value(RESULT_BYTES_MAX)), value(RESULT_BYTES_MAX));
         let refused = bounded(format_args!("the result of step `a`"), value(RESULT_BYTES_MAX + 1)).unwrap_err();
         assert_eq!(refused.code, 413);
-        assert!(refused.message.starts_with("the result of step `a` has 16777217 bytes"), "{}", refused.message);
+        assert!(refused.message.starts_with("the result of step `a` has 33554433 bytes"), "{}", refused.message);
         let long = Failure::new(500, "x".repeat(RESULT_BYTES_MAX + 1));
         assert_eq!(bounded(format_args!("it"), Err(long)).unwrap_err().code, 413);
     }

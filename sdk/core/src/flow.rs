@@ -48,8 +48,9 @@ pub use step::Step;
 /// In a shared flow (`&self`), `self` is the state from the start of the flow, even after a long wait. To get the current state,
 /// call a handler that reads it: `cx.object::<Self>(cx.key()).status().await`.
 ///
-/// A journal has room for 10,000 entries. Then the flow is cancelled, and has 1,000 more to undo what it did. What goes on for
-/// years ends in time, and sends its object the next round: `cx.object::<Self>(&cx.key()).round().send_after(day)`.
+/// By default a journal has room for 256 MiB, or about 64,000 small steps (the cluster setting `journal_bytes_max`). At the limit
+/// the flow is cancelled, may compensate, and fails with 413. An endless loop should end and send its object the next round:
+/// `cx.object::<Self>(&cx.key()).round().send_after(day)`.
 ///
 /// When the invocation is cancelled, everything that is being awaited gives a [`Terminal`] with code 409. The handler may
 /// clean up with further operations before it returns.

@@ -9,7 +9,7 @@ use abide_model::command::{Access, Form, Priority};
 use abide_model::protocol::Failure;
 use bytes::Bytes;
 
-use crate::attempt::{AttemptStart, Execution};
+use crate::attempt::{AttemptStart, Execution, StoredJournal};
 pub use abide_model::table::Fields;
 
 pub use crate::payload::{Media, Payload};
@@ -183,6 +183,23 @@ pub trait Executable: Send + Sync + 'static {
 pub trait Remote {
     /// Begins an attempt of handler number `handler`.
     fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution>;
+
+    /// As [`Remote::begin`]. The entries after those in `start` are read from `stored`; by default all at once.
+    ///
+    /// # Errors
+    /// Fails when an entry cannot be read.
+    #[doc(hidden)]
+    fn begin_stored(
+        &self,
+        mut start: AttemptStart,
+        stored: &StoredJournal,
+        handler: usize,
+    ) -> Result<Box<dyn Execution>, String> {
+        for index in (0..stored.entries()).skip(start.journal.len()) {
+            start.journal.push(stored.read(index)?);
+        }
+        Ok(self.begin(start, handler))
+    }
 }
 
 /// An object (or service) in memory. `handler` is always an index into [`ServiceDescriptor::handlers`], and the method

@@ -37,6 +37,7 @@ mod operators;
 mod order;
 mod prometheus;
 mod purge;
+mod quotas;
 mod refusals;
 mod released_folders;
 mod schedules;

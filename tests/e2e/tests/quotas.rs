@@ -18,7 +18,7 @@ async fn wait_for_report(process: &Process, queued: u64, metric: &str, warning: 
     let expected = json!([{ "service": "Hoard", "key": "a's friend", "queued": queued, "limit": 10 }]);
     until("the mailbox is reported", || async {
         let now: Value = process.admin.get("/now").ok().await;
-        let count: f64 = counted(&process.admin, metric).await.values().sum();
+        let count = gauge(process, metric).await;
         let is_reported = now["mailboxes"] == expected && count > 0.0 && process.said().contains(warning);
         is_reported.then_some(()).ok_or((now, count))
     })
@@ -40,7 +40,7 @@ async fn full_mailbox_is_reported_and_loses_no_message() {
     let process = program.start();
     let refused = process.ingress.json("/Hoard/a's%20friend/receive", "x").expect().await;
     assert_eq!((refused.status, refused.field("abide_code")), (429, "AB0430".into()));
-    process.admin.request(Method::PATCH, &format!("/invocations/{holder}/kill")).expect().await;
+    order(&process, &holder, "kill").await;
     until("all messages have run", || async {
         let size: usize = process.ingress.post("/Hoard/a's%20friend/size").ok().await;
         let now: Value = process.admin.get("/now").ok().await;
@@ -68,5 +68,55 @@ async fn flow_with_full_journal_answers_with_the_limit() {
     let (_program, process) = start_with("journal_bytes_max", 1 << 20).await;
     let failed = process.ingress.json("/Hoard/a/steps", (100, 20_000)).expect().await;
     assert!(failed.status == 413 && failed.text().contains("journal_bytes_max"), "{}", failed.text());
+    process.stop();
+}
+
+async fn order(process: &Process, id: &str, verb: &str) {
+    let answer = process.admin.request(Method::PATCH, &format!("/invocations/{id}/{verb}")).expect().await;
+    assert!(answer.status < 300, "{}", answer.text());
+}
+
+async fn gauge(process: &Process, name: &str) -> f64 {
+    counted(&process.admin, name).await.values().sum()
+}
+
+#[tokio::test]
+async fn large_journal_is_replayed_from_the_store() {
+    let program = Program::new(env!("CARGO_BIN_EXE_e2e-large"));
+    let process = program.start();
+    let id = process.ingress.json("/Hoard/a/collect/send", (40, 100_000)).expect().await.invocation();
+    until("all steps have run", || async {
+        let size: usize = process.ingress.post("/Hoard/a/size").ok().await;
+        (size == 4_000_000).then_some(()).ok_or(size)
+    })
+    .await;
+    process.stop();
+
+    let process = program.start();
+    let loaded = until("the flow runs again", || async {
+        Some(gauge(&process, "abide_flow_memory_bytes").await).filter(|bytes| *bytes > 0.0).ok_or(())
+    })
+    .await;
+    assert!(loaded < 2e6, "{loaded} bytes are loaded of a journal of 8 MB");
+    order(&process, &id, "cancel").await;
+    assert_eq!(process.ingress.get(&format!("/restate/invocation/{id}/attach")).ok::<usize>().await, 4_000_000);
+    process.stop();
+}
+
+#[tokio::test]
+async fn large_flow_waits_for_memory_and_small_ones_pass() {
+    let (_program, process) = start_with("flow_memory_bytes", 1 << 20).await;
+    for key in ["a", "b"] {
+        process.ingress.json(&format!("/Hoard/{key}/fill"), 120_000).ok::<usize>().await;
+    }
+    let holder = process.ingress.post("/Hoard/a/hold/send").expect().await.invocation();
+    let waiting = process.ingress.json("/Hoard/b/step/send", 7).expect().await.invocation();
+    until("the second flow waits", || async {
+        (gauge(&process, "abide_flows_waiting_for_memory").await > 0.0).then_some(()).ok_or(())
+    })
+    .await;
+    process.ingress.json("/Hoard/small/step", 1).ok::<usize>().await;
+    order(&process, &holder, "kill").await;
+    assert_eq!(process.ingress.get(&format!("/restate/invocation/{waiting}/attach")).ok::<usize>().await, 7);
     process.stop();
 }

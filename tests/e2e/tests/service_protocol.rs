@@ -519,3 +519,28 @@ async fn a_service_that_does_not_read_holds_up_nobody_else() {
     }
     process.stop();
 }
+
+#[tokio::test]
+async fn journal_of_11_000_steps_is_replayed_in_order() {
+    let (process, mut played) = play(6, object(json!({}))).await;
+    let answer = call(&process, "/Cart/a/add");
+    let mut attempt = played.attempt().await;
+    attempt.journal().await;
+    let result = |step: u64| step.to_string().repeat(if step.is_multiple_of(100) { 1_000 } else { 1 });
+    for step in 1..=11_000 {
+        attempt.say(RUN, &[(11, Number(step))]);
+        attempt.say(0x0005, &[(1, Number(step)), (14, Text(&result(step)))]);
+        if step.is_multiple_of(20) {
+            for _ in 0..20 {
+                attempt.hear().await.unwrap();
+            }
+        }
+    }
+    attempt.fail(500, "again", &[]);
+    let mut attempt = played.attempt().await;
+    let (_, journal) = attempt.journal().await;
+    assert!(journal[1..].chunks(2).map(|step| step[1].all(5)[0].text(1)).eq((1..=11_000).map(result)));
+    attempt.finish("1");
+    assert_eq!(answer.await.unwrap().status, 200);
+    process.stop();
+}

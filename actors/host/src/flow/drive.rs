@@ -9,10 +9,10 @@ use std::time::Duration;
 use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, Next};
 use abide_model::error::JOURNAL_MISMATCH;
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::limits::JOURNAL_ENTRIES_MAX;
 use abide_model::protocol::{Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, Suspension};
+use abide_model::quota::{JOURNAL_ENTRY_OVERHEAD_BYTES, Quotas, journal_entry_bytes};
 use abide_model::table::Awaiting;
-use abide_sdk::attempt::{Progress, STEP_FAILURES_METADATA};
+use abide_sdk::attempt::{Progress, STEP_FAILURES_METADATA, Weight};
 use bytes::Bytes;
 use tokio::time::{Instant, Sleep};
 
@@ -26,8 +26,8 @@ use crate::outgoing;
 use crate::port::{Job, Order, Port};
 use crate::turn::Fault;
 
-/// Entries of a journal at which the log warns.
-const ENTRIES_WARNED: usize = JOURNAL_ENTRIES_MAX as usize / 10 * 8;
+/// Size of a journal at which the log warns, in bytes: half of the default limit.
+const JOURNAL_BYTES_WARNED: u64 = Quotas::IMPLIED.journal_bytes / 2;
 
 /// Attempts of code that does not fit its journal, before an operator has to look at it.
 const MISMATCHES_MAX: u32 = 5;
@@ -50,8 +50,10 @@ pub(super) struct Driver<P> {
     is_pinned: bool,
     /// Whether the code runs in a deployment, which may send what it should not, and gets another chance.
     is_remote: bool,
-    /// Entries of its journal, about: what others tell it while it runs is not counted.
-    entries: usize,
+    /// A lower bound of the size of its journal: notifications and unloaded payloads are missing.
+    journal_bytes: u64,
+    /// Counts the memory of a native attempt until it ends.
+    _weight: Option<Weight>,
 }
 
 /// What the attempt came to.
@@ -96,7 +98,9 @@ impl<P: Port> Driver<P> {
             version,
             is_pinned: start.version.is_some(),
             is_remote,
-            entries: start.journal.len(),
+            journal_bytes: u64::from(start.journal_len()) * JOURNAL_ENTRY_OVERHEAD_BYTES
+                + start.journal.iter().map(|entry| entry.payload.len() as u64).sum::<u64>(),
+            _weight: (!is_remote).then(|| start.weight.clone()),
         }
     }
 
@@ -183,7 +187,7 @@ impl<P: Port> Driver<P> {
                 }
             }
         }
-        self.count(resolved.len());
+        self.count(&resolved);
         self.is_pinned |= !resolved.is_empty();
         if resolved.iter().any(|message| message.raw().code.is_command()) {
             // A stored command is progress: the machine counts failures from there.
@@ -222,16 +226,16 @@ impl<P: Port> Driver<P> {
     }
 
     /// Warns once when the journal grows towards its limit.
-    fn count(&mut self, more: usize) {
-        let before = self.entries;
-        self.entries += more;
-        if (before..self.entries).contains(&ENTRIES_WARNED) {
+    fn count(&mut self, messages: &[FlowMessage]) {
+        let before = self.journal_bytes;
+        self.journal_bytes += messages.iter().map(|message| journal_entry_bytes(&message.payload)).sum::<u64>();
+        if (before..self.journal_bytes).contains(&JOURNAL_BYTES_WARNED) {
             let (id, target) = (self.id, format_args!("{}/{}", self.service, self.handler));
             tracing::warn!(
                 %target,
-                entries = self.entries,
-                "the journal of {id} grows: at {JOURNAL_ENTRIES_MAX} entries the flow is cancelled. Let it end, and send its object \
-                 the next round"
+                bytes = self.journal_bytes,
+                "the journal of {id} is large, and the flow is cancelled at `journal_bytes_max`: split the work over several \
+                 invocations"
             );
         }
     }

@@ -327,6 +327,7 @@ impl World {
         let object = row.work.target.object();
         let fields = object.as_ref().and_then(|object| self.objects.get(object)).map(|object| object.fields.clone());
         self.events.push(HostEvent::Start(Box::new(StartAttempt {
+            stored: None,
             partition: PartitionId::of(id.partition_key, PARTITIONS),
             work: row.work.clone(),
             object,

@@ -1,5 +1,7 @@
 //! What handler threads need of the tables: an object's state with its mailbox, an attempt with its journal.
 
+pub(super) mod journal;
+
 use std::ops::ControlFlow;
 
 use abide_host::{HostEvent, Queued, StartAttempt};
@@ -8,11 +10,12 @@ use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
-    self, Fields, InvocationRow, Invocations, JournalRow, Journals, Lane, Lanes, LetterBounds, MailboxRow, Mailboxes,
-    ObjectRow, Objects, Status, Table, TimerKind, Timers,
+    self, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, LetterBounds, MailboxRow, Mailboxes, ObjectRow,
+    Objects, Status, Table, TimerKind, Timers,
 };
 use abide_model::view::{ReadError, View};
 use abide_sdk::attempt::Weight;
+use abide_storage::{Overlay, StateStore};
 use bytes::Bytes;
 
 /// Mailbox elements that travel with an object's state.
@@ -94,8 +97,8 @@ fn lane_of<V: View>(
 }
 
 /// An attempt that is due, or `None` when it no longer is.
-pub(super) fn attempt<V: View>(
-    view: &V,
+pub(super) fn attempt<S: StateStore>(
+    view: &Overlay<S>,
     partition: PartitionId,
     id: InvocationId,
     term: u64,
@@ -107,7 +110,8 @@ pub(super) fn attempt<V: View>(
     let target = row.target.clone().unwrap_or_default();
     let object = target.object();
     let is_flow = target.form() == Form::Flow;
-    let journal = journal(view, id, if is_flow { row.journal_len } else { 1 })?;
+    let len = if is_flow { row.journal_len } else { 1 };
+    let (journal, stored) = journal::load(view, id, len)?;
     let fields = match &object {
         Some(object) => state(view, object)?,
         None => Fields::new(),
@@ -127,6 +131,7 @@ pub(super) fn attempt<V: View>(
         failures: row.failures,
         last_failure: row.last_failure.filter(|_| row.failures > 0),
         journal: if is_flow { journal } else { Vec::new() },
+        stored,
         fields,
     }))
 }
@@ -168,15 +173,6 @@ fn fields<V: View>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<Field
     let mut fields = table::fields(view, object, row)?;
     fields.values_mut().for_each(|value| *value = Bytes::copy_from_slice(value));
     Ok(fields)
-}
-
-fn journal<V: View>(view: &V, id: InvocationId, len: u32) -> Result<Vec<JournalRow>, ReadError> {
-    (0..len)
-        .map(|index| {
-            view.get::<Journals>(&(id, index))?
-                .ok_or_else(|| ReadError(format!("entry {index} is missing in the journal of {id}")))
-        })
-        .collect()
 }
 
 fn invocation<V: View>(view: &V, id: InvocationId) -> Result<InvocationRow, ReadError> {

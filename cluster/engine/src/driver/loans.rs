@@ -130,7 +130,7 @@ impl Loans {
         if self.lender.is_none() || start.work.target.form() != Form::Flow || self.has_code(service, version) {
             return None;
         }
-        if bytes(start) > LOAN_BYTES_MAX {
+        if start.stored.is_some() || bytes(start) > LOAN_BYTES_MAX {
             return None;
         }
         let has_code = |status: &NodeStatus| {
@@ -234,7 +234,11 @@ pub(super) fn bytes(start: &StartAttempt) -> usize {
 
 impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Has an attempt run here, or by another node if only that one has its code.
-    pub(super) fn run_attempt(&mut self, start: StartAttempt) {
+    pub(super) fn run_attempt(&mut self, mut start: StartAttempt) {
+        if start.stored.is_some() && !self.loans.has_code(&start.work.target.service, start.version.as_deref()) {
+            // Another node cannot read this node's store.
+            super::load::journal::load_whole(&mut start, LOAN_BYTES_MAX);
+        }
         let invocation = start.work.id;
         self.loans.over(invocation);
         if let Some(node) = self.loans.elsewhere(&self.cluster, &start) {

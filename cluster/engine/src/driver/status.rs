@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_model::quota::Quotas;
+use abide_model::quota::{FLOW_MEMORY, Quotas};
 use abide_partition::Input;
 use abide_placement::Wanted;
 use abide_storage::{LogStore, StateStore};
@@ -76,6 +76,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             if let Some(deployments) = &self.deployments {
                 deployments.publish(&wanted);
             }
+            self.carried.set_flow_memory(wanted.number(&FLOW_MEMORY));
             self.cluster.set_wanted(wanted);
             let quotas = self.quotas();
             self.slots.values_mut().for_each(|slot| slot.partition.set_quotas(quotas));

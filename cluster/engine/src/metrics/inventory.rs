@@ -124,6 +124,8 @@ const NODE: &[MetricDoc] = &[
     doc("abide_outbox_messages", Gauge, PARTITION, "messages", "Messages that other partitions have not taken yet."),
     doc("abide_mailboxes_crowded", Gauge, PARTITION, "mailboxes", "Mailboxes that are at least half full, where this node leads: `GET /now` names them."),
     doc("abide_mailboxes_full", Gauge, PARTITION, "mailboxes", "Mailboxes that refuse clients, where this node leads."),
+    doc("abide_flow_memory_bytes", Gauge, &[], "bytes", "Arguments, state and journals loaded for running native flows of 64 KiB or more."),
+    doc("abide_flows_waiting_for_memory", Gauge, &[], "flows", "Native flows that wait because the cluster setting `flow_memory_bytes` is reached."),
     doc("abide_dead_letters", Gauge, PARTITION, "letters", "One-way invocations that failed and wait for an operator: `GET /deadletters` lists them."),
     doc("abide_partition_leader", Gauge, PARTITION, "", "1 where this node leads the partition."),
     doc("abide_partition_term", Gauge, PARTITION, "", "The partition's term; it grows with every election."),

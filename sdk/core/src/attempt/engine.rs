@@ -19,6 +19,7 @@ use abide_model::protocol::{
 use abide_model::table::JournalRow;
 use bytes::Bytes;
 
+use super::stored::{StoredJournal, UnloadedEntries};
 use super::{AttemptError, AttemptStart, Clock, compare};
 use crate::json::Sets;
 use crate::observer::{self, Observer};
@@ -64,6 +65,8 @@ struct Event {
     on: NotificationId,
     code: Code,
     result: OpResult,
+    /// The index of its entry, if the result was left in the store. See [`Engine::take_event`].
+    unloaded: Option<u32>,
 }
 
 /// A step that this attempt ran, its result not revealed yet.
@@ -110,6 +113,7 @@ pub(crate) struct Engine {
     /// Commands of the journal that the code has not issued yet.
     replay: VecDeque<(u32, RawMessage)>,
     events: VecDeque<Event>,
+    unloaded: UnloadedEntries,
     local: VecDeque<LocalStep>,
     ops: BTreeMap<OpId, Op>,
     /// Operations without a result, by what completes them.
@@ -143,7 +147,11 @@ pub(crate) struct Engine {
 
 impl Engine {
     /// The engine of a handler of this kind of service, and the handler's input.
-    pub(super) fn new(start: AttemptStart, kind: Kind) -> Result<(Self, Bytes), AttemptError> {
+    pub(super) fn new(
+        start: AttemptStart,
+        stored: Option<StoredJournal>,
+        kind: Kind,
+    ) -> Result<(Self, Bytes), AttemptError> {
         let malformed = |reason: String| AttemptError::Journal { id: start.id, reason };
         let mut rows = start.journal.iter().map(JournalRow::message).zip(0u32..);
         let first = rows.next().ok_or_else(|| malformed("it is empty".to_owned()))?.0;
@@ -183,6 +191,7 @@ impl Engine {
             introduced: false,
             replay,
             events,
+            unloaded: UnloadedEntries::default(),
             local: VecDeque::new(),
             ops: BTreeMap::new(),
             waiting_for: BTreeMap::new(),
@@ -205,8 +214,39 @@ impl Engine {
             failure: None,
             top: None,
         };
+        if let Some(stored) = stored {
+            let from = u32::try_from(start.journal.len()).unwrap_or(u32::MAX);
+            engine.scan_stored(stored, from).map_err(|reason| AttemptError::Journal { id: engine.id, reason })?;
+        }
         engine.restore_state().map_err(|reason| AttemptError::Journal { id: engine.id, reason })?;
         Ok((engine, input.value.map(|value| value.content).unwrap_or_default()))
+    }
+
+    /// Queues the entries of a stored journal from index `from` on, without their large payloads.
+    fn scan_stored(&mut self, stored: StoredJournal, from: u32) -> Result<(), String> {
+        let entries = stored.entries();
+        self.unloaded = UnloadedEntries::new(stored);
+        for index in from..entries {
+            let message = self.unloaded.read(index)?;
+            if !message.code.is_notification() {
+                self.replay.push_back((index, self.unloaded.unload(index, message)));
+                continue;
+            }
+            let mut event = Event::decode(&message)?;
+            if message.payload.len() > StoredJournal::KEPT_BYTES_MAX {
+                (event.result, event.unloaded) = (Ok(NotificationResult::Void(Void {})), Some(index));
+            }
+            self.events.push_back(event);
+        }
+        Ok(())
+    }
+
+    /// Removes an event and loads its result. Fails the attempt if the result cannot be read.
+    fn take_event(&mut self, place: usize) -> Option<Event> {
+        let event = self.events.remove(place)?;
+        let Some(index) = event.unloaded else { return Some(event) };
+        let loaded = self.unloaded.read(index).and_then(|message| Event::decode(&message));
+        loaded.inspect_err(|reason| self.fail(compare::unreadable(index, reason), None)).ok()
     }
 
     /// From now on no step starts.
@@ -260,7 +300,7 @@ impl Engine {
                 self.out.push(message);
                 continue;
             };
-            if let Some(failure) = compare::difference(index, &recorded, &message, &self.sets) {
+            if let Some(failure) = self.unloaded.difference(index, &recorded, &message, &self.sets) {
                 self.fail(failure, None);
             }
         }
@@ -301,8 +341,10 @@ impl Engine {
         if self.failure.is_some() {
             return;
         }
-        if let Some((index, recorded)) = self.replay.front() {
-            let failure = compare::ended_early(*index, recorded);
+        if let Some((index, recorded)) = self.replay.front()
+            && let Some(failure) =
+                self.unloaded.check(*index, recorded, |whole| Some(compare::ended_early(*index, whole)))
+        {
             self.fail(failure, None);
             return;
         }
@@ -331,7 +373,7 @@ impl Engine {
     pub(super) fn stuck_in_replay(&self) -> Option<Failure> {
         let awaits = self.ops.values().any(|op| op.awaited && op.result.is_none());
         let (index, recorded) = self.replay.front().filter(|_| awaits)?;
-        Some(compare::waits_instead(*index, recorded))
+        self.unloaded.check(*index, recorded, |whole| Some(compare::waits_instead(*index, whole)))
     }
 
     pub(super) fn polled_by(&mut self, waker: &Waker) {
@@ -451,7 +493,7 @@ impl Event {
             Some(result) => Ok(result),
             None => Ok(NotificationResult::Void(Void {})),
         };
-        Ok(Self { on, code: message.code, result })
+        Ok(Self { on, code: message.code, result, unloaded: None })
     }
 
     fn is_cancel(&self) -> bool {

@@ -77,6 +77,17 @@ impl Hoard {
         Ok(total)
     }
 
+    /// Journals a step result and a state field of this many bytes a number of times, then waits to be cancelled.
+    async fn collect(&mut self, cx: &mut Flow, size: (usize, usize)) -> Result<usize, Terminal> {
+        let (count, bytes) = size;
+        for round in 0..count {
+            self.b = cx.run("large", || async move { Ok((round % 10).to_string().repeat(bytes)) }).await?;
+            self.received += self.b.len();
+        }
+        let _cancelled = cx.signal::<()>("go").await;
+        Ok(self.received)
+    }
+
     /// Holds the key until a signal arrives.
     async fn hold(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.signal::<()>("go").await

@@ -134,6 +134,7 @@ impl WireAttempt {
         let partition = PartitionId(partition);
         let (idempotency_key, weight) = (None, Weight::default());
         Some(StartAttempt {
+            stored: None,
             last_failure: self.last_failure,
             partition,
             work,
@@ -171,6 +172,7 @@ mod tests {
         let header = Header { key: "a".into(), value: "b".into() };
         let entry = JournalRow { code: 7, payload: "x".into(), appended_at: 9, took_ms: 0 };
         let start = StartAttempt {
+            stored: None,
             partition: PartitionId(3),
             object: target.object(),
             work: Work { id, target, input: "in".into(), headers: vec![header], failures: 4, life: 5, awaited: true },

@@ -55,6 +55,7 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
         ..Target::default()
     };
     StartAttempt {
+        stored: None,
         last_failure: None,
         partition: PartitionId(0),
         object: target.object(),

@@ -58,7 +58,7 @@ impl Engine {
     }
 
     fn reveal_event(&mut self, place: usize) {
-        let Some(event) = self.events.remove(place) else { return };
+        let Some(event) = self.take_event(place) else { return };
         if let Some(op) = self.op_for(&event.on) {
             self.resolve(op, event.result);
         }
@@ -104,8 +104,9 @@ impl Engine {
         for target_invocation_id in ids {
             let message = cancel_message(target_invocation_id);
             // Earlier builds did not pass it on to a callee whose id came after the cancellation.
-            let differs =
-                |(index, recorded): &(u32, _)| compare::difference(*index, recorded, &message, &self.sets).is_some();
+            let differs = |(index, recorded): &(u32, _)| {
+                self.unloaded.difference(*index, recorded, &message, &self.sets).is_some()
+            };
             if !self.replay.front().is_some_and(differs) {
                 self.stage(message);
                 self.settle();

@@ -11,7 +11,6 @@ use abide_model::protocol::{
 use bytes::Bytes;
 
 use super::Engine;
-use crate::attempt::compare;
 use crate::json::{Sets, equivalent};
 use crate::service::{Fields, Instance, StateError};
 use crate::state::capture::{Report, capture};
@@ -109,7 +108,9 @@ impl Engine {
         loop {
             let is_first = self.replay.get(place).is_some_and(|(_, read)| read.code == Code::GET_EAGER_STATE);
             let last = place + usize::from(is_first);
-            let Some((field, value)) = self.replay.get(last).and_then(|(_, message)| written(message)) else { return };
+            // An entry that cannot be read fails the comparison that follows.
+            let next = self.replay.get(last).and_then(|(index, message)| self.unloaded.whole(*index, message).ok());
+            let Some((field, value)) = next.as_ref().and_then(written) else { return };
             if changed.contains(&field) {
                 // A second write belongs to a later await.
                 return;
@@ -162,8 +163,9 @@ impl Engine {
         let changes = self.changes(&stored, fields, replaying);
         let mut issued = changes.messages.iter();
         let mut told = self.replay.iter().zip(&mut issued);
-        let as_recorded =
-            told.all(|((index, recorded), issued)| compare::difference(*index, recorded, issued, &self.sets).is_none());
+        let as_recorded = told.all(|((index, recorded), issued)| {
+            self.unloaded.difference(*index, recorded, issued, &self.sets).is_none()
+        });
         (self.replay.is_empty() || as_recorded && issued.next().is_none()).then_some(changes)
     }
 

@@ -7,7 +7,6 @@ use abide_model::protocol::{
 use bytes::Bytes;
 
 use super::{Engine, Event, LocalStep, OpId, OpKind};
-use crate::attempt::compare;
 use crate::wire::Encoded;
 
 /// Name of the step that records that a value was refused.
@@ -24,18 +23,18 @@ impl Engine {
     /// Matches a step with its Run in the journal. Runs are journaled when they end, so they match by id, not by place.
     fn claim_step(&mut self, completion: u32, name: &str) {
         let issued = run_message(completion, name);
-        let claims = |(_, recorded): &(u32, RawMessage)| compare::completion_ids(recorded).contains(&completion);
+        let claims = |(index, recorded): &(u32, RawMessage)| self.unloaded.uses(*index, recorded, completion);
         let Some(place) = self.replay.iter().position(claims) else { return };
         if self.replay[place].1.code != Code::RUN {
             // Its place in the queue tells what the journal has instead.
             let (index, recorded) = &self.replay[place];
-            if let Some(failure) = compare::difference(*index, recorded, &issued, &self.sets) {
+            if let Some(failure) = self.unloaded.difference(*index, recorded, &issued, &self.sets) {
                 self.fail(failure, None);
             }
             return;
         }
         let Some((index, recorded)) = self.replay.remove(place) else { return };
-        if let Some(failure) = compare::difference(index, &recorded, &issued, &self.sets) {
+        if let Some(failure) = self.unloaded.difference(index, &recorded, &issued, &self.sets) {
             self.fail(failure, None);
         }
     }
@@ -87,7 +86,7 @@ impl Engine {
         self.stage(proposal(completion, took_ms, result.clone()));
         let on = NotificationId::Completion(completion);
         let result = result.map(|content| NotificationResult::Value(Value { content }));
-        let event = Event { on, code: Code::RUN_DONE, result };
+        let event = Event { on, code: Code::RUN_DONE, result, unloaded: None };
         self.local.push_back(LocalStep { op, staged_at: self.staged_count, flush: None, event });
     }
 
@@ -97,7 +96,7 @@ impl Engine {
         let on = NotificationId::Completion(completion);
         self.claim_step(completion, name);
         let known = self.events.iter().position(|event| event.on == on && event.code == Code::RUN_DONE);
-        if let Some(event) = known.and_then(|place| self.events.remove(place))
+        if let Some(event) = known.and_then(|place| self.take_event(place))
             && let Ok(NotificationResult::Value(value)) = event.result
         {
             return value.content;
