@@ -645,7 +645,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             self.handle(id, Input::Persisted)?;
         }
         if written.sync {
-            self.disk.synced(written.took);
+            self.disk.synced(written.delay);
             if written.took >= disk_health::LONG {
                 // Before more is proposed.
                 self.guard_disk()?;
