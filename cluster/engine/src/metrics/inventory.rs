@@ -109,6 +109,8 @@ const NODE: &[MetricDoc] = &[
     doc("abide_log_entry_commands", Histogram, &[], "commands", "Commands per log entry. Large batches make commands cheap."),
     doc("abide_log_fsync_commands", Histogram, &[], "commands", "Commands made durable by one fsync."),
     doc("abide_log_fsync_seconds", Histogram, &[], "seconds", "Time of one write of the logs with its fsync."),
+    doc("abide_disk_free_bytes", Gauge, &[], "bytes", "Free space on the file system of the data folder. Alarm: less than four times `abide_disk_reserve_bytes`."),
+    doc("abide_disk_reserve_bytes", Gauge, &[], "bytes", "Free space below which the node gives its leaderships away or refuses new invocations with 507."),
     doc("abide_disk_slow", Gauge, &[], "", "1 while the disk of the logs is too slow to lead with, and until it has been well for ten seconds: leaders go to other nodes."),
     doc("abide_clock_off_seconds", Gauge, &[], "seconds", "How far the system's clock is ahead of those of most other nodes, which the node then goes by; negative when it is behind, 0 within 5 s. Alarm: anything but 0."),
     doc("abide_logs_ahead_seconds", Gauge, &[], "seconds", "How far the logs are ahead of the time of day because a clock was; it halves the speed of the node's clock until it is gone. Alarm: more than 5."),
@@ -136,7 +138,7 @@ const NODE: &[MetricDoc] = &[
     doc("abide_invocations_completed_total", Counter, &["service", "handler", "outcome"], "invocations", "Invocations that ended; the outcome is success or failure."),
 
     doc("abide_flow_seconds", Gauge, &["service", "handler", "part"], "seconds", "Time of flows from acceptance to end, by what it was spent on. Each node looks at 50 flows a second at most: compare the parts, not the sums. It only grows."),
-    doc("abide_invocations", Gauge, &["partition", "status"], "invocations", "Invocations that have not ended, and those that `failed` as long as that is kept, where this node leads the partition. Alarm: any that is `paused` waits for somebody."),
+    doc("abide_invocations", Gauge, &["partition", "status"], "invocations", "Invocations that have not ended, and those that `failed` as long as that is kept, where this node leads the partition. A count lags by one second per 256 keys with waiting invocations. Alarm: any that is `paused` waits for somebody."),
 
     doc("abide_attempts_lent_total", Counter, &[], "attempts", "Attempts of flows that this node, as leader, had another node run, because that one has their code."),
     doc("abide_attempts_borrowed", Gauge, &[], "attempts", "Attempts that run here for other leaders."),
