@@ -5,11 +5,12 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use abide_model::command::{Form, Next, Target};
+use abide_model::command::{Form, HandlerForm, Next, Target};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::protocol::Failure;
 use abide_sdk::attempt::Clock;
-use abide_sdk::service::{Executable, Options, Registry, RetryPolicy};
+use abide_sdk::service::{Executable, Kind, Options, Registry, RetryPolicy};
+use bytes::Bytes;
 
 use crate::clock::NodeClock;
 use crate::metrics::{FailureKind, ServiceMetrics, ShardMetrics};
@@ -94,6 +95,9 @@ pub(crate) struct Env<P> {
     pub(crate) draining: Cell<bool>,
     /// Bytes of state that activated objects hold.
     pub(crate) memory: Rc<Cell<usize>>,
+    /// This thread's part of the gauge of active flows.
+    pub(crate) flows_counted: Cell<f64>,
+    shard: usize,
     registry: Registry,
     known: RefCell<Known>,
     port: P,
@@ -143,6 +147,8 @@ impl<P: Port> Env<P> {
             registry: registry.clone(),
             known: RefCell::new(known),
             memory: Rc::default(),
+            flows_counted: Cell::default(),
+            shard,
             random: Random::new(settings.seed, shard),
             clock: Rc::new(NodeClock(settings.clock)),
             metrics: ShardMetrics::new(shard),
@@ -150,6 +156,14 @@ impl<P: Port> Env<P> {
             settings,
             port,
         }
+    }
+
+    /// Returns a function that builds the environment of a worker thread of this shard.
+    pub(crate) fn for_worker(&self) -> impl FnOnce() -> Self + Send + use<P> {
+        // With the same seed, two threads would make the same invocation ids.
+        let settings = HostSettings { seed: self.settings.seed.map(|_| self.random.u64()), ..self.settings.clone() };
+        let (registry, port, shard) = (self.registry.clone(), self.port.clone(), self.shard);
+        move || Self::new(&registry, port, settings, shard)
     }
 
     pub(crate) fn now(&self) -> Millis {
@@ -179,6 +193,22 @@ impl<P: Port> Env<P> {
         found.ok_or_else(|| {
             Fault::no_code(name, pinned.unwrap_or_default(), current.as_ref().map(|current| current.version()))
         })
+    }
+
+    /// Returns the form of the handler of `target` if it has changed, and the kind of its service has not.
+    pub(crate) fn changed_form(&self, service: &Service, target: &Target) -> Option<Box<HandlerForm>> {
+        let descriptor = service.executable.descriptor();
+        let handler = descriptor.handlers.iter().find(|handler| handler.name == target.handler)?;
+        let same_kind =
+            service.is_keyed() == target.key.is_some() && (descriptor.kind == Kind::Workflow) == target.workflow;
+        if !same_kind || (handler.access, handler.form) == (target.access(), target.form()) {
+            return None;
+        }
+        let awakeable_token = match handler.form == Form::Flow && service.executable.remote().is_none() {
+            true => Bytes::copy_from_slice(&self.random.u128().to_be_bytes()),
+            false => Bytes::new(),
+        };
+        Some(Box::new(HandlerForm { access: handler.access.into(), form: handler.form.into(), awakeable_token }))
     }
 
     /// The partition of an object's key.

@@ -5,7 +5,10 @@
 //! and the machine starts another one when what it waits for has happened.
 
 mod drive;
+mod lease;
 mod parts;
+mod pool;
+mod worker;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -25,13 +28,15 @@ use crate::guard::{Guarded, catch};
 use crate::port::{Order, Port, Refusal};
 use crate::turn::Fault;
 use drive::Driver;
+use lease::LeaseGuard;
+pub(crate) use pool::{CHECK_INTERVAL, FlowPool};
 
 /// First delay after a full queue of the partition; it doubles.
 const RETRY_MIN: Duration = Duration::from_millis(5);
 /// Longest delay after a full queue of the partition.
 const RETRY_MAX: Duration = Duration::from_millis(250);
 
-/// The attempts of one shard.
+/// The attempts of one thread.
 pub(crate) struct Flows<P> {
     env: Rc<Env<P>>,
     running: Rc<Running>,
@@ -43,6 +48,8 @@ type Running = RefCell<HashMap<InvocationId, Rc<Slot>>>;
 /// What the shard and the task of an attempt share.
 struct Slot {
     number: u32,
+    /// Present on a worker thread.
+    lease: Option<LeaseGuard>,
     /// Absent once the attempt is over.
     attempt: RefCell<Option<Guarded<Box<dyn Execution>>>>,
     /// Not passed on yet, in the order of the journal.
@@ -109,7 +116,7 @@ impl<P: Port> Flows<P> {
     }
 
     /// Starts an attempt; an older one of the same invocation ends.
-    pub(crate) fn start(&self, start: StartAttempt) {
+    fn start(&self, start: StartAttempt, lease: Option<LeaseGuard>) {
         let id = start.work.id;
         self.abort(id);
         self.env.metrics.flow_attempts.increment(1);
@@ -125,6 +132,7 @@ impl<P: Port> Flows<P> {
         };
         let slot = Rc::new(Slot {
             number,
+            lease,
             attempt: RefCell::new(Some(attempt)),
             told: RefCell::default(),
             waker: RefCell::default(),
@@ -208,7 +216,9 @@ fn forget(running: &Running, id: InvocationId, slot: &Rc<Slot>) {
 
 fn set_active<P: Port>(env: &Env<P>, running: &Running) {
     #[expect(clippy::cast_precision_loss, reason = "a count of tasks in memory")]
-    env.metrics.flows_active.set(running.borrow().len() as f64);
+    let active = running.borrow().len() as f64;
+    // The threads of a shard share one gauge.
+    env.metrics.flows_active.increment(active - env.flows_counted.replace(active));
 }
 
 fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn Execution>>, Fault> {

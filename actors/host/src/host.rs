@@ -80,7 +80,7 @@ impl Host {
                 actix::System::new().block_on(async move {
                     let env = Env::new(&registry, port, settings, shard);
                     let (running, stopped) = oneshot::channel();
-                    Shard::new(env, inputs, counter, running).start();
+                    Shard::new(env, inputs, counter, running).with_workers().start();
                     // Nobody listens only if the host was given up meanwhile; its sender is gone too then.
                     let _ = ready.send(());
                     // The sender is never used, only dropped with the shard.

@@ -18,7 +18,7 @@
 //! | `outgoing` | resolves what handlers send and call |
 //! | [`metrics`] | every metric by name |
 //!
-//! A handler that blocks holds up its own shard only; consensus runs elsewhere.
+//! A turn that blocks holds up its own shard only. Flows run on worker threads (`flow::pool`), and consensus runs elsewhere.
 
 mod activation;
 pub mod admission;

@@ -199,7 +199,8 @@ impl ServiceMetrics {
             tracing::warn!(
                 handler,
                 ?took,
-                "a turn blocked its thread, and all objects there; do what takes long in a step of an `async fn`"
+                "a turn blocked its thread, and all objects there; make the handler an `async fn`, and wrap the slow call in \
+                 `tokio::task::spawn_blocking` inside `cx.run`"
             );
         }
     }

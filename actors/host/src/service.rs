@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use abide_model::command::{AttemptFailed, Body, Invoke, Next, Outcome, Turn};
+use abide_model::command::{Access, AttemptFailed, Body, Invoke, Next, Outcome, Turn};
 use abide_model::id::{ActivationId, InvocationId};
 use abide_model::protocol::Failure;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use crate::turn::{self, Fault, Messages, Request, Stop};
 pub(crate) fn call<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, call: DirectCall, leadership: u64) {
     let handler = match resolve(service, &call.invoke) {
         Ok(handler) => handler,
-        Err(refusal) => return call.refuse(refusal),
+        Err(refusal) => return unresolved(env, service, call, leadership, refusal),
     };
     let ended = run(env, service, handler, &Fields::new(), &Request::of_invoke(id, &call.invoke));
     let keyed = call.invoke.idempotency_key.is_some();
@@ -67,6 +67,32 @@ pub(crate) fn resolve(service: &Service, invoke: &Invoke) -> Result<usize, Refus
     })
 }
 
+/// Handles a direct call that [`resolve`] refused. During an upgrade, a node with other code may have accepted it in another form:
+/// it then enters the log in the registered form.
+pub(crate) fn unresolved<P: Port>(
+    env: &Env<P>,
+    service: &Service,
+    mut call: DirectCall,
+    leadership: u64,
+    refusal: Refusal,
+) {
+    // The other node repeats a read freely, so a read must not gain effects.
+    if let (Some(id), Some(target)) = (call.invoke.id(), &mut call.invoke.target)
+        && (target.key.is_none() || target.access() == Access::Exclusive)
+        && let Some(new) = env.changed_form(service, target)
+    {
+        (target.access, target.form) = (new.access, new.form);
+        call.invoke.awakeable_token = new.awakeable_token;
+        env.metrics.calls_queued.increment(1);
+        let job =
+            Job::Propose { body: Body::Invoke(call.invoke), waiter: Some(Waiter { id, responder: call.responder }) };
+        env.submit_or_tell(Order { partition: call.partition, leadership, job });
+    } else {
+        env.metrics.calls_refused.increment(1);
+        call.refuse(refusal);
+    }
+}
+
 /// Puts a direct call whose attempt failed into the log, and says what follows there; `None` when that was refused.
 pub(crate) fn fail_call<P: Port>(
     env: &Env<P>,
@@ -90,6 +116,7 @@ pub(crate) fn fail_call<P: Port>(
         next: Some(next),
         life: 0,
         uncounted: false,
+        registered: None,
     });
     let job = Job::Propose { body, waiter: Some(Waiter { id, responder }) };
     env.submit_or_tell(Order { partition, leadership, job }).then_some(next)
@@ -119,6 +146,7 @@ pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
                 attempt,
                 next: Some(env.next_for(&fault, handler, failures + 1, work.awaited)),
                 uncounted: fault.is_uncounted(),
+                registered: service.as_ref().and_then(|service| env.changed_form(service, &work.target)),
                 failure: Some(fault.failure),
                 life: work.life,
             })

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use crate::activation::{Activation, Input, Snapshot};
 use crate::env::{Env, Service, not_registered};
 use crate::event::{Fields, HostEvent, StartAttempt};
-use crate::flow::{Flows, submit_in_background};
+use crate::flow::{CHECK_INTERVAL, FlowPool, submit_in_background};
 use crate::host::{Queued, calls_in};
 use crate::object::{Inbox, ObjectActor, Wake};
 use crate::port::{DirectCall, Job, Order, Port, Refusal};
@@ -60,7 +60,9 @@ pub(crate) struct Shard<P: Port> {
     crowded_until: Option<Instant>,
     /// Whether the next sweep is planned: only while an object is in memory, so that an idle shard sleeps.
     sweeping: bool,
-    flows: Flows<P>,
+    flows: FlowPool<P>,
+    /// Whether the next check for blocked steps is planned.
+    checking: bool,
     /// Under which leadership this node has each partition, or had it last.
     leaderships: HashMap<PartitionId, u64>,
     /// Closed when the shard has stopped.
@@ -81,7 +83,7 @@ impl<P: Port> Shard<P> {
         running: tokio::sync::oneshot::Sender<()>,
     ) -> Self {
         let env = Rc::new(env);
-        let flows = Flows::new(Rc::clone(&env));
+        let flows = FlowPool::new(Rc::clone(&env), None);
         Self {
             env,
             inputs: Some(inputs),
@@ -91,9 +93,16 @@ impl<P: Port> Shard<P> {
             crowded_until: None,
             sweeping: false,
             flows,
+            checking: false,
             leaderships: HashMap::new(),
             _running: running,
         }
+    }
+
+    /// Runs native flows on threads of their own.
+    pub(crate) fn with_workers(mut self) -> Self {
+        self.flows = FlowPool::new(Rc::clone(&self.env), Some(Arc::clone(&self.queued)));
+        self
     }
 
     fn call(&mut self, call: Box<DirectCall>) {
@@ -194,7 +203,7 @@ impl<P: Port> Shard<P> {
     }
 
     /// Another node leads the partition: nothing of it in memory counts.
-    fn lost(&self, partition: PartitionId) {
+    fn lost(&mut self, partition: PartitionId) {
         self.flows.abort_where(|id| PartitionId::of(id.partition_key, self.env.settings.partitions) == partition);
         self.tell_all(partition, || Input::Lost);
     }
@@ -233,7 +242,7 @@ impl<P: Port> Shard<P> {
         }
         let target: &Target = &start.work.target;
         match (target.form(), target.access(), &start.object) {
-            (Form::Flow, _, _) => self.flows.start(*start),
+            (Form::Flow, _, _) => self.flows.start(start),
             (Form::Turn, Access::Exclusive, Some(object)) => match self.env.service(&object.service) {
                 Some(service) => self.tell(object.clone(), &service, Input::Start(start)),
                 None => self.fail_unregistered(&start.work, Some(&start)),
@@ -256,6 +265,7 @@ impl<P: Port> Shard<P> {
             attempt: start.map_or(0, |start| start.attempt),
             next: Some(self.env.next_after(&fault, None, failures)),
             uncounted: fault.is_uncounted(),
+            registered: None,
             failure: Some(fault.failure),
             life: work.life,
         });
@@ -329,6 +339,17 @@ impl<P: Port> Shard<P> {
         self.env.metrics.evicted.increment((before - self.live) as u64);
     }
 
+    /// Sends events to the workers, and plans the next check for blocked steps while they have attempts.
+    fn flush_flows(&mut self, cx: &mut Context<Self>) {
+        if self.flows.flush() && !std::mem::replace(&mut self.checking, true) {
+            cx.run_later(CHECK_INTERVAL, |shard, cx| {
+                shard.checking = false;
+                shard.flows.check();
+                shard.flush_flows(cx);
+            });
+        }
+    }
+
     /// Plans the next sweep, if one is needed.
     fn plan_sweep(&mut self, cx: &mut Context<Self>) {
         if self.live == 0 || self.sweeping {
@@ -368,7 +389,7 @@ impl<P: Port> Shard<P> {
 
     fn stop(&mut self, cx: &mut Context<Self>) {
         self.env.draining.set(true);
-        self.flows.abort_all();
+        self.flows.stop();
         self.objects.clear();
         self.live = 0;
         set(&self.env.metrics.activations, 0);
@@ -419,6 +440,7 @@ impl<P: Port> StreamHandler<Vec<Inbound>> for Shard<P> {
         let calls = batch.iter().map(calls).sum();
         let before = self.queued.calls.fetch_sub(calls, Ordering::Relaxed);
         set(&self.env.metrics.mailbox_depth, before.saturating_sub(calls));
+        self.flows.reap();
         for inbound in batch {
             match inbound {
                 Inbound::Call(call) => self.call(call),
@@ -427,13 +449,11 @@ impl<P: Port> StreamHandler<Vec<Inbound>> for Shard<P> {
                     events.into_iter().for_each(|event| self.event(event));
                     self.queued.events.fetch_sub(count, Ordering::Relaxed);
                 }
-                Inbound::Waiting(id, responder) => {
-                    // Whoever asked may have gone away.
-                    let _ = responder.send(self.flows.waiting(id));
-                }
+                Inbound::Waiting(id, responder) => self.flows.waiting(id, responder),
                 Inbound::Stop => return self.stop(cx),
             }
         }
+        self.flush_flows(cx);
         self.plan_sweep(cx);
     }
 }

@@ -74,7 +74,7 @@ fn without_effects(turn: Turn, failure: Failure) -> Turn {
 fn failed(append: Append, failure: Failure) -> AttemptFailed {
     let Append { id, term, attempt, life, .. } = append;
     let (failure, next) = (Some(failure), Some(Next::Fail(true)));
-    AttemptFailed { id, accept: None, term, attempt, failure, next, life, uncounted: false }
+    AttemptFailed { id, accept: None, term, attempt, failure, next, life, uncounted: false, registered: None }
 }
 
 fn with_failures(deliver: Deliver, failure: &Failure) -> Deliver {

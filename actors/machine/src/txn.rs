@@ -117,6 +117,11 @@ impl<'v, V: View> Txn<'v, V> {
         self.version >= codec::LEVEL_9
     }
 
+    /// Returns whether an invocation without a journal takes the form that its handler has now.
+    pub(crate) fn changes_forms(&self) -> bool {
+        self.version >= codec::LEVEL_9
+    }
+
     pub(crate) fn now(&self) -> Millis {
         self.now
     }

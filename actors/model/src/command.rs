@@ -519,6 +519,23 @@ pub struct AttemptFailed {
     /// The code never ran: it is not there. Such an attempt does not count for the retry policy.
     #[prost(bool, tag = "10")]
     pub uncounted: bool,
+    /// Set when the handler has changed its form. An invocation without a journal takes the new form instead of failing.
+    #[prost(message, optional, boxed, tag = "11")]
+    pub registered: Option<Box<HandlerForm>>,
+}
+
+/// The form in which a handler is registered.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct HandlerForm {
+    /// As [`Target::access`].
+    #[prost(enumeration = "Access", tag = "1")]
+    pub access: i32,
+    /// As [`Target::form`].
+    #[prost(enumeration = "Form", tag = "2")]
+    pub form: i32,
+    /// As [`Invoke::awakeable_token`]. A turn was accepted without one.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub awakeable_token: Bytes,
 }
 
 /// What follows a failed attempt.

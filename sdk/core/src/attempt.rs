@@ -14,11 +14,14 @@
 
 mod compare;
 pub(crate) mod engine;
+pub(crate) mod probe;
 pub(crate) mod scope;
 mod stored;
 mod weight;
 
 pub(crate) use compare::other_type;
+#[doc(hidden)]
+pub use probe::StepProbe;
 pub use scope::at_await;
 #[doc(hidden)]
 pub use stored::StoredJournal;
@@ -148,6 +151,11 @@ pub trait Execution {
 
     /// What the code waits for, when nothing else can wake it.
     fn waiting(&self) -> Option<Awaiting>;
+
+    /// Returns whether a step may be in progress, which another attempt would repeat.
+    fn runs_step(&self) -> bool {
+        true
+    }
 
     /// Whether code has taken the invocation on: it goes on with the same version of it.
     fn has_begun(&self) -> bool {
@@ -306,6 +314,10 @@ impl Execution for Attempt {
                 }
             }
         }
+    }
+
+    fn runs_step(&self) -> bool {
+        self.engine.borrow().runs_step()
     }
 
     fn salvage(&mut self) -> Vec<RawMessage> {

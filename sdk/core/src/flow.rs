@@ -138,6 +138,20 @@ impl Flow {
     ///     .await
     /// }
     /// ```
+    ///
+    /// # Blocking code
+    ///
+    /// Flows share a thread, so wrap a blocking client or a long computation in `tokio::task::spawn_blocking`:
+    ///
+    /// ```
+    /// # use abide_sdk::{Flow, Terminal};
+    /// async fn load(cx: &Flow) -> Result<String, Terminal> {
+    ///     cx.run("load", || async { Ok(tokio::task::spawn_blocking(|| std::fs::read_to_string("terms.txt")).await??) }).await
+    /// }
+    /// ```
+    ///
+    /// If a step blocks for more than about 50 ms, the node logs a warning with its name and moves other flows to another thread.
+    /// Steps that are already in progress on the blocked thread wait for it. Turns are not affected.
     pub fn run<F, Fut, T>(&self, name: &str, action: F) -> Step<F, Fut, T>
     where
         F: FnOnce() -> Fut,

@@ -230,6 +230,7 @@ fn service_turn(start: &Start, cx: &mut Cx<'_>) {
             next: Some(next),
             life: work.life,
             uncounted: false,
+            registered: None,
         };
         return cx.propose(work.id, 0, Body::AttemptFailed(failed));
     }

@@ -125,7 +125,7 @@ impl<P: Port> Activation<P> {
     pub(super) fn call_ready(&mut self, call: DirectCall, now: Instant) {
         let handler = match service::resolve(&self.service, &call.invoke) {
             Ok(handler) => handler,
-            Err(refusal) => return self.refuse(call, refusal),
+            Err(refusal) => return service::unresolved(&self.env, &self.service, call, self.leadership, refusal),
         };
         let Some(id) = call.invoke.id() else {
             return self.refuse(call, Refusal::Invalid(Failure::new(400, "the invocation id is malformed")));
@@ -322,6 +322,7 @@ impl<P: Port> Activation<P> {
                     term: due.map_or(0, |due| due.term),
                     attempt: due.map_or(0, |due| due.attempt),
                     uncounted: fault.is_uncounted(),
+                    registered: self.env.changed_form(&self.service, &item.work.target),
                     failure: Some(fault.failure),
                     next: Some(next),
                     life,

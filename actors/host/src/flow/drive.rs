@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, Next};
+use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next};
 use abide_model::error::JOURNAL_MISMATCH;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::protocol::{Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, Suspension};
@@ -50,6 +50,8 @@ pub(super) struct Driver<P> {
     is_pinned: bool,
     /// Whether the code runs in a deployment, which may send what it should not, and gets another chance.
     is_remote: bool,
+    /// The handler's form, if it has changed and the flow has no journal yet.
+    registered: Option<Box<HandlerForm>>,
     /// A lower bound of the size of its journal: notifications and unloaded payloads are missing.
     journal_bytes: u64,
     /// Counts the memory of a native attempt until it ends.
@@ -84,6 +86,8 @@ impl<P: Port> Driver<P> {
             Some(pinned) => pinned.clone(),
             None => code.as_ref().map(|current| current.version().to_owned()).unwrap_or_default(),
         };
+        let registered =
+            code.as_ref().filter(|_| start.journal_len() <= 1).and_then(|code| env.changed_form(code, target));
         let is_remote = code.is_some_and(|code| code.executable.remote().is_some());
         Self {
             env,
@@ -98,6 +102,7 @@ impl<P: Port> Driver<P> {
             version,
             is_pinned: start.version.is_some(),
             is_remote,
+            registered,
             journal_bytes: u64::from(start.journal_len()) * JOURNAL_ENTRY_OVERHEAD_BYTES
                 + start.journal.iter().map(|entry| entry.payload.len() as u64).sum::<u64>(),
             _weight: (!is_remote).then(|| start.weight.clone()),
@@ -293,7 +298,9 @@ impl<P: Port> Driver<P> {
                 .metadata
                 .retain(|fact| ![PLACE_METADATA, STACK_METADATA, STEP_FAILURES_METADATA].contains(&fact.key.as_str()));
         }
-        self.tell(&failure, next);
+        if self.registered.is_none() {
+            self.tell(&failure, next);
+        }
         let body = Body::AttemptFailed(AttemptFailed {
             id: Bytes::copy_from_slice(&self.id.to_bytes()),
             accept: None,
@@ -303,6 +310,7 @@ impl<P: Port> Driver<P> {
             next: Some(next),
             life: self.life,
             uncounted,
+            registered: self.registered.clone(),
         });
         submit_patiently(&self.env, self.propose(body), wanted).await;
     }
@@ -360,6 +368,9 @@ fn poll(slot: &Slot, patience: &mut Patience, cx: &mut Context<'_>) -> Poll<Step
     let mut attempt = slot.attempt.borrow_mut();
     let Some(attempt) = attempt.as_mut() else { return Poll::Ready(Step::Gone) };
     let told = std::mem::take(&mut *slot.told.borrow_mut());
+    if slot.lease.as_ref().is_some_and(|lease| !lease.enter(told.len())) {
+        return Poll::Ready(Step::Gone);
+    }
     if !told.is_empty() {
         patience.restart();
     }
@@ -373,6 +384,12 @@ fn poll(slot: &Slot, patience: &mut Patience, cx: &mut Context<'_>) -> Poll<Step
         }
         attempt.poll(cx)
     });
+    if let (Some(lease), Ok(Progress::Pending { messages, .. })) = (&slot.lease, &progress)
+        && messages.is_empty()
+        && !attempt.runs_step()
+    {
+        lease.rest();
+    }
     match progress {
         Err(panic) => Poll::Ready(Step::Panicked { messages: attempt.salvage(), panic }),
         Ok(Progress::Pending { messages, waiting: Some(awaiting) }) if messages.is_empty() => {

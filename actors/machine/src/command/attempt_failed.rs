@@ -6,9 +6,12 @@
 //! | brings its request, the id is known | answered from the earlier one; the failure does not count |
 //! | not the current attempt, or a turn that does not hold its key | nothing |
 //! | a turn that the host ran ahead and that another class has overtaken | what the host made of it is void; it is offered again |
+//! | the handler has another form, and the journal has only the input | starts again in that form ([`form`]) |
 //! | the policy says retry | backing off, a timer tries it again |
 //! | the policy says pause | paused, for an operator |
 //! | the policy says fail | the failure is the outcome |
+
+mod form;
 
 use abide_model::command::{AttemptFailed, Form, Next};
 use abide_model::effect::{Answer, Effect};
@@ -47,6 +50,12 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
     let Some(mut row) = txn.get::<Invocations>(&id)? else { return Ok(()) };
     if !is_current(txn, &row, &failed, accepted_here)? {
         return tell_overtaken(txn, id, &row, &failed);
+    }
+    if let Some(registered) = &failed.registered
+        && txn.changes_forms()
+        && form::can_change(&row, registered)
+    {
+        return form::change(txn, id, row, registered);
     }
     if !failed.uncounted {
         row.failures += 1;

@@ -126,6 +126,7 @@ fn body() -> impl Strategy<Value = Body> {
                 next,
                 life,
                 uncounted,
+                registered: None,
             })
         },
     );

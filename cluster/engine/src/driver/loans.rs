@@ -271,6 +271,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 next: Some(Next::RetryAfter(PAUSE_MS)),
                 life,
                 uncounted: true,
+                registered: None,
             });
             let partition = PartitionId::of(invocation.partition_key, self.settings.partitions);
             self.propose(partition, Command::new(body))?;

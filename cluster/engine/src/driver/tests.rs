@@ -12,7 +12,9 @@ use crate::engine::Order;
 use crate::headless::{Counter, Headless, Signup, settings};
 use crate::request::InvokeRequest;
 
+mod blocking;
 mod copies;
+mod forms;
 mod group;
 mod schedules;
 mod snapshots;

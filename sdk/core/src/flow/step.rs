@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::operation::{Watch, content};
 use crate::attempt::engine::{Engine, OpId, OpResult};
+use crate::attempt::probe::observe;
 use crate::attempt::{bounded, other_type};
 use crate::error::{StepError, Terminal};
 use crate::retry::RetryPolicy;
@@ -153,6 +154,7 @@ where
     type Output = Result<T, Terminal>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let invocation = self.engine.borrow().id;
         loop {
             match std::mem::replace(&mut self.state, State::Done) {
                 State::New(action) => {
@@ -170,14 +172,19 @@ where
                     }
                     let since = self.engine.borrow().now();
                     let running = Running { engine: Rc::clone(&self.engine) };
-                    self.state = State::Running { begun, since, action: Box::pin(action()), _running: running };
+                    self.state = State::Running {
+                        begun,
+                        since,
+                        action: Box::pin(observe(invocation, &self.name, action)),
+                        _running: running,
+                    };
                 }
                 State::Running { mut begun, since, mut action, _running } => {
                     // Cancelled: dropping the action stops it.
                     if let Poll::Ready(result) = begun.watch.poll(cx) {
                         return self.finish(result);
                     }
-                    let Poll::Ready(result) = action.as_mut().poll(cx) else {
+                    let Poll::Ready(result) = observe(invocation, &self.name, || action.as_mut().poll(cx)) else {
                         self.engine.borrow_mut().set_polled_running(true);
                         self.state = State::Running { begun, since, action, _running };
                         return Poll::Pending;

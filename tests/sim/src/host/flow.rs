@@ -284,6 +284,7 @@ impl Flow {
             next: Some(cx.next(&self.service, self.failures + 1)),
             life: self.life.1,
             uncounted: cx.rng.chance(1_000),
+            registered: None,
         };
         cx.propose(self.life.0, 0, Body::AttemptFailed(failed.clone()));
         records.push(Body::AttemptFailed(failed));

@@ -152,6 +152,7 @@ impl Host {
                 accept: Some(Box::new(invoke)),
                 life: 0,
                 uncounted: false,
+                registered: None,
             };
             return cx.propose(id, request, Body::AttemptFailed(failed));
         }
@@ -204,6 +205,7 @@ impl Host {
                     next: Some(cx.next(&item.work.target.service, failures)),
                     life: item.work.life,
                     uncounted: false,
+                    registered: None,
                 };
                 cx.propose(item.work.id, 0, Body::AttemptFailed(failed));
                 activation.due.take_if(|due| due.id == item.work.id);

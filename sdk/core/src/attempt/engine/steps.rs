@@ -56,6 +56,10 @@ impl Engine {
         self.steps_running -= 1;
     }
 
+    pub(in crate::attempt) fn runs_step(&self) -> bool {
+        self.steps_running > 0
+    }
+
     fn is_quiet(&self) -> bool {
         self.replay.is_empty()
             && self.staged.is_empty()

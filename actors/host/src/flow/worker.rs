@@ -1,0 +1,126 @@
+//! A thread that runs attempts of native flows for one shard.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+
+use abide_model::id::InvocationId;
+use abide_model::table::{Awaiting, JournalRow};
+use abide_sdk::attempt::StepProbe;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
+
+use super::Flows;
+use super::lease::LeaseGuard;
+use crate::env::Env;
+use crate::event::StartAttempt;
+use crate::host::Queued;
+use crate::port::Port;
+
+/// Checks in a row that find a thread in the same call of a step before it counts as blocked.
+const BLOCKED_CHECKS: u32 = 3;
+
+/// An input for the attempts of one thread.
+pub(super) enum FlowEvent {
+    Start(Box<StartAttempt>, Option<LeaseGuard>),
+    Notify { id: InvocationId, attempt: u32, index: u32, entry: JournalRow },
+    Appended { id: InvocationId, attempt: u32 },
+    Abort(InvocationId),
+    Waiting(InvocationId, oneshot::Sender<Option<Awaiting>>),
+}
+
+impl FlowEvent {
+    pub(super) fn apply<P: Port>(self, flows: &Flows<P>) {
+        match self {
+            Self::Start(start, lease) => flows.start(*start, lease),
+            Self::Notify { id, attempt, index, entry } => flows.notify(id, attempt, index, entry),
+            Self::Appended { id, attempt } => flows.appended(id, attempt),
+            Self::Abort(id) => flows.abort(id),
+            Self::Waiting(id, responder) => drop(responder.send(flows.waiting(id))),
+        }
+    }
+}
+
+/// The shard's handle of a worker. The thread lives as long as the shard, because steps may have spawned tasks on it.
+pub(super) struct Worker {
+    /// Bounded like the shard's channel: by the work that the node admits.
+    sender: UnboundedSender<Vec<FlowEvent>>,
+    thread: JoinHandle<()>,
+    queued: Arc<Queued>,
+    probe: StepProbe,
+    /// The call of a step that the last check found, and how many checks in a row found it.
+    seen: (u64, u32),
+    /// Events for the next [`Worker::flush`].
+    pub(super) batch: Vec<FlowEvent>,
+    pub(super) attempts: usize,
+}
+
+impl Worker {
+    pub(super) fn spawn<P: Port>(env: &Env<P>, queued: &Arc<Queued>) -> io::Result<Self> {
+        let (sender, mut batches) = unbounded_channel::<Vec<FlowEvent>>();
+        let probe = StepProbe::default();
+        let (make_env, attached, counter) = (env.for_worker(), probe.clone(), Arc::clone(queued));
+        // Built here, so that a lack of file descriptors is an error for the caller.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (give, take) = std::sync::mpsc::channel();
+        let run = move || {
+            let Ok(runtime): Result<tokio::runtime::Runtime, _> = take.recv() else { return };
+            attached.attach();
+            actix::System::with_tokio_rt(|| runtime).block_on(async move {
+                let flows = Flows::new(Rc::new(make_env()));
+                while let Some(batch) = batches.recv().await {
+                    counter.events.fetch_sub(batch.len(), Ordering::Relaxed);
+                    batch.into_iter().for_each(|event| event.apply(&flows));
+                }
+                flows.abort_all();
+            });
+        };
+        match std::thread::Builder::new().name("abide-flows".into()).spawn(run) {
+            Ok(thread) => {
+                let _ = give.send(runtime);
+                Ok(Self {
+                    sender,
+                    thread,
+                    queued: Arc::clone(queued),
+                    probe,
+                    seen: (0, 0),
+                    batch: Vec::new(),
+                    attempts: 0,
+                })
+            }
+            Err(error) => {
+                // Dropping a runtime inside another one panics.
+                runtime.shutdown_background();
+                Err(error)
+            }
+        }
+    }
+
+    pub(super) fn flush(&mut self) {
+        if !self.batch.is_empty() {
+            self.queued.events.fetch_add(self.batch.len(), Ordering::Relaxed);
+            if self.sender.send(std::mem::take(&mut self.batch)).is_err() {
+                tracing::error!("a thread for flows has ended; its attempts are dropped");
+            }
+        }
+    }
+
+    /// Samples the thread. Returns the invocation and the step at the moment when it starts to count as blocked.
+    pub(super) fn check(&mut self) -> Option<(InvocationId, String)> {
+        let (before, checks) = std::mem::take(&mut self.seen);
+        let (serial, id, step) = self.probe.current()?;
+        self.seen = (serial, if serial == before { checks.saturating_add(1) } else { 1 });
+        (self.seen.1 == BLOCKED_CHECKS).then_some((id, step))
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.seen.1 >= BLOCKED_CHECKS
+    }
+
+    /// Closes the channel. The thread drops its attempts and ends.
+    pub(super) fn stop(self) -> JoinHandle<()> {
+        self.thread
+    }
+}

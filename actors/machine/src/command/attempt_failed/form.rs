@@ -1,0 +1,164 @@
+//! An invocation takes the form that its handler has when it starts.
+//!
+//! | accepted as | registered as | what happens |
+//! |---|---|---|
+//! | exclusive | exclusive | keeps the key and starts |
+//! | exclusive | shared | frees the key and starts |
+//! | shared | exclusive | takes the last place in the mailbox; fails with 508 if its caller holds the key |
+//! | shared | shared | starts |
+
+use abide_model::command::{Access, Form, HandlerForm, Target};
+use abide_model::effect::Effect;
+use abide_model::error::DEADLOCK;
+use abide_model::id::InvocationId;
+use abide_model::protocol::{Code, Failure, Input, RawMessage};
+use abide_model::quota::journal_entry_bytes;
+use abide_model::table::{InvocationRow, Journals, Ready};
+use abide_model::view::{ReadError, View};
+use bytes::Bytes;
+
+use crate::rule::complete::{self, By};
+use crate::rule::{mailbox, start};
+use crate::txn::Txn;
+
+/// Returns whether the invocation has no journal yet, and `new` is another form that is valid for its target.
+pub(super) fn can_change(row: &InvocationRow, new: &HandlerForm) -> bool {
+    let Some(old) = &row.target else { return false };
+    let forms = [(old.access(), old.form()), (new.access(), new.form())];
+    // The id of a workflow's run derives from its access.
+    let is_plain = |(access, form)| access != Access::Workflow && form != Form::Edit;
+    row.journal_len == 1
+        && forms[0] != forms[1]
+        && forms.into_iter().all(is_plain)
+        && !(old.workflow && new.access() == Access::Exclusive)
+}
+
+/// Starts the invocation again in the form `new`. If it is exclusive, it must hold its key.
+pub(super) fn change<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    mut row: InvocationRow,
+    new: &HandlerForm,
+) -> Result<(), ReadError> {
+    let old = row.target.clone().unwrap_or_default();
+    let held = old.exclusive_object().zip(mailbox::place(&row));
+    let target = Target { access: new.access().into(), form: new.form().into(), ..old };
+    let wanted = target.exclusive_object();
+    if let Some(object) = wanted.as_ref().filter(|_| held.is_none())
+        && row.chain.iter().any(|holder| holder.service == object.service && holder.key == object.key)
+    {
+        let text =
+            format!("the call would wait for itself: {target} has become exclusive, and its caller holds the key");
+        return complete::complete(
+            txn,
+            id,
+            &row,
+            complete::failed(Failure::coded(508, DEADLOCK, text)),
+            By::Exhaustion,
+            true,
+        );
+    }
+    row.target = Some(target);
+    if new.form() == Form::Flow {
+        row.journal_bytes = add_token(txn, id, &new.awakeable_token)?;
+    } else {
+        // Turns always run on the current version.
+        row.version = None;
+    }
+    // The host reloads the mailbox, of which it has a copy with the old form.
+    txn.emit(Effect::Abort { invocation: id, object: held.as_ref().map(|(object, _)| object.clone()) });
+    match (held, wanted) {
+        (None, Some(object)) => {
+            txn.delete::<Ready>(&id);
+            let work = start::work(txn, id, &row)?;
+            mailbox::enqueue(txn, object, id, &mut row, work)
+        }
+        (Some((object, place)), None) => {
+            row.mailbox_seq = None;
+            start::start(txn, id, &mut row);
+            mailbox::leave(txn, &object, place, false)
+        }
+        (Some(_), Some(_)) | (None, None) => {
+            start::start(txn, id, &mut row);
+            Ok(())
+        }
+    }
+}
+
+/// Stores the token unless the input has one. Without it, the invocation id would be enough to complete the flow's awakeables.
+/// Returns the size of the journal in bytes.
+fn add_token<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, token: &Bytes) -> Result<u64, ReadError> {
+    let Some(mut entry) = txn.get::<Journals>(&(id, 0))? else { return Ok(0) };
+    let input = entry.message().decode::<Input>()?;
+    if input.awakeable_token.is_empty() && !token.is_empty() {
+        entry.payload = RawMessage::new(Code::INPUT, &Input { awakeable_token: token.clone(), ..input }).payload;
+        txn.put::<Journals>(&(id, 0), &entry);
+    }
+    Ok(journal_entry_bytes(&entry.payload))
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::codec;
+    use abide_model::command::{AttemptFailed, Body, Next};
+
+    use super::*;
+    use crate::testing::{World, call, failed, flow_on, id, invoke, invoked, reader, run, turn_on, watcher};
+
+    const TOKEN: Bytes = Bytes::from_static(&[7; 16]);
+
+    fn world(level: u8, target: Target) -> World {
+        let mut world = World::new();
+        world.machine.set_version(level);
+        world.apply(invoked(invoke(1, target)));
+        world
+    }
+
+    fn report(world: &mut World, id: InvocationId, new: &Target) {
+        let Body::AttemptFailed(command) = failed(id, 1, world.row(id).attempt, Next::RetryAfter(9)) else {
+            unreachable!()
+        };
+        let registered = Some(Box::new(HandlerForm { access: new.access, form: new.form, awakeable_token: TOKEN }));
+        world.apply(Body::AttemptFailed(AttemptFailed { registered, ..command }));
+    }
+
+    #[test]
+    fn every_change_of_form_keeps_mailbox_and_token_consistent() {
+        let forms = [turn_on("k"), flow_on("k"), reader(), watcher()];
+        for (old, new) in
+            forms.iter().flat_map(|old| forms.iter().map(move |new| (old, new))).filter(|(old, new)| old != new)
+        {
+            let mut world = world(codec::LEVEL_9, old.clone());
+            world.apply(invoked(invoke(2, flow_on("k"))));
+            report(&mut world, id(1), new);
+            let target = world.row(id(1)).target.unwrap();
+            assert_eq!((target.access, target.form), (new.access, new.form));
+            let expected = match (old.access(), new.access()) {
+                (Access::Exclusive, Access::Exclusive) => [true, false],
+                (_, Access::Exclusive) => [false, true],
+                _ => [true, true],
+            };
+            assert_eq!([1, 2].map(|n| world.status(id(n)) == "running"), expected, "{old:?} to {new:?}");
+            let token = world.journal(id(1))[0].decode::<Input>().unwrap().awakeable_token;
+            assert_eq!(token == TOKEN, new.form() == Form::Flow);
+        }
+    }
+
+    #[test]
+    fn form_stays_with_a_journal_or_before_level_9() {
+        let mut journaled = world(codec::LEVEL_9, flow_on("k"));
+        journaled.append(id(1), vec![run(1)]);
+        for mut world in [journaled, world(codec::LEVEL_9 - 1, flow_on("k"))] {
+            report(&mut world, id(1), &turn_on("k"));
+            assert_eq!((world.status(id(1)), world.row(id(1)).target), ("backing-off", Some(flow_on("k"))));
+        }
+    }
+
+    #[test]
+    fn callee_that_now_needs_its_callers_key_fails() {
+        let mut world = world(codec::LEVEL_9, flow_on("k"));
+        world.append(id(1), vec![call(invoke(2, reader()), 1)]);
+        report(&mut world, id(2), &turn_on("k"));
+        assert!(format!("{:?}", world.last_notification(id(1))).contains("would wait for itself"));
+    }
+}
