@@ -336,11 +336,10 @@ impl<S: StateStore> Partition<S> {
         self.applied.voters_outgoing.is_empty() && self.applied.voters == [self.settings.replica]
     }
 
-    /// What became of a request that was first made when the log was applied at least up to `index`, as far as this
-    /// replica remembers.
+    /// Looks up a request that was first sent after index `since` was applied. `token` is its `request_token`.
     #[must_use]
-    pub fn recent(&self, id: InvocationId, index: u64) -> Recent {
-        self.recent.as_ref().map_or(Recent::Unknown, |recent| recent.find(id, index))
+    pub fn recent(&self, id: InvocationId, token: u64, since: u64) -> Recent {
+        self.recent.as_ref().map_or(Recent::Unknown, |recent| recent.find(id, token, since))
     }
 
     /// The last few points at which replicas can be compared, as index and state hash: those of all replicas of a group

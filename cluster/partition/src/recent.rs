@@ -109,12 +109,8 @@ impl RecentResults {
         }
     }
 
-    pub(crate) fn find(&self, id: InvocationId, since: u64) -> Recent {
-        self.find_request(id, 0, since)
-    }
-
     /// Looks up a request that was first sent after index `since` was applied. Without a token, any later end of `id` counts.
-    pub(crate) fn find_request(&self, id: InvocationId, token: u64, since: u64) -> Recent {
+    pub(crate) fn find(&self, id: InvocationId, token: u64, since: u64) -> Recent {
         let at = |number: Option<u64>| self.order.get(usize::try_from(number?.checked_sub(self.evicted)?).ok()?);
         let newest_first = std::iter::successors(at(self.latest.get(&id).copied()), |milestone| at(milestone.previous));
         let mut next_end = None;
@@ -174,16 +170,16 @@ mod tests {
     fn find_before_memory_begins_is_unknown() {
         let mut recent = RecentResults::since(10);
         recent.observe(11, 0, &[ended(1, outcome(3))]);
-        assert_eq!(recent.find_request(id(1), 0, 0), done(3));
-        assert_eq!(recent.find_request(id(2), 0, 10), Recent::NotDone);
-        assert_eq!(recent.find_request(id(2), 0, 9), Recent::Unknown);
+        assert_eq!(recent.find(id(1), 0, 0), done(3));
+        assert_eq!(recent.find(id(2), 0, 10), Recent::NotDone);
+        assert_eq!(recent.find(id(2), 0, 9), Recent::Unknown);
     }
 
     #[test]
     fn find_end_before_the_request_is_not_done() {
         let mut recent = RecentResults::since(0);
         recent.observe(11, 0, &[ended(1, outcome(3))]);
-        assert_eq!(recent.find_request(id(1), 0, 11), Recent::NotDone);
+        assert_eq!(recent.find(id(1), 0, 11), Recent::NotDone);
     }
 
     #[test]
@@ -193,9 +189,9 @@ mod tests {
         recent.observe(2, 72, &[created(1)]);
         recent.observe(3, 0, &[ended(1, outcome(2))]);
         recent.observe(4, 73, &[created(1)]);
-        let found = [71, 72, 73, 74].map(|token| recent.find_request(id(1), token, 0));
+        let found = [71, 72, 73, 74].map(|token| recent.find(id(1), token, 0));
         assert_eq!(found, [done(1), done(2), Recent::Unknown, Recent::Unknown]);
-        assert_eq!(recent.find_request(id(1), 74, 3), Recent::NotDone);
+        assert_eq!(recent.find(id(1), 74, 3), Recent::NotDone);
     }
 
     #[test]
@@ -204,7 +200,7 @@ mod tests {
         let mut recent = RecentResults::since(0);
         recent.observe(1, 0, &[ended(1, Outcome::success(entry.slice(10..13)))]);
         assert!(entry.is_unique());
-        assert_eq!(recent.find_request(id(1), 0, 0), done(3));
+        assert_eq!(recent.find(id(1), 0, 0), done(3));
     }
 
     #[test]
@@ -214,11 +210,8 @@ mod tests {
         for (index, n, bytes) in [(1, 1, 1), (2, 2, half), (3, 1, 2), (4, 3, half)] {
             recent.observe(index, 0, &[ended(n, outcome(bytes))]);
         }
-        assert_eq!(recent.find_request(id(1), 0, 2), done(2));
-        assert_eq!(
-            (recent.find_request(id(2), 0, 1), recent.find_request(id(9), 0, 2)),
-            (Recent::Unknown, Recent::NotDone)
-        );
+        assert_eq!(recent.find(id(1), 0, 2), done(2));
+        assert_eq!((recent.find(id(2), 0, 1), recent.find(id(9), 0, 2)), (Recent::Unknown, Recent::NotDone));
     }
 
     #[test]

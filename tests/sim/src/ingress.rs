@@ -254,7 +254,7 @@ impl World {
         if self.config.canary == Some(Canary::SkipRecent) {
             return None;
         }
-        match partition.recent(id, since) {
+        match partition.recent(id, 0, since) {
             Recent::Done(outcome) => {
                 self.counts.recent_done += 1;
                 // Whoever waits for a place has one, and whoever waits for the end has that.

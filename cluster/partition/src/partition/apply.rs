@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use abide_model::codec;
 use abide_model::command::{Body, Entry as CommandEntry};
 use abide_model::effect::Effect;
-use abide_model::id::{InvocationId, Millis, PartitionId};
+use abide_model::id::{Millis, PartitionId};
 use abide_model::quota::Quotas;
 use abide_model::table::{Applied, Outbox, Table};
 use abide_model::view::{View, Write, WriteOp};
@@ -15,7 +15,7 @@ use raft::eraftpb::{Entry, EntryType};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Partition;
-use crate::recent::{Recent, token_of};
+use crate::recent::token_of;
 use crate::shipping::Window;
 use crate::{Output, PartitionError};
 
@@ -34,12 +34,6 @@ impl<S: StateStore> Partition<S> {
         let applied = self.applied.index;
         self.raft.mut_store().evict(applied, keep);
         Ok(())
-    }
-
-    /// Looks up a request that was first sent after index `since` was applied. `token` is its `request_token`.
-    #[must_use]
-    pub fn recent_request(&self, id: InvocationId, token: u64, since: u64) -> Recent {
-        self.recent.as_ref().map_or(Recent::Unknown, |recent| recent.find_request(id, token, since))
     }
 
     /// A tick has passed for what is under way to other partitions.

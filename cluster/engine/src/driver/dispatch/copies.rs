@@ -51,7 +51,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     ) -> Result<(), Fatal> {
         let Some(id) = invoke.id() else { return Ok(()) };
         let replica = &self.slots[&partition].partition;
-        let (recent, applied) = (replica.recent_request(id, invoke.request_token, since), replica.applied_index());
+        let (recent, applied) = (replica.recent(id, invoke.request_token, since), replica.applied_index());
         let (is_active, stored) = (self.is_active(partition, id)?, self.stored(partition, id)?);
         let is_known = is_active || stored.is_some();
         // Without a token the memory cannot tell the callers of a workflow apart, but the tables can.
@@ -114,7 +114,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         };
         let Err(responder) = self.waiters.join_send(id, invoke.request_token, responder) else { return Ok(()) };
         let replica = &self.slots[&partition].partition;
-        let (recent, applied) = (replica.recent_request(id, invoke.request_token, since), replica.applied_index());
+        let (recent, applied) = (replica.recent(id, invoke.request_token, since), replica.applied_index());
         let accepted =
             |at: u64| Ok(Accepted { invocation: id, known: true, execute_at: (at > 0).then_some(Millis(at)) });
         let answer = match (recent, copy, self.known_start(partition, id)?) {

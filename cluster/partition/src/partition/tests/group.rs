@@ -313,10 +313,10 @@ fn a_new_leader_knows_recent_results() {
     };
     let Effect::Completed { invocation, .. } = found else { unreachable!() };
     assert!(
-        matches!(new.recent(invocation, before), Recent::Done(_))
-            || matches!(new.recent(id(1), before), Recent::Done(_))
+        matches!(new.recent(invocation, 0, before), Recent::Done(_))
+            || matches!(new.recent(id(1), 0, before), Recent::Done(_))
     );
-    assert_eq!(new.recent(id(77), before), Recent::NotDone);
+    assert_eq!(new.recent(id(77), 0, before), Recent::NotDone);
 }
 
 /// Scenarios 5 and 3: whatever restarts, everything acknowledged is there.
