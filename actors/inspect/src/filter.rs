@@ -1,7 +1,7 @@
-//! Which invocations an operator means: a text such as `status=paused,backing-off service=Account key=alice older=1h`.
+//! Filters that select invocations, such as `status=paused,backing-off service=Account key=alice older=1h`.
 //!
-//! Words are separated by spaces and all of them must hold. A value with spaces is quoted, `key="a b"`, with `\"` and `\\`
-//! inside.
+//! Conditions are separated by spaces, and all must match. A value with spaces is quoted (`key="a b"`) and may contain the escapes
+//! `\"` and `\\`.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub struct FilterError {
     pub at: usize,
     /// The word that is wrong, shortened.
     pub word: String,
-    /// What is wrong, and what to write.
+    /// Describes the error and how to correct it.
     pub reason: String,
 }
 
@@ -107,13 +107,14 @@ impl Filter {
         Ok(())
     }
 
-    /// What the column of this name has to be.
+    /// Returns the value that the filter requires in the column `name`.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         self.facts.iter().find(|(column, _)| column.name == name).map(|(_, value)| value.as_str())
     }
 
-    /// The same of those only that an order can be for: completed ones, or all others. What the filter says of statuses stays.
+    /// Restricts the filter to the invocations that an order applies to: completed ones, or all others. A filter that already names
+    /// statuses is unchanged.
     #[must_use]
     pub fn ordered(mut self, completed: bool) -> Self {
         if self.statuses.is_empty() {

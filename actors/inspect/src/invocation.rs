@@ -12,7 +12,7 @@ use abide_model::view::{RawView, ReadError, View};
 use crate::journal;
 use crate::value::{content, failure};
 
-/// What the rows of both tables say under the same names, as a document.
+/// Builds a document from the fields that invocation rows and completion rows share.
 macro_rules! common {
     ($id:expr, $row:ident) => {{
         let target = $row.target.unwrap_or_default();
@@ -148,7 +148,7 @@ pub fn describe(view: &dyn RawView, id: InvocationId) -> Result<Option<Invocatio
     Ok(Some(out))
 }
 
-/// What the invocation with this id runs, or ran.
+/// Returns the target of the invocation `id`, whether or not it has completed.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.

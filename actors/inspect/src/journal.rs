@@ -1,4 +1,4 @@
-//! Pages of a journal, and what each entry says.
+//! Reads pages of a journal and describes their entries.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -32,7 +32,7 @@ pub struct LetterAddress {
 pub struct Letter {
     /// Where it is.
     pub at: LetterAddress,
-    /// What it is. In lists without input and headers.
+    /// The stored letter. Lists omit its input and headers.
     pub row: LetterRow,
     /// Length of the input, in bytes.
     pub input_len: usize,

@@ -1,9 +1,9 @@
-//! What operators look at: invocations, journals, state and dead letters, as bounded looks into the tables.
+//! Bounded queries over invocations, journals, state and dead letters, for operators.
 //!
-//! Everything here is a pure function of a view. A look runs on the driver's thread, which meanwhile serves nobody else,
-//! so each reads a bounded number of rows and bytes and says where the next one goes on; the engine strings them together.
+//! Every query is a pure function of a view. Queries block the driver's thread, so each reads a bounded number of rows and bytes
+//! and returns a cursor. The engine continues from that cursor.
 //!
-//! What they find are documents of the admin API ([`abide_api`]) wherever there is one.
+//! Results use the document types of the admin API ([`abide_api`]) where one exists.
 
 mod filter;
 mod invocation;
@@ -56,7 +56,7 @@ pub struct Page<T, C> {
 #[error("`{0}` is not where a page begins; pass `next` of the page before as it was")]
 pub struct BadCursor(pub String);
 
-/// What a look may still read.
+/// The rows and bytes that a query may still read.
 struct Budget {
     rows: usize,
     bytes: usize,

@@ -1,8 +1,8 @@
-//! Lists of invocations: those under way, then those completed, partition by partition.
+//! Lists invocations partition by partition: unfinished ones first, then completed ones.
 //!
-//! A filter by status reads the index, so that few paused ones are found among a million scheduled ones, and so does one by failure; scheduled ones come in
-//! the order of their times. A filter by key or whole id reads only the rows of that key or id. Everything else is read in the
-//! order of the ids.
+//! A filter by status or failure reads the index, so it finds a few paused invocations among a million scheduled ones. The index
+//! orders scheduled invocations by time. A filter by key or full id reads only the rows of that key or id. Other filters scan in id
+//! order.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -66,7 +66,7 @@ impl FromStr for Cursor {
     }
 }
 
-/// What a filter makes necessary to read.
+/// The reads needed to evaluate a filter.
 #[derive(Clone, Debug)]
 pub struct Plan {
     filter: Filter,
@@ -119,8 +119,9 @@ impl Plan {
         statuses.is_empty() || statuses.iter().any(|wanted| status(*wanted))
     }
 
-    /// What has to be read, in this order; those of one table are in the order of their keys. `listed` says whether there is an
-    /// index: data of earlier builds has none before all nodes are upgraded.
+    /// Returns the ranges to read, in order. Ranges of one table are sorted by key.
+    ///
+    /// `listed` is whether the index exists: data of earlier builds has none until all nodes are upgraded.
     fn ranges(&self, listed: bool) -> Vec<Range> {
         let statuses = &self.filter.statuses;
         let (service, handler) = (self.filter.value("service"), self.filter.value("handler"));
@@ -218,9 +219,9 @@ impl Range {
     }
 }
 
-/// What one look found.
+/// The result of one bounded read.
 pub struct Step<T> {
-    /// What matches, at most the limit.
+    /// The matches, up to the limit.
     pub found: Vec<T>,
     /// Where to go on; `None` when the partition is through.
     pub next: Option<Place>,

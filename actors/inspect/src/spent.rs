@@ -1,9 +1,10 @@
-//! Where the time of an invocation went.
+//! Breaks down the duration of an invocation by activity.
 //!
-//! *Problem.* Steps, calls and sleeps may overlap, and of an awakeable the journal does not say when the code began to wait for it.
+//! Steps, calls and sleeps may overlap, and the journal does not record when the handler began to await an awakeable.
 //!
-//! *Idea.* Every moment belongs to what ended it. The journal's entries and the failed attempts cut the time from the acceptance to
-//! the end into gaps; a gap that ends with the result of a call was spent on calls. So the parts always add up to the whole.
+//! Each interval is therefore attributed to the event that ended it. Journal entries and failed attempts split the time from
+//! acceptance to completion into intervals. An interval that ends with a call's result counts as time spent on calls. The parts
+//! always add up to the total.
 
 use std::collections::BTreeMap;
 
@@ -41,12 +42,12 @@ struct Parts {
     /// Everything before this is told.
     at: u64,
     of: BTreeMap<SpentOn, u64>,
-    /// What follows a failed attempt, and until when.
+    /// The end time and category of the wait after a failed attempt.
     pause: Option<(u64, SpentOn)>,
 }
 
 impl Parts {
-    /// What the time until `end` was spent on.
+    /// Attributes the time up to `end` to `on`, except for the wait after a failed attempt.
     fn until(&mut self, end: u64, on: SpentOn) {
         if let Some((pause, why)) = self.pause.take() {
             self.add(pause.min(end), why);
@@ -97,7 +98,7 @@ fn result<'a>(command: &JournalEntry, journal: &'a [JournalEntry]) -> Option<&'a
     behind.iter().find(|entry| entry.is_notification() && entry.completion_id == Some(id))
 }
 
-/// What one that has not ended spends its time on now.
+/// Returns the category of an unfinished invocation's current wait.
 fn waits_for(found: &InvocationDetails) -> SpentOn {
     let first = found.why.as_ref().and_then(|why| why.links.first()).map(|link| &link.cause);
     match first {

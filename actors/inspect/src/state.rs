@@ -1,4 +1,4 @@
-//! State of objects, and which keys have any.
+//! Reads the state of objects and lists the keys that have state.
 
 use std::fmt;
 use std::ops::ControlFlow;

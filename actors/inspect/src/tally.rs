@@ -1,4 +1,4 @@
-//! What is under way in a partition, and what of it needs somebody.
+//! Counts a partition's unfinished invocations and finds those that need an operator.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -28,7 +28,6 @@ pub struct Tally {
 /// Why several invocations need somebody: the same handler fails the same way.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cause {
-    /// What kind of trouble.
     pub kind: TroubleKind,
     /// Their service.
     pub service: String,
@@ -38,7 +37,7 @@ pub struct Cause {
     pub failure: String,
 }
 
-/// Who is in the same trouble.
+/// The invocations that share one cause of trouble.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Affected {
     /// How many.
@@ -134,7 +133,7 @@ impl Tally {
         handlers.collect()
     }
 
-    /// What needs somebody, the worst first.
+    /// Returns the causes that need an operator, most severe first.
     #[must_use]
     pub fn causes(&self) -> Vec<(Cause, Affected)> {
         let mut all: Vec<_> = self.causes.iter().map(|(cause, affected)| (cause.clone(), affected.clone())).collect();

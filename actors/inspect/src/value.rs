@@ -1,4 +1,4 @@
-//! Values of user code as documents show them.
+//! Renders values of user code for documents.
 
 use abide_api::{Content, Failure};
 use abide_model::protocol;

@@ -1,4 +1,4 @@
-//! What one invocation waits for, as far as the tables of its partition say.
+//! Finds the reason an invocation waits, using the tables of its own partition.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,7 @@ use crate::invocation::time;
 use crate::journal::{self, target};
 use crate::value::failure;
 
-/// Journal entries that are searched for what an invocation waits for, from the last one back. What was done before them is
-/// not named.
+/// Maximum number of journal entries searched for pending commands, newest first. Older commands are not reported.
 const SEARCHED_MAX: u32 = 1_000;
 /// The same for each invocation of a list.
 const SEARCHED_BRIEFLY_MAX: u32 = 20;
@@ -26,7 +25,7 @@ const NAMED_MAX: usize = 16;
 /// The signal that asks for cancellation: everything waits for it.
 const SIGNAL_CANCEL: u32 = 1;
 
-/// What an invocation waits for.
+/// The reason an invocation waits.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Wait {
     /// It.
@@ -37,8 +36,9 @@ pub struct Wait {
     pub in_memory: bool,
 }
 
-/// What the invocation `id` waits for; `None` when it has ended, or never was. `told` is what the node that runs its attempt
-/// says that the code waits for.
+/// Returns the reason the invocation `id` waits, or `None` if it has ended or is unknown.
+///
+/// `told` holds the notifications that the handler awaits, as reported by the node that runs the attempt.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -46,7 +46,7 @@ pub fn waits(view: &dyn RawView, id: InvocationId, told: Option<&Awaiting>) -> R
     look(view, id, told, SEARCHED_MAX)
 }
 
-/// What lists say: the first link, without a question to anybody else.
+/// Returns only the first link, for lists. Queries no other partition or node.
 pub(crate) fn briefly(view: &dyn RawView, id: InvocationId) -> Result<Option<Why>, ReadError> {
     Ok(look(view, id, None, SEARCHED_BRIEFLY_MAX)?.map(|wait| Why::new(vec![wait.link])))
 }
@@ -94,7 +94,7 @@ pub fn holder(view: &dyn RawView, object: &ObjectId) -> Result<Option<Invocation
     first.map_or(Ok(None), |place| queued(view, object.clone(), place))
 }
 
-/// Who is before it in the mailbox of its key.
+/// Returns the holder of the invocation's key and the number of invocations ahead in the mailbox.
 fn queue(view: &dyn RawView, of: &Target, row: &InvocationRow) -> Result<(Cause, Option<InvocationId>), ReadError> {
     let unknown = (Cause::Key { holder: None, ahead: 0 }, None);
     let (Some(object), Some(seq)) = (of.exclusive_object(), row.mailbox_seq) else { return Ok(unknown) };
@@ -131,7 +131,7 @@ fn step(view: &dyn RawView, id: InvocationId, row: &InvocationRow) -> Result<Cau
     })
 }
 
-/// What a flow waits for at the same time.
+/// The results that a flow awaits concurrently.
 #[derive(Default)]
 struct Awaited {
     /// Each with the invocation whose end it is, where it is one.
@@ -221,7 +221,7 @@ fn told_id(entry: &JournalRow) -> Option<(u32, String)> {
     }
 }
 
-/// What waits for a command's result waits for, and the completion that is its result.
+/// Returns the completion id of a command, and the cause to report while its result is pending.
 fn command(entry: &JournalRow) -> Option<(u32, Cause)> {
     let message = entry.message();
     Some(match message.code {

@@ -1,7 +1,7 @@
-//! Why an invocation waits, down to the last thing, over partitions and nodes.
+//! Follows a chain of waiting invocations to its root cause, across partitions and nodes.
 //!
-//! The walk decides where to look next and what to make of it; whoever drives it does the looking, which may be on another
-//! node. Where an invocation waits for several others, the one that is worst off is followed.
+//! The walk selects the next invocation and interprets the result. Its caller performs the query, possibly on another node. If an
+//! invocation waits for several others, the walk follows the one in the worst state.
 
 use abide_api::{Cause, Why, WhyLink};
 use abide_model::id::{InvocationId, PartitionId};
@@ -38,7 +38,7 @@ pub struct Walk {
     path: Vec<InvocationId>,
     /// Still to be looked at, the next one last.
     open: Vec<InvocationId>,
-    /// What was found of those that the last link waits for.
+    /// The most severe wait found so far among the invocations that the last link waits for.
     found: Option<(InvocationId, Wait)>,
 }
 
@@ -55,7 +55,7 @@ impl Walk {
         self.open.last().copied()
     }
 
-    /// What that one waits for; `None` when it has ended.
+    /// Records the wait of the invocation that `next` returned. `None` means that it has ended.
     pub fn tell(&mut self, wait: Option<Wait>) {
         let told = self.open.pop().zip(wait);
         if let Some((id, wait)) = told
@@ -73,7 +73,7 @@ impl Walk {
     /// Its partition does not answer.
     pub fn silent(&mut self, partition: PartitionId) {
         let Some(id) = self.next() else { return };
-        // What it runs was told by whoever waits for it.
+        // The previous link names the target of the unreachable invocation.
         let target = self.links.last().and_then(|link| match &link.cause {
             Cause::Result { callee, .. } => Some(callee.clone()),
             Cause::Key { holder, .. } => holder.clone(),

@@ -1,4 +1,4 @@
-//! The commands, a file each, and the dispatcher that only dispatches.
+//! Dispatches commands. Each command has its own file.
 
 mod append;
 mod attempt_failed;

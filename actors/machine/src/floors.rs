@@ -1,10 +1,10 @@
-//! Where a look for due rows begins.
+//! Lower bounds for scans of due rows.
 //!
-//! *Problem.* What is due is at the front of its table, and is removed there. A store that writes removals as tombstones
-//! has to read all of them again at each look from the beginning, until it compacts.
+//! Due rows are removed from the front of their table. A store with tombstones would read all of those again on every scan from the
+//! beginning, until it compacts.
 //!
-//! *Idea.* The machine remembers below which time there is nothing, and looks from there. That is a fact about the tables,
-//! so it is the same on every replica; a machine that was just opened knows nothing and looks from the beginning.
+//! The machine therefore remembers a time below which no rows exist, and scans from there. The bound is a fact about the tables, so
+//! all replicas find the same rows. A newly opened machine has no bound and scans from the beginning.
 
 use std::collections::BTreeMap;
 

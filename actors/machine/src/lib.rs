@@ -1,10 +1,10 @@
 //! The deterministic rules of a partition.
 //!
-//! [`Machine::apply`] takes one committed command and the tables as they are, and answers with the writes that the
-//! command causes and the effects that the leader has to carry out. No clock, no randomness, no threads, no `async`,
-//! no iteration in hash order: the same commands give the same bytes on every replica, after every restart.
+//! [`Machine::apply`] takes one committed command and the current tables. It returns the command's writes and the effects for the
+//! leader to perform. The machine uses no clock, randomness, threads, `async` or hash-order iteration. The same commands therefore
+//! produce the same bytes on every replica and after every restart.
 //!
-//! One command, one file: [`command`] holds the commands, `rule` what several of them share.
+//! [`command`] has one file per command. `rule` holds the logic that several commands share.
 //!
 //! ```
 //! use std::{collections::BTreeMap, ops::ControlFlow};
@@ -80,12 +80,12 @@ use floors::{Floors, OutboxFloors};
 use progress::FlowProgress;
 use txn::Txn;
 
-/// What applying a command changes and causes. Writes first, then effects, and both in order.
+/// The result of applying a command. Apply the writes first, then the effects, each in order.
 #[derive(Debug, Default)]
 pub struct Transition {
     /// Changes of the tables; at most one per key.
     pub writes: Vec<Write>,
-    /// What the leader does now.
+    /// Actions for the leader to perform.
     pub effects: Vec<Effect>,
     /// Journal entries with their keys that this command wrote and removed again: the last ones of a flow that ended with it. No
     /// table ever has them; who remembers finished flows takes them from here.

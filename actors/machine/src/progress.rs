@@ -1,8 +1,8 @@
-//! What the journals of long flows say of results, remembered between commands.
+//! Caches which results the journals of long flows contain.
 //!
-//! Whenever a flow reports the result of a step or puts itself away, it matters which results its journal has. A journal with
-//! thousands of entries would be read each time, on the thread of all partitions. What is remembered is only what the journal
-//! says: a machine that has just started reads it once, and answers the same.
+//! The machine needs this whenever a flow reports a step result or suspends. Without the cache it would read thousands of entries
+//! each time, on the thread that all partitions share. The cache derives only from the journal, so a restarted machine rebuilds it
+//! with one read and reaches the same decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Reads the next entry. What does not decode says nothing.
+    /// Reads the next journal entry. Ignores entries that do not decode.
     pub(crate) fn read(&mut self, message: &RawMessage) {
         if message.code == Code::RUN {
             if let Ok(run) = message.decode::<PlainCommand>() {
@@ -62,7 +62,7 @@ impl Progress {
     }
 }
 
-/// What is remembered, by the life of the invocation.
+/// Cached progress, keyed by the invocation's incarnation (`life`).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FlowProgress {
     by_life: BTreeMap<u64, Progress>,
@@ -70,7 +70,7 @@ pub(crate) struct FlowProgress {
 }
 
 impl FlowProgress {
-    /// What is known of a journal; nothing when it is new, short, or was forgotten.
+    /// Takes a journal's progress out of the cache. The result is empty if the journal is new, short or was evicted.
     pub(crate) fn take(&mut self, life: u64) -> Progress {
         let known = self.by_life.remove(&life).unwrap_or_default();
         self.size -= known.size();

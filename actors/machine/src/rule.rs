@@ -1,4 +1,4 @@
-//! What several commands share.
+//! Rules that several commands share.
 
 pub(crate) mod accept;
 pub(crate) mod complete;

@@ -1,8 +1,8 @@
-//! What becomes of a command that is too large for the log.
+//! Replaces or refuses commands that are too large for the log.
 //!
-//! Replicas get commands in messages of a bounded size: one that fits into none would stop its partition for ever. So whoever
-//! makes a command checks it first and says what is too large. The door of the log looks again, here, because it is the
-//! last place at which something can be done.
+//! Replicas receive commands in messages of bounded size, so an oversized command would stop its partition permanently. Code that
+//! creates a command checks its size and reports which part is too large. This module checks again just before the command enters
+//! the log, the last point at which it can be refused.
 //!
 //! | command | what enters the log |
 //! |---|---|
@@ -12,8 +12,8 @@
 //! | messages of another partition | the same ones, with the failure in place of results and signals that are too large: their numbers must have no gap |
 //! | anything else | nothing; whoever waits is told the failure |
 //!
-//! Only new commands are looked at. What is in the log takes effect as it is, on every replica: an earlier build may have
-//! written it, and has acknowledged it.
+//! Only new commands are checked. Every replica applies logged commands unchanged, because an earlier build may have written and
+//! acknowledged them.
 
 use abide_model::command::{
     Append, AttemptFailed, Body, Command, Deliver, Next, Outcome, Parcel, ParcelBody, Response, Signal, Turn,

@@ -1,4 +1,4 @@
-//! What the tests of the rules share: a partition in memory, checked after every command, and short words for commands.
+//! Test support: an in-memory partition that checks its invariants after every command, and command builders.
 
 mod check;
 mod words;
@@ -90,7 +90,7 @@ pub(crate) struct World {
     pub(crate) rows: Rows,
     /// When the timers that fired were due, and when they fired.
     pub(crate) fired: Vec<(u64, u64)>,
-    /// What the invocations that ended were.
+    /// The targets of the invocations that ended.
     pub(crate) ended: Vec<Target>,
 }
 
@@ -121,7 +121,7 @@ impl World {
         self.ask(0, body)
     }
 
-    /// Applies a command that somebody waits for. What only metrics look at is set aside.
+    /// Applies a command with a request number. Effects that only feed metrics are not returned.
     pub(crate) fn ask(&mut self, request: u64, body: Body) -> Vec<Effect> {
         let body = self.with_life(body);
         let transition = self.machine.apply(&self.rows, Command { request, body: Some(body) }).unwrap();

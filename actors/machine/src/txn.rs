@@ -1,4 +1,4 @@
-//! The tables as one command sees them: the view below, and above it what the command has written so far.
+//! One command's transaction: its pending writes, layered over a view of the tables.
 
 use std::cell::RefCell;
 use std::collections::btree_map::Entry;
@@ -306,7 +306,7 @@ impl<'v, V: View> Txn<'v, V> {
         }
     }
 
-    /// What `pick` makes of all rows of `T` as they were before this command. The rows themselves are not kept: there may be millions.
+    /// Filters and maps all rows of `T` as they were before this command. Keeps only the results, because there may be millions of rows.
     pub(crate) fn pick_before<T: Table, R>(
         &self,
         mut pick: impl FnMut(T::Key, T::Value) -> Option<R>,
@@ -359,7 +359,7 @@ impl<'v, V: View> Txn<'v, V> {
         keys.iter().take(limit).map(|key| T::decode_key(key)).collect()
     }
 
-    /// What the command does; `machine` keeps what it remembers.
+    /// Returns the command's writes and effects, and moves the counters and caches back into `machine`.
     pub(crate) fn finish(self, machine: &mut Machine) -> Transition {
         machine.lives = self.lives;
         machine.forgotten_version = self.forgotten_version;

@@ -31,8 +31,8 @@ pub const AWAKEABLE_TOKENS: u8 = 2;
 /// From this version of log entries on, the tables say when the first attempt of an invocation began
 /// ([`crate::table::InvocationRow::started_at`]), and how long each step took ([`crate::table::JournalRow::took_ms`]).
 pub const TIMES: u8 = 3;
-/// From this version of log entries on, the tables list and count the invocations that have not ended
-/// ([`crate::table::Listings`], [`crate::table::Counts`]). What is there when the first such entry comes is listed with it.
+/// First log entry version that lists and counts unfinished invocations ([`crate::table::Listings`], [`crate::table::Counts`]). The
+/// first such entry indexes all existing invocations.
 pub const LISTINGS: u8 = 4;
 /// From this version of log entries on, flows end in time: one that is cancelled while it waits for its next attempt has it at
 /// once; one whose journal is full is cancelled, with room to undo what it did; and what a workflow refuses is no dead letter.
@@ -97,7 +97,7 @@ pub enum CodecError {
     Malformed {
         /// The type that was expected.
         what: &'static str,
-        /// What the decoder said.
+        /// The decoder's error message.
         reason: String,
     },
 }

@@ -1,4 +1,4 @@
-//! What enters a partition's log. One raft entry carries an [`Entry`]: a batch of commands.
+//! The commands of a partition's log. One raft entry carries an [`Entry`], which is a batch of commands.
 
 mod meta;
 mod order;
@@ -30,8 +30,8 @@ pub struct Entry {
     /// In the order in which they take effect.
     #[prost(message, repeated, tag = "2")]
     pub commands: Vec<Command>,
-    /// Number of the cut that begins with this entry, unless it has begun; 0 when the entry begins none. What the partition
-    /// saves for a cut is its state before the entry ([`AppliedRow::cut`](crate::table::AppliedRow::cut)).
+    /// Number of the cut that this entry begins, or 0 for none. Has no effect if that cut has already begun. For a cut, the
+    /// partition saves its state before the entry ([`AppliedRow::cut`](crate::table::AppliedRow::cut)).
     #[prost(uint64, tag = "3")]
     pub cut: u64,
     /// The limits for these commands; absent for [`Quotas::IMPLIED`], and before [`crate::codec::LEVEL_9`].
@@ -45,7 +45,6 @@ pub struct Command {
     /// A number of the proposing node by which it finds who waits for the answer; 0 when nobody does.
     #[prost(uint64, tag = "1")]
     pub request: u64,
-    /// What is to happen.
     #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub body: Option<Body>,
 }
@@ -70,7 +69,7 @@ pub enum Body {
     /// The result of a turn.
     #[prost(message, tag = "4")]
     Turn(Turn),
-    /// What a flow did since its last command.
+    /// The messages that a flow sent since its last command.
     #[prost(message, tag = "5")]
     Append(Append),
     /// An attempt failed.
@@ -110,7 +109,7 @@ pub struct LeaderStart {
     pub term: u64,
 }
 
-/// Who may run beside whom on one key.
+/// Determines which handlers may run concurrently on one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Access {
@@ -134,7 +133,7 @@ pub enum Form {
     Edit = 2,
 }
 
-/// What is invoked.
+/// The service, handler and key that an invocation addresses.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Target {
     /// Service, object or workflow.
@@ -257,7 +256,6 @@ pub struct Invoke {
     /// Binary id.
     #[prost(bytes = "bytes", tag = "1")]
     pub id: Bytes,
-    /// What is invoked.
     #[prost(message, optional, tag = "2")]
     pub target: Option<Target>,
     /// Argument.
@@ -276,13 +274,13 @@ pub struct Invoke {
     /// gives them: here the engine gives each a key of its own, which all copies of the call have.
     #[prost(string, optional, tag = "7")]
     pub idempotency_key: Option<String>,
-    /// Who waits inside the cluster. Ingress waiters are known to their node only.
+    /// The recipient of the result inside the cluster. Only the ingress node tracks waiting clients.
     #[prost(message, optional, tag = "8")]
     pub sink: Option<Sink>,
     /// Binary id of the invoking invocation; empty for the ingress.
     #[prost(bytes = "bytes", tag = "9")]
     pub invoked_by: Bytes,
-    /// Who waits for it and holds a key meanwhile, outermost first. A call of one of these keys cannot end.
+    /// The callers that hold a key while they wait for this invocation, outermost first. Calling one of these keys would deadlock.
     #[prost(message, repeated, tag = "10")]
     pub chain: Vec<Holder>,
     /// How long the journal is kept after completion, in ms; 0 keeps nothing.
@@ -300,8 +298,9 @@ pub struct Invoke {
     /// Binary id of the invocation that this one repeats by an operator's order; empty for others.
     #[prost(bytes = "bytes", tag = "15")]
     pub restarted_from: Bytes,
-    /// What the ids of its awakeables carry ([`AwakeableId::token`]); empty for handlers that have none. In log entries before
-    /// version [`AWAKEABLE_TOKENS`](crate::codec::AWAKEABLE_TOKENS) it means nothing: builds that wrote those do not see it.
+    /// The token in the invocation's awakeable ids ([`AwakeableId::token`]); empty for handlers without awakeables. Ignored in log
+    /// entries before version [`AWAKEABLE_TOKENS`](crate::codec::AWAKEABLE_TOKENS), because the builds that wrote those do not read
+    /// it.
     #[prost(bytes = "bytes", tag = "16")]
     pub awakeable_token: Bytes,
     /// Random number that all copies of one client request share, where other requests can have the same id; 0 otherwise. The
@@ -331,7 +330,7 @@ pub struct StateVersion {
 }
 
 impl StateVersion {
-    /// What `activation` makes of this state by changing it.
+    /// Returns the version after `activation` changes this state.
     #[must_use]
     pub fn next(self, activation: ActivationId) -> Self {
         Self { version: self.version + 1, writer: activation.0 }
@@ -382,8 +381,10 @@ pub struct Turn {
     pub cancels: Vec<Bytes>,
 }
 
-/// What an operator makes of an object's state; its protobuf bytes are the input of an invocation of [`Form::Edit`],
-/// whose access is [`Access::Exclusive`] for objects and [`Access::Workflow`] for workflows.
+/// An operator's change to an object's state.
+///
+/// Its protobuf encoding is the input of an invocation of [`Form::Edit`]. That invocation has [`Access::Exclusive`] for objects and
+/// [`Access::Workflow`] for workflows.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StateEdit {
     /// The state that the operator saw; on any other the edit fails with 409. Absent edits whatever there is.
@@ -436,7 +437,7 @@ pub enum OutcomeKind {
     Failure(Failure),
 }
 
-/// What a flow's attempt did since its last command. Dropped whole when the attempt is no longer the current one.
+/// The messages that a flow's attempt sent since its last command. All are dropped if the attempt is outdated.
 #[derive(Clone, PartialEq, Message)]
 pub struct Append {
     /// Binary id.
@@ -507,10 +508,9 @@ pub struct AttemptFailed {
     /// The attempt; ignored with `accept`.
     #[prost(uint32, tag = "4")]
     pub attempt: u32,
-    /// What went wrong.
     #[prost(message, optional, tag = "5")]
     pub failure: Option<Failure>,
-    /// What the retry policy says.
+    /// The decision of the retry policy.
     #[prost(oneof = "Next", tags = "6, 7, 8")]
     pub next: Option<Next>,
     /// The life of the invocation that the attempt belongs to; ignored with `accept`.
@@ -538,7 +538,7 @@ pub struct HandlerForm {
     pub awakeable_token: Bytes,
 }
 
-/// What follows a failed attempt.
+/// The action to take after a failed attempt.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
 pub enum Next {
     /// Another attempt after this many ms.
@@ -615,7 +615,6 @@ impl Deliver {
 /// A message between two partitions.
 #[derive(Clone, PartialEq, Message)]
 pub struct Parcel {
-    /// What it says.
     #[prost(oneof = "ParcelBody", tags = "1, 2, 3, 4, 5, 6")]
     pub body: Option<ParcelBody>,
 }
@@ -641,7 +640,7 @@ impl Parcel {
     }
 }
 
-/// What a [`Parcel`] says.
+/// The content of a [`Parcel`].
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum ParcelBody {
     /// Accept this invocation.
@@ -667,7 +666,7 @@ pub enum ParcelBody {
 /// A result on its way to the journal that waits for it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Response {
-    /// Who waits.
+    /// The recipient of the outcome.
     #[prost(message, optional, tag = "1")]
     pub sink: Option<Sink>,
     /// The result; absent answers a peek at something unfinished.
@@ -684,7 +683,7 @@ pub struct Attach {
     /// Binary id of the other.
     #[prost(bytes = "bytes", tag = "1")]
     pub target: Bytes,
-    /// Who waits.
+    /// The recipient of the result.
     #[prost(message, optional, tag = "2")]
     pub sink: Option<Sink>,
 }

@@ -1,5 +1,6 @@
-//! What the leader must do after a command is committed and applied. Everything here can be derived again from the
-//! tables, so a new leader loses none of it; answers to people who are connected elsewhere go nowhere.
+//! Actions that the leader performs after a command is committed and applied.
+//!
+//! A new leader derives pending work from the tables, so none is lost. Answers to clients that are connected elsewhere are dropped.
 
 use bytes::Bytes;
 
@@ -37,7 +38,7 @@ pub enum Effect {
         /// The entry.
         entry: JournalRow,
     },
-    /// What an attempt appended is durable.
+    /// The entries that an attempt appended are durable.
     Appended {
         /// Whose attempt.
         invocation: InvocationId,
@@ -89,7 +90,7 @@ pub enum Effect {
     Completed {
         /// Which one.
         invocation: InvocationId,
-        /// What ran.
+        /// The handler that ran.
         target: Target,
         /// How.
         outcome: Outcome,
@@ -100,7 +101,7 @@ pub enum Effect {
     Answered {
         /// The command's request number.
         request: u64,
-        /// What became of it.
+        /// The result of the request.
         answer: Answer,
     },
     /// A message for another partition is in the outbox.
@@ -146,7 +147,6 @@ pub enum Effect {
 pub struct Work {
     /// Which invocation.
     pub id: InvocationId,
-    /// What runs.
     pub target: Target,
     /// Argument.
     pub input: Bytes,
@@ -182,7 +182,7 @@ impl Work {
     }
 }
 
-/// What became of a request that is not an invocation.
+/// The result of a request that is not an invocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// Carried out.

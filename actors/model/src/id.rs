@@ -1,4 +1,10 @@
 //! Identifiers. Every id is a type with one printed form, which logs, errors, HTTP and the CLI share.
+//!
+//! An invocation id that derives from an idempotency key or a workflow key can be accepted again after its result expires. Attempt
+//! and completion numbers then restart, so late messages for the first invocation could enter the journal of the second. Each
+//! partition therefore gives every invocation it records an incarnation number, `life`. Attempts, turns, failures and call sinks
+//! carry it, and are ignored if it does not match. Signals and operator orders carry only the id, so they reach the current
+//! incarnation. Rows from builds without this number have `life` 0.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
@@ -194,9 +200,10 @@ impl FromStr for NodeId {
     }
 }
 
-/// A replica of a partition: which node, and the how manieth on that node. What was removed from a node comes back under
-/// another number, so that votes of the one are never taken for those of the other (rule P9). Printed as `n3`, from the
-/// second on as `n3.1`.
+/// A replica of a partition: its node and its incarnation on that node.
+///
+/// A replica that is removed and added again gets a new incarnation, so the votes of the two are never confused. The first is
+/// printed as `n3`, the second as `n3.1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaId {
     /// Where it is.
@@ -444,8 +451,8 @@ impl fmt::Display for DeploymentId {
 pub struct AwakeableId {
     /// The invocation that waits.
     pub invocation: InvocationId,
-    /// What only the invocation and those it gave the id to know: ids of invocations can be computed from names, and are told
-    /// to callers. Absent for invocations that were accepted before the cluster had tokens
+    /// A secret known only to the invocation and the recipients of this id. The invocation id is not secret: callers receive it,
+    /// and it can be computed from names. `None` for invocations accepted before the cluster had tokens
     /// ([`crate::codec::AWAKEABLE_TOKENS`]).
     pub token: Option<AwakeableToken>,
     /// The signal it waits for; at least [`AwakeableId::FIRST_SIGNAL`].

@@ -1,9 +1,13 @@
-//! The words of the platform as types, shared by every other crate.
+//! The data types that all other crates share.
 //!
-//! Nothing here does anything: ids with a printed form ([`id`]), the messages of the service protocol ([`protocol`]),
-//! the commands of a partition's log ([`command`]), the effects of applying them ([`effect`]), the persistent tables
-//! ([`table`]), the reads the rules are given ([`view`]), limits ([`limits`]), settings of the cluster ([`setting`]) and the codes of public errors ([`error`]).
-//! No clock, no randomness, no threads, no `async`.
+//! - [`id`]: identifiers and their printed forms
+//! - [`protocol`]: messages of the service protocol
+//! - [`command`], [`effect`]: commands of a partition's log and the effects of applying them
+//! - [`table`], [`view`]: persistent tables and read access to them
+//! - [`limits`], [`setting`]: limits and cluster settings
+//! - [`error`]: codes of public errors
+//!
+//! This crate uses no clock, randomness, threads or `async`.
 
 pub mod codec;
 pub mod command;

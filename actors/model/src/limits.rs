@@ -29,8 +29,8 @@ pub const SENDS_PER_TURN_MAX: usize = 1_000;
 pub const TURN_BYTES_MAX: usize = 33 << 20;
 /// Largest result of a step, and of a handler, in bytes.
 pub const RESULT_BYTES_MAX: usize = 32 << 20;
-/// Most bytes of one command. Everything that carries a command between nodes has room for it (`abide-node` asserts it).
-/// Whoever makes a command checks its size, and the door of the log does; a larger one never enters it.
+/// Maximum size of one command, in bytes. Every message that carries commands between nodes has room for it (`abide-node` asserts
+/// this). The size is checked when a command is created, and again before it enters the log.
 pub const COMMAND_BYTES_MAX: usize = 35 << 20;
 /// Most commands in one log entry; nothing larger was measured to help (engine prototype §9.2).
 pub const COMMANDS_PER_ENTRY_MAX: usize = 512;

@@ -1,7 +1,6 @@
 //! Messages of the service protocol (version 6), which are also the entries of every journal.
 //!
-//! Field numbers and type codes are wire facts, see `service-protocol.md` §2.4. The bytes of an entry are stored and
-//! replayed exactly as they were received.
+//! The protocol fixes the field numbers and type codes. The bytes of an entry are stored and replayed exactly as received.
 
 pub mod credentials;
 pub mod scope;
@@ -12,7 +11,7 @@ use prost::Message;
 use crate::codec::CodecError;
 use crate::error::ErrorCode;
 
-/// What a message is: the first field of its frame header.
+/// The type of a message: the first field of its frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Code(pub u16);
 
@@ -133,7 +132,7 @@ pub const SIGNAL_CANCEL: u32 = 1;
 /// A message with its code: payload bytes exactly as sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawMessage {
-    /// What it is.
+    /// The message type.
     pub code: Code,
     /// Its protobuf bytes.
     pub payload: Bytes,
@@ -294,8 +293,8 @@ pub struct Input {
     /// The argument.
     #[prost(message, optional, tag = "14")]
     pub value: Option<Value>,
-    /// What the ids of the invocation's awakeables carry ([`crate::id::AwakeableId::token`]); empty when they carry nothing.
-    /// Not in the reference: SDKs skip it, and are sent it as a part of their id.
+    /// The token in the invocation's awakeable ids ([`crate::id::AwakeableId::token`]); empty if they have none. The reference
+    /// protocol lacks this field, so its SDKs skip it. They receive the token as part of the invocation id.
     #[prost(bytes = "bytes", tag = "1000")]
     pub awakeable_token: Bytes,
 }
@@ -370,7 +369,7 @@ pub struct GetEagerState {
     /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
-    /// What was there.
+    /// The result of the read.
     #[prost(oneof = "EagerStateResult", tags = "13, 14")]
     pub result: Option<EagerStateResult>,
 }
@@ -503,7 +502,7 @@ pub enum SignalId {
     Name(String),
 }
 
-/// What a signal carries.
+/// The payload of a signal.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum SignalResult {
     /// Nothing.
@@ -580,7 +579,7 @@ pub struct CompletePromise {
     pub name: String,
 }
 
-/// What completes a promise.
+/// The value or failure that completes a promise.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum PromiseResult {
     /// A value.
@@ -591,7 +590,7 @@ pub enum PromiseResult {
     Failure(Failure),
 }
 
-/// What completes an awakeable.
+/// The value or failure that completes an awakeable.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum AwakeableResult {
     /// A value.
@@ -613,7 +612,7 @@ pub struct Notification {
     pub result: Option<NotificationResult>,
 }
 
-/// What a notification belongs to.
+/// Identifies the completion or signal that a notification delivers.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Oneof)]
 pub enum NotificationId {
     /// A command's completion id.
@@ -627,7 +626,7 @@ pub enum NotificationId {
     SignalName(String),
 }
 
-/// What a notification carries.
+/// The payload of a notification.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum NotificationResult {
     /// Nothing.

@@ -1,5 +1,4 @@
-//! The settings of the cluster: they hold on all nodes, are changed while everything runs, and lie in
-//! [`crate::table::Settings`].
+//! Cluster settings. They apply to all nodes, can change at run time, and are stored in [`crate::table::Settings`].
 
 use crate::quota;
 
@@ -8,15 +7,15 @@ use crate::quota;
 pub struct Setting {
     /// Its name.
     pub name: &'static str,
-    /// What holds when it is not set; empty leaves it to the configuration of each node.
+    /// The value of an unset setting. If empty, each node uses its own configuration.
     pub default: &'static str,
-    /// What its values are.
+    /// The accepted values.
     pub kind: Kind,
-    /// What it is, in one line.
+    /// A one-line description.
     pub what: &'static str,
 }
 
-/// What the values of a setting are.
+/// The values that a setting accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A whole number within bounds, both included.
@@ -93,7 +92,7 @@ impl Setting {
         SETTINGS.iter().find(|setting| setting.name == name)
     }
 
-    /// What is wrong with `value`, as a sentence for whoever set it; `None` when nothing is.
+    /// Returns an error message for the operator, or `None` if `value` is valid.
     #[must_use]
     pub fn fault(&self, value: &str) -> Option<String> {
         let fits = match self.kind {
@@ -107,7 +106,7 @@ impl Setting {
         (!fits).then(|| format!("`{}` is {}, not `{shown}`", self.name, self.expected()))
     }
 
-    /// What its values are, for people.
+    /// Describes the accepted values for users.
     #[must_use]
     pub fn expected(&self) -> String {
         match self.kind {
@@ -116,7 +115,7 @@ impl Setting {
         }
     }
 
-    /// The number that holds when `value` is what the table has. What does not fit counts as the default.
+    /// Parses the stored `value` as a number. Returns the default if it is absent or invalid.
     #[must_use]
     pub fn number(&self, value: Option<&str>) -> u64 {
         let set = value.filter(|value| self.fault(value).is_none()).unwrap_or(self.default);

@@ -165,7 +165,7 @@ table! {
     |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.u64()?)) }
 }
 table! {
-    /// What is due when.
+    /// Pending timers, ordered by due time.
     Timers, 0x08, "timers", TimerKey => Empty,
     |key, out| {
         out.u64(key.due.0);
@@ -349,7 +349,7 @@ pub struct ExpiryKey {
     pub what: Expiry,
 }
 
-/// What is forgotten.
+/// The data that an expiry removes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Expiry {
     /// The result of a completed invocation, with its journal; of a workflow's `run` also its state and promises.
@@ -365,7 +365,6 @@ pub enum Expiry {
 pub struct TimerKey {
     /// Log time at which it fires, never before.
     pub due: Millis,
-    /// What it does.
     pub kind: TimerKind,
     /// For which invocation.
     pub invocation: InvocationId,
@@ -373,7 +372,7 @@ pub struct TimerKey {
     pub completion: u32,
 }
 
-/// What a due timer does. The tags are persisted.
+/// The action of a due timer. The tags are persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum TimerKind {

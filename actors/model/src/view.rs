@@ -1,7 +1,7 @@
-//! What the deterministic rules see of storage: ordered bytes under table keys, read-only, synchronous.
+//! The machine's interface to storage: synchronous reads of bytes, ordered by table key.
 //!
-//! [`RawView`] is the small trait a store implements; [`View`] adds the typed access the rules use. Writes do not go
-//! through a view: `apply` returns them as [`Write`] values and the shell carries them out.
+//! A store implements [`RawView`], and [`View`] adds typed access for the rules. Views are read-only: `apply` returns [`Write`]
+//! values, which its caller stores.
 
 mod row_key;
 
@@ -24,11 +24,10 @@ pub struct ReadError(pub String);
 pub struct Write {
     /// Table tag and table key, without the partition prefix (the store adds it).
     pub key: RowKey,
-    /// What happens to the key.
     pub op: WriteOp,
 }
 
-/// What a [`Write`] does to its key.
+/// The operation that a [`Write`] performs on its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOp {
     /// Sets the value of a key that may or may not exist.

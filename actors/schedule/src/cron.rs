@@ -1,8 +1,8 @@
 //! Cron expressions in a time zone.
 //!
-//! Where the clocks change: a schedule of certain hours (`30 2 * * *`) runs on each day it names. A local time that is
-//! skipped runs when the clocks have been put forward; one that occurs twice runs the first time. A schedule of every
-//! hour (`*/10 * * * *`) runs by elapsed time: through both of the doubled hours, and not in the skipped one.
+//! When the clocks change, a schedule with fixed hours (`30 2 * * *`) still runs on each day it names. A skipped local time runs
+//! after the clocks go forward, and a repeated one runs on its first occurrence. A schedule for every hour (`*/10 * * * *`) follows
+//! elapsed time: it runs in both repeated hours and not in the skipped one.
 
 mod fields;
 
@@ -99,8 +99,7 @@ impl Cron {
         }
     }
 
-    /// What the clocks showed at the last change of the offset before they were changed: up to there, local times have
-    /// been.
+    /// Returns the local time of the last offset change, in the old offset. All earlier local times have already passed.
     fn local_before_last_change(&self, at: Timestamp) -> Option<DateTime> {
         let nanosecond = SignedDuration::from_nanos(1);
         // A change at `at` itself has happened.

@@ -1,19 +1,19 @@
-//! Texts that are not schedules.
+//! Errors from parsing a schedule.
 
 use std::fmt;
 
 use abide_model::limits;
 
-/// What is wrong with a schedule's text, and where.
+/// An error in a schedule's text, with its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpecError {
-    /// What the text should be, such as `cron expression`.
+    /// The expected kind of text, such as `cron expression`.
     pub what: &'static str,
     /// The whole text; empty when it is too long to be shown.
     pub text: String,
     /// The bytes of `text` that are wrong; empty at the end of the text when something is missing.
     pub at: std::ops::Range<usize>,
-    /// What is wrong with them, and what to write.
+    /// Describes the error and how to correct it.
     pub reason: String,
 }
 
@@ -100,7 +100,7 @@ impl<'a> Token<'a> {
         })
     }
 
-    /// What comes before and after the first `separator`.
+    /// Splits the token at the first `separator`.
     pub(crate) fn split_once(self, separator: char) -> Option<(Token<'a>, Token<'a>)> {
         let (before, after) = self.text.split_once(separator)?;
         let at = self.at + before.len() + separator.len_utf8();

@@ -1,12 +1,11 @@
-//! When a schedule is due.
+//! Computes when a schedule is due.
 //!
-//! A [`Spec`] is a rule for points in time: a cron expression in a time zone, a period, or a single time. Its text is
-//! what is persisted. [`plan`] says what a leader makes of a schedule that is due, perhaps after a long downtime. There
-//! is no clock here: the present is an argument.
+//! A [`Spec`] is a cron expression in a time zone, a period, or a single time. It is persisted as text. [`plan`] decides which runs
+//! the leader starts for a due schedule, including after a long downtime. This crate reads no clock: callers pass the current time.
 //!
-//! Cron expressions are read here and not by a library, because the ones there are do not say where an expression is
-//! wrong, and each has its own mind about the hours that a change of the clocks skips or repeats. The calendar and the
-//! time zones are jiff's, with the IANA database that is compiled in: the same on every machine.
+//! The crate has its own cron parser. Existing libraries do not report the position of an error, and they disagree about hours that
+//! a clock change skips or repeats. jiff provides the calendar and time zones. Its IANA database is compiled in, so all machines
+//! agree.
 
 mod cron;
 mod error;

@@ -1,4 +1,4 @@
-//! What a leader makes of a schedule that is due.
+//! Decides which runs the leader starts for a due schedule.
 
 use abide_model::command::CatchUp;
 use abide_model::id::Millis;
@@ -13,7 +13,7 @@ const COUNTED_MAX: usize = 10_000;
 /// Most times that are looked at in one search for the latest ones.
 const WINDOW_MAX: usize = 4 * SCHEDULE_CATCH_UP_MAX;
 
-/// What to do about a schedule that is due.
+/// The runs to start and to skip for a due schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The times to run for, ascending, each at most once, none before the one that was due; at most

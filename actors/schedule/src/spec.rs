@@ -176,7 +176,7 @@ impl FromStr for Spec {
     }
 }
 
-/// Reads a point in time: RFC 3339 with an offset, or ms since the Unix epoch. What is finer than a ms is cut off.
+/// Parses a timestamp: RFC 3339 with an offset, or ms since the Unix epoch. Truncates to whole milliseconds.
 ///
 /// # Errors
 /// [`SpecError`] when it is neither, or not between 1970 and 9999.

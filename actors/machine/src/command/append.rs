@@ -1,7 +1,7 @@
-//! What a flow did since its last command: the messages of the service protocol, a file for each family.
+//! Applies the protocol messages that a flow sent since its last command. Each message family has its own file.
 //!
-//! Everything that one message causes (entry, state, timer, outgoing invocation, immediate answer) is one step. An
-//! append of an attempt that is no longer the current one changes nothing.
+//! One step applies all consequences of a message: entry, state, timer, outgoing invocation and immediate result. An append from an
+//! outdated attempt changes nothing.
 
 mod call;
 mod interact;
@@ -149,7 +149,7 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, message: FlowMessa
         Code::SEND_SIGNAL => interact::send_signal(txn, attempt, raw),
         Code::COMPLETE_AWAKEABLE => interact::complete_awakeable(txn, attempt, raw),
         Code::ATTACH_INVOCATION | Code::GET_INVOCATION_OUTPUT => interact::attach(txn, attempt, raw),
-        // What is decoded again later has to decode now, or a replica could not go on.
+        // These entries are decoded again later. Validate them now, because an error then would stop the replica.
         Code::OUTPUT if raw.decode::<Output>().is_err() => Ok(Err(Violation::new("an Output does not decode"))),
         Code::RUN if raw.decode::<PlainCommand>().is_err() => Ok(Err(Violation::new("a Run does not decode"))),
         // Output, Run, eager reads and custom entries: recorded for replay, nothing else follows from them.

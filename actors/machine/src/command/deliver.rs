@@ -1,4 +1,4 @@
-//! Messages of another partition: each is taken exactly once, in order.
+//! Applies messages from another partition exactly once and in order.
 //!
 //! | case | what happens |
 //! |---|---|

@@ -1,5 +1,4 @@
-//! Fires what is due at log time. A timer never fires before log time has reached it, and fires once: its row goes with
-//! what it causes.
+//! Fires the timers that are due at log time. A timer never fires early. It fires once, because the same command deletes its row.
 
 use abide_model::effect::Effect;
 use abide_model::id::{Millis, ScheduleId};
@@ -27,7 +26,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
         txn.emit(Effect::TimerFired { due: timer.due, at: txn.now() });
         fire(txn, timer)?;
     }
-    // What people wait for comes first: what is only to be forgotten can wait for the next command.
+    // Timers go first because callers wait for them. Expiries can wait for the next command.
     let next = if more { Some(txn.now()) } else { earliest(next_after(txn)?, expiry::forget_due(txn)?) };
     if let Some(due) = next {
         txn.emit(Effect::TimerSet { due });

@@ -1,5 +1,4 @@
-//! A leader begins: everything that is due or under way is started again, because the host that had it is gone or is
-//! no longer believed.
+//! Starts a leadership. All due and running work starts again, because the previous host is gone or its results are now ignored.
 
 use std::collections::BTreeMap;
 

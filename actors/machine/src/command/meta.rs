@@ -1,5 +1,4 @@
-//! Orders about the cluster: which nodes there are, where partitions are wanted, settings. They are for the partition of
-//! meta alone, and it takes no others.
+//! Orders that change the cluster's nodes, placements and settings. Only the meta partition accepts them, and it accepts no others.
 //!
 //! | order | in meta | elsewhere |
 //! |---|---|---|

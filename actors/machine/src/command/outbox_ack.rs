@@ -1,4 +1,4 @@
-//! Another partition has taken messages: they leave the outbox.
+//! Removes messages from the outbox once their target partition has acknowledged them.
 
 use abide_model::command::OutboxAck;
 use abide_model::id::PartitionId;

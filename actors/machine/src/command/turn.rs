@@ -78,7 +78,7 @@ fn with_request<V: View>(
             return accept::refuse(txn, request, &invoke, failure);
         }
     };
-    // What leaves no trace of its id behind needs no look for an earlier trace.
+    // Nothing of such an invocation is kept, so it cannot be a known duplicate: skip the lookup.
     let traceless = invoke.idempotency_key.is_none() && invoke.retention_ms == 0 && invoke.journal_retention_ms == 0;
     if !traceless && accept::answer_if_known(txn, request, id, &invoke)? {
         reject(txn, object, &turn);

@@ -34,7 +34,7 @@ impl RawView for Counting<'_> {
     }
 }
 
-/// What `machine` makes of messages of a flow that has seen its whole journal, and how many rows it reads for that.
+/// Applies `messages` from a flow that has seen its whole journal. Returns the transition and the number of rows read.
 fn tried(world: &World, machine: &mut Machine, flow: InvocationId, messages: Vec<FlowMessage>) -> (Transition, usize) {
     let row = world.row(flow);
     let body = world.with_life(appended(flow, machine.leader_term(), row.attempt, row.journal_len, messages));

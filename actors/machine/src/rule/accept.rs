@@ -158,7 +158,7 @@ pub(crate) fn validate(invoke: &Invoke, sizes: &limits::SizeLimits) -> Result<(I
     Ok((id, target))
 }
 
-/// What an invocation of a workflow's handler has to be.
+/// Validates the id and target of an invocation of a workflow handler.
 fn validate_workflow(id: InvocationId, target: &Target) -> Result<(), &'static str> {
     let object = target.object().ok_or("the target is a workflow, but has no key")?;
     match target.access() {

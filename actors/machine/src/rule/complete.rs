@@ -1,4 +1,4 @@
-//! The end of an invocation: the result goes to everybody who waits, the record is kept or forgotten, the key is freed.
+//! Completes an invocation: sends the result to all waiters, retains or drops the record, and frees the key.
 
 use abide_model::command::{Invoke, Outcome, Target};
 use abide_model::effect::Effect;
@@ -15,7 +15,7 @@ use super::sleeps::OpenSleeps;
 use super::{edit, expiry, letter, mailbox, notify};
 use crate::txn::Txn;
 
-/// What ended an invocation, which decides what its host must be told.
+/// The cause of a completion, which determines the effects sent to the host.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum By {
     /// The record of a turn: the host knows.
@@ -152,7 +152,7 @@ fn retain<V: View>(
 ) {
     let mut kept_ms = row.retention_ms.max(row.journal_retention_ms);
     if target.run_object().is_some() {
-        // What a workflow leaves behind goes with its record, so there has to be one.
+        // A workflow's state and promises expire with its completion record, so the record must exist.
         kept_ms = kept_ms.max(1);
     }
     if kept_ms == 0 {

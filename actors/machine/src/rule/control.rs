@@ -1,7 +1,7 @@
 //! Orders of an operator, or of a parent that is killed.
 //!
-//! *pending* is behind others in its mailbox, *first* a turn at the front of it that was not started by the log; a flow
-//! at the front is running.
+//! *pending* means queued after other invocations in the mailbox. *first* means a turn at the front that the log has not started. A
+//! flow at the front is running.
 //!
 //! | state | cancel | kill | pause | resume | restart | reschedule | purge, purge-journal |
 //! |---|---|---|---|---|---|---|---|
@@ -14,8 +14,8 @@
 //! | completed | already completed | already completed | already completed | already completed | a new invocation | already completed | forgotten |
 //! | unknown | not found | not found | not found | not found | not found | not found | not found |
 //!
-//! *ends*: with 409, and with it all that it called. Whatever ends frees its key: cancel or kill does so in every state
-//! for a turn, kill for a flow.
+//! *ends* means that the invocation and all its callees fail with 409. Ending frees the key. In every state, cancel or kill ends a
+//! turn, and kill ends a flow.
 
 mod kill;
 mod pause;

@@ -1,5 +1,8 @@
-//! An operator's edit of an object's state. It takes its place among the exclusive invocations of the object, and is
-//! carried out by the machine itself as soon as it is the first: it is never first at rest.
+//! An operator's edit of an object's state.
+//!
+//! An edit must not overtake accepted invocations or change the state under a running flow, so it queues as an exclusive
+//! invocation. Operators can list, cancel and await it like any other. An edit after a sleeping flow waits until that flow ends.
+//! The machine applies an edit as soon as it reaches the front of the mailbox, so no edit holds the key between commands.
 //!
 //! | case | what happens |
 //! |---|---|
@@ -24,10 +27,10 @@ use super::complete::{self, By};
 use super::{state, state_size};
 use crate::txn::Txn;
 
-/// What killed, cancelled and outdated work answers with.
+/// The failure code of an edit that expected another state.
 const CONFLICT: u32 = 409;
 
-/// What an edit came to.
+/// The result of applying an edit.
 pub(crate) struct Edited {
     /// Its end.
     pub(crate) outcome: Outcome,

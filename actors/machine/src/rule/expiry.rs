@@ -1,4 +1,4 @@
-//! What is kept for some time, and how it is forgotten: by its time, or by an operator's purge.
+//! Removes retained data when it expires or an operator purges it.
 //!
 //! | what | goes with |
 //! |---|---|

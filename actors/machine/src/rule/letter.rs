@@ -1,4 +1,4 @@
-//! Dead letters: failed invocations that nobody is told of, kept so that they can be invoked again.
+//! Dead letters: failed invocations whose failure has no recipient. They are kept so that they can be invoked again.
 //!
 //! | an invocation fails | letter |
 //! |---|---|

@@ -1,10 +1,11 @@
-//! The index of invocations that have not ended or have failed, and how many there are of each kind.
+//! Maintains the index and the counts of unfinished and failed invocations.
 //!
-//! *Problem.* Operators ask what is paused, what fails, and how many wait, while a million others are scheduled. Nobody can read
-//! all of them each time.
+//! Operators query paused, failing and waiting invocations while a million others may be scheduled. A full scan would block the
+//! driver for seconds. An in-memory index would take about 100 bytes per invocation and a full scan at startup, so the index is a
+//! table. It omits successful invocations, which are the vast majority and are found by key, id or time.
 //!
-//! *Idea.* Where an invocation is listed follows from its row. So no rule has to think of it: after every command the rows that it
-//! changed are compared with what they were, and the index follows.
+//! An invocation's index entry derives from its row alone, so no other rule maintains the index. After each command, this module
+//! compares the changed rows with their old values and updates it. Turns that run at once have no invocation row to index.
 
 use abide_model::table::{Completions, CountRow, Counts, Empty, Invocations, Listing, Listings, Table, count_key};
 use abide_model::view::{ReadError, RowKey, View};

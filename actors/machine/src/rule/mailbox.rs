@@ -1,9 +1,8 @@
 //! The durable queue of an object's exclusive invocations.
 //!
-//! Everything exclusive stands in it from acceptance to completion, in the lane of its class; lanes are FIFO. One
-//! invocation holds the key, until it leaves. Then the first one of the first lane in [`Priority::ORDER`] that has any
-//! holds it. Turns further back may be run ahead by the host in this order; a flow runs only while it holds the key; an
-//! edit is carried out when the key comes to it.
+//! An exclusive invocation stays in the FIFO lane of its class from acceptance to completion. One invocation holds the key until it
+//! leaves. The key then passes to the front of the first non-empty lane in [`Priority::ORDER`]. The host may run queued turns ahead
+//! in this order. A flow runs only while it holds the key, and an edit is applied when it receives the key.
 //!
 //! | event | the holder |
 //! |---|---|
@@ -38,7 +37,7 @@ pub(crate) fn holds(state: &ObjectRow, row: &InvocationRow) -> bool {
     state.holder().is_some_and(|holder| place(row) == Some(holder))
 }
 
-/// Who has a place.
+/// Returns the invocation at `place` in the mailbox of `object`.
 pub(crate) fn at<V: View>(
     txn: &Txn<'_, V>,
     object: &ObjectId,
@@ -51,7 +50,7 @@ pub(crate) fn at<V: View>(
     slot.map(|slot| read(object, &slot)).transpose()
 }
 
-/// Who is in a slot of the mailbox of `object`.
+/// Decodes the invocation id in a mailbox slot of `object`.
 pub(crate) fn read(object: &ObjectId, slot: &MailboxRow) -> Result<InvocationId, ReadError> {
     InvocationId::from_bytes(&slot.invocation)
         .ok_or_else(|| ReadError(format!("the mailbox of {object} holds a malformed invocation id")))

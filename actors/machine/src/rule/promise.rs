@@ -1,5 +1,5 @@
-//! Promises of a workflow: a place that is completed once, by any of its handlers, and that any of them may wait for.
-//! There is a row when a promise is completed or when somebody waits for it.
+//! Promises of a workflow. Any of its handlers may await a promise or complete it, and only the first completion counts. A promise
+//! has a row once it is completed or awaited.
 
 use abide_model::command::{Outcome, Sink};
 use abide_model::error::NOT_FOUND;

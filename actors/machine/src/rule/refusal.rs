@@ -1,5 +1,4 @@
-//! Refusals of orders. Each has an HTTP-like status for the door, a stable code for programs, and a text that says what
-//! the order met and what to do.
+//! Refusals of orders. Each has an HTTP-like status, a stable error code, and a message with the cause and the remedy.
 
 use abide_model::effect::Answer;
 use abide_model::error::{self, ErrorCode};

@@ -1,4 +1,4 @@
-//! Messages to invocations elsewhere: to this partition at once, to another one through the outbox.
+//! Routes messages to other invocations: directly within this partition, otherwise through the outbox.
 
 use abide_model::command::{Parcel, ParcelBody};
 use abide_model::effect::Effect;

@@ -1,7 +1,7 @@
 //! Schedules.
 //!
-//! When a schedule is due, its timer fires and the leader is asked what to run: cron and time zones are not for the
-//! rules. Its answer, *fire*, runs that and says when the schedule is due next. A new leader is asked again.
+//! The machine evaluates no cron expressions or time zones. When a schedule's timer fires, it requests the runs from the leader.
+//! The leader responds with *fire*, which starts them and sets the next due time. A new leader receives the request again.
 //!
 //! | state | timer | due |
 //! |---|---|---|
@@ -29,7 +29,7 @@
 //! | skip | it is skipped |
 //! | cancel other | they are cancelled, and it runs |
 //!
-//! The schedule is the sink of its runs: it is told when they end.
+//! The schedule is the sink of its runs, so it receives their outcomes.
 
 use abide_model::command::{
     CatchUp, Control, Invoke, Outcome, OutcomeKind, Overlap, ParcelBody, ScheduleAction, ScheduleDefinition,
@@ -131,7 +131,7 @@ fn put<V: View>(
     Answer::Done
 }
 
-/// What is wrong with a definition, for its owner.
+/// Returns an error message for the schedule's owner, or `None` if the definition is valid.
 fn fault<V: View>(txn: &Txn<'_, V>, id: ScheduleId, definition: &ScheduleDefinition) -> Option<String> {
     let too_long = |what: &str, max: usize| Some(format!("the {what} of the schedule is longer than {max} bytes"));
     let ScheduleDefinition { name, spec, service, handler, key, input, headers, .. } = definition;

@@ -10,8 +10,7 @@
 //! | completed, unknown | dropped | dropped |
 //! | with a journal that is nearly full | refused, unless a handler has committed it | refused when it is full; kill ends it |
 //!
-//! The completion of an awakeable is a signal by number. To those who do not have the token that the awakeable's id carries,
-//! the invocation is unknown.
+//! Completing an awakeable sends a numbered signal. If the sender lacks the awakeable's token, the invocation is treated as unknown.
 
 use abide_model::command::Signal;
 use abide_model::effect::Answer;
@@ -94,7 +93,7 @@ fn deliver_with<V: View>(txn: &mut Txn<'_, V>, signal: &Signal, may_refuse: bool
     Ok(Answer::Appended)
 }
 
-/// What asks an invocation to stop.
+/// Returns the signal that cancels an invocation.
 pub(crate) fn cancellation() -> Notification {
     Notification {
         id: Some(NotificationId::SignalIndex(SIGNAL_CANCEL)),

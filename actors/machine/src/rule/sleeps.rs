@@ -1,4 +1,4 @@
-//! Sleeps in a journal: which have not ended, and what ends one.
+//! Finds the pending sleeps in a journal and builds the notifications that end them.
 
 use std::collections::BTreeSet;
 

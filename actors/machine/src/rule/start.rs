@@ -1,4 +1,4 @@
-//! Attempts: an invocation becomes ready, and what a host needs to run it.
+//! Marks an invocation as ready and collects the data that a host needs to run an attempt.
 
 use abide_model::effect::{Effect, Work};
 use abide_model::id::InvocationId;

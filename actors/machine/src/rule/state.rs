@@ -1,9 +1,10 @@
-//! The state of an object, whoever changes it: a turn, a flow or an operator.
+//! Changes to an object's state by a turn, a flow or an operator.
 //!
-//! Every change gives the object a new version. A change by an invocation whose service has a TTL also says when the
-//! state expires; one by an invocation without takes that back. A version never names two states, also when the object was
-//! forgotten in between: turns that ran ahead and edits name the state that they saw. Those of turns are told apart by
-//! their activation, those of flows and operators lie above all that were forgotten.
+//! Every change gives the object a new version. If the invocation's service has a TTL, the change sets the expiry time of the
+//! state. Otherwise it clears that time.
+//!
+//! Speculative turns and edits name the version they saw, so a version must never name two states, even after the object was
+//! removed. Versions written by turns differ by activation. Versions written by flows and operators exceed all removed ones.
 //!
 //! | the entry of the expiry index is due | what happens |
 //! |---|---|

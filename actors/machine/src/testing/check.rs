@@ -1,4 +1,4 @@
-//! What holds of the tables between any two commands.
+//! Invariants of the tables that hold between any two commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 

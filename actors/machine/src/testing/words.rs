@@ -1,4 +1,4 @@
-//! Short words for commands and for what is expected of them.
+//! Builders of commands and expected effects.
 
 use abide_model::command::{
     Access, Append, AttemptFailed, Body, Control, FieldChange, FireTimers, FlowMessage, Form, Invoke, LeaderStart,

@@ -1,5 +1,4 @@
-//! Commands of all kinds, well-formed or not, about a few invocations and objects, so that they get into each other's
-//! way.
+//! Generates valid and malformed commands of all kinds. They address few invocations and objects, so they conflict often.
 
 use abide_model::command::{
     Append, Attach, AttemptFailed, Body, Control, Deliver, FieldChange, FireTimers, FlowMessage, Form, Invoke,

@@ -1,4 +1,4 @@
-//! What a message, a journal and a log of a former build may meet at the edges of the rules.
+//! Edge cases of messages, journals and logs of earlier builds.
 
 use abide_model::codec;
 use abide_model::command::{Append, Body, Command, Invoke, StateEdit, Turn};
@@ -52,7 +52,7 @@ fn a_message_over_a_limit_becomes_a_letter() {
     assert_eq!(world.rows.all::<Letters>().len(), 1);
 }
 
-/// What somebody waits for is told to them, and is not kept besides.
+/// A waiting caller receives the refusal, so no dead letter is stored.
 #[test]
 fn a_refusal_that_is_told_leaves_no_letter() {
     let mut world = World::new();

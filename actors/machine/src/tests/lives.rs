@@ -1,5 +1,5 @@
-//! Two invocations may have one id, one after the other: an idempotency key or a workflow's key gives it to both. What is
-//! still said of the first changes nothing in the second.
+//! An idempotency key or a workflow key can give two successive invocations the same id. Late commands for the first must not
+//! affect the second.
 
 use abide_model::command::{
     Append, AttemptFailed, Body, Deliver, Next, Parcel, ParcelBody, Response, Sink, Target, Turn,

@@ -1,5 +1,5 @@
-//! Several partitions with their hosts, wired together by a network that loses, repeats and reorders, under clients,
-//! operators and crashes. What comes out is held against a [`Ledger`] that knows nothing of tables or rules.
+//! Runs several partitions and their hosts with clients, operators and crashes. The network loses, duplicates and reorders
+//! messages. A [`Ledger`], which is independent of the tables and rules, checks the effects.
 
 mod host;
 mod ledger;
@@ -39,7 +39,7 @@ struct Cluster {
     ids: u128,
 }
 
-/// What happens next, and with which of several things.
+/// The next action and the parameters that select its subject.
 type Step = (u8, u8, u8);
 
 impl Cluster {
@@ -148,7 +148,7 @@ impl Cluster {
         self.propose(home(id), Body::Turn(turn));
     }
 
-    /// What a turn sends to other objects.
+    /// Returns the messages that a turn sends to other objects.
     fn messages(&mut self, how: u8) -> Vec<Invoke> {
         let send = |cluster: &mut Self, n: u64| {
             let key = key(u64::from(how) + n);

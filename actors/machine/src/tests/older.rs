@@ -1,4 +1,4 @@
-//! Entries that replicas of older builds apply too do the same on those of this one.
+//! This build applies log entries of older versions exactly as older builds do.
 
 use abide_model::codec;
 use abide_model::command::{Body, Invoke, ParcelBody, ScheduleAction};

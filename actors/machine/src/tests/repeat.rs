@@ -1,4 +1,4 @@
-//! Whatever a flow did, it can be repeated from any of its entries, or is refused.
+//! Restarting a flow from any journal entry either succeeds or is refused.
 
 use abide_model::command::{Body, Control, Invoke, Next, Verb};
 use abide_model::effect::{Answer, Effect};

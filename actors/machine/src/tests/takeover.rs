@@ -1,4 +1,4 @@
-//! A new leader finds everything that the old one had to do.
+//! A new leader recovers all pending work of the previous one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use super::arbitrary::{aim, commands};
 use crate::testing::*;
 
-/// Who holds the keys of objects with more than one lane.
+/// Returns the key holders of objects that have more than one lane.
 fn holders(world: &World) -> Vec<(ObjectId, MailboxRow)> {
     let lanes = world.rows.all::<Lanes>();
     let objects: BTreeSet<_> = lanes.into_iter().map(|((object, _, _), _)| object).collect();
@@ -28,7 +28,7 @@ fn holders(world: &World) -> Vec<(ObjectId, MailboxRow)> {
     objects.into_iter().map(|object| (object.clone(), slot(&object).unwrap())).collect()
 }
 
-/// What is to be done, read from the tables in a way of its own.
+/// Derives the expected effects from the tables, independently of the code under test.
 fn expected(world: &World) -> Vec<Effect> {
     let invocations: BTreeMap<_, _> = world.rows.all::<Invocations>().into_iter().collect();
     let mut effects = Vec::new();

@@ -1,4 +1,4 @@
-//! Nothing that can stand in a log stops a partition or splits its replicas.
+//! No log content stops a partition or makes its replicas diverge.
 
 use abide_model::codec;
 use abide_model::command::{Body, Command};

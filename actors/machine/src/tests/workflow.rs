@@ -1,4 +1,4 @@
-//! The life of a workflow: from handlers before its run to what is left behind it.
+//! The lifecycle of a workflow, from handlers called before its run to the data retained after it.
 
 use abide_model::command::{Access, Attach, Body, Form, Invoke, Parcel, ParcelBody, Sink, Target, Turn, Verb};
 use abide_model::effect::Effect;
@@ -42,7 +42,7 @@ fn a_run_starts_at_once_and_may_change_state() {
     let reader = world.start_flow(1, beside("w"));
     world.append(reader, vec![set_state("a", "2")]);
     assert_eq!((world.status(run()), world.status(reader)), ("running", "paused"));
-    // Whoever has the state in memory has to read it again when the run is over.
+    // A host that caches the state must reload it when the run ends.
     let over = Effect::Abort { invocation: run(), object: Some(workflow("w")) };
     let effects = world.append(run(), vec![set_state("a", "3"), output("x"), end()]);
     assert_eq!(effects, [changed(workflow("w")), timer_set(6000), completed(run(), ok("x")), over]);

@@ -1,4 +1,4 @@
-//! What is ordered of the cluster itself, in [`crate::id::PartitionId::META`] only.
+//! Commands that change the cluster itself. Only [`crate::id::PartitionId::META`] accepts them.
 
 use prost::Message;
 
@@ -7,7 +7,6 @@ use crate::table::{DeploymentRow, NodeState};
 /// An order about the cluster: its nodes, where its partitions are wanted, its settings.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MetaOrder {
-    /// What is to happen.
     #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub action: Option<MetaAction>,
 }
@@ -20,7 +19,7 @@ impl MetaOrder {
     }
 }
 
-/// What is to happen to the cluster.
+/// A change to the cluster.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum MetaAction {
     /// The first node makes the cluster.
@@ -44,7 +43,7 @@ pub enum MetaAction {
     /// A setting gets a value or loses it.
     #[prost(message, tag = "7")]
     SetSetting(SetSetting),
-    /// What all nodes can do is in force from now on.
+    /// Raises the feature level to one that all nodes support.
     #[prost(message, tag = "8")]
     RaiseFeatures(RaiseFeatures),
     /// The services of a deployment are to be used.
@@ -55,7 +54,7 @@ pub enum MetaAction {
     Undeploy(Undeploy),
 }
 
-/// What a node says of itself.
+/// The information that a node reports about itself.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeInfo {
     /// Tells its data directory from every other one.
@@ -70,7 +69,7 @@ pub struct NodeInfo {
     /// Where operators reach it, `host:port`, for display; may be empty.
     #[prost(string, tag = "4")]
     pub admin: String,
-    /// What fails together with others of the same zone; may be empty.
+    /// The node's failure domain; may be empty.
     #[prost(string, tag = "5")]
     pub zone: String,
     /// Its build, for display.
@@ -115,7 +114,7 @@ pub struct AnnounceNode {
     /// Its id.
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// What it is now. The data directory is the one it joined with.
+    /// The node's current information. Its data directory must be the one it joined with.
     #[prost(message, optional, tag = "2")]
     pub info: Option<NodeInfo>,
 }
@@ -169,7 +168,7 @@ pub struct SetSetting {
     pub value: Option<String>,
 }
 
-/// What all nodes can do is in force from now on.
+/// Raises the feature level to one that all nodes support.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct RaiseFeatures {
     /// The new level.

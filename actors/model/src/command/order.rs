@@ -1,4 +1,4 @@
-//! What operators order of invocations and dead letters.
+//! Operator orders for invocations and dead letters.
 
 use bytes::Bytes;
 use prost::Message;
@@ -37,7 +37,7 @@ impl Control {
     }
 }
 
-/// What an operator may order.
+/// An operator's action on an invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Verb {
@@ -59,7 +59,7 @@ pub enum Verb {
     Reschedule = 7,
 }
 
-/// What is to become of a dead letter.
+/// An order to drop or redrive a dead letter.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LetterOrder {
     /// Service of the letter.

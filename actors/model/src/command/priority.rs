@@ -1,4 +1,4 @@
-//! Which of those that wait for a key comes first.
+//! Priority classes, which order the invocations that wait for a key.
 
 use crate::protocol::Header;
 
@@ -48,10 +48,10 @@ impl Priority {
         }
     }
 
-    /// What the headers of a request say of it; of several the last one counts. `None` when they say nothing.
+    /// Returns the priority in a request's headers, or `None` if the header is absent. If it repeats, the last value wins.
     ///
     /// # Errors
-    /// [`UnknownPriority`] for any other word.
+    /// [`UnknownPriority`] if the value is not the name of a priority.
     pub fn of_headers(headers: &[Header]) -> Result<Option<Self>, UnknownPriority> {
         let header = headers.iter().rev().find(|header| header.key == Self::HEADER);
         header.map(|header| header.value.parse()).transpose()

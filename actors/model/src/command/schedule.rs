@@ -1,4 +1,4 @@
-//! Schedules: as their owners describe them, and what is ordered of them.
+//! Schedule definitions and the commands that act on them.
 
 use bytes::Bytes;
 use prost::Message;
@@ -13,7 +13,6 @@ pub struct ScheduleOrder {
     /// Binary [`crate::id::ScheduleId`].
     #[prost(bytes = "bytes", tag = "1")]
     pub id: Bytes,
-    /// What is to happen.
     #[prost(oneof = "ScheduleAction", tags = "2, 3, 4, 5, 6, 7")]
     pub action: Option<ScheduleAction>,
     /// Makes a put conditional. Ignored before [`crate::codec::LEVEL_9`].
@@ -46,7 +45,7 @@ impl ScheduleRow {
     }
 }
 
-/// What is to happen to a schedule. Times are reckoned by the leader: cron and time zones are not for the rules.
+/// An action on a schedule. The leader computes all times, so the machine evaluates no cron expressions or time zones.
 #[derive(Clone, PartialEq, prost::Oneof)]
 #[expect(clippy::large_enum_variant, reason = "there is one in a command")]
 pub enum ScheduleAction {
@@ -65,7 +64,7 @@ pub enum ScheduleAction {
     /// Forget it. Runs under way go on.
     #[prost(bool, tag = "6")]
     Delete(bool),
-    /// What was due.
+    /// Starts the runs that are due.
     #[prost(message, tag = "7")]
     Fire(ScheduleFire),
 }
@@ -88,7 +87,7 @@ pub struct ScheduleDefinition {
     /// <time>` or `at <time>`.
     #[prost(string, tag = "2")]
     pub spec: String,
-    /// What it invokes.
+    /// The service to invoke.
     #[prost(string, tag = "3")]
     pub service: String,
     /// Handler.
@@ -103,10 +102,10 @@ pub struct ScheduleDefinition {
     /// Headers of the Input entry.
     #[prost(message, repeated, tag = "7")]
     pub headers: Vec<Header>,
-    /// What becomes of times that were missed.
+    /// The policy for missed runs.
     #[prost(enumeration = "CatchUp", tag = "8")]
     pub catch_up: i32,
-    /// What becomes of a run that is due while an earlier one is under way.
+    /// The policy for a run that is due before an earlier one has ended.
     #[prost(enumeration = "Overlap", tag = "9")]
     pub overlap: i32,
     /// When it is due first, in ms since the Unix epoch; 0 is never.
@@ -120,8 +119,8 @@ pub struct ScheduleDefinition {
     pub paused: bool,
 }
 
-/// What becomes of times that were missed, because nobody could fire them. A time is missed when it is more than
-/// [`crate::limits::SCHEDULE_LATE_MS`] in the past.
+/// The policy for runs that could not start on time. A run is missed when its time is more than [`crate::limits::SCHEDULE_LATE_MS`]
+/// in the past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum CatchUp {
@@ -133,7 +132,7 @@ pub enum CatchUp {
     All = 2,
 }
 
-/// What becomes of a run that is due while an earlier one is under way.
+/// The policy for a run that is due before an earlier one has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Overlap {
@@ -145,7 +144,7 @@ pub enum Overlap {
     CancelOther = 2,
 }
 
-/// What a leader makes of a schedule that is due.
+/// The leader's decision for a due schedule: the runs to start and the next due time.
 #[derive(Clone, PartialEq, Message)]
 pub struct ScheduleFire {
     /// The time that became due. Nothing happens when the schedule's is another one by now.

@@ -1,5 +1,5 @@
-//! The values of the tables of [`PartitionId::META`]: what the cluster knows of itself. They say what is wanted; which
-//! members a group really has is in its own log.
+//! The rows of the tables of [`PartitionId::META`]. They describe the wanted state of the cluster. Each group's own log records its
+//! actual members.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub struct ClusterRow {
 /// A node. The row stays when the node is removed: its id and its data directory never come back.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeRow {
-    /// What the node says of itself.
+    /// The information that the node last reported.
     #[prost(message, optional, tag = "1")]
     pub info: Option<NodeInfo>,
     /// Whether it is used.
@@ -47,7 +47,7 @@ pub struct NodeRow {
 }
 
 impl NodeRow {
-    /// What fails together with others of the same zone; empty when nothing was said.
+    /// Returns the node's failure domain, or an empty string if it reported none.
     #[must_use]
     pub fn zone(&self) -> &str {
         self.info.as_ref().map_or("", |info| &info.zone)
@@ -153,7 +153,7 @@ pub struct DeploymentRow {
     /// Where it is, as it was registered.
     #[prost(string, tag = "1")]
     pub uri: String,
-    /// What it said of itself, as JSON, byte for byte.
+    /// The JSON manifest, exactly as the deployment sent it.
     #[prost(bytes = "bytes", tag = "2")]
     pub manifest: Bytes,
     /// Whether it speaks HTTP/1.1 only.
@@ -177,10 +177,10 @@ pub struct DeploymentRow {
     /// Whether its handlers receive all credential headers, not only the default ones.
     #[prost(bool, tag = "9")]
     pub credentials: bool,
-    /// What operators want of its services, in place of what the manifest says. A new registration forgets it.
+    /// Operator overrides of the manifest's service options. A new registration clears them.
     #[prost(message, repeated, tag = "10")]
     pub wishes: Vec<ServiceWish>,
-    /// What whoever registered it says of it, for tools. Since [`DEPLOYMENT_METADATA`](crate::codec::DEPLOYMENT_METADATA).
+    /// Metadata supplied at registration, for tools. Since [`DEPLOYMENT_METADATA`](crate::codec::DEPLOYMENT_METADATA).
     #[prost(btree_map = "string, string", tag = "11")]
     pub metadata: BTreeMap<String, String>,
     /// Whether its handlers receive no credential headers. Proposed only from [`LEVEL_9`](crate::codec::LEVEL_9) on.
@@ -196,7 +196,7 @@ impl DeploymentRow {
     }
 }
 
-/// What operators want of a service of a deployment. Times are in ms.
+/// Operator overrides for one service of a deployment. Times are in ms.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ServiceWish {
     /// The service.

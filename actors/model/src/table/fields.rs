@@ -1,7 +1,11 @@
-//! Where the fields of an object's state lie.
+//! The storage layout of an object's state.
 //!
-//! As long as they are small they lie in the object's own row: it takes one read to have them all, and a turn writes one row. Else
-//! each has a row of its own in [`States`], until the last one is gone.
+//! State of up to [`FIELDS_HERE_BYTES_MAX`] bytes is stored in the object's row, so loading it takes one lookup and a turn writes
+//! one row. Separate rows need a range scan, which must search every sorted run of a log-structured store. The limit is low because
+//! every mailbox change rewrites the object's row.
+//!
+//! Larger state has one row per field in [`States`]. It stays there until its last field is removed, so it never alternates between
+//! layouts. The object's row records the layout, so older state needs no migration.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

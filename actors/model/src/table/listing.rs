@@ -1,8 +1,7 @@
-//! The index of invocations that have not ended, and of those that failed: where each is listed, and what they are counted by.
+//! The keys that index and count unfinished and failed invocations.
 //!
-//! Both follow from an invocation's row alone ([`Listing::of`], [`Listing::of_completion`]), so that anybody can tell whether they are
-//! right. From version
-//! [`crate::codec::LISTINGS`] of log entries on the machine keeps them.
+//! Both derive from an invocation's row alone ([`Listing::of`], [`Listing::of_completion`]), so they can be checked against it. The
+//! machine maintains them from log entry version [`crate::codec::LISTINGS`] on.
 
 mod running;
 
@@ -278,8 +277,9 @@ pub struct CountRow {
     pub count: u64,
 }
 
-/// The longest part of a message that does not differ from one failure to the next, as far as numbers and quotes tell. What
-/// this finds is persisted: another way of looking for it needs another version of log entries.
+/// Returns the longest part of a failure message that is stable between failures, judged by digits and quotes.
+///
+/// The result is persisted, so changing this algorithm requires a new log entry version.
 #[must_use]
 fn fixed_part(message: &str) -> &str {
     let message = &message[..message.floor_char_boundary(SEARCHED_MAX)];
@@ -332,7 +332,7 @@ mod tests {
         assert_eq!(fixed_part(&"é".repeat(2_000)), "é".repeat(100));
     }
 
-    /// Keys are persisted: these bytes must never change. What is in them follows from the row, decoded or not.
+    /// Keys are persisted, so these bytes must never change. Encoded and decoded rows yield the same key.
     #[test]
     fn golden_listings() {
         let id = InvocationId { partition_key: PartitionKey(1), unique: 2 };

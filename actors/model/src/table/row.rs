@@ -39,8 +39,7 @@ pub struct AppliedRow {
     /// Invocations that were ever recorded: the last number given out as [`InvocationRow::life`].
     #[prost(uint64, tag = "8")]
     pub lives: u64,
-    /// Highest version of a state that was forgotten. What is written to its object later has higher ones, so that a
-    /// version never names two states.
+    /// Highest version of any removed state. Later writes to its object get higher versions, so a version never names two states.
     #[prost(uint64, tag = "9")]
     pub forgotten_version: u64,
     /// While the members change in two steps: the voters before.
@@ -65,7 +64,6 @@ pub struct AppliedRow {
 /// An invocation that is not completed.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct InvocationRow {
-    /// What runs.
     #[prost(message, optional, tag = "1")]
     pub target: Option<Target>,
     /// Where it is.
@@ -112,7 +110,7 @@ pub struct InvocationRow {
     /// makes possible. At least 1; 0 in rows of builds that knew no lives.
     #[prost(uint64, tag = "20")]
     pub life: u64,
-    /// Who waits for it and holds a key meanwhile.
+    /// The callers that hold a key while they wait for this invocation.
     #[prost(message, repeated, tag = "21")]
     pub chain: Vec<Holder>,
     /// How long the journal is kept, in ms.
@@ -187,7 +185,7 @@ pub enum Status {
     Paused(Empty),
 }
 
-/// What a suspended invocation waits for: any of it.
+/// The notifications that a suspended invocation awaits. Any one of them resumes it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Awaiting {
     /// Completion ids.
@@ -216,7 +214,6 @@ impl Awaiting {
 /// A retained result.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CompletionRow {
-    /// What ran.
     #[prost(message, optional, tag = "1")]
     pub target: Option<Target>,
     /// How it ended.
@@ -281,7 +278,7 @@ pub struct CompletionRow {
 /// A promise of a workflow.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PromiseRow {
-    /// What it was completed with.
+    /// The result, once the promise is completed.
     #[prost(oneof = "PromiseResult", tags = "2, 3")]
     pub result: Option<PromiseResult>,
     /// Invocations that wait for it; empty once it is completed.
@@ -312,13 +309,12 @@ pub struct FailedAttempt {
     /// Log time of the failure.
     #[prost(uint64, tag = "2")]
     pub at: u64,
-    /// What went wrong.
     #[prost(message, optional, tag = "3")]
     pub failure: Option<Failure>,
     /// Journal entries there were: behind which of them it failed.
     #[prost(uint32, tag = "4")]
     pub journal_len: u32,
-    /// What followed.
+    /// The action taken after the failure.
     #[prost(oneof = "Next", tags = "6, 7, 8")]
     pub next: Option<Next>,
 }
@@ -329,7 +325,6 @@ pub struct LetterRow {
     /// Binary id of the failed invocation.
     #[prost(bytes = "bytes", tag = "1")]
     pub invocation: Bytes,
-    /// What was invoked.
     #[prost(message, optional, tag = "2")]
     pub target: Option<Target>,
     /// Argument.

@@ -55,7 +55,7 @@ fn rare_times_are_found() {
     assert_eq!(cron.next_after(Millis(u64::MAX)), None);
 }
 
-/// What does not exist runs when the clocks have been put forward, what occurs twice runs once.
+/// A skipped local time runs after the clocks go forward. A repeated one runs once.
 #[test]
 fn certain_hours_over_changes_of_the_clocks() {
     for (expression, zone, after, expected) in [
@@ -164,7 +164,7 @@ fn zones_have_one_name() {
     assert_eq!(Cron::new(" 0  9 * * * ", "utc").unwrap().to_string(), "0 9 * * * UTC");
 }
 
-/// What the rules say, by looking at every second between `after` and `until`.
+/// Finds the next run by brute force, testing every second between `after` and `until`.
 fn by_looking(cron: &Cron, after: i64, until: i64) -> Option<i64> {
     let local = |second: i64| cron.zone.to_datetime(Timestamp::from_second(second).unwrap());
     let matches = |local: DateTime| cron.fields.next(local) == Some(local);

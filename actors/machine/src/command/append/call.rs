@@ -1,4 +1,4 @@
-//! Invocations by a flow: the callee's id is told at once, the result of a call when there is one.
+//! Invocations made by a flow. The flow receives the callee's id at once, and a call's result when the callee completes.
 
 use abide_model::command::{Holder, Invoke, ParcelBody, Sink, Target};
 use abide_model::error::DEADLOCK;
@@ -67,7 +67,7 @@ pub(super) fn call<V: View>(
     Ok(Ok(Step::Continue))
 }
 
-/// Who waits for an invocation that this one calls.
+/// Returns the key holders that wait for a callee: the caller's chain, plus the caller if it holds a key.
 fn chain(attempt: &Attempt) -> Vec<Holder> {
     let own = attempt.row.target.as_ref().and_then(Target::exclusive_object).map(|object| Holder {
         service: object.service,

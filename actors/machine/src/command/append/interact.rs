@@ -1,4 +1,4 @@
-//! What a flow does to invocations that exist already: signals, awakeables, attach, peek.
+//! Messages from a flow to existing invocations: signals, awakeables, attach and peek.
 
 use abide_model::command::{Attach, ParcelBody, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId};

@@ -1,4 +1,4 @@
-//! An attempt puts itself away until one of some notifications is there.
+//! Suspends an attempt until one of the notifications it awaits arrives.
 
 use abide_model::protocol::{Notification, RawMessage, Suspension};
 use abide_model::table::{Awaiting, Journals, Status};

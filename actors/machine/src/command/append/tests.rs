@@ -153,7 +153,7 @@ fn violations_pause() {
         let mut world = World::new();
         let flow = world.start_flow(1, flow_on("k"));
         let text = format!("{bad:?}");
-        // What came before it counts, what comes behind it does not.
+        // Messages before the invalid one apply. Later ones are dropped.
         let effects = world.append(flow, vec![run(1), bad, run(2)]);
         assert_eq!(effects, [rested(flow), abort(flow, None)], "{text}");
         assert_eq!((world.status(flow), world.codes(flow)), ("paused", vec![Code::INPUT, Code::RUN]), "{text}");

@@ -145,7 +145,7 @@ fn a_started_turn_can_be_killed_in_the_middle_of_its_retry() {
     world.ignores(failed(id(1), 1, 1, Next::RetryAfter(1)));
 }
 
-/// What is taken out of the middle leaves a hole that nobody falls into.
+/// Removing an invocation from the middle of a mailbox leaves a hole, which is skipped.
 #[test]
 fn holes_are_skipped() {
     let mut world = World::new();

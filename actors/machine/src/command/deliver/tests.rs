@@ -93,7 +93,7 @@ fn a_message_without_meaning_is_taken_and_dropped() {
     assert_eq!((refusal(&effects), effects.last().cloned()), (Some(400), Some(acknowledge(3))));
 }
 
-/// What comes from a newer build cannot be skipped: replicas would part ways.
+/// Skipping a message from a newer build would make replicas diverge.
 #[test]
 fn what_this_build_does_not_know_stops_it() {
     let mut world = World::of(0, 2);

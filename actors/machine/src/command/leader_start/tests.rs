@@ -18,7 +18,7 @@ fn attempts_are_made_again_under_new_numbers() {
     let turn = world.start_flow(2, plain_turn());
     assert_eq!(world.apply(lead(2)), [start(flow), start(turn)]);
     assert_eq!((world.row(flow).attempt, world.row(turn).attempt), (2, 2));
-    // What the attempt before still says is not heard.
+    // Appends from the previous attempt are ignored.
     world.ignores(appended(flow, 1, 1, 1, vec![output("x"), end()]));
     world.ignores(appended(flow, 2, 1, 1, vec![output("x"), end()]));
     world.append(flow, vec![output("x"), end()]);

@@ -1,4 +1,4 @@
-//! A node has started: what it says of itself is taken over.
+//! Stores the information that a node reports when it starts.
 //!
 //! | case | answer |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The services of a deployment are used, or a deployment is forgotten.
+//! Registers or removes a deployment.
 //!
 //! | case | answer |
 //! |---|---|

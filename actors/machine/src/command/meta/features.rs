@@ -1,4 +1,4 @@
-//! What all nodes can do is in force from now on. From then on no node without it can join or start.
+//! Raises the feature level to one that all nodes support. Nodes below that level can no longer join or start.
 //!
 //! | level | answer |
 //! |---|---|

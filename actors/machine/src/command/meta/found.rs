@@ -1,5 +1,5 @@
-//! The first node makes the cluster: its row, itself as n1, and every partition with one replica there. A data directory
-//! of a build without clusters becomes one in the same way.
+//! Founds the cluster: stores its row, adds the first node as n1 and places one replica of every partition there. A data directory
+//! from a build without clusters is converted in the same way.
 //!
 //! | case | answer |
 //! |---|---|

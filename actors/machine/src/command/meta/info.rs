@@ -1,9 +1,9 @@
-//! What a node says of itself, looked at.
+//! Validates the information that a node reports about itself.
 
 use abide_model::command::NodeInfo;
 use abide_model::limits::{ADDRESS_BYTES_MAX, NODE_TEXT_BYTES_MAX};
 
-/// What is wrong with it, for whoever runs the node; `None` when nothing is.
+/// Returns an error message for the node's operator, or `None` if `info` is valid.
 pub(super) fn fault(info: &NodeInfo) -> Option<String> {
     if info.store_uuid.is_empty() {
         return Some("the node does not say which data folder it has".into());

@@ -1,4 +1,4 @@
-//! A node wants to belong to the cluster. It is wanted as a replica of meta from then on, so that it gets these tables.
+//! Adds a node to the cluster. The node joins the placement of meta, so it receives these tables.
 //!
 //! | its data directory | answer |
 //! |---|---|

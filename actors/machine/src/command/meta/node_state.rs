@@ -1,4 +1,4 @@
-//! A node is to be emptied, used again, or gone.
+//! Drains, reactivates or removes a node.
 //!
 //! | it is | active | draining | removed |
 //! |---|---|---|---|
@@ -7,8 +7,8 @@
 //! | removed | 410 | 410 | done |
 //! | unknown | 404 | 404 | 404 |
 //!
-//! It is removed for ever when no partition is wanted there and another node is active; otherwise 409. With it go its
-//! replica of meta, which every node has to its end, and the pins of leaders to it.
+//! Removal is permanent. It fails with 409 if a partition is still placed on the node or no other node is active. It also drops the
+//! leader pins to the node and its meta replica, which every node keeps until then.
 
 use abide_model::command::SetNodeState;
 use abide_model::effect::Answer;

@@ -1,4 +1,4 @@
-//! Which node is to lead a partition. It does when it has a replica that can.
+//! Pins the leadership of a partition to a node. The pin takes effect when that node has a replica that can lead.
 //!
 //! | node | answer |
 //! |---|---|

@@ -1,5 +1,5 @@
-//! Where a partition is wanted: all replicas at once, by whoever has seen the placement as it is. What is wanted anew on a
-//! node gets a number that no replica there ever had (rule P9).
+//! Sets all wanted replicas of a partition at once. The order must name the current version of the placement. A new replica gets an
+//! incarnation that its node has never used, so it cannot be mistaken for an earlier voter.
 //!
 //! | what is said of a node | wanted there before | not wanted there |
 //! |---|---|---|

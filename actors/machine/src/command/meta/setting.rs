@@ -1,4 +1,4 @@
-//! A setting gets a value or loses it.
+//! Sets or resets a cluster setting.
 //!
 //! | case | answer |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Short words for orders about the cluster.
+//! Builders of cluster orders, for tests.
 
 use abide_model::command::{
     Body, Command, FoundCluster, JoinNode, MetaAction, MetaOrder, NodeInfo, PinLeader, PlaceReplicas, SetNodeState,
@@ -23,7 +23,7 @@ pub(super) fn cluster(partitions: u32) -> World {
     world
 }
 
-/// What the `n`th node says of itself.
+/// Returns the information that node `n` reports.
 pub(crate) fn info(n: u32) -> NodeInfo {
     NodeInfo {
         store_uuid: format!("store-{n}"),

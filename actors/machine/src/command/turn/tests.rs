@@ -148,7 +148,7 @@ fn nothing_that_ran_on_a_killed_turn_takes_effect() {
     assert_eq!((world.field("n"), world.object().version()), (Some("other".into()), version(1, 10)));
 }
 
-/// What a killed turn left unchanged is not void.
+/// A killed turn that changed no state does not invalidate the turns that ran after it.
 #[test]
 fn what_ran_behind_a_killed_turn_that_changed_nothing_takes_effect() {
     let mut world = World::new();

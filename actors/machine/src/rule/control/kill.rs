@@ -1,4 +1,4 @@
-//! Kill: the end, now, without compensation, of an invocation and of all that it called.
+//! Kills an invocation and all its callees immediately, without compensation.
 
 use abide_model::command::{Control, ParcelBody, Verb};
 use abide_model::effect::Answer;
@@ -12,7 +12,7 @@ use crate::rule::complete::{self, By};
 use crate::rule::route;
 use crate::txn::Txn;
 
-/// What killed invocations answer with.
+/// The failure code of a killed invocation.
 const KILLED: u32 = 409;
 
 pub(super) fn kill<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: InvocationRow) -> Result<Answer, ReadError> {

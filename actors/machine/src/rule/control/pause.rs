@@ -1,7 +1,7 @@
-//! Pause: no further attempt until an operator resumes it.
+//! Pauses an invocation: no attempt starts until an operator resumes it.
 //!
-//! An attempt under way is stopped. What it still says is dropped: nothing is taken of a paused invocation, and resuming
-//! it gives the next attempt another number.
+//! A running attempt is stopped. Its late messages are dropped, because a paused invocation accepts none and resuming changes the
+//! attempt number.
 
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis};

@@ -1,4 +1,4 @@
-//! Purge: a completed invocation is forgotten before its time, or its journal only.
+//! Purges a completed invocation, or only its journal, before it expires.
 
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};

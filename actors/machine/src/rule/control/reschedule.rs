@@ -1,4 +1,4 @@
-//! Reschedule: a delayed invocation gets another time; one that is in the past starts it now.
+//! Changes the start time of a delayed invocation. A time in the past starts it now.
 
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};

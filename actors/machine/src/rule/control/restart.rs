@@ -1,4 +1,4 @@
-//! Restart: a completed invocation runs again as a new one, from its start or behind the first entries of its journal.
+//! Restarts a completed invocation as a new one, from the beginning or after a prefix of its journal.
 //!
 //! | case | what happens |
 //! |---|---|
@@ -11,9 +11,9 @@
 //! | the mailbox is full | refused as an acceptance is |
 //! | otherwise | the new invocation is accepted with a journal of the kept entries and the answers to them |
 //!
-//! What kept commands did is done and is not done again: states are as they are now, calls and messages are not repeated.
-//! A sleep that is kept and had not ended goes on until its time. The token of its awakeables stays too: their ids differ all the
-//! same, because the invocation's does.
+//! Kept commands do not run again: state keeps its current value, and calls and messages are not repeated. A kept sleep that had
+//! not ended keeps its wake-up time. The awakeable token is kept too. Awakeable ids still differ, because they contain the new
+//! invocation id.
 
 use std::collections::BTreeMap;
 
@@ -127,7 +127,7 @@ fn begin<V: View>(
     accept::admit(txn, new, &mut row, work)
 }
 
-/// What a repetition takes over of a journal.
+/// The part of a journal that a restart copies.
 struct Copied {
     entries: Vec<JournalRow>,
     /// Sleeps among the entries that have not ended.

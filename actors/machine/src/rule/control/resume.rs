@@ -1,4 +1,4 @@
-//! Resume: another attempt now, with a fresh count of failures, on another version of the code if that is wished.
+//! Resumes an invocation: resets its failure count and starts an attempt, optionally on another version of the code.
 
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};

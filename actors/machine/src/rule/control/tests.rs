@@ -10,7 +10,7 @@ mod free;
 mod restart;
 mod verbs;
 
-/// What an order is answered.
+/// The expected answer to an order.
 #[derive(Debug, PartialEq)]
 enum Said {
     Done,
@@ -22,7 +22,7 @@ enum Said {
     Refused(u32, String),
 }
 
-/// What an order does.
+/// The expected outcome of an order.
 #[derive(Debug, PartialEq)]
 struct Cell {
     said: Said,

@@ -39,7 +39,7 @@ fn an_idle_object_is_edited_at_once() {
     let fields = world.object().fields;
     assert_eq!(world.object(), ObjectRow { state: Some(version(2, 0)), fields, ..ObjectRow::default() });
     assert_eq!(world.status(id(1)), "unknown");
-    // What an activation made of the state before does not fit any more.
+    // A turn that ran on the state before the edit is rejected.
     assert_eq!(world.apply(Body::Turn(direct(2, version(1, 9), vec![])))[0], rejected());
 }
 
@@ -142,7 +142,7 @@ fn behind_turns_it_waits_for_its_place() {
     );
     assert_eq!((enqueued(&effects), world.object().version()), (vec![id(4)], version(4, 0)));
     assert_eq!((world.field("a"), world.field("b")), (Some("x".into()), Some("y".into())));
-    // What ran ahead of the edit is void.
+    // A turn that ran ahead of the edit is rejected.
     assert_eq!(world.apply(Body::Turn(from_mailbox(4, version(2, 9), vec![]))), [rejected()]);
     world.apply(Body::Turn(from_mailbox(4, version(4, 0), vec![])));
     assert!(world.object().is_idle());

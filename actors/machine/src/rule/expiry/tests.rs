@@ -135,7 +135,7 @@ fn many_results_are_forgotten_in_portions() {
     assert!(world.rows.0.is_empty());
 }
 
-/// What people wait for comes first.
+/// Timers go first because callers wait for them.
 #[test]
 fn timers_come_before_expiries() {
     let mut world = ended(1000, 0);

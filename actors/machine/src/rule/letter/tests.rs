@@ -225,7 +225,7 @@ fn the_oldest_letters_go() {
     );
 }
 
-/// What broke a limit is the sender's fault as any other failure.
+/// Exceeding a limit counts like any other failure.
 #[test]
 fn a_turn_that_broke_a_limit_leaves_a_letter_when_it_is_one_way() {
     for one_way in [false, true] {

@@ -4,7 +4,7 @@ use abide_model::table::{Counts, StatusKind};
 
 use crate::testing::*;
 
-/// What is counted: status, handler, code, detail, and how many.
+/// Returns the rows of `Counts` as (status, handler, code, detail, count).
 fn counts(world: &World) -> Vec<(StatusKind, String, u32, String, u64)> {
     let rows = world.rows.all::<Counts>().into_iter();
     rows.map(|(group, row)| (group.status, group.handler, group.code, group.detail, row.count)).collect()

@@ -1,4 +1,4 @@
-//! Classes: who holds the key, and who is next. The cases of one class are those of the commands.
+//! The order in which priority classes receive the key. The tests of the commands cover a single class.
 
 use abide_model::command::{Body, Control, Form, Invoke, Next, StateEdit, Target, Turn, Verb};
 use abide_model::effect::Effect;

@@ -210,7 +210,7 @@ fn a_run_that_ends_is_counted() {
     let now = row(&world);
     assert_eq!((now.active, now.failed), (vec![bytes(id(12))], 1));
     assert_eq!(now.last_fault, format!("{}: boom (code 500)", id(11)));
-    // Whoever tells the schedule leaves no letter.
+    // A run reports its failure to the schedule, so it leaves no dead letter.
     assert!(world.rows.all::<abide_model::table::Letters>().is_empty());
 }
 

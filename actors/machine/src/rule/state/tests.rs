@@ -154,7 +154,7 @@ fn a_stray_entry_does_nothing() {
     assert!(world.field("a").is_some());
 }
 
-/// What ran on a state that is forgotten does not fit the states that come after it, whoever forgets and whoever writes.
+/// The version of a removed state matches no later state, however the state was removed and written again.
 #[test]
 fn a_version_never_names_two_states() {
     let edit_to = |n, what: &StateEdit, ttl| invoked(Invoke { state_ttl_ms: ttl, ..edit(n, edit_on("k"), what) });

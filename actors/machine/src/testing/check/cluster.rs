@@ -1,4 +1,4 @@
-//! What holds of the tables of meta between any two commands.
+//! Invariants of the meta tables that hold between any two commands.
 
 use std::collections::BTreeSet;
 

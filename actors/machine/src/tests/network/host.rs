@@ -10,7 +10,7 @@ use abide_model::table::{Invocations, Lanes, MailboxRow, Mailboxes, Objects, Sta
 
 use crate::testing::*;
 
-/// What the host believes about an object: a counter in the field `n`.
+/// The host's copy of an object's state: a counter in the field `n`.
 struct Activation {
     id: u64,
     version: StateVersion,
@@ -61,7 +61,7 @@ impl Host {
 
     /// Takes in what a command caused.
     pub(super) fn hear(&mut self, world: &World, effects: &[Effect]) {
-        // What an earlier leader's commands cause is not for this one.
+        // Ignore the effects of an earlier leader's commands.
         if world.machine.leader_term() != self.term {
             return;
         }
@@ -220,7 +220,7 @@ pub(super) fn counter(world: &World, object: &ObjectId) -> u64 {
     world.fields(object).get("n").map_or(0, |value| std::str::from_utf8(value).unwrap().parse().unwrap())
 }
 
-/// What a flow does after `journal`.
+/// Returns the messages that a flow sends after replaying `journal`.
 fn program(journal: &[RawMessage], n: u64, now: u64, callee: Invoke) -> Vec<FlowMessage> {
     let has = |code: Code| journal.iter().any(|message| message.code == code);
     let cancelled = journal.iter().filter(|message| message.code == Code::SIGNAL).any(|message| {

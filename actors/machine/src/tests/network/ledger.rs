@@ -1,5 +1,5 @@
-//! What must be true of the effects, whoever computed them: a naive account in plain maps of who was accepted, who waits
-//! for which object, what every counter is and which message comes after which.
+//! A naive reference model that checks effects. Plain maps track accepted invocations, each object's queue, the counters and the
+//! order of messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,19 +17,18 @@ use crate::testing::World;
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// What every id is for.
     targets: BTreeMap<InvocationId, Target>,
     /// Accepted and not ended.
     open: BTreeSet<InvocationId>,
     /// Ended, with a kept result.
     ended: BTreeMap<InvocationId, Outcome>,
-    /// Who has an object, and then who waits for it: by class, and in the order of acceptance.
+    /// Each object's holder, followed by its waiters by class and then in order of acceptance.
     lines: BTreeMap<ObjectId, VecDeque<InvocationId>>,
     counters: BTreeMap<ObjectId, u64>,
     /// To what an operator sets a counter.
     edits: BTreeMap<InvocationId, u64>,
     journals: BTreeMap<InvocationId, Vec<RawMessage>>,
-    /// What one partition sent to another, and what arrived there.
+    /// The messages sent between each pair of partitions, to compare with `arrived`.
     sent: BTreeMap<(u32, u32), Vec<InvocationId>>,
     arrived: BTreeMap<(u32, u32), Vec<InvocationId>>,
 }

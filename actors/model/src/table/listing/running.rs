@@ -1,7 +1,7 @@
-//! Where an invocation that runs is listed, read from its stored row field by field.
+//! Reads the listing of a running invocation from its encoded row, field by field.
 //!
-//! Every flow is listed when it begins and taken from the list when it ends, and in between each command asks whether it is still
-//! listed alike. Decoding the rows for that costs more than all the rest of it.
+//! Every flow is listed when it starts and unlisted when it ends. Each command in between checks whether the listing changed.
+//! Decoding whole rows for that would cost more than the rest of the indexing.
 
 use prost::encoding::{WireType, decode_varint};
 
@@ -136,7 +136,7 @@ mod tests {
     use crate::table::{Empty, InvocationRow, Invocations, Listing, Status};
 
     proptest! {
-        /// What is read from the bytes is what follows from the row.
+        /// The encoded row yields the same listing as the decoded row.
         #[test]
         fn a_running_one_is_listed_as_its_row_says(
             target in proptest::option::of(("[a-c\\x00]{0,3}", "[a-c]{0,3}", proptest::option::of("[a-c]{0,2}"))),

@@ -95,7 +95,7 @@ fn a_result_for_a_caller_that_is_gone_is_dropped() {
     assert_eq!(effects, [completed(id(20), ok("r")), abort(id(20), None)]);
 }
 
-/// What the result of a call tells, when the rules answer it themselves.
+/// Returns the failure of a call that the machine refused.
 fn refusal_of(world: &World, caller: InvocationId) -> Failure {
     match world.last_notification(caller).result {
         Some(NotificationResult::Failure(failure)) => failure,

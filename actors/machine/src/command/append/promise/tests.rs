@@ -196,7 +196,7 @@ fn what_is_not_a_promise_of_the_workflow_pauses() {
     }
 }
 
-/// Who still waits when the workflow is forgotten is told so.
+/// Remaining waiters are notified when the workflow is removed.
 #[test]
 fn nobody_waits_for_a_workflow_that_is_gone() {
     let (mut world, run, a, _) = world();

@@ -57,7 +57,7 @@ fn from_its_start() {
     }
 }
 
-/// What kept commands did is not done again, and their answers come along.
+/// Kept commands do not run again, and their results are copied.
 #[test]
 fn behind_some_of_its_journal() {
     use Code as C;

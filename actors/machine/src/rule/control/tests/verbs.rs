@@ -1,4 +1,4 @@
-//! What the cells do not show: what an order leaves behind, and what comes late.
+//! Cases that the table does not cover: the state after an order, and late commands.
 
 use abide_model::command::{Body, Control, Form, Next, Verb};
 use abide_model::effect::Answer;
