@@ -35,7 +35,7 @@ macro_rules! common {
             journal_size: $row.journal_len,
             deployment_id: deployment(version.as_deref()),
             version,
-            // That of a workflow's run is the engine's own.
+            // The engine generates the idempotency key of a workflow's run, so hide it.
             idempotency_key: $row.idempotency_key.filter(|_| target.run_object().is_none()),
             schedule: text(Some($row.schedule)),
             restarted_from: repeats,

@@ -54,8 +54,8 @@ fn rows(
     Ok((rows, next))
 }
 
-/// A flow under way with its journal from index `from` on, and the index of the entry after that; `None` when there is no such
-/// flow. The state of its object is not in it.
+/// Returns an unfinished flow with its journal from index `from`, and the index of the next entry. Returns `None` if no such flow
+/// exists. The result omits the state of the flow's object.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -145,7 +145,7 @@ pub fn entry(index: u32, row: &JournalRow) -> JournalEntry {
 fn fill(message: &RawMessage, out: &mut JournalEntry) -> Result<(), CodecError> {
     match message.code {
         Code::INPUT => {
-            // The token of its awakeables is for those who are to complete them.
+            // Omit the token: it is the secret that allows completing the invocation's awakeables.
             let Input { headers, name, value, awakeable_token: _ } = message.decode()?;
             out.name = some(name);
             out.headers = Some(headers.len());

@@ -38,7 +38,7 @@ pub use walk::Walk;
 
 /// Rows that one look reads at most.
 const LOOK_ROWS_MAX: usize = 2_000;
-/// Once the rows of a look have this many bytes it ends.
+/// A query stops once it has read this many bytes of rows.
 const LOOK_BYTES_SOFT_MAX: usize = 4 << 20;
 
 /// A part of a list, and where the next part begins; the last part has no next one. A part may be empty although there

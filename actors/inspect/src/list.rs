@@ -86,8 +86,8 @@ impl Plan {
         Self { filter, now, partition_key, by_id: false }
     }
 
-    /// The same in the order of ids, whatever matches: whoever gives orders on the way, such as another time to start, does not
-    /// come across the same invocation again.
+    /// Reads in id order for every filter. A caller that changes invocations while it pages, for example by rescheduling them, then
+    /// sees each only once.
     #[must_use]
     pub fn by_id(self) -> Self {
         Self { by_id: true, ..self }

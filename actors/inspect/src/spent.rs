@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use abide_api::{Cause, InvocationDetails, JournalEntry, Next, Spent, SpentOn, Time};
 
-/// The parts of the time from the acceptance of an invocation to its end, or to `now`. None when its journal is gone, or too long
-/// to be told as a whole.
+/// Breaks down the time from an invocation's acceptance to its end, or to `now`. The result is empty if the journal is gone or does
+/// not fit in one page.
 #[must_use]
 pub fn spent(found: &InvocationDetails, now: Time) -> Vec<Spent> {
     if found.journal.is_empty() || found.journal_next.is_some() {
@@ -39,7 +39,7 @@ pub fn spent(found: &InvocationDetails, now: Time) -> Vec<Spent> {
 }
 
 struct Parts {
-    /// Everything before this is told.
+    /// All time before this point is accounted for.
     at: u64,
     of: BTreeMap<SpentOn, u64>,
     /// The end time and category of the wait after a failed attempt.

@@ -12,7 +12,7 @@ use abide_model::view::{RawView, ReadError, RowKey, View};
 use crate::invocation::{status, time};
 use crate::{Budget, behind, visit};
 
-/// Causes that are told apart; what has a further one is counted only.
+/// Maximum number of distinct causes. Invocations with further causes are only counted.
 const CAUSES_MAX: usize = 500;
 /// Keys of which it is known how many wait for them.
 const QUEUES_MAX: usize = 10_000;
@@ -25,7 +25,7 @@ pub struct Tally {
     queues: BTreeMap<ObjectId, u64>,
 }
 
-/// Why several invocations need somebody: the same handler fails the same way.
+/// A cause of trouble that invocations share: the same handler fails in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cause {
     pub kind: TroubleKind,

@@ -101,7 +101,7 @@ fn queue(view: &dyn RawView, of: &Target, row: &InvocationRow) -> Result<(Cause,
     let Some(queues) = view.get::<Objects>(&object)? else { return Ok(unknown) };
     let Some(first) = queues.holder() else { return Ok(unknown) };
     let own = Place { class: of.class(), seq };
-    // Those of higher classes go first, and whoever holds the key, of whatever class it is.
+    // Higher classes are ahead, and so is the key holder of any class.
     let higher = Priority::ORDER.into_iter().filter(|class| class.rank() < own.class.rank());
     let before = higher.map(|class| queues.lane(class).len()).sum::<u64>()
         + own.seq.saturating_sub(queues.lane(own.class).head)
@@ -145,7 +145,7 @@ impl Awaited {
             Cause::Result { .. } => 0,
             Cause::Awakeable { .. } | Cause::Promise { .. } | Cause::Signal { .. } => 1,
             Cause::Step { .. } => 2,
-            // A sleep beside something else is the end of somebody's patience.
+            // A sleep that runs alongside another wait is usually a timeout.
             Cause::Sleep { .. } => 3,
             _ => 4,
         };
@@ -168,7 +168,7 @@ fn awaited(
 ) -> Result<Awaited, ReadError> {
     let mut out = Awaited::default();
     let mut missing: Vec<u32> = awaiting.completions.clone();
-    // The id of a callee is told after the call, and read before it.
+    // A callee's id follows its call in the journal, so the backward scan reads the id first.
     let mut callees: BTreeMap<u32, String> = BTreeMap::new();
     let first = row.journal_len.saturating_sub(searched);
     for index in (first..row.journal_len).rev() {

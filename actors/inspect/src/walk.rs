@@ -49,7 +49,7 @@ impl Walk {
         Self { links: Vec::new(), path: Vec::new(), open: vec![id], found: None }
     }
 
-    /// The invocation to look at; `None` at the end. Asked again, it is the same one until something is told of it.
+    /// Returns the invocation to query next, or `None` at the end. The walk advances only when the caller reports a result.
     #[must_use]
     pub fn next(&self) -> Option<InvocationId> {
         self.open.last().copied()
@@ -94,7 +94,7 @@ impl Walk {
     fn follow(&mut self, id: InvocationId, wait: Wait) {
         self.path.push(id);
         let Wait { mut link, on, .. } = wait;
-        // Of several others the one that is followed is the one that is named.
+        // If there are several callees, name the one that the walk follows.
         if let Some(Cause::Result { callee, callee_id }) = self.links.last_mut().map(|last| &mut last.cause) {
             callee.clone_from(&link.target);
             *callee_id = Some(link.invocation_id.clone());
@@ -108,7 +108,7 @@ impl Walk {
     }
 }
 
-/// How badly off an invocation is: what needs somebody first, then what may take long.
+/// Ranks a wait by severity: waits that need an operator come first, then those that may take long.
 fn rank(wait: &Wait) -> u8 {
     match &wait.link.cause {
         cause if cause.is_trouble() => 0,

@@ -53,7 +53,7 @@ impl Floors {
         Millis(self.of(T::TAG).map_or(0, |floor| *floor))
     }
 
-    /// Bounds of a look for all rows of `T` that are due at `now`.
+    /// Returns the scan bounds for all rows of `T` that are due at `now`.
     pub(crate) fn due<T: Table>(self, now: Millis) -> (RowKey, RowKey) {
         let end = now.plus(1);
         let bound = |due: Millis| {

@@ -87,8 +87,8 @@ pub struct Transition {
     pub writes: Vec<Write>,
     /// Actions for the leader to perform.
     pub effects: Vec<Effect>,
-    /// Journal entries with their keys that this command wrote and removed again: the last ones of a flow that ended with it. No
-    /// table ever has them; who remembers finished flows takes them from here.
+    /// Journal entries, with their keys, that this command both wrote and removed: the last entries of a flow that it ended. They
+    /// never reach a table, so the cache of finished flows reads them here.
     pub fleeting: Vec<(RowKey, Bytes)>,
 }
 

@@ -77,7 +77,7 @@ impl FlowProgress {
         known
     }
 
-    /// Remembers it for the next time. Invocations that older versions accepted have no life, and cannot be told apart.
+    /// Caches the progress of a long journal. Skips invocations accepted by older builds, which all have `life` 0.
     pub(crate) fn keep(&mut self, life: u64, progress: Progress) {
         if life == 0 || progress.next < LONG {
             return;

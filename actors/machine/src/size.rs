@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(failed.failure.unwrap().code, 413);
     }
 
-    /// Nobody waits for it, and without it the flow would be running for ever.
+    /// No caller waits for this command, and dropping it would leave the flow running forever.
     #[test]
     fn a_failed_attempt_is_always_told() {
         let long = Failure::new(500, "x".repeat(COMMAND_BYTES_MAX));

@@ -71,12 +71,12 @@ impl<'v, V: View> Txn<'v, V> {
         }
     }
 
-    /// Whether invocations get tokens for their awakeables: whoever wrote the entry knew them.
+    /// Returns whether this entry's version gives awakeables tokens.
     pub(crate) fn has_awakeable_tokens(&self) -> bool {
         self.version >= codec::AWAKEABLE_TOKENS
     }
 
-    /// Whether the tables say when invocations began, and how long steps took: whoever wrote the entry knew of that.
+    /// Returns whether this entry's version records start times and step durations.
     pub(crate) fn has_times(&self) -> bool {
         self.version >= codec::TIMES
     }
@@ -87,17 +87,17 @@ impl<'v, V: View> Txn<'v, V> {
         self.listed || self.version >= codec::LISTINGS
     }
 
-    /// Whether flows end in time: whoever wrote the entry knew these rules.
+    /// Returns whether this entry's version has the rules of [`codec::ENDINGS`].
     pub(crate) fn ends_in_time(&self) -> bool {
         self.version >= codec::ENDINGS
     }
 
-    /// Whether deployments can be changed in place: whoever wrote the entry knew of that.
+    /// Returns whether this entry's version allows changing deployments in place.
     pub(crate) fn changes_deployments(&self) -> bool {
         self.version >= codec::DEPLOYMENT_CHANGES
     }
 
-    /// Whether objects may begin to keep their state in their own row: whoever wrote the entry knew of that.
+    /// Returns whether this entry's version allows storing small state in the object's row.
     pub(crate) fn has_small_states(&self) -> bool {
         self.version >= codec::SMALL_STATES
     }

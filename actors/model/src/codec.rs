@@ -37,8 +37,8 @@ pub const LISTINGS: u8 = 4;
 /// From this version of log entries on, flows end in time: one that is cancelled while it waits for its next attempt has it at
 /// once; one whose journal is full is cancelled, with room to undo what it did; and what a workflow refuses is no dead letter.
 pub const ENDINGS: u8 = 4;
-/// From this version of log entries on, every node knows deployments ([`crate::table::Deployments`]). Before, nobody may order one:
-/// older builds do not know what it means.
+/// First log entry version with deployments ([`crate::table::Deployments`]). Deployment orders must not be proposed earlier,
+/// because older builds cannot apply them.
 pub const DEPLOYMENTS: u8 = 5;
 /// From this version of log entries on, a deployment can be changed and keep its place among the registrations
 /// ([`crate::command::Deploy::after`]), and has wishes and credentials.

@@ -39,10 +39,10 @@ pub struct Entry {
     pub quotas: Option<Quotas>,
 }
 
-/// One command: what is to happen, and who wants to know.
+/// A command and the request that waits for its answer.
 #[derive(Clone, PartialEq, Message)]
 pub struct Command {
-    /// A number of the proposing node by which it finds who waits for the answer; 0 when nobody does.
+    /// The number that the proposing node uses to find the waiting caller; 0 if there is none.
     #[prost(uint64, tag = "1")]
     pub request: u64,
     #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
@@ -50,7 +50,7 @@ pub struct Command {
 }
 
 impl Command {
-    /// A command nobody waits for.
+    /// Creates a command without a waiting caller.
     #[must_use]
     pub fn new(body: Body) -> Self {
         Self { request: 0, body: Some(body) }
@@ -151,13 +151,12 @@ pub struct Target {
     /// Fixed when the invocation is accepted.
     #[prost(enumeration = "Form", tag = "5")]
     pub form: i32,
-    /// Whether the service is a workflow: its handlers may use the promises of their key, and none of them queues. Set
-    /// by whoever resolves the target, for every handler of a workflow and for an edit of a workflow's state; implied
-    /// by [`Access::Workflow`].
+    /// Whether the service is a workflow: its handlers may use the promises of their key, and none of them queues. Target
+    /// resolution sets this for every workflow handler and for edits of a workflow's state. [`Access::Workflow`] implies it.
     #[prost(bool, tag = "6")]
     pub workflow: bool,
-    /// In which order it is taken from the mailbox. Fixed when the invocation is accepted, by whoever resolves the
-    /// target; without a meaning for what does not queue.
+    /// The priority class in the mailbox. Target resolution sets it, and it is fixed at acceptance. Ignored for invocations that do
+    /// not queue.
     #[prost(enumeration = "Priority", tag = "7")]
     pub priority: i32,
 }
@@ -223,7 +222,7 @@ pub struct Sink {
     /// [`Code::SCHEDULED_RUN_DONE`] when a schedule waits.
     #[prost(uint32, tag = "3")]
     pub code: u32,
-    /// The life of `caller` that waits ([`Append::life`]): a later one with the same id is not told.
+    /// The incarnation of `caller` that waits ([`Append::life`]). A later one with the same id is not notified.
     #[prost(uint64, tag = "4")]
     pub life: u64,
 }
@@ -289,7 +288,7 @@ pub struct Invoke {
     /// The state of the object expires when it was not changed for this long, in ms; 0 is never.
     #[prost(uint64, tag = "12")]
     pub state_ttl_ms: u64,
-    /// Nobody waits for the result: a failure becomes a dead letter.
+    /// Whether the sender ignores the result. A failure then becomes a dead letter.
     #[prost(bool, tag = "13")]
     pub one_way: bool,
     /// Name of the schedule that invokes it; empty for others.

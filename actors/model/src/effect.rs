@@ -24,10 +24,10 @@ pub enum Effect {
     },
     /// An attempt is due: of a flow, or of a turn that is not exclusive, or that failed before.
     Start {
-        /// Of which invocation.
+        /// The invocation to run.
         invocation: InvocationId,
     },
-    /// A running attempt is told something; entries come in journal order.
+    /// Delivers a notification to a running attempt. Entries arrive in journal order.
     Notify {
         /// Whose attempt.
         invocation: InvocationId,
@@ -52,7 +52,7 @@ pub enum Effect {
     /// Answers that were given on such a state may not go out. The same holds for a workflow's run that is over, and for
     /// an edit, whether it had queued or not; and for a turn that the host ran ahead in vain, which is still queued.
     Abort {
-        /// Of which invocation.
+        /// The invocation to stop.
         invocation: InvocationId,
         /// The object whose mailbox it has left, for exclusive invocations that are over; or whose state it has changed.
         object: Option<ObjectId>,
@@ -65,14 +65,14 @@ pub enum Effect {
     /// A turn's record does not count, because it ran on a state that is not the applied one, was not next, repeats an
     /// earlier request or breaks a limit: the activation is void. Its invocation, unless that ended, is in the mailbox.
     TurnRejected {
-        /// Of which object.
+        /// The affected object.
         object: ObjectId,
         /// The activation that ran it.
         activation: ActivationId,
     },
     /// An object's state was changed by something other than an activation's turn.
     StateChanged {
-        /// Of which object.
+        /// The affected object.
         object: ObjectId,
     },
     /// An invocation was accepted, or was known already.
@@ -156,7 +156,7 @@ pub struct Work {
     pub failures: u32,
     /// Its life ([`crate::table::InvocationRow::life`]), which everything said of it repeats.
     pub life: u64,
-    /// Whether somebody waits for its result.
+    /// Whether a caller waits for the result.
     pub awaited: bool,
 }
 

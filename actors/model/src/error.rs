@@ -63,7 +63,7 @@ pub const OVERLOADED: ErrorCode = ErrorCode(429);
 pub const MAILBOX_FULL: ErrorCode = ErrorCode(430);
 /// The node is stopping; nothing was accepted.
 pub const SHUTTING_DOWN: ErrorCode = ErrorCode(503);
-/// The request was under way when the node lost its say; it may or may not have been executed.
+/// The node lost leadership while the request was in flight. The request may or may not have been executed.
 pub const OUTCOME_UNKNOWN: ErrorCode = ErrorCode(504);
 /// Ended by a cancellation.
 pub const CANCELLED: ErrorCode = ErrorCode(409);
@@ -91,13 +91,13 @@ pub const DEADLOCK: ErrorCode = ErrorCode(508);
 pub const RATE_LIMITED: ErrorCode = ErrorCode(431);
 /// This build has no code of the version that the invocation is pinned to.
 pub const NO_CODE: ErrorCode = ErrorCode(572);
-/// Nobody leads the partition that the request is for, or this node does not; nothing was accepted.
+/// The request's partition has no leader, or this node is not its leader. The request was not accepted.
 pub const NO_LEADER: ErrorCode = ErrorCode(521);
 /// The invocation exists and has no result yet.
 pub const NOT_READY: ErrorCode = ErrorCode(470);
 /// The store of snapshots did not do what it was asked; the message has its own code.
 pub const SNAPSHOT_STORE: ErrorCode = ErrorCode(522);
-/// Nobody answers at the address of a deployment, or not as a deployment does.
+/// The address of a deployment is unreachable, or its server does not respond as a deployment.
 pub const NO_DEPLOYMENT: ErrorCode = ErrorCode(523);
 /// The node, or the data directory it has, was removed from the cluster for ever.
 pub const NODE_REMOVED: ErrorCode = ErrorCode(480);

@@ -219,7 +219,7 @@ impl ReplicaId {
         Self { node, incarnation: 0 }
     }
 
-    /// The number by which the consensus library knows it; 0 is nobody's.
+    /// Returns the replica's raft id. No replica has the id 0.
     #[must_use]
     pub fn to_u64(self) -> u64 {
         (u64::from(self.incarnation) << 32) | u64::from(self.node.0)
@@ -537,7 +537,7 @@ fn sha_128(text: &str) -> u128 {
 mod tests {
     use super::*;
 
-    /// Flows under way are pinned to these.
+    /// Unfinished flows are pinned to these ids.
     #[test]
     fn the_id_of_a_deployment_follows_from_its_address() {
         let id = DeploymentId::of("http://a:9080").to_string();

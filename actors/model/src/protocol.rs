@@ -102,12 +102,12 @@ codes! {
     OUTPUT_DONE = 0x8013, "GetInvocationOutputCompletion";
     /// A signal arrived.
     SIGNAL = 0xFBFF, "Signal";
-    /// Never in a journal: the run of a schedule ended, as told to the schedule.
+    /// Notifies a schedule that one of its runs ended. Never stored in a journal.
     SCHEDULED_RUN_DONE = 0xFFFF, "ScheduledRunDone";
 }
 
 impl Code {
-    /// Commands are what handlers ask for; notifications are what they are told.
+    /// Returns whether this is a command. Handlers send commands and receive notifications.
     #[must_use]
     pub fn is_command(self) -> bool {
         (0x0400..0x8000).contains(&self.0)
@@ -165,9 +165,9 @@ pub struct Value {
 
 /// Name of the metadata under which a failure of the platform carries its stable code ([`crate::error`]).
 pub const CODE_METADATA: &str = "abide-code";
-/// Key of the metadata that say at which command of its journal an attempt in a deployment failed. Of failed attempts only.
+/// Metadata key for the journal command at which a deployment's attempt failed. Set only on failed attempts.
 pub const PLACE_METADATA: &str = "at";
-/// Key of the metadata with the stack trace of an attempt in a deployment. Of failed attempts only.
+/// Metadata key for the stack trace of a deployment's attempt. Set only on failed attempts.
 pub const STACK_METADATA: &str = "stacktrace";
 
 /// A failure that ends what it belongs to.
@@ -191,7 +191,7 @@ impl Failure {
         Self { code, message: message.into(), metadata: Vec::new() }
     }
 
-    /// A failure that the platform makes: `status` is for the door, `code` is stable and for programs.
+    /// Creates a platform failure with an HTTP `status` and a stable `code` for programs.
     #[must_use]
     pub fn coded(status: u32, code: ErrorCode, message: impl Into<String>) -> Self {
         let metadata = vec![Metadata { key: CODE_METADATA.to_owned(), value: code.to_string() }];
@@ -264,8 +264,8 @@ pub struct ProposeRunCompletion {
     /// How long its code ran, in ms. Not in the reference: of native code only.
     #[prost(uint32, tag = "1000")]
     pub took_ms: u32,
-    /// Whether the attempt wants to be told the result once it is in the journal. Not in the reference: this node says it for
-    /// the code of deployments, which go on only then.
+    /// Whether to notify the attempt once the result is in the journal. The reference protocol lacks this field. The node sets it
+    /// for deployments, whose handlers wait for that notification.
     #[prost(bool, tag = "1001")]
     pub told: bool,
 }
@@ -402,7 +402,7 @@ pub struct Sleep {
     /// Milliseconds since the Unix epoch.
     #[prost(uint64, tag = "1")]
     pub wake_up_time: u64,
-    /// Where the end of the sleep is told.
+    /// The completion id for the end of the sleep.
     #[prost(uint32, tag = "11")]
     pub result_completion_id: u32,
     /// Entry name.
@@ -431,10 +431,10 @@ pub struct Call {
     /// Makes repetitions one invocation.
     #[prost(string, optional, tag = "6")]
     pub idempotency_key: Option<String>,
-    /// Where the callee's id is told.
+    /// The completion id for the callee's invocation id.
     #[prost(uint32, tag = "10")]
     pub invocation_id_notification_idx: u32,
-    /// Where the callee's result is told.
+    /// The completion id for the callee's result.
     #[prost(uint32, tag = "11")]
     pub result_completion_id: u32,
     /// Entry name.
@@ -466,7 +466,7 @@ pub struct OneWayCall {
     /// Makes repetitions one invocation.
     #[prost(string, optional, tag = "7")]
     pub idempotency_key: Option<String>,
-    /// Where the callee's id is told.
+    /// The completion id for the callee's invocation id.
     #[prost(uint32, tag = "10")]
     pub invocation_id_notification_idx: u32,
     /// Entry name.

@@ -194,13 +194,13 @@ table! {
     |parts| { Some((Direction::from_tag(parts.u8()?)?, PartitionId(parts.u32()?))) }
 }
 table! {
-    /// Invocations whose attempt is due or under way: what a new leader starts again.
+    /// Invocations whose attempt is due or running. A new leader starts them again.
     Ready, 0x0B, "ready", InvocationId => Empty,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
 }
 
 table! {
-    /// Promises of workflows: those that are completed, and those that somebody waits for.
+    /// Workflow promises that are completed or awaited.
     Promises, 0x0C, "promises", (ObjectId, String) => PromiseRow,
     |key, out| { out.text(&key.0.service); out.text(&key.0.key); out.text(&key.1); },
     |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.text()?)) }
@@ -360,7 +360,7 @@ pub enum Expiry {
     State(ObjectId),
 }
 
-/// When something is due, for whom.
+/// A timer's due time, action and invocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TimerKey {
     /// Log time at which it fires, never before.

@@ -19,7 +19,7 @@ pub struct Plan {
     /// The times to run for, ascending, each at most once, none before the one that was due; at most
     /// [`SCHEDULE_CATCH_UP_MAX`].
     pub runs: Vec<Millis>,
-    /// Missed times that are not run. Of a cron expression that missed more than ten thousand, a lower bound.
+    /// The number of missed times that do not run. A lower bound if a cron expression missed more than ten thousand.
     pub skipped: u64,
     /// When the schedule is due next, after the present; `None` is never.
     pub next: Option<Millis>,
@@ -77,8 +77,8 @@ impl Times<'_> {
 
     /// The latest `wanted` times up to `last`, ascending.
     ///
-    /// Times can be told forwards only, and there may be millions: a start is sought from which there are enough and not
-    /// too many, halving the stretch in which it lies.
+    /// Times can only be enumerated forwards, and there may be millions. A binary search finds a start that yields enough of them,
+    /// but not too many.
     fn latest(&self, last: Millis, wanted: usize) -> Vec<Millis> {
         if wanted == 0 {
             return Vec::new();

@@ -206,7 +206,7 @@ fn time_text(time: Millis) -> String {
     timestamp.map_or_else(|| time.0.to_string(), |timestamp| timestamp.to_string())
 }
 
-/// The last ms that can be told as a time of any zone.
+/// Returns the last millisecond that every time zone can represent.
 fn last_ms() -> u64 {
     u64::try_from(Timestamp::MAX.as_millisecond()).expect("the calendar ends after 1970")
 }

@@ -22,7 +22,7 @@ use crate::rule::complete::By;
 use crate::rule::{accept, complete, notify, signal, start};
 use crate::txn::Txn;
 
-/// One append under way.
+/// The attempt whose append is being applied.
 struct Attempt {
     id: InvocationId,
     row: InvocationRow,

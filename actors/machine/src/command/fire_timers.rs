@@ -16,7 +16,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     let (from, to) = txn.floors.due::<Timers>(txn.now());
     let due = txn.scan_before::<Timers>(&from, &to, TIMERS_PER_COMMAND_MAX)?;
     let more = due.len() == TIMERS_PER_COMMAND_MAX;
-    // Before what firing sets anew, which lowers it again.
+    // Raise the floor first, because firing may set new timers that lower it again.
     txn.floors.raise::<Timers>(match due.last() {
         Some((last, _)) if more => last.due,
         _ => txn.now().plus(1),

@@ -45,7 +45,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
 
 /// Offers the turn that holds the key of every mailbox; its object then finds the rest. Flows that do are ready rows.
 fn wake_mailboxes<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
-    // Of objects with more than the lane of normal priority.
+    // The key holders of objects that use a lane other than the normal one.
     let mut holders: BTreeMap<ObjectId, Option<Place>> = BTreeMap::new();
     // Mailboxes can be very long, so each scan reads one slot and skips to the next object.
     let (mut from, to) = Lanes::whole();
@@ -70,7 +70,7 @@ fn wake_mailboxes<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// Offers who holds the key of `object`, if it is a turn.
+/// Offers the key holder of `object` to the host, if it is a turn.
 fn offer<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, id: InvocationId) -> Result<(), ReadError> {
     let row = txn
         .get::<Invocations>(&id)?

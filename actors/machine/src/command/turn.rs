@@ -103,8 +103,8 @@ fn with_request<V: View>(
 
 fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> Result<(), ReadError> {
     let Some(row) = txn.get::<Invocations>(&id)? else {
-        // Cancelled or killed meanwhile, which the Abort told. If it changed anything, every later record of the
-        // activation meets another version: what it was to make of the state nobody else can make.
+        // The turn was cancelled or killed, and the host has received an `Abort`. If the turn changed state, all later records of
+        // its activation fail the version check, because no other writer can produce that version.
         return Ok(());
     };
     let object = row.target.as_ref().and_then(Target::exclusive_object);

@@ -40,7 +40,7 @@ pub(crate) enum First {
     Failed,
 }
 
-/// Accepts `invoke`, or answers `request` (0: nobody) and its sink.
+/// Accepts `invoke`, or answers `request` (0 for none) and its sink.
 pub(crate) fn accept<V: View>(
     txn: &mut Txn<'_, V>,
     request: u64,
@@ -102,7 +102,7 @@ fn accept_with<V: View>(
     let work =
         Work { id, target, input: invoke.input, headers: invoke.headers, failures: 0, life, awaited: !invoke.one_way };
     if first == First::Failed && work.target.exclusive_object().is_none() && work.target.form() != Form::Edit {
-        // As if started, so that attempts are numbered alike; the host is not told to make this one again.
+        // Count the attempt as started to keep the numbering consistent, but do not make the host run it again.
         start::begin(txn, &mut row);
         txn.insert::<Invocations>(&id, &row);
         return Ok(());
@@ -274,7 +274,7 @@ pub(crate) fn mailbox_full<V: View>(txn: &mut Txn<'_, V>, target: &Target) -> Re
     Ok(Some(Failure::new(u32::from(MAILBOX_FULL.0), text)))
 }
 
-/// Answers that `invoke` is not accepted; a message that nobody waits for becomes a dead letter.
+/// Refuses `invoke`. A message without a waiting caller becomes a dead letter.
 pub(crate) fn refuse<V: View>(
     txn: &mut Txn<'_, V>,
     request: u64,
@@ -285,14 +285,14 @@ pub(crate) fn refuse<V: View>(
         notify::respond(txn, id, sink, Some(complete::failed(failure.clone())))?;
     }
     if request == 0 && invoke.sink.is_none() {
-        // The sender has committed and nobody is told: what it sent may not vanish.
+        // The sender has committed and receives no answer, so the message must be kept.
         letter::leave_refused(txn, invoke, &failure)?;
     }
     txn.emit(Effect::Answered { request, answer: Answer::Refused(failure) });
     Ok(())
 }
 
-/// Whether an invocation of this form can be told something while it runs.
+/// Returns whether the invocation can receive notifications while it runs.
 pub(crate) fn can_listen(row: &InvocationRow) -> bool {
     row.target.as_ref().is_some_and(|target| target.form() == Form::Flow)
 }

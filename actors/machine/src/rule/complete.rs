@@ -190,7 +190,7 @@ fn retain<V: View>(
     }
 }
 
-/// Removes the timers that would find nobody.
+/// Removes the pending timers of an invocation that ends.
 fn forget_timers<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
     let mut forget = |due: u64, kind, completion| {
         txn.delete::<Timers>(&TimerKey { due: Millis(due), kind, invocation: id, completion });

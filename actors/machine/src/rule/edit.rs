@@ -95,7 +95,7 @@ pub(crate) fn carry_out<V: View>(
     Ok(Edited { outcome: Outcome::success(Bytes::new()), emptied })
 }
 
-/// Removes the row of an object that an edit has left without a field, unless somebody needs it.
+/// Removes the row of an object that an edit left without fields, unless the object is still in use.
 pub(crate) fn forget_emptied<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<(), ReadError> {
     match txn.get::<Objects>(object)? {
         Some(row) if row.is_idle() => state::forget_row(txn, object, &row),

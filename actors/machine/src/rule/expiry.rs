@@ -117,7 +117,7 @@ pub(crate) fn forget_completion<V: View>(
 
 /// Lets the record of a completed invocation be forgotten by the next command.
 fn postpone<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &CompletionRow) {
-    // Never where the old entry was: whoever forgets removes that one.
+    // The new entry needs a different key, because the caller removes the old one.
     let due = if row.expires_at == txn.now().0 { txn.now().plus(1) } else { txn.now() };
     let record = CompletionRow { expires_at: due.0, journal_len: 0, journal_expires_at: 0, ..row.clone() };
     txn.put::<Completions>(&id, &record);

@@ -118,8 +118,9 @@ pub(crate) fn enqueue<V: View>(
     Ok(())
 }
 
-/// Takes who is at `place` out, and lets the next one go when it held the key. `by_turn` says that a turn's record did
-/// it: the host then runs what follows by itself.
+/// Removes the invocation at `place` and passes the key on if it held it.
+///
+/// `by_turn` means that a turn's record ended it. The host then continues with the mailbox by itself.
 pub(crate) fn leave<V: View>(
     txn: &mut Txn<'_, V>,
     object: &ObjectId,

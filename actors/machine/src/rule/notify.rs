@@ -55,7 +55,7 @@ pub(crate) fn append_and_tell<V: View>(
     txn.emit(Effect::Notify { invocation: id, attempt: row.attempt, index, entry });
 }
 
-/// Gives `notification` to an invocation: a running attempt is told, a suspended one that waits for it is started.
+/// Delivers `notification` to an invocation. A running attempt receives it, and a suspended invocation that awaits it starts.
 pub(crate) fn notify<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,

@@ -52,7 +52,7 @@ fn forget_gone<V: View>(txn: &Txn<'_, V>, row: &mut PromiseRow) -> Result<(), Re
     Ok(())
 }
 
-/// Completes the promise and tells who waits for it. `false` when it was completed before.
+/// Completes the promise and notifies its waiters. Returns `false` if it was already completed.
 pub(crate) fn complete<V: View>(
     txn: &mut Txn<'_, V>,
     promise: &(ObjectId, String),
@@ -77,8 +77,7 @@ pub(crate) fn any<V: View>(txn: &Txn<'_, V>, workflow: &ObjectId) -> Result<bool
     Ok(!txn.first_keys::<Promises>(&from, &to, 1)?.is_empty())
 }
 
-/// Forgets promises of the workflow, about as many as make `most` rows; who waits for one is told that it is gone.
-/// Returns how many rows that took.
+/// Removes promises of the workflow, within a budget of about `most` rows, and notifies their waiters. Returns the rows used.
 pub(crate) fn forget<V: View>(txn: &mut Txn<'_, V>, workflow: &ObjectId, most: usize) -> Result<usize, ReadError> {
     let (from, to) = bounds(workflow);
     let run = InvocationId::workflow(&workflow.service, &workflow.key);

@@ -26,7 +26,7 @@ impl OpenSleeps {
     /// Ends the sleep that `done` speaks of; false when none of them is open.
     pub(crate) fn end(&mut self, done: &Notification) -> bool {
         let Some(NotificationId::Completion(completion)) = done.id else { return false };
-        // Of sleeps with one completion, the one that was due first has ended.
+        // If several sleeps share a completion id, the earliest one has ended.
         let ended = self.0.range((completion, 0)..=(completion, u64::MAX)).next().copied();
         ended.is_some_and(|ended| self.0.remove(&ended))
     }

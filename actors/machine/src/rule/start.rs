@@ -7,7 +7,7 @@ use abide_model::view::{ReadError, View};
 
 use crate::txn::Txn;
 
-/// Makes the next attempt of `id` due. Attempts are numbered, so that what an older one still says can be told apart.
+/// Makes the next attempt of `id` due. Attempts are numbered so that late messages from an older one can be dropped.
 pub(crate) fn start<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
     // Running invocations have their row already. For the others it is new, and leaves no trace when it dies young.
     if matches!(row.status, Some(Status::Running(_))) {
@@ -30,7 +30,7 @@ pub(crate) fn begin<V: View>(txn: &Txn<'_, V>, row: &mut InvocationRow) {
     row.status = Some(Status::Running(Empty {}));
 }
 
-/// Moves `id` to a status in which no attempt is due or under way.
+/// Moves `id` to a status in which no attempt is due or running.
 pub(crate) fn rest<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, status: Status) {
     row.status = Some(status);
     row.modified_at = txn.now().0;

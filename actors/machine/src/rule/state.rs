@@ -129,7 +129,7 @@ pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<
     Ok(names.len())
 }
 
-/// Gives the object a new version, as a flow and an operator do, and tells those who have the state in memory.
+/// Gives the object a new version after a change by a flow or an operator, and invalidates copies of the state in memory.
 pub(crate) fn publish<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, ttl_ms: u64) -> Result<(), ReadError> {
     let before = txn.get::<Objects>(object)?.unwrap_or_default().version().version;
     let version = txn.version_above(before);

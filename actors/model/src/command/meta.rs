@@ -141,7 +141,7 @@ pub struct PlaceReplicas {
     /// one of that node, which replaces it.
     #[prost(uint64, repeated, tag = "2")]
     pub replicas: Vec<u64>,
-    /// The version of the placement that whoever orders this has seen.
+    /// The version of the placement that this order is based on.
     #[prost(uint64, tag = "3")]
     pub version: u64,
 }

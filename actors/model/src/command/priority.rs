@@ -4,12 +4,12 @@ use crate::protocol::Header;
 
 /// Class of an exclusive invocation in the mailbox of its object. The numbers are persisted.
 ///
-/// Whatever waits is taken class by class, [`Priority::ORDER`], and in the order of acceptance within a class. The
-/// invocation that holds the key goes on whatever comes. A class waits as long as there is something in those before it.
+/// Queued invocations run class by class ([`Priority::ORDER`]), and in order of acceptance within a class. The key holder is never
+/// preempted. A class waits until all higher classes are empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Priority {
-    /// Of everything that does not say otherwise.
+    /// The default.
     Normal = 0,
     /// Before everything else.
     High = 1,
@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(target.encode_to_vec(), [56, 2]);
         let edit = Target { form: Form::Edit as i32, ..target.clone() };
         assert_eq!((target.class(), edit.class()), (Priority::Low, Priority::Normal));
-        // Of a build to come: it queues with the normal ones.
+        // An unknown class from a newer build queues as normal.
         assert_eq!(Target { priority: 9, ..target }.class(), Priority::Normal);
 
         for (rank, priority) in Priority::ORDER.into_iter().enumerate() {

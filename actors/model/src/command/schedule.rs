@@ -61,7 +61,7 @@ pub enum ScheduleAction {
     /// Run now, beside its times.
     #[prost(message, tag = "5")]
     Trigger(Invoke),
-    /// Forget it. Runs under way go on.
+    /// Deletes the schedule. Active runs continue.
     #[prost(bool, tag = "6")]
     Delete(bool),
     /// Starts the runs that are due.

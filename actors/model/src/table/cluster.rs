@@ -125,7 +125,7 @@ impl PlacementRow {
         (self.pinned != 0).then_some(NodeId(self.pinned))
     }
 
-    /// The next replica on `node`, which nobody ever was; `None` when the numbers of that node are used up.
+    /// Returns the next unused replica id on `node`, or `None` if its incarnations are exhausted.
     #[must_use]
     pub fn next_on(&self, node: NodeId) -> Option<ReplicaId> {
         let incarnation = match self.incarnations.iter().find(|given| given.node == node.0) {

@@ -15,7 +15,7 @@ use crate::id::{InvocationId, Millis};
 use crate::protocol::Failure;
 use crate::view::{ReadError, RowKey};
 
-/// Characters of a failure by which it is told apart from others, and in which that part is looked for.
+/// Maximum bytes of the part of a failure message that identifies its cause, and of the prefix searched for that part.
 const PART_MAX: usize = 200;
 const SEARCHED_MAX: usize = 1_000;
 
@@ -243,7 +243,7 @@ pub fn count_key(listing: &[u8]) -> RowKey {
     key
 }
 
-/// Of an [`InvocationRow`], what says where it is listed. The rest is passed over.
+/// The fields of an [`InvocationRow`] that determine its listing. Decoding skips the others.
 #[derive(Clone, PartialEq, Message)]
 struct ListedPart {
     #[prost(message, optional, tag = "1")]
@@ -258,7 +258,7 @@ struct ListedPart {
     last_failure: Option<Failure>,
 }
 
-/// Of a [`CompletionRow`], what says whether and where it is listed.
+/// The fields of a [`CompletionRow`] that determine whether and where it is listed.
 #[derive(Clone, PartialEq, Message)]
 struct EndedPart {
     #[prost(message, optional, tag = "1")]
@@ -285,7 +285,7 @@ fn fixed_part(message: &str) -> &str {
     let message = &message[..message.floor_char_boundary(SEARCHED_MAX)];
     let differs = |char: char| char.is_ascii_digit() || char.is_control() || matches!(char, '"' | '`' | '\\');
     let parts = message.split(differs).map(|part| part.trim_matches(|char: char| !char.is_alphanumeric()));
-    // Of equal ones the first.
+    // Reversed, so the first part wins a tie.
     let longest = parts.rev().max_by_key(|part| part.len()).unwrap_or_default();
     &longest[..longest.floor_char_boundary(PART_MAX)]
 }

@@ -119,7 +119,7 @@ pub struct InvocationRow {
     /// The object's state expires when it was not changed for this long, in ms; 0 is never.
     #[prost(uint64, tag = "23")]
     pub state_ttl_ms: u64,
-    /// Nobody waits for the result: a failure becomes a dead letter.
+    /// Whether the sender ignores the result. A failure then becomes a dead letter.
     #[prost(bool, tag = "24")]
     pub one_way: bool,
     /// The version of the code it is pinned to; absent before its first entry, and for code without versions.
@@ -171,7 +171,7 @@ pub enum Status {
     /// In the mailbox, behind others.
     #[prost(message, tag = "3")]
     Queued(Empty),
-    /// Its attempt is due or under way.
+    /// Its attempt is due or running.
     #[prost(message, tag = "4")]
     Running(Empty),
     /// Waits for its next attempt (ms since the Unix epoch).
@@ -261,7 +261,7 @@ pub struct CompletionRow {
     /// How long the journal was to be kept, in ms; kept for a restart.
     #[prost(uint64, tag = "16")]
     pub journal_retention_ms: u64,
-    /// Whether nobody waited for the result.
+    /// Whether the sender ignored the result.
     #[prost(bool, tag = "17")]
     pub one_way: bool,
     /// Never stored: a replica has the journal in its memory, and the tables do not.
@@ -412,7 +412,7 @@ pub struct ScheduleRow {
     /// Binary id of the last run.
     #[prost(bytes = "bytes", tag = "10")]
     pub last_run: Bytes,
-    /// Binary ids of runs under way, oldest first; at most [`crate::limits::SCHEDULE_ACTIVE_MAX`].
+    /// Binary ids of the active runs, oldest first; at most [`crate::limits::SCHEDULE_ACTIVE_MAX`].
     #[prost(bytes = "bytes", repeated, tag = "11")]
     pub active: Vec<Bytes>,
     /// Runs that ended with a failure.
@@ -438,7 +438,7 @@ pub struct JournalRow {
     /// Log time of the append.
     #[prost(uint64, tag = "3")]
     pub appended_at: u64,
-    /// Of a step's result: how long its code ran, in ms, where whoever ran it said so.
+    /// For a step's result, the time its code ran, in ms, if the host reported it.
     #[prost(uint32, tag = "4")]
     pub took_ms: u32,
 }
@@ -517,7 +517,7 @@ impl ObjectRow {
         }
     }
 
-    /// Sets the lane of a class. Numbers of the other lanes than the normal one begin anew when there is nothing in it.
+    /// Sets the lane of a class. Except in the normal lane, sequence numbers restart when the lane is empty.
     pub fn set_lane(&mut self, class: Priority, lane: Lane) {
         let used = (!lane.is_empty()).then_some(lane);
         match class {

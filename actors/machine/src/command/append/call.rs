@@ -77,7 +77,7 @@ fn chain(attempt: &Attempt) -> Vec<Holder> {
     attempt.row.chain.iter().cloned().chain(own).collect()
 }
 
-/// The failure of a call that could never end: its callee needs a key that somebody holds who waits for it.
+/// Returns a failure if the call would deadlock, because a waiting caller holds the callee's key, or if the chain is too long.
 fn deadlock(chain: &[Holder], callee: &Invoke) -> Option<Failure> {
     if chain.len() > limits::CALL_CHAIN_MAX {
         let text = format!("{} calls wait for one another, more than {}", chain.len(), limits::CALL_CHAIN_MAX);

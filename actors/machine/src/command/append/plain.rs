@@ -17,7 +17,7 @@ use crate::txn::Txn;
 /// So many entries are looked at before what is remembered of the whole journal.
 const LAST_ENTRIES: u32 = 16;
 
-/// A step's result becomes its notification. The attempt that proposes it has it already, and is told again only when it asks.
+/// Stores a step's result as its notification. The attempt already has the result, so it is notified only on request.
 pub(super) fn run_completion<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: &RawMessage) -> StepResult {
     let Ok(proposal) = raw.decode::<ProposeRunCompletion>() else {
         return Ok(Err(Violation::new("a ProposeRunCompletion does not decode")));
