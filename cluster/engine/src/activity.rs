@@ -1,8 +1,7 @@
-//! What handlers did in the last minutes, for people who look now: how many invocations ended, how many of them failed, and how long
-//! requests took. Prometheus has the same for ever; here it is there without one.
+//! Handler statistics for the last few minutes: completions, failures and request latency. They are available without Prometheus.
 //!
-//! Time is cut into slots, and the oldest is overwritten. Each node counts what it led and what it was asked; their sum is that of the
-//! cluster.
+//! Time is divided into slots, and the oldest slot is overwritten. Each node counts the invocations it led and the requests it
+//! received, so the sum over all nodes covers the cluster.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,14 +24,14 @@ const SLOTS: usize = 30;
 /// Classes of times to an answer: up to each bound, and above the last.
 const CLASSES: usize = SECONDS_BUCKETS.len() + 1;
 
-/// What the handlers of a node did. Clones share it.
+/// Recent statistics of all handlers of a node. Clones share them.
 #[derive(Clone, Default)]
 pub struct Activity(Arc<Mutex<Handlers>>);
 
 /// By service and name.
 type Handlers = BTreeMap<(String, String), Arc<Recent>>;
 
-/// What one handler did.
+/// Recent statistics of one handler.
 #[derive(Default)]
 pub struct Recent(Mutex<Window>);
 
@@ -50,7 +49,7 @@ struct Slot {
     answers: [u32; CLASSES],
 }
 
-/// What a handler did, as nodes tell each other.
+/// The statistics of one handler, as sent between nodes.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct HandlerActivity {
     #[prost(string, tag = "1")]
@@ -78,7 +77,7 @@ impl Activity {
         Arc::clone(self.all().entry((service.to_owned(), handler.to_owned())).or_default())
     }
 
-    /// What those did that did anything.
+    /// Returns the statistics of all handlers with recent activity.
     pub(crate) fn told(&self) -> Vec<HandlerActivity> {
         let now = clock::steady();
         let all = self.all();

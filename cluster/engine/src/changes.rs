@@ -1,7 +1,7 @@
-//! Tells tasks that something has changed.
+//! Notifies tasks of changes.
 //!
-//! They are woken in the order in which they began to wait. `tokio::sync::watch` leaves that to chance, and then two
-//! simulations with equal seeds differ.
+//! Tasks wake in the order in which they began to wait. `tokio::sync::watch` wakes them in random order, so simulations with the
+//! same seed would differ.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-/// Who tells. Dropped, it tells that nothing will change any more.
+/// The sending half. Dropping it notifies watchers that no more changes follow.
 pub(crate) struct Changes(Arc<Shared>);
 
 #[derive(Default)]
@@ -19,7 +19,7 @@ struct Shared {
     told: Notify,
 }
 
-/// Who is told.
+/// The receiving half.
 pub struct Watcher {
     shared: Arc<Shared>,
     /// Changes that it knows of.
@@ -62,7 +62,7 @@ impl Watcher {
     pub async fn changed(&mut self) -> Result<(), Over> {
         loop {
             let mut told = pin!(self.shared.told.notified());
-            // What is told from here on is heard.
+            // Register before reading the count, so that no notification is missed.
             told.as_mut().enable();
             let count = self.shared.count.load(Ordering::SeqCst);
             if count != self.seen {

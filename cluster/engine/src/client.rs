@@ -101,7 +101,7 @@ impl Transport for LocalTransport {
     }
 }
 
-/// What came of an order.
+/// Converts the engine's answer to an order into the client's result.
 fn ordered(target: InvocationId, answer: Result<Answer, EngineError>) -> Result<(), TransportError> {
     match answer.map_err(|error| refused(Some(target), error))? {
         Answer::Done | Answer::Appended | Answer::AlreadyCompleted | Answer::Created(_) | Answer::Node(_) => Ok(()),

@@ -1,11 +1,11 @@
-//! The node's clocks; no other file of the node reads one for a decision.
+//! The node's clocks. No other module reads a clock to make a decision.
 //!
-//! * [`steady`] goes on evenly from the start of the process, whatever happens to the system's clock.
-//! * [`wall`] is the time of day: what the system's clock shows, unless the clocks of most other nodes contradict it.
-//! * [`now`] is the time of the logs: the time of day, but never behind what was proposed before. After a clock was ahead, it goes
-//!   at half speed until the time of day has caught up.
+//! * [`steady`] is monotonic from the start of the process and ignores changes of the system clock.
+//! * [`wall`] is the time of day. It follows the system clock unless most other nodes contradict it.
+//! * [`now`] is the log time: the time of day, but never earlier than a previous proposal. After a clock was ahead, it runs at
+//!   half speed until the time of day catches up.
 //!
-//! `ops/decisions/0020` says why.
+//! `ops/decisions/0020` gives the reasons.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -26,8 +26,8 @@ thread_local! {
     static NODE: std::cell::RefCell<Option<std::sync::Arc<NodeClocks>>> = const { std::cell::RefCell::new(None) };
 }
 
-/// From now on, and until the guard is dropped, this thread's clock starts at `epoch` and follows tokio's, which a test can
-/// pause and move. What it shows is only as coarse as tokio's timers: 1 ms.
+/// Sets this thread's clock to `epoch` and makes it follow tokio's clock until the guard is dropped. Tests can pause and advance
+/// that clock. The resolution is 1 ms, like that of tokio's timers.
 #[cfg(feature = "testing")]
 pub(crate) fn follow_tokio(epoch: Millis) -> Virtual {
     VIRTUAL.set(Some((tokio::time::Instant::now(), epoch)));
@@ -46,7 +46,7 @@ pub(crate) fn skip(span: std::time::Duration) {
 #[cfg(feature = "testing")]
 pub(crate) struct NodeClocks {
     start: tokio::time::Instant,
-    /// What the simulation's clock showed then.
+    /// The simulation's time when the process started.
     began: Millis,
     /// How far the system's clock is ahead of that.
     ahead_ms: std::sync::atomic::AtomicU64,
@@ -68,7 +68,7 @@ impl NodeClocks {
         std::sync::Arc::new(Self { start, began, ahead_ms: ahead_ms.into(), clock })
     }
 
-    /// Somebody sets the system's clock.
+    /// Simulates a change of the system clock.
     pub(crate) fn set_ahead(&self, ahead_ms: u64) {
         self.ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
@@ -125,12 +125,12 @@ pub fn wall() -> Millis {
     virtual_time().unwrap_or_else(|| read(Clock::wall))
 }
 
-/// Milliseconds that go on evenly, for rates. What they count from means nothing.
+/// Returns monotonic time in milliseconds, for rates. The origin is arbitrary.
 pub(crate) fn steady() -> Millis {
     virtual_time().unwrap_or_else(|| read(Clock::steady))
 }
 
-/// What the system's clock shows, in ms since the Unix epoch: for other nodes, to compare theirs with.
+/// Returns the system time in ms since the Unix epoch. Other nodes compare their clocks with it.
 pub fn system() -> Millis {
     #[cfg(feature = "testing")]
     if let Some(node) = NODE.with_borrow(Clone::clone) {
@@ -186,7 +186,7 @@ fn agreed(own: i64, others: &[i64]) -> i64 {
     majority(all).filter(|majority| !is_near(own, *majority)).unwrap_or(own)
 }
 
-/// What most of some clocks show, within the tolerance; `None` when there is no majority.
+/// Returns the reading on which a majority of `clocks` agree within the tolerance, if any.
 pub fn majority(mut clocks: Vec<i64>) -> Option<i64> {
     clocks.sort_unstable();
     // One that a majority agrees with is in the middle.
@@ -220,11 +220,11 @@ fn signed(time: Millis) -> i64 {
 
 /// The clock of a process. It reads none itself: everything is told the time that has `elapsed` since its start, in ms.
 struct Clock {
-    /// What the system's clock showed at the start.
+    /// The system time at startup.
     start: i64,
     /// How far the time of day is ahead of the steady time.
     shift: AtomicI64,
-    /// What the logs have reached, as of the start: from there time goes on at half speed at least.
+    /// The latest log time, projected back to startup. Log time advances from it at half speed or faster.
     reached: AtomicI64,
 }
 
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(agreed(behind, &[right, right + SECOND]), right);
         assert_eq!(agreed(right, &[ahead, right + SECOND]), right, "its own is near enough");
         assert_eq!(agreed(ahead, &[ahead + HOUR, right, right, right]), right);
-        // Nobody knows who is right.
+        // Without a majority, the node keeps its own clock.
         for others in [&[][..], &[right], &[right, behind], &[ahead, right, right]] {
             assert_eq!(agreed(ahead, others), ahead, "{others:?}");
         }

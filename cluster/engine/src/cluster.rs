@@ -1,7 +1,7 @@
-//! What this node knows of the others: who they are, who leads which partition, and how far each replica is.
+//! This node's view of the cluster: members, partition leaders and replica progress.
 //!
-//! Two sources: the tables of the meta group, of which every node has a replica (who belongs to the cluster, and what is
-//! wanted), and what nodes tell each other a few times a second (what is). The driver writes, everybody reads.
+//! Membership and the wanted placement come from the meta tables, which every node replicates. The actual state comes from status
+//! reports, which nodes exchange several times a second. The driver updates the view, and all other components read it.
 
 mod addresses;
 mod space;
@@ -31,7 +31,7 @@ use wire::{BackupStatus, FullStatus, NodeAddress, NodeStatus};
 /// After this long without a word a node is taken for dead.
 pub const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// A claim that was not repeated for this long was given up: whoever makes it tries again every second.
+/// Time after which a claim expires. The claiming node repeats it every second.
 const CLAIM_MAX: Duration = Duration::from_secs(10);
 
 /// How long a node that starts waits for news of all leaders.
@@ -44,7 +44,7 @@ pub trait Post: Send + Sync {
     /// Hands a frame over, to be sent in order; may lose it, never waits.
     fn send(&self, to: NodeId, frame: Bytes);
 
-    /// What this node has for others that had no room a moment ago.
+    /// Returns the outgoing queues that were recently full.
     fn full(&self) -> Vec<FullStatus> {
         Vec::new()
     }
@@ -77,9 +77,9 @@ pub(crate) trait Asker: Send + Sync {
 pub(crate) enum Route {
     /// This node leads.
     Here,
-    /// That node leads, as far as is known.
+    /// Another node is the last known leader.
     There(NodeId),
-    /// Nobody leads, as far as is known.
+    /// No leader is known.
     Nobody,
 }
 
@@ -112,7 +112,7 @@ struct Inner {
     changes: Changes,
 }
 
-/// Who leads a partition, as of a term.
+/// The leader of a partition in one term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Leader {
     term: u64,
@@ -139,7 +139,7 @@ pub struct Unreached {
     pub reason: String,
 }
 
-/// A node of another cluster takes this one for a node of its own: somebody has founded a second cluster in its place.
+/// A node of another cluster treats this node as its member. This shows that a second cluster was founded at this address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The other cluster.
@@ -158,7 +158,7 @@ pub struct Claim {
 #[derive(Clone, Debug)]
 pub struct Told {
     pub(crate) at: Instant,
-    /// What it said.
+    /// The node's last status report.
     pub status: Arc<NodeStatus>,
     /// Whether it can be told something as well: otherwise it is away, however short a time ago it said this.
     pub(crate) connected: bool,
@@ -168,7 +168,7 @@ pub struct Told {
     pace: BTreeMap<PartitionId, Pace>,
 }
 
-/// When a replica last applied something, or had everything that anybody has.
+/// The last time a replica applied an entry or was fully caught up.
 #[derive(Clone, Copy, Debug)]
 struct Pace {
     replica: u64,
@@ -194,7 +194,7 @@ impl Told {
 }
 
 impl Cluster {
-    /// What `node` knows when it starts: nothing.
+    /// Creates the empty view with which `node` starts.
     #[must_use]
     pub fn new(node: NodeId) -> Self {
         Self(Arc::new(Inner {
@@ -236,7 +236,7 @@ impl Cluster {
         }
     }
 
-    /// Takes note of who leads. What is known of a later term stays.
+    /// Records the leader of `partition`, unless a later term is already known.
     pub(crate) fn leads(&self, partition: PartitionId, term: u64, node: Option<NodeId>) {
         let changed = {
             let mut leaders = self.0.leaders.write().unwrap_or_else(PoisonError::into_inner);
@@ -264,7 +264,7 @@ impl Cluster {
         }
     }
 
-    /// A change of something, for those who wait for one.
+    /// Returns a watcher that wakes when the view changes.
     pub fn changes(&self) -> Watcher {
         self.0.changes.watch()
     }
@@ -288,8 +288,7 @@ impl Cluster {
         };
     }
 
-    /// The other nodes that this one talks to: those of the meta group's tables, and before it has these, those who took
-    /// it in.
+    /// Returns this node's peers: the nodes in the meta tables or, until those arrive, the nodes that admitted it.
     pub(crate) fn contacts(&self) -> BTreeSet<NodeId> {
         self.0.contacts.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -345,7 +344,7 @@ impl Cluster {
         self.all_unreached().remove(&node);
     }
 
-    /// No connection to the node can be made. What it says is still heard, but nothing may count on it.
+    /// Records that connecting to `node` fails. Its messages still arrive, but it does not count as alive.
     pub fn not_reached(&self, node: NodeId, why: Unreached) {
         self.all_unreached().insert(node, why);
         self.silent(node);
@@ -438,7 +437,7 @@ impl Cluster {
         self.0.saved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the tables of the meta group say.
+    /// Returns the contents of the meta tables.
     pub fn wanted(&self) -> Arc<Wanted> {
         Arc::clone(&self.0.wanted.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -470,7 +469,7 @@ impl Cluster {
         let complete: Vec<bool> =
             status.replicas.iter().map(|of| of.applied >= self.applied(PartitionId(of.partition))).collect();
         let mut all = self.all_told();
-        // Of a node that was away it is not known whether it could have moved.
+        // Restart tracking for a node that was away, because it may have had no chance to progress.
         let before = all.get(&node).filter(|told| told.is_alive(at)).map(|told| &told.pace);
         let pace = status.replicas.iter().zip(complete).map(|(of, complete)| {
             let partition = PartitionId(of.partition);
@@ -483,7 +482,7 @@ impl Cluster {
         self.0.space.note(&all);
     }
 
-    /// What every node last said of itself.
+    /// Returns the last status report of every node.
     pub fn statuses(&self) -> BTreeMap<NodeId, Told> {
         self.all_told().clone()
     }
@@ -495,7 +494,7 @@ impl Cluster {
         told.iter().filter(|(node, _)| contacts.contains(node)).filter_map(|(_, told)| told.clock).collect()
     }
 
-    /// A node is not connected any more, so nothing may count on it. What it said, and when, is still known.
+    /// Marks `node` as disconnected, so that it does not count as alive. Keeps its last status and the time of that status.
     pub fn silent(&self, node: NodeId) {
         if let Some(told) = self.all_told().get_mut(&node) {
             told.connected = false;
@@ -507,8 +506,8 @@ impl Cluster {
     }
 }
 
-/// Keeps the transport connected to all who belong to the cluster, until the node stops. `seeds` are those who took this
-/// node in, which stand for all until its meta replica knows better.
+/// Keeps the transport connected to all members until the node stops. Uses `seeds`, the nodes that admitted this one, until the
+/// local meta replica lists the members.
 pub async fn roster(cluster: Cluster, peers: Peers, seeds: Vec<NodeAddress>, health: Health, stop: Stop) {
     let mut changes = cluster.changes();
     let mut connected = BTreeMap::new();
@@ -547,8 +546,8 @@ pub async fn roster(cluster: Cluster, peers: Peers, seeds: Vec<NodeAddress>, hea
     }
 }
 
-/// Waits until this node knows where each partition is led and how far it is, so that the first requests at it wait for
-/// nobody; for a time only: a partition without a leader does not keep the others from being served.
+/// Waits until this node knows each partition's leader and progress, so that its first requests are not delayed. The wait times
+/// out, so a leaderless partition does not block the others.
 pub async fn until_known(cluster: &Cluster, partitions: u32) {
     let known = |partition| cluster.route(partition) != Route::Nobody && cluster.applied(partition) > 0;
     let until = Instant::now() + KNOWN_PATIENCE;

@@ -37,12 +37,15 @@ pub struct Config {
     /// Folder of the node's databases; created when absent. Default `abide-data`.
     pub data: PathBuf,
     /// Number of partitions of a new data folder, 1 to 1023; fixed once the folder exists. Default 8.
+    ///
+    /// Fewer partitions are faster on one node, and more spread better over a cluster. The default allows eight leaders and costs
+    /// about a tenth of the flow throughput of a single partition. Idle partitions cost almost nothing.
     pub partitions: u32,
-    /// The door for requests.
+    /// The listener for client requests.
     pub ingress: Ingress,
-    /// The door for operators.
+    /// The listener for operators.
     pub admin: Admin,
-    /// The door for other nodes.
+    /// The listener for other nodes.
     pub peer: Peer,
     /// The cluster that the node belongs to.
     pub cluster: ClusterOf,
@@ -56,17 +59,17 @@ pub struct Config {
     pub storage: Storage,
     /// How long results are kept.
     pub retention: Retention,
-    /// What follows failed attempts.
+    /// The default retry policy.
     pub retry: Retry,
     /// Services that run elsewhere.
     pub deployments: Deployments,
-    /// Variables of the environment that begin like settings and are none: somebody's own, or misspelt. A node that starts warns of
-    /// them.
+    /// Environment variables that have the settings prefix but match no setting. They may be unrelated or misspelled, so the node
+    /// warns at startup.
     #[serde(skip)]
     pub ignored: Vec<Fault>,
 }
 
-/// The door for requests.
+/// The listener for client requests.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Ingress {
@@ -80,30 +83,29 @@ pub struct Ingress {
     pub body_bytes_max: ByteSize,
     /// Whether handlers may receive credential headers. `false` removes them from every request before it is stored. Default true.
     pub credentials: bool,
-    /// Origins, `scheme://host[:port]`, whose web pages may call every public handler and read the answers, with the browser of
-    /// whoever looks at them. `*` is every page of the web. Pages that come from the node's own address need no entry. Default
-    /// empty.
+    /// Origins, `scheme://host[:port]`, whose web pages may call every public handler from a visitor's browser and read the
+    /// responses. `*` allows all origins. The node's own origin needs no entry. Default empty.
     pub origins: Vec<String>,
     /// Host names, without port, by which requests may address the node beside `localhost` and addresses; any other is refused
     /// (DNS rebinding). While it is empty this holds only where `addr` is a loopback address. `*` is any name. Default empty.
     pub hosts: Vec<String>,
 }
 
-/// The door for operators.
+/// The listener for operators.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Admin {
     /// Address to listen on. Default `127.0.0.1:9070`.
     pub addr: SocketAddr,
-    /// Whether `addr` may be reachable from other machines. There is no authentication: whoever reaches it operates
-    /// the node. Default false.
+    /// Whether `addr` may be reachable from other machines. There is no authentication, so any client that connects controls the
+    /// node. Default false.
     pub allow_remote: bool,
     /// Host names, without port, by which the admin API may be addressed beside loopback names and addresses.
     /// Requests for any other host are refused (DNS rebinding). Default empty.
     pub hosts: Vec<String>,
 }
 
-/// The door for other nodes.
+/// The listener for other nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Peer {
@@ -139,12 +141,12 @@ pub struct ClusterOf {
     /// Peer addresses of nodes whose cluster a new data folder joins; without any it founds a cluster of its own. When all
     /// of them are new, the first one founds it. Default empty.
     pub join: Vec<String>,
-    /// What fails together with other nodes of the same zone; replicas are spread over zones. Default empty.
+    /// The node's failure domain. Replicas are spread over zones. Default empty.
     pub zone: String,
     /// Replicas of a partition in a cluster that this node founds; changed later by `abide cluster config set`. Default 3.
     pub replication_factor: u32,
-    /// How long a request waits while nobody leads its partition, before it is refused with 503. It counts from the loss of the
-    /// last leader: waiting for a result does not count. Default 30 s.
+    /// Time a request waits for its partition to have a leader before it fails with 503. It counts from the loss of the last
+    /// leader and excludes time spent waiting for a result. Default 30 s.
     #[serde(with = "units::duration")]
     pub leader_patience: Duration,
 }
@@ -162,7 +164,7 @@ pub struct Snapshot {
     pub secret_access_key: Secret,
 }
 
-/// Bounds of the work in progress; past one of them new work is refused at the door with 429.
+/// Limits on work in progress. When one is reached, new requests are refused with 429.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
@@ -227,8 +229,8 @@ pub struct Retention {
     pub workflow: Duration,
 }
 
-/// Services that run elsewhere. A node on which nothing but this machine is served reaches them wherever they are; any other one where
-/// this says so, because whoever may register one could have the node ask things that are not for them.
+/// Settings for services in other processes. A node that serves only its own machine may connect to any deployment. Other nodes
+/// connect only where these settings allow, because a registration could otherwise make the node call internal services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Deployments {
@@ -251,7 +253,7 @@ pub struct Deployments {
     pub protocol_max: u32,
 }
 
-/// What follows failed attempts of handlers that do not say it themselves, on the node that runs them.
+/// The retry policy for handlers that set none. The settings of the node that runs the attempt apply.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Retry {
@@ -265,11 +267,11 @@ pub struct Retry {
     pub max_interval: Duration,
     /// Attempts in all; 0 has no end. Default 70.
     pub max_attempts: u32,
-    /// What comes after the last one. Default `pause`.
+    /// The action after the last attempt fails. Default `pause`.
     pub on_max_attempts: OnMaxAttempts,
 }
 
-/// What comes after the last attempt.
+/// The action after the last attempt fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OnMaxAttempts {
@@ -304,7 +306,7 @@ impl Config {
         Reach { loopback: alone || self.deployments.loopback, private: alone || self.deployments.private }
     }
 
-    /// What holds for services of deployments that do not say otherwise.
+    /// Returns the default options for services of deployments.
     #[must_use]
     pub fn deployment_defaults(&self) -> Defaults {
         Defaults {
@@ -439,7 +441,7 @@ impl Default for Deployments {
     }
 }
 
-/// What the command line asks for.
+/// The action that the command line requests.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Parsed {
     /// Run a node with these settings.

@@ -1,4 +1,4 @@
-//! The services of deployments, as this node runs them: made of what the tables of meta say, whenever that changes.
+//! Builds the services of deployments from the meta tables, and rebuilds them when the tables change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,7 +19,7 @@ struct Inner {
     /// Carries their attempts.
     runtime: Handle,
     caller: Caller,
-    /// What holds for services that do not say otherwise.
+    /// Options for services that do not set their own.
     defaults: Defaults,
     /// Those that are published, by id.
     known: Mutex<BTreeMap<String, Known>>,
@@ -44,13 +44,13 @@ impl Deployments {
         Self(Arc::new(Inner { registry, runtime, caller, defaults, known: Mutex::default() }))
     }
 
-    /// Who asks deployments.
+    /// Returns the client for requests to deployments.
     pub(crate) fn caller(&self) -> Caller {
         self.0.caller.clone()
     }
 
-    /// Makes the registry offer what is wanted. Of two deployments with one service the later registration is current; flows that
-    /// started on the other one finish there.
+    /// Updates the registry from `wanted`. If two deployments offer a service, the later registration is current. Flows that
+    /// started on the earlier one finish there.
     pub(crate) fn publish(&self, wanted: &Wanted) {
         let mut known = self.0.known.lock().unwrap_or_else(PoisonError::into_inner);
         let now = wanted.deployments.iter().map(|(id, row)| (id, edition(row)));

@@ -1,12 +1,12 @@
-//! The driver: one thread that carries all partitions of a node through log, disk and tables.
+//! The driver: one thread that runs the log and the tables of all partitions of a node.
 //!
-//! A turn of its loop takes what arrived, lets every partition make entries of it, writes all of them with one fsync,
-//! applies what is committed, and hands out effects and answers. What arrives during the fsync is the next turn's
-//! batch: under load batches grow by themselves, and an idle node waits for nothing. In a cluster a thread of its own does the
-//! fsync, only so that one that hangs does not make the node deaf ([`log`], [`disk`]).
+//! Each pass of its loop receives events, turns them into entries and writes all entries with one fsync. It then applies
+//! committed entries and dispatches effects and answers. Events that arrive during the fsync form the next batch, so batches grow
+//! under load and an idle node adds no delay. In a cluster, a separate thread performs the fsync, so the node stays responsive if
+//! it hangs ([`log`], [`disk`]).
 //!
-//! Nothing leaves before the fsync of what it depends on. When the log or the tables fail, the outcome of everything
-//! under way is unknown, and the loop ends with [`Fatal`]: the process has to stop.
+//! No output leaves before the writes that it depends on are synced. If the log or the tables fail, the outcome of all work in
+//! flight is unknown. The loop then ends with [`Fatal`], and the process must stop.
 
 mod acks;
 mod answer;
@@ -110,7 +110,7 @@ pub enum Fatal {
     LogThread,
 }
 
-/// Who writes to the disks.
+/// Selects the threads that write to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writers {
     /// Threads of their own, one for the log and one for checkpoints: a disk that hangs does not make the node deaf.
@@ -136,39 +136,39 @@ pub struct DriverSettings {
     pub checkpoint_interval: Duration,
     /// Bytes of log that are kept for a follower that lags; one that lags by more is sent the state.
     pub tail_bytes: u64,
-    /// Fewest and most ticks without a leader before a replica stands for election; drawn anew for each one.
+    /// Range of ticks without a leader before a replica campaigns. Each timeout is drawn at random.
     pub election_ticks: (usize, usize),
     /// Most flows and retried turns with a running attempt.
     pub attempts: usize,
     /// How long what is completed is kept, where services and handlers do not say.
     pub retention: Retention,
-    /// Who writes to the disks.
+    /// The threads that write to disk.
     pub writers: Writers,
     /// Where to save what a replica has that is found to be wrong.
     pub evidence: Option<PathBuf>,
     /// How much goes to other nodes at once.
     pub bounds: Bounds,
-    /// Bytes of journals of finished flows that are remembered for those who look, of all partitions.
+    /// Bytes of finished flows' journals kept for inspection, across all partitions.
     pub finished_bytes: usize,
 }
 
-/// What the driver is connected to.
+/// The components that the driver communicates with.
 pub struct Surroundings {
-    /// What happens.
+    /// The driver's input queues.
     pub events: Events,
     /// The handler threads.
     pub host: HostHandle,
-    /// What is known of the cluster.
+    /// This node's view of the cluster.
     pub cluster: Cluster,
     /// The way to other nodes, if there can be any.
     pub post: Option<Arc<dyn Post>>,
-    /// Who sends snapshots to other nodes.
+    /// Sends snapshots to other nodes.
     pub snapshots: Option<SnapshotSender>,
-    /// Who carries attempts to other nodes.
+    /// Lends attempts to other nodes.
     pub lender: Option<Lender>,
     /// Where states go that are to be saved outside of the nodes, if anywhere.
     pub unsaved: Option<Unsaved>,
-    /// Who publishes the services of deployments, if there can be any.
+    /// Publishes the services of deployments, if the node supports deployments.
     pub deployments: Option<Deployments>,
 }
 
@@ -177,7 +177,7 @@ pub struct Driver<L, S> {
     /// The replicas of this node.
     slots: BTreeMap<PartitionId, Slot<S>>,
     log: Log<L>,
-    /// What is to be written next: at most one write of each partition.
+    /// The next batch, with at most one write per partition.
     unwritten: LogBatch,
     /// Reads of the log that wait for it to come back.
     fetches: Vec<Fetch>,
@@ -227,7 +227,7 @@ pub struct Driver<L, S> {
     stopping: bool,
     /// Set for good when the node begins to stop. The senders are notified once no leadership is left to hand over.
     retiring: Option<Vec<oneshot::Sender<()>>>,
-    /// Who watches, in the test world.
+    /// Observes the driver in simulations.
     #[cfg(feature = "testing")]
     probe: Option<Arc<dyn inspect::Probe>>,
 }
@@ -252,11 +252,11 @@ struct Slot<S> {
     exports: Exports,
     /// Since when it leads.
     leads_since: Option<Instant>,
-    /// Looks in a row at which it differed from others, and no majority said who is right.
+    /// Consecutive comparisons in which its hash differed and no hash had a majority.
     disputes: u32,
     /// See [`crate::cluster::wire::ReplicaStatus::copy_of`].
     copy_of: Option<u64>,
-    /// It was found to be wrong, and answers nobody any more.
+    /// The replica has diverged and no longer answers requests.
     condemned: bool,
     /// The term of another leader, of which it may not hear before its write is durable.
     deposed: Option<u64>,
@@ -406,7 +406,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 self.handle(id, Input::Campaign)?;
             }
         }
-        // The tables are complete only when all that the log holds is committed again: nobody may read before.
+        // Reads must wait, because the tables are complete only after the whole log is committed again.
         while self.slots.values().any(|slot| slot.dirty) || self.log.is_writing() {
             self.pump()?;
             self.finish_write(log::PATIENCE)?;
@@ -609,9 +609,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(slot.partition.handle(input, clock::now())?)
     }
 
-    /// One round: what the partitions want written goes to the log at once, then they go on. Rounds that follow from it
-    /// (a message to another partition) belong to the next turn, and share its fsync with what arrived meanwhile. So does
-    /// all that comes up while a batch is under way for long.
+    /// Writes the pending entries of all partitions in one batch, then advances the partitions. Follow-up work, such as a message
+    /// to another partition, shares the next pass's fsync. So does work that arrives during a slow write.
     fn pump(&mut self) -> Result<(), Fatal> {
         self.finish_write(Duration::ZERO)?;
         for id in self.hosted() {
@@ -634,7 +633,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.finish_write(log::PATIENCE)
     }
 
-    /// Waits so long for the batch that is under way; once it is in the log, its partitions go on.
+    /// Waits up to `patience` for the batch in flight, and advances its partitions once it is written.
     fn finish_write(&mut self, patience: Duration) -> Result<(), Fatal> {
         let Some(written) = self.log.wait(patience)? else { return Ok(()) };
         self.metrics.synced(written.commands, written.took);
@@ -821,7 +820,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 
     /// Writes the tables out, so that the next start has nothing to replay.
     fn close(&mut self) -> Result<(), Fatal> {
-        // What is not under way was not promised to anyone.
+        // Finish only the write in flight. Unwritten batches were never acknowledged, so they may be dropped.
         self.log.store()?;
         self.finish_write(Duration::ZERO)?;
         self.flush_host();

@@ -1,7 +1,7 @@
-//! The way into a running node: what the ingress, the admin API and clients in the process call.
+//! The entry point of a running node, for the ingress, the admin API and in-process clients.
 //!
-//! Finds the handler, gives the invocation its id, and takes the shortest durable way: a turn goes to its object's
-//! handler thread at once and enters the log together with its result; everything else enters the log first.
+//! The engine finds the handler, assigns the invocation id and chooses the shortest durable path. A turn goes directly to its
+//! object's handler thread and enters the log with its result. All other requests enter the log first.
 
 mod deployments;
 mod limiter;
@@ -65,25 +65,25 @@ struct Inner {
     cluster: Cluster,
     /// The way to other nodes, where there can be any.
     others: Option<Others>,
-    /// Invocations that other nodes passed on and that are under way here.
+    /// Forwarded invocations in flight on this node.
     serving: Serving,
     /// Where the state of partitions is saved, if anywhere.
     archive: OnceLock<Archive>,
     /// The services of deployments, where this node takes any.
     deployments: OnceLock<Deployments>,
-    /// Who says which rules are kept, in a simulation.
+    /// Selects the rules that a simulation breaks.
     #[cfg(feature = "testing")]
     probe: OnceLock<Arc<dyn crate::driver::inspect::Probe>>,
 }
 
-/// What it takes to reach other nodes.
+/// The resources for sending requests to other nodes.
 #[derive(Clone)]
 pub struct Others {
     /// Asks them.
     pub(crate) asker: Arc<dyn Asker>,
     /// Where requests wait for their answers.
     pub(crate) runtime: Tasks,
-    /// How long a request waits while nobody leads its partition.
+    /// Time a request waits for its partition to have a leader.
     pub(crate) leader_patience: Duration,
 }
 
@@ -130,7 +130,7 @@ impl Engine {
         }))
     }
 
-    /// What this node knows of the others.
+    /// Returns this node's view of the cluster.
     pub fn cluster(&self) -> &Cluster {
         &self.0.cluster
     }
@@ -147,7 +147,7 @@ impl Engine {
         let _ = self.0.deployments.set(deployments);
     }
 
-    /// What is bound.
+    /// Returns the registry of services.
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.0.registry
@@ -373,7 +373,7 @@ impl Engine {
         InvocationId::fresh(partition_key, self.clock(), random::u128())
     }
 
-    /// The invocation that a request asks for; `one_way` when nobody waits for its result.
+    /// Builds the invocation for a request. `one_way` means that no caller awaits the result.
     fn prepare(&self, request: InvokeRequest, one_way: bool) -> Result<Prepared, EngineError> {
         let InvokeRequest { service, handler, key, input, headers, idempotency_key, execute_at } = request;
         let (executable, index) = self.0.registry.handler(&service, &handler).map_err(|error| match error {

@@ -1,6 +1,6 @@
-//! An engine for tests: without doors, on model disks, with real threads and the real clock.
+//! An engine for tests, with in-memory disks, real threads, the real clock and no listeners.
 //!
-//! [`crate::testing`] has one whose time and randomness are simulated.
+//! [`crate::testing`] provides an engine with simulated time and randomness.
 #![allow(clippy::unwrap_used, reason = "for tests only")]
 
 use std::sync::Arc;
@@ -216,13 +216,13 @@ impl Headless {
         (self.log, (*self.state).clone())
     }
 
-    /// Ends it when what was accepted is done.
+    /// Stops the engine after it finishes accepted work.
     ///
     /// # Errors
-    /// What the driver ended with.
+    /// Returns the error that ended the driver.
     ///
     /// # Panics
-    /// When the driver did.
+    /// Panics if the driver panicked.
     pub fn stop(self) -> Result<(), Fatal> {
         self.host.stop();
         self.handle.stop();
@@ -242,10 +242,10 @@ impl Headless {
         }
     }
 
-    /// The output, or why there is none; `None` when nobody will ever say.
+    /// Calls a handler and returns its output or failure, or `None` if no answer will arrive.
     ///
     /// # Panics
-    /// When the request is refused.
+    /// Panics if the request is refused.
     #[must_use]
     pub fn call(&self, key: &str, handler: &str, input: &str) -> Option<Result<String, String>> {
         let (_, receiver) = self.engine.call(Self::request(key, handler, input, None)).unwrap();

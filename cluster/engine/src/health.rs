@@ -1,4 +1,4 @@
-//! Whether the node can serve, as told to load balancers and operators.
+//! Reports to load balancers and operators whether the node can serve.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -31,7 +31,7 @@ impl Phase {
     }
 }
 
-/// The node's present phase, shared by everyone who tells or changes it. A phase is never left backwards.
+/// A shared handle to the node's current phase. Phases only advance.
 #[derive(Clone, Debug)]
 pub struct Health {
     phase: Arc<AtomicU8>,

@@ -1,8 +1,8 @@
-//! Metrics of the node: every name with its meaning, and typed handles for those who count.
+//! The node's metrics: an inventory, and typed handles for recording.
 //!
-//! Prefix `abide_`. Labels are closed sets (services, handlers, classes, reasons, partitions), never keys or ids: what
-//! is not a bound service is counted as `unknown`. Handles are made once and kept by who counts, because finding one by
-//! its labels costs more than counting. `ops/metrics.md` is made from [`INVENTORY`].
+//! Names start with `abide_`. Labels are closed sets (services, handlers, classes, reasons, partitions), never keys or ids.
+//! Unbound services count as `unknown`. Callers create handles once and keep them, because a lookup by labels costs more than
+//! recording. `ops/metrics.md` is generated from [`INVENTORY`].
 
 mod archive;
 mod door;

@@ -22,7 +22,7 @@ pub fn u128() -> u128 {
     (u128::from(u64()) << 64) | u128::from(u64())
 }
 
-/// What the ids of an invocation's awakeables are to carry.
+/// Generates the token that the ids of an invocation's awakeables contain.
 pub(crate) fn awakeable_token() -> Bytes {
     let token: AwakeableToken = u128().to_be_bytes();
     Bytes::copy_from_slice(&token)

@@ -1,4 +1,4 @@
-//! What is asked of a node, and what becomes of it.
+//! Requests to the engine, with their results and errors.
 
 mod freshness;
 
@@ -66,7 +66,7 @@ pub enum EngineError {
     /// The request is wrong; nothing changed.
     #[error("{reason}")]
     Invalid {
-        /// What is wrong, and what to do.
+        /// Describes the problem and how to fix it.
         reason: String,
     },
     /// There is no such invocation, or nothing of it is kept any more.

@@ -1,4 +1,4 @@
-//! Schedules: what runs when, and what is known of it.
+//! Schedule definitions and their state.
 
 mod check;
 mod run;
@@ -35,7 +35,7 @@ pub struct Schedule {
     pub zone: Option<String>,
     /// The start of a period, as an RFC 3339 time. Defaults to now, or to the stored start if the period is unchanged.
     pub from: Option<String>,
-    /// What it invokes.
+    /// The service to invoke.
     pub service: String,
     /// Handler.
     pub handler: String,
@@ -45,9 +45,9 @@ pub struct Schedule {
     pub input: Bytes,
     /// Headers for the handler.
     pub headers: Vec<Header>,
-    /// What becomes of times that were missed.
+    /// The policy for missed runs.
     pub catch_up: CatchUp,
-    /// What becomes of a run that is due while an earlier one is under way.
+    /// The policy for a run that is due while an earlier one is active.
     pub overlap: Overlap,
     /// Created paused. A schedule that exists stays as it is.
     pub paused: bool,
@@ -119,7 +119,7 @@ impl Schedule {
         self
     }
 
-    /// What it invokes.
+    /// Sets the handler to invoke.
     #[must_use]
     pub fn call(mut self, service: impl Into<String>, handler: impl Into<String>) -> Self {
         self.service = service.into();
@@ -134,7 +134,7 @@ impl Schedule {
         self
     }
 
-    /// The argument. What cannot be encoded is told when the schedule is handed in.
+    /// Sets the argument. An encoding error is reported when the schedule is submitted.
     #[must_use]
     pub fn input<T: Serialize + ?Sized>(mut self, input: &T) -> Self {
         match serde_json::to_vec(input) {
@@ -151,14 +151,14 @@ impl Schedule {
         self
     }
 
-    /// What becomes of times that were missed; they are skipped unless said otherwise.
+    /// Sets the policy for missed runs. By default they are skipped.
     #[must_use]
     pub fn catch_up(mut self, policy: CatchUp) -> Self {
         self.catch_up = policy;
         self
     }
 
-    /// What becomes of a run that is due while an earlier one is under way; it runs unless said otherwise.
+    /// Sets the policy for a run that is due while an earlier one is active. By default both run.
     #[must_use]
     pub fn overlap(mut self, policy: Overlap) -> Self {
         self.overlap = policy;
@@ -202,7 +202,7 @@ impl Schedule {
     }
 }
 
-/// What is to be different about a schedule; what is absent stays.
+/// Changes to a schedule. `None` keeps the current value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScheduleChange {
     /// When it is due. A cron expression keeps its time zone; a period keeps its start.
@@ -211,7 +211,7 @@ pub struct ScheduleChange {
     pub zone: Option<String>,
     /// Where a period begins.
     pub from: Option<String>,
-    /// What it invokes.
+    /// The service to invoke.
     pub service: Option<String>,
     /// Handler.
     pub handler: Option<String>,
@@ -290,7 +290,7 @@ impl ScheduleDetails {
         }
     }
 
-    /// The runs under way, oldest first.
+    /// Returns the active runs, oldest first.
     #[must_use]
     pub fn active(&self) -> Vec<InvocationId> {
         self.row.active.iter().filter_map(|id| InvocationId::from_bytes(id)).collect()

@@ -1,8 +1,8 @@
-//! The order to stop, and where it comes from.
+//! Shutdown requests and the signals that trigger them.
 //!
-//! Whoever serves holds a [`Stop`] and waits for [`Stop::requested`] beside its work. The composition root waits for a
-//! signal, requests the stop, and then ends its parts in the order in which requests pass through them: listeners
-//! first, with [`DRAIN_TIME`] for requests in flight, then handlers, then the log and the databases.
+//! Each server task holds a [`Stop`] and awaits [`Stop::requested`] alongside its work. The composition root waits for a signal
+//! and requests the stop. It then stops the components in the order in which requests pass through them. Listeners stop first,
+//! with [`DRAIN_TIME`] for requests in flight. Handlers follow, then the log and the databases.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Where the futures of a node run.
+//! Spawns the tasks of a node.
 
 use std::future::Future;
 

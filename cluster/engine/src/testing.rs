@@ -94,7 +94,7 @@ struct Crash {
     side: Side,
 }
 
-/// What a [`World`] is made of.
+/// Configures a [`World`].
 #[must_use = "a world begins with `run`"]
 pub struct WorldBuilder {
     registry: RegistryBuilder,
@@ -152,7 +152,7 @@ impl WorldBuilder {
         self
     }
 
-    /// What the virtual clock shows at the beginning. Default: 2026-01-01 00:00 UTC.
+    /// Sets the initial time of the virtual clock. Default: 2026-01-01 00:00 UTC.
     pub fn starting_at(mut self, epoch: Millis) -> Self {
         self.epoch = epoch;
         self
@@ -262,11 +262,11 @@ struct Inner {
     registry: Registry,
     epoch: Millis,
     seed: u64,
-    /// Calls of [`World::advance`] under way.
+    /// Number of [`World::advance`] calls in progress.
     advancing: Cell<u32>,
     /// The test ordered a crash, with a downtime of this length.
     crash: Cell<Option<Duration>>,
-    /// Who waits until nothing can happen without time passing.
+    /// Tasks to wake once nothing can progress until time advances.
     settling: RefCell<Vec<Waker>>,
 }
 
@@ -318,11 +318,10 @@ impl World {
         Duration::from_millis(clock::now().0.saturating_sub(self.inner.epoch.0))
     }
 
-    /// The durable state of an object; what was never written is as its `Default`. Turns and flows that are under way do
-    /// not show before they commit.
+    /// Returns the durable state of an object. Unwritten fields have their `Default` values. Uncommitted changes are not visible.
     ///
     /// # Panics
-    /// When the stored fields do not fit `T`.
+    /// Panics if the stored fields do not fit `T`.
     #[must_use]
     pub fn state<T: Entity>(&self, key: &str) -> T {
         let object = ObjectId { service: T::NAME.to_owned(), key: key.to_owned() };
@@ -417,7 +416,7 @@ impl World {
         self.settle().await;
     }
 
-    /// What can go wrong, to be switched on.
+    /// Returns a handle for injecting faults.
     #[must_use]
     pub fn faults(&self) -> Faults<'_> {
         Faults { shared: &self.inner.shared }
@@ -429,8 +428,8 @@ impl World {
         self.inner.shared.commits()
     }
 
-    /// What happened so far, a line each, oldest first: commands when they were durable, effects when they were carried out.
-    /// For people; the lines may change between versions. At most the last 10 000.
+    /// Returns the last 10,000 events, one per line, oldest first. Commands appear when they become durable and effects when they
+    /// run. The format is for debugging and may change between versions.
     #[must_use]
     pub fn trace(&self) -> String {
         self.inner.shared.trace_text()
@@ -477,7 +476,7 @@ impl Drop for Advancing<'_> {
     }
 }
 
-/// What can go wrong in a world; everything is off at the beginning. What is switched on stays on over crashes.
+/// Injects faults into a world. All faults start disabled. An enabled fault stays enabled across crashes.
 #[derive(Clone, Copy)]
 pub struct Faults<'a> {
     shared: &'a Shared,

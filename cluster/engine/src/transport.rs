@@ -1,4 +1,4 @@
-//! The way to other nodes: frames, questions and their answers, attempts that are lent, and states.
+//! Communication with other nodes: frames, requests, lent attempts and snapshots.
 
 pub mod loan;
 pub mod transfer;

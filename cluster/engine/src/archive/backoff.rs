@@ -1,4 +1,4 @@
-//! Pauses behind rounds that failed.
+//! Backoff after failed rounds of uploads.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::random;
 
 /// Longest pause behind the first failure.
 const PAUSE: Duration = Duration::from_secs(2);
-/// Pauses do not grow past this: who mended the store waits no longer.
+/// Maximum backoff. It bounds the delay before uploads resume after the store recovers.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// When the next attempt may be made.

@@ -1,4 +1,4 @@
-//! When the next cut is due.
+//! Decides when the next cut is due.
 
 use abide_model::id::Millis;
 use abide_model::setting::SNAPSHOT_INTERVAL;
@@ -9,7 +9,7 @@ use crate::cluster::Saved;
 /// Entries behind a snapshot after which the next one is made before its time: what a replay from it would take.
 pub(super) const ENTRIES_MAX: u64 = 200_000;
 
-/// What makes a partition due.
+/// The conditions under which a snapshot is due.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
     /// Time between two snapshots in ms; 0 is never by time.
@@ -21,8 +21,8 @@ impl Rules {
         Self { interval_ms: wanted.number(&SNAPSHOT_INTERVAL) }
     }
 
-    /// Whether a partition is due that is applied up to `applied`. The snapshots of one cut are all of about one time, so
-    /// whoever is first to find one due begins the next cut for everybody.
+    /// Returns whether a partition applied up to `applied` needs a snapshot. The snapshots of a cut have about the same age, so
+    /// the first node to find one due begins the next cut for all nodes.
     pub(super) fn is_due(self, now: Millis, applied: u64, saved: Option<Saved>) -> bool {
         let Some(saved) = saved else { return self.interval_ms > 0 };
         if applied < saved.index {

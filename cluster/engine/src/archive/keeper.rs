@@ -1,4 +1,4 @@
-//! The task that keeps the archive: begins cuts by the clock and on demand, and saves the states that they bring.
+//! The archive's task. It begins cuts periodically and on demand, and saves their states.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,14 +27,14 @@ const ORDER_PATIENCE: Duration = Duration::from_secs(60);
 /// How long it waits before it begins another cut: leadership may have changed in the middle of the one before.
 const ORDER_PAUSE: Duration = Duration::from_secs(5);
 
-/// What is known between two looks.
+/// State that the keeper carries from one check to the next.
 #[derive(Default)]
 pub(super) struct KeeperState {
-    /// What this node leads, and whether the store was asked about it since.
+    /// The partitions that this node leads, and whether it has queried the store for each since it became leader.
     learned: BTreeMap<PartitionId, bool>,
     /// The last cut that was heard of, and when.
     heard: Option<(u64, Instant)>,
-    /// What became of the last state of each partition, with its cut.
+    /// The cut and the outcome of each partition's last save.
     outcomes: BTreeMap<PartitionId, (u64, SavedPartition)>,
     backoff: Backoff,
 }
@@ -44,7 +44,7 @@ impl KeeperState {
         self.outcomes.insert(PartitionId(outcome.partition), (cut, outcome));
     }
 
-    /// What became of a partition in this cut, or in a later one.
+    /// Returns the outcome of saving `partition` in `cut` or a later cut.
     fn outcome(&self, partition: PartitionId, cut: u64) -> Option<&SavedPartition> {
         self.outcomes.get(&partition).filter(|(of, _)| *of >= cut).map(|(_, outcome)| outcome)
     }
@@ -81,7 +81,7 @@ impl Archive {
         }
     }
 
-    /// What this node leads.
+    /// Returns the groups that this node leads.
     pub(super) fn led(&self) -> Vec<PartitionId> {
         self.groups().filter(|id| self.0.cluster.route(*id) == Route::Here).collect()
     }
@@ -117,7 +117,7 @@ impl Archive {
             }
         }
         outcomes.extend(left.into_iter().map(|id| NotSaved::NoState.outcome(id)));
-        // Whoever ordered may have gone away.
+        // The caller may have stopped waiting.
         let _ = done.send(outcomes);
     }
 

@@ -1,4 +1,4 @@
-//! States on their way to the store, one after the other.
+//! Uploads captured states to the store, one at a time.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;

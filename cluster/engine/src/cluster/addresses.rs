@@ -1,5 +1,5 @@
-//! Where nodes are, as they say themselves. The table of the meta group learns it too, but only when meta has a leader, which
-//! nodes that moved may have to find each other for.
+//! The addresses that nodes report for themselves. The meta tables also store them, but updating those needs a leader. Nodes that
+//! moved may have to find each other before they can elect one.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What nodes say to each other. Every message travels in the versioned envelope of [`abide_model::codec`]; the numbers
-//! are those of all builds that may run side by side.
+//! Messages between nodes. Each travels in the versioned envelope of [`abide_model::codec`]. Field numbers must agree across all
+//! builds that can run in one cluster.
 
 use abide_host::{Completion, Refusal};
 use abide_model::command::{Command, Invoke, Outcome};
@@ -32,10 +32,10 @@ pub(crate) struct Frame {
     /// Commands for the log of a partition that the receiver leads.
     #[prost(message, repeated, tag = "2")]
     pub(crate) proposals: Vec<Proposal>,
-    /// What the sender says of itself.
+    /// The sender's status.
     #[prost(message, optional, tag = "3")]
     pub(crate) status: Option<NodeStatus>,
-    /// What the receiver, as leader, should do to its groups.
+    /// Changes requested for groups that the receiver leads.
     #[prost(message, repeated, tag = "4")]
     pub(crate) wishes: Vec<Wish>,
 }
@@ -75,7 +75,7 @@ pub struct Wish {
     pub transfer_to: u64,
 }
 
-/// What a node says of itself.
+/// A node's periodic status report.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeStatus {
     /// Tells this process from earlier ones of the node.
@@ -93,7 +93,7 @@ pub struct NodeStatus {
     /// How long syncs of its log take, in ms, while its disk is not healthy; 0 while it is, and of builds that do not look.
     #[prost(uint64, tag = "4")]
     pub disk_delay_ms: u64,
-    /// What its system's clock shows, in ms since the Unix epoch; 0 of builds that do not tell.
+    /// Its system time in ms since the Unix epoch; 0 for builds that do not report it.
     #[prost(uint64, tag = "6")]
     pub clock: u64,
     /// How far the time of its logs is ahead of the time of day, in ms.
@@ -105,7 +105,7 @@ pub struct NodeStatus {
     /// The last cut that it has heard of.
     #[prost(uint64, tag = "9")]
     pub cut: u64,
-    /// What it has for others that had no room a moment ago.
+    /// Its outgoing queues that were recently full.
     #[prost(message, repeated, tag = "10")]
     pub full: Vec<FullStatus>,
     /// Whether its disk has less free space than its reserve.
@@ -119,10 +119,10 @@ pub struct NodeStatus {
     pub backup: Option<BackupStatus>,
 }
 
-/// What a node says of one of its replicas.
+/// The part of a node's status that describes one replica.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReplicaStatus {
-    /// Of which partition.
+    /// The replica's partition.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
     /// Which one, as a number ([`abide_model::id::ReplicaId::to_u64`]).
@@ -214,10 +214,10 @@ pub struct FollowerStatus {
 /// The chained hash of all writes up to an index.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct HashPoint {
-    /// That index.
+    /// The log index.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// That hash.
+    /// The hash at that index.
     #[prost(fixed64, tag = "2")]
     pub hash: u64,
 }
@@ -229,7 +229,7 @@ pub(crate) struct Request {
     pub(crate) ask: Option<Ask>,
 }
 
-/// What is asked.
+/// A request to another node.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum Ask {
     /// To belong to the cluster.
@@ -282,7 +282,7 @@ pub(crate) enum Ask {
 /// A node that wants to belong to the cluster.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Join {
-    /// Of its data folder.
+    /// The id of the node's data folder.
     #[prost(string, tag = "1")]
     pub store_uuid: String,
     /// Where the others reach it.
@@ -346,14 +346,14 @@ pub(crate) struct Save {
     pub(crate) cut: u64,
 }
 
-/// What became of them.
+/// The outcomes of a request to save partitions.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct SavedAll {
     #[prost(message, repeated, tag = "1")]
     pub(crate) partitions: Vec<SavedPartition>,
 }
 
-/// What became of the order to save a partition: a snapshot, or the reason why there is none.
+/// The outcome of saving one partition: a snapshot, or the reason for the failure.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SavedPartition {
     /// The partition.
@@ -398,7 +398,7 @@ pub(crate) struct Reply {
     pub(crate) told: Option<Told>,
 }
 
-/// What is answered.
+/// A response from another node.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum Told {
     #[prost(message, tag = "1")]
@@ -416,27 +416,27 @@ pub(crate) enum Told {
     Rows(RowsFound),
     #[prost(message, tag = "7")]
     Refused(WireRefusal),
-    /// What became of each partition.
+    /// The outcome of saving each partition.
     #[prost(message, tag = "8")]
     Saved(SavedAll),
     /// A first copy was not taken, since it may have been overtaken by a second one. Begin again from this index.
     #[prost(uint64, tag = "9")]
     Overtaken(u64),
-    /// What was told is taken note of.
+    /// Acknowledges a request that has no result.
     #[prost(bool, tag = "10")]
     Noted(bool),
     /// Where nodes are; the answer to [`Ask::Meet`].
     #[prost(message, tag = "14")]
     Met(Addresses),
-    /// What the code waits for.
+    /// The events that a flow's code awaits.
     #[prost(message, tag = "15")]
     Waits(Awaiting),
-    /// What handlers did of late.
+    /// Recent handler statistics.
     #[prost(message, tag = "16")]
     Activity(Activities),
 }
 
-/// What the handlers of a node did of late.
+/// Recent statistics of a node's handlers.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Activities {
     #[prost(message, repeated, tag = "1")]
@@ -446,7 +446,7 @@ pub(crate) struct Activities {
 /// Welcome.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Joined {
-    /// Of the cluster.
+    /// The id of the cluster that admitted the node.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
     /// The number of the new node.
@@ -501,7 +501,7 @@ pub(crate) struct WireAccepted {
     pub(crate) execute_at: Option<u64>,
 }
 
-/// What became of an order.
+/// The outcome of an order.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct WireAnswer {
     /// 1 done, 2 appended, 3 not found, 4 already completed, 5 created `id`, 6 refused, 7 node.
@@ -546,7 +546,7 @@ pub(crate) struct WireRefusal {
     pub(crate) failure: Option<Failure>,
 }
 
-/// What goes before the rows of a snapshot.
+/// Precedes the rows of a snapshot in a stream.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct SnapshotHeader {
     #[prost(uint32, tag = "1")]

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration.
+//! Configuration errors.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ pub struct Fault {
     pub origin: String,
     /// The setting it is about, unless it is about the source itself.
     pub key: Option<String>,
-    /// What is wrong and what to write instead.
+    /// Describes the problem and how to fix it.
     pub message: String,
 }
 

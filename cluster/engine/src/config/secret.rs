@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize, Serializer};
 #[serde(transparent)]
 pub struct Secret(String);
 
-/// What is seen of one.
+/// Printed in place of a secret.
 const HIDDEN: &str = "(secret)";
 
 impl Secret {
-    /// The text, for who needs it.
+    /// Returns the secret as plain text.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0

@@ -1,8 +1,8 @@
-//! Where settings come from, and how they become one [`Config`].
+//! Merges the sources of settings into one [`Config`].
 //!
-//! Every source is turned into a list of (key, value, origin). What keys exist and what type a value has is taken from
-//! the struct itself: the default configuration, serialized, is the list of known keys, and each value is tried alone by
-//! deserializing a configuration that has only this value. So a fault of one setting cannot hide that of another.
+//! Each source becomes a list of (key, value, origin). The struct itself defines keys and types: serializing the default
+//! configuration yields the known keys. Each value is checked by deserializing a configuration that contains only this value, so
+//! one error cannot hide another.
 
 mod value;
 
@@ -143,7 +143,7 @@ impl Setting {
     }
 }
 
-/// What the command line is about.
+/// A parsed command line.
 enum Request {
     Settings(Source),
     Other(Parsed),
@@ -237,8 +237,8 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
     source
 }
 
-/// The command `abide` has variables of these names for where to reach nodes. Somebody who operates a cluster may start a node in the
-/// same shell: it listens where an address says, and where it is to be reached is not its business.
+/// Returns whether a variable is meant for the `abide` CLI, which uses the same names to locate nodes. A node started from an
+/// operator's shell ignores such values, because they are not listen addresses.
 fn is_for_the_command(short: &str, value: &str) -> bool {
     matches!(short, "admin" | "ingress") && (value.contains("://") || value.contains(','))
 }

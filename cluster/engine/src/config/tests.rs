@@ -177,7 +177,7 @@ fn the_committed_copy_is_current() {
     assert_committed("../../ops/abide.toml", &annotated_defaults());
 }
 
-/// Compares a generated file with its committed copy; `BLESS=1` writes the copy anew.
+/// Compares a generated file with its committed copy. `BLESS=1` rewrites the copy.
 pub(crate) fn assert_committed(path: &str, generated: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     if std::env::var_os("BLESS").is_some() {

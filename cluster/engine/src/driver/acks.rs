@@ -1,5 +1,5 @@
-//! Acknowledgements to other partitions: they go with the next entry of their partition, or alone when they have waited long
-//! enough, so that few of them cost an fsync of their own.
+//! Batches acknowledgements to other partitions. They join the partition's next entry, or go alone after a timeout, so few need
+//! their own fsync.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

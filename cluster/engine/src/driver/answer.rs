@@ -1,4 +1,4 @@
-//! What needs no record of its own but depends on records before it: results of reads, and loadings of objects.
+//! Holds read results and object activations until earlier records are applied. They need no record of their own.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -8,7 +8,7 @@ use abide_model::id::{ActivationId, ObjectId, PartitionId};
 
 use super::Query;
 
-/// Void activations and disturbed objects that are remembered; older ones have no results under way any more.
+/// Maximum number of void activations and disturbed objects to remember. Older ones have no results in flight.
 const VOID_MAX: usize = 65_536;
 /// Reads that may wait in one partition. Further ones are refused as overloaded.
 const HELD_MAX: usize = 16_384;
@@ -29,7 +29,7 @@ pub(super) struct Answers {
 
 /// Something that waits for records before it.
 pub(super) struct Held {
-    /// What has to be applied before.
+    /// Identifies the records that must be applied first.
     pub(super) ticket: u64,
     /// The round that has to be confirmed before.
     pub(super) round: u64,
@@ -39,7 +39,7 @@ pub(super) struct Held {
 pub(super) enum What {
     /// A result on its way.
     Answer { activation: ActivationId, outcome: Outcome, call: Box<DirectCall> },
-    /// An object to be loaded: before that, its state would miss what its last activation has under way.
+    /// An object to load. Loading it earlier would miss the in-flight writes of its previous activation.
     Activate(ObjectId),
     /// A question to the tables.
     Query(Box<Query>),

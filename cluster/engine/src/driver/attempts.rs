@@ -1,8 +1,8 @@
-//! Which attempts run, within bounds; further ones wait here by their id alone.
+//! Limits concurrent attempts. Further attempts queue here by id alone.
 //!
-//! There is a bound for all attempts of the node, and one for each service and handler that says so
-//! ([`abide_sdk::service::Options::concurrency`]). An attempt takes a place under each bound it belongs to, all at once;
-//! it waits in the queue of the first bound that is reached, so that one bound never holds up what does not belong to it.
+//! One limit covers the node. Services and handlers can set their own ([`abide_sdk::service::Options::concurrency`]). An attempt
+//! takes a slot under all of its limits at once. It queues at the first limit that is reached, so a limit never delays unrelated
+//! attempts.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
@@ -23,7 +23,7 @@ pub(super) struct Attempts {
     waiting: HashSet<InvocationId>,
 }
 
-/// The places under one bound, and who waits for one.
+/// The slots of one concurrency limit and the queue for them.
 struct Places {
     max: usize,
     taken: usize,
@@ -105,7 +105,7 @@ impl Attempts {
         }
     }
 
-    /// What runs or waits of some invocations runs here no longer; returns those that may start in the places they had.
+    /// Removes the running and queued attempts that match `of`. Returns the invocations that can start in the freed slots.
     pub(super) fn lose(&mut self, of: impl Fn(InvocationId) -> bool) -> Vec<InvocationId> {
         for places in &mut self.bounds {
             places.queue.retain(|(id, _)| !of(*id));

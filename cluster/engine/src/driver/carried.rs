@@ -112,7 +112,7 @@ impl Carried {
         self.all().for_each(|way| way.waiting.retain(|waiting| !of(*waiting)));
     }
 
-    /// One that waited and may go now. What it weighs is known once it is read.
+    /// Dequeues an invocation whose budget has room. Its size is unknown until it is loaded.
     pub(super) fn next(&mut self) -> Option<InvocationId> {
         let next = self.all().find_map(|way| way.is_free().then(|| way.waiting.pop_front()).flatten());
         if next.is_none() {

@@ -1,4 +1,4 @@
-//! Checkpoints: a thread writes what the overlays froze, syncs it, and only then the log may be cut (rule P6).
+//! Checkpoints: a thread writes and syncs the frozen overlays. The log may be trimmed only afterwards (rule P6).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use super::{Driver, Fatal, Slot, Writers};
 
-/// Commands that are applied between two checkpoints, of all partitions together. After a crash a node executes at most twice as many
-/// again before it answers: those of the checkpoint under way, and those since it began.
+/// Commands applied between two checkpoints, across all partitions. After a crash a node replays at most twice this number: the
+/// commands of the checkpoint in flight and those since it began.
 const REPLAY_COMMANDS_SOFT_MAX: usize = 32_768;
 
 /// Time for the checkpoint thread to report an error after the store has begun to refuse reads.
@@ -23,7 +23,7 @@ const REPORT_TIME: Duration = Duration::from_millis(100);
 /// Writes checkpoints to the state store, each atomically, and syncs them together.
 type WriteOut = Arc<dyn Fn(&[&Checkpoint]) -> Result<(), StorageError> + Send + Sync>;
 
-/// The way to who writes checkpoints.
+/// The driver's handle to the checkpoint writer.
 pub(super) struct Checkpoints {
     way: Way,
     done: Receiver<Done>,
@@ -44,7 +44,7 @@ enum Way {
 
 struct Job {
     partition: PartitionId,
-    /// Of the rows.
+    /// The generation of the rows.
     generation: u8,
     through: u64,
     checkpoint: Checkpoint,
@@ -62,7 +62,7 @@ pub(super) struct Done {
 impl Checkpoints {
     /// Begins to write to `state`.
     pub(super) fn start<S: StateStore>(state: Arc<S>, writers: Writers) -> Self {
-        // At most one job of each partition is under way, which bounds both queues.
+        // Each partition has at most one job in flight, which bounds both queues.
         let (report, done) = crossbeam_channel::unbounded::<Done>();
         let write: WriteOut = Arc::new(move |checkpoints| {
             for checkpoint in checkpoints {
@@ -123,7 +123,7 @@ impl Checkpoints {
         loop {
             let mut rest = Vec::new();
             for slot in slots.values_mut() {
-                // What was frozen is written: by the thread, whose report would say why not, or below.
+                // The frozen layer is durable: the thread wrote it (an error returned above), or this loop did.
                 slot.partition.end_checkpoint();
                 rest.extend(slot.partition.begin_checkpoint().map(|(checkpoint, _)| checkpoint));
             }
@@ -135,7 +135,7 @@ impl Checkpoints {
     }
 }
 
-/// Writes what waits, and reports each when all of it is durable, until there is nobody to report to.
+/// Writes queued jobs and reports them once they are durable, until the driver disconnects.
 fn work_off(queue: &Receiver<Job>, report: &Sender<Done>, write: &WriteOut) {
     while let Ok(first) = queue.recv() {
         let mut jobs = vec![first];
@@ -146,7 +146,7 @@ fn work_off(queue: &Receiver<Job>, report: &Sender<Done>, write: &WriteOut) {
     }
 }
 
-/// Writes jobs and reports them. Whether all are durable; `None` when there is nobody to report to.
+/// Writes and reports `jobs`. Returns whether all are durable, or `None` if the driver has disconnected.
 fn work(jobs: Vec<Job>, report: &Sender<Done>, write: &WriteOut) -> Option<bool> {
     let started = Instant::now();
     let mut result = write(&jobs.iter().map(|job| &job.checkpoint).collect::<Vec<_>>());

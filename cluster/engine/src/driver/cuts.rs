@@ -1,7 +1,7 @@
-//! Cuts: the state of every partition as of one moment, for the archive. `abide_partition` tells of them.
+//! Captures cuts for the archive: consistent states of all partitions. `abide_partition` describes the protocol.
 //!
-//! Who begins one gives it the next number. It spreads with messages between partitions, to all partitions of a node at once,
-//! and with what nodes tell each other.
+//! The node that begins a cut assigns the next number. The number spreads through status reports and messages between partitions.
+//! It reaches all partitions of a node at once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,10 +1,10 @@
-//! What a node does while its disk is slow ([`super::disk_health`] says when it is).
+//! Reacts to a slow disk, which [`super::disk_health`] detects.
 //!
-//! * It hands its leaderships over to voters whose nodes do not say the same of their disks, also while a sync hangs.
-//! * It hears at once that somebody else leads, although a replica whose write is under way may not act on it: whoever waits
-//!   here is told to ask there.
-//! * It lets others stand for election first, tells them that leaders are not to come to it, and writes something now and
-//!   then, to find out when the disk is well again.
+//! * The node transfers its leaderships to voters with better disks, even while a sync hangs.
+//! * It notices a new leader immediately and redirects waiting requests, although a replica with a write in flight cannot act
+//!   yet.
+//! * It lets other nodes campaign first and reports that it should not receive leaderships.
+//! * It writes periodically to detect when the disk has recovered.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use super::disk_health::{self, DiskHealth, DiskState, Heir};
 use super::{Driver, Fatal};
 use crate::cluster::{Told, node_of};
 
-/// What a node said of its disk this long ago counts. It tells five times a second.
+/// Maximum age of a usable report on a peer's disk. Nodes report five times a second.
 const TOLD_MAX: Duration = Duration::from_secs(1);
 /// A replica that was told to stand for election has this long to win it, before one is told again.
 const ELECTION_TIME: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ pub(super) struct Disk {
     begun: Instant,
     /// When the last sync ended, or was asked for.
     last_sync: Instant,
-    /// What the replicas of this node were told.
+    /// The disk health last passed to this node's replicas.
     told_healthy: bool,
 }
 
@@ -139,8 +139,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(())
     }
 
-    /// A message that was not looked at yet. While a write is under way a leader does not hear of its successor; but those
-    /// who wait here need not wait for the disk.
+    /// Checks an unprocessed message for a new leader. A replica cannot process it during a write, but waiting requests can be
+    /// redirected immediately.
     pub(super) fn hear(&mut self, id: PartitionId, message: &Message) {
         let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.partition.is_writing()) else { return };
         let Some(term) = slot.partition.leading().filter(|_| slot.deposed.is_none()) else { return };

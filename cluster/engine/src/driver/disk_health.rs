@@ -1,8 +1,8 @@
-//! Whether this node's disk is good enough to lead with.
+//! Decides whether this node's disk is fast enough for a leader.
 //!
-//! A leader answers when its own log is synced, so a slow disk makes its clients wait although the others are quick. What
-//! follows from it is done elsewhere ([`super::disk`]); here it is judged, from how long syncs took and how long the present
-//! one has been under way. There is no clock here: times are told.
+//! A leader answers only after syncing its own log, so its slow disk delays clients even if the followers are fast. This module
+//! judges the disk from past sync times and the age of the sync in flight. [`super::disk`] acts on the result. Callers pass in
+//! all times.
 //!
 //! | state | becomes | when |
 //! |---|---|---|
@@ -14,16 +14,16 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A sync that takes this long makes the disk slow, even before it ends. Disks that are well take less than a tenth of it
-/// under any load, and followers that hear nothing for this long are about to elect another leader anyhow; whoever hands
-/// over first chooses the next one, and does not wait for a lost election.
+/// Sync duration at which the disk counts as slow, even before the sync ends. Healthy disks need less than a tenth of it under
+/// any load. Followers start an election after about this much silence. A leader that transfers first picks its successor and
+/// avoids that election.
 pub(super) const STUCK: Duration = Duration::from_millis(500);
 /// A sync that takes this long is no good sign. Requests take several syncs, one after the other.
 pub(super) const LONG: Duration = Duration::from_millis(200);
 /// So many long syncs in a row make the disk slow: two may be one hiccup, seen from both sides.
 pub(super) const LONG_IN_A_ROW: u32 = 3;
-/// So long a disk has to be well before it counts as healthy. Longer than what makes disks slow now and then (a snapshot, a
-/// neighbour's backup pausing), so that leaders do not come and go with it.
+/// Time without a slow sync before the disk counts as healthy. It outlasts intermittent causes, such as a snapshot or a
+/// neighbour's backup, so leadership does not flap.
 pub(super) const RECOVERY: Duration = Duration::from_secs(10);
 /// So many quick syncs it takes to count as healthy: an idle disk says nothing.
 pub(super) const QUICK_MIN: u32 = 3;
@@ -41,14 +41,14 @@ pub(super) enum DiskState {
     Recovering { since: Duration, quick: u32 },
 }
 
-/// What is known of a disk.
+/// Tracks the health of a disk from its sync times.
 #[derive(Debug)]
 pub(super) struct DiskHealth {
     state: DiskState,
     long_in_a_row: u32,
     /// The last syncs.
     recent: VecDeque<Duration>,
-    /// How long the present sync has been under way, while it has been for long.
+    /// The age of the sync in flight, if that sync is slow.
     waiting: Duration,
 }
 
@@ -79,7 +79,7 @@ impl DiskHealth {
         };
     }
 
-    /// At `now`, a sync has been under way for so long and has not ended.
+    /// Records that the sync in flight has lasted `age` at `now`.
     pub(super) fn waits(&mut self, age: Duration, now: Duration) {
         self.waiting = age;
         self.state = match self.state {
@@ -98,7 +98,7 @@ impl DiskHealth {
         matches!(self.state, DiskState::Slow { .. })
     }
 
-    /// What others are told: how long syncs take while the disk is not healthy, zero while it is.
+    /// Returns the delay to report to peers: the longest recent sync, or zero if the disk is healthy.
     pub(super) fn delay(&self) -> Duration {
         if self.state == DiskState::Healthy {
             return Duration::ZERO;
@@ -121,7 +121,7 @@ pub(super) struct Heir {
     pub(super) replica: u64,
     /// The last index that it is known to have.
     pub(super) matched: u64,
-    /// What its node tells of its disk.
+    /// The disk delay that its node reports.
     pub(super) delay: Duration,
     /// How much its node leads already.
     pub(super) leads: usize,
@@ -130,7 +130,7 @@ pub(super) struct Heir {
 /// A replica that lacks more entries would take longer than the disk.
 const BEHIND_MAX: u64 = 1_000;
 
-/// Who is to lead instead of a replica whose log ends at `last`, on a disk as slow as `own`; nobody when that would be no
+/// Chooses a successor for a leader whose log ends at `last` and whose disk delay is `own`. Returns `None` if no candidate is
 /// better.
 pub(super) fn choose(heirs: impl IntoIterator<Item = Heir>, last: u64, own: Duration) -> Option<u64> {
     let fit = |heir: &Heir| is_better(heir.delay, own) && heir.matched.saturating_add(BEHIND_MAX) >= last;

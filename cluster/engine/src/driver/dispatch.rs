@@ -27,8 +27,8 @@ const STARTS_PER_TURN_MAX: usize = 256;
 const ACTIVATION_COUNTER_BITS: u32 = 40;
 
 impl<L: LogStore, S: StateStore> Driver<L, S> {
-    /// An order of a handler thread. A handler may have begun under an earlier leadership of this node, and have run on since:
-    /// who waited for it was told that the leader changed, and has asked another one. So only orders of this leadership count.
+    /// Executes a handler thread's order if it belongs to the current leadership. A handler from an earlier leadership may still
+    /// be running, but its caller has already retried with the new leader.
     pub(super) fn order(&mut self, order: Order) -> Result<(), Fatal> {
         let Order { partition, leadership, job } = order;
         let current = self.leadership(partition);
@@ -48,15 +48,14 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             }
             Job::Activate { object } => {
                 let ticket = self.slots[&partition].partition.ticket();
-                // What is done with the state goes through the log, or waits for a round of its own.
+                // No read round is needed: each use of the state goes through the log or waits for its own round.
                 self.answers.hold(partition, Held { ticket, round: 0, what: What::Activate(object) });
                 Ok(())
             }
         }
     }
 
-    /// Tells who waits that this leadership does not do what was asked for under another one, or by a thread that has not heard
-    /// that this node no longer leads.
+    /// Refuses a job from an earlier leadership, or from a thread that has not yet learned that leadership was lost.
     fn refuse_job(&mut self, partition: PartitionId, job: Job) {
         match job {
             Job::Propose { waiter: Some(waiter), .. } => drop(waiter.responder.send(Err(Refusal::NotLeader))),
@@ -281,7 +280,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.starts.extend(self.attempts.over(invocation));
     }
 
-    /// What runs, as long as it is not over.
+    /// Returns the target of an invocation that has not completed.
     fn target(&self, invocation: InvocationId) -> Result<Option<Target>, Fatal> {
         let partition = PartitionId::of(invocation.partition_key, self.settings.partitions);
         let row = self.read(partition, self.view(partition).get::<Invocations>(&invocation))?;

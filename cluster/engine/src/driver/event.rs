@@ -17,8 +17,8 @@ use crate::activity::Activity;
 use crate::cluster::wire::{NodeStatus, Wish};
 use crate::request::{Accepted, Freshness};
 
-/// Reads the tables of a partition and tells who asked; without tables it tells that there are none here. Runs on the
-/// driver's thread: it reads a bounded number of rows.
+/// Reads a partition's tables and answers the caller, or passes on the refusal. It runs on the driver thread, so it must read a
+/// bounded number of rows.
 pub(crate) type Look = Box<dyn FnOnce(Result<&dyn RawView, Refusal>) -> Result<(), ReadError> + Send>;
 
 /// One thing for the driver. Boxed where large, so that the queue stays small.
@@ -59,7 +59,7 @@ pub(crate) enum Query {
     },
     /// Answer when an invocation is complete.
     Attach { partition: PartitionId, id: InvocationId, responder: Responder },
-    /// What an invocation's result is, if it has one.
+    /// Returns an invocation's result, if it has one.
     Output { partition: PartitionId, id: InvocationId, responder: oneshot::Sender<Result<Option<Completion>, Refusal>> },
     /// As [`Query::Call`], of a request that was made before and may have been executed: `since` is an index that was
     /// applied before that.
@@ -83,9 +83,9 @@ pub(crate) enum Query {
 }
 
 impl Query {
-    /// Tells who asked that there is no answer.
+    /// Answers the query with `refusal`.
     pub(crate) fn refuse(self, refusal: Refusal) {
-        // Whoever asked may have gone away; then nobody has to be told.
+        // Send errors are ignored, because the caller may have stopped waiting.
         match self {
             Self::Call { responder, .. }
             | Self::Attach { responder, .. }
@@ -128,15 +128,15 @@ impl Query {
     }
 }
 
-/// Something of other nodes, or about them. Any of it may be lost when too much waits: whoever depends on it asks again.
+/// Input from or about other nodes. A full queue drops it, so senders must retry.
 pub(crate) enum PeerInput {
     /// A message for a replica of this node.
     Letter { partition: PartitionId, message: Box<Message> },
     /// A command that another partition's leader makes.
     Propose { partition: PartitionId, command: Box<Command> },
-    /// What the leader of a group should do to it.
+    /// A change requested from the leader of a group.
     Wish(Wish),
-    /// What a node says of itself.
+    /// A status report from another node.
     Status { from: NodeId, status: Box<NodeStatus> },
     /// Messages to a node are lost.
     Disconnected(NodeId),
@@ -149,7 +149,7 @@ pub(crate) enum PeerInput {
 /// Most inputs of other nodes that wait; more are dropped, which raft repairs.
 const MAIL_MAX: usize = 16_384;
 
-/// What the driver listens to.
+/// The receiving ends of the driver's queues.
 pub struct Events {
     pub(crate) events: Receiver<Event>,
     pub(super) mail: Receiver<PeerInput>,
@@ -174,7 +174,7 @@ impl DriverHandle {
         (events, Events { events: receiver, mail: letters, activity })
     }
 
-    /// What the handlers of this node did of late.
+    /// Returns the recent statistics of this node's handlers.
     pub fn activity(&self) -> &Activity {
         &self.activity
     }

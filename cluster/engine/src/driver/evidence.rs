@@ -1,4 +1,4 @@
-//! What is kept for people of a replica that was found to be wrong: its rows and its last entries, as readable lines.
+//! Saves the rows and last entries of a diverged replica as text, for diagnosis.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};

@@ -1,4 +1,4 @@
-//! What the test world sees of a driver, and what it does to it.
+//! Hooks that let simulations observe the driver and inject faults.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! What handler threads need of the tables: an object's state with its mailbox, an attempt with its journal.
+//! Loads data for handler threads: an object's state and mailbox, or an attempt and its journal.
 
 pub(super) mod journal;
 
@@ -54,8 +54,8 @@ pub(super) fn object<V: View>(view: &V, object: ObjectId, activation: Activation
     Ok(HostEvent::Activated { object, activation, version: row.version(), fields, queue, more })
 }
 
-/// The first of the mailbox, in its order: who holds the key, then class by class. One more than [`QUEUE_MAX`] when there
-/// are more.
+/// Returns the head of the mailbox: the key's holder, then each priority class in order. A longer mailbox yields [`QUEUE_MAX`] +
+/// 1 entries.
 fn mailbox<V: View>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<Vec<InvocationId>, ReadError> {
     let mut ids = Vec::new();
     let Some(holder) = row.holder() else { return Ok(ids) };
@@ -117,7 +117,7 @@ pub(super) fn attempt<S: StateStore>(
         None => Fields::new(),
     };
     let work = Work::read(id, &row, journal.first())?;
-    // That of a workflow's run is the engine's own.
+    // The idempotency key of a workflow's run is internal to the engine.
     let is_run = target.run_object().is_some();
     Ok(Some(StartAttempt {
         idempotency_key: row.idempotency_key.filter(|_| !is_run),

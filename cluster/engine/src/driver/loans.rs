@@ -1,13 +1,12 @@
-//! Attempts that run where their code is.
+//! Runs attempts on a node that has their code.
 //!
-//! A flow stays on the code it started on. While a cluster is being upgraded, the node that leads a flow's partition may
-//! not have that code, or not any more. Then the leader *lends* the attempt to a node that has it. Only the user's code
-//! runs there: what the attempt does still goes through the leader's log, and what the log has for the attempt is passed
-//! on. Term and attempt number stand in everything it does, so one that was thought to be gone changes nothing
-//! (decision 0018).
+//! A flow stays on the code version that it started on. During an upgrade, the partition's leader may lack that version. The
+//! leader then *lends* the attempt to a node that has it. Only user code runs there: commands still go through the leader's log,
+//! and the leader forwards notifications. Every command carries the term and attempt number, so a superseded attempt has no
+//! effect (`ops/decisions/0009`).
 //!
-//! A loan lives as long as the two tasks that carry it ([`crate::transport::loan`]). When either is gone, or falls too far
-//! behind, its channel here is closed: the leader has another attempt begin, the borrower drops its own.
+//! A loan lasts as long as its two tasks ([`crate::transport::loan`]). If either ends or lags too far, its channel closes. The
+//! leader then starts a new attempt, and the borrower drops the old one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,10 +27,10 @@ use super::{Driver, Fatal};
 use crate::cluster::Cluster;
 use crate::cluster::wire::{CodeStatus, NodeStatus};
 
-/// What waits on the way to or from one attempt at most; more ends the loan.
+/// Maximum number of queued messages to or from one attempt. Exceeding it ends the loan.
 const UNDER_WAY_MAX: usize = 4_096;
-/// Attempts that one node runs for this one at most: each is a request that waits for its answer, and between two nodes
-/// only 4,096 may. Further ones wait as if nobody had their code.
+/// Maximum number of attempts lent to one node. Each holds a request open, and two nodes allow only 4,096 of those. Further
+/// attempts wait as if no node had their code.
 const LENT_MAX: usize = 1_024;
 /// Largest attempt that is lent, with its journal and state: it travels as one request. A larger one waits for its code here.
 /// Builds before log format 9 accept requests of up to 32 MiB.
@@ -44,7 +43,7 @@ const PAUSE_MS: u64 = 500;
 pub(crate) enum News {
     /// The machine appended an entry to its journal.
     Entry { index: u32, entry: JournalRow },
-    /// What it proposed is durable.
+    /// The attempt's proposal is durable.
     Durable,
 }
 
@@ -57,13 +56,13 @@ pub struct Loan {
 /// Carries a loan to a node.
 pub(crate) type Lender = Arc<dyn Fn(NodeId, Loan) + Send + Sync>;
 
-/// What other nodes and the tasks of loans say.
+/// An event from another node or from a loan's task.
 pub(crate) enum LoanEvent {
     /// Run an attempt; what it does goes to `deeds`, whose end ends the loan.
     Borrow { start: Box<StartAttempt>, deeds: mpsc::Sender<Body> },
-    /// What the log has for a borrowed attempt.
+    /// Events from the leader's log for a borrowed attempt.
     News { id: InvocationId, attempt: u32, news: Vec<News>, responder: oneshot::Sender<Result<(), Refusal>> },
-    /// What an attempt that was lent did.
+    /// Commands from a lent attempt.
     Deeds { id: InvocationId, attempt: u32, bodies: Vec<Body>, responder: oneshot::Sender<Result<(), Refusal>> },
 }
 
@@ -87,7 +86,7 @@ struct Borrowed {
 /// All loans of this node, in both directions.
 pub(super) struct Loans {
     registry: Registry,
-    /// What this node tells the others of its code.
+    /// The code versions that this node advertises.
     code: Vec<CodeStatus>,
     lender: Option<Lender>,
     lent: BTreeMap<InvocationId, Lent>,
@@ -182,7 +181,7 @@ impl Loans {
         true
     }
 
-    /// The attempt is over; whoever runs it elsewhere stops.
+    /// Ends an attempt, and stops it on the borrower if it was lent.
     pub(super) fn over(&mut self, invocation: InvocationId) {
         self.lent.remove(&invocation);
     }

@@ -1,9 +1,8 @@
-//! The log, and the thread that writes to it.
+//! The log and its writer thread.
 //!
-//! The driver hands a batch over and waits for it, as if it wrote it itself: what arrives meanwhile is the next batch. Only
-//! when the disk takes long does it go on ([`PATIENCE`]): it ticks, hears other nodes and hands leaderships over, while
-//! every replica with a write under way stands still. The log has one owner at a time: it travels with the batch. A node
-//! without others has nobody to hear or to hand over to, and writes inline.
+//! The driver submits a batch and waits for the write. Events that arrive meanwhile form the next batch. If the write exceeds
+//! [`PATIENCE`], the driver resumes ticking, receiving messages and transferring leaderships. Replicas with a write in flight
+//! stay paused. Ownership of the log moves with the batch. A node without peers writes inline.
 
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{Fatal, Writers};
 
-/// So long the driver waits for a batch before it goes on without it. A tick: nobody misses it for less.
+/// Time the driver waits for a batch before it continues without it. Peers do not notice a pause of less than one tick.
 pub(super) const PATIENCE: Duration = super::TICK;
 
 /// Time that a healthy disk may take for each MiB above the usual size of a batch.
@@ -34,7 +33,7 @@ pub(super) struct Log<L> {
     done: Receiver<Done<L>>,
 }
 
-/// A batch under way.
+/// A batch in flight.
 struct Writing {
     partitions: Vec<PartitionId>,
     sync: bool,
@@ -79,7 +78,7 @@ impl<L: LogStore> Log<L> {
         Self { store: Some(Box::new(store)), jobs, writing: None, written: None, done }
     }
 
-    /// Begins to write a batch. Only when none is under way. `inline`: here and now, which wakes nobody.
+    /// Starts writing a batch. No other batch may be in flight. With `inline`, writes on the calling thread and avoids a wakeup.
     pub(super) fn begin(&mut self, batch: LogBatch, commands: usize, inline: bool) -> Result<(), Fatal> {
         let writing = Writing {
             partitions: batch.writes.iter().map(|write| PartitionId(write.partition)).collect(),
@@ -99,7 +98,7 @@ impl<L: LogStore> Log<L> {
         }
     }
 
-    /// What came back from the thread.
+    /// Takes the store and the result of a write back from the log thread.
     pub(super) fn take(&mut self, done: Done<L>) -> Result<(), Fatal> {
         self.store = Some(done.store);
         done.result?;
@@ -113,7 +112,7 @@ impl<L: LogStore> Log<L> {
         Ok(())
     }
 
-    /// The batch that was under way, once it is written: waits for it for so long.
+    /// Waits up to `patience` for the batch in flight, and returns it if it is written.
     pub(super) fn wait(&mut self, patience: Duration) -> Result<Option<Written>, Fatal> {
         if self.writing.is_some() {
             match self.done.recv_timeout(patience) {
@@ -130,7 +129,7 @@ impl<L: LogStore> Log<L> {
         self.done.clone()
     }
 
-    /// Whether a batch is under way.
+    /// Returns whether a batch is in flight.
     pub(super) fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
@@ -143,7 +142,7 @@ impl<L: LogStore> Log<L> {
             .map(|writing| writing.since.elapsed().saturating_sub(writing.allowance))
     }
 
-    /// The log itself; waits for the batch that is under way.
+    /// Waits for the batch in flight and returns the log store.
     pub(super) fn store(&mut self) -> Result<&mut L, Fatal> {
         if self.writing.is_some() {
             let done = self.done.recv().map_err(|_| Fatal::LogThread)?;
@@ -152,7 +151,7 @@ impl<L: LogStore> Log<L> {
         self.store.as_deref_mut().ok_or(Fatal::LogThread)
     }
 
-    /// Writes to the log of one partition at once, behind what is under way.
+    /// Writes to one partition's log synchronously, after the batch in flight.
     pub(super) fn commit(&mut self, write: LogWrite) -> Result<(), Fatal> {
         Ok(self.store()?.commit(&LogBatch { writes: vec![write], sync: true })?)
     }

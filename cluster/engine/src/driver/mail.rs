@@ -1,4 +1,4 @@
-//! What goes to other nodes and what comes from them.
+//! Builds frames for other nodes and handles their frames.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use super::{Driver, Fatal, PeerInput};
 use crate::cluster::wire::{Frame, FullStatus, Letter, NodeStatus, Proposal, Wish};
 use crate::cluster::{Cluster, Post, Route, node_of};
 
-/// What a message counts beside its entries.
+/// Estimated size of a message without its entries, in bytes.
 const HEAD_BYTES: usize = 64;
 
-// The transport drops a frame that is too large, and whoever sent it would send it again for ever. A frame holds at most one
-// large entry: one command, and what was gathered before it. The node's status and what surrounds them take less than 2 MiB.
+// The transport drops oversized frames, and the sender would retry forever. A frame holds at most one large entry: one command
+// and the data batched before it. The node's status and the framing take less than 2 MiB.
 const _: () =
     assert!(COMMAND_BYTES_MAX + ENTRY_BYTES_SOFT_MAX + Bounds::REAL.window + (2 << 20) <= abide_peer::FRAME_BYTES_MAX);
 
@@ -50,7 +50,7 @@ impl Outgoing {
         self.room(to, bytes).letters.push(Letter { partition: partition.0, message: Some(message) });
     }
 
-    /// A command for a partition that another node leads; dropped when nobody does: its sender makes it again.
+    /// Sends a command to a partition's leader on another node. Drops it if there is no leader, because the sender retries.
     pub(super) fn propose(&mut self, cluster: &Cluster, partition: PartitionId, body: Body) {
         if let Route::There(node) = cluster.route(partition) {
             let command = Command::new(body);
@@ -64,7 +64,7 @@ impl Outgoing {
         self.room(to, 0).status = Some(status);
     }
 
-    /// What had no room a moment ago, on its way to other nodes.
+    /// Returns the outgoing queues that were recently full.
     pub(super) fn full(&self) -> Vec<FullStatus> {
         self.post.as_ref().map(|post| post.full()).unwrap_or_default()
     }
@@ -75,7 +75,7 @@ impl Outgoing {
         }
     }
 
-    /// The frame that takes `bytes` more. What was gathered goes first when there is no room beside it.
+    /// Returns a frame with room for `bytes`. Sends the open frame first if they do not fit.
     fn room(&mut self, to: NodeId, bytes: usize) -> &mut Frame {
         let is_full = |open: &Open| open.bytes > 0 && open.bytes + bytes > self.window;
         if self.frames.get(&to).is_some_and(is_full)
@@ -95,7 +95,7 @@ impl Outgoing {
     }
 }
 
-/// What a frame of another node says; nothing for one that is not understood, which its sender's build explains.
+/// Decodes a frame from another node. Logs and drops an undecodable frame, which an incompatible build may send.
 pub(crate) fn decode_frame(from: NodeId, bytes: &Bytes) -> Vec<PeerInput> {
     let frame: Frame = match codec::decode("a frame", bytes) {
         Ok(frame) => frame,
@@ -143,7 +143,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             }
             PeerInput::Disconnected(node) => self.disconnected(node),
             PeerInput::BeginRestore { partition, replica, ready } => {
-                // One that nobody takes is looked after as any that is cut off.
+                // If the receiver is gone, the restore is cleaned up like any interrupted one.
                 let _ = ready.send(self.begin_restore(partition, replica)?);
                 Ok(())
             }

@@ -1,5 +1,5 @@
-//! Which replicas this node has: opened from its disk, made when their group speaks to them, removed when it has let them
-//! go.
+//! Manages the local replicas. They are opened from disk, created when their group contacts them, and deleted when it removes
+//! them.
 
 use abide_host::{HostEvent, Refusal};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
@@ -40,7 +40,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                     continue;
                 }
                 Some(Owner { replica, .. }) => ReplicaId::from_u64(replica),
-                // Of a build before there were several replicas, or the first start.
+                // This is the first start, or the folder predates replication.
                 None if self.settings.node == FOUNDER => ReplicaId::first(FOUNDER),
                 None => continue,
             };
@@ -136,7 +136,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(true)
     }
 
-    /// The group has let this node's replica go. That it was here stays recorded: the number never comes back (rule P9).
+    /// Deletes the local replica after its group removed it. Its id stays recorded and is never reused (rule P9).
     pub(super) fn remove_replica(&mut self, id: PartitionId) -> Result<(), Fatal> {
         let Some(slot) = self.slots.remove(&id) else { return Ok(()) };
         self.cluster.set_hosted(id, false);
@@ -147,13 +147,13 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         let reset = LogReset { start: LogPosition::default(), generation: (before + 2) % GENERATIONS };
         let write = LogWrite {
             partition: id.0,
-            // What it promised dies with its number. Another replica here begins with nothing committed, as its log does.
+            // Its votes end with its replica id. A later replica here starts with an empty log and nothing committed.
             hard_state: Some(HardState::default()),
             reset: Some(reset),
             owner: Some(Owner { replica, removed: true }),
             ..LogWrite::default()
         };
-        // What it wanted to write is nobody's any more.
+        // Drop the pending write of the removed replica.
         self.unwritten.writes.retain(|write| write.partition != id.0);
         self.log.commit(write)?;
         self.cluster.buried(id, replica);
@@ -179,7 +179,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         // Before requests come here: what threads do that have not heard of this leadership is refused.
         self.flush_host();
         self.cluster.leads(id, term, Some(self.settings.node));
-        // One that began while nobody led.
+        // Join a cut that began while the partition had no leader.
         self.handle(id, Input::Cut { number: self.cluster.cut() })
     }
 
@@ -233,7 +233,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(())
     }
 
-    /// Forgets everything that depended on leading a partition. Who waits is told why.
+    /// Drops all state that depends on leading the partition, and fails its waiting requests.
     pub(super) fn lose(&mut self, id: PartitionId, refusal: Refusal) {
         let partitions = self.settings.partitions;
         let of =

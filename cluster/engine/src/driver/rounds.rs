@@ -1,8 +1,8 @@
-//! Reads that have to be linearizable wait for a round: a quorum says that nobody else leads.
+//! Read rounds, in which a quorum confirms the leader for linearizable reads.
 //!
-//! A read that arrives waits for the next round that begins, never for one under way, which may have asked before the
-//! read's time. One round at a time serves all that wait for it. Between rounds it is known how old the replica is at
-//! most: what others tell of themselves says less, because what was told may lie around for as long as a process sleeps.
+//! A read waits for the next round, because the round in flight may have begun before the read. One round runs at a time and
+//! serves all reads that waited for it. The last round also bounds the replica's staleness. Status reports cannot bound it,
+//! because they stay queued for as long as a process is paused.
 
 use abide_model::id::{NodeId, PartitionId};
 use abide_partition::Input;
@@ -20,16 +20,16 @@ const ROUND_TIME: Duration = Duration::from_secs(1);
 pub(super) struct Rounds {
     /// The last one that was confirmed.
     confirmed: u64,
-    /// The last one that anybody waits for.
+    /// The latest round that a read waits for.
     wanted: u64,
-    /// The one under way: its number, the name of its read, and since when.
+    /// The round in flight: its number, the name of its read and its start time.
     under_way: Option<(u64, u64, Instant)>,
     /// When the last one that was confirmed began: everything acknowledged before is applied here.
     as_of: Option<Instant>,
 }
 
-/// Names of reads. A leader takes those of all replicas and drops one that it is just asking for, and counts late answers
-/// for whoever has the name now: so no two processes ever give the same.
+/// Generates read names that are unique across processes. A leader drops a name that is already pending from any replica, and
+/// credits late answers to the name's current user.
 #[derive(Debug)]
 pub(super) struct ReadNames {
     node: u64,
@@ -65,7 +65,7 @@ impl Rounds {
         round <= self.confirmed
     }
 
-    /// Whether a round is to begin: one is wanted and none is under way, or the one under way has got lost.
+    /// Returns whether to begin a round: one is needed and none is in flight, or the one in flight was lost.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         match self.under_way {
             Some((_, _, since)) => now.duration_since(since) >= ROUND_TIME,
@@ -95,7 +95,7 @@ impl Rounds {
         self.as_of.is_some_and(|as_of| as_of.elapsed() <= bound)
     }
 
-    /// Leadership changed: the round under way has to be asked for again.
+    /// Invalidates the round in flight after a leader change, so that it is requested again.
     pub(super) fn void(&mut self) {
         if let Some((_, _, since)) = &mut self.under_way
             && let Some(past) = since.checked_sub(ROUND_TIME)
@@ -106,7 +106,7 @@ impl Rounds {
 }
 
 impl<L: LogStore, S: StateStore> Driver<L, S> {
-    /// The round that a read of a partition has to wait for; none where nobody else can lead.
+    /// Returns the round that a read must wait for. No round is needed if no other replica can lead.
     pub(super) fn round(&mut self, partition: PartitionId) -> u64 {
         let Some(slot) = self.slots.get_mut(&partition) else { return 0 };
         if slot.partition.is_alone() && slot.partition.leading().is_some() { 0 } else { slot.rounds.next() }

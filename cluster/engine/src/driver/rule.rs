@@ -8,9 +8,9 @@ use super::Driver;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "testing"), expect(unreachable_pub, reason = "only simulations name rules from outside"))]
 pub enum Rule {
-    /// A repeated call joins the one that is under way instead of being proposed again.
+    /// A retried call joins the active one instead of being proposed again.
     CopiesJoin,
-    /// What a handler hands in counts only under the leadership in which it began.
+    /// A handler's output is valid only in the term in which the handler started.
     OrdersHaveTerms,
     /// A follower that has no use for the state that is offered gets a newer one.
     StatesAreNew,
@@ -20,18 +20,18 @@ pub enum Rule {
     LogsWait,
     /// A node whose clock most others contradict goes by theirs.
     ClocksAgree,
-    /// What a turn does is not more than a frame carries.
+    /// The output of a turn fits in one frame.
     #[cfg(feature = "testing")]
     TurnsFit,
     /// Entries go to a follower in messages that it takes.
     #[cfg(feature = "testing")]
     AppendsFit,
-    /// What is gathered for another node, or shipped again to another partition, is not more than a frame carries.
+    /// A batch for another node, or a batch resent to another partition, fits in one frame.
     #[cfg(feature = "testing")]
     FramesFit,
-    /// What may have been carried out is answered as unknown, not as refused.
+    /// A request that may have run is answered with an unknown outcome, never with a refusal.
     RefusalsAreTrue,
-    /// Who waits for a result is patient with a missing leader from its loss on, not from the beginning of the wait.
+    /// While a caller awaits a result, the leader timeout counts from the loss of the leader, not from the start of the wait.
     WaitsLast,
     /// The call of a workflow's run that is repeated gets the result of that run.
     RunsAnswer,

@@ -68,8 +68,7 @@ impl DueSchedules {
 }
 
 impl<L: LogStore, S: StateStore> Driver<L, S> {
-    /// Answers the machine's question what to run. The row is read anew: it may have changed since it was asked, and then
-    /// there is nothing to answer.
+    /// Proposes the runs of due schedules. Reads each row again and skips schedules that are no longer firing.
     pub(super) fn fire_schedules(&mut self) -> Result<(), Fatal> {
         let now = clock::wall();
         let due = self.schedules.early.take_due(now);
@@ -84,7 +83,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             }
             let Some(id) = self.schedules.due.pop_front() else { break };
             let partition = PartitionId::of(id.partition_key(), self.settings.partitions);
-            // Whoever leads now asks anew.
+            // The new leader fires the schedule.
             if !self.leads(partition) {
                 continue;
             }

@@ -1,7 +1,7 @@
-//! The state of partitions for other nodes, read beside what goes on. And that of other nodes, loaded beside the present one.
+//! Exports partition snapshots to other nodes and imports theirs, both in the background.
 //!
-//! Tasks send and load it. Each holds the end of a channel, and the driver looks at the other end at every tick: a task that
-//! ends, however it ends, is noticed, and nothing waits for it any longer.
+//! Each sending or loading task holds one end of a channel, and the driver polls the other end on every tick. The driver
+//! therefore notices when a task ends for any reason, and stops waiting for it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +27,7 @@ const EXPORT_TIME: Duration = Duration::from_secs(30);
 pub(crate) struct Exported {
     /// The partition.
     pub(crate) partition: PartitionId,
-    /// What the rows cover.
+    /// The log position that the rows reflect.
     pub(crate) point: SnapshotPoint,
     /// Log time at that point.
     pub(crate) log_time: Millis,
@@ -66,11 +66,11 @@ pub(crate) type Sender = Arc<dyn Fn(Sending) + Send + Sync>;
 
 /// Where rows of a snapshot are to be loaded.
 pub(crate) struct Load {
-    /// The generation to load into, which nobody reads.
+    /// The unused generation to load into.
     pub(crate) generation: u8,
     /// The store.
     pub(crate) store: Arc<dyn StateStore>,
-    /// Takes the snapshot once its rows are synced. Whoever writes rows holds this: when it is dropped, they are removed.
+    /// Reports that the snapshot's rows are synced. The loading task holds it, and dropping it removes the rows.
     pub(crate) loaded: oneshot::Sender<Loaded>,
 }
 
@@ -92,9 +92,9 @@ struct Restore {
 }
 
 enum Step {
-    /// Somebody writes its rows.
+    /// A task is writing its rows.
     Loading(oneshot::Receiver<Loaded>),
-    /// The replica has been asked to take it, and answers for sure. Who waits for that.
+    /// The replica was asked to install the snapshot and always responds. The sender notifies the loading task.
     Installing(oneshot::Sender<()>),
 }
 
@@ -164,7 +164,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(())
     }
 
-    /// Lets exports go that nobody has needed for a while.
+    /// Drops exports that have been idle for too long.
     pub(super) fn expire_exports(&mut self) -> Result<(), Fatal> {
         for id in self.hosted() {
             let Some(slot) = self.slots.get_mut(&id) else { continue };
@@ -195,7 +195,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             slot.exports.under_way.push(UnderWay { to: replica, exported: Arc::clone(exported), arrived: sent });
             return Ok(());
         }
-        // What the replica offers is not here (any more): it is to ask for a new one.
+        // The offered snapshot is unavailable, so the replica must request a new one.
         if self.slots.get(&id).is_some_and(|slot| slot.exports.offered.is_none()) {
             self.handle(id, Input::Withdraw)?;
         }
@@ -263,7 +263,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// A snapshot was installed.
     pub(super) fn restored(&mut self, id: PartitionId, old: u8) {
         if let Some(Restore { step: Step::Installing(installed), .. }) = self.restores.0.remove(&id) {
-            // Whoever loaded it may have gone.
+            // The loading task may have ended.
             let _ = installed.send(());
         }
         self.meta_changed |= id == PartitionId::META;

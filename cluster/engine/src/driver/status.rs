@@ -1,4 +1,4 @@
-//! What this node says of itself, to the others and to its operators.
+//! Builds this node's status for peers and operators.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 const HASHES_TOLD: usize = 16;
 
 impl<L: LogStore, S: StateStore> Driver<L, S> {
-    /// Tells everybody how far the replicas of this node are.
+    /// Reports the progress of the local replicas to all nodes.
     pub(super) fn tell_status(&mut self) -> Result<(), Fatal> {
         if !self.settings.meta || !self.chores.status.is_due(Instant::now()) {
             return Ok(());
@@ -72,7 +72,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         let Some(slot) = self.slots.get(&PartitionId::META) else { return Ok(()) };
         if let Some(wanted) = self.read(PartitionId::META, Wanted::read(slot.partition.view()))? {
             let level = wanted.cluster.features;
-            // Whoever sees the tables finds the services that they speak of.
+            // Publish the services first, so that readers of the tables find every service named there.
             if let Some(deployments) = &self.deployments {
                 deployments.publish(&wanted);
             }

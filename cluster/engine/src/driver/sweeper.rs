@@ -1,8 +1,7 @@
-//! Removes rows that nobody reads any more: of replicas that were removed, and of snapshots that were replaced, refused or cut
-//! off.
+//! Deletes the rows of removed replicas and of replaced, refused or interrupted snapshots.
 //!
-//! Where rows are being removed no snapshot may be loaded: its rows would vanish with the old ones. [`Sweeper::is_sweeping`]
-//! tells.
+//! A snapshot must not be loaded into a generation that is being swept, because its rows would be deleted too. Check
+//! [`Sweeper::is_sweeping`] first.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,10 +16,10 @@ use super::Writers;
 /// Rows of a partition that belong together.
 type Generation = (PartitionId, u8);
 
-/// Who removes rows, and which.
+/// Removes the rows of unused generations.
 pub(super) struct Sweeper {
     way: Way,
-    /// What is not removed yet. A partition has few generations with rows, which bounds this and the queue.
+    /// Generations that await removal. A partition has few generations with rows, which bounds this list and the queue.
     doomed: Vec<Generation>,
     gone: Receiver<Generation>,
 }
@@ -30,7 +29,7 @@ enum Way {
     Thread { jobs: Sender<Generation>, stop: Arc<AtomicBool>, thread: JoinHandle<()> },
     /// The driver itself, at once.
     InPlace { state: Arc<dyn StateStore> },
-    /// What is left goes at the next start.
+    /// The sweeper has stopped. The next start removes the remaining rows.
     Finished,
 }
 
@@ -53,7 +52,7 @@ impl Sweeper {
         Self { way, doomed: Vec::new(), gone }
     }
 
-    /// Removes a generation of rows that nobody reads any more, and nobody writes.
+    /// Removes a generation of rows that has no more readers or writers.
     pub(super) fn sweep(&mut self, id: PartitionId, generation: u8) {
         match &self.way {
             Way::Thread { jobs, .. } => {

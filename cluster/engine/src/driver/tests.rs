@@ -19,7 +19,7 @@ mod group;
 mod schedules;
 mod snapshots;
 
-/// A driver that nobody runs, and its handler threads.
+/// Creates a driver whose loop is not running, and its handler threads.
 fn still() -> (Driver<MemLog, MemState>, Host) {
     let (driver, host, _) = asked();
     (driver, host)
@@ -63,7 +63,7 @@ fn many_commands_make_a_checkpoint_due() {
     host.stop();
 }
 
-/// Of an earlier replica nothing is left but that its number is used up.
+/// A removed replica leaves only the record that its id is used.
 #[test]
 fn another_replica_begins_where_one_was_removed() {
     let (mut driver, host) = still();
@@ -133,7 +133,7 @@ fn a_flow_sleeps_and_finishes() {
     world.stop().unwrap();
 }
 
-/// A commit error means "unknown": the driver stops, and nobody is told anything after it.
+/// A commit error leaves the outcome unknown, so the driver stops and acknowledges nothing more.
 #[test]
 fn nothing_is_acknowledged_after_a_failed_write() {
     for outcome in [CommitOutcome::Present, CommitOutcome::Absent] {
@@ -237,15 +237,15 @@ fn a_busy_object_takes_its_mailbox_by_class() {
         let go = SignalResult::Value(Value { content: "\"go\"".into() });
         runtime.block_on(world.engine.signal(waiting, "go".into(), go)).unwrap();
         runtime.block_on(world.engine.attach(last)).unwrap();
-        // What was sent came in its own time, behind the high ones that were there.
+        // The sends may arrive late, but they run after the high-priority invocations that were already queued.
         let order = world.value("a");
         assert!([12_783_456, 12_873_456].contains(&order), "{order}");
         world.stop().unwrap();
     }
 }
 
-/// A read is answered although an invocation behind a running flow was cancelled: the activation that may have gone on from
-/// it is loaded anew.
+/// Cancelling an invocation queued after a running flow reloads the activation, which may have depended on it. Reads are still
+/// answered.
 #[test]
 fn a_read_is_answered_after_a_cancellation_behind_the_head() {
     let world = Headless::default();

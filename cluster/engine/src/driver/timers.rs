@@ -1,8 +1,8 @@
-//! Timers fire as fast as their work is carried out.
+//! Fires timers no faster than the node can run their work.
 //!
-//! A million timers may be due in the same second. Each is an invocation that starts, and whoever calls meanwhile would wait
-//! behind all of them. So a turn of the loop fires one command's, of one partition after the other, and none while the handlers or this
-//! loop are behind; but never fewer than [`PAUSE_MAX`] allows, however busy the node is.
+//! A million timers may be due in the same second, and new calls would queue after all of their invocations. Each driver pass
+//! therefore fires one command's worth of timers, rotating through the partitions. Firing pauses while the handlers or the driver
+//! have a backlog, but for at most [`PAUSE_MAX`].
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         if self.is_behind(now) {
             return Ok(());
         }
-        // Also of partitions with a write under way, which under load is always: the next one takes the command along.
+        // Include partitions with a write in flight, which is always the case under load. The command joins the next write.
         let due = |slot: &Slot<S>| slot.partition.poll_timeout().is_some_and(|due| due <= time);
         let due = self.slots.iter().filter(|(_, slot)| due(slot)).map(|(id, _)| *id);
         // Those behind the last one come first.
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
     use crate::driver::Query;
 
-    /// Under load there is always a write under way. What is due goes into the next one.
+    /// Under load a write is always in flight, so due timers must join the next one.
     #[test]
     fn timers_do_not_wait_for_a_pause_between_writes() {
         let (mut driver, host, _) = super::super::tests::asked();

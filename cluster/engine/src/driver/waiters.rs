@@ -1,4 +1,4 @@
-//! Who waits for what: requests of this node, known to it alone. A waiter that went away is answered into the void.
+//! Tracks the requests that wait on this node. This state is not replicated. Answers for callers that left are dropped.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +21,14 @@ pub(super) struct Waiters {
     sends: BTreeMap<(InvocationId, u64), u64>,
 }
 
-/// Somebody who wants the result of an invocation.
+/// A caller that awaits the result of an invocation.
 struct Waiting {
-    /// The request that invokes it, which may be refused; 0 for those who attached to what was accepted.
+    /// The invoking request, which may still be refused; 0 for a caller that attached to an accepted invocation.
     request: u64,
     responder: Responder,
 }
 
-/// What a request number stands for.
+/// The request that a request number identifies.
 enum Request {
     /// The key names the caller of a workflow's run.
     Call(InvocationId, Option<String>),
@@ -109,8 +109,8 @@ impl Waiters {
     fn wait(&mut self, id: InvocationId, request: u64, responder: Responder) {
         let waiting = self.completions.entry(id).or_default();
         if waiting.len() == waiting.capacity() {
-            // Those who went away make room before the list grows: its length follows the live ones. Who is neither accepted nor
-            // refused stays: by it a copy of the request is known.
+            // Drop closed waiters before the list grows, so its length tracks the live ones. Keep those that are neither accepted
+            // nor refused yet, because they identify copies of their request.
             waiting.retain(|waiting| !waiting.responder.is_closed() || self.requests.contains_key(&waiting.request));
         }
         waiting.push(Waiting { request, responder });
@@ -153,7 +153,7 @@ impl Waiters {
 
     pub(super) fn completed(&mut self, completion: &Completion) {
         let mut all = self.completions.remove(&completion.invocation).unwrap_or_default();
-        // Who is neither accepted nor refused yet may be refused: a second call of a workflow's run.
+        // An undecided request gets no result, because it may still be refused as a second call of a workflow's run.
         let undecided: Vec<_> = all.extract_if(.., |waiting| self.requests.contains_key(&waiting.request)).collect();
         if !undecided.is_empty() {
             self.completions.insert(completion.invocation, undecided);
@@ -163,7 +163,7 @@ impl Waiters {
         }
     }
 
-    /// Leadership of a partition is gone: nobody here will hear how it ends.
+    /// Fails the waiters of a partition that this node no longer leads.
     pub(super) fn lose(&mut self, partition: PartitionId, partitions: u32, refusal: &Refusal) {
         for (_, (_, request)) in self.requests.extract_if(.., |_, (of, _)| *of == partition) {
             match request {

@@ -29,14 +29,14 @@ const DISPUTES_MIN: u32 = 3;
 /// Log entries that are saved of a replica that is wrong.
 const EVIDENCE_ENTRIES: u64 = 1_024;
 
-/// What a comparison says of this node's replica.
+/// The result of comparing the local replica's hashes with those of its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     /// Nothing speaks against it.
     Sound,
     /// At this index a majority has another hash.
     Wrong { index: u64, own: u64, others: u64 },
-    /// At this index somebody has another hash, and neither has a majority.
+    /// Another replica has a different hash at this index, and neither hash has a majority.
     Disputed { index: u64 },
 }
 
@@ -133,7 +133,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         );
         self.metrics.diverged(id);
         let Some(taken) = slot.partition.export()? else {
-            // Its evidence waits for the checkpoint under way; meanwhile it answers nobody.
+            // Saving evidence must wait for the checkpoint in flight. The replica answers no requests meanwhile.
             slot.condemned = true;
             self.lose(id, abide_host::Refusal::Interrupted);
             return Ok(());
@@ -146,7 +146,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.remove_replica(id)
     }
 
-    /// Whether the group of a replica goes on without it, and nobody wants it back.
+    /// Returns whether the group continues without the local replica and the placement no longer includes it.
     fn is_forgotten(&self, id: PartitionId, others: &[&ReplicaStatus]) -> bool {
         let Some(slot) = self.slots.get(&id) else { return false };
         let stats = slot.partition.stats();
@@ -161,7 +161,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     }
 }
 
-/// What a replica of this node knows of itself.
+/// The state of a local replica.
 struct Own {
     replica: u64,
     term: u64,
@@ -172,11 +172,11 @@ struct Own {
 impl Own {
     /// Whether a leader tells of a group without this replica, and it is not among those that are `wanted`.
     fn is_forgotten(&self, wanted: Option<&[u64]>, others: &[&ReplicaStatus]) -> bool {
-        // What was told before the group took it is not about it.
+        // Ignore reports from before the group added this replica.
         if self.open_for < NEW_TIME {
             return false;
         }
-        // Who does not know what is wanted does not give up what it has.
+        // Keep the replica if it is wanted, or while the wanted placement is unknown.
         if wanted.is_none_or(|wanted| wanted.contains(&self.replica)) {
             return false;
         }

@@ -1,4 +1,4 @@
-//! Registers deployments: asks them what they offer, checks it, and tells the cluster.
+//! Registers deployments: fetches their manifests, validates them and stores them in the meta group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub struct NewDeployment {
     pub dry_run: bool,
 }
 
-/// What is to be different about a deployment that is registered. What is absent stays.
+/// Changes to a registered deployment. `None` keeps the current value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeploymentChange {
     /// Where it is now.
@@ -76,12 +76,12 @@ pub enum DeploymentError {
     Kind {
         /// Its name.
         service: String,
-        /// What it is, in words.
+        /// The current kind, as text.
         before: &'static str,
-        /// What it would be.
+        /// The new kind, as text.
         after: &'static str,
     },
-    /// What is there cannot go on with what it offers now.
+    /// Existing invocations could not continue with the deployment's new manifest.
     #[error("{0}: what runs with it could not go on; say `overwrite` to do it all the same")]
     Incomplete(ManifestError),
     /// The cluster refused it.
@@ -94,7 +94,7 @@ pub enum DeploymentError {
 pub struct Registered {
     /// Its id.
     pub id: String,
-    /// What is known of it.
+    /// Its row in the meta tables.
     pub row: DeploymentRow,
     /// Whether it was registered before.
     pub known: bool,
@@ -192,11 +192,11 @@ impl Engine {
         self.deploy(id.to_owned(), row, Some(before), true, change.dry_run).await
     }
 
-    /// Has a service of a deployment run as an operator wants. What `wish` does not say stays; a new registration forgets all of it.
+    /// Overrides the options of a deployment's service. Options absent from `wish` keep their values. A new registration resets
+    /// all overrides.
     ///
     /// # Errors
-    /// [`EngineError::UnknownService`]; [`EngineError::Refused`] for a service of the program that is the node, whose options are in its
-    /// code.
+    /// Returns [`EngineError::UnknownService`], or [`EngineError::Refused`] for a native service, whose options are set in code.
     pub async fn configure(&self, wish: ServiceWish) -> Result<(), DeploymentError> {
         self.check_features(DEPLOYMENT_CHANGES)?;
         let service = self.0.registry.get(&wish.service);
@@ -323,7 +323,7 @@ impl Engine {
     }
 }
 
-/// The id of a deployment that nobody knows yet. One that has moved away still has that of its first address.
+/// Returns an unused deployment id. A deployment that moved keeps the id derived from its first address.
 fn new_id(uri: &str, known: &BTreeMap<String, DeploymentRow>) -> String {
     let mut id = DeploymentId::of(uri).to_string();
     while known.contains_key(&id) {

@@ -48,7 +48,7 @@ impl From<Rate> for Spacing {
 }
 
 impl Spacing {
-    /// What the bucket becomes with one more request, or for how long it admits none.
+    /// Returns the bucket after admitting one request, or the time to wait if the limit is reached.
     fn admit(self, bucket: u64, now: u64) -> Result<u64, Duration> {
         let bucket = bucket.max(now);
         match (bucket - now).checked_sub(self.tolerance) {

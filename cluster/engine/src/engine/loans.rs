@@ -1,4 +1,4 @@
-//! Attempts that other nodes have run here, and what comes of those that run elsewhere.
+//! Serves loan requests: runs borrowed attempts and receives the commands of lent ones.
 
 use abide_host::Refusal;
 use abide_model::id::{InvocationId, NodeId};
@@ -15,7 +15,7 @@ type Asked<T> = Result<T, Refusal>;
 const DEEDS_MAX: usize = 4_096;
 
 impl Engine {
-    /// Runs an attempt for a leader; answers when it is over. When nobody waits for the answer any more, it is dropped.
+    /// Runs an attempt for a leader and responds when it ends. Drops the attempt if the leader stops waiting.
     pub(super) async fn serve_run(&self, attempt: WireAttempt) -> Asked<Told> {
         let lender = NodeId(attempt.lender);
         let start = attempt.read().ok_or(Refusal::NotFound)?;

@@ -1,4 +1,4 @@
-//! What operators look at: the looks of [`abide_inspect`], one after the other, none of which keeps the driver long.
+//! Runs the queries of [`abide_inspect`] for operators. They run in short steps, so inspection never blocks the driver for long.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -32,7 +32,7 @@ use crate::request::EngineError;
 const REMOTE_ROWS: u32 = 200;
 /// How long a look waits for a quorum.
 const LOOK_PATIENCE: Duration = Duration::from_secs(10);
-/// How long each question waits that tells why something waits: whoever looks at what is wrong looks at a cluster that is not well.
+/// Timeout of each query that explains a wait. It is short because operators use these queries on unhealthy clusters.
 const WHY_PATIENCE: Duration = Duration::from_secs(1);
 /// Flows of a page whose nodes are asked what they wait for.
 const IN_MEMORY_MAX: usize = 100;
@@ -41,7 +41,7 @@ const RECORDING_BYTES_MAX: usize = 64 << 20;
 /// A page of a list that finds little ends after so many rows, and not before so much time has passed: it is short then, and names
 /// where to go on.
 const PAGE_ROWS: usize = 50_000;
-/// As long as somebody who looks for one of a million waits gladly.
+/// Time budget for one page: a tolerable wait when an operator searches a million rows.
 const PAGE_TIME: Duration = Duration::from_secs(2);
 
 /// A look through a partition behind a place, for at most so many.
@@ -56,7 +56,7 @@ impl Engine {
         self.look(self.partition(id), move |view| inspect::describe(view, id)).await
     }
 
-    /// What an invocation runs, or ran.
+    /// Returns the target of an active or completed invocation.
     pub async fn target(&self, id: InvocationId) -> Result<Option<Target>, EngineError> {
         self.look(self.partition(id), move |view| inspect::target(view, id)).await
     }
@@ -93,7 +93,7 @@ impl Engine {
         join_all(asked).await;
     }
 
-    /// What one invocation waits for; the outer `None` when its partition does not answer in time.
+    /// Returns the reason why an invocation waits. The outer `None` means that its partition did not answer in time.
     async fn wait(&self, partition: PartitionId, id: InvocationId) -> Option<Option<Wait>> {
         let look = |told: Option<Awaiting>| async move {
             let seen = self.look(partition, move |view| inspect::waits(view, id, told.as_ref()));
@@ -103,14 +103,14 @@ impl Engine {
         if !seen.as_ref().is_some_and(|wait| wait.in_memory) {
             return Some(seen);
         }
-        // Its tables do not say what the code waits for, but whoever runs it does. Without an answer they have to do.
+        // Only the node that runs the code knows what it awaits. Fall back to the tables if that node does not answer.
         match timeout(WHY_PATIENCE, self.waiting(partition, id)).await {
             Ok(Some(awaiting)) => look(Some(awaiting)).await,
             Ok(None) | Err(_) => Some(seen),
         }
     }
 
-    /// What the code of a flow waits for, by the node that leads its partition.
+    /// Queries the partition's leader for the events that a flow's code awaits.
     async fn waiting(&self, partition: PartitionId, id: InvocationId) -> Option<Awaiting> {
         match self.0.cluster.route(partition) {
             Route::Here => self.0.host.waiting(id).await,
@@ -130,11 +130,11 @@ impl Engine {
         self.look(self.partition(id), move |view| inspect::journal(view, id, from, limit)).await
     }
 
-    /// A flow under way with its whole journal and the state of its object, for a rehearsal of other code; `None` when there is no
-    /// such flow. Its parts are not all of one moment.
+    /// Returns an active flow with its journal and its object's state, for rehearsal against other code. Returns `None` if there
+    /// is no such flow. The parts are not read atomically.
     ///
     /// # Errors
-    /// [`EngineError::Refused`]; [`EngineError::Invalid`] when it has more than [`RECORDING_BYTES_MAX`].
+    /// Returns [`EngineError::Refused`], or [`EngineError::Invalid`] if the recording exceeds [`RECORDING_BYTES_MAX`].
     pub async fn recording(&self, id: InvocationId) -> Result<Option<Recording>, EngineError> {
         let partition = self.partition(id);
         let look = |from| self.look(partition, move |view| inspect::recording(view, id, from));
@@ -342,7 +342,7 @@ impl Engine {
                 Ok(view) => Ok(look(view)?),
                 Err(refusal) => Err(refusal),
             };
-            // Whoever asked may have gone away.
+            // The caller may have stopped waiting.
             let _ = responder.send(seen);
             Ok(())
         });
@@ -372,8 +372,8 @@ impl Engine {
     }
 }
 
-/// The tables of a partition of which this node has no replica, read through those who have one. Its reads block the
-/// thread, and are not all of one moment.
+/// Reads the tables of a partition without a local replica through other nodes. Reads block the thread and do not share a
+/// snapshot.
 struct RemoteView {
     engine: Engine,
     partition: PartitionId,

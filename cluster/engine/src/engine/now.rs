@@ -1,4 +1,4 @@
-//! What needs somebody now, over all partitions.
+//! Summarizes current problems and activity across all partitions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const ACTIVITY_PATIENCE: Duration = Duration::from_millis(500);
 const RUNS_MAX_MS: u64 = 10_000;
 
 impl Engine {
-    /// What needs somebody now, and what is under way.
+    /// Returns the problems that need an operator and the work in progress.
     pub async fn now(&self) -> Now {
         let partitions = (0..self.partitions()).map(PartitionId);
         let tallies = join_all(partitions.map(|partition| async move { (partition, self.tally(partition).await) }));
@@ -44,7 +44,7 @@ impl Engine {
         let queues = tally.queues(QUEUES_MAX);
         for held in join_all(queues.into_iter().map(|(object, waiting)| self.held(object, waiting))).await {
             let Some(held) = held else { continue };
-            // Who is in trouble itself is told once, with those that wait for its key.
+            // If the key's holder is already listed, add the waiting count there, so that it appears once.
             let alone = |known: &&mut Trouble| known.count == 1 && known.invocation_id == held.invocation_id;
             match troubles.iter_mut().find(alone) {
                 Some(known) => known.waiting = held.waiting,
@@ -66,7 +66,7 @@ impl Engine {
         found
     }
 
-    /// What handlers did of late, on this node and on the others that answer.
+    /// Collects recent handler statistics from this node and the peers that respond.
     async fn activity(&self) -> Vec<HandlerActivity> {
         let now = Instant::now();
         let alive = self
@@ -123,7 +123,7 @@ impl Engine {
         })
     }
 
-    /// Who holds a key that others wait for, unless it will soon be free.
+    /// Reports the invocation that holds a contended key, unless it is likely to release the key soon.
     async fn held(&self, object: ObjectId, waiting: u64) -> Option<Trouble> {
         let partition = PartitionId::of(PartitionKey::of(&object.key), self.partitions());
         let found = object.clone();

@@ -1,4 +1,4 @@
-//! What an operator may order an invocation to do.
+//! Operator orders for invocations.
 
 use abide_model::command::{Control, Verb};
 use abide_model::id::{InvocationId, Millis};

@@ -1,8 +1,8 @@
-//! The way of a request to the node that leads its partition, and to the next one when leadership moves meanwhile.
+//! Routes a request to its partition's leader, and retries when leadership moves.
 //!
-//! An invocation gets its id once, here, and is asked for under it until there is an answer: a leader knows it by the id
-//! when it was executed already, from its tables or from what it remembers of its log ([`abide_partition::Recent`]). So
-//! nothing is executed twice, and a failover is no error. What cannot be known is unknown, and said to be.
+//! An invocation gets its id once, and every retry uses that id. A leader recognizes an executed id from its tables or its recent
+//! results ([`abide_partition::Recent`]). Therefore no request runs twice, and a failover causes no error. If the leader cannot
+//! determine whether the request ran, the caller receives an unknown outcome. `driver::dispatch::copies` lists the cases.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,11 +43,11 @@ const RETENTION_MARGIN: Duration = Duration::from_secs(5 * 60);
 const GRACE: Duration = Duration::from_millis(100);
 /// Pause before a leader is asked again, unless one makes itself known before.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Longest pause before a leader is asked again that has too much to do. It doubles up to there, so that the many who lost one
-/// leader together do not keep the next one from its work.
+/// Maximum backoff before retrying an overloaded leader. The backoff doubles, so the retries after a failover do not swamp the
+/// new leader.
 const BUSY_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A leader that kept a request for this long was one: patience with its absence begins anew. Shorter ones may be a leader's
-/// that never could answer.
+/// A node that held a request this long was leading, so the leader timeout restarts. After less time, it may never have been able
+/// to answer.
 const HELD: Duration = Duration::from_millis(100);
 
 type Asked<T> = Result<T, Refusal>;
@@ -82,8 +82,8 @@ impl Engine {
         Ok(receiver)
     }
 
-    /// As [`Engine::invoke`], of a request that wishes to be answered from this node's replica. What is no read, or cannot
-    /// be answered here, goes its usual way.
+    /// Like [`Engine::invoke`], but answers a read from the local replica. Other requests, and reads that this node cannot
+    /// answer, go to the leader.
     pub(super) fn invoke_read(
         &self,
         partition: PartitionId,
@@ -149,18 +149,19 @@ impl Engine {
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 
-    /// Has an invocation carried out, and tells its result, unless whoever asked has gone away.
+    /// Runs an invocation and sends its result, unless the caller has stopped waiting.
     async fn route_call(self, partition: PartitionId, form: Form, invoke: Invoke, mut responder: Responder) {
         let result = tokio::select! {
             biased;
-            // What waits for the leader's answer here takes a place at both nodes.
+            // Stop when the caller leaves, because a forwarded request occupies a slot on both nodes.
             () = responder.closed() => return,
             result = self.routed_result(partition, form, invoke) => result,
         };
         let _ = responder.send(result);
     }
 
-    /// As [`Engine::route_call`], of a flow with a large argument: it may take days, and nobody holds the argument once the log has it.
+    /// Like [`Engine::route_call`], for a flow with a large argument. The flow may take days, so the argument is released once it
+    /// is in the log.
     async fn route_large(self, partition: PartitionId, invoke: Invoke, mut responder: Responder) {
         let routed = async {
             let id = invoke.id().ok_or(Refusal::NotFound)?;
@@ -181,7 +182,7 @@ impl Engine {
         let invoke = self.with_token(invoke);
         let repeats_freely = is_read(&invoke);
         let mut since = if repeats_freely { 0 } else { self.index_before(partition).await };
-        // Nobody can have executed it before it was sent for the first time.
+        // The first copy cannot be a duplicate.
         let mut repeated = None;
         let mut search = Search::new(self, partition, true);
         loop {
@@ -203,7 +204,7 @@ impl Engine {
                     let told = self.ask_leader(partition, node, Ask::Call(forwarded), CALL_PATIENCE).await;
                     match told {
                         Ok(Told::Completed(completion)) => completion.read().ok_or(Refusal::OutcomeUnknown),
-                        // It was not taken, so no copy is under way but what a repetition may meet.
+                        // The first copy was rejected and no other is in flight, so starting over is safe.
                         Ok(Told::Overtaken(now)) if repeated.is_none() => {
                             since = start_over(since, now).await;
                             continue;
@@ -279,7 +280,7 @@ impl Engine {
             })
         });
         let accepted = accepted.await?;
-        // An id that nobody else has is known only by an earlier copy of this request.
+        // An id unique to this request can be known only from an earlier copy of the same request.
         Ok(Accepted { known: accepted.known && shared, ..accepted })
     }
 
@@ -398,8 +399,8 @@ impl Engine {
         }
     }
 
-    /// What the last copy of a request was answered, when an earlier one was `interrupted` and may have been taken: that nobody
-    /// took the last one does not say that nothing was accepted.
+    /// Adjusts the refusal of a request's last copy. An earlier `interrupted` copy may have been accepted, so the outcome is then
+    /// unknown.
     fn after(&self, interrupted: bool, refusal: Refusal) -> Refusal {
         match refusal {
             Refusal::NotLeader | Refusal::Overloaded | Refusal::MailboxFull | Refusal::ShuttingDown
@@ -423,7 +424,7 @@ impl Engine {
                     return;
                 }
             }
-            // What it answered before it was replaced is on its way.
+            // The old leader's answer may still be in flight.
             tokio::time::sleep(GRACE).await;
         };
         tokio::select! {
@@ -433,7 +434,7 @@ impl Engine {
         }
     }
 
-    /// Asks another node. What did not get there was not accepted; what may have is interrupted.
+    /// Sends a request to `node`. A transport failure becomes `NotLeader` if nothing was sent, and `Interrupted` otherwise.
     pub(super) async fn ask(&self, node: NodeId, ask: Ask, patience: Duration) -> Asked<Told> {
         let Some(others) = &self.0.others else { return Err(Refusal::NotLeader) };
         match others.asker.ask(node, Request { ask: Some(ask) }, patience).await {
@@ -445,10 +446,10 @@ impl Engine {
     }
 }
 
-/// What a further copy of a request does, when it is not known whether the first one was taken.
+/// The effect of retrying a request whose first copy may have been accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Copies {
-    /// It is carried out anew.
+    /// It runs again.
     Anew,
     /// It is known by its id, adds nothing to what the first one did, and is answered as that was.
     Known,
@@ -492,7 +493,8 @@ struct Search<'a> {
     partition: PartitionId,
     /// Whether the answer may take as long as an invocation does.
     waits: bool,
-    /// Since when nobody could answer. Patience counts from here, however long the request has waited for its result.
+    /// The time since which no leader could answer. The leader timeout counts from here, however long the request has awaited its
+    /// result.
     lost: Instant,
     /// When the last route was given.
     asked: Instant,
@@ -508,7 +510,7 @@ impl<'a> Search<'a> {
         Self { engine, partition, waits, lost: now, asked: now, failed: None, busy: PAUSE }
     }
 
-    /// Where to ask now; `Nobody` when patience is over.
+    /// Returns the next route to try, or `Nobody` after the leader timeout.
     async fn next(&mut self) -> Route {
         let cluster = &self.engine.0.cluster;
         let patience = self.engine.0.others.as_ref().map(|others| others.leader_patience);
@@ -537,20 +539,20 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Takes note of what came of a route. Gives the answer back if it is one, and nothing if somebody else, or the same leader
-    /// later, has to be asked. `interrupted` says that an earlier leader may have taken the request.
+    /// Records the outcome of trying `route`. Returns the final answer, or `None` if the request must be retried. `interrupted`
+    /// means that an earlier leader may have accepted it.
     fn ended<T>(&mut self, route: Route, interrupted: bool, asked: Asked<T>) -> Option<Asked<T>> {
         let now = Instant::now();
         let going = matches!(asked, Err(Refusal::ShuttingDown)) && !self.engine.0.cluster.is_alone();
         match asked {
             Err(Refusal::NotLeader) => {}
-            // Of a node that is going, the leaderships are, too.
+            // A node that shuts down gives up its leaderships.
             Err(refusal) if going || refusal == Refusal::Interrupted => {
                 if self.waits && now - self.asked >= HELD {
                     self.lost = now;
                 }
             }
-            // All who lost a leader ask the next one at once. That it cannot take them all at once ends no wait.
+            // All interrupted requests reach the new leader at once, so retry if it is overloaded.
             Err(Refusal::Overloaded) if interrupted => {
                 if self.waits {
                     self.lost = now;

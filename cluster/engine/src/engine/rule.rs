@@ -1,4 +1,4 @@
-//! Rules of the way to leaders that the simulator can break on purpose; those of the driver are beside them.
+//! Routing rules that the simulator can break on purpose. `driver::rule` lists them with the driver's rules.
 
 use super::Engine;
 use crate::driver::Rule;

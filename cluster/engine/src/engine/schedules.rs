@@ -1,4 +1,4 @@
-//! Schedules: create, look at, pause, run, change, delete.
+//! Creates, inspects, pauses, runs, changes and deletes schedules.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::schedule::{Runner, Schedule, ScheduleChange, ScheduleDetails, Schedul
 /// Most schedules that one page lists.
 pub const SCHEDULES_PER_PAGE_MAX: usize = 100;
 
-/// What became of a schedule that the program declares.
+/// The outcome of declaring a schedule in the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Declared {
     /// There was none of this name.
@@ -33,14 +33,14 @@ pub enum Declared {
     Over,
 }
 
-/// How often a node that starts tries to declare a schedule that nobody takes yet, and how long it waits after each time.
+/// Number of tries to declare a schedule at startup while no leader accepts it.
 const DECLARE_TRIES: u32 = 120;
 const DECLARE_PAUSE: Duration = Duration::from_millis(500);
 
 /// Tries of an edit that keeps losing against concurrent edits, before it fails with 409.
 const EDIT_TRIES: u32 = 32;
 
-/// How long a triggered run may take to its partition before nobody waits for that any more.
+/// Maximum wait for a triggered run to reach its partition.
 const DELIVERY_TIME: Duration = Duration::from_secs(1);
 
 impl Engine {
@@ -123,15 +123,15 @@ impl Engine {
         Ok(Declared::Replaced)
     }
 
-    /// [`Engine::schedules_declare`] by a node that starts: it waits for a cluster that is being made, or is electing, until
-    /// somebody leads the schedule's partition; for at least a minute.
+    /// Like [`Engine::schedules_declare`], for a starting node. Retries for at least a minute until the schedule's partition has
+    /// a leader.
     ///
     /// # Errors
     /// As [`Engine::schedules_put`].
     pub async fn schedules_declare_at_start(&self, schedule: Schedule) -> Result<Declared, EngineError> {
         for _ in 1..DECLARE_TRIES {
             match self.schedules_declare(schedule.clone()).await {
-                // What an unknown outcome did is found by the next try.
+                // Retrying is safe, because the next try finds the schedule if this one stored it.
                 Err(EngineError::Refused(Refusal::NotLeader | Refusal::Interrupted | Refusal::OutcomeUnknown)) => {
                     tokio::time::sleep(DECLARE_PAUSE).await;
                 }
@@ -205,8 +205,8 @@ impl Engine {
         Ok(id)
     }
 
-    /// Waits until the partition of `id` has taken it: it travels there from the schedule's, and whoever triggered it may
-    /// ask for it next. Gives up after [`DELIVERY_TIME`]; then it is still on its way, or over and not kept.
+    /// Waits until the run `id` reaches its partition, because the caller that triggered it may query it next. Gives up after
+    /// [`DELIVERY_TIME`]. The run is then still in transit, or completed and not retained.
     async fn until_known(&self, id: InvocationId) -> Result<(), EngineError> {
         let deadline = tokio::time::Instant::now() + DELIVERY_TIME;
         while self.describe(id).await?.is_none() && tokio::time::Instant::now() < deadline {
@@ -223,7 +223,7 @@ impl Engine {
         self.schedules_write(name, ScheduleWrite::Change(change), None).await
     }
 
-    /// Forgets a schedule. Runs under way go on.
+    /// Deletes a schedule. Active runs continue.
     ///
     /// # Errors
     /// [`EngineError::UnknownSchedule`].

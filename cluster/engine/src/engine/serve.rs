@@ -1,4 +1,4 @@
-//! What other nodes ask of this one.
+//! Serves requests from other nodes.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -25,11 +25,11 @@ const ROW_BYTES_SOFT_MAX: usize = 4 << 20;
 type Asked<T> = Result<T, Refusal>;
 type Waiting = Vec<oneshot::Sender<Asked<Served>>>;
 
-/// What came of a call that another node passed on.
+/// The state of a call that another node forwarded.
 enum Served {
     /// It is over.
     Told(Told),
-    /// The driver has it: whoever asks again finds it, unless it was forgotten.
+    /// The driver has accepted the call. A retry finds it there for as long as it is remembered.
     Taken(Taken),
 }
 
@@ -57,8 +57,8 @@ impl Served {
     }
 }
 
-/// Requests that other nodes passed on and that are under way here. One that is passed on again, because the connection broke,
-/// joins the first instead of running beside it: a turn is known to nobody else until it has run.
+/// Forwarded requests in flight on this node. A retry after a broken connection joins the first copy here, because no other
+/// component can recognize a turn before it has run.
 #[derive(Default)]
 pub(super) struct Serving(Mutex<HashMap<RequestName, Waiting>>);
 
@@ -72,7 +72,7 @@ impl Serving {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds somebody who waits. Whether nobody did before.
+    /// Adds a waiter and returns whether it is the first.
     fn join(&self, name: RequestName, sender: oneshot::Sender<Asked<Served>>) -> bool {
         match self.all().entry(name) {
             Entry::Occupied(mut waiting) => {
@@ -86,8 +86,7 @@ impl Serving {
         }
     }
 
-    /// Tells all who asked what came of a call. When there is one, it waits for the result itself, and leaves nothing here when it
-    /// goes away.
+    /// Passes a call's outcome to all waiters. A sole waiter awaits the result itself, so no state remains here if it leaves.
     async fn end(&self, name: &RequestName, result: Asked<Served>) {
         let mut waiting = self.all().remove(name).unwrap_or_default();
         let told = match result {
@@ -99,7 +98,7 @@ impl Serving {
             Err(refusal) => Err(refusal),
         };
         for sender in waiting {
-            // Whoever waited may have gone away.
+            // The caller may have stopped waiting.
             let _ = sender.send(told.clone().map(Served::Told));
         }
     }
@@ -147,7 +146,7 @@ impl Engine {
         let name = RequestName(id, invoke.idempotency_key.clone(), invoke.request_token);
         if self.0.serving.join(name.clone(), sender) {
             let engine = self.clone();
-            // It goes on when the connection breaks: whoever asks again finds it.
+            // The task outlives a broken connection, so that a retry can join it.
             others.runtime.spawn(async move {
                 let result = engine.take(PartitionId(partition), invoke, repeated, since).await;
                 engine.0.serving.end(&name, result).await;
@@ -170,7 +169,8 @@ impl Engine {
             self.0.driver.query(Query::PassedOn { partition, invoke, since, forgotten, responder })?;
         }
         let taken = Served::Taken(taken);
-        // A turn is known to nobody else until it has run. Nothing of the others waits here when those who asked have gone away.
+        // Wait for a turn here, because only this table knows it until it has run. Other forms leave no state here once their
+        // callers leave.
         if form == Form::Turn { taken.told().await.map(Served::Told) } else { Ok(taken) }
     }
 

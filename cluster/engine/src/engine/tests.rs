@@ -1,4 +1,4 @@
-//! What requests become, as the driver's queue receives it.
+//! Tests the queries that the engine sends to the driver for each request.
 
 use std::time::Duration;
 
@@ -112,7 +112,7 @@ impl Desk {
         Self { engine, events: events.events, _host: host }
     }
 
-    /// What the request becomes as a call.
+    /// Submits `request` as a call and returns the command that the driver receives.
     fn call(&self, request: InvokeRequest) -> Result<Invoke, EngineError> {
         let (id, _) = self.engine.call(request)?;
         let Ok(Event::Query(query)) = self.events.try_recv() else { panic!("nothing reached the driver") };
@@ -122,7 +122,7 @@ impl Desk {
         Ok(invoke)
     }
 
-    /// What the request becomes as a send.
+    /// Submits `request` as a send and returns the command that the driver receives.
     fn send(&self, request: InvokeRequest) -> Invoke {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let engine = self.engine.clone();

@@ -1,5 +1,5 @@
-//! How a node that belongs to a cluster is found again: at every start it says where it is, to the meta group, and to the nodes
-//! of `cluster.join` until that has taken note of it. So nodes find each other that all have moved.
+//! Announces a member's address at every start. The node sends it to the meta group, and to the nodes in `cluster.join` until
+//! meta has recorded it. Nodes therefore find each other even if all of them have moved.
 
 use std::time::Duration;
 
@@ -21,25 +21,25 @@ use crate::transport::read_reply;
 /// How long another node may take to say which cluster it is of.
 const MEET_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Who answers at an address of `cluster.join`.
+/// The kind of node found at an address of `cluster.join`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Met {
     /// A node of the same cluster; where it knows others to be, once it is ready to say.
     Member(Vec<NodeAddress>),
     /// A node of another cluster.
     Stranger,
-    /// Nobody, or nobody who can say.
+    /// No node answered, or the answer was inconclusive.
     Nobody,
     /// This node.
     Ourselves,
 }
 
-/// Makes sure that a folder is not used beside the cluster that its node was told to join.
+/// Checks that the data folder belongs to the cluster that the node is configured to join.
 ///
 /// # Errors
-/// [`JoinError::OtherCluster`] when every address of `join` leads to a node of another cluster. Where one leads to nobody,
-/// there may be nodes of the folder's cluster, so the node goes on. So it does when `join` names a node that the folder's
-/// cluster knows: then it is that node whose folder is wrong.
+/// Returns [`JoinError::OtherCluster`] if every address of `join` leads to a node of another cluster. The check passes if an
+/// address is unreachable, because it may belong to the folder's cluster. It also passes if `join` names a known member, because
+/// then that member has the wrong folder.
 pub async fn check_cluster(cluster: &Cluster, peers: &Peers, join: &[String], own: &str) -> Result<(), JoinError> {
     let wanted = cluster.wanted();
     let known = |address: &String| address != own && wanted.nodes.values().any(|row| row.address() == address);
@@ -102,7 +102,7 @@ async fn tell_others(engine: &Engine, peers: &Peers, join: &[String], own: &str)
     }
 }
 
-/// Tells whoever is at these addresses, apart from this node at `own`, where nodes are.
+/// Sends the known node addresses to every address of `join` except `own`.
 async fn meet(peers: &Peers, join: &[String], told: &[NodeAddress], own: &str) -> Vec<Met> {
     let ask = Ask::Meet(Addresses { nodes: told.to_vec() });
     let request = codec::encode(&Request { ask: Some(ask) });

@@ -1,5 +1,5 @@
-//! The controller: the node that leads the meta group looks, every half second, at what is wanted and what is, and takes
-//! the next steps ([`abide_placement`]). It remembers nothing, so that any other node can go on.
+//! The controller runs on the meta leader. Every 500 ms it compares the wanted and actual placement and takes the next steps
+//! ([`abide_placement`]). It persists no state, so any node can take over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ async fn renew(engine: &Engine) {
 async fn carry_out(engine: &Engine, post: &dyn Post, action: Action) {
     match action {
         Action::Meta(order) => {
-            // What is refused or lost is planned again.
+            // A refused or lost step is planned again.
             if let Err(error) = engine.order_in(PartitionId::META, Body::Meta(order)).await {
                 tracing::debug!(%error, "a step was not taken");
             }
@@ -91,7 +91,7 @@ pub fn send_wish(engine: &Engine, post: &dyn Post, leader: NodeId, wish: Wish) {
     }
 }
 
-/// What every node can do is put in force, once all of them say that they can, and are there to be believed.
+/// Raises the cluster's feature level to the highest that all nodes support, provided that all of them are alive.
 async fn raise_features(engine: &Engine, wanted: &Wanted, seen: &Seen) {
     let nodes = || wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
     let Some(level) = nodes().map(|(_, row)| row.features()).min() else { return };
@@ -111,7 +111,7 @@ pub(crate) struct Witness {
 }
 
 impl Witness {
-    /// What is seen now.
+    /// Returns the observed state of the cluster at `now`.
     pub(crate) fn look(&mut self, cluster: &Cluster, now: Instant) -> Seen {
         let told = cluster.statuses();
         let mut seen = Seen::default();

@@ -1,4 +1,4 @@
-//! How nodes come to belong to a cluster: one founds it, and the others ask its members.
+//! Founds a cluster, or joins one through any of its members.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -86,11 +86,11 @@ pub struct Seeker<'a> {
     pub addresses: &'a [String],
     /// Nodes that take this one for one of theirs.
     pub callers: &'a Callers,
-    /// What it says of itself.
+    /// The join request that describes this node.
     pub join: &'a Join,
 }
 
-/// What the nodes that were asked say, when none takes this one in.
+/// The result of a round in which no contacted node admitted this one.
 struct Round {
     /// Addresses of `cluster.join` at which there are only nodes with empty folders.
     empty: BTreeSet<String>,
@@ -98,7 +98,7 @@ struct Round {
     reason: String,
 }
 
-/// What one node says.
+/// One node's response to a join request.
 enum Asked {
     Joined(Joined),
     Empty,
@@ -112,8 +112,8 @@ impl Seeker<'_> {
         joined.ok_or_else(|| JoinError::Nobody("there is no cluster".to_owned()))
     }
 
-    /// As [`Seeker::join`], for a node with an empty folder. `None` when it is to found a cluster (see [`founds`]), and nobody
-    /// has called it for `listen`.
+    /// Like [`Seeker::join`], for a node with an empty folder. Returns `None` if the node should found a cluster (see [`founds`])
+    /// and no node contacted it during `listen`.
     pub async fn join_or_found(&self, listen: Duration) -> Result<Option<Joined>, JoinError> {
         self.seek(Some(listen)).await
     }
@@ -134,14 +134,14 @@ impl Seeker<'_> {
                 if left.is_zero() {
                     return Ok(None);
                 }
-                // Whoever calls meanwhile is asked next.
+                // Wake early if another node calls, so that the next round contacts it.
                 let _ = tokio::time::timeout(left, self.callers.called()).await;
                 continue;
             }
             if begun.elapsed() > JOIN_TIME {
                 return Err(JoinError::Nobody(round.reason));
             }
-            // Whoever waits for this node learns why it does not come, once for each reason.
+            // Log why the node cannot join, each time the reason changes.
             if said != round.reason {
                 tracing::warn!(reason = round.reason, "no node takes this node in yet; they are asked again");
                 said = round.reason;
@@ -150,7 +150,7 @@ impl Seeker<'_> {
         }
     }
 
-    /// Asks all who may know a cluster, one after the other.
+    /// Queries each node that may know a cluster, one at a time.
     async fn ask_all(&self) -> Result<Result<Joined, Round>, JoinError> {
         let mut round = Round { empty: BTreeSet::new(), reason: "it was told of none".to_owned() };
         let others = self.addresses.iter().filter(|address| **address != self.join.address).cloned();
@@ -203,9 +203,8 @@ impl Seeker<'_> {
     }
 }
 
-/// Whether a node with an empty folder founds a cluster: it was told of nobody, or it is the first of those who were, and the
-/// folders of all others are `empty` as well. Where one does not answer there may be a cluster, whose objects must not begin
-/// anew.
+/// Returns whether a node with an empty folder founds a cluster. It does if `addresses` is empty, or if it is listed first and
+/// all others are `empty` too. A silent node may belong to an existing cluster, whose objects must not restart empty.
 fn founds(own: &str, addresses: &[String], empty: &BTreeSet<String>) -> bool {
     let mut others = addresses.iter().filter(|address| *address != own);
     addresses.first().is_none_or(|first| first == own) && others.all(|address| empty.contains(address))
@@ -217,10 +216,10 @@ pub(super) async fn resolve(address: &str) -> Vec<String> {
     found.ok().filter(|found: &Vec<_>| !found.is_empty()).unwrap_or_else(|| vec![address.to_owned()])
 }
 
-/// Takes a node in: it gets its id from the meta group, and learns who the others are.
+/// Admits a node: obtains its id from the meta group and returns the members.
 pub(crate) async fn welcome(engine: &Engine, join: Join) -> Result<Joined, Refusal> {
     if engine.cluster().wanted().cluster.cluster_id.is_empty() {
-        // The cluster is being founded, or this node has not heard of it yet. Who asks again is taken in.
+        // The cluster is being founded, or this node has not learned of it yet. The joining node retries after this refusal.
         return Err(Refusal::NotLeader);
     }
     let info = NodeInfo {
@@ -292,7 +291,7 @@ mod tests {
     use crate::driver::{DriverHandle, Event, Query};
     use crate::request::Retention;
 
-    /// Whoever asked while the cluster was being founded was refused for good, and ended.
+    /// The refusal must be retryable, because a final one would stop the joining node.
     #[tokio::test]
     async fn who_asks_before_the_cluster_is_founded_may_ask_again() {
         let registry = Registry::builder().build();

@@ -1,4 +1,4 @@
-//! What other nodes say goes to the driver, what they ask to the engine.
+//! Passes frames from other nodes to the driver and their requests to the engine.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ const NOT_READY: u32 = 3;
 /// The folder of the node is empty: it looks for a cluster itself.
 pub(super) const EMPTY: u32 = 4;
 
-/// What the node does with what arrives.
+/// Handles incoming traffic from other nodes.
 #[derive(Clone)]
 pub struct PeerService {
     driver: DriverHandle,
@@ -94,7 +94,7 @@ impl Service for PeerService {
     fn received(&self, from: u32, frames: Vec<Bytes>) {
         for frame in frames {
             for input in decode_frame(NodeId(from), &frame) {
-                // What has no room is lost, as on the way.
+                // A full queue drops the message, as the network may.
                 if !self.driver.mail(input) {
                     self.dropped.increment(1);
                 }

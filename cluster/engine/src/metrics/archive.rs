@@ -1,4 +1,4 @@
-//! Metrics of the archive: how old the newest snapshots are, and what it takes to make them.
+//! Metrics of the archive: the age of the newest snapshots and the cost of saving them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

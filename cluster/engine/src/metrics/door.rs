@@ -1,4 +1,4 @@
-//! Metrics of the doors: requests, refusals, connections.
+//! Metrics of the listeners: requests, refusals and connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::activity::Recent;
 /// The label of services and handlers that are not bound.
 pub const UNKNOWN: &str = "unknown";
 
-/// Why a door turned a request or a connection away before it reached the engine.
+/// The reason why a listener rejected a request or connection before it reached the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
     /// Path and query too long.
@@ -99,7 +99,7 @@ impl Rejections {
     }
 }
 
-/// Gauges of a door.
+/// Gauges of a listener.
 pub struct DoorMetrics {
     /// Open connections.
     pub connections: Gauge,

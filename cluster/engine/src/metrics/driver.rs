@@ -1,4 +1,4 @@
-//! Metrics of the driver: the way of commands through log, disk and tables.
+//! Metrics of the driver: proposing, syncing and applying commands.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -255,7 +255,7 @@ type Ended = ([Counter; 2], Arc<Recent>);
 pub struct Completions {
     registry: Registry,
     activity: Activity,
-    /// That of the registry when the counters were made.
+    /// The registry's revision when the counters were created.
     revision: u64,
     services: HashMap<String, HashMap<String, Ended>>,
     unknown: [Counter; 2],

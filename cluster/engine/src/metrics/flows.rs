@@ -8,7 +8,7 @@ use metrics::gauge;
 /// Flows that are looked at in a second: reading the journal of each would cost as much as running it.
 const FLOWS_PER_SECOND_MAX: u32 = 50;
 
-/// Counts the time of some of the flows that end. What they say of the shares holds for all of them.
+/// Samples completed flows to estimate where all flows spend their time.
 #[derive(Default)]
 pub(crate) struct FlowTimes {
     looked_at: u32,

@@ -2,7 +2,7 @@
 
 use Kind::{Counter, Gauge, Histogram};
 
-/// What a metric is.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Only grows.
@@ -30,13 +30,13 @@ impl Kind {
 pub struct MetricDoc {
     /// Its name.
     pub name: &'static str,
-    /// What it is.
+    /// The metric's type.
     pub kind: Kind,
     /// Its labels.
     pub labels: &'static [&'static str],
     /// The unit of its values.
     pub unit: &'static str,
-    /// What it says.
+    /// The metric's description.
     pub help: &'static str,
 }
 

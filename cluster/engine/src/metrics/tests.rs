@@ -34,11 +34,11 @@ fn elsewhere(name: &str) -> bool {
     name.starts_with("abide_host_") || name.starts_with("abide_peer_")
 }
 
-/// What the typed handles register is what the inventory says: name, kind and labels.
+/// The typed handles register the names, kinds and labels that the inventory lists.
 #[test]
 fn handles_and_inventory_agree() {
     let handle = recorder();
-    // What an engine registers when it starts.
+    // Starting an engine registers its metrics.
     Headless::default().stop().unwrap();
     started("replay", Duration::from_millis(120));
     let driver = DriverMetrics::new(2);
@@ -82,7 +82,7 @@ fn handles_and_inventory_agree() {
         if doc.kind == Kind::Histogram {
             labels.push("le=\"".to_owned());
         }
-        // Of several names that begin alike, this one.
+        // Match the whole name, because several names share a prefix.
         let behind = if doc.kind == Kind::Histogram {
             "_bucket{"
         } else if doc.labels.is_empty() {

@@ -1,4 +1,4 @@
-//! How new a read has to be when the node that is asked answers it itself, from its own replica.
+//! The freshness that a read requires when the receiving node answers it from its own replica.
 
 use std::time::Duration;
 
@@ -25,10 +25,10 @@ impl Freshness {
     /// The request header.
     pub const HEADER: &'static str = "x-abide-read";
 
-    /// What the headers wish; `None` when they say nothing: then the leader answers.
+    /// Parses the requested freshness. Returns `None` if the header is absent, in which case the leader answers.
     ///
     /// # Errors
-    /// [`UnknownFreshness`].
+    /// Returns [`UnknownFreshness`] for an invalid value.
     pub fn of_headers(headers: &[Header]) -> Result<Option<Self>, UnknownFreshness> {
         let Some(header) = headers.iter().find(|header| header.key.eq_ignore_ascii_case(Self::HEADER)) else {
             return Ok(None);

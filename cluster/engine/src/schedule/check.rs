@@ -1,4 +1,4 @@
-//! What a schedule must be before it enters the log.
+//! Validates a schedule before it enters the log.
 
 use abide_api::input;
 use abide_model::command::ScheduleDefinition;

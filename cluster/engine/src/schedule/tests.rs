@@ -95,7 +95,7 @@ fn missed_runs_have_their_own_ids_and_times() {
     assert!(places.len() > 1, "runs of services are spread");
 }
 
-/// What cannot be run is told, and the schedule goes on.
+/// The failed run is reported, and the schedule continues.
 #[test]
 fn a_handler_that_is_gone_is_a_fault() {
     for (schedule, fault) in [

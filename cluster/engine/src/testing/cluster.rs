@@ -1,15 +1,14 @@
-//! Several nodes in one thread: the real drivers, engines, handlers, controllers and frames, on simulated disks, a simulated
-//! network and virtual time.
+//! Simulates a cluster on one thread, with virtual time.
 //!
-//! What is real: everything of a node between its doors and its disks. What is played: the transport ([`Pace`] and cuts
-//! instead of connections), the disks (model stores that lose what is not synced), the clocks, and how a process begins and
-//! ends. The driver writes to its disk itself, so a slow disk makes it stand still.
+//! All code between a node's listeners and its disks is real: drivers, engines, handlers, controllers and frames. The transport
+//! ([`Pace`] and cut links), the disks, the clocks and process lifetimes are simulated. The disks lose unsynced data in a crash.
+//! The driver writes inline, so a slow disk stalls it.
 //!
-//! | file | what it is |
+//! | file | contents |
 //! |---|---|
-//! | `node` | a computer: disks, clock, one process after the other |
-//! | `process` | what ends together with a process and sees its clock |
-//! | `network` | frames, requests and snapshots on their way |
+//! | `node` | a machine: disks, a clock and successive processes |
+//! | `process` | the tasks that share a process's lifetime and clock |
+//! | `network` | frames, requests and snapshots in flight |
 //! | `forwarding` | broken connections and canaries for forwarded requests |
 
 mod forwarding;
@@ -62,13 +61,13 @@ const TURN_BYTES: usize = 3 << 20;
 /// Entries that a replica may lack that gets on.
 const LAG_MAX: u64 = 1_000;
 
-/// What the clock of whoever runs shows.
+/// Returns the time on the calling task's clock.
 #[must_use]
 pub fn now() -> Millis {
     clock::now()
 }
 
-/// What a simulated cluster is made of.
+/// The configuration of a simulated cluster.
 #[derive(Clone)]
 pub struct ClusterPlan {
     /// The handlers of all nodes.
@@ -91,7 +90,7 @@ pub struct ClusterPlan {
     pub sync: Duration,
     /// Longest time for which the handlers of a node block now and then; they never do when it is zero.
     pub block: Duration,
-    /// How long a request waits while nobody leads its partition.
+    /// Time a request waits for its partition to have a leader.
     pub leader_patience: Duration,
     /// A rule that the nodes break.
     pub broken: Option<Rule>,
@@ -134,7 +133,7 @@ pub(crate) struct Inner {
     breaker: Breaker,
 }
 
-/// What all clocks show at the beginning, unless they are set: 2026-01-01 00:00 UTC.
+/// The default initial time of all clocks: 2026-01-01 00:00 UTC.
 const EPOCH: Millis = Millis(1_767_225_600_000);
 
 impl SimulatedCluster {
@@ -266,7 +265,7 @@ impl SimulatedCluster {
         self.ask(place, |_| async move { engine.control(id, Order::Purge).await.is_ok() }).await == Ok(true)
     }
 
-    /// What partitions tell each other is lost from now on, on the same node, too; or it is not.
+    /// Sets whether messages between partitions are dropped, including those within a node.
     pub fn lose_messages(&self, lost: bool) {
         self.0.breaker.loses.store(lost, Ordering::Relaxed);
     }
@@ -300,7 +299,7 @@ impl SimulatedCluster {
             && is_whole(PartitionId::META, META_VOTERS_MAX)
     }
 
-    /// Whether somebody is sending the state of a partition to the node at a place, and that takes a while.
+    /// Returns whether a lengthy snapshot transfer to the node at `place` is in progress.
     #[must_use]
     pub fn is_sent_state(&self, place: usize) -> bool {
         self.0.machines.borrow()[place].node.is_some_and(|node| self.0.network.is_sent_state(node))
@@ -312,7 +311,7 @@ impl SimulatedCluster {
         self.0.breaker.refused.load(Ordering::Relaxed)
     }
 
-    /// What the node at a place knows of the cluster; `None` when it takes no requests.
+    /// Returns the cluster view of the node at `place`, or `None` if that node is not serving.
     #[must_use]
     pub fn known(&self, place: usize) -> Option<Cluster> {
         self.0.machines.borrow()[place].process.as_ref().map(|process| process.engine.cluster().clone())
@@ -330,7 +329,7 @@ impl SimulatedCluster {
         let process = self.0.machines.borrow()[place].process.clone().ok_or(NoAnswer::NotSent)?;
         let (answer, answered) = oneshot::channel();
         let asking = ask(Client::new(Arc::new(LocalTransport::new(process.engine))));
-        // Whoever asked may have gone away.
+        // The caller may have stopped waiting.
         process.tasks.spawn(async move { drop(answer.send(asking.await)) });
         answered.await.map_err(|_| NoAnswer::Unknown)
     }
@@ -339,19 +338,19 @@ impl SimulatedCluster {
 /// Why a client has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
-    /// Nobody takes requests there: nothing was asked.
+    /// The node is not serving, so the request was not sent.
     NotSent,
     /// The process died: the request may have been carried out.
     Unknown,
 }
 
-/// What goes wrong in the nodes themselves.
+/// Injects faults inside the nodes.
 #[derive(Clone, Default)]
 struct Breaker {
     broken: Option<Rule>,
     /// Messages between partitions are lost.
     loses: Arc<AtomicBool>,
-    /// Messages with entries that no replica takes, whoever sends them.
+    /// Counts messages with entries that every replica would reject.
     refused: Arc<AtomicU64>,
 }
 

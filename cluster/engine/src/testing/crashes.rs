@@ -1,4 +1,4 @@
-//! A test again and again, with a crash at every place where it can hurt.
+//! Repeats a test with a crash at every commit.
 
 use std::any::Any;
 

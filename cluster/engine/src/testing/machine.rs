@@ -28,7 +28,7 @@ const STARTS_MAX: u32 = 1_000;
 /// Spreads the lives of one seed over the seeds.
 const GOLDEN_RATIO: u64 = 0x9E37_79B9_7F4A_7C15;
 
-/// What a world is made of.
+/// The configuration of a world.
 #[derive(Clone)]
 pub(super) struct Plan {
     pub(super) registry: Registry,
@@ -60,7 +60,7 @@ pub(super) enum Stepped {
 
 /// One life of the node.
 struct Process {
-    // Dropped in this order: what handlers say while they are dropped reaches nobody.
+    // The drop order matters: the driver goes first, so output from handlers that are being dropped has no effect.
     driver: Driver<WorldLog, MemState>,
     tasks: LocalSet,
     _host: Host,

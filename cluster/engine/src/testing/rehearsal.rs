@@ -1,4 +1,4 @@
-//! Recorded flows against other code.
+//! Replays recorded flows against changed code.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};

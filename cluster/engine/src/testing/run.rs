@@ -62,7 +62,7 @@ pub(super) fn run<T>(
         .expect("a runtime without I/O needs nothing of the system");
     let result = {
         let shared = Arc::clone(&shared);
-        // What the panic leaves behind is dropped with the world.
+        // Unwinding is safe, because any inconsistent state is dropped with the world.
         catch_unwind(AssertUnwindSafe(move || {
             LocalSet::new().block_on(&runtime, async move {
                 let _clock = clock::follow_tokio(epoch);
@@ -126,7 +126,7 @@ async fn live<T>(inner: &Inner, turns_max: u64, body: impl Future<Output = T>) -
             if stillness.turns > turns_max && inner.advancing.get() == 0 {
                 return Poll::Ready(Err(stuck::report(machine.driver(), &stuck::Cause::Busy(turns_max))));
             }
-            // One thing at a time: whoever was woken by it comes first.
+            // Yield after each step, so that the tasks it woke run first.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }

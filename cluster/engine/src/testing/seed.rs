@@ -1,4 +1,4 @@
-//! Where a world's seed comes from.
+//! Chooses the seed of a world.
 
 use crate::random;
 

@@ -1,5 +1,4 @@
-//! What the parts of a world share. All of them are on one thread; the locks are there because the ways into the engine
-//! may be sent between threads.
+//! State that the components of a world share. They all run on one thread. The locks exist because engine handles must be `Send`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
@@ -33,7 +32,7 @@ struct Inner {
     root: Option<Waker>,
 }
 
-/// What goes wrong, and when.
+/// The faults to inject.
 struct Faults {
     random: ChaCha8Rng,
     /// Crashes to come, by the number of the commit.

@@ -1,4 +1,4 @@
-//! What is blocked when a test waits for something that does not come.
+//! Describes the blocked invocations when a test cannot make progress.
 
 use std::fmt::Write as _;
 

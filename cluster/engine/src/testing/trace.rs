@@ -1,6 +1,6 @@
-//! What happened in a world, a line each, in the order of virtual time.
+//! Records the events of a world, one per line, in order of virtual time.
 //!
-//! Commands are noted when they are durable, effects when they are carried out.
+//! Commands are recorded when they become durable and effects when they run.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;

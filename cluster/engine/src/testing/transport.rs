@@ -85,7 +85,7 @@ impl WorldTransport {
             let mut answer = ask(&transport);
             let answer = poll_fn(|cx| {
                 let polled = answer.as_mut().poll(cx);
-                // What was handed in is looked at, wherever this was polled.
+                // The poll may have submitted a request from any task, so wake the world's loop.
                 self.shared.wake();
                 polled
             })

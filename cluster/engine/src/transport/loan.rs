@@ -1,9 +1,8 @@
-//! Carries attempts to nodes that have their code, what they do back to the leader, and news of the log after them
-//! ([`crate::driver`] decides who runs what).
+//! Transports lent attempts, their commands and their notifications. [`crate::driver`] decides where an attempt runs.
 //!
-//! Two tasks carry a loan. The leader's asks the borrower to run the attempt, and has no answer before it ends there; the
-//! connection's end ends both. Beside it, it passes news on. The borrower's passes on what the attempt does. Each sends one
-//! batch after the other, so that their order stays.
+//! A loan has two tasks, and closing the connection ends both. The leader's task sends the request to run the attempt, which
+//! stays open until the attempt ends. Meanwhile it forwards events from the log. The borrower's task forwards the attempt's
+//! commands. Each task sends one batch at a time to preserve order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Bytes after which a batch is closed.
 const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
 
-/// Who carries attempts of `node` to other nodes over `transport`.
+/// Creates the lender that sends attempts of `node` to other nodes over `transport`.
 pub fn over(transport: Transport, runtime: Handle, node: NodeId) -> Lender {
     lender(runtime.into(), Arc::new(transport), node)
 }
@@ -120,7 +119,7 @@ pub(crate) async fn give_back(
     }
 }
 
-/// What waits, in order, up to some bytes; `None` when there will be no more.
+/// Receives queued items in order until the batch reaches its soft size limit. Returns `None` if the channel is closed and empty.
 async fn gather<T, U>(from: &mut mpsc::Receiver<T>, mut sized: impl FnMut(T) -> (U, usize)) -> Option<Vec<U>> {
     let (first, mut bytes) = sized(from.recv().await?);
     let mut batch = vec![first];

@@ -93,7 +93,7 @@ async fn send(transport: &Transport, message: RaftMessage, exported: Arc<Exporte
     });
     let sent = peers.stream(to.0, codec::encode(&header), stream).await;
     let read = reading.await.map_err(|error| error.to_string())?;
-    // What was not read to its end ended the stream early, and the receiver must have refused it.
+    // A read error ended the stream early, so the receiver must have refused it. Report the cause.
     read?;
     sent.map(drop).map_err(|error| error.to_string())
 }
@@ -158,8 +158,8 @@ fn decode_part(bytes: &Bytes) -> Result<PartReader, TransferError> {
     Ok(PartReader::open(&descriptor, &part.content)?)
 }
 
-/// A snapshot that is being loaded. It travels with the work, so that nobody takes the rows for abandoned while the last of
-/// them are written.
+/// A snapshot being loaded. It moves with each write job, so the driver does not treat the rows as abandoned during the last
+/// write.
 struct Loading {
     partition: PartitionId,
     load: Load,
@@ -181,8 +181,8 @@ impl Loading {
     }
 }
 
-/// Takes a snapshot of another node: loads its rows where nobody reads them, and hands it to the replica when they are
-/// synced. Ends when the replica has it: its leader goes on behind it at once.
+/// Receives a snapshot into an unused generation, and passes it to the replica once the rows are synced. Returns only after the
+/// replica installs it, because the leader then immediately sends the following entries.
 pub(crate) async fn receive(driver: &DriverHandle, header: Bytes, mut parts: PartStream) -> Result<(), TransferError> {
     let header: SnapshotHeader =
         codec::decode("a snapshot", &header).map_err(|error| TransferError::Malformed(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! What a node says of bounds between it and others that were reached.
+//! The part of a node's status that reports full queues between it and other nodes.
 
 use abide_model::id::NodeId;
 use abide_peer::{Bound, Lasts};

@@ -1,4 +1,4 @@
-//! What goes between a leader and the node that runs an attempt for it ([`crate::transport::loan`]).
+//! Messages between a leader and the node that runs an attempt for it ([`crate::transport::loan`]).
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ pub(crate) struct WireAttempt {
     pub(crate) last_failure: Option<Failure>,
 }
 
-/// What happened to attempts that the receiver runs: entries of one attempt, in order.
+/// Events for one attempt that the receiver runs, in log order.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AttemptNews {
     #[prost(bytes = "bytes", tag = "1")]
@@ -86,7 +86,7 @@ pub(crate) struct WireNews {
     pub(crate) entry: Option<JournalRow>,
 }
 
-/// What an attempt did, for the log of its partition.
+/// Commands of a lent attempt, for the log of its partition.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AttemptDeeds {
     #[prost(uint32, tag = "1")]
@@ -101,7 +101,8 @@ pub(crate) struct AttemptDeeds {
 
 impl WireAttempt {
     pub(crate) fn new(lender: NodeId, start: StartAttempt) -> Self {
-        // The object follows from the target. Of the idempotency key only deployments are told, and every node reaches these itself.
+        // The object is derived from the target. The idempotency key is omitted: only deployments need it, and every node reaches
+        // them directly.
         let StartAttempt { partition, work, term, attempt, version, failures, journal, fields, .. } = start;
         let Work { id, target, input, headers, failures: work_failures, life, awaited } = work;
         Self {

@@ -1,4 +1,4 @@
-//! Who runs an attempt, and what ends a loan.
+//! Tests which node runs an attempt and when a loan ends.
 
 use std::sync::Mutex;
 
@@ -79,7 +79,7 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
     }
 }
 
-/// What was lent, and to whom.
+/// The loans made so far, each with its borrower.
 type Carried = Arc<Mutex<Vec<(NodeId, Loan)>>>;
 
 /// Loans of node 1, and what it lends.

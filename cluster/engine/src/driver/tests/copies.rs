@@ -44,7 +44,7 @@ impl Steps {
         Self { driver, events: queue, host }
     }
 
-    /// Writes and applies what was taken, and answers. What handlers hand in stays in their queue.
+    /// Writes, applies and answers the accepted requests. Handler output stays queued.
     fn step(&mut self) {
         self.driver.pump().unwrap();
         self.driver.release_held().unwrap();

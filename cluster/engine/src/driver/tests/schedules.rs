@@ -32,7 +32,7 @@ impl Headless {
         runtime().block_on(self.engine.schedules_put(schedule, false)).unwrap();
     }
 
-    /// A schedule as it was put long ago, when nobody has run since.
+    /// Stores a schedule that was created long ago and has not run since.
     fn put_overdue(&self, schedule: &Schedule, first_due: Millis) {
         let (_, mut definition) = schedule.definition(first_due).unwrap();
         definition.first_due = first_due.0;
@@ -72,7 +72,7 @@ fn a_schedule_runs_again_and_again_also_after_a_crash() {
     world.stop().unwrap();
 }
 
-/// What became due while nobody ran, within what counts as on time.
+/// The schedule becomes due while the node is down, and the restart is early enough to count as on time.
 #[test]
 fn what_is_due_at_a_restart_is_run() {
     let world = Headless::default();

@@ -40,8 +40,7 @@ fn fill(load: &Load) {
     load_rows(&*load.store, P0.0, load.generation, [(Bytes::from_static(b"a"), Bytes::new())]).unwrap();
 }
 
-/// Whoever loaded a snapshot told of its end through a queue that drops what is too much. After that the replica took no
-/// snapshot until the process ended.
+/// A replica loads one snapshot at a time. If it missed the end of a load, it would refuse snapshots until the next restart.
 #[test]
 fn a_load_that_ends_in_any_way_makes_room_for_the_next_one() {
     let state = MemState::new();
@@ -63,7 +62,7 @@ fn a_load_that_ends_in_any_way_makes_room_for_the_next_one() {
     host.stop();
 }
 
-/// Who loaded a snapshot that is refused hears of it, and its rows go.
+/// Refusing a snapshot notifies the loading task and removes the rows.
 #[test]
 fn a_snapshot_of_no_use_is_removed() {
     let state = MemState::new();
@@ -86,7 +85,7 @@ fn a_snapshot_of_no_use_is_removed() {
     host.stop();
 }
 
-/// The rows of a new snapshot vanished with those of the one before, which was cut off, and nobody noticed.
+/// Sweeping an interrupted snapshot would silently delete the rows of a new one in the same generation.
 #[test]
 fn nothing_is_loaded_where_rows_are_being_removed() {
     let (tell, go) = crossbeam_channel::unbounded();
@@ -111,7 +110,7 @@ fn nothing_is_loaded_where_rows_are_being_removed() {
     host.stop();
 }
 
-/// What a process that was killed leaves of snapshots goes at the next start, whatever its generation.
+/// Startup removes the snapshot rows that a killed process left in any generation.
 #[test]
 fn a_start_removes_what_nobody_reads() {
     let state = MemState::new();

@@ -1,4 +1,4 @@
-//! What a node tells leaders of the copies of a call.
+//! Tests the copies of a call that a node sends to leaders.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -122,7 +122,7 @@ impl Desk {
         self.engine.invoke(P0, Form::Turn, invoke.clone())?.await.unwrap()
     }
 
-    /// Of each copy, whether it was said to be a repetition, and the index that came with it.
+    /// Returns the retry flag and the index of each copy.
     fn copies(&self) -> Vec<(bool, u64)> {
         self.leader.copies.lock().unwrap().iter().map(|copy| (copy.repeated, copy.since)).collect()
     }
@@ -151,7 +151,7 @@ async fn a_read_is_never_said_to_be_repeated() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_just_joined_learns_how_far_the_log_is_first() {
     let desk = Desk::new();
-    // Its own replica heard who leads; nobody told more yet.
+    // The local replica knows the leader, but no status report has arrived yet.
     desk.engine.cluster().leads(P0, 3, Some(LEADER));
     desk.hear(90);
     let invoke = call(Access::Exclusive);
@@ -166,7 +166,7 @@ async fn a_first_copy_that_a_leader_cannot_judge_begins_again_at_its_index() {
     let invoke = call(Access::Exclusive);
     desk.ask(&invoke, [Ok(Told::Overtaken(70)), lost(), done(&invoke)]).await.unwrap();
     assert_eq!(desk.copies(), [(false, 40), (false, 70), (true, 70)]);
-    // A repetition cannot begin again: nobody would know whether the first was executed.
+    // A retry cannot start over, because the first copy may have run.
     let desk = Desk::new();
     desk.hear(40);
     let asked = desk.ask(&invoke, [lost(), Ok(Told::Overtaken(70))]).await;
@@ -194,8 +194,7 @@ async fn who_was_interrupted_is_not_told_that_nothing_was_accepted() {
     }
 }
 
-/// The completion of an awakeable was answered "unknown" whenever leadership was handed over, although saying it twice does no
-/// harm. Of other orders nobody knows that.
+/// Completing an awakeable twice is harmless, so it is retried after a leader change. Other orders have no such guarantee.
 #[tokio::test(start_paused = true)]
 async fn an_awakeable_is_completed_over_a_change_of_leaders() {
     let desk = Desk::new();
@@ -217,7 +216,7 @@ async fn an_awakeable_is_completed_over_a_change_of_leaders() {
     }
 }
 
-/// All who waited at a leader that died ask the next one at once, which has no room for so many.
+/// All requests of a failed leader reach the next one at once and overload it.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_busy_ends_no_request_that_an_earlier_one_had() {
     let desk = Desk::new();
@@ -229,7 +228,7 @@ async fn a_leader_that_is_busy_ends_no_request_that_an_earlier_one_had() {
     desk.ask(&invoke, answers.collect::<VecDeque<_>>()).await.unwrap();
 }
 
-/// Nobody leads for most of the patience, again and again, and each leader has the request for an hour.
+/// The partition is repeatedly leaderless for most of the timeout, and each leader holds the request for an hour.
 #[tokio::test(start_paused = true)]
 async fn patience_counts_from_the_loss_of_a_leader_and_not_from_the_arrival() {
     const HOUR: Duration = Duration::from_secs(3_600);

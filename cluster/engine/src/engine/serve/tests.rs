@@ -1,4 +1,4 @@
-//! What becomes of copies of a call that other nodes pass on.
+//! Tests how a leader serves copies of a forwarded call.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::driver::{DriverHandle, Event};
 use crate::engine::Others;
 use crate::request::{Accepted, Retention};
 
-/// Nobody is asked.
+/// A stub for tests that send no requests to peers.
 struct Silence;
 
 impl Asker for Silence {
@@ -57,7 +57,7 @@ impl Desk {
         tokio::spawn(async move { engine.serve(Ask::Call(forwarded)).await })
     }
 
-    /// What reached the driver, once all tasks wait.
+    /// Lets all tasks run until they wait, then returns the queries that reached the driver.
     async fn queries(&self) -> Vec<Query> {
         for _ in 0..100 {
             tokio::task::yield_now().await;

@@ -1,8 +1,10 @@
-//! The network of a simulated cluster: frames and requests take their time, in order, and are lost where links are cut.
+//! The network of a simulated cluster. It delays frames and requests, and drops them on cut links.
 //!
-//! It keeps the promises of the real transport (`abide-peer`): what one process sends to another arrives in order or not at
-//! all; nothing of an earlier process arrives after the first word of a later one; a connection whose other end is silent
-//! dies within three seconds, and both ends hear of it.
+//! It gives the same guarantees as the real transport (`abide-peer`):
+//!
+//! * Messages between two processes arrive in order or not at all.
+//! * No message from an earlier process arrives after one from a later process.
+//! * A connection to a silent peer closes within three seconds, and both ends are notified.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,10 +35,10 @@ use crate::transport::read_reply;
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How soon others hear that a process is gone: its operating system tells them.
 const RESET: Duration = Duration::from_millis(2);
-/// Most frames under way from one node to another; more are dropped, which raft repairs.
+/// Maximum number of frames in flight from one node to another. Further frames are dropped, and raft recovers from the loss.
 const FRAMES_MAX: usize = 4_096;
-/// Larger frames are dropped, as by the real transport. That takes eight times as much; so less has to wait here until somebody
-/// makes a frame that is too large. No command of a simulation may have more than 3 MiB.
+/// Maximum frame size in bytes; larger frames are dropped. It is an eighth of the real limit, so a smaller backlog exposes
+/// oversized frames. Simulated commands must not exceed 3 MiB.
 const FRAME_BYTES_MAX: usize = 4 << 20;
 /// Bytes of a state that travel at once: frames find their way between them.
 const PIECE_BYTES: usize = 64 << 10;
@@ -83,7 +85,7 @@ struct State {
     states: BTreeMap<NodeId, usize>,
 }
 
-/// What a process is for others.
+/// The network endpoint of a process.
 #[derive(Clone)]
 struct Process {
     boot: u64,
@@ -101,7 +103,8 @@ struct Connection {
 }
 
 impl State {
-    /// Who is at the two ends of a link, with the node at the other one, where `change` changed their connection.
+    /// Applies `change` to both directions of a link. Returns the service and the remote node of each end whose connection
+    /// changed.
     fn ends(
         &mut self,
         one: NodeId,
@@ -291,8 +294,8 @@ impl Network {
         arrives
     }
 
-    /// Waits until something arrives that would at `arrives`. What is sent over a link that is cut for a moment comes late;
-    /// whether it arrives at all: not when the connection was given up meanwhile.
+    /// Waits for a message that is due at `arrives`. A briefly cut link delays it. Returns `false` if the connection broke
+    /// meanwhile.
     async fn travel(&self, from: NodeId, to: NodeId, arrives: Instant) -> bool {
         sleep_until(arrives).await;
         let mut changes = self.0.changes.watch();
@@ -335,7 +338,7 @@ impl Network {
             });
             sender
         });
-        // What has no room is lost.
+        // A full queue drops the frame.
         let _ = frames.try_send((arrives, frame));
     }
 
@@ -356,7 +359,7 @@ impl Network {
             let visiting = visit(target.service);
             target.tasks.spawn(async move {
                 let mut answer = answer;
-                // Whoever gives up takes its request along.
+                // Cancel the request if the caller stops waiting.
                 let result = tokio::select! {
                     biased;
                     () = answer.closed() => return,
@@ -424,7 +427,7 @@ impl Network {
     }
 }
 
-/// Counts a state that is sent, as long as somebody does.
+/// Counts a snapshot transfer until it is dropped.
 struct StateOnItsWay(Network, NodeId);
 
 impl StateOnItsWay {

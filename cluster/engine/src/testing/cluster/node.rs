@@ -72,7 +72,7 @@ impl Machine {
         Self { log: MemLog::new(), state: MemState::new(), node: None, seeds: Vec::new(), ahead_ms, process: None }
     }
 
-    /// What is not synced is lost.
+    /// Kills the process and discards unsynced data.
     pub(super) fn lose_power(&mut self, network: &Network) {
         if let Some(process) = self.process.take() {
             process.tasks.end();
@@ -261,7 +261,7 @@ fn info(place: usize) -> NodeInfo {
 }
 
 impl Inner {
-    /// The number of the node at `place`, and who took it in.
+    /// Returns the id of the node at `place` and the nodes that admitted it.
     async fn identify(&self, place: usize, info: &NodeInfo) -> (NodeId, Vec<NodeAddress>) {
         if place == 0 {
             self.machines.borrow_mut()[place].node = Some(FOUNDER);

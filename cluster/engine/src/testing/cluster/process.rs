@@ -1,4 +1,4 @@
-//! What runs in a simulated process: its futures end together, and see the clock of their node.
+//! The tasks of a simulated process. They end together and use their node's clock.
 
 use std::future::Future;
 use std::pin::Pin;
