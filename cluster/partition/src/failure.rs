@@ -1,4 +1,4 @@
-//! Why a replica cannot go on.
+//! Fatal errors of a replica.
 
 use abide_model::id::PartitionId;
 use abide_model::view::ReadError;
@@ -11,7 +11,7 @@ pub enum PartitionError {
     State {
         /// Which partition.
         partition: PartitionId,
-        /// What failed.
+        /// The failed read.
         source: ReadError,
     },
     /// The log holds less than the state says was applied: acknowledged work was lost from the log.
@@ -59,7 +59,7 @@ pub enum PartitionError {
     Consensus {
         /// Which partition.
         partition: PartitionId,
-        /// What it said.
+        /// The error message of raft-rs.
         reason: String,
     },
 }

@@ -1,12 +1,16 @@
-//! Flows that have ended of late, with their journals.
+//! An in-memory cache of recently finished flows and their journals.
 //!
-//! The tables forget a journal when its flow ends, unless it is to be kept (`ops/decisions/0007`): writing it to the disk and
-//! removing it again costs more than the flow. But people look at what happened a moment ago. So every replica remembers the last
-//! ones in memory, as the rows that the tables would have. Those in which something failed have half of the room for themselves:
-//! there are fewer of them, and they are looked for longer.
+//! By default the tables drop a native flow's journal when the flow ends (`retention.journal` is 0 s). Writing and later
+//! deleting its rows would add about 20 µs of CPU to the 30 to 40 µs of a three-step flow, and disk use would grow with
+//! traffic. Operators still need to inspect recent flows, so every replica caches the latest ones as the rows that the
+//! tables would hold. Flows with a failure get half of the capacity, because they are rarer and stay of interest for
+//! longer.
 //!
-//! Thousands a second would displace one another before anybody looked, and remembering one costs as much as a step. So they may
-//! fill their room at once, but after that not faster than in ten seconds: of more, some are remembered and others not.
+//! The cache serves inspection only and is lost when the node restarts. Restarting a flow from an entry needs a retained journal.
+//!
+//! Caching a flow costs as much as a step, and thousands per second would evict each other before an operator saw them. A
+//! burst may therefore fill the cache at once, but after that it turns over at most every ten seconds. Excess flows are not
+//! cached.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -33,7 +37,7 @@ pub(crate) struct Finished {
     /// The flows of each class by [`Flow::number`], which is the order in which they ended.
     order: [BTreeMap<u64, InvocationId>; 2],
     bytes: [usize; 2],
-    /// What may still be remembered of each at once.
+    /// The remaining burst allowance of each half of the cache.
     credit: [Credit; 2],
     bytes_max: usize,
     count: u64,
@@ -94,7 +98,7 @@ impl Finished {
                 Some(&Invocations::TAG) => ends |= matches!(write.op, WriteOp::Delete),
                 // Failed attempts go with their invocation.
                 Some(&Failures::TAG) => had_failures |= matches!(write.op, WriteOp::Delete),
-                // What the tables say of a completed one has changed: an operator had it forgotten, or its id is used again.
+                // The completion row changed, so the cached flow is stale: an operator purged it, or its id was reused.
                 Some(&Completions::TAG) => self.forget(Completions::decode_key(&write.key)?),
                 _ => {}
             }

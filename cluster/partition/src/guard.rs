@@ -1,8 +1,8 @@
-//! What a valid message between replicas is. The library expects valid ones only; what is none is dropped and counted.
+//! Validates messages between replicas. raft-rs trusts its input, so invalid messages are dropped and counted.
 //!
-//! It is for this replica, from another one, and of a kind that travels between replicas. Its entries follow each other in
-//! index and term, and none is newer than the message. It speaks only of what both sides can have: of entries that the
-//! receiver has acknowledged, and in agreement with what is committed there.
+//! A valid message is addressed to this replica, comes from another one, and has a kind that replicas exchange. Its entries
+//! have consecutive indexes and non-decreasing terms, none above the message's term. It refers only to entries that both
+//! sides can have, and does not contradict the receiver's committed log.
 
 use abide_model::limits::RAFT_MESSAGE_BYTES_MAX;
 use abide_storage::EntryKind;
@@ -17,7 +17,7 @@ const CONTEXT_BYTES_MAX: usize = 64;
 /// Why a message was not taken. The names are those of the metric's label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Dropped {
-    /// For another replica, from nobody, or from this one.
+    /// Addressed to another replica, or the sender is missing or is this replica.
     Address,
     /// A kind that this build does not know, or that does not travel this way.
     Kind,
@@ -64,7 +64,7 @@ impl Dropped {
     }
 }
 
-/// What the receiving replica knows.
+/// The state of the receiving replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Receiver {
     pub(crate) replica: u64,

@@ -1,4 +1,4 @@
-//! What goes into a partition and what comes out.
+//! The inputs and outputs of a partition.
 
 use abide_model::command::{Command, Deliver, OutboxAck};
 use abide_model::effect::Effect;
@@ -35,8 +35,9 @@ pub enum Input {
         /// Which one.
         replica: u64,
     },
-    /// The connection to a node broke, as it does at once when its process dies. If that replica leads, the others need not
-    /// wait for it any longer: they stand for election one after the other. Whoever still hears the leader refuses.
+    /// The connection to a node broke, which happens immediately when its process dies. If its replica is the leader, the
+    /// others campaign in turn without waiting for the election timeout. A replica still in contact with the leader refuses
+    /// its vote.
     LeaderGone {
         /// The replica on that node.
         replica: u64,
@@ -48,7 +49,7 @@ pub enum Input {
         /// Its name.
         context: u64,
     },
-    /// What [`Output::Fetch`] asked for, empty when it is not in the log any more.
+    /// The response to [`Output::Fetch`]. Empty if the entries are no longer in the log.
     Fetched {
         /// Index of the first entry.
         low: u64,
@@ -61,18 +62,18 @@ pub enum Input {
     Withdraw,
     /// Others were sent so many bytes of the state so far. As much of the log is kept for them.
     StateSent {
-        /// Of the snapshots that are on their way, the most.
+        /// The maximum over the snapshots in flight.
         bytes: u64,
     },
-    /// What became of a snapshot that was to be sent.
+    /// The outcome of a snapshot transfer.
     SnapshotSent {
         /// To whom.
         replica: u64,
         /// Whether it arrived.
         arrived: bool,
     },
-    /// A snapshot of another replica, its rows loaded and synced in a generation of the state store that nobody reads.
-    /// Answered by [`Output::Restored`] or [`Output::Discard`].
+    /// A snapshot from another replica. Its rows are loaded and synced in an unused generation of the state store. Answered
+    /// by [`Output::Restored`] or [`Output::Discard`].
     Restore {
         /// The message that came with it.
         message: Box<Message>,
@@ -82,9 +83,9 @@ pub enum Input {
     /// Bring the members closer to these; the leader takes one step, others do nothing. Ask again until
     /// [`Output::MembersChanged`] says that they are.
     ChangeMembers {
-        /// Who is to decide.
+        /// The wanted voters.
         voters: Vec<u64>,
-        /// Who is to follow without a vote.
+        /// The wanted learners.
         learners: Vec<u64>,
     },
     /// The level of features that is in force in the cluster; 0 until it is known. It says how entries are written.
@@ -111,7 +112,7 @@ pub enum Input {
 pub enum Output {
     /// Write this to the log; answer with [`Input::Persisted`]. No other comes before that.
     Persist {
-        /// What to write.
+        /// The changes to the log.
         write: LogWrite,
         /// Whether it must be durable before the answer.
         sync: bool,
@@ -145,7 +146,7 @@ pub enum Output {
     Following {
         /// The present term.
         term: u64,
-        /// Who leads, if it is known.
+        /// The leader, if known.
         leader: Option<u64>,
     },
     /// Carry this out. Comes only while leading, only for entries of the own term.
@@ -184,10 +185,10 @@ pub enum Output {
     Restored {
         /// Applied index now.
         index: u64,
-        /// The generation whose rows nobody reads any more.
+        /// The previous generation, which is now unused.
         discard: u8,
     },
-    /// A snapshot was of no use: nobody will read its rows.
+    /// The snapshot was not installed, so its rows can be deleted.
     Discard {
         /// Where they are.
         generation: u8,
@@ -216,7 +217,7 @@ pub struct Stats {
     pub term: u64,
     /// Whether this replica leads, with complete tables.
     pub leading: bool,
-    /// Who leads, if it is known.
+    /// The leader, if known.
     pub leader: Option<u64>,
     /// First index in the log.
     pub first: u64,

@@ -52,9 +52,9 @@ pub struct Partition<S> {
     applied: AppliedRow,
     /// Exists exactly while this replica leads.
     leadership: Option<Leadership>,
-    /// Who leads, as far as was told.
+    /// The leader as last reported.
     leader: Option<u64>,
-    /// What the library may not hear before the write under way is durable.
+    /// Inputs that must not reach raft-rs until the write in flight is durable.
     waiting: VecDeque<Input>,
     /// Commands that wait for their entry, with their encoded lengths.
     pending: VecDeque<(Command, usize)>,
@@ -81,9 +81,9 @@ pub struct Partition<S> {
     /// The limits for entries that this replica proposes.
     quotas: Quotas,
     reads: Reads,
-    /// Absent in a group of one: there nobody takes over.
+    /// Absent by default in a group of one, where no other replica can take over.
     recent: Option<RecentResults>,
-    /// What the tables have forgotten, for those who look.
+    /// Finished flows that the tables no longer hold, for inspection.
     finished: Finished,
     hashes: VecDeque<(u64, u64)>,
     /// Ticks until this replica stands for election, because the leader is gone.
@@ -99,11 +99,11 @@ pub struct Partition<S> {
 
 /// The write that the shell has under way.
 enum InFlight {
-    /// Of this Ready, which goes on when the write is durable (rule P1).
+    /// The write of a `Ready`, whose processing resumes when the write is durable (rule P1).
     Ready(Box<Ready>),
-    /// Of this Ready, which installs a snapshot whose rows are in a generation.
+    /// The write of a `Ready` that installs the snapshot loaded into `generation`.
     Snapshot { ready: Box<Ready>, generation: u8 },
-    /// Of what no Ready goes with.
+    /// A write that belongs to no `Ready`.
     Rest,
 }
 
@@ -294,7 +294,7 @@ impl<S: StateStore> Partition<S> {
         self.leadership.as_ref().filter(|leadership| leadership.started).map(|leadership| leadership.term)
     }
 
-    /// Who leads, as far as this replica knows.
+    /// Returns the leader, if this replica knows it.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.leader
@@ -491,8 +491,8 @@ impl<S: StateStore> Partition<S> {
         }
     }
 
-    /// Writes entries by the rules of this level of features from now on. What new rules bring to the tables comes with their
-    /// first entry: an idle partition gets one too.
+    /// Switches new entries to the format of feature level `level`. The tables are upgraded by the first such entry, so an
+    /// idle partition proposes one too.
     fn take_features(&mut self, level: u32) {
         let version = codec::entry_version(level);
         if version > self.entry_version && self.settings.partition != PartitionId::META {
@@ -580,7 +580,7 @@ impl<S: StateStore> Partition<S> {
                 trim_below: self.take_trim(),
             };
             self.in_flight = Some(InFlight::Ready(Box::new(ready)));
-            // What is committed is durable already: who waits for it does not wait for this write as well.
+            // Committed entries are already durable, so their callers need not wait for this write.
             self.apply(committed)?;
             self.outputs.push_back(Output::Persist { write, sync });
             Ok(())
@@ -755,9 +755,9 @@ impl<S: StateStore> Partition<S> {
         Some(through + 1)
     }
 
-    /// The last index that no other replica asks for soon. Some entries stay for those who come back or follow another
-    /// leader, and all that active followers lack, also behind a snapshot that is on its way to them: cut, it would be
-    /// followed by another one, for ever.
+    /// Returns the last index that no other replica will need soon. A tail stays for replicas that return or follow another
+    /// leader. So do all entries that active followers lack, including those after a snapshot in flight. Trimming these
+    /// would cause an endless series of snapshots.
     ///
     /// There is an end to that. The log may grow as long as the state that was sent, and a little longer: a follower that
     /// falls behind faster than it is sent the state would never get there.
@@ -777,8 +777,8 @@ impl<S: StateStore> Partition<S> {
 
     /// Trims, saves that members changed, and answers a probe, although nothing else is to be written.
     ///
-    /// A commit index otherwise travels with the next entry. But a replica that restarts goes by the members as of what
-    /// it knows to be committed, and may wait for the votes of those who left.
+    /// The commit index is normally persisted with the next entry. But a restarted replica takes its members from the
+    /// entries it knows to be committed, so it could wait for votes from removed members.
     fn write_rest(&mut self) {
         let trim_below = self.take_trim();
         let sync = std::mem::take(&mut self.members_unsaved) | std::mem::take(&mut self.probed);

@@ -1,4 +1,4 @@
-//! The log as raft-rs reads it: the tail in memory, the rest behind it.
+//! The log as raft-rs reads it. The tail is in memory, and older entries are on disk.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -31,7 +31,7 @@ pub(crate) struct RaftLog {
     offered: Option<SnapshotPoint>,
     /// Entries read from disk for the next request.
     page: Vec<Entry>,
-    /// What raft asked for in vain. raft reads through a shared reference.
+    /// Unserved requests of raft-rs. A `RefCell`, because raft-rs reads through a shared reference.
     asked: RefCell<Asked>,
 }
 
@@ -44,7 +44,7 @@ struct Run {
     before: u64,
 }
 
-/// What raft could not be given.
+/// Data that raft-rs requested but that was not available.
 #[derive(Default)]
 pub(crate) struct Asked {
     /// Entries that are on disk.
@@ -158,7 +158,7 @@ impl RaftLog {
         self.begin_at(LogPosition { index: through, term });
     }
 
-    /// Begins anew behind a snapshot.
+    /// Resets the log to start after a snapshot.
     pub(crate) fn reset(&mut self, start: LogPosition) {
         self.cached.clear();
         self.cached_bytes = 0;
@@ -196,7 +196,7 @@ impl RaftLog {
         self.page = entries.into_iter().map(to_raft).collect();
     }
 
-    /// What raft asked for in vain since the last time.
+    /// Returns and clears the unserved requests of raft-rs.
     pub(crate) fn take_asked(&self) -> Asked {
         self.asked.take()
     }
@@ -289,8 +289,8 @@ impl Storage for RaftLog {
         Ok(self.last())
     }
 
-    /// The offered state, when the log goes on after it and `to` was a member by then: a replica refuses a state from
-    /// before it joined, because it could not tell from it who decides. Otherwise a newer one is asked for.
+    /// Returns the offered snapshot if the log continues from it and it lists `to` as a member. Otherwise requests a newer
+    /// one. A replica refuses a snapshot from before it joined, because that does not identify the current voters.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         match &self.offered {
             Some(point) if point.index >= request_index.max(self.start.index) && point.has_member(to) => {

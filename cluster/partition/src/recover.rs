@@ -1,4 +1,4 @@
-//! What a restart makes of log and state (rules P4, P5).
+//! Reconciles the log with the state after a restart (rules P4, P5).
 //!
 //! The state may have been made durable before the log's newest commit index, so `applied > commit` is legal when the
 //! log holds the applied entry. A log that does not hold it has lost data: the replica must not guess.
@@ -68,7 +68,7 @@ mod tests {
         AppliedRow { index, term, ..AppliedRow::default() }
     }
 
-    /// What is applied was committed, although the log may not say so yet.
+    /// Applied entries are committed, even if the stored commit index is lower.
     #[test]
     fn commit_is_raised_to_what_is_applied() {
         let found = clamp(PartitionId(0), &log(0, &[1, 1, 2], 1), &applied(3, 2)).unwrap();

@@ -11,12 +11,12 @@ const UNDER_WAY_BYTES: usize = 64 << 20;
 const UNDER_WAY_MIN: usize = 8;
 const UNDER_WAY_MAX: usize = 256;
 
-/// Bytes of log that are kept for a follower that lags, unless somebody wants it otherwise.
+/// Default number of log bytes kept for a lagging follower.
 pub const TAIL_BYTES: u64 = 256 << 20;
-/// Fewest and most ticks without a leader before a replica stands for election, unless somebody wants it otherwise.
+/// Default range of the election timeout, in ticks.
 pub const ELECTION_TICKS: (usize, usize) = (8, 14);
 
-/// What a replica is and how its group behaves. Values are the same on all nodes of a cluster.
+/// The identity of a replica and the settings of its group. Group settings are the same on all nodes.
 #[derive(Clone, Debug)]
 pub struct PartitionSettings {
     /// Which partition.
@@ -28,10 +28,10 @@ pub struct PartitionSettings {
     /// Voters of the group before the first entry of its log, the same on every replica: one that joins later may be sent
     /// the log from its beginning.
     pub bootstrap_voters: Vec<u64>,
-    /// Fewest and most ticks without a leader before this replica stands for election. The library draws from the range;
-    /// who needs the same run twice gives it no choice.
+    /// Minimum and maximum election timeout, in ticks. raft-rs draws randomly from this range, so deterministic runs need
+    /// equal bounds.
     pub election_ticks: (usize, usize),
-    /// Entries that stay in the log of a group of several replicas behind a checkpoint, for those who lag.
+    /// Entries kept after a checkpoint for lagging followers, in a group of several replicas.
     pub tail_entries: u64,
     /// Bytes of log beyond which an active follower that lags gets a snapshot instead. While it is being sent one, and
     /// after that, so many bytes more are kept as it was sent of the state.
@@ -83,8 +83,8 @@ impl PartitionSettings {
         self.tail_bytes_max >> 8
     }
 
-    /// The raft settings. Every default that is not wanted is set, see `durability.md` B.2: one entry a message,
-    /// unlimited sizes, no pre-vote and no quorum check are what the library does by itself.
+    /// Returns the raft configuration. It overrides these defaults of raft-rs (row B.2): one entry per message, unlimited
+    /// sizes, no pre-vote and no quorum check.
     pub(crate) fn raft(&self, applied: u64) -> raft::Config {
         raft::Config {
             id: self.replica,
@@ -104,16 +104,15 @@ impl PartitionSettings {
             read_only_option: raft::ReadOnlyOption::Safe,
             max_uncommitted_size: 64 << 20,
             max_committed_size_per_ready: 4 << 20,
-            // Entries that are proposed at once travel in one message.
+            // Entries that are proposed together share one message. `max_size_per_msg` does not limit such a batch.
             batch_append: true,
             ..raft::Config::default()
         }
     }
 }
 
-/// Messages with entries that a leader sends to a replica before it waits for an acknowledgement: so many that those of all groups
-/// together fit into the queue to a node. What has no room there is dropped and sent again, and a cluster that has too much to do
-/// would do less by it.
+/// Returns how many unacknowledged appends a leader may have in flight to one replica. The appends of all groups must fit
+/// into the queue to a node. Overflow is dropped and resent, which would reduce the throughput of an overloaded cluster.
 fn under_way(partitions: u32) -> usize {
     // One more group, meta.
     let groups = usize::try_from(partitions).unwrap_or(usize::MAX).saturating_add(1);

@@ -1,4 +1,4 @@
-//! Messages on their way to other partitions, gathered so that one delivery carries many.
+//! Batches outgoing messages to other partitions.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(crate) struct Shipping {
     routes: BTreeMap<PartitionId, Route>,
 }
 
-/// What is under way to one partition.
+/// Tracks the messages in flight to one partition.
 #[derive(Debug, Default)]
 struct Route {
     shipped: u64,
@@ -39,7 +39,7 @@ struct Route {
     window: u64,
 }
 
-/// What is shipped again at once: consecutive messages, as many as there is room for.
+/// The budget for one retransmission of consecutive messages.
 #[derive(Debug)]
 pub(crate) struct Window {
     messages: usize,

@@ -1,5 +1,5 @@
-//! What replicas of a partition say to each other. The library's own encoding stays inside: bytes of other nodes are
-//! decoded by ours, and looked at ([`crate::guard`]) before the library sees them.
+//! Messages between the replicas of a partition. Nodes exchange these types instead of the encoding of raft-rs.
+//! [`crate::guard`] validates each message before raft-rs receives it.
 
 use abide_model::id::ReplicaId;
 use abide_storage::EntryKind;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb as raft_wire;
 
-/// What a message is. The numbers are sent between nodes of different builds, so they must stay as they are.
+/// The type of a message. Nodes of different builds exchange these numbers, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Kind {
@@ -53,13 +53,13 @@ pub struct WireEntry {
     pub data: Bytes,
 }
 
-/// Who belongs to a group. Numbers are those of [`ReplicaId::to_u64`].
+/// The members of a group, encoded with [`ReplicaId::to_u64`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Members {
-    /// Those who decide.
+    /// Voting members.
     #[prost(uint64, repeated, tag = "1")]
     pub voters: Vec<u64>,
-    /// Those who follow without a vote.
+    /// Members that replicate the log but do not vote.
     #[prost(uint64, repeated, tag = "2")]
     pub learners: Vec<u64>,
     /// While members change in two steps: the voters before, of whom a majority has to agree as well.
@@ -90,7 +90,7 @@ pub struct SnapshotPoint {
 /// A message from one replica of a group to another.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Message {
-    /// What it is.
+    /// The type of the message.
     #[prost(enumeration = "Kind", tag = "1")]
     pub kind: i32,
     /// Receiver.
@@ -105,13 +105,14 @@ pub struct Message {
     /// Term of the entry at `index`.
     #[prost(uint64, tag = "5")]
     pub log_term: u64,
-    /// Of appends, the entry before the first; of responses, how far the follower is; of votes, the candidate's last.
+    /// In an append, the index before the first entry. In a response, the follower's progress. In a vote request, the
+    /// candidate's last index.
     #[prost(uint64, tag = "6")]
     pub index: u64,
     /// Entries from `index + 1` on.
     #[prost(message, repeated, tag = "7")]
     pub entries: Vec<WireEntry>,
-    /// What the sender knows to be committed.
+    /// The sender's commit index.
     #[prost(uint64, tag = "8")]
     pub commit: u64,
     /// Term of the entry at `commit`.
@@ -126,7 +127,7 @@ pub struct Message {
     /// Names a read, or says that a vote is part of a transfer.
     #[prost(bytes = "bytes", tag = "12")]
     pub context: Bytes,
-    /// Of snapshots, what the state covers. The state travels beside the message.
+    /// The position and members of a snapshot. Its rows are sent separately.
     #[prost(message, optional, tag = "13")]
     pub snapshot: Option<SnapshotPoint>,
     /// From which index on the sender of a refusal wants a snapshot.
@@ -150,7 +151,7 @@ impl Members {
         !self.voters_outgoing.is_empty()
     }
 
-    /// Everybody who belongs to the group in one way or another, in ascending order, each once.
+    /// Returns the members in any role, sorted and without duplicates.
     #[must_use]
     pub fn all(&self) -> Vec<u64> {
         let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
@@ -439,7 +440,7 @@ mod tests {
         }
     }
 
-    /// What `try_batching` of the library makes of an empty append at index 9 and entries from 7 on.
+    /// Returns the message that `try_batching` in raft-rs builds from an empty append at index 9 and entries starting at 7.
     fn crooked() -> raft_wire::Message {
         let entry = |index| raft_wire::Entry { index, term: 4, ..raft_wire::Entry::default() };
         let mut message = raft_wire::Message { index: 9, log_term: 4, term: 5, ..raft_wire::Message::default() };

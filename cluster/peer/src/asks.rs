@@ -1,8 +1,8 @@
-//! Small requests and their answers, which share a stream.
+//! Multiplexes small requests and their responses on one stream.
 //!
-//! A call of HTTP/2 costs both ends about as much as most requests do themselves. On a stream that is open already, all requests that
-//! wait go as one message, and so do all answers; a large one holds up those behind it. A peer that does not know such streams, or a
-//! request that is large, gets a call for each.
+//! An HTTP/2 call costs both ends about as much as handling a typical request. On an open stream, pending requests are
+//! batched into one message, and so are responses. A large item delays the following ones. Large requests, and requests to
+//! peers without support for these streams, use one call each.
 
 use std::{
     collections::HashMap,
@@ -36,10 +36,10 @@ use crate::{
 
 /// Longer requests have a call of their own: on the stream the others would wait for them.
 pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 10;
-/// What a request or an answer counts beside its content, so that a batch of empty ones ends too.
+/// Bytes charged per request or response in addition to its payload, so that batches of empty ones are bounded too.
 const OVERHEAD_BYTES: usize = 32;
 
-/// The asking end of a stream. Its queue has no bound of its own: whoever asks has one of the peer's places.
+/// The client end of a stream. Its queue needs no bound, because every caller holds one of the peer's permits.
 pub(crate) struct Asks {
     next: AtomicU64,
     queue: UnboundedSender<Item>,
@@ -47,7 +47,7 @@ pub(crate) struct Asks {
 
 enum Item {
     Ask(Ask),
-    /// Nobody waits for this answer any more.
+    /// The caller cancelled this request.
     Leave(u64),
 }
 
@@ -60,7 +60,7 @@ struct Ask {
 /// The request never left this node.
 struct Unsent;
 
-/// Who waits for which answer.
+/// The waiting callers, by request number.
 type Waiting = Arc<Mutex<HashMap<u64, oneshot::Sender<Result<AskReply, Unsent>>>>>;
 
 fn lock<T>(waiting: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -92,7 +92,7 @@ impl Asks {
     }
 }
 
-/// Says that nobody waits any more, when whoever asked goes away.
+/// Cancels the request when its caller is dropped.
 struct Leaves<'a> {
     queue: &'a UnboundedSender<Item>,
     number: Option<u64>,
@@ -143,7 +143,7 @@ impl Stream for Questions {
 }
 
 impl Drop for Questions {
-    /// The connection is gone. What it did not take was not sent.
+    /// Fails the queued requests as unsent, because the connection is closed.
     fn drop(&mut self) {
         self.items.close();
         loop {
@@ -156,16 +156,16 @@ impl Drop for Questions {
     }
 }
 
-/// Where answers go. When it is dropped, nobody waits any more for those that have not come.
+/// Routes responses to callers. Dropping it ends the wait of all remaining callers.
 pub(crate) struct Answered(Waiting);
 
 impl Answered {
-    /// Gives answers to those who wait for them.
+    /// Passes each response to its caller.
     pub(crate) fn give(&self, batch: AnswerBatch) {
         let mut waiting = lock(&self.0);
         for Answer { number, reply } in batch.answers {
             if let Some(answer) = waiting.remove(&number) {
-                // Whoever asked may have gone away meanwhile.
+                // The caller may have been dropped.
                 let _ = answer.send(Ok(reply.unwrap_or_default()));
             }
         }
@@ -208,7 +208,7 @@ where
     F: Fn(Bytes) -> R,
     R: Future<Output = AskReply> + Send + 'static,
 {
-    /// Begins what was asked, and ends what nobody waits for, until there is no more to read.
+    /// Starts new requests and aborts cancelled ones until no more input is ready.
     fn take(&mut self, cx: &mut Context<'_>) -> Result<(), TooMany> {
         while let Some(batches) = &mut self.batches {
             match Pin::new(batches).poll_next(cx) {
@@ -257,7 +257,7 @@ where
                     bytes += reply.body.len() + OVERHEAD_BYTES;
                     batch.answers.push(Answer { number, reply: Some(reply) });
                 }
-                // Nobody waits for it.
+                // The request was cancelled.
                 Poll::Ready(Some(Err(_))) => {}
                 Poll::Ready(None) if bytes == 0 && this.batches.is_none() => return Poll::Ready(None),
                 Poll::Ready(None) | Poll::Pending if bytes == 0 => return Poll::Pending,
@@ -276,7 +276,7 @@ mod tests {
     use super::*;
     use crate::codec::Exact;
 
-    /// What comes of requests when two may wait. Empty ones wait for ever, others are their own answers.
+    /// Serves `batches` with a limit of two pending requests. Empty requests never finish, and others are echoed.
     async fn answered(batches: Vec<AskBatch>) -> Option<Result<AnswerBatch, Status>> {
         let mut codec = Exact::<AskBatch, AskBatch>::default();
         let body = EncodeBody::new_client(codec.encoder(), stream::iter(batches).map(Ok), None, None);

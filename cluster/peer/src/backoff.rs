@@ -1,4 +1,4 @@
-//! When to try again.
+//! Backoff between connection attempts.
 
 use std::time::Duration;
 

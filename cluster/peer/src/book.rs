@@ -1,7 +1,6 @@
-//! What is known of other nodes' processes: the newest boot of each, and which connection may deliver its frames.
+//! Tracks the newest boot of each peer and the connection that may deliver its frames.
 //!
-//! This is what keeps invariant I11, that nothing of an older boot is delivered: delivery happens under the lock that a
-//! newer boot takes to make itself known.
+//! Frames of an older boot are never delivered (invariant I11), because delivery holds the lock under which a newer boot registers.
 
 use std::{
     collections::HashMap,
@@ -43,7 +42,7 @@ impl Book {
     }
 }
 
-/// What is known of one node.
+/// The inbound state of one peer.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) metrics: Incoming,
@@ -168,7 +167,7 @@ mod tests {
         assert_eq!(member.begin(origin(5, 2), &old), Err(Refusal::OldBoot));
         assert_eq!(member.judge(5), Err(Refusal::OldBoot));
         assert_eq!(member.admit(5, &old), Err(Refusal::OldBoot));
-        // Links count anew in each process.
+        // Link numbers restart in each process.
         member.begin(origin(6, 1), &new).unwrap();
         assert!(Arc::ptr_eq(&member, &book.member(1).unwrap()));
     }

@@ -1,4 +1,4 @@
-//! Which bounds between this node and a peer were reached lately, for operators.
+//! Records the limits that traffic with a peer reached recently, for operators.
 
 use std::{
     sync::Mutex,

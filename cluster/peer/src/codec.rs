@@ -43,7 +43,7 @@ pub(crate) struct ExactEncoder<T>(PhantomData<T>);
 
 /// First reservation of a call, made before the size of its message is known.
 const BUFFER_BYTES: usize = 1 << 10;
-/// What is written goes to HTTP/2 when it reaches this.
+/// Buffered bytes at which the encoder passes its output to HTTP/2.
 const YIELD_BYTES: usize = 64 << 10;
 
 impl<T: Message> Encoder for ExactEncoder<T> {

@@ -1,4 +1,4 @@
-//! What all connections of a node share.
+//! Shared state and HTTP/2 limits.
 
 use std::{
     collections::HashMap,
@@ -24,12 +24,12 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Bytes of one HTTP/2 frame; larger ones cost less, smaller ones let others in between.
 pub(crate) const HTTP_FRAME_BYTES: u32 = 128 << 10;
-/// What HTTP/2 buffers of a stream before it holds the writer back.
+/// Bytes that HTTP/2 buffers per stream before it applies backpressure.
 pub(crate) const SEND_BUFFER_BYTES: usize = 1 << 20;
 /// Requests whose callers gave up before they were looked at, before it is taken for an attack.
 pub(crate) const RESETS_MAX: usize = 4_096;
 
-/// What all connections of a node share.
+/// State shared by all connections of a node.
 pub(crate) struct Context {
     pub(crate) settings: PeerSettings,
     /// Present unless TLS is off.

@@ -1,4 +1,4 @@
-//! Everything the transport can answer instead of a result. Codes are stable; each has a line in the runbooks.
+//! Transport errors. Codes are stable, and the runbooks list each one.
 
 use std::{io, net::SocketAddr, path::PathBuf};
 
@@ -32,7 +32,7 @@ pub enum PeerError {
     /// A file operation failed.
     #[error("cannot {action} `{}`: {source}; check the path and the owner of the file", path.display())]
     File {
-        /// What was attempted, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
@@ -44,7 +44,7 @@ pub enum PeerError {
     Material {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the defect.
         reason: String,
     },
     /// The certificate's time is over.
@@ -70,7 +70,7 @@ pub enum PeerError {
         path: PathBuf,
         /// The authority.
         ca: PathBuf,
-        /// What the verifier says.
+        /// The verifier's error message.
         reason: String,
     },
     /// The certificate is not one of this node.
@@ -99,7 +99,7 @@ pub enum PeerError {
     /// A certificate cannot be made.
     #[error("cannot make the certificate: {reason}")]
     Generate {
-        /// What is wrong.
+        /// A description of the defect.
         reason: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Who a node is to other nodes.
+//! The identity that a node presents to its peers.
 
 /// Number of a node within its cluster.
 pub type NodeId = u32;
@@ -21,7 +21,7 @@ impl ProtocolRange {
     }
 }
 
-/// Who a node is. Sent at the beginning of every connection, in both directions.
+/// A node's identity. Both ends send it at the start of every connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster; `None` while a node joins and does not know it. Such a node can only ask and be asked.

@@ -32,7 +32,7 @@ use crate::{
     wire::{HELLO_BYTES_MAX, MESSAGE_BYTES_MAX},
 };
 
-/// How the other end proved who it is.
+/// How the peer authenticated.
 pub(crate) enum Security {
     /// It did not.
     Plain,
@@ -51,7 +51,7 @@ pub(crate) struct Inbound<S> {
     pub(crate) over: CancellationToken,
 }
 
-/// What the handshake told.
+/// The result of the handshake.
 struct Greeted {
     caller: Caller,
     /// Present if both are members of the one cluster.
@@ -59,7 +59,7 @@ struct Greeted {
     boot: u64,
 }
 
-/// Who sends frames.
+/// A cluster member that may send frames.
 struct Sender {
     node: NodeId,
     member: Arc<Member>,
@@ -92,7 +92,7 @@ impl<S: Service> Inbound<S> {
                 let codec = Exact::<AskReply, AskRequest>::default();
                 Grpc::new(codec).max_decoding_message_size(MESSAGE_BYTES_MAX).unary(ask, request).await
             }
-            // Nodes that join ask once, and have not proved who they are.
+            // Joining nodes send a single request and are not authenticated.
             ASKS if self.greeted.get().is_some_and(|greeted| greeted.caller.member) => {
                 let most = self.context.settings.limits.asks_in_flight.max(REQUESTS_MAX);
                 let asks = service_fn(move |batches: tonic::Request<Streaming<AskBatch>>| {
@@ -155,7 +155,7 @@ impl<S: Service> Inbound<S> {
 
     fn greet(&self, own: &Identity, other: &Identity, to: Option<NodeId>, link: u64) -> Result<(), Refusal> {
         let agreed = judge(own, other)?;
-        // First who it is: what a refused node wants is told to this one.
+        // Check the certificate first, because the claims of a refused node are reported to this one.
         if let Security::Tls(subject) = &self.security
             && !subject.allows(agreed.node)
         {
@@ -200,7 +200,7 @@ impl<S: Service> Inbound<S> {
         }
     }
 
-    /// Who calls, if the handshake was and still holds.
+    /// Returns the caller if the handshake has completed and is still valid.
     fn caller(&self) -> Result<&Greeted, Refusal> {
         let greeted = self.greeted.get().ok_or(Refusal::NoHandshake)?;
         if let Some(sender) = &greeted.member {

@@ -1,20 +1,19 @@
-//! Node to node transport: how the nodes of one cluster talk, and how they make sure that they are of one cluster.
+//! The transport between nodes. It also verifies that both ends belong to the same cluster.
 //!
-//! Three verbs, all over HTTP/2 (gRPC), payloads opaque:
+//! Three operations carry opaque payloads over HTTP/2 (gRPC):
 //!
-//! * [`Peers::send`]: one-way frames, in order per pair of nodes and direction, never blocking. What cannot be delivered is
-//!   dropped and counted; raft sends again.
-//! * [`Peers::ask`]: a request and its answer, many at a time. A failure says whether the peer can have handled it.
-//!   [`Peers::wait`] is the same for answers that may take long. Small ones share a stream, in batches.
-//! * [`Peers::stream`]: one large transfer with backpressure, on a connection of its own, so that it delays nothing.
+//! * [`Peers::send`]: one-way frames, ordered per pair of nodes and direction. It never blocks. Undeliverable frames are
+//!   dropped and counted, and raft resends them.
+//! * [`Peers::ask`]: concurrent requests with responses. An error states whether the peer may have handled the request.
+//!   [`Peers::wait`] does the same for slow responses. Small requests are batched on a shared stream.
+//! * [`Peers::stream`]: one large transfer with backpressure. It has its own connection, so it delays no other traffic.
 //!
-//! A pair of nodes has two lasting connections, one opened by each node, which carries that node's frames and requests. Those that
-//! may wait for long have more of them, as many as they need.
-//! Every connection begins with a handshake (see [`Refusal`] for what is refused). A node that was started again has a
-//! greater boot id; from the moment it is heard of, nothing of the earlier process is delivered any more. A connection
-//! whose other end is silent dies within three seconds.
+//! Each node opens one persistent connection to each peer for its frames and requests. Long-running requests open
+//! additional connections as needed. Every connection begins with a handshake, which can end in a [`Refusal`]. A restarted
+//! node has a greater boot id. Once a peer has seen that id, it delivers nothing from the earlier process. A connection to
+//! an unresponsive peer closes within three seconds.
 //!
-//! The nodes prove who they are with certificates of the cluster's own authority, see [`TlsSettings`]. The feature `certs` makes them.
+//! Nodes authenticate with certificates from the cluster's own authority, see [`TlsSettings`]. The feature `certs` generates them.
 
 #[cfg(feature = "certs")]
 pub mod certs;

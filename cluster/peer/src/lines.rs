@@ -1,7 +1,7 @@
-//! Further connections to a peer, for requests that may wait for long.
+//! Additional connections to a peer, for long-running requests.
 //!
-//! They are made as they are needed, and each carries as many requests as every build takes on one. So no frame and no short
-//! request stands behind those that wait, however many there are.
+//! They are opened on demand, and each carries only as many requests as every build accepts per connection. Long-running
+//! requests therefore never delay frames or short requests.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -26,7 +26,7 @@ pub(crate) const REQUESTS_MAX: usize = 4_096;
 #[derive(Default)]
 pub(crate) struct Lines {
     open: Mutex<Vec<Line>>,
-    /// Held by whoever makes one.
+    /// Held while a connection is being opened.
     making: tokio::sync::Mutex<()>,
 }
 
@@ -55,7 +55,8 @@ pub(crate) struct Seat {
 }
 
 impl Seat {
-    /// One request. HTTP/2 would keep a connection for as long as somebody waits on it.
+    /// Sends one request and fails it if the line is closed. HTTP/2 alone would keep the connection open while a request is
+    /// pending.
     pub(crate) async fn ask(&self, request: Bytes) -> Result<Bytes, AskError> {
         tokio::select! {
             biased;
@@ -72,7 +73,7 @@ impl Lines {
             return Ok(seat);
         }
         let _making = self.making.lock().await;
-        // Somebody else may have made one meanwhile, or found out that there is nobody.
+        // Another task may have opened a connection meanwhile, or found the peer unreachable.
         if let Some(seat) = self.free() {
             return Ok(seat);
         }

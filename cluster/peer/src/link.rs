@@ -1,4 +1,4 @@
-//! The lasting connection to one peer: made, kept, and made again.
+//! Opens the persistent connection to one peer and reconnects when it fails.
 
 use std::{
     sync::{
@@ -36,11 +36,11 @@ const GOOD_TIME: Duration = Duration::from_secs(1);
 pub(crate) struct Target {
     /// `host:port`; `None` while the node is no peer.
     pub(crate) addr: Option<String>,
-    /// Changes when the connection has to be made anew although the address is the same.
+    /// Changes to force a reconnect to the same address.
     pub(crate) epoch: u64,
 }
 
-/// What the handle and the task of one peer share.
+/// State shared by the handle and the connection task of one peer.
 pub(crate) struct Slot {
     pub(crate) node: NodeId,
     pub(crate) queue: Arc<Queue>,
@@ -83,7 +83,7 @@ impl Slot {
         }
     }
 
-    /// Sets where the peer is; a change makes the connection anew at once.
+    /// Sets the peer's address. A change causes an immediate reconnect.
     pub(crate) fn aim(&self, addr: Option<&str>) {
         self.target.send_if_modified(|target| {
             let changed = target.addr.as_deref() != addr;

@@ -1,7 +1,7 @@
 //! The messages on the wire.
 //!
-//! All are protobuf behind the version in the path of the gRPC service (`abide.peer.v1`): what a later version changes
-//! incompatibly gets another path, and an older node refuses it by name. Field numbers stay as they are.
+//! All are protobuf, versioned by the path of the gRPC service (`abide.peer.v1`). An incompatible version gets a new path,
+//! which older nodes refuse. Field numbers must not change.
 
 use bytes::Bytes;
 use prost::Message;
@@ -84,7 +84,7 @@ pub(crate) struct HelloRequest {
 /// The answer to [`HelloRequest`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct HelloReply {
-    /// Who answers; absent with a refusal.
+    /// The responder's identity. Absent in a refusal.
     #[prost(message, optional, tag = "1")]
     pub(crate) who: Option<Who>,
     /// Number of a [`Refusal`], 0 for none.
@@ -92,7 +92,7 @@ pub(crate) struct HelloReply {
     pub(crate) refusal: u32,
 }
 
-/// What waited when the writer came.
+/// Queued frames, sent as one message.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct FrameBatch {
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -141,7 +141,7 @@ impl AskReply {
 pub(crate) struct AskBatch {
     #[prost(message, repeated, tag = "1")]
     pub(crate) asks: Vec<NumberedAsk>,
-    /// Numbers of requests for whose answers nobody waits any more.
+    /// The numbers of cancelled requests.
     #[prost(uint64, repeated, tag = "2")]
     pub(crate) left: Vec<u64>,
 }

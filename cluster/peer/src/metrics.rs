@@ -1,4 +1,4 @@
-//! What the transport counts. The node's inventory takes the list over.
+//! Transport metrics. The node includes them in its inventory.
 
 use metrics::{Counter, Gauge, counter, gauge};
 
@@ -19,7 +19,7 @@ pub struct MetricDoc {
     pub labels: &'static [&'static str],
     /// The unit of its values.
     pub unit: &'static str,
-    /// What it says.
+    /// The description shown to operators.
     pub help: &'static str,
 }
 
@@ -81,7 +81,7 @@ const WAITING: &str = "abide_peer_requests_waiting";
 const REFUSALS: &str = "abide_peer_handshakes_refused_total";
 const RELOAD_FAILURES: &str = "abide_peer_certificate_reload_failures_total";
 
-/// What is counted of frames, requests and connections to one node.
+/// Metrics for frames, requests and connections to one node.
 pub(crate) struct Outgoing {
     pub(crate) frames: Counter,
     pub(crate) bytes: Counter,
@@ -154,7 +154,7 @@ impl Outgoing {
     }
 }
 
-/// What is counted of frames from one node.
+/// Metrics for frames from one node.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     pub(crate) frames: Counter,

@@ -34,7 +34,7 @@ pub(crate) enum ConnectError {
     /// HTTP/2, up to the answer of the handshake.
     #[error("{reason}{}", if *.encrypted { "" } else { "; does the other node demand TLS?" })]
     Http {
-        /// What went wrong.
+        /// The cause of the failure.
         reason: String,
         /// Whether it was over TLS, so that its absence is not the cause.
         encrypted: bool,
@@ -80,8 +80,8 @@ pub(crate) struct Connection {
     _guard: DropGuard,
 }
 
-/// Opens a connection to whoever listens at `addr`, who must be node `to` if that is known. `link` counts the connections
-/// that carry frames and is 0 for others.
+/// Connects to `addr`. If `to` is set, the peer must be that node. `link` numbers the connections that carry frames and is
+/// 0 for others.
 pub(crate) async fn connect(
     context: &Arc<Context>,
     addr: &str,

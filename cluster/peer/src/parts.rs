@@ -21,7 +21,7 @@ use crate::message::StreamPiece;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the transfer ended before it was complete: {reason}")]
 pub struct StreamCut {
-    /// What happened.
+    /// The cause of the failure.
     pub reason: String,
 }
 
@@ -51,7 +51,7 @@ impl PartStream {
     /// The next part; `None` after the last one of a complete transfer.
     ///
     /// # Errors
-    /// The transfer ended before it was complete. What came before must not be taken for all.
+    /// Fails if the transfer ends early. The parts received so far are then incomplete.
     pub async fn next(&mut self) -> Result<Option<Bytes>, StreamCut> {
         if self.complete {
             return Ok(None);

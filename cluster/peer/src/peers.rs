@@ -47,7 +47,7 @@ struct Inner {
     _stop: DropGuard,
 }
 
-/// Who is to be connected.
+/// The peers that this node should connect to.
 #[derive(Default)]
 struct Roster {
     wanted: BTreeMap<NodeId, String>,
@@ -77,7 +77,7 @@ pub struct PeerStatus {
 }
 
 impl Peers {
-    /// Begins to accept connections. Connects to nobody before [`set_peers`](Self::set_peers).
+    /// Starts accepting connections. Opens none until [`set_peers`](Self::set_peers) is called.
     ///
     /// All work runs on `runtime`; one thread is enough. `listener` may be bound to any port.
     ///
@@ -204,7 +204,7 @@ impl Peers {
         timeout(time, asked).await.unwrap_or_else(|_| Err(late(time)))
     }
 
-    /// Asks whoever listens at `host:port`, over a connection of its own: for nodes that join and know no numbers.
+    /// Sends a request to `host:port` over a dedicated connection. Joining nodes use this because they know no node ids.
     ///
     /// # Errors
     /// As [`ask`](Self::ask).
@@ -319,7 +319,7 @@ impl Peers {
         *context.slots.write().expect("nothing panics while it holds the lock") = present;
     }
 
-    /// Connections told the earlier identity, so all are made anew.
+    /// Changes the identity and reconnects, because existing connections announced the old one.
     fn change_identity(&self, change: impl FnOnce(&mut Identity)) {
         let mut roster = self.roster();
         self.0.context.change_identity(change);

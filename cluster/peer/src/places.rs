@@ -1,4 +1,4 @@
-//! How many requests to a peer may wait for their answers.
+//! Limits the requests in flight to a peer.
 
 use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError};
 

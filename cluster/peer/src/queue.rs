@@ -1,4 +1,4 @@
-//! The frames that wait for one peer, and the stream that takes them in batches.
+//! The queue of frames for one peer, and the stream that drains it in batches.
 
 use std::{
     collections::VecDeque,
@@ -16,10 +16,10 @@ use crate::{bound::LastRefusal, error::SendError, message::FrameBatch, metrics::
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
 /// Most frames of a batch.
 const BATCH_FRAMES: usize = 8_192;
-/// What a frame counts beside its content, so that empty ones are bounded too.
+/// Bytes charged per frame in addition to its payload, so that empty frames are bounded too.
 const FRAME_OVERHEAD_BYTES: usize = 32;
 
-/// A bounded queue, open while there is a connection. What waits when the connection ends is dropped.
+/// A bounded queue that is open while the peer is connected. Queued frames are dropped on disconnect.
 pub(crate) struct Queue {
     limits: Limits,
     metrics: Arc<Outgoing>,

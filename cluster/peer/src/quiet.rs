@@ -1,4 +1,4 @@
-//! What is logged once.
+//! Suppresses repeated log messages.
 
 use std::{collections::HashSet, hash::Hash, sync::Mutex};
 

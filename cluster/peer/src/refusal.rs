@@ -1,4 +1,4 @@
-//! Why a node is not talked to, and the rules of the handshake that decide it.
+//! The rules of the handshake and the reasons for refusing a peer.
 
 use std::sync::Arc;
 
@@ -97,7 +97,7 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-/// What two nodes agreed on.
+/// The outcome of a successful handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Agreement {
     /// The other node, if it has a number.
@@ -112,7 +112,7 @@ pub(crate) struct Agreement {
     pub(crate) members: bool,
 }
 
-/// Judges what another node says of itself. What depends on earlier connections is up to the [book](crate::book).
+/// Checks a peer's identity against this node's. The [book](crate::book) makes the checks that depend on earlier connections.
 pub(crate) fn judge(own: &Identity, other: &Identity) -> Result<Agreement, Refusal> {
     if let (Some(ours), Some(theirs)) = (&own.cluster_id, &other.cluster_id)
         && ours != theirs

@@ -1,4 +1,4 @@
-//! What the node behind the transport does with what arrives.
+//! The interface through which a node handles incoming traffic.
 
 use std::{future::Future, net::SocketAddr, sync::Arc};
 
@@ -10,7 +10,7 @@ use crate::{
     refusal::Refusal,
 };
 
-/// Who asks.
+/// The sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// Its node number; `None` for a node that joins.
@@ -35,8 +35,8 @@ pub struct Declined {
     pub message: String,
 }
 
-/// What the node does with what arrives. Methods that return futures run concurrently; futures are dropped at the next
-/// await when their caller gave up or its connection broke.
+/// Handles incoming frames, requests and transfers. The returned futures run concurrently. Each is dropped at its next
+/// await if the caller cancels or the connection breaks.
 pub trait Service: Send + Sync + 'static {
     /// Frames of a peer, in the order it sent them. Runs on the transport's thread and must not block.
     ///

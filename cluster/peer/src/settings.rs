@@ -1,4 +1,4 @@
-//! What can be set.
+//! Transport settings.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -14,7 +14,8 @@ pub struct Limits {
     pub queue_bytes: usize,
     /// Frames that wait for one peer.
     pub queue_frames: usize,
-    /// Bytes of a frame, request, answer or part; at most [`FRAME_BYTES_MAX`]. What arrives is bounded by that constant.
+    /// Maximum bytes of an outgoing frame, request, response or part. Must not exceed [`FRAME_BYTES_MAX`], which limits
+    /// incoming ones.
     pub frame_bytes: usize,
     /// Requests to one peer that are answered at once ([`Lasts::Moment`](crate::Lasts)).
     pub asks_in_flight: usize,
@@ -107,7 +108,7 @@ impl TlsFiles {
 /// How connections are secured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// What is spoken.
+    /// Selects whether connections use TLS.
     pub mode: TlsMode,
     /// The certificates; not read with [`TlsMode::Off`].
     pub files: TlsFiles,
@@ -127,7 +128,7 @@ pub struct PeerSettings {
 }
 
 impl PeerSettings {
-    /// What is spoken.
+    /// Returns the TLS mode, which is off without TLS settings.
     #[must_use]
     pub fn tls_mode(&self) -> TlsMode {
         self.tls.as_ref().map_or(TlsMode::Off, |tls| tls.mode)

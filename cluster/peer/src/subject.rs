@@ -1,4 +1,4 @@
-//! Which nodes a certificate may speak for.
+//! The nodes for which a certificate is valid.
 
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;

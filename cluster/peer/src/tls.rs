@@ -1,8 +1,8 @@
-//! TLS of both ends, from files that may change.
+//! Client and server TLS, reloaded when the certificate files change.
 //!
-//! TLS 1.3 only, with certificates of the cluster's authority on both ends. Names of hosts are not looked at: a
-//! certificate says which nodes it speaks for (see [`crate::subject`]). Sessions are not resumed, so that every connection
-//! is judged by the present files.
+//! Only TLS 1.3 is allowed, and both ends present certificates from the cluster's authority. Host names are ignored,
+//! because a certificate names its nodes (see [`crate::subject`]). Sessions are not resumed, so every connection is
+//! verified against the current files.
 
 use std::{
     fs,
@@ -31,7 +31,7 @@ use crate::{
     subject::{ANY_NODE, Subject},
 };
 
-/// What HTTP/2 is called in a TLS handshake.
+/// The protocol id of HTTP/2 in a TLS handshake.
 const ALPN: &[u8] = b"h2";
 
 /// The certificates in force.
@@ -179,7 +179,7 @@ impl ServerCertVerifier for NodeVerifier {
     }
 }
 
-/// The name that TLS wants and nobody looks at.
+/// Returns a placeholder server name. TLS requires one, but peers ignore it.
 pub(crate) fn server_name() -> ServerName<'static> {
     ServerName::try_from(ANY_NODE).expect("it is a valid name")
 }
@@ -208,8 +208,9 @@ impl TlsStore {
         Ok(Self { files, current: Mutex::new((stamp, Arc::new(material))), complaints: Quiet::new() })
     }
 
-    /// What is in force for a new connection. Looks at the files, which is cheap beside a TLS handshake. Files that cannot
-    /// be used (half written, expired) leave what was in force, and are tried again by the next connection.
+    /// Returns the TLS material for a new connection, reloading changed files. The check is cheap compared with a
+    /// handshake. If the files are unusable (half written, expired), the old material stays and the next connection
+    /// retries.
     pub(crate) fn current(&self) -> Arc<Material> {
         let mut current = self.current.lock().expect("nothing panics while it holds the lock");
         let found = stamp(&self.files);

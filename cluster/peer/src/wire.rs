@@ -141,7 +141,7 @@ fn result(reply: Result<tonic::Response<AskReply>, Status>) -> Result<Bytes, Ask
     }
 }
 
-/// What an answer says.
+/// Converts a reply into its payload or error.
 pub(crate) fn read(reply: AskReply) -> Result<Bytes, AskError> {
     match reply {
         AskReply { declined: Some(declined), .. } => {

@@ -1,4 +1,4 @@
-//! What all steps ask of the cluster.
+//! Queries about the cluster that all planning steps share.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,7 @@ impl<'a> Context<'a> {
         self.wanted.nodes.get(&node).map_or("", |row| row.zone())
     }
 
-    /// The group with its leader, if steps may be taken there: somebody leads, and no change is under way.
+    /// Returns the group and its leader, if it has one and no membership change is in progress.
     pub(crate) fn led(&self, partition: PartitionId) -> Option<(&'a GroupSeen, ReplicaId)> {
         let group = self.seen.groups.get(&partition)?;
         let leader = group.leader.filter(|leader| group.voters.contains(leader) && self.is_alive(leader.node))?;

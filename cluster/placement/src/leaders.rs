@@ -1,14 +1,14 @@
-//! Which replica is to lead.
+//! Chooses the leader of each group.
 //!
-//! | leader | goes |
+//! | leader | transfer |
 //! |---|---|
-//! | on a node that is not active | at once, to the pinned replica, or where the fewest lead |
-//! | not where it is pinned, and the pinned replica can lead | there, when it has led for a while |
-//! | of a partition, not pinned, on a node where two more lead than on that of another voter | there, when it has led for a while |
-//! | otherwise | stays |
+//! | on a node that is not active | immediately, to the pinned replica or the node with the fewest leaders |
+//! | not the pinned replica, which is able to lead | to that replica, after leading for a while |
+//! | of an unpinned partition, on a node with two more leaders than another voter's | to that voter, after leading for a while |
+//! | otherwise | none |
 //!
-//! Only a voter that answers and has caught up, on an active node, is led to. One whose disk is slow is led to only from a
-//! node that is not active, and only when there is no other; leaders that are on such a node hand over by themselves.
+//! The target must be a reachable, caught-up voter on an active node. A voter with a slow disk is the last resort, and only
+//! for leaving a node that is not active. Leaders on a slow disk transfer leadership by themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -116,7 +116,7 @@ pub(crate) fn transfers(cx: &Context<'_>, busy: &BTreeSet<PartitionId>, leads: &
     actions
 }
 
-/// Those who could lead instead, on nodes where they are to stay.
+/// Returns the replicas that could take over leadership and will stay on their nodes.
 fn heirs(cx: &Context<'_>, partition: PartitionId, group: &GroupSeen, leader: ReplicaId) -> Vec<ReplicaId> {
     let wanted = cx.wanted.placements.get(&partition).into_iter().flat_map(|row| row.wanted());
     wanted.filter(|replica| *replica != leader && cx.can_lead(group, *replica)).collect()
@@ -138,7 +138,7 @@ fn balance(
     mut left: usize,
     actions: &mut Vec<Action>,
 ) {
-    // Who leads what, and who could.
+    // The leader and its possible successors, by partition.
     let mut moves: BTreeMap<PartitionId, (ReplicaId, Vec<ReplicaId>)> = free
         .into_iter()
         .map(|(partition, (group, leader))| (partition, (leader, quick_heirs(cx, partition, group, leader))))

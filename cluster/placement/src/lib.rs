@@ -1,19 +1,19 @@
-//! What is to be done next so that partitions are where they are wanted.
+//! Plans the steps that move replicas and leaders to their wanted nodes.
 //!
-//! *Problem.* Nodes come, are emptied, die and go, while every group of replicas keeps its data and its say. Whoever
-//! changes members has to do it in steps, a few at a time, and may be replaced by another one between any two of them.
+//! Nodes join, drain, fail and leave, while every group must keep its data and its quorum. Membership therefore changes in
+//! small steps, and another node may take over planning between any two of them.
 //!
-//! *Idea.* Nothing is remembered. The node that leads meta looks, every half second, at what is [`Wanted`] (the tables of
-//! meta) and at what is [`Seen`] (what leaders tell of their groups), and [`plan`] says the next steps. They are carried
-//! out by the groups' leaders or not at all; the next look shows it. A cluster that is as it should be has an empty plan.
+//! The planner is stateless. Every half second the meta leader calls [`plan`] with [`Wanted`] (the meta tables) and
+//! [`Seen`] (the reports of group leaders). Group leaders may or may not execute the steps, and the next round sees the
+//! outcome. A settled cluster has an empty plan.
 //!
-//! *Steps.* For each partition, one at a time:
+//! Each partition takes these steps, one at a time:
 //!
-//! 1. Where is it wanted? If that is somewhere else than the tables say, they are told ([`Action::Meta`]).
-//! 2. Who is missing joins without a vote, at most [`Limits::joining_max`] partitions at once, that of meta before all.
-//! 3. Once everyone who is to vote has caught up, one change makes the members what they are to be.
-//! 4. Leaders leave nodes that are being emptied at once, go where they are pinned, and are spread evenly.
-//! 5. When all of that is done and every node is there, replicas are moved one by one until they are spread evenly.
+//! 1. The meta tables are updated if the wanted placement has changed ([`Action::Meta`]).
+//! 2. Missing replicas join as learners, meta first, in at most [`Limits::joining_max`] partitions at once.
+//! 3. Once all future voters have caught up, one change installs the wanted members.
+//! 4. Leaders leave draining nodes immediately, move to their pinned nodes and are spread evenly.
+//! 5. When these steps are done and every node is reachable, replicas move one by one until they are spread evenly.
 //!
 //! # Where a partition is wanted
 //!
@@ -23,16 +23,16 @@
 //! | draining, or silent for longer | leaves, unless the group would have fewer votes than it has |
 //! | removed | none |
 //!
-//! Meta is wanted on every node that is not removed. The largest odd number of wanted replicas votes, at most as many as
-//! the replication factor says, of meta at most five. So two nodes are a voter and one that follows.
+//! Meta is wanted on every node that is not removed. The largest odd number of wanted replicas votes, up to the replication
+//! factor, or five for meta. Two nodes therefore hold one voter and one learner.
 //!
-//! # What never happens
+//! # Guarantees
 //!
-//! Nothing is done to a group without a known leader, to one whose members are changing, or to one without a majority
-//! that answers. No change leaves the group without a majority that answers, or takes away the vote of its leader. A
-//! replica never joins while another one of the group is on its node.
+//! The planner skips a group that has no known leader, is changing members or lacks a reachable majority. No change leaves
+//! a group without a reachable majority or demotes its leader. A replica never joins while its node holds another member of
+//! the group.
 //!
-//! No clock here: how long something lasts is told.
+//! This crate reads no clock: callers pass in durations.
 
 mod context;
 mod leaders;

@@ -2,12 +2,12 @@
 //!
 //! | members | step |
 //! |---|---|
-//! | no majority answers | none |
-//! | somebody wanted is missing, its node answers, and no other replica of the group is there | it joins without a vote |
-//! | somebody who is to vote has not caught up | wait; who follows and is not wanted goes |
-//! | all who are to vote have caught up, and the leader is one of them | one change to what is wanted |
-//! | the same, but the leader is to lose its vote | another voter leads first; if there is none, the others vote beside the leader |
-//! | other replicas are on the nodes of those that are wanted | they keep their votes, and when all else is done one of them goes, if the others can do without; then its successor joins |
+//! | no majority is reachable | none |
+//! | a wanted replica is missing, and its node is reachable and holds no other member | add it as a learner |
+//! | a future voter has not caught up | wait, and remove unwanted learners |
+//! | all future voters have caught up and include the leader | change to the wanted members |
+//! | the same, but the leader will lose its vote | transfer leadership first; without another voter, promote the others first |
+//! | old replicas occupy the nodes of wanted ones | keep their votes; last, replace one if the quorum can spare it |
 
 use std::collections::BTreeSet;
 
@@ -21,14 +21,14 @@ use crate::spread::in_zone;
 /// Most voters of meta.
 const META_VOTERS_MAX: usize = 5;
 
-/// What is to be done next.
+/// The next membership step of a group.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Nothing: the members are those that are wanted.
     Settled,
     /// Nothing now.
     Wait,
-    /// Somebody joins without a vote.
+    /// Add learners.
     Join { voters: BTreeSet<ReplicaId>, learners: BTreeSet<ReplicaId> },
     /// Members change.
     Change { voters: BTreeSet<ReplicaId>, learners: BTreeSet<ReplicaId> },
@@ -94,7 +94,7 @@ pub(crate) fn step(
     if beside == group.voters { Step::Wait } else { Step::Change { voters: beside, learners } }
 }
 
-/// Who is to vote next: for who waits until another replica on its node has gone, that one.
+/// Returns the next voters. If a wanted replica waits for an old voter to leave its node, the old voter takes its place.
 fn goal(
     cx: &Context<'_>,
     partition: PartitionId,
@@ -110,7 +110,7 @@ fn goal(
     next.collect()
 }
 
-/// Who is to vote: those on usable nodes first, and who does already; so nobody loses a vote for being away for a while.
+/// Chooses the voters, preferring replicas on usable nodes and current voters. A short outage therefore costs no replica its vote.
 fn voters(
     cx: &Context<'_>,
     partition: PartitionId,
@@ -121,7 +121,7 @@ fn voters(
     let most = odd(most.min(wanted.len()));
     let votes = |replica: &ReplicaId| group.voters.contains(replica);
     let can = |replica: &&ReplicaId| votes(replica) || (cx.is_usable(replica.node) && cx.is_alive(replica.node));
-    // Never fewer than now because somebody who is to take over is away.
+    // Do not reduce the number of voters because a successor is unreachable.
     let number = most.min(odd(wanted.iter().filter(can).count()).max(group.voters.len() | 1));
     let mut chosen: BTreeSet<ReplicaId> = BTreeSet::new();
     while chosen.len() < number {
@@ -137,13 +137,13 @@ fn voters(
     chosen
 }
 
-/// Whether somebody who joined is on its way to having everything.
+/// Returns whether a replica that joined is still catching up.
 pub(crate) fn is_joining(cx: &Context<'_>, row: &PlacementRow, group: &GroupSeen) -> bool {
     let behind = |replica: &ReplicaId| cx.is_alive(replica.node) && !cx.is_caught_up(group, *replica);
     row.wanted().any(|replica| group.learners.contains(&replica) && behind(&replica))
 }
 
-/// Whether somebody who is wanted and answers is still to join.
+/// Returns whether a wanted replica on a reachable node has yet to join.
 pub(crate) fn lacks_members(cx: &Context<'_>, row: &PlacementRow, group: &GroupSeen) -> bool {
     row.wanted().any(|replica| !group.contains(replica) && cx.is_alive(replica.node))
 }

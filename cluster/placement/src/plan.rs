@@ -23,9 +23,9 @@ pub enum Action {
         partition: PartitionId,
         /// The node of its leader.
         leader: NodeId,
-        /// Who is to decide, [`ReplicaId::to_u64`]. The leader is among them.
+        /// The wanted voters, encoded with [`ReplicaId::to_u64`]. They include the leader.
         voters: Vec<u64>,
-        /// Who is to follow without a vote.
+        /// The wanted learners.
         learners: Vec<u64>,
     },
     /// Have the leader of a group hand over.
@@ -34,7 +34,7 @@ pub enum Action {
         partition: PartitionId,
         /// The node of its leader.
         leader: NodeId,
-        /// Who is to lead.
+        /// The new leader.
         to: ReplicaId,
     },
 }
@@ -42,7 +42,7 @@ pub enum Action {
 /// How much is done at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Most partitions in which somebody is joining.
+    /// Maximum number of partitions with a joining replica.
     pub joining_max: usize,
     /// A replica has caught up when it lacks at most this many entries.
     pub caught_up_entries: u64,
@@ -60,7 +60,7 @@ impl Default for Limits {
     }
 }
 
-/// The next steps. Called again and again by whoever leads meta; empty when all is as it should be, or nothing can be done.
+/// Returns the next steps, or none if the cluster is settled or blocked. The meta leader calls this periodically.
 #[must_use]
 pub fn plan(wanted: &Wanted, seen: &Seen, limits: &Limits) -> Vec<Action> {
     let cx = Context::new(wanted, seen, limits);

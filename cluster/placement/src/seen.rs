@@ -1,11 +1,10 @@
-//! What is seen: which nodes answer, and what leaders tell of their groups.
+//! The observed cluster: node liveness and the reports of group leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 
-/// What is known of nodes and groups. It may be a little old; what follows from it is looked at again by who carries it
-/// out.
+/// The observed state of nodes and groups. It may be slightly stale, so the node that executes a step checks it again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     /// Nodes that were ever heard of; others count as silent, but not for long.
@@ -19,24 +18,24 @@ pub struct Seen {
 pub struct Liveness {
     /// It does.
     pub alive: bool,
-    /// For how long it has not been heard of, in ms; at most for as long as whoever tells has been listening.
+    /// Milliseconds since the last contact, capped at the time for which the observer has been listening.
     pub silent_ms: u64,
     /// Its disk is slow, or was a moment ago: it would lead badly.
     pub slow: bool,
 }
 
-/// What its leader tells of a group; of several who say that they lead, the one with the highest term.
+/// A leader's report about its group. If several replicas claim leadership, the highest term wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSeen {
-    /// Who leads; `None` when nobody is known to.
+    /// The leader, if known.
     pub leader: Option<ReplicaId>,
     /// For how long this one leads, in ms.
     pub leader_since_ms: u64,
     /// The term.
     pub term: u64,
-    /// Who decides; while members are changing, of the new ones.
+    /// The voters. In a joint configuration, the incoming ones.
     pub voters: BTreeSet<ReplicaId>,
-    /// Who follows without a vote.
+    /// Members that replicate the log but do not vote.
     pub learners: BTreeSet<ReplicaId>,
     /// Whether members are changing: a second step is to follow.
     pub joint: bool,
@@ -60,7 +59,7 @@ pub struct Progress {
 }
 
 impl GroupSeen {
-    /// Those who decide and those who follow.
+    /// Returns the voters and learners.
     pub fn members(&self) -> impl Iterator<Item = ReplicaId> {
         self.voters.iter().chain(&self.learners).copied()
     }

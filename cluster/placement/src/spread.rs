@@ -1,4 +1,4 @@
-//! Replicas over zones and nodes.
+//! Spreads replicas over zones and nodes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

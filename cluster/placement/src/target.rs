@@ -1,4 +1,4 @@
-//! On which nodes a partition is wanted.
+//! Chooses the nodes of a partition.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub(crate) fn nodes(
     let usable = cx.wanted.nodes.keys().filter(|node| cx.is_usable(**node)).count();
     let number = cx.factor.min(usable);
     while nodes.len() > number {
-        // Who is silent, has no vote, is beside others in its zone, does not lead, has much to do.
+        // Remove in this order: unreachable, not voting, in a crowded zone, not leading, most loaded.
         let worst = nodes.iter().copied().max_by_key(|node| {
             let votes = group.voters.iter().any(|voter| voter.node == *node);
             let crowd = in_zone(cx, &nodes, *node);
@@ -40,7 +40,7 @@ pub(crate) fn nodes(
         let fresh = cx.wanted.nodes.keys().copied().filter(|node| {
             cx.is_open(*node) && !holders.contains(node) && !nodes.contains(node) && !is_only_voter(group, *node)
         });
-        // What is still a member there has to go first, so others are better.
+        // Avoid nodes that still hold an old member, because it would have to leave first.
         let best =
             fresh.min_by_key(|node| (group.on(*node).is_some(), in_zone(cx, &nodes, *node), loads.on(*node), *node));
         let Some(best) = best else { break };
@@ -60,7 +60,7 @@ pub(crate) fn nodes(
     nodes
 }
 
-/// Whether the only one who has a say is on this node: it can be followed by one on another node only.
+/// Returns whether the group's only voter is on `node`. Its successor must then be on another node.
 fn is_only_voter(group: &GroupSeen, node: NodeId) -> bool {
     group.voters.iter().all(|voter| voter.node == node)
 }

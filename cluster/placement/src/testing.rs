@@ -1,4 +1,4 @@
-//! A cluster without logs: the real rules of meta, groups that do as they are told a little later, nodes that fail.
+//! A simulated cluster without logs. It has the real meta rules, groups that execute steps after a delay, and failing nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
@@ -297,7 +297,7 @@ impl World {
                 self.joined.push((partition, *replica));
             }
         }
-        // New votes are of those who have nearly everything.
+        // New voters must have nearly caught up.
         for voter in voters.difference(&before.voters) {
             let matched = before.matched.get(voter).copied().unwrap_or_default();
             assert!(matched > 0 && matched + 1_000 >= before.last, "{voter}: {what}");
@@ -324,7 +324,7 @@ impl World {
         actions
     }
 
-    /// Whether somebody who answers still gets entries, after which there may be something to do.
+    /// Returns whether a reachable replica is catching up, which may enable further steps.
     fn is_catching_up(&self) -> bool {
         self.groups.values().filter(|group| group.leader.is_some()).any(|group| {
             let behind = |replica: &&ReplicaId| group.matched.get(*replica) != Some(&group.last);

@@ -1,4 +1,4 @@
-//! What is wanted: the tables of meta.
+//! The wanted state of the cluster, read from the meta tables.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! How far a partition's log is applied, and who decides in it: the row that a restored partition begins with.
+//! The applied position and members with which a restored partition starts.
 
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::{Applied, AppliedRow, Table};

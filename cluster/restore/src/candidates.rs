@@ -15,7 +15,7 @@ pub(crate) struct Candidates<'a> {
     /// Those of the index that is being tried, the newest last.
     ready: Vec<(SnapshotId, Manifest)>,
     as_of: Option<Millis>,
-    /// What looked like one and is none.
+    /// Candidates that turned out to be unusable.
     pub(crate) passed: Vec<PassedOver>,
 }
 

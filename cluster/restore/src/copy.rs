@@ -1,4 +1,4 @@
-//! Snapshots from the data folder of a node that does not run.
+//! Creates snapshots from the data folder of a stopped node.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use crate::{RestoreError, error};
 /// Bytes of rows that are read at once.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// What is to be copied.
+/// The parameters of a copy.
 #[derive(Clone, Debug)]
 pub struct CopyOrder {
     /// The folder of the node, which must not run.
     pub data: PathBuf,
     /// Whether entries of the log that are not in the tables may be left out.
     pub allow_incomplete: bool,
-    /// What time it is.
+    /// The current time.
     pub now: Millis,
     /// The level of features that a reader has to know.
     pub features: u32,
@@ -48,7 +48,7 @@ pub struct Copied {
 /// [`RestoreError`]; snapshots that were made by then stay.
 pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Vec<Copied>, RestoreError> {
     let identity = DataDir::look(&order.data)?.ok_or_else(|| RestoreError::NoNode { path: order.data.clone() })?;
-    // Nobody else uses the folder as long as this is held.
+    // Holding this value locks the folder.
     let folder = DataDir::open_or_create(&order.data, &expected(&identity))?;
     let mut log = FjallLog::open(&folder.log_dir(), FjallLogSettings::default())?;
     let state = Arc::new(FjallState::open(&folder.state_dir(), FjallStateSettings::default())?);

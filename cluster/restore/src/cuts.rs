@@ -1,4 +1,4 @@
-//! Which snapshots belong together: those of one cut are of one moment.
+//! Groups snapshots by cut. The snapshots of one cut are mutually consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 

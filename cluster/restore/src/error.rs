@@ -1,4 +1,4 @@
-//! Why a folder was not restored, or not copied.
+//! Errors of restores and copies.
 
 use std::path::PathBuf;
 
@@ -9,8 +9,7 @@ use abide_storage::{DataDirError, StorageError};
 
 use crate::PassedOver;
 
-/// A folder was not restored or not copied. A folder that a restore has begun to fill is no node's: nobody starts on it by
-/// mistake, and it can be deleted.
+/// A restore or copy failed. No node starts on a partly restored folder, so it is safe to delete.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
@@ -19,7 +18,7 @@ pub enum RestoreError {
     NotEmpty {
         /// The folder.
         path: PathBuf,
-        /// What is there.
+        /// A description of the existing content.
         reason: String,
     },
     /// A partition has no snapshot that can be used.
@@ -30,7 +29,7 @@ pub enum RestoreError {
     NothingSound {
         /// The partition.
         partition: PartitionId,
-        /// What is wrong with those there are.
+        /// A summary of the defects of the existing snapshots.
         reason: String,
         /// These.
         passed: Vec<PassedOver>,
@@ -38,7 +37,7 @@ pub enum RestoreError {
     /// The place has snapshots of other clusters than was thought, or of none.
     #[error("{reason}")]
     WhichCluster {
-        /// What there is, and what to do.
+        /// The clusters found, and the remedy.
         reason: String,
     },
     /// The snapshots were made by a newer version.
@@ -56,7 +55,7 @@ pub enum RestoreError {
     Rows {
         /// The partition.
         partition: PartitionId,
-        /// What is wrong.
+        /// The failed read.
         source: ReadError,
     },
     /// The log of a partition has entries that its tables lack.
@@ -120,7 +119,7 @@ impl From<StoreError> for RestoreError {
     }
 }
 
-/// Of what a read of a partition's rows says.
+/// Returns a function that wraps a read error of `partition`.
 pub(crate) fn rows(partition: PartitionId) -> impl Fn(ReadError) -> RestoreError {
     move |source| RestoreError::Rows { partition, source }
 }

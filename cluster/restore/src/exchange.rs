@@ -1,17 +1,18 @@
-//! Messages between partitions whose two ends are of different moments.
+//! Reconciles message numbers between partitions that were saved at different times.
 //!
-//! Messages from one partition to another are numbered. The sender keeps the last number that it gave out (`sent`) and the
-//! messages that are not acknowledged (from `kept` on); the receiver keeps the last number that it took (`taken`). While a
-//! cluster lives, `kept - 1 <= taken <= sent`. Of snapshots of different moments that need not be so:
+//! Messages from one partition to another are numbered. The sender stores the last number it assigned (`sent`) and the
+//! unacknowledged messages (from `kept` on). The receiver stores the last number it accepted (`taken`). A running cluster
+//! maintains `kept - 1 <= taken <= sent`, but snapshots from different times may not:
 //!
-//! | what was saved earlier | then | what becomes of it |
-//! |---|---|---|
-//! | the receiver | `taken < kept - 1`: the sender forgot messages that the receiver, as it is now, never took | they are **lost**, and the receiver goes on behind them. Without that it would wait for them for ever, and so would everything that follows |
-//! | the sender | `taken > sent`: the receiver took messages that the sender, as it is now, never sent | their effects stay. What the sender sends from now on gets higher numbers. Without that the receiver would drop it as taken before; and as the sender may do again what it has forgotten, such an effect may happen **twice** |
-//! | neither | the numbers fit | what is under way is shipped again, and taken once |
+//! * The receiver is older, `taken < kept - 1`. The sender has dropped messages that the restored receiver never accepted.
+//!   They are **lost**. The receiver skips them, because they would block all later messages forever.
+//! * The sender is older, `taken > sent`. The receiver has accepted messages that the restored sender never sent, and their
+//!   effects stay. New messages get higher numbers, or the receiver would drop them as duplicates. The sender may repeat
+//!   its lost work, so an effect may happen **twice**.
+//! * The numbers match. Messages in flight are resent and accepted once.
 //!
-//! So both ends always go on, and how much did not fit is counted: two zeros say that the snapshots are as good as of one
-//! moment.
+//! Both ends can therefore always continue. Both kinds of mismatch are counted, and two zeros mean that the snapshots are
+//! consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -20,7 +21,7 @@ use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Outbox, SequenceRow, Sequences, Table};
 use abide_model::view::{RawView, ReadError, View};
 
-/// What did not fit between two partitions.
+/// A mismatch of message numbers between two partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// The sender.
@@ -84,7 +85,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// What has to be raised, and what does not fit.
+    /// Returns the sequence numbers to raise and the mismatches to report.
     pub(crate) fn settle(&self) -> (Vec<Raise>, Vec<Gap>) {
         let (mut raises, mut gaps) = (Vec::new(), Vec::new());
         for ((from, to), ends) in &self.ends {

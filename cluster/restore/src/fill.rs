@@ -1,4 +1,4 @@
-//! Tables from snapshots, in whatever store they are to be.
+//! Loads snapshots into any state store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::exchange::Exchange;
 use crate::load::{Choice, Loaded, blocking, load};
 use crate::{Gap, RestoreError, applied, error, settings};
 
-/// What is to be restored, and as what.
+/// The parameters for filling a store from snapshots.
 #[derive(Clone, Debug)]
 pub struct FillOrder {
     /// Only snapshots made by then count.
@@ -41,18 +41,18 @@ impl FillOrder {
     }
 }
 
-/// What was restored.
+/// The result of filling a store.
 #[derive(Clone, Debug)]
 pub struct Filled {
     /// Where the logs begin that belong to the tables. To be written when these are durable.
     pub log: Vec<LogWrite>,
-    /// What was found and what became of it.
+    /// The summary for the operator.
     pub report: Report,
     /// The highest feature level of the snapshots.
     pub level: u32,
 }
 
-/// What was restored.
+/// A summary of a restore.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The cluster that the snapshots are of.
@@ -97,7 +97,7 @@ pub struct PassedOver {
     pub id: SnapshotId,
     /// The stable code of what is wrong with it.
     pub code: &'static str,
-    /// What is wrong with it.
+    /// The reason for skipping it.
     pub reason: String,
 }
 
@@ -122,8 +122,8 @@ impl Report {
     }
 }
 
-/// Fills an empty store with snapshots of all partitions, each with one replica, on node 1: with the newest that are all sound
-/// and of one moment, or, if there are none such, with the newest sound one of each. What does not fit then is told.
+/// Fills an empty store with snapshots of all partitions, each with one replica on node 1. Uses the newest cut whose
+/// snapshots are all sound. Without one, uses the newest sound snapshot of each partition and reports the mismatches.
 ///
 /// # Errors
 /// [`RestoreError`]; what is in the store then is of no use.
@@ -245,7 +245,7 @@ fn found<S: StateStore>(store: &S, loaded: &Loaded, cut: u64, keeps_id: bool) ->
     let partition = loaded.id.partition;
     let mut start = LogPosition { index: loaded.applied.index, term: loaded.applied.term };
     if keeps_id && loaded.highest > start.index {
-        // What is saved from now on has to be newer than everything that is there under this id, sound or not.
+        // Future snapshots must be newer than all existing ones under this cluster id, including damaged ones.
         start = LogPosition { index: loaded.highest, term: start.term + 1 };
     }
     applied::write(store, partition, &applied::alone(AppliedRow { cut, ..loaded.applied.clone() }, start))?;

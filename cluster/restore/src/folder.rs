@@ -1,4 +1,4 @@
-//! A data folder from snapshots.
+//! Builds a data folder from snapshots.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::RestoreError;
 use crate::fill::{FillOrder, Filled, Report, fill};
 use crate::load::blocking;
 
-/// What is to be restored, and as what.
+/// The parameters of a restore.
 #[derive(Clone, Debug)]
 pub struct RestoreOrder {
     /// The folder, which is empty or missing.
@@ -37,8 +37,8 @@ pub struct RestoreOrder {
 /// Fills a folder with snapshots of all partitions ([`fill`]), as node 1 of a new cluster. The next start of a node on
 /// it founds the cluster; others join as always.
 ///
-/// Members of the groups are forgotten: each has one replica, on node 1. Numbers of messages between partitions are made to
-/// fit ([`crate::exchange`]). Of the meta group only settings are carried over.
+/// Membership is reset: each group has one replica, on node 1. Message numbers between partitions are reconciled
+/// ([`crate::exchange`]). Only the settings of the meta group are restored.
 ///
 /// # Errors
 /// [`RestoreError::NotEmpty`] and [`RestoreError::InvalidLeftOut`] before anything is written.
@@ -54,7 +54,7 @@ pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Re
     let store = Arc::new(FjallState::open(&order.data.join("state"), FjallStateSettings::default())?);
     let Filled { log: writes, report, level } = fill(repository, &order_of_rows, &store).await?;
     let data = order.data.clone();
-    // The tables first: a log without them would be refused, tables without a log are nobody's.
+    // Sync the tables first: a log without its tables would be refused, while tables without a log belong to no replica.
     blocking(move || {
         store.sync()?;
         drop(store);

@@ -1,12 +1,12 @@
-//! Snapshots without a running node: a data folder is made of them, and they are made of a data folder.
+//! Offline conversion between snapshots and data folders.
 //!
-//! * [`restore`] founds a cluster anew from the snapshots of one that is gone: it fills an empty folder with the state of all
-//!   partitions, as node 1 of a new cluster, which others then join. It says what is lost.
-//! * [`fill`] is the part of it that knows no folder: the tables alone, in whatever store.
-//! * [`copy`] makes snapshots of the partitions in the folder of a node that does not run.
+//! * [`restore`] founds a new cluster from the snapshots of a lost one and reports the losses. It fills an empty folder
+//!   with all partitions as node 1, which other nodes then join.
+//! * [`fill`] restores only the tables, into any store.
+//! * [`copy`] creates snapshots from the folder of a stopped node.
 //!
-//! Partitions are saved one by one, so what is restored may be of several moments. Messages between partitions are numbered,
-//! and the numbers of both ends have to fit together: [`exchange`] makes them fit, and counts what the moments cost.
+//! Partitions are saved separately, so the restored states may date from different times. [`exchange`] reconciles their
+//! message numbers and counts the mismatches.
 //!
 //! Everything asynchronous needs a tokio runtime with its timer.
 

@@ -1,4 +1,4 @@
-//! One partition: the newest snapshot that is sound to its last byte, of a cut if there is one.
+//! Loads the newest fully sound snapshot of one partition, from a cut if there is one.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ pub(crate) async fn load<S: StateStore>(
         if cut.is_some_and(|cut| manifest.meta.cut != cut) {
             continue;
         }
-        // An older one might be readable, but it is not what whoever upgraded wants back.
+        // Do not fall back to an older snapshot: an operator who upgraded expects the newer data.
         if manifest.meta.features > features {
             return Err(RestoreError::NewerFeatures { found: manifest.meta.features, known: features });
         }

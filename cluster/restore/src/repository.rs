@@ -1,4 +1,4 @@
-//! Which cluster's snapshots are meant.
+//! Selects the cluster whose snapshots to use.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub async fn clusters(store: &dyn ObjectStore) -> Result<Vec<String>, RestoreErr
 /// The snapshots of `cluster`, or of the only cluster there is.
 ///
 /// # Errors
-/// [`RestoreError::WhichCluster`] when there are none, or several and nobody said which; all that a store may fail with.
+/// [`RestoreError::WhichCluster`] if the store has no cluster, or has several and `cluster` is `None`. Also any store error.
 pub async fn open_cluster(store: Arc<dyn ObjectStore>, cluster: Option<&str>) -> Result<Repository, RestoreError> {
     let id = match cluster {
         Some(id) => id.to_owned(),

@@ -1,5 +1,4 @@
-//! The settings of the cluster: all that is carried over of the meta group. Who belonged to the cluster, and where its
-//! partitions were, is no longer so.
+//! Restores the cluster settings. The rest of the meta group is dropped, because its nodes and placements are obsolete.
 
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use crate::{PassedOver, RestoreError, applied};
 /// Where the restored meta group's log begins: behind the settings, as if its first entry had made them.
 const START: LogPosition = LogPosition { index: 1, term: 1 };
 
-/// What was carried over.
+/// The result of restoring the settings.
 pub(crate) struct Carried {
     /// Number of settings.
     pub(crate) settings: usize,

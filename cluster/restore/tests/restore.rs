@@ -1,4 +1,4 @@
-//! Folders from snapshots that were made by hand: what is in them, and what is refused.
+//! Restores folders from synthetic snapshots and checks their content and the refusals.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 use std::path::Path;
@@ -25,7 +25,7 @@ fn row<T: Table>(key: &T::Key, value: &T::Value) -> (Bytes, Bytes) {
     (T::encode_key(key).to_vec().into(), T::encode_value(value))
 }
 
-/// Of a group of three.
+/// Returns the applied row of a group with three voters.
 fn applied(index: u64) -> AppliedRow {
     let voters = vec![1, 2, 3];
     AppliedRow {
@@ -91,7 +91,7 @@ fn order(data: &Path) -> RestoreOrder {
     }
 }
 
-/// What a node finds there.
+/// The stores of a restored folder.
 struct Found {
     log: FjallLog,
     state: Arc<FjallState>,
@@ -142,7 +142,7 @@ async fn a_folder_is_that_of_a_founding_node() {
     let setting = found.view(PartitionId::META).get::<Settings>(&"snapshot_keep".to_owned()).unwrap();
     assert_eq!(setting.unwrap().value, "7");
     drop(found);
-    // Nobody is restored over somebody.
+    // A restore never overwrites a node's folder.
     assert_eq!(restore(&repository, &order(&data)).await.unwrap_err().code(), "RS001");
 }
 
@@ -181,7 +181,7 @@ async fn a_moment_can_be_chosen_and_there_has_to_be_one() {
     let error = restore(&repository, &order(&first)).await.unwrap_err();
     assert_eq!(error.code(), "RS002", "{error}");
     assert!(error.to_string().contains("p1"), "{error}");
-    // What it has begun is no node's.
+    // No node can start on the partly restored folder.
     assert_eq!(DataDir::look(&first).unwrap_err().code(), "DD007");
     save(&repository, P1, 55, codec::features(), vec![]).await;
     let as_of = Some(Millis(55_000));
@@ -212,7 +212,7 @@ async fn a_kept_id_begins_above_all_that_was_saved() {
     assert_eq!((recovered.start.term, recovered.hard_state.vote), (5, 0));
 }
 
-/// What belongs together is taken, although one partition was saved again since.
+/// The complete cut wins, although one partition has a newer snapshot.
 #[tokio::test]
 async fn the_newest_cut_that_is_whole_is_taken() {
     let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());

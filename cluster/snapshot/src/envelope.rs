@@ -1,6 +1,6 @@
 //! How the small objects of a repository are stored: version byte, BLAKE3 of the message (32 bytes), protobuf message.
 //!
-//! The checksum finds damage without another object that knows it, which is what is left when the pointer is lost.
+//! The embedded checksum detects damage without a second object, so it works even if the pointer is lost.
 
 use bytes::{Buf, Bytes};
 use prost::Message;

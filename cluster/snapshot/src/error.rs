@@ -1,4 +1,4 @@
-//! Everything that can go wrong with snapshots. Codes are stable; each has a line in the runbooks.
+//! Snapshot errors. Codes are stable, and the runbooks list each one.
 
 use crate::{PartHash, SnapshotId};
 
@@ -26,7 +26,7 @@ pub enum StoreError {
     /// The store did not answer, or said that it cannot now. A write may have taken place nevertheless.
     #[error("cannot {action} `{key}`: {reason}; the store is unavailable, check the network and the service")]
     Unavailable {
-        /// What was attempted, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
         /// The object or prefix.
         key: String,
@@ -34,12 +34,12 @@ pub enum StoreError {
         reason: String,
     },
 
-    /// The store knows who asks and refuses, or does not know who asks.
+    /// Authentication or authorization failed.
     #[error(
         "cannot {action} `{key}`: {reason}; check the credentials, their rights on the bucket, and the node's clock"
     )]
     Denied {
-        /// What was attempted, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
         /// The object or prefix.
         key: String,
@@ -53,23 +53,23 @@ pub enum StoreError {
          honours `If-None-Match` and `If-Match` of PUT"
     )]
     Unsupported {
-        /// What it answered.
+        /// The store's response.
         reason: String,
     },
 
-    /// What the store returned contradicts itself or exceeds what such an object can have.
+    /// The store's response is inconsistent or exceeds the limit for this kind of object.
     #[error("object `{key}` is not what it should be: {reason}")]
     Corrupt {
         /// The object.
         key: String,
-        /// What is wrong with it.
+        /// A description of the defect.
         reason: String,
     },
 
     /// The request can never succeed: a missing bucket, a wrong region, an impossible key.
     #[error("cannot {action} `{key}`: {reason}; correct the location of the snapshots in the configuration")]
     Rejected {
-        /// What was attempted, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
         /// The object or prefix.
         key: String,
@@ -109,7 +109,7 @@ impl StoreError {
 pub struct LocationError {
     /// The text, without its query.
     pub text: String,
-    /// What is wrong with it.
+    /// A description of the defect.
     pub reason: String,
 }
 
@@ -130,7 +130,7 @@ pub enum PartError {
     Damaged {
         /// The part, as declared.
         hash: PartHash,
-        /// What contradicts the declaration.
+        /// A description of the mismatch with the descriptor.
         reason: String,
     },
 
@@ -189,7 +189,7 @@ impl PartError {
     }
 }
 
-/// A snapshot could not be made, read or removed. What was the newest good snapshot before still is.
+/// Creating, reading or removing a snapshot failed. The newest sound snapshot is unaffected.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
@@ -206,7 +206,7 @@ pub enum SnapshotError {
     Damaged {
         /// The object, or what it is.
         object: String,
-        /// What is wrong with it.
+        /// A description of the defect.
         reason: String,
     },
 
@@ -264,7 +264,7 @@ pub enum SnapshotError {
     /// A snapshot would exceed a limit of the format.
     #[error("the snapshot has {found} {what}, the format takes up to {max}; use more partitions")]
     LimitExceeded {
-        /// What is limited.
+        /// The name of the limited quantity.
         what: &'static str,
         /// How many there are.
         found: u64,
@@ -275,9 +275,9 @@ pub enum SnapshotError {
     /// The caller's description of a snapshot or cluster is impossible.
     #[error("impossible {what}: {reason}; this is a defect of the program, report it")]
     Invalid {
-        /// What was described.
+        /// The name of the invalid item.
         what: &'static str,
-        /// What is wrong with it.
+        /// A description of the defect.
         reason: String,
     },
 

@@ -1,4 +1,4 @@
-//! Names: of parts by their content, of snapshots by what they are of.
+//! Identifiers of parts and snapshots.
 
 use std::{fmt, str::FromStr};
 

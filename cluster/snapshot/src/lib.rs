@@ -1,15 +1,15 @@
-//! Snapshots of partitions' state: what a replica is rebuilt from when the log no longer begins at the beginning.
+//! Snapshots of partition state, from which a replica is rebuilt after its log was trimmed.
 //!
-//! Three layers, each of use without the next:
+//! The crate has three layers, each usable without the next:
 //!
-//! * **Rows and parts** ([`PartBuilder`], [`PartReader`]): the state is a stream of rows in the order of their keys, cut where
-//!   the rows suggest it into parts that are named by their content. No I/O; peers send each other the same parts.
-//! * **Stores** ([`ObjectStore`]): S3 and what speaks its protocol ([`S3Store`]), a folder ([`FolderStore`]), and memory as the
-//!   model of their promises ([`MemoryStore`]). [`Retry`] makes further attempts. [`Location`] is the one line of
-//!   configuration, [`open`] opens it. One conformance suite runs over all.
-//! * **[`Repository`]**: all snapshots of a cluster in one store. [`create`](Repository::create) sends what the store does not
-//!   have, [`latest`](Repository::latest) finds the newest sound one, [`read`](Repository::read) gives its parts back,
-//!   [`verify`](Repository::verify) looks for damage, [`collect`](Repository::collect) removes what is no longer needed.
+//! * **Rows and parts** ([`PartBuilder`], [`PartReader`]): rows in key order are split at content-defined boundaries into
+//!   content-addressed parts. This layer does no I/O, and peers exchange the same parts.
+//! * **Stores** ([`ObjectStore`]): S3 and compatible services ([`S3Store`]), a folder ([`FolderStore`]) and an in-memory
+//!   model ([`MemoryStore`]). [`Retry`] adds retries. [`open`] opens the store at a [`Location`]. One conformance suite
+//!   covers them all.
+//! * **[`Repository`]**: all snapshots of a cluster in one store. [`create`](Repository::create) uploads missing parts,
+//!   [`latest`](Repository::latest) finds the newest sound snapshot, and [`read`](Repository::read) returns its parts.
+//!   [`verify`](Repository::verify) detects damage, and [`collect`](Repository::collect) removes obsolete objects.
 //!
 //! ```
 //! # use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -52,8 +52,8 @@
 //! # }
 //! ```
 //!
-//! Nothing here reads a clock, except for the pauses between attempts and for signatures; callers say what time it is. Everything asynchronous
-//! needs a tokio runtime with its timer, and can be dropped at any point without harm.
+//! Callers pass in the time: only retry delays and request signatures use a clock. All futures need a tokio runtime with
+//! its timer and are safe to drop at any point.
 
 mod error;
 mod id;

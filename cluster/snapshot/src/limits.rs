@@ -1,4 +1,4 @@
-//! Limits of the format. Readers refuse what exceeds them before they spend memory on it.
+//! Limits of the format. Readers check them before allocating memory.
 
 /// A part is closed at the first boundary its rows suggest past this many raw bytes.
 pub const PART_RAW_BYTES_MIN: u64 = 1 << 20;

@@ -1,4 +1,4 @@
-//! What a snapshot consists of.
+//! The manifest, which describes a snapshot and lists its parts.
 
 use abide_model::id::{Millis, PartitionId};
 use bytes::{Buf, Bytes};
@@ -12,7 +12,7 @@ use crate::{
     limits::{MANIFEST_BYTES_MAX, PARTS_MAX},
 };
 
-/// What a snapshot is of. The numbers are persisted.
+/// The kind of group that a snapshot holds. The numbers are persisted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotKind {
     /// The state of one of the cluster's partitions.
@@ -21,10 +21,10 @@ pub enum SnapshotKind {
     Meta = 2,
 }
 
-/// What a snapshot is of, as its maker knows it before the first row.
+/// The metadata of a snapshot that is known before its first row is read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotMeta {
-    /// What it is of.
+    /// The kind of group.
     pub kind: SnapshotKind,
     /// The partition, or the number of the meta group.
     pub partition: PartitionId,
@@ -53,7 +53,7 @@ pub struct Manifest {
     pub cluster_id: String,
     /// Number of partitions of the cluster.
     pub partitions: u32,
-    /// What it is of.
+    /// The snapshot's origin and log position.
     pub meta: SnapshotMeta,
     /// The parts, ordered by their keys.
     pub parts: Vec<PartDescriptor>,
@@ -191,8 +191,8 @@ impl Manifest {
     }
 }
 
-/// Refuses a message with more parts than possible before they are decoded: an empty one takes two bytes there and a
-/// hundred in memory. What does not parse is left to the decoder.
+/// Rejects a message with too many parts before decoding it. An empty part takes two bytes encoded but a hundred in memory.
+/// Parse errors are left to the decoder.
 fn check_count(mut stored: Bytes) -> Result<(), String> {
     stored.advance(stored.len().min(envelope::HEADER_BYTES));
     let mut parts = 0;

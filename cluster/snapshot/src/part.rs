@@ -1,9 +1,8 @@
 //! Parts: the state of a partition, cut into pieces that are named by their content.
 //!
-//! The state is a stream of rows (key, value), ordered by key. [`PartBuilder`] cuts it where the rows themselves suggest it:
-//! a key that did not change suggests the same boundary again, so a change makes new parts only around it, and everything else
-//! of a snapshot is already in the store. [`PartReader`] gives the rows back, after it has checked that they are what the
-//! descriptor declares. No store is involved: peers send each other the same parts.
+//! The state is a stream of (key, value) rows in key order. [`PartBuilder`] splits it at content-defined boundaries. An
+//! unchanged key yields the same boundary again, so a change creates new parts only near it. [`PartReader`] checks a part
+//! against its descriptor and returns the rows. No store is involved, and peers exchange the same parts.
 //!
 //! ```text
 //! raw    = version (one byte, now 1) · protobuf message { repeated Row { bytes key = 1; bytes value = 2 } = 1 }
@@ -11,9 +10,9 @@
 //! name   = BLAKE3(stored)
 //! ```
 //!
-//! The name is of the *stored* bytes: the same name is then always the same object of the same size, damage is found before
-//! the decompressor sees it, and an upload over an existing part cannot change it. The price is that another version of the
-//! compressor may give all parts new names once.
+//! The name hashes the *stored* bytes. One name therefore always means the same object, damage is detected before
+//! decompression, and a repeated upload cannot change a part. In return, a new compressor version may rename all parts
+//! once.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
@@ -36,7 +35,7 @@ pub const PART_FORMAT: u8 = 1;
 /// Higher levels cost more time than they save space on rows that are mostly protobuf and JSON.
 const ZSTD_LEVEL: i32 = 3;
 
-/// What is to be known of a part before one has it.
+/// The metadata needed to fetch and verify a part.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartDescriptor {
     /// Its name.
@@ -54,7 +53,7 @@ pub struct PartDescriptor {
 /// A part with its content.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Part {
-    /// What it is.
+    /// The part's name and sizes.
     pub descriptor: PartDescriptor,
     /// The stored bytes.
     pub bytes: Bytes,
@@ -229,7 +228,7 @@ impl PartReader {
         Ok(Self { descriptor: descriptor.clone(), rest, last_key })
     }
 
-    /// What the part is.
+    /// Returns the descriptor of the part.
     #[must_use]
     pub fn descriptor(&self) -> &PartDescriptor {
         &self.descriptor
@@ -384,7 +383,7 @@ mod tests {
         assert_eq!(sequence.accept(&open(&second)).unwrap_err().code(), "SN011");
     }
 
-    /// A part of rows that nobody would write: the descriptor fits, so only the look at the rows can find it.
+    /// The descriptor matches, so only decoding can detect the malformed rows.
     #[test]
     fn nonsense_behind_a_right_hash_is_refused() {
         let cases: [(&str, &[u8]); 7] = [

@@ -1,4 +1,4 @@
-//! The two small objects of a repository: what cluster it is of, and which snapshot of a partition is the newest.
+//! The two small objects of a repository: the cluster descriptor and the pointer to a partition's newest snapshot.
 
 use abide_model::id::PartitionId;
 use bytes::Bytes;

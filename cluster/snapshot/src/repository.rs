@@ -9,13 +9,12 @@
 //! <cluster id>/p0003/checked               time of the last full check, unless a later one found damage
 //! ```
 //!
-//! A snapshot is there once its manifest is, and the manifest comes behind all its parts. The pointer comes last, behind a
-//! look at everything it stands for, and is replaced only under the condition that it still is what was read; so it never
-//! moves to a lower index, whatever a slow or a paused node still does. Whatever interrupts a creation leaves parts or a
-//! manifest that the next [`collect`](Repository::collect) finds.
+//! A snapshot exists once its manifest does, which is written after all its parts. The pointer is written last, after the
+//! snapshot is verified. That write is a compare-and-swap, so even a slow or paused node cannot move the pointer to a lower
+//! index. The next [`collect`](Repository::collect) finds the leftovers of an interrupted creation.
 //!
-//! Nothing that is read is trusted: every object says which cluster and partition it is of, manifests are named by their
-//! checksums and parts by their hashes.
+//! All reads are verified. Objects name their cluster and partition, manifests are named by their checksums, and parts by
+//! their hashes.
 
 use std::sync::Arc;
 
@@ -132,7 +131,7 @@ impl Repository {
         let mut found = Vec::new();
         for cluster_id in page.folders.into_iter().filter(|folder| is_segment(folder)) {
             match read_cluster(store, &cluster_id).await {
-                // A folder of somebody else.
+                // An unrelated folder.
                 Err(SnapshotError::NoCluster { .. }) => {}
                 Err(error) if !error.is_about_snapshot() => return Err(error),
                 result => found.push((cluster_id, result)),
@@ -147,7 +146,7 @@ impl Repository {
         &self.cluster
     }
 
-    /// What the store is, for logs.
+    /// Describes the store for log messages.
     #[must_use]
     pub fn describe(&self) -> String {
         self.store.describe()
@@ -160,8 +159,8 @@ impl Repository {
         Self { on_calling_thread: true, ..self }
     }
 
-    /// What the pointer of a partition names, whether it is sound or not. What is to be restored, [`latest`](Self::latest)
-    /// tells: the pointer is only where the next creation begins.
+    /// Returns the snapshot that the partition's pointer names, even if it is damaged. The pointer is only the base for the
+    /// next creation: use [`latest`](Self::latest) to choose a snapshot to restore.
     ///
     /// # Errors
     /// [`SnapshotError::Damaged`] and the like if the pointer cannot be read, and all that a store may fail with.
@@ -302,7 +301,7 @@ fn check_cluster_id(cluster_id: &str) -> Result<(), SnapshotError> {
     Err(SnapshotError::Invalid { what: "cluster id", reason })
 }
 
-/// Refuses what is of somebody else.
+/// Rejects an object whose identifying field differs from the expected value.
 fn same<T: PartialEq + ToString>(
     object: &str,
     what: &'static str,

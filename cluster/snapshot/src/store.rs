@@ -1,4 +1,4 @@
-//! Object stores: what snapshots need of a place to lie in.
+//! The object store interface that snapshots use.
 
 use std::{future::Future, pin::Pin};
 
@@ -38,7 +38,7 @@ pub struct Object {
     pub tag: Tag,
 }
 
-/// What a store knows of an object without reading it.
+/// The metadata of an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObjectInfo {
     /// Its key.
@@ -49,7 +49,7 @@ pub struct ObjectInfo {
     pub modified_ms: u64,
 }
 
-/// What a listing names.
+/// The scope of a listing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Depth {
     /// All objects below the prefix.
@@ -65,7 +65,7 @@ pub struct Page {
     pub objects: Vec<ObjectInfo>,
     /// With [`Depth::Children`]: names of folders, without the prefix and the slash.
     pub folders: Vec<String>,
-    /// What to ask the next page with; `None` on the last one.
+    /// The continuation token for the next page, or `None` on the last page.
     pub next: Option<String>,
 }
 
@@ -76,7 +76,7 @@ pub struct Page {
 /// later read. A failed write may have taken place, unless the error is
 /// [`PreconditionFailed`](StoreError::PreconditionFailed). Dropping an answer before it comes leaves the same uncertainty.
 pub trait ObjectStore: Send + Sync + 'static {
-    /// What the store is, for logs: without credentials.
+    /// Describes the store for log messages, without credentials.
     fn describe(&self) -> String;
 
     /// The object, if it has at most `bytes_max` bytes.
@@ -94,10 +94,10 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// [`StoreError::PreconditionFailed`].
     fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> Answer<'a, Tag>;
 
-    /// What is known of the object; fails with [`StoreError::NotFound`].
+    /// Returns the object's metadata, or [`StoreError::NotFound`] if it does not exist.
     fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo>;
 
-    /// What is below `prefix`, which is empty or ends with a slash. `next` is that of the page before.
+    /// Lists one page below `prefix`, which is empty or ends with a slash. `next` is the token from the previous page.
     fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page>;
 
     /// Removes the object; succeeds if there is none.

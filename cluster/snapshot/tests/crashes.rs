@@ -1,5 +1,5 @@
-//! Whatever ends a creation or a collection, at whatever step, and whoever else is at work: the newest snapshot is readable, the
-//! pointer never moves back, and what is left is collected later.
+//! Interrupts creations and collections at every step, also with concurrent writers. The newest snapshot stays readable,
+//! the pointer never moves back, and leftovers are collected later.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod common;
@@ -228,7 +228,7 @@ async fn a_collection_leaves_what_the_pointer_may_move_to() {
     // It does not go back to a lower index.
     let collected = collect(1_000_000).await;
     assert_eq!((collected.kept, collected.removed.len()), (vec![newer.id], 20));
-    // Nobody takes that long.
+    // No writer takes that long.
     create(&repository, 20, rows(20, 1)).await.unwrap();
     let last = create(&repository, 20, rows(20, 2)).await.unwrap();
     let collected = collect(3_000_000).await;

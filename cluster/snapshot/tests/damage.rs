@@ -1,4 +1,4 @@
-//! What is damaged, swapped, forged or missing never passes, and the snapshot before it is found.
+//! Damaged, swapped, forged and missing objects are detected, and the previous snapshot is used instead.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod common;
@@ -103,7 +103,7 @@ async fn a_flipped_bit_in_a_part() {
     let before = world.repository.latest_before(world.second.id).await.unwrap().unwrap();
     assert_eq!(read(&world.repository, &before.manifest).await.unwrap(), rows(2500, 1));
     assert!(world.repository.latest_before(world.first.id).await.unwrap().is_none());
-    // Whoever makes the next snapshot sends what the store has in another size, and deep damage is found by `verify`.
+    // The next snapshot uploads parts again if their stored size is wrong. `verify` detects other damage.
     world.damage(&World::part_key(&parts[at]), |content| content.truncate(3));
     let third = create(&world.repository, 30, rows(2500, 2)).await.unwrap();
     assert_eq!(third.uploaded_parts, 1);
@@ -147,7 +147,7 @@ async fn nothing_sound_is_an_error() {
     assert_eq!(world.repository.latest(P3).await.unwrap_err().code(), "SN001");
 }
 
-/// Forges a manifest and its name, as somebody with access to the bucket can.
+/// Forges a manifest and its name, which write access to the bucket allows.
 fn plant(world: &World, change: impl FnOnce(&mut Manifest)) -> Manifest {
     let mut manifest = world.second.manifest.clone();
     manifest.meta.index = 99;

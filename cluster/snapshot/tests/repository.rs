@@ -91,7 +91,7 @@ async fn come_back(store: Arc<dyn ObjectStore>) {
     assert!((1..20).contains(&second.uploaded_parts), "{}", second.uploaded_parts);
     assert_eq!((second.uploaded_parts + second.reused_parts) as usize, second.manifest.parts.len());
 
-    // Whoever comes with nothing but the store finds everything.
+    // The store alone is enough to find the cluster and its snapshots.
     let clusters = Repository::clusters(&*store).await.unwrap();
     assert_eq!(clusters.len(), 1);
     let cluster = clusters[0].1.as_ref().unwrap();
@@ -218,7 +218,7 @@ async fn an_older_snapshot_comes_too_late() {
     assert_eq!(again.pointer, PointerMove::Moved);
 }
 
-/// What lies in the store without a snapshot that names it may be about to be collected, unless it is young.
+/// An unreferenced part is reused only while it is young, because a collection may be about to remove it.
 #[tokio::test]
 async fn only_what_will_stay_is_used_again() {
     let memory = MemoryStore::new();
@@ -285,7 +285,7 @@ async fn parts_have_their_usual_size() {
     assert!(repository.verify(created.id, true).await.unwrap().is_sound());
 }
 
-/// What happens to a bucket while a snapshot is made and read.
+/// Injects bucket faults while snapshots are created and read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bucket_has_bad_days() {
     let s3 = TestS3::start();

@@ -1,4 +1,4 @@
-//! One suite over all stores: what a store promises, each of them does.
+//! The conformance suite for all object stores.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod common;
@@ -61,7 +61,7 @@ async fn a_bucket_conforms() {
     assert!(s3.keys().iter().all(|key| key.starts_with("a/prefix/")), "{:?}", s3.keys());
 }
 
-/// Attempts that are lost, and answers that are lost, change nothing for whoever asks.
+/// Lost requests and lost responses are invisible to the caller.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retries_conform() {
     for fate in [Fate::Lost, Fate::AnswerLost] {
@@ -85,7 +85,7 @@ async fn conforms_but_races(store: &dyn ObjectStore) {
     let bytes = |text: &'static str| Bytes::from_static(text.as_bytes());
     let code = |error: StoreError| error.code();
 
-    // What is not there.
+    // Missing objects.
     assert_eq!(code(store.get("a/b", 10).await.unwrap_err()), "SN001");
     assert_eq!(code(store.head("a/b").await.unwrap_err()), "SN001");
     store.delete("a/b").await.unwrap();
@@ -184,7 +184,7 @@ async fn list(store: &dyn ObjectStore, prefix: &str, depth: Depth) -> (Vec<Strin
     }
 }
 
-/// Of many who write under the same condition, one wins, and what it wrote is there.
+/// Exactly one of several writers with the same condition wins, and its value is stored.
 async fn one_wins(store: Arc<dyn ObjectStore>) {
     let mut expected = None;
     for round in 0..10 {
@@ -233,7 +233,7 @@ async fn a_folder_forgets_what_was_interrupted() {
     assert_eq!(files, [written]);
 }
 
-/// Whoever had an account on the machine could read the content of all objects.
+/// Other accounts on the machine must not be able to read the objects.
 #[tokio::test]
 async fn a_folder_is_for_its_owner_only() {
     let dir = TempDir::new().unwrap();
@@ -300,7 +300,7 @@ async fn a_bucket_says_what_is_wrong() {
     assert_eq!(store.get("key", 10).await.unwrap_err().code(), "SN003", "nobody listens");
 }
 
-/// A clock that is wrong, whosever it is, keeps nobody from snapshots and restores.
+/// Clock skew on either side prevents neither snapshots nor restores.
 #[tokio::test]
 async fn a_bucket_whose_clock_is_another_one_is_used_all_the_same() {
     const MINUTES: i64 = 60;
@@ -365,7 +365,7 @@ async fn a_bucket_without_conditions_is_refused() {
     probe_conditions(&*store, "probe").await.unwrap();
 }
 
-/// What was written by an attempt whose answer was lost is found, and is not taken for somebody else's.
+/// A retry recognizes its own write after a lost response and does not report a conflict.
 #[tokio::test]
 async fn lost_answers_are_found() {
     let s3 = TestS3::start();

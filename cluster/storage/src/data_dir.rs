@@ -1,4 +1,4 @@
-//! The data directory of a node: whose it is, and that only one process uses it.
+//! The data directory of a node, with its identity and its process lock.
 //!
 //! ```text
 //! <data>/IDENTITY   JSON, see [`Identity`]
@@ -10,8 +10,8 @@
 //! <data>/state/     the state store
 //! ```
 //!
-//! Operators start a node twice, in a wrong directory, or with the disk of another cluster. Each of these would destroy
-//! data or elect two leaders, so each is refused by name, and a refusal writes nothing.
+//! An operator may start a node twice, in the wrong directory, or with another cluster's disk. Each mistake could destroy
+//! data or elect two leaders. Each is refused with its own error, and a refusal writes nothing.
 
 use std::{
     fs::{self, File, Permissions},
@@ -53,7 +53,7 @@ pub struct Identity {
     pub partitions: u32,
 }
 
-/// What a process expects of its data directory, and what a new one is given.
+/// The values that an existing data directory must match and a new one receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
     /// The cluster the node was told to join, if it was told.
@@ -154,7 +154,7 @@ pub enum DataDirError {
     NotADataDir {
         /// The path.
         path: PathBuf,
-        /// What is there instead.
+        /// A description of the unexpected content.
         reason: &'static str,
     },
     /// The identity cannot be read.
@@ -165,7 +165,7 @@ pub enum DataDirError {
     DamagedIdentity {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the defect.
         reason: String,
     },
     /// The directory holds a cluster that was founded by mistake in the place of another cluster's node.
@@ -186,7 +186,7 @@ pub enum DataDirError {
         path.display()
     )]
     Io {
-        /// What was attempted, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
@@ -264,8 +264,8 @@ impl DataDir {
         inspect(path)
     }
 
-    /// Makes an empty or missing directory ready to be filled with databases that were made elsewhere; [`DataDir::complete`]
-    /// then says whose they are. Until that, nobody takes the directory for a node's.
+    /// Prepares an empty or missing directory for databases created elsewhere. It is not a valid data directory until
+    /// [`DataDir::complete`] writes its identity.
     ///
     /// # Errors
     /// [`DataDirError::NotADataDir`] when there is anything in it, also when it is of a node.
@@ -280,7 +280,7 @@ impl DataDir {
     /// of their content.
     ///
     /// # Errors
-    /// [`DataDirError::Io`], and [`DataDirError::NotADataDir`] when the directory is somebody's already.
+    /// [`DataDirError::Io`], or [`DataDirError::NotADataDir`] if the directory already has an identity.
     pub fn complete(path: &Path, expected: &Expected, level: u32) -> Result<Identity, DataDirError> {
         let file = path.join("IDENTITY");
         if files::read_optional(&file).map_err(|error| io_error("read", &file, error))?.is_some() {
@@ -390,7 +390,7 @@ fn read_note(file: &Path) -> Result<Option<String>, DataDirError> {
     Ok(content.map(|content| String::from_utf8_lossy(&content).trim().to_owned()))
 }
 
-/// What an interrupted creation leaves, and what a new file system has.
+/// Entries left by an interrupted creation or present on a new file system.
 const HARMLESS: [&str; 3] = ["LOCK", "IDENTITY.tmp", "lost+found"];
 
 /// The identity of the directory, `None` if it is new: missing, or empty but for harmless names.

@@ -1,4 +1,4 @@
-//! What both stores share of the engine: its directory, its options, its errors.
+//! The fjall setup that both stores share: directory, options and errors.
 
 use std::{
     fs::{self, File},

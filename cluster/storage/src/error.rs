@@ -1,4 +1,4 @@
-//! Everything a store can answer instead of a result. Codes are stable; each has a page in the runbooks.
+//! Storage errors. Codes are stable, and the runbooks list each one.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ pub enum StorageError {
     /// The operating system failed a file operation while a store was opened. Nothing was acknowledged.
     #[error("cannot {action} `{}`: {source}; check the disk, its free space and the owner of the directory", path.display())]
     Io {
-        /// What was attempted, as a verb phrase.
+        /// The failed operation, as a verb phrase.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
@@ -25,11 +25,11 @@ pub enum StorageError {
     Engine {
         /// Which store, `log` or `state`.
         store: &'static str,
-        /// What was attempted, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
         /// The directory of the store.
         path: PathBuf,
-        /// What to do about it.
+        /// The remedy for the operator.
         advice: &'static str,
         /// The reason given by the engine.
         source: Box<fjall::Error>,
@@ -46,7 +46,7 @@ pub enum StorageError {
         path: PathBuf,
         /// Offset of the first byte of the batch that cannot be read.
         offset: u64,
-        /// What is wrong there, and why it cannot be an interrupted write.
+        /// The defect, and the evidence that it is not an interrupted write.
         reason: String,
     },
 
@@ -85,7 +85,7 @@ pub enum StorageError {
     GuardDamaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the defect.
         reason: String,
     },
 

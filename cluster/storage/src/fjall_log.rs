@@ -65,7 +65,7 @@ pub struct FjallLog {
     poisoned: bool,
 }
 
-/// What the meta row of a partition says, and what it will say after the next batch.
+/// A partition's meta row, including the changes staged for the next batch.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tail {
     bounds: Bounds,
@@ -197,7 +197,7 @@ impl FjallLog {
         if self.poisoned { Err(StorageError::Poisoned { store: STORE }) } else { Ok(()) }
     }
 
-    /// What is known about a partition, read from its meta row at first sight.
+    /// Returns a partition's tail from the cache, or else from its meta row.
     fn tail(&self, partition: u32) -> Result<Tail, StorageError> {
         if let Some(tail) = self.tails.get(&partition) {
             return Ok(*tail);

@@ -46,9 +46,9 @@ impl Default for FjallStateSettings {
 
 /// The state of a node in a fjall database of its own.
 ///
-/// What a crash takes away is replayed from the log, so opening cuts an unreadable end of the newest journal: what
-/// remains is a prefix of the batches written. The owner has to check that the log still reaches back to the applied
-/// index it finds here; if not, synced state was lost.
+/// Opening truncates an unreadable end of the newest journal, which leaves a prefix of the written batches. Log replay
+/// restores the rest. The owner must check that the log still reaches back to the applied index found here. If it does not,
+/// synced state was lost.
 #[derive(Debug)]
 pub struct FjallState {
     engine: Engine,

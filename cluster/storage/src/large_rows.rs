@@ -1,7 +1,10 @@
-//! Large rows lie in files of their own, beside the tables: a merge of tables moves their addresses, not their bytes.
+//! Stores large rows in separate files (key-value separation), so that compaction moves only their addresses.
 //!
-//! Without that, each byte of a log of large commands was written five times (decision 0024). A store that was created without
-//! it stays as it was, since the engine cannot change that later.
+//! With 100 KiB entries, this cuts the log's write amplification from 5 to 2 and doubles its throughput. Custom log
+//! segments would write less, but need another format and a separate sync. In return, a large row costs a second read, and
+//! a quarter of a file may be unused.
+//!
+//! fjall fixes this option when it creates a keyspace, so older stores keep their layout until the node is replaced.
 
 use fjall::{CompressionType, KeyspaceCreateOptions, KvSeparationOptions};
 
@@ -98,7 +101,7 @@ mod tests {
         }
     }
 
-    /// What the disk has changed is an error, never another value.
+    /// Corruption on disk causes an error, never a wrong value.
     #[test]
     fn a_damaged_large_row_is_not_read() {
         let root = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The port to the consensus logs of a node: what one loop turn writes, and what a restart reads back.
+//! The interface to the raft logs of a node: batched writes and recovery.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ pub const GENERATIONS: u8 = 64;
 
 const _: () = assert!(PARTITIONS_MAX as usize * GENERATIONS as usize <= 1 << 16, "both fit two bytes");
 
-/// What a log entry is for. The numbers are persisted, so they must stay as they are.
+/// The type of a log entry. The numbers are persisted, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum EntryKind {
@@ -52,7 +52,7 @@ pub struct LogEntry {
     pub index: u64,
     /// Term of the leader that appended it; never lower than that of the entry before.
     pub term: u64,
-    /// What the entry is for.
+    /// The type of the content.
     pub kind: EntryKind,
     /// The content; the log does not look into it.
     pub data: Bytes,
@@ -78,7 +78,7 @@ pub struct LogPosition {
     pub term: u64,
 }
 
-/// A log that begins anew behind a snapshot (rule P7). Term and vote are not touched by it.
+/// Resets a log to start after a snapshot (rule P7). Term and vote are unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogReset {
     /// The last entry that the snapshot covers; what follows is appended behind it.
@@ -87,7 +87,7 @@ pub struct LogReset {
     pub generation: u8,
 }
 
-/// Whose a log is. What a replica promised is not another's, so this is written with the first promise.
+/// The replica that owns a log. It is stored with the first vote or entry, so that another replica cannot inherit them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The replica, at least 1.
@@ -115,7 +115,7 @@ pub struct LogWrite {
     pub trim_below: Option<u64>,
 }
 
-/// What one loop turn writes, for all partitions: all of it or nothing survives.
+/// The writes of one driver pass for all partitions, committed atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogBatch {
     /// At most one per partition.
@@ -148,8 +148,7 @@ pub struct RecoveredLog {
     pub start: LogPosition,
     /// The replica's promises, all zero for a partition never written.
     pub hard_state: HardState,
-    /// What is known of the entries after `start` that were left on disk, without gaps. Empty unless
-    /// [`LogStore::recover_behind`] was asked.
+    /// A gapless summary of the entries after `start` that were left on disk. Only [`LogStore::recover_behind`] fills it.
     pub on_disk: Vec<Stretch>,
     /// All entries after these, without gaps.
     pub entries: Vec<LogEntry>,
@@ -246,7 +245,7 @@ pub(crate) struct Bounds {
     pub(crate) last: LogPosition,
 }
 
-/// What a [`LogWrite`] amounts to for a log with given [`Bounds`]; the one place where its rules are checked.
+/// The effect of a [`LogWrite`] on a log with given [`Bounds`]. All validation of writes happens here.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// How many of the new entries are trimmed by the same write, and so are not stored at all.

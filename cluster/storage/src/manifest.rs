@@ -1,8 +1,7 @@
-//! `MANIFEST`: which journal files the log had when it was last looked at.
+//! `MANIFEST`: the last known range of the log's journal files.
 //!
-//! The engine starts empty without complaint when its journals are gone, so the log writes down which ones it has: when
-//! it is created, opened and closed, and after the commit that notices a change. Rotation adds a number at the top,
-//! eviction takes away the lowest ones.
+//! fjall silently starts empty if its journals are missing, so the log records them. It does so on creation, open and
+//! close, and after a commit that detects a change. Rotation adds the highest number, and eviction removes the lowest ones.
 
 use std::{fs, path::Path};
 
@@ -31,8 +30,8 @@ impl Manifest {
         Self { format: FORMAT, ready: false, lowest: 0, highest: 0 }
     }
 
-    /// The manifest of a log with these journals, in order: the highest ones without a gap. What lies below a gap was
-    /// deleted before, and a power cut brought it back.
+    /// Returns the manifest for the highest gapless run of the sorted `journals`. Journals below a gap were deleted and
+    /// reappeared after a power cut.
     pub(crate) fn of(journals: &[u64]) -> Option<Self> {
         let highest = *journals.last()?;
         let pairs = journals.windows(2).rev();

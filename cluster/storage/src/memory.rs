@@ -1,7 +1,7 @@
 //! Models of the two stores with the documented semantics of the real ones, for simulation and tests.
 //!
-//! A handle is a disk: clones share it, so a simulator keeps one, lets the node use the other, and "restarts" by a call of
-//! `crash` or `restart`. Nothing is random inside: what survives a crash is an argument.
+//! A handle represents a disk, and clones share it. A simulator keeps one clone, gives another to the node, and calls
+//! `crash` or `restart`. The models are deterministic: an argument selects the writes that survive a crash.
 
 mod log;
 mod state;
@@ -9,7 +9,7 @@ mod state;
 pub use log::MemLog;
 pub use state::MemState;
 
-/// What a failed commit left behind. Its caller cannot tell; only a restart shows it.
+/// The effect of a failed commit. The caller cannot observe it until after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitOutcome {
     /// The batch is there after the restart, as if the error had hit after the write.

@@ -5,8 +5,8 @@
 //! checkpoint freezes the map, writes it as one atomic batch on another thread, and drops it. Rows that were born and
 //! deleted between two checkpoints never reach the disk, not even as a tombstone.
 //!
-//! Reads look at the active map, at what an export has sealed, at the frozen map, and at the store, in this order. The owner
-//! bounds the memory: it stops accepting commands when [`Overlay::bytes`] is too high.
+//! Reads check the active map, the map sealed by an export, the frozen map and the store, in this order. The owner bounds
+//! memory: it stops accepting commands when [`Overlay::bytes`] is too high.
 
 mod export;
 mod generation;
@@ -35,7 +35,7 @@ pub struct Overlay<S> {
     active: Layer,
     /// Writes up to the last export, which an earlier checkpoint has not made room for yet.
     sealed: Option<Arc<Layer>>,
-    /// What the checkpoint under way writes.
+    /// The layer that the running checkpoint writes.
     frozen: Option<Arc<Layer>>,
     base: Arc<S>,
 }
@@ -143,7 +143,7 @@ impl<S: StateStore> Overlay<S> {
         self.frozen = None;
     }
 
-    /// What lies above the base, the newest first.
+    /// Returns the layers above the base, newest first.
     fn layers(&self) -> [Option<&Layer>; LAYERS] {
         [Some(&self.active), self.sealed.as_deref(), self.frozen.as_deref()]
     }

@@ -1,10 +1,14 @@
-//! What the state store keeps in memory of every table: its filter and its index.
+//! Pins the filter and index of every table of the state store in memory.
 //!
-//! The engine's own defaults keep them for the newest tables only. Below, the filter of a table is one block, and once it is
-//! larger than a shard of the cache, every `get` reads and verifies all of it.
+//! By default fjall pins them only for the newest tables. On lower levels a filter is one block. Once it outgrows a cache
+//! shard, every `get` reads and verifies all of it. With 10 million small rows, pinning takes 15 MB and raises random reads
+//! from 1,000 to 55,000 per second. From about 3 GiB on, fjall splits filters and indexes into cached 4 KiB pieces, which
+//! limits memory use.
 //!
-//! The engine stores such options when it creates a keyspace and heeds nothing else later. A store that was created with
-//! others gets these by a write to the tree in which the engine keeps them, before the engine opens it.
+//! fjall stores these options when it creates a keyspace and ignores later values. Copying an older store into a new
+//! keyspace would take minutes and twice the disk space. This module instead rewrites the stored options atomically before
+//! fjall opens the store. It depends on how fjall 3 names and encodes them, so review the tests below and the `lsm-tree`
+//! version when upgrading fjall.
 
 use std::path::Path;
 
@@ -19,7 +23,7 @@ use crate::engine::Place;
 /// With 10 bits, one `get` in a hundred of a row that a table does not have reads a block of the table all the same.
 const FILTER_BITS_PER_ROW: f32 = 10.0;
 
-/// What [`pinned`] sets, by name and in the engine's encoding: for how many levels, then each of them.
+/// The options that [`pinned`] sets, in fjall's encoding: the number of levels, then a value for each.
 const STORED: [(&str, &[u8]); 3] = [
     ("filter_block_pinning_policy", &[1, 1]),
     ("filter_policy", &[1, 1, 0, 0, 0, 0x20, 0x41]),
@@ -63,7 +67,7 @@ fn rewrite(engine: &Path, keyspace: &str) -> lsm_tree::Result<()> {
     if outdated.is_empty() {
         return Ok(());
     }
-    // Of two rows with one key the higher number wins, and a new counter starts at zero.
+    // The higher sequence number wins for equal keys, and a new counter starts at zero.
     seqno.fetch_max(tree.get_highest_seqno().map_or(0, |highest| highest + 1));
     let mut table = tree.ingestion()?;
     for (key, value) in outdated {

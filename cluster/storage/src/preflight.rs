@@ -1,15 +1,14 @@
 //! The strict open: journals are verified before the engine sees them.
 //!
-//! A valid journal is complete batches in the order of their numbers, and zeros behind them: the preallocated rest of the
-//! file. What else may be found:
+//! A valid journal holds complete batches in sequence order, followed by preallocated zeros. Other content falls into two cases:
 //!
-//! * an unreadable batch at the end of the newest journal, with no complete batch behind it, is an interrupted write. It is cut
-//!   off, so that the engine gets a valid journal;
-//! * anything else is damage to data that was synced, and refused: nobody else would notice what is missing.
+//! * An unreadable batch at the end of the newest journal, with no complete batch after it, is an interrupted write. It is
+//!   truncated, so that fjall gets a valid journal.
+//! * Anything else is damage to synced data. The open fails, because no later check would detect the loss.
 //!
-//! For the log a complete batch behind an unreadable one proves damage, because the log never has two unsynced batches.
-//! The state has many, and a power cut may reorder them: there, what follows the first unreadable batch of the newest
-//! journal is cut, and the log replays it.
+//! The log never has two unsynced batches, so a complete batch after an unreadable one proves damage. The state store has
+//! many, and a power cut may reorder them. Its newest journal is truncated at the first unreadable batch, and log replay
+//! restores the rest.
 //!
 //! Limits: the last batch, if damaged after it was synced, looks like an interrupted write, and a truncated file like a
 //! short one; the watermark tells these apart. A missing lowest journal looks like one that was flushed and deleted since
@@ -17,8 +16,8 @@
 //! contains a complete journal batch with a high sequence number can make an interrupted write look like damage: the
 //! error is on the side of refusing.
 //!
-//! What the tables have already is dropped from the newest journal: the engine would look at every row of it. Opening a store that was
-//! killed under load takes a fifth of the time then.
+//! Batches that the tables already hold are dropped from the newest journal. fjall keeps a journal until it reaches 64 MB,
+//! and its recovery time grows with the number of rows. A store killed under load then opens in a fifth of the time.
 //!
 //! One journal at a time is held in memory (64 MiB, most of it zeros, plus what one table in memory holds).
 
@@ -49,7 +48,7 @@ pub(crate) fn check_log(engine: &Path, manifest: Manifest) -> Result<(), Storage
         return missing("the file `version` of the engine is not there".into());
     }
     let ids = manifest::journals(engine)?;
-    // What lies below the lowest known number was flushed and deleted; a power cut may bring such a file back.
+    // Journals below the lowest known number were flushed and deleted, but may reappear after a power cut.
     let known: Vec<_> = ids.iter().copied().filter(|&id| id >= manifest.lowest).collect();
     if known.last().is_none_or(|&last| last < manifest.highest) {
         return missing(format!("`{}.jnl` was in use, found are {ids:?}", manifest.highest));
@@ -159,8 +158,8 @@ impl Walk {
         Ok(None)
     }
 
-    /// How many bytes at the beginning of the last file need not be there: the tables have them. The last batch that they have stays, so
-    /// that a journal is never empty, and goes on behind a number.
+    /// Returns the length in bytes of the last journal's prefix that the tables already hold. The last flushed batch stays,
+    /// so that the journal is never empty and its sequence numbers continue.
     fn dropped(&self, engine: &Path) -> usize {
         // A short one is not worth a look at the tables.
         if self.marks.last().is_none_or(|(_, at)| *at < DROPPED_BYTES_MIN) {
@@ -297,7 +296,7 @@ mod tests {
                 keyspace.insert(n.to_be_bytes(), value(n)).unwrap();
             }
             db.persist(PersistMode::SyncAll).unwrap();
-            // A part is written out, because there is more than the table in memory holds. Nobody else may open the tables meanwhile.
+            // The data exceeds the memtable, so fjall flushes part of it. The tables must not be opened meanwhile.
             let begun = std::time::Instant::now();
             while fs::read(&current).unwrap() == empty {
                 assert!(begun.elapsed().as_secs() < 60, "no table is written");

@@ -1,8 +1,8 @@
-//! Numbers that tell the starts of a node apart, kept in its data directory.
+//! Numbers the starts of a node and stores the latest number in its data directory.
 //!
-//! Others take a process of a node for dead once they have heard of one with a greater number, so numbers have to grow, also
-//! when the clock was ahead at an earlier start. Builds that kept no number took the clock's: numbers are not below it, so that
-//! a node can change between such a build and this one.
+//! Peers treat a process as dead once they see a greater number for its node. Numbers must therefore grow, even if the
+//! clock was ahead at an earlier start. Older builds use the clock as the number. Numbers are never below the clock, so a
+//! node can switch between builds.
 
 use std::{io, path::Path};
 

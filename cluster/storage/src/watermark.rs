@@ -1,7 +1,7 @@
-//! `WATERMARK`: what the log had acknowledged, written beside it.
+//! `WATERMARK`: a separate record of the progress that the log has acknowledged.
 //!
-//! A log that lost its newest batches looks like one that never had them. So after each synced batch the log writes down
-//! how far each partition is, and an open that finds less refuses.
+//! A log that lost its newest batches looks like one that never had them. The log therefore records each partition's
+//! progress after every synced batch. Opening fails if it recovers less.
 //!
 //! The file has three slots of [`SLOT_BYTES`]. The first, the anchor, is written and synced when the log is opened and
 //! closed; the other two take turns and are *not* synced, so they cost one small `write` per commit. Each carries a checksum; the readable slot with the highest

@@ -184,7 +184,7 @@ fn run_log(ops: &[LogOp]) {
                     assert_eq!(real.commit(&batch).unwrap_err().code(), code);
                 }
                 assert_eq!(real.recover(*partition).unwrap_err().code(), "ST011");
-                // What was staged when the store was poisoned is lost, which the model has to follow.
+                // Poisoning loses the staged writes, so the model must lose them too.
                 model.restart();
                 drop(real);
                 real = open_log(dir.path()).unwrap();

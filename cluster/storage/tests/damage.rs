@@ -264,7 +264,7 @@ fn no_flipped_bit_loses_an_acknowledged_batch_silently() {
         fs::remove_dir_all(copy.path()).unwrap();
         copy_dir(fixture.dir.path(), copy.path());
     }
-    // What is not noticed is a step in the sequence numbers that leaves their order.
+    // Changes to sequence numbers go undetected if they preserve the order.
     eprintln!("{} bytes: {refused} refused, {unnoticed} without effect", pristine.len());
     assert!(unnoticed < 3 * 100, "{unnoticed}");
 }

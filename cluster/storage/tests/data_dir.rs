@@ -1,4 +1,4 @@
-//! What a data directory refuses, and that a refusal writes nothing.
+//! Checks the refusals of a data directory, and that a refusal writes nothing.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path};

@@ -1,4 +1,4 @@
-//! A disk that takes no more bytes, in a process of its own: a limit on the size of files stands for it.
+//! Simulates a full disk with a file size limit in a child process.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod common;

@@ -1,4 +1,4 @@
-//! Applying what is committed.
+//! Applies committed entries.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -154,7 +154,7 @@ impl<S: StateStore> Partition<S> {
         if raft_entry.get_entry_type() != EntryType::EntryNormal || raft_entry.data.is_empty() {
             return Ok(CommandEntry::default());
         }
-        // What this leadership proposed at an index is what is there: a different entry would have another term.
+        // Reuse this leader's own proposal: a different entry at the same index would have another term.
         if leads && let Some((_, entry)) = self.proposed.pop_front_if(|(index, _)| *index == raft_entry.index) {
             return Ok(entry);
         }
@@ -183,7 +183,7 @@ fn note(hashes: &mut VecDeque<(u64, u64)>, index: u64, hash: u64) {
     }
 }
 
-/// What the hash of all writes has of one.
+/// Appends `write` to the input of the state hash.
 fn put_hashed(hashed: &mut Vec<u8>, write: &Write) {
     hashed.extend((write.key.len() as u64).to_be_bytes());
     hashed.extend_from_slice(&write.key);

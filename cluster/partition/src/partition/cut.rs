@@ -1,9 +1,9 @@
-//! Cuts: states of all partitions that are as of one moment, for saving them together.
+//! Cuts: mutually consistent states of all partitions, which are saved together.
 //!
-//! Each cut has a number. It begins in one partition, or in several at once, with an entry that says so, and every message to
-//! another partition carries the number of the last cut that its sender has begun. A partition that hears of a later one than
-//! its own begins it before it takes the message. So no state of a cut has taken a message whose sender, in the same cut, has
-//! not sent it, and none has forgotten a message that its receiver has not taken: messages under way are in the outbox.
+//! Each cut has a number. A log entry begins it in one or more partitions. Every message between partitions carries the
+//! number of its sender's latest cut. A receiver that sees a higher number than its own begins that cut before it accepts
+//! the message. Within a cut, every received message has therefore been sent, and every message in flight is still in its
+//! sender's outbox.
 //!
 //! After K. M. Chandy and L. Lamport, "Distributed Snapshots: Determining Global States of Distributed Systems" (1985); with
 //! messages that may overtake each other and are numbered, as T. H. Lai and T. H. Yang, "On Distributed Snapshots" (1987).
@@ -18,7 +18,7 @@ use crate::{Output, PartitionError, SnapshotPoint};
 
 /// The rows of a partition as of a point of its log.
 pub struct Exported {
-    /// What the rows cover.
+    /// The log position and members that the rows reflect.
     pub point: SnapshotPoint,
     /// Log time at that point.
     pub log_time: Millis,
@@ -30,7 +30,7 @@ pub struct Exported {
     pub rows: Export,
 }
 
-/// What a replica knows of cuts beside the one that its tables name.
+/// The cut numbers that a replica tracks in addition to the one in its tables.
 #[derive(Debug, Default)]
 pub(super) struct Cuts {
     /// The last one that was heard of.
@@ -59,7 +59,7 @@ impl Cuts {
         self.known > begun.max(self.proposed)
     }
 
-    /// What the next entry says.
+    /// Returns the cut that the next entry begins, or 0 for none.
     pub(super) fn next(&mut self, begun: u64) -> u64 {
         if self.known <= begun {
             return 0;
@@ -68,7 +68,7 @@ impl Cuts {
         self.known
     }
 
-    /// What was proposed may be lost: another leadership begins, or the library has refused it.
+    /// Forgets the proposed cut, which may be lost because leadership changed or raft-rs rejected the proposal.
     pub(super) fn reset(&mut self) {
         self.proposed = 0;
     }
@@ -115,8 +115,8 @@ impl<S: StateStore> Partition<S> {
         if number <= self.applied.cut {
             return Ok(());
         }
-        // Only the leader saves. When there is no room for another export, this partition is missing in the cut, and whoever
-        // saves it asks for the next one.
+        // Only the leader saves. If there is no room for another export, the cut lacks this partition, and the saver
+        // requests the next cut.
         if leads && let Some(exported) = self.export()? {
             self.cut = Some(Exported { cut: number, ..exported });
             self.outputs.push_back(Output::Cut);

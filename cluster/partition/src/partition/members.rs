@@ -1,5 +1,5 @@
-//! Who belongs to the group, and how that changes: one step at a time, several members at once through a joint
-//! configuration, and never away from the leader itself.
+//! Group membership. Changes happen one at a time and never remove the leader that proposes them. A change of several
+//! members uses a joint configuration.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ pub(super) fn of(applied: &AppliedRow) -> Members {
 }
 
 impl<S: StateStore> Partition<S> {
-    /// Who belongs to the group as of the applied index.
+    /// Returns the members as of the applied index.
     #[must_use]
     pub fn members(&self) -> Members {
         of(&self.applied)
@@ -55,7 +55,7 @@ impl<S: StateStore> Partition<S> {
         }
         let mut change = ConfChangeV2::default();
         if changes.len() > 1 {
-            // The second step is taken here (`finish_change`): whoever leads then takes it, and only a leader that stays.
+            // `finish_change` leaves the joint configuration, under any leader that remains a voter.
             change.set_transition(ConfChangeTransition::Explicit);
         }
         change.changes = changes.into();
@@ -120,15 +120,14 @@ impl<S: StateStore> Partition<S> {
         }
     }
 
-    /// Results of plain calls matter as soon as somebody else could take over.
+    /// Starts caching results of plain calls once another replica could take over.
     pub(super) fn remember_results(&mut self) {
         if !self.is_alone() || !self.applied.learners.is_empty() {
             self.remember();
         }
     }
 
-    /// Remembers results of plain calls from now on, if it does not yet: somebody may ask for one again. A group of several
-    /// begins by itself.
+    /// Starts caching results of plain calls, so that retries can be answered. A group of several replicas does this automatically.
     pub fn remember(&mut self) {
         if self.recent.is_none() {
             self.recent = Some(RecentResults::since(self.applied.index));
@@ -150,7 +149,7 @@ impl<S: StateStore> Partition<S> {
     }
 }
 
-/// What turns the members into the wished ones.
+/// Returns the changes that turn `members` into `voters` and `learners`.
 fn steps(members: &Members, voters: &[u64], learners: &[u64]) -> Vec<ConfChangeSingle> {
     let wished: BTreeSet<u64> = voters.iter().chain(learners).copied().collect();
     let mut changes = Vec::new();

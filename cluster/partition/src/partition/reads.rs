@@ -1,4 +1,4 @@
-//! Reads that have to see everything that was acknowledged before they began.
+//! Linearizable reads: each sees all writes acknowledged before it began.
 //!
 //! The leader asks a quorum whether it still leads, and the read waits until the commit index of that moment is applied
 //! (ReadIndex). Leases are not used: they count ticks, and a stopped process does not tick (row B.10).

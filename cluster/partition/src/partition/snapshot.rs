@@ -1,8 +1,8 @@
-//! Snapshots: the state as of a point of the log, instead of the entries before it (rule P7).
+//! Snapshots, which replace a prefix of the log with the state at its end (rule P7).
 //!
-//! The sender's shell holds an export of the tables and offers it. The receiver's shell loads the rows into a generation
-//! that nobody reads, syncs them, and hands in the message. One synced write to the log then begins it anew and names
-//! the generation; before that write the replica is what it was, behind it the snapshot is all there is.
+//! The sender's shell offers an export of the tables. The receiver's shell loads the rows into an unused generation, syncs
+//! them and passes in the message. One synced log write then resets the log and selects that generation. A crash before
+//! this write leaves the old state, and a crash after it leaves the snapshot.
 
 use abide_machine::Machine;
 use abide_model::id::Millis;
@@ -31,8 +31,8 @@ impl<S: StateStore> Partition<S> {
     /// Hands a snapshot to the library, which decides whether it is of use.
     pub(super) fn restore(&mut self, message: Message, generation: u8) {
         let point = message.snapshot.clone().unwrap_or_default();
-        // What the log has is never installed again, but its sender has to hear so: the word that it arrived may have been lost,
-        // and nothing else would end its attempts.
+        // A snapshot of committed entries is not installed, but still needs a response. The first acknowledgement may have
+        // been lost, and the sender would retry forever.
         let is_known = point.index <= self.raft.raft.raft_log.committed;
         let is_valid = message.kind() == Kind::Snapshot
             && message.to == self.settings.replica
@@ -55,7 +55,7 @@ impl<S: StateStore> Partition<S> {
         }
     }
 
-    /// The library takes the snapshot: its log begins anew.
+    /// Resets the log for a snapshot that raft-rs accepted.
     pub(super) fn begin_install(&mut self, ready: Ready) -> Result<(), PartitionError> {
         let metadata = ready.snapshot().get_metadata();
         let start = LogPosition { index: metadata.index, term: metadata.term };
@@ -82,7 +82,7 @@ impl<S: StateStore> Partition<S> {
         Ok(())
     }
 
-    /// The log has begun anew: the tables follow.
+    /// Switches the tables to the snapshot after the log reset is durable.
     pub(super) fn installed(&mut self, ready: Ready, generation: u8) -> Result<(), PartitionError> {
         let partition = self.settings.partition;
         let discard = std::mem::replace(&mut self.generation, generation);

@@ -58,7 +58,7 @@ impl Node {
                 Output::Effect(effect) => self.effects.push(effect),
                 Output::Cut => self.cuts.extend(self.partition.take_cut()),
                 Output::Leading { .. } | Output::Following { .. } | Output::Applied { .. } => {}
-                // Of a test in which there seems to be another partition.
+                // Occurs in tests that simulate a second partition.
                 Output::Acknowledge { .. } => {}
                 other => panic!("one replica of one partition has nobody to tell: {other:?}"),
             }

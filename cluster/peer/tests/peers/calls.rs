@@ -95,7 +95,7 @@ async fn not_sent_is_never_wrong() {
             }
         }
     }
-    // What is still under way arrives.
+    // Let the requests in flight arrive.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let wrong = not_sent.intersection(&two.seen.asked.lock().unwrap()).count();
     assert_eq!(wrong, 0, "{answered} answered, {unknown} unknown, {} not sent", not_sent.len());

@@ -1,4 +1,4 @@
-//! What frames and requests cost. Not a test: prints.
+//! A benchmark that prints the cost of frames and requests.
 //!
 //! `cargo test --release -p abide-peer --test peers cost -- --ignored --nocapture`
 

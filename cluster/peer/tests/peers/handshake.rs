@@ -1,4 +1,4 @@
-//! Who is talked to.
+//! Accepted and refused handshakes.
 
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ async fn a_ban_ends_what_is_open() {
     until(|| one.links().contains(&(2, false)), || format!("{:?}", one.links())).await;
     two.until_refused(1, &Refusal::Banned.to_string()).await;
     one.until_refused(2, &Refusal::Banned.to_string()).await;
-    // Only who was removed is told so.
+    // Only the removed node is notified of the ban.
     until(|| !two.seen.banned_by.lock().unwrap().is_empty(), || "nobody said so".to_owned()).await;
     assert_eq!(*two.seen.banned_by.lock().unwrap(), [1].into());
     assert!(one.seen.banned_by.lock().unwrap().is_empty());

@@ -22,7 +22,7 @@ use tokio::{
 
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
-/// What a node saw.
+/// The events that a node observed.
 #[derive(Default)]
 pub(crate) struct Seen {
     pub(crate) frames: Mutex<Vec<(NodeId, Bytes)>>,

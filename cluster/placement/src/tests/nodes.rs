@@ -90,7 +90,7 @@ fn a_drained_node_is_emptied_and_removed() {
     assert_eq!(members(&world, META), (vec![1, 3, 4], vec![]));
 }
 
-/// There is nobody to take over, and the vote is needed: the operator adds a node or lowers the replication factor.
+/// The vote is needed and no node can take it over. The operator must add a node or lower the replication factor.
 #[test]
 fn a_drained_node_keeps_votes_that_nobody_can_take_over() {
     let mut world = World::settled(3, 3);

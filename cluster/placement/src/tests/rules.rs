@@ -158,7 +158,7 @@ fn pinned_leaders_go_there_and_stay() {
     world.settle();
     assert_eq!(leads(&world), BTreeMap::from([(2, 3)]));
     assert_eq!(world.groups[&PartitionId::META].leader, Some(ReplicaId::first(NodeId(3))));
-    // Nobody goes where nobody answers; and back when it does.
+    // Leaders avoid an unreachable node and return when it recovers.
     world.kill(2);
     world.settle();
     assert_eq!(leads(&world).get(&2), None);

@@ -18,7 +18,7 @@ enum Event {
     State(u32, NodeState),
     Factor(u64),
     Pin(u32, u32),
-    /// Somebody else places a partition.
+    /// A placement from outside the planner.
     Place(u32, Vec<u64>),
     Entries(u32, u64),
     Rounds(usize),
@@ -62,7 +62,7 @@ fn happen(world: &mut World, event: Event) {
         }
         Event::Revive(node) if node <= nodes => world.revive(node),
         Event::Join(zone) if nodes < 7 => world.join(nodes + 1, zone),
-        // What the admin API asks first.
+        // The admin API checks the same precondition.
         Event::State(node, NodeState::Removed) if !crate::is_empty(&world.wanted(), &world.seen(), NodeId(node)) => {}
         Event::State(node, state) => {
             let _ = world.set_state(node, state);
@@ -93,7 +93,7 @@ fn happen(world: &mut World, event: Event) {
     }
 }
 
-/// What holds of a cluster in which nothing is left to do and every node answers.
+/// Asserts the properties of a settled cluster whose nodes are all reachable.
 fn is_as_wanted(world: &World) {
     let wanted = world.wanted();
     let state = |node: NodeId| wanted.nodes[&node].state();

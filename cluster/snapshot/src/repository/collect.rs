@@ -1,4 +1,4 @@
-//! Removing what is no longer needed.
+//! Garbage collection of snapshots and parts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use super::{CutIndex, REQUESTS_MAX, REUSE_AGE, Repository};
 use crate::{Depth, Listed, Manifest, ObjectInfo, PartHash, SnapshotError, SnapshotId, store::list_all};
 
-/// What a collection did.
+/// The result of a garbage collection.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Collected {
     /// Sound snapshots that are left, newest first: manifests that can be read, with all their parts in the right size.
@@ -33,16 +33,17 @@ impl Repository {
     ///
     /// The newest cut that every partition has is never removed, nor are the later cuts that may still become whole.
     ///
-    /// The snapshot the pointer names is never removed, and if it is not sound, nothing is. One whose index is not lower stays
-    /// until it is older than [`REUSE_AGE`]: another node may have made it, and be about to move the pointer to it. The grace
-    /// is for uploads under way: it must be longer than [`REUSE_AGE`] and the longest upload. A reader of a removed snapshot
-    /// may find parts missing. Best the node collects that makes the partition's snapshots, one after the other; another one
-    /// that finishes a snapshot in the middle of a collection may find its parts gone only if it was made of parts of snapshots
-    /// that are removed just now.
+    /// The snapshot that the pointer names is never removed. If it is damaged, nothing is removed. A snapshot with an equal
+    /// or higher index stays until it is older than [`REUSE_AGE`], because another node may be about to point to it.
+    /// `grace` protects uploads in flight, so it must be longer than [`REUSE_AGE`] and the longest upload. A reader of a
+    /// removed snapshot may find parts missing.
+    ///
+    /// Prefer to collect on the node that creates the partition's snapshots, between creations. A snapshot that another
+    /// node finishes during a collection can lose parts, but only those reused from snapshots being removed.
     ///
     /// # Errors
-    /// [`SnapshotError::Damaged`] and the like if the pointer cannot be read, which the next creation mends, and all that a
-    /// store may fail with. What was not removed by then, the next call removes.
+    /// Any store error, or [`SnapshotError::Damaged`] or similar if the pointer is unreadable. The next creation repairs
+    /// the pointer, and the next call removes the remaining garbage.
     pub async fn collect(
         &self,
         partition: PartitionId,
@@ -155,7 +156,7 @@ impl Repository {
     }
 }
 
-/// What is known in the course of a collection.
+/// The working state of a collection.
 struct Collection {
     parts: BTreeMap<PartHash, ObjectInfo>,
     /// Parts of snapshots that stay.

@@ -17,8 +17,7 @@ use crate::{
 /// about to be collected. The grace of [`collect`](Repository::collect) has to exceed this and the longest upload.
 pub const REUSE_AGE: Duration = Duration::from_mins(15);
 
-/// Attempts to move the pointer against others who move it at the same time. Each failure is another's success, and who
-/// succeeds has made a whole snapshot in between.
+/// Maximum attempts to move the pointer under contention. Each failure means that another writer completed a whole snapshot.
 const POINTER_ATTEMPTS_MAX: usize = 10;
 
 /// Parts that wait between the thread that makes them and the tasks that send them.
@@ -27,7 +26,7 @@ const PARTS_QUEUED_MAX: usize = 1;
 /// A snapshot that was stored and verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Created {
-    /// What it consists of.
+    /// Its metadata and list of parts.
     pub manifest: Manifest,
     /// Its name.
     pub id: SnapshotId,
@@ -37,7 +36,7 @@ pub struct Created {
     pub uploaded_bytes: u64,
     /// Parts that were in the store already.
     pub reused_parts: u64,
-    /// What became of the pointer.
+    /// The outcome of the pointer update.
     pub pointer: PointerMove,
 }
 
@@ -97,7 +96,7 @@ impl Repository {
         let id = manifest.id_with(&checksum);
         let key = self.manifest_key(id);
         match self.store.put_if_absent(&key, stored.clone()).await {
-            // An earlier attempt with the same outcome. That it is the same is looked at next.
+            // An earlier attempt may have written the manifest. The check below confirms that it is identical.
             Ok(_) | Err(StoreError::PreconditionFailed { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -217,7 +216,7 @@ impl Repository {
                 }
                 Some((Ok(_), Some(tag))) => self.store.put_if_match(&key, new.encode(), &tag).await,
                 Some((Err(error), Some(tag))) => {
-                    // What it pointed to is unknown. The manifests know what is newest.
+                    // The pointer's old target is unknown, so find the newest snapshot from the manifests.
                     let newest = self.list(id.partition).await?.into_iter().map(|listed| listed.id);
                     for newer in newest.take_while(|newest| newest.index > id.index) {
                         match self.manifest(newer).await {
@@ -234,7 +233,7 @@ impl Repository {
             };
             match result {
                 Ok(_) => return Ok(PointerMove::Moved),
-                // Somebody moved it, or this did and the answer was lost.
+                // Another writer moved the pointer, or this write succeeded and its response was lost.
                 Err(StoreError::PreconditionFailed { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -314,7 +313,7 @@ where
     }
 }
 
-/// Hands parts on until nobody takes them any more.
+/// Sends parts until they run out or the receiver is dropped.
 fn hand_on(
     parts: impl Iterator<Item = Result<Part, SnapshotError>>,
     sender: &mpsc::Sender<Result<Part, SnapshotError>>,

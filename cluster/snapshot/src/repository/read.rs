@@ -13,9 +13,9 @@ use crate::{
 pub struct Latest {
     /// The snapshot.
     pub id: SnapshotId,
-    /// What it consists of; all its parts were there a moment ago.
+    /// The manifest. All its parts existed when they were checked.
     pub manifest: Manifest,
-    /// Newer ones, and the pointer, that were passed over. Not empty means that somebody should look.
+    /// Newer snapshots, or the pointer, that were skipped. An operator should investigate any entry.
     pub skipped: Vec<Skipped>,
 }
 
@@ -24,24 +24,24 @@ pub struct Latest {
 pub struct Skipped {
     /// The snapshot; `None` for the pointer.
     pub id: Option<SnapshotId>,
-    /// What is wrong with it.
+    /// The reason for skipping it.
     pub error: SnapshotError,
 }
 
-/// What is wrong with a snapshot, if anything.
+/// The result of verifying a snapshot.
 #[derive(Debug)]
 pub struct Verified {
     /// The snapshot's manifest, which is sound.
     pub manifest: Manifest,
-    /// What is wrong with its parts.
+    /// The defects found in its parts.
     pub faults: Vec<SnapshotError>,
 }
 
 impl Repository {
     /// The newest snapshot of a partition that is sound as far as its manifest and the sizes of its parts tell.
     ///
-    /// The manifests count, not the pointer: one that was left behind by a crash or put back by somebody hides nothing, and
-    /// one that names a snapshot which the listing does not show yet adds it.
+    /// The manifests are authoritative, so a stale or rolled-back pointer hides no snapshot. The pointer only adds a
+    /// snapshot that the listing does not show yet.
     ///
     /// # Errors
     /// All that a store may fail with. Damage is no error here, unless nothing sound is left: then it is that of the newest
@@ -111,7 +111,7 @@ impl Repository {
     /// all of them.
     ///
     /// # Errors
-    /// What is wrong with the manifest, and all that a store may fail with. Faults of parts are in the answer.
+    /// Fails if the manifest is unusable or the store fails. Defects of parts are returned in the result.
     pub async fn verify(&self, id: SnapshotId, deep: bool) -> Result<Verified, SnapshotError> {
         let manifest = self.manifest(id).await?;
         if !deep {

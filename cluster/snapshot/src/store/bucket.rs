@@ -1,4 +1,4 @@
-//! Which bucket, and who asks. Programs without the feature `s3` read them too, so that they can say what they lack.
+//! Bucket settings and credentials. Builds without the feature `s3` parse them too, so that they can report the missing feature.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use std::fmt;
 pub struct S3Settings {
     /// The bucket, which has to exist.
     pub bucket: String,
-    /// What all keys begin with, without slashes at its ends; may be empty.
+    /// The prefix of all keys, without leading or trailing slashes. May be empty.
     pub prefix: String,
     /// Address of a compatible store; S3 itself if there is none.
     pub endpoint: Option<String>,
@@ -58,7 +58,7 @@ impl S3Settings {
     }
 }
 
-/// Who asks. Never printed.
+/// The credentials that sign requests. They are never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub enum S3Credentials {
     /// Those of the environment: variables, profile files, web identity, container and instance roles.
@@ -69,7 +69,7 @@ pub enum S3Credentials {
         access_key_id: String,
         /// Its secret.
         secret_access_key: String,
-        /// What a temporary key needs besides.
+        /// The additional token that temporary credentials require.
         session_token: Option<String>,
     },
 }

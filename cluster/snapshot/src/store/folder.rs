@@ -34,7 +34,7 @@ use crate::{
 /// Entries of a page of a listing.
 const PAGE_ENTRIES: usize = 1000;
 
-/// The lock is held for a rename; who does not get it in this time finds a stuck process or file system.
+/// Timeout for the lock. It is held only for a rename, so a longer wait means a stuck process or file system.
 const LOCK_WAIT: Duration = Duration::from_secs(10);
 
 /// Pause between two attempts at the lock.

@@ -1,4 +1,4 @@
-//! Where snapshots lie, as one line of text.
+//! The location of a snapshot store, as one line of text.
 
 use std::{
     path::{Path, PathBuf},

@@ -52,7 +52,7 @@ impl MemoryStore {
         self.lock().objects.get(key).map(|(bytes, _)| bytes.clone())
     }
 
-    /// Writes an object past all conditions, as somebody with access to the bucket would.
+    /// Writes an object unconditionally, to simulate an outside change to the bucket.
     pub fn overwrite(&self, key: &str, bytes: impl Into<Bytes>) {
         let mut inner = self.lock();
         inner.put(key, bytes.into());

@@ -1,4 +1,4 @@
-//! Further attempts, with pauses, at what a store could not do at once.
+//! Retries store operations with backoff.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -24,8 +24,8 @@ pub struct RetryPolicy {
 }
 
 impl Default for RetryPolicy {
-    /// Six attempts of up to a minute, and up to 15 s of pauses: short outages are bridged, and longer ones are for the caller,
-    /// who tries again with the next snapshot.
+    /// Six attempts of up to a minute each, with up to 15 s of pauses, cover short outages. After a longer one, the caller
+    /// retries with the next snapshot.
     fn default() -> Self {
         Self {
             attempts: 6,
@@ -93,7 +93,7 @@ impl Retry {
         let found = self.get(key, bytes.len() as u64).await;
         match found {
             Ok(found) if found.bytes == *bytes => Ok(found.tag),
-            // Another, larger or no object: somebody else wrote it.
+            // The object is different, larger or missing, so this write did not produce it.
             Ok(_) | Err(StoreError::NotFound { .. } | StoreError::Corrupt { .. }) => result,
             Err(error) => Err(error),
         }

@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// Who does not take a connection in this time is down.
+/// A store that accepts no connection within this time counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Region of a compatible store for which none is set; most do not have regions, but signatures name one.
@@ -253,7 +253,7 @@ fn millis(time: Option<aws_sdk_s3::primitives::DateTime>) -> u64 {
     time.and_then(|time| time.to_millis().ok()).and_then(|ms| u64::try_from(ms).ok()).unwrap_or(0)
 }
 
-/// What a failure means for the caller.
+/// Classifies an SDK error as a store error.
 fn failed<E>(action: &'static str, key: &str, error: &SdkError<E>) -> StoreError
 where
     E: ProvideErrorMetadata + Error + 'static,

@@ -1,4 +1,4 @@
-//! What the tests of snapshots share: rows, a store that fails, and the stores under test.
+//! Shared test helpers: rows, a fault-injecting store and the stores under test.
 #![allow(dead_code, reason = "every test uses its own part of it")]
 
 use std::{
@@ -60,7 +60,7 @@ pub(crate) async fn read(repository: &Repository, manifest: &Manifest) -> Result
     Ok(parts.into_iter().flatten().collect())
 }
 
-/// What is done with an operation.
+/// The injected outcome of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fate {
     /// It is carried out.

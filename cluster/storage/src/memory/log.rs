@@ -24,7 +24,7 @@ pub struct MemLog {
 
 #[derive(Debug, Default)]
 struct Disk {
-    /// What a crash cannot take away.
+    /// The synced data, which survives a crash.
     durable: Partitions,
     /// Accepted after the last sync, oldest first.
     unsynced: Vec<LogBatch>,

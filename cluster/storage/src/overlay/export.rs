@@ -12,7 +12,7 @@ use crate::{StateSnapshot, StorageError};
 /// The rows of a partition at one moment. See [`super::Overlay::export`].
 pub struct Export {
     pub(super) prefix: [u8; 2],
-    /// What lies above the base, the newest first.
+    /// The layers above the base, newest first.
     pub(super) layers: [Option<Arc<Layer>>; LAYERS],
     pub(super) base: Box<dyn StateSnapshot>,
 }

@@ -1,4 +1,4 @@
-//! Generations of rows: each is all that one snapshot brought, and what was written since.
+//! Generations of rows. Each holds one installed snapshot and all later writes.
 
 use std::ops::ControlFlow;
 
@@ -9,7 +9,7 @@ use crate::{PARTITIONS_MAX, StateStore, StateWrite, StorageError};
 /// Most rows that [`Sweep::step`] removes: other writers wait for so long.
 pub const SWEEP_ROWS: usize = 10_000;
 
-/// Writes the rows of a snapshot into a generation that nobody reads yet.
+/// Writes the rows of a snapshot into a generation that is not in use yet.
 ///
 /// # Errors
 /// As [`StateStore::write`].
@@ -23,7 +23,7 @@ pub fn load_rows<S: StateStore + ?Sized>(
     store.write(rows.into_iter().map(|(key, value)| (join(prefix, &key).into(), Some(value))).collect())
 }
 
-/// Removes all rows of a generation that nobody reads any more, in batches.
+/// Removes all rows of an unused generation, in batches.
 ///
 /// # Errors
 /// As [`StateStore::write`].
@@ -33,7 +33,7 @@ pub fn drop_rows<S: StateStore + ?Sized>(store: &S, partition: u32, generation: 
     Ok(())
 }
 
-/// The removal of a generation's rows, for who has something else to do in between.
+/// Removes a generation's rows incrementally, so that the caller can interleave other work.
 #[derive(Debug)]
 pub struct Sweep {
     /// Everything before this key is removed. A store takes long to pass over what was just removed.
@@ -42,7 +42,7 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// Begins with the first row of a generation that nobody reads any more.
+    /// Starts at the first row of an unused generation.
     #[must_use]
     pub fn new(partition: u32, generation: u8) -> Self {
         let prefix = prefix(partition, generation);

@@ -12,7 +12,7 @@ use bytes::Bytes;
 /// the value.
 pub const SLOT_OVERHEAD_BYTES: usize = 96;
 
-/// What the overlay knows about a key.
+/// The value or tombstone of a key in one layer.
 #[derive(Debug)]
 pub(super) struct Slot {
     /// `None` is a tombstone: the key does not exist, whatever lower layers say.

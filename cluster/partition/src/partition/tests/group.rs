@@ -263,8 +263,7 @@ fn replicas_agree_and_only_the_leader_acts() {
     }
 }
 
-/// Scenario 18: a leader that hears nobody steps down, and what it took does not come about twice.
-/// Each follower was told at once that the entry is committed, and said that it had heard: eight.
+/// Broadcasting the commit index immediately, with a response from each follower, would cost eight.
 #[test]
 fn a_command_alone_costs_four_messages() {
     let mut group = Group::of(&[1, 2, 3]).elected();
@@ -275,6 +274,7 @@ fn a_command_alone_costs_four_messages() {
     group.agree(&[1, 2, 3]);
 }
 
+/// Scenario 18: an isolated leader steps down, and its uncommitted proposal has no effect.
 #[test]
 fn an_isolated_leader_gives_up() {
     let mut group = Group::of(&[1, 2, 3]).elected();
@@ -319,7 +319,7 @@ fn a_new_leader_knows_recent_results() {
     assert_eq!(new.recent(id(77), 0, before), Recent::NotDone);
 }
 
-/// Scenarios 5 and 3: whatever restarts, everything acknowledged is there.
+/// Scenario 5: acknowledged commands survive a restart of all replicas.
 #[test]
 fn replicas_restart_from_their_disks() {
     let mut group = Group::of(&[1, 2, 3]).elected();
@@ -351,7 +351,7 @@ fn a_follower_behind_the_log_gets_a_snapshot() {
     group.tick(5);
     group.agree(&[1, 2, 3]);
     assert_eq!(group.replicas[&late].partition.generation(), 1);
-    // What was installed survives a loss of power.
+    // The installed snapshot survives a power loss.
     group.restart(late);
     group.tick(60);
     group.agree(&[1, 2, 3]);
@@ -379,7 +379,7 @@ fn with_a_slow_snapshot() -> (Group, u64, u64, u64) {
 #[test]
 fn a_snapshot_is_followed_by_the_log_however_long_it_takes() {
     let (mut group, leader, late, last) = with_a_slow_snapshot();
-    // Nobody else needs it any more.
+    // No other replica needs the snapshot.
     group.handle(leader, Input::Withdraw);
     for n in 1..=20 {
         group.count(last + 10 * n - 9, last + 10 * n);
@@ -413,8 +413,8 @@ fn who_leads_again_offers_no_old_state() {
     assert_eq!((group.leader(), offers(&group)), (Some(other), false));
 }
 
-/// A connection broke when a snapshot was installed, and before its sender heard of it. That sent it again, for ever: the replica
-/// had no use for it, and said nothing.
+/// The connection breaks after a snapshot is installed but before it is acknowledged. The replica must acknowledge the
+/// duplicate, or the sender retries forever.
 #[test]
 fn who_has_a_snapshot_already_says_so() {
     let (mut group, leader, late, last) = with_a_slow_snapshot();
@@ -623,7 +623,7 @@ fn a_leader_that_waits_for_its_disk_hands_over() {
     group.agree(&[1, 2, 3]);
 }
 
-/// Only a voter is told to stand, and only by who leads.
+/// Only a leader can transfer leadership, and only to a voter.
 #[test]
 fn nobody_else_hands_over() {
     let mut group = Group::of(&[1, 2, 3]).elected();
@@ -639,7 +639,7 @@ fn nobody_else_hands_over() {
     }
 }
 
-/// A replica that yields stands only when nobody else has.
+/// A replica that yields campaigns only if no other replica has.
 #[test]
 fn who_yields_stands_last() {
     let mut group = Group::of(&[1, 2, 3]).elected();
@@ -710,7 +710,7 @@ fn a_read_needs_a_quorum() {
     assert_eq!(group.replicas[&old].reads, [7]);
 }
 
-/// Row 43: what is no valid message changes nothing, and is told.
+/// Scenario 43: an invalid message changes nothing and is reported.
 #[test]
 fn only_valid_messages_are_taken() {
     let mut group = Group::of(&[1, 2, 3]).elected();

@@ -1,8 +1,8 @@
 //! The time that requests are signed with.
 //!
-//! A store refuses what was signed too far from its own time. Requests are signed by this machine's clock until the store
-//! refuses one for its time, then by the store's clock until it refuses that. The correction that the client has is off: it
-//! takes over the `Date` of every answer, also of a proxy whose clock is wrong, and needs a retry that the client does not make.
+//! A store rejects signatures whose time is too far from its own. Requests use the local clock until the store rejects it,
+//! then the store's clock until that is rejected. The client's own skew correction is disabled. It trusts the `Date` of
+//! every response, even from a proxy with a wrong clock, and needs a retry that the client does not make.
 
 use std::{
     future::Future,
