@@ -1,21 +1,20 @@
-//! What an activated object does next.
+//! The state machine of an activated object.
 //!
-//! An activation is the object's state in memory, with the turns in it that are proposed but not committed yet: the log
-//! is a prefix, so if one of them does not commit, neither does what ran after it. Everything it believes can be wrong;
-//! the machine decides, and a rejection makes the activation load the applied state again.
+//! An activation holds the object's state in memory, including turns that are proposed but not yet committed. The log commits in order, so
+//! if one turn is lost, all later turns are lost too. This state is speculative: when the machine rejects a turn, the activation reloads
+//! the applied state.
 //!
 //! | phase | direct call | what is in the mailbox |
 //! |---|---|---|
 //! | away | waits, the state is loaded | the state is loaded, and the mailbox with it |
-//! | loading | waits | ignored: what is loaded includes it |
+//! | loading | waits | ignored: the load includes it |
 //! | ready, nothing ahead | runs at once | turns run in order, until something holds the place |
 //! | ready, something ahead | takes its place in the mailbox | waits |
 //!
-//! Reads run at any time on what is in memory.
+//! Reads run at any time on the state in memory.
 //!
-//! There are no actors here, no threads and no timers: the shell hands inputs to [`Activation::handle`], and asks
-//! [`Activation::retry_after`] when it wants to be called again. Orders leave through the port at once, because what
-//! follows depends on whether they were taken.
+//! This module has no actors, threads or timers. The object's actor passes inputs to [`Activation::handle`] and sets a timer from
+//! [`Activation::retry_after`]. Orders go to the port immediately, because the next step depends on whether the port accepts them.
 
 mod queue;
 mod ready;
@@ -39,7 +38,6 @@ const RETRY_MIN: Duration = Duration::from_millis(5);
 /// Longest delay after a full queue of the partition.
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// What an activation is told.
 pub(crate) enum Input {
     /// Someone waits for a turn or a read.
     Call(Box<DirectCall>),
@@ -63,7 +61,7 @@ pub(crate) enum Input {
     Tick,
 }
 
-/// What was loaded.
+/// The result of loading an object.
 pub(crate) struct Snapshot {
     pub(crate) activation: ActivationId,
     pub(crate) version: StateVersion,
@@ -138,7 +136,7 @@ impl<P: Port> Activation<P> {
         }
     }
 
-    /// Another node leads, or will: it finds in the log what was accepted, and those who wait ask there.
+    /// Handles the loss of leadership. The next leader finds accepted work in the log, and waiting callers retry there.
     fn lost(&mut self) {
         self.phase = Phase::Away;
         self.due = None;
@@ -232,14 +230,14 @@ impl<P: Port> Activation<P> {
     fn start(&mut self, start: &StartAttempt, now: Instant) {
         let StartAttempt { term, attempt, failures, .. } = *start;
         self.due = Some(Due { id: start.work.id, term, attempt, failures, life: start.work.life });
-        // What is asked for already will be newer than this event.
+        // A load in progress returns newer state than this event.
         if !self.is_loading() {
             self.load(now);
         }
     }
 
-    /// Whatever ended without a turn of this activation may have left another state behind, or the activation may have
-    /// run it and gone on from a result that does not count. The driver voids its results, so it is always loaded anew.
+    /// Reloads after an invocation ended without a turn of this activation. The invocation may have changed the state, or this activation
+    /// may have run it and built on a result that the driver discards.
     fn ended(&mut self, id: InvocationId, now: Instant) {
         self.due.take_if(|due| due.id == id);
         if matches!(self.phase, Phase::Ready(_)) {
@@ -267,8 +265,8 @@ impl<P: Port> Activation<P> {
         match &self.phase {
             Phase::Away if self.retry.is_some() => self.load(now),
             Phase::Loading { since } if now.duration_since(*since) >= self.env.settings.load_timeout => {
-                // Those who wait for an answer are not kept waiting longer. What is due or queued stays: the state comes
-                // when the driver, which may be waiting for the disk, goes on.
+                // Refuse the waiting callers, but keep due and queued work. The driver may be blocked on the disk, and sends the state once
+                // it resumes.
                 self.phase = Phase::Loading { since: now };
                 self.refuse_waiting(&Refusal::Overloaded);
             }
@@ -299,7 +297,7 @@ impl<P: Port> Activation<P> {
     /// Plans to try refused durable work again.
     fn back_off(&mut self, refusal: &Refusal) {
         self.retry = match refusal {
-            // Whoever takes over finds the work in the log.
+            // The next leader finds the work in the log.
             Refusal::ShuttingDown => None,
             _ => Some(self.retry.map_or(RETRY_MIN, |last| (last * 2).min(RETRY_MAX))),
         };

@@ -1,4 +1,4 @@
-//! Where a request becomes an invocation: that of a client, of a handler or of a schedule, all by the same rules.
+//! Converts requests into invocations. The same rules apply to clients, handlers and schedules.
 
 use abide_model::command::{Access, Form, Invoke, Priority, Target};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
@@ -7,10 +7,10 @@ use abide_model::protocol::{Failure, Header};
 use abide_sdk::service::{Executable, Kind, Options};
 use bytes::Bytes;
 
-/// What somebody asks a handler for.
+/// A request to invoke a handler.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Wish {
-    /// Of keyed services.
+    /// The key of the object or workflow.
     pub key: Option<String>,
     /// The argument.
     pub input: Bytes,
@@ -20,9 +20,9 @@ pub struct Wish {
     pub execute_at: Millis,
     /// Makes repetitions one invocation.
     pub idempotency_key: Option<String>,
-    /// Whether the result may be asked for later, by the id that is told now.
+    /// Whether the caller may fetch the result later by the invocation's id.
     pub attachable: bool,
-    /// Whether nobody waits for the result.
+    /// Whether the caller does not wait for the result.
     pub one_way: bool,
 }
 
@@ -113,13 +113,13 @@ pub fn admit(
         headers: wish.headers,
         execute_at: wish.execute_at.0,
         retention_ms,
-        // What is kept of an invocation keeps its id from being used again, which is for the result to say.
+        // A retained journal prevents the reuse of its id, so the journal of a reusable id must not outlive the result.
         journal_retention_ms: if has_id_of_its_own { journal_ms } else { journal_ms.min(retention_ms) },
         state_ttl_ms: options.state_ttl.map_or(0, Millis::of),
         idempotency_key: wish.idempotency_key,
         one_way: wish.one_way,
         awakeable_token: match handler.form {
-            // Whoever works with services of the protocol takes the ids of their awakeables for what the protocol says.
+            // Deployments get no token, because their users expect awakeable ids in the protocol's format.
             Form::Flow if service.remote().is_none() => Bytes::copy_from_slice(&draw().to_be_bytes()),
             Form::Flow | Form::Turn | Form::Edit => Bytes::new(),
         },
@@ -133,7 +133,7 @@ fn key(service: &str, kind: Kind, given: Option<String>) -> Result<Option<String
     let reason = match (kind, &given) {
         (Kind::Service, Some(_)) => format!("`{service}` is a service: it takes no key"),
         (Kind::Object | Kind::Workflow, None) => format!("`{service}` has keys: name one"),
-        // Earlier builds took them. What they left is still looked at, and edited.
+        // Earlier builds accepted empty keys. Operators can still inspect and edit those objects.
         (Kind::Object | Kind::Workflow, Some(key)) if key.is_empty() => {
             format!("`{service}` was called with an empty key: a key has at least one character")
         }

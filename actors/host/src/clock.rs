@@ -11,7 +11,7 @@ pub(crate) fn system() -> Millis {
     Millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// The node's clock, for what handlers are told the time is.
+/// The source of the time that handlers see.
 pub(crate) struct NodeClock(pub(crate) fn() -> Millis);
 
 impl Clock for NodeClock {

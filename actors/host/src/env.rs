@@ -1,4 +1,4 @@
-//! What everything on one shard shares.
+//! State shared by all tasks of one shard.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -19,14 +19,14 @@ use crate::random::Random;
 use crate::settings::HostSettings;
 use crate::turn::Fault;
 
-/// Attempts of a turn that panics while somebody waits for it.
+/// Maximum attempts of a panicking turn while a caller waits for it.
 const PANICS_AWAITED_MAX: u32 = 3;
 
 /// A bound service with what the host keeps beside it.
 pub(crate) struct Service {
     pub(crate) executable: Arc<dyn Executable>,
     pub(crate) metrics: ServiceMetrics,
-    /// What holds for each handler.
+    /// The effective options of each handler.
     options: Vec<Options>,
 }
 
@@ -40,7 +40,7 @@ impl Service {
         }
     }
 
-    /// What its handler number `handler` and the service say together.
+    /// Returns the options of the handler at index `handler`, merged with those of the service.
     pub(crate) fn options(&self, handler: usize) -> &Options {
         &self.options[handler]
     }
@@ -103,7 +103,7 @@ pub(crate) struct Env<P> {
     port: P,
 }
 
-/// What the registry had when it was last looked at.
+/// A cached view of the registry.
 #[derive(Default)]
 struct Known {
     revision: Option<u64>,
@@ -113,7 +113,7 @@ struct Known {
 }
 
 impl Known {
-    /// Looks at the registry again if it has changed. What is still there stays as it is.
+    /// Refreshes the cache if the registry has changed. Entries that are still registered are reused.
     fn renew(&mut self, registry: &Registry) {
         let revision = Some(registry.revision());
         if self.revision == revision {
@@ -216,14 +216,14 @@ impl<P: Port> Env<P> {
         PartitionId::of(PartitionKey::of(key), self.settings.partitions)
     }
 
-    /// What follows `failures` failed attempts (at least 1) of `handler`.
+    /// Returns the retry decision after `failures` failed attempts (at least 1) of `handler`.
     pub(crate) fn next(&self, handler: Option<(&Service, usize)>, failures: u32) -> Next {
         let own = handler.and_then(|(service, handler)| service.options(handler).retry.as_ref());
         let policy = own.unwrap_or(&self.settings.retry);
         policy.after(failures.max(1), self.random.fraction())
     }
 
-    /// What follows `fault`: the handler's policy, or another look later when there is no code to run.
+    /// Returns the retry decision after `fault`. Missing code is retried after `code_wait`; other faults follow the handler's policy.
     pub(crate) fn next_after(&self, fault: &Fault, handler: Option<(&Service, usize)>, failures: u32) -> Next {
         if fault.is_uncounted() {
             return Next::RetryAfter(Millis::of(self.settings.code_wait));
@@ -231,15 +231,15 @@ impl<P: Port> Env<P> {
         self.next(handler, failures)
     }
 
-    /// What follows attempt number `attempt` of a flow that had no code to run: another look, at first soon, because a deployment may be
-    /// about to be registered.
+    /// Returns the retry decision for a flow whose code is missing. The first delays are short, because a deployment may be about to
+    /// register.
     pub(crate) fn without_code(&self, attempt: u32) -> Next {
         let looks = RetryPolicy::forever().max_interval(self.settings.code_wait);
         looks.after(attempt.max(1), self.random.fraction())
     }
 
-    /// As [`Env::next_after`], of a turn. One that panics panics again: nothing of it was committed, and its input is the same. So
-    /// whoever waits is answered after a few attempts, unless the handler or its service says what follows.
+    /// Like [`Env::next_after`], for a turn. A turn that panics commits nothing, so it panics again on the same input. A waiting caller
+    /// therefore gets an error after a few attempts, unless the handler or its service has its own retry policy.
     pub(crate) fn next_for(&self, fault: &Fault, of: Option<(&Service, usize)>, failures: u32, awaited: bool) -> Next {
         let says = of.is_some_and(|(service, handler)| service.options(handler).retry.is_some());
         if fault.kind == FailureKind::Panic && awaited && !says && failures >= PANICS_AWAITED_MAX {
@@ -257,7 +257,7 @@ impl<P: Port> Env<P> {
         })
     }
 
-    /// Hands an order over that only a waiting caller would miss; they are told when it is refused.
+    /// Submits an order that matters only to a waiting caller. If the order is refused, the caller receives the refusal.
     pub(crate) fn submit_or_tell(&self, order: Order) -> bool {
         match self.submit(order) {
             Ok(()) => true,

@@ -1,4 +1,4 @@
-//! What the consensus side tells handler threads. Events of one shard are delivered in the order of the log.
+//! Events from the consensus side to the handler threads. Each shard receives its events in log order.
 
 use abide_model::command::StateVersion;
 use abide_model::effect::Work;
@@ -16,7 +16,7 @@ pub enum HostEvent {
     /// The answer to [`crate::port::Job::Activate`]: the applied state, and the mailbox as it is at that point of the
     /// log. An [`HostEvent::Enqueued`] for the object that was delivered before it is included in `queue`.
     Activated {
-        /// Of which object.
+        /// The affected object.
         object: ObjectId,
         /// The name of this loading.
         activation: ActivationId,
@@ -50,7 +50,7 @@ pub enum HostEvent {
         /// The entry.
         entry: JournalRow,
     },
-    /// What an attempt proposed to append is durable; one for each proposal, in order.
+    /// An attempt's proposed entries are durable. Sent once per proposal, in order.
     Appended {
         /// Whose attempt.
         invocation: InvocationId,
@@ -67,14 +67,14 @@ pub enum HostEvent {
     /// A turn of this activation met another state than it ran on: the activation is void. Its requests are in the
     /// mailbox.
     Rejected {
-        /// Of which object.
+        /// The affected object.
         object: ObjectId,
         /// The void activation.
         activation: ActivationId,
     },
     /// An object's state was changed by something other than a turn of its activation.
     StateChanged {
-        /// Of which object.
+        /// The affected object.
         object: ObjectId,
     },
     /// Run a request: another node passed it on, or its [`crate::port::Job::Answer`] could not be given, as its activation is void.
@@ -86,8 +86,8 @@ pub enum HostEvent {
         /// The state.
         fields: Fields,
     },
-    /// The node leads this partition from now on. Comes before everything else about the partition under this leadership. What
-    /// objects have in memory is void.
+    /// The node now leads this partition, which invalidates its objects' state in memory. This event precedes all others for the partition
+    /// under this leadership.
     Leading {
         /// Which one.
         partition: PartitionId,

@@ -1,8 +1,7 @@
-//! Drives the attempts of flows: a local task each, which polls user code, proposes what it did, and passes on what it is
-//! told.
+//! Drives the attempts of flows. Each has a local task that polls user code, proposes its commands and delivers its notifications.
 //!
-//! An attempt ends when its flow is finished, fails, is aborted, or has only waited for some time: then it is put away,
-//! and the machine starts another one when what it waits for has happened.
+//! An attempt ends when its flow finishes, fails or is aborted. An attempt that stays idle is suspended, and the machine starts a new one
+//! when an awaited result arrives.
 
 mod drive;
 mod lease;
@@ -45,7 +44,7 @@ pub(crate) struct Flows<P> {
 /// Attempts in memory, at most one of an invocation.
 type Running = RefCell<HashMap<InvocationId, Rc<Slot>>>;
 
-/// What the shard and the task of an attempt share.
+/// State shared by the shard and the task of an attempt.
 struct Slot {
     number: u32,
     /// Present on a worker thread.
@@ -165,7 +164,7 @@ impl<P: Port> Flows<P> {
         }
     }
 
-    /// What the code of an invocation waits for; `None` when it runs, or is not here.
+    /// Returns the results that an invocation awaits, or `None` if it is running or not on this shard.
     pub(crate) fn waiting(&self, id: InvocationId) -> Option<Awaiting> {
         let slot = self.running.borrow().get(&id).map(Rc::clone)?;
         let attempt = slot.attempt.borrow();
@@ -250,7 +249,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     }
 }
 
-/// Hands an order over that must not be lost while this node has a say. Nobody waits for it.
+/// Submits an order that must not be lost while this node leads, and retries it in the background.
 pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, order: Order) {
     if let Err(refused) = env.submit(order) {
         if refused.refusal == Refusal::ShuttingDown {
@@ -271,7 +270,7 @@ async fn submit_patiently<P: Port>(env: &Env<P>, mut order: Order, wanted: impl 
     loop {
         match env.submit(order) {
             Ok(()) => return true,
-            // Whoever takes over starts again from the log.
+            // The next leader restarts the work from the log.
             Err(refused) if refused.refusal == Refusal::ShuttingDown => return false,
             Err(refused) => order = refused.order,
         }

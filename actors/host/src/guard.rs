@@ -1,4 +1,4 @@
-//! User code may panic anywhere, also while its values are dropped. Here such a panic ends.
+//! Catches panics of user code, including panics in destructors.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -15,8 +15,8 @@ thread_local! {
     static CATCHES: Cell<bool> = const { Cell::new(false) };
 }
 
-/// From now on a panic of a handler is printed once for each place in the code. The same input panics again at every attempt, and what
-/// came of it is told with the invocation. For programs that are nodes: the hook for panics belongs to the whole process.
+/// Installs a hook that prints handler panics once per source location. Every retry repeats the panic, and the invocation already records
+/// it. The hook is process-wide, so only programs that run a node should call this.
 pub fn print_panics_once() {
     let printed = Mutex::new(BTreeSet::new());
     let print = panic::take_hook();
@@ -32,9 +32,9 @@ pub fn print_panics_once() {
     }));
 }
 
-/// Runs user code; its panic becomes the message it panicked with.
+/// Runs user code and converts a panic into its message.
 ///
-/// Whatever the code was changing is in an unknown state afterwards: callers drop it.
+/// After a panic, callers must drop any value that the code was changing, because its state is unknown.
 pub(crate) fn catch<T>(code: impl FnOnce() -> T) -> Result<T, String> {
     let outer = CATCHES.replace(true);
     let result = catch_unwind(AssertUnwindSafe(code));

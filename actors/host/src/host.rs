@@ -1,4 +1,4 @@
-//! The handler threads and the way to them.
+//! The handler threads and their channels.
 
 use std::fmt;
 use std::sync::Arc;
@@ -48,7 +48,6 @@ pub enum StartError {
     Thread {
         /// Number of the thread.
         shard: usize,
-        /// What the operating system says.
         source: std::io::Error,
     },
     /// A thread ended while it was starting: it has no event loop.
@@ -81,7 +80,7 @@ impl Host {
                     let env = Env::new(&registry, port, settings, shard);
                     let (running, stopped) = oneshot::channel();
                     Shard::new(env, inputs, counter, running).with_workers().start();
-                    // Nobody listens only if the host was given up meanwhile; its sender is gone too then.
+                    // This fails only if the host was dropped, which drops its sender too.
                     let _ = ready.send(());
                     // The sender is never used, only dropped with the shard.
                     let _ = stopped.await;
@@ -111,7 +110,7 @@ impl Host {
         let shards = (0..settings.threads).map(|shard| {
             let (way, inputs, counter) = Way::new();
             let env = Env::new(registry, port.clone(), settings.clone(), shard);
-            // Nobody waits for the shard to stop: it goes with the set of tasks.
+            // The shard is dropped with the task set, so nothing awaits its stop.
             let (running, _) = oneshot::channel();
             Shard::new(env, inputs, counter, running).start();
             way
@@ -172,7 +171,7 @@ struct Way {
     queued: Arc<Queued>,
 }
 
-/// What is in the channel of a thread.
+/// Counts of the inputs in a thread's channel.
 #[derive(Debug, Default)]
 pub(crate) struct Queued {
     /// Direct calls, those in events included.
@@ -279,8 +278,8 @@ impl HostHandle {
         self.0.shards.iter().map(|way| way.queued.events.load(Ordering::Relaxed)).min().unwrap_or(0)
     }
 
-    /// What the code of a flow waits for whose attempt is in memory here. `None` when it runs, or is not here. Answered after
-    /// what its thread does now.
+    /// Returns the results that a flow awaits, or `None` if it is running or has no attempt on this node. The reply waits for the thread's
+    /// current work.
     pub async fn waiting(&self, id: InvocationId) -> Option<Awaiting> {
         let (responder, receiver) = oneshot::channel();
         let way = &self.0.shards[self.shard_of(id.partition_key)];

@@ -1,21 +1,21 @@
-//! Runs native handlers, on threads of their own.
+//! Runs native handlers on dedicated threads.
 //!
-//! The host decides nothing that lasts: it runs handlers on what it believes to be the state, and hands the results to
-//! the partition's machine, which accepts or rejects them when they are committed.
+//! The host makes no durable decisions. It runs handlers on speculative state and proposes the results. The partition's machine accepts or
+//! rejects them once they are committed.
 //!
 //! | file | what it is |
 //! |---|---|
-//! | [`port`] | what the host asks of the consensus side |
-//! | [`event`] | what it is told |
-//! | `host` | [`Host`] and [`HostHandle`]: the threads and the way to them |
-//! | `shard` | the actor of a thread: finds the object, flow or service that an input is for |
-//! | `object` | the actor of an activated object, a thin shell around the next |
-//! | `activation` | what an activated object does next; knows no actors |
+//! | [`port`] | requests to the consensus side |
+//! | [`event`] | events from the consensus side |
+//! | `host` | [`Host`] and [`HostHandle`]: the threads and their channels |
+//! | `shard` | the actor of a thread: routes inputs to objects, flows and services |
+//! | `object` | the actor of an activated object, a thin wrapper around `activation` |
+//! | `activation` | the state machine of an activated object |
 //! | `service` | turns that need no activation: of un-keyed services, and durable shared ones |
 //! | `flow` | drives the attempts of flows |
 //! | `turn` | runs one turn or read of user code |
-//! | [`admission`] | makes invocations of requests, whoever asks |
-//! | `outgoing` | resolves what handlers send and call |
+//! | [`admission`] | converts requests into invocations |
+//! | `outgoing` | resolves the sends and calls of handlers |
 //! | [`metrics`] | every metric by name |
 //!
 //! A turn that blocks holds up its own shard only. Flows run on worker threads (`flow::pool`), and consensus runs elsewhere.

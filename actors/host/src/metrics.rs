@@ -1,7 +1,6 @@
-//! Metrics of the host. Prefix `abide_host_`. Labels are closed sets: services and handlers of the registry, and the
-//! fixed words below; never a key.
+//! Metrics of the host, prefixed `abide_host_`. Label values are registered services and handlers or the constants below, never keys.
 //!
-//! Handles are made once, when the host starts: install the process's recorder before that.
+//! The host creates its handles at startup, so install the process's recorder first.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -18,9 +17,8 @@ pub struct MetricDoc {
     pub kind: &'static str,
     /// Names of its labels.
     pub labels: &'static [&'static str],
-    /// What it counts or measures in; empty for plain numbers.
+    /// Empty for plain numbers.
     pub unit: &'static str,
-    /// What it says.
     pub help: &'static str,
 }
 
@@ -174,13 +172,13 @@ pub(crate) fn overloaded_mailbox() -> Counter {
 pub(crate) struct ServiceMetrics {
     turns: Vec<Histogram>,
     names: Vec<String>,
-    /// When a long turn was last told of.
+    /// The time of the last warning about a long turn.
     told: Cell<Option<Instant>>,
 }
 
 /// A turn that takes longer keeps all others of its thread waiting noticeably.
 const TURN_LONG: Duration = Duration::from_millis(100);
-/// Long turns of one service are told of once in this time.
+/// Minimum interval between warnings about long turns of one service.
 const TURN_LONG_TOLD: Duration = Duration::from_secs(10);
 
 impl ServiceMetrics {

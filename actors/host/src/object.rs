@@ -1,7 +1,7 @@
 //! The actor of an activated object: a thin shell around [`Activation`].
 //!
-//! The shard puts inputs into the object's [`Inbox`] and wakes the actor with one message for all that is there, so a
-//! busy object costs less than a message for each input, and the actor's own mailbox never holds more than one.
+//! The shard queues inputs in the object's [`Inbox`] and wakes the actor once per batch. A busy object therefore needs fewer messages than
+//! inputs, and the actor's own mailbox holds at most one.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::activation::{Activation, Input};
 use crate::port::Port;
 
-/// What the shard and the actor of an object share; both live on one thread.
+/// State shared by the shard and an object's actor, which run on the same thread.
 pub(crate) struct Inbox {
     inputs: RefCell<VecDeque<Input>>,
     /// Direct calls among them.

@@ -1,4 +1,4 @@
-//! What handlers send and call, resolved by the registry of this node into complete invocations.
+//! Resolves the sends and calls of handlers into invocations, using this node's registry.
 
 mod size;
 
@@ -15,7 +15,6 @@ use crate::admission::{Wish, admit};
 use crate::env::{Env, not_registered};
 use crate::port::Port;
 
-/// Who is called.
 #[derive(Clone, Copy)]
 struct Callee<'a> {
     service: &'a str,

@@ -1,4 +1,4 @@
-//! What handler threads ask of the consensus side.
+//! Requests from the handler threads to the consensus side.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub struct Refused {
 }
 
 impl Refused {
-    /// Tells who waits for the result that there is none, and why. Nobody waits for most durable work.
+    /// Sends the refusal to the waiting caller. Most durable work has none.
     pub(crate) fn tell(self) {
         let responder = match self.order.job {
             Job::Propose { waiter, .. } => waiter.map(|waiter| waiter.responder),
@@ -37,13 +37,13 @@ impl Refused {
             Job::Activate { .. } => None,
         };
         if let Some(responder) = responder {
-            // Whoever asked may have gone away; then nobody has to be told.
+            // The caller may have disconnected.
             let _ = responder.send(Err(self.refusal));
         }
     }
 }
 
-/// What the host asks a partition for.
+/// A request from the host to a partition.
 #[derive(Debug)]
 pub struct Order {
     /// Which partition.
@@ -52,11 +52,10 @@ pub struct Order {
     /// [`crate::event::StartAttempt::term`] said. Under any other one the order must be refused, because another node may have
     /// done the work meanwhile. 0 when the host has not heard of a leadership.
     pub leadership: u64,
-    /// What is to be done.
     pub job: Job,
 }
 
-/// What a partition is to do for the host.
+/// The operation that an [`Order`] requests.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are commands, which would be boxed and unboxed")]
 pub enum Job {
@@ -64,7 +63,7 @@ pub enum Job {
     Propose {
         /// The command.
         body: Body,
-        /// Who is told when the invocation `waiter.id` completes or is refused.
+        /// The caller to notify when the invocation `waiter.id` completes or is refused.
         waiter: Option<Waiter>,
     },
     /// A result that needs no record: a read, or a turn that changed nothing. Held until everything submitted to that
@@ -78,16 +77,15 @@ pub enum Job {
         /// The request, with the way back to its sender.
         call: Box<DirectCall>,
     },
-    /// Load an object's applied state; answered by [`crate::event::HostEvent::Activated`]. Best held like
-    /// [`Job::Answer`] until everything submitted to that partition before it is applied: a state that misses turns
-    /// under way costs a rejection and another loading.
+    /// Loads an object's applied state; answered by [`crate::event::HostEvent::Activated`]. Like [`Job::Answer`], it should wait until all
+    /// earlier submissions to the partition are applied. A state that misses turns in flight costs a rejection and a reload.
     Activate {
         /// Which object.
         object: ObjectId,
     },
 }
 
-/// Someone who is connected to this node and waits for a result.
+/// A caller on this node that waits for a result.
 #[derive(Debug)]
 pub struct Waiter {
     /// For the result of which invocation.
@@ -96,10 +94,10 @@ pub struct Waiter {
     pub responder: Responder,
 }
 
-/// The way back to who asked. Dropping it tells them that the outcome is unknown.
+/// The reply channel to a caller. Dropping it reports an unknown outcome.
 pub type Responder = tokio::sync::oneshot::Sender<Result<Completion, Refusal>>;
 
-/// The end of an invocation, as told to who waits for it.
+/// The result of an invocation, as its caller receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Completion {
     /// Which invocation.
@@ -128,12 +126,12 @@ pub enum Refusal {
     /// The node is stopping. Nothing was accepted; another node will serve the request.
     #[error("the node is shutting down; nothing was accepted, try another node")]
     ShuttingDown,
-    /// The node lost its say while the request was under way. It may or may not have been executed: ask again with the
-    /// same idempotency key.
+    /// The node lost leadership while the request was in flight. The request may have been executed, so retry it with the same idempotency
+    /// key.
     #[error("the outcome is unknown; repeat the request with the same idempotency key to learn it")]
     OutcomeUnknown,
-    /// Leadership of the partition moved while the request was under way. It may or may not have been executed; whoever
-    /// passed it on asks the next leader under the same invocation id.
+    /// The partition's leader changed while the request was in flight. The request may have been executed, so the forwarding node retries
+    /// it at the next leader with the same invocation id.
     #[error("the leader of the request's partition changed; repeat the request with the same idempotency key")]
     Interrupted,
     /// This node does not lead the partition. Nothing was accepted; the node that leads will serve the request.
@@ -182,7 +180,7 @@ pub struct DirectCall {
 impl DirectCall {
     /// Refuses the request.
     pub(crate) fn refuse(self, refusal: Refusal) {
-        // Whoever asked may have gone away; then nobody has to be told.
+        // The caller may have disconnected.
         let _ = self.responder.send(Err(refusal));
     }
 }

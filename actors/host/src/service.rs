@@ -1,4 +1,4 @@
-//! Turns that need no activation: of un-keyed services, and durable shared ones, which read the applied state.
+//! Turns that need no activation: turns of un-keyed services, and durable shared turns, which read the applied state.
 
 use std::rc::Rc;
 
@@ -51,7 +51,7 @@ pub(crate) fn read<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, c
     match run(env, service, handler, fields, &Request::of_invoke(id, &call.invoke)) {
         Ok(End { outcome, messages }) if messages.is_empty() => {
             env.metrics.calls_turn.increment(1);
-            // Whoever asked may have gone away.
+            // The caller may have disconnected.
             let _ = call.responder.send(Ok(Completion { invocation: id, outcome, expires_at: None }));
         }
         Ok(_) | Err(_) => call.refuse(Refusal::NotLeader),

@@ -35,7 +35,7 @@ pub struct HostSettings {
     /// Longest wait for a thread to end when the host is stopped; one whose handler blocks longer is left behind.
     /// Default 5 s.
     pub stop_timeout: Duration,
-    /// What follows failed attempts of handlers that say nothing about it.
+    /// The default retry policy of handlers.
     pub retry: RetryPolicy,
     /// How long what is completed is kept. Default 24 h for results, and no journals.
     pub retention: Retention,

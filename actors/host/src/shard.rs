@@ -1,7 +1,7 @@
-//! The actor of a handler thread: it finds the object, flow or service that an input is for.
+//! The actor of a handler thread. It routes each input to its object, flow or service.
 //!
-//! One channel carries direct calls and events, so that a call sees every event that was delivered before it was made.
-//! It is read in batches; what has no object to wait for is done at once.
+//! One channel carries both direct calls and events, so a call sees every event delivered before it. The shard reads the channel in batches
+//! and handles inputs that need no object immediately.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -37,11 +37,11 @@ const BATCH: usize = 256;
 /// How long no object is asked to go after nearly all of them had something to do.
 const CROWDED_TIME: Duration = Duration::from_millis(100);
 
-/// What a handler thread is told.
+/// A message to a handler thread.
 pub(crate) enum Inbound {
     Call(Box<DirectCall>),
     Events(Vec<HostEvent>),
-    /// What does the code of this invocation wait for?
+    /// Queries the results that this invocation awaits.
     Waiting(InvocationId, oneshot::Sender<Option<Awaiting>>),
     /// Drop everything and end.
     Stop,
@@ -51,7 +51,7 @@ pub(crate) enum Inbound {
 pub(crate) struct Shard<P: Port> {
     env: Rc<Env<P>>,
     inputs: Option<UnboundedReceiver<Inbound>>,
-    /// What is in the channel; admission of calls is decided by who sends.
+    /// Counts of queued inputs, which senders use to admit or refuse calls.
     queued: Arc<Queued>,
     /// By service, then by key.
     objects: HashMap<String, HashMap<String, Object<P>>>,

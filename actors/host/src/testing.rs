@@ -1,5 +1,4 @@
-//! What the tests of this crate share: services written by hand, and a port behind which a small model of the machine
-//! decides.
+//! Test fixtures: services implemented without macros, and a port backed by a small model of the machine.
 
 mod services;
 mod world;
@@ -50,17 +49,16 @@ fn target(service: &str, key: Option<&str>, handler: &str, access: Access, form:
     }
 }
 
-/// Someone who waits for a result.
 pub(crate) struct Caller(oneshot::Receiver<Result<Completion, Refusal>>);
 
-/// What they heard.
+/// The reply that a caller has received so far.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
     Nothing,
     Value(String),
     Failure(u32, String),
     Refused(Refusal),
-    /// Nobody will ever answer.
+    /// The responder was dropped.
     Gone,
 }
 
@@ -91,7 +89,7 @@ pub(crate) fn value(text: &str) -> Heard {
     Heard::Value(text.into())
 }
 
-/// A direct call and who waits for it.
+/// Creates a direct call and its caller.
 pub(crate) fn direct(invoke: Invoke) -> (DirectCall, Caller) {
     let (responder, receiver) = oneshot::channel();
     let id = invoke.id().expect("a well-formed id");

@@ -1,4 +1,4 @@
-//! Runs one turn or read of user code, and says what came of it.
+//! Runs one turn or read of user code and returns its outcome.
 
 use std::time::Instant;
 
@@ -39,7 +39,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// What a turn did when it ended with a value.
+/// The result and effects of a successful turn.
 pub(crate) struct Done {
     pub(crate) value: Bytes,
     /// The state after it.
@@ -49,7 +49,7 @@ pub(crate) struct Done {
     pub(crate) messages: Messages,
 }
 
-/// What a turn did to others.
+/// The outgoing messages of a turn.
 #[derive(Default)]
 pub(crate) struct Messages {
     pub(crate) sends: Vec<Invoke>,
@@ -101,7 +101,7 @@ impl Fault {
         Self { kind: FailureKind::NoCode, failure: coded(NO_CODE, text) }
     }
 
-    /// What is to run is not bound in this build, or is of another kind than when it was accepted.
+    /// Creates the fault for a handler that this build does not bind, or whose kind changed since the invocation was accepted.
     pub(crate) fn missing(failure: Failure) -> Self {
         Self { kind: FailureKind::NoCode, failure }
     }
@@ -260,7 +260,7 @@ fn size(change: &FieldChange) -> usize {
     change.value.as_ref().map_or(0, Bytes::len)
 }
 
-/// What turns `before` into `after`, in the order of the field names.
+/// Returns the changes from `before` to `after`, sorted by field name.
 fn changes(before: &Fields, after: &Fields) -> Vec<FieldChange> {
     let set = after.iter().filter(|(field, value)| before.get(*field) != Some(value));
     let removed = before.keys().filter(|field| !after.contains_key(*field));

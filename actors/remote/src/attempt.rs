@@ -39,15 +39,14 @@ pub(crate) struct RemoteAttempt {
     protocol: u32,
     /// Journal entries below this index are in the outbox.
     told: u32,
-    /// What its handler may do.
     rights: Rights,
     /// Completion ids of steps without a result.
     steps: BTreeSet<u32>,
-    /// Completions by id: where in the journal each is, and whether it is a success. Of version 7 of the protocol.
+    /// The journal index and success of each completion, by id. Used by protocol version 7.
     completions: BTreeMap<u32, (u32, bool)>,
 }
 
-/// What a handler may do, by its kind.
+/// The operations that a handler's kind permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rights {
     /// It has a key, and state.
@@ -73,22 +72,22 @@ impl Rights {
     }
 }
 
-/// What the code is to be told is in the journal, because it asked for that.
+/// Acknowledgements that the deployment requested, to be sent once the entries are in the journal.
 #[derive(Debug, Default)]
 struct Acks {
     /// Commands so far; the next one has this number.
     commands: u32,
     /// Numbers of commands, by the batches in which they were proposed.
     proposed: VecDeque<Vec<u32>>,
-    /// Completion ids of steps whose results the code has kept: it is not told them again.
+    /// Completion ids of steps whose results the deployment kept. These results are not sent back.
     steps: BTreeSet<u32>,
 }
 
-/// Completions that the code has asked for and not been told, with what each is of.
+/// Completions that the deployment requested and has not received, each with the code of its command.
 #[derive(Debug, Default)]
 struct Open {
     of: BTreeMap<u32, Code>,
-    /// What it said last that it waits for.
+    /// The results that the deployment last reported it awaits.
     said: Option<Awaiting>,
 }
 
@@ -108,8 +107,8 @@ impl Open {
         }
     }
 
-    /// What the code waits for: what it says, or as far as it can be told, because before version 7 nobody says when it works on
-    /// something else meanwhile.
+    /// Returns the results that the deployment awaits. Without a current report they are inferred. Before protocol version 7, a deployment
+    /// does not report whether it is doing other work meanwhile.
     fn waiting(&self) -> Option<Awaiting> {
         if let Some(said) = &self.said {
             let completions: Vec<_> = said.completions.iter().copied().filter(|id| self.of.contains_key(id)).collect();
@@ -196,7 +195,7 @@ impl RemoteAttempt {
         Ok(RawMessage::new(Code::SUSPENSION, &suspension))
     }
 
-    /// Hands on what the code wants in its journal, and remembers what it is to be told of that.
+    /// Records the acknowledgements that a batch requests, and returns the batch.
     fn batch(&mut self, messages: Vec<RawMessage>, acks: Vec<u32>) -> Vec<RawMessage> {
         if !messages.is_empty() {
             self.acks.proposed.push_back(acks);
@@ -308,7 +307,7 @@ impl Execution for RemoteAttempt {
         self.outbox.is_answered()
     }
 
-    /// What was on its way when the request ended never got there.
+    /// Entries still queued when the request ended never reached the deployment.
     fn seen(&self) -> Option<u32> {
         Some(self.outbox.seen())
     }
@@ -392,7 +391,7 @@ mod tests {
         Heard::Message(Frame { wants_ack: true, ..frame })
     }
 
-    /// What the code was sent.
+    /// Returns the bytes sent to the deployment.
     fn sent(attempt: &RemoteAttempt) -> Vec<u8> {
         use http_body::Body as _;
         let (mut body, mut all) = (attempt.outbox.body(), Vec::new());
@@ -459,7 +458,7 @@ mod tests {
         assert_eq!(proposal, ProposeRunCompletion { result_completion_id: 1, result, took_ms: 0, told: true });
     }
 
-    /// What breaks a rule fails the attempt, not the invocation: the service may be mended before the next one.
+    /// A protocol violation fails only the attempt, because the service may be fixed before the next one.
     #[test]
     fn what_a_handler_may_not_send_fails_its_attempt() {
         let shared = Rights { change: false, promises: false, ..ALL };
@@ -484,7 +483,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a service says is taken, or fails the attempt: in every version, and after every journal.
+        /// Every message is accepted or fails the attempt, for any protocol version and journal.
         #[test]
         fn any_messages_are_taken(
             protocol in 5_u32..8,

@@ -1,4 +1,4 @@
-//! Asks a deployment what it offers (service protocol §1.1).
+//! Fetches the manifest of a deployment (service protocol §1.1).
 
 use std::time::Duration;
 
@@ -21,10 +21,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Pauses before it is asked again: it may just be starting.
 const PAUSES: [Duration; 3] = [Duration::from_millis(250), Duration::from_millis(500), Duration::from_secs(1)];
 
-/// What a deployment said.
+/// A deployment's response to discovery.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Discovered {
-    /// What it offers.
     pub manifest: Manifest,
     /// The same as it was said.
     pub json: Bytes,
@@ -35,7 +34,7 @@ pub struct Discovered {
 /// Why a deployment cannot be registered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiscoveryError {
-    /// There is nobody, or nobody who may be asked.
+    /// The deployment is unreachable, or its address is not allowed.
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// It speaks another version of HTTP.
@@ -44,7 +43,7 @@ pub enum DiscoveryError {
     /// It did not answer as a deployment does.
     #[error("{0}")]
     Answer(String),
-    /// What it says cannot be.
+    /// The manifest is invalid.
     #[error(transparent)]
     Manifest(#[from] ManifestError),
 }

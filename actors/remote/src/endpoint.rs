@@ -1,7 +1,7 @@
-//! Where a deployment is, and the connections to it.
+//! The address of a deployment and the connections to it.
 //!
-//! All attempts on one HTTP/2 connection share its window and its end, so there are several. What servers of SDKs do at certain
-//! numbers decides the constants: see [`STREAMS_MAX`] and the two behind it.
+//! An endpoint uses several HTTP/2 connections, because attempts on one connection share its window and fail with it. [`STREAMS_MAX`] and
+//! the next two constants follow from the limits of the SDKs' servers.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -54,12 +54,12 @@ pub struct ConnectError {
     reason: String,
 }
 
-/// What holds for the requests to all deployments.
+/// Settings for requests to all deployments.
 #[derive(Clone)]
 pub struct Caller {
     /// Where they may go.
     pub reach: Reach,
-    /// Who signs them, if anybody does.
+    /// The key that signs requests, if any.
     pub identity: Option<Arc<Identity>>,
 }
 
@@ -217,7 +217,7 @@ impl Endpoint {
         };
         if http1 {
             let (sender, connection) = http1::handshake(TokioIo::new(io)).await.map_err(|error| with_causes(&error))?;
-            // Its end is told to the request on it.
+            // Connection errors surface through the request.
             tokio::spawn(connection);
             return Ok(Line { sender: Sender::Http1(sender), stream: Stream(None), is_reused: false });
         }

@@ -1,7 +1,8 @@
 //! The request and the response of one attempt (service protocol §3.3).
 //!
-//! The request stays open, so that the code learns results as they come. When nothing was said for some time it is ended: then the code
-//! puts itself away, and the next attempt begins when what it waits for is there. Whoever does not is cut off.
+//! The request stays open, so the deployment receives results as they arrive. After a period of inactivity the node ends the request, which
+//! asks the deployment to suspend. A deployment that does not suspend is disconnected. After a suspension, the next attempt starts when an
+//! awaited result arrives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ const HEAD_TIME: Duration = Duration::from_secs(10);
 /// How long the end of a response may take once its last message is there.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 
-/// What the code of an attempt does.
+/// An event from the deployment during an attempt.
 #[derive(Debug)]
 pub(crate) enum Heard {
     Message(Frame),
@@ -54,7 +55,7 @@ impl Exchange {
         let ended = self.carry().await;
         self.outbox.close();
         if let Err((failure, next)) = ended {
-            // Whoever gave the attempt up does not listen.
+            // The receiver is gone if the attempt was dropped.
             let _ = self.heard.send(Heard::Failed(failure, next)).await;
         }
     }
@@ -110,7 +111,7 @@ impl Exchange {
         }
     }
 
-    /// Passes on what the code says, up to its last word, or until nobody listens.
+    /// Forwards the deployment's messages until the final one, or until the receiver is dropped.
     async fn listen(&self, body: &mut Incoming) -> Result<(), Ended> {
         let mut decoder = Decoder::default();
         let (mut deadline, mut given) = (Instant::now() + self.patience(), self.outbox.given());
@@ -166,7 +167,7 @@ fn too_large(error: TooLarge) -> Ended {
     (Failure::coded(413, TOO_LARGE, error.to_string()), error.is_journal_entry().then_some(Next::Fail(true)))
 }
 
-/// What a status other than 200 means (service protocol §2.1).
+/// Converts a status other than 200 into the attempt's failure (service protocol §2.1).
 fn refused(status: StatusCode, headers: &HeaderMap) -> Ended {
     let text = match status {
         StatusCode::NOT_FOUND => "the deployment does not have the handler any more: register it again".to_owned(),

@@ -1,4 +1,4 @@
-//! Frames: eight bytes that say what a message is and how long, then the message (service protocol §2.2).
+//! Message framing: an eight-byte header with type and length, then the payload (service protocol §2.2).
 
 use abide_model::limits::RESULT_BYTES_MAX;
 use abide_model::protocol::{Code, RawMessage};
@@ -9,14 +9,14 @@ const HEAD: usize = 8;
 /// Largest message, in bytes: one value with the names and headers around it.
 pub(crate) const MESSAGE_BYTES_MAX: usize = RESULT_BYTES_MAX + (256 << 10);
 
-/// The flag of a message whose sender wants to be told when it is in the journal.
+/// The header flag that requests an acknowledgement once the message is in the journal.
 const REQUESTED_ACK: u16 = 0x8000;
 
 /// A message that arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) message: RawMessage,
-    /// Its sender wants to be told when it is in the journal.
+    /// Whether the sender requested an acknowledgement.
     pub(crate) wants_ack: bool,
 }
 
@@ -127,7 +127,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever arrives, in whatever pieces, is a message, or too large, or not there yet.
+        /// Any input, however it is split, decodes as a message, is too large, or is incomplete.
         #[test]
         fn any_bytes_are_taken(pieces in vec(vec(prop_oneof![3 => Just(0), 1 => any::<u8>()], 0..40), 0..20)) {
             let (mut decoder, mut taken) = (Decoder::default(), 0);

@@ -1,6 +1,6 @@
-//! Signs requests, so that a deployment can tell this cluster from anybody else (service protocol §2.3).
+//! Signs requests, so that a deployment can authenticate this cluster (service protocol §2.3).
 //!
-//! The signature is a JSON web token in a header, for one path and a minute. It says nothing about the body: between the two TLS does.
+//! The signature is a JSON web token in a header, valid for one path and one minute. It does not cover the body, which needs TLS.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -45,7 +45,7 @@ impl Identity {
         Ok(Self { key, head, public })
     }
 
-    /// What a service is told, so that it takes only what this key has signed: `publickeyv1_…`.
+    /// Returns the key with which services verify requests: `publickeyv1_…`.
     #[must_use]
     pub fn public_key(&self) -> &str {
         &self.public

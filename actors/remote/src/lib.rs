@@ -1,24 +1,24 @@
 //! Runs handlers of *deployments*: services in any language that speak the Restate service protocol.
 //!
-//! *Problem.* A deployment knows nothing of logs and leaders. It is sent a journal, goes on behind it, and says what it did; whatever
-//! it says takes effect as if a native flow had done it.
+//! A deployment knows nothing about logs or leaders. It receives a journal, replays it and sends back new commands. These take effect like
+//! the commands of a native flow.
 //!
-//! *Idea.* The entries of every journal are messages of that protocol already. So a deployment's service is one more
-//! [`Executable`](abide_sdk::service::Executable), whose attempts are exchanges over HTTP: everything else, from retries to
-//! cancellation, is that of native flows.
+//! Journal entries are already messages of that protocol. A deployment's service is therefore an ordinary
+//! [`Executable`](abide_sdk::service::Executable) whose attempts are HTTP exchanges. Retries, cancellation and all other behaviour are
+//! shared with native flows.
 //!
 //! | file | what it is |
 //! |---|---|
-//! | `manifest` | what a deployment offers, checked |
-//! | [`discovery`] | asks it for that |
+//! | `manifest` | the validated list of a deployment's services |
+//! | [`discovery`] | fetches the manifest |
 //! | `service` | its services as executables |
 //! | `attempt` | one attempt, as the host polls it |
 //! | `exchange` | the request and the response of an attempt |
-//! | `outbox` | what is sent, as the body of the request |
+//! | `outbox` | the request body |
 //! | `endpoint` | connections, and how many attempts each carries |
-//! | `identity` | how a deployment knows who asks |
-//! | [`reach`] | which addresses may be connected to |
-//! | `frame`, `message` | the bytes |
+//! | `identity` | request signatures |
+//! | [`reach`] | the allowed addresses |
+//! | `frame`, `message` | the wire format |
 
 mod attempt;
 pub mod discovery;

@@ -1,4 +1,4 @@
-//! What a deployment offers (service protocol §1.2), checked and turned into what the platform knows of services.
+//! Validates a deployment's manifest (service protocol §1.2) and converts it into service descriptors.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub const PROTOCOL_MIN: u32 = 5;
 /// Newest version of the protocol that is spoken.
 pub const PROTOCOL_MAX: u32 = 7;
 
-/// What holds for services that do not say otherwise.
+/// Settings for services that do not declare their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Defaults {
     /// How long an attempt may be silent before it is asked to put itself away.
@@ -28,7 +28,7 @@ pub struct Defaults {
     pub journal: Duration,
     /// How long the results of workflows are kept.
     pub workflow: Duration,
-    /// The newest version of the protocol to speak with those who speak an older one as well.
+    /// The newest protocol version to use with deployments that also support an older one.
     pub protocol_max: u32,
 }
 
@@ -41,7 +41,7 @@ impl Default for Defaults {
     }
 }
 
-/// What a deployment says of itself. Fields that this build does not know are ignored.
+/// A deployment's description of its services. Unknown fields are ignored.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
@@ -110,23 +110,23 @@ struct Handler {
     terms: Terms,
 }
 
-/// What a handler takes or answers.
+/// The input or output of a handler.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Body {
     #[serde(default)]
     content_type: Option<String>,
-    /// Of what it takes.
+    /// Applies to inputs only.
     #[serde(default)]
     required: bool,
-    /// Of what it answers.
+    /// Applies to outputs only.
     #[serde(default)]
     set_content_type_if_empty: bool,
     #[serde(default)]
     json_schema: Option<Value>,
 }
 
-/// What services and handlers say about how they are run. Times are in ms.
+/// The options of a service or handler. Durations are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Terms {
@@ -179,7 +179,7 @@ pub(crate) struct Carriage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EagerState {
     All,
-    /// Of these keys, if any.
+    /// Only these keys. The list may be empty.
     Some(Vec<String>),
 }
 
@@ -208,7 +208,6 @@ pub enum ManifestError {
     Invalid {
         /// Which one.
         what: String,
-        /// What is wrong.
         reason: String,
     },
 }
@@ -254,8 +253,8 @@ impl Manifest {
         Ok(max.min(PROTOCOL_MAX))
     }
 
-    /// What operators want of its services, in place of what it says itself. A handler's own word still beats that of its service, but
-    /// for one: what is private is private.
+    /// Applies operators' overrides to the services. A handler's own options still take precedence, except that making a service private
+    /// makes all its handlers private.
     pub fn obey(&mut self, wishes: &[ServiceWish]) {
         for wish in wishes {
             let Some(service) = self.services.iter_mut().find(|service| service.name == wish.service) else { continue };
@@ -440,7 +439,7 @@ impl Service {
         }
     }
 
-    /// What holds for handlers that do not say otherwise.
+    /// Returns the default options of this service's handlers.
     fn options(&self, defaults: Defaults) -> Options {
         let own = self.terms.options(&Terms::default());
         Options {
@@ -494,7 +493,7 @@ impl Terms {
             || self.retry_policy_on_max_attempts.is_some()
     }
 
-    /// What follows failed attempts; `wider` where nothing is said.
+    /// Returns the retry policy, with unset fields taken from `wider`.
     fn policy(&self, wider: RetryPolicy) -> RetryPolicy {
         let duration = |ms: Option<u64>, wider| ms.map_or(wider, Duration::from_millis);
         RetryPolicy {

@@ -1,4 +1,4 @@
-//! Messages that are no journal entries (service protocol §2.4).
+//! Protocol messages that are not journal entries (service protocol §2.4).
 
 use abide_model::id::InvocationId;
 use abide_model::protocol::scope::Scope;
@@ -25,7 +25,7 @@ pub(crate) struct Start {
     /// The id as text.
     #[prost(string, tag = "2")]
     pub(crate) debug_id: String,
-    /// So many journal entries follow.
+    /// The number of journal entries that follow.
     #[prost(uint32, tag = "3")]
     pub(crate) known_entries: u32,
     #[prost(message, repeated, tag = "4")]
@@ -81,7 +81,7 @@ pub(crate) struct Error {
     pub(crate) behavior: u32,
 }
 
-/// What the code of version 7 of the protocol waits for: a tree.
+/// The tree of results that a deployment awaits, in protocol version 7.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Future {
     #[prost(uint32, repeated, tag = "1")]
@@ -116,8 +116,8 @@ impl Future {
         found
     }
 
-    /// The leaves that can end it. `told` says of a completion that the code has whether it is a success. What the code has cannot wake it,
-    /// unless it ends the whole tree already.
+    /// Returns the leaves that can complete the tree. For a delivered completion, `told` returns whether it succeeded. Delivered
+    /// completions cannot wake the code, so they are omitted unless they already complete the whole tree.
     pub(crate) fn left(self, told: impl Fn(u32) -> Option<bool>) -> Awaiting {
         let is_over = self.outcome(&told).is_some();
         let mut found = self.leaves();
@@ -166,7 +166,7 @@ pub(crate) struct AwaitingOn {
     pub(crate) executing_side_effects: bool,
 }
 
-/// Tells that a command or the result of a step is in the journal, to those who asked for that.
+/// Confirms that a command or step result is in the journal. Sent only on request.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Ack {
     /// The number of the command, or the completion id of the step.

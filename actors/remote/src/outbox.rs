@@ -1,6 +1,6 @@
-//! What the code of an attempt is sent: the start, its journal, and what comes later. It is the body of the request.
+//! The request body of an attempt: the start message, the journal, and later messages.
 //!
-//! A request that fails before anybody answered it is sent again, from its beginning: until then everything is kept.
+//! A request that fails before any response is resent from the start, so all frames are kept until a response arrives.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -23,16 +23,16 @@ pub(crate) struct Outbox(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Bytes, and the journal entries that are known to whoever has them and all before.
+    /// Each piece, with the number of journal entries that the deployment has once it receives that piece.
     frames: VecDeque<(Piece, u32)>,
-    /// So many were dropped, because they will not be sent again.
+    /// The number of pieces dropped because they will not be resent.
     dropped: usize,
-    /// So many were given to the connection.
+    /// The number of pieces passed to the connection.
     given: usize,
     /// Bodies that were begun. Only the last one is given anything: a connection that failed may ask for more a little longer.
     bodies: usize,
     seen: u32,
-    /// Of all pieces so far.
+    /// The total size of all pieces so far.
     bytes: usize,
     closed: bool,
     answered: bool,
@@ -116,7 +116,7 @@ impl Outbox {
         is_whole
     }
 
-    /// So many pieces were given to a connection.
+    /// Returns the number of pieces passed to a connection.
     pub(crate) fn given(&self) -> usize {
         self.inner().given
     }

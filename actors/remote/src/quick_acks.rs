@@ -1,4 +1,4 @@
-//! A connection that acknowledges at once what it reads.
+//! A TCP stream that acknowledges received data immediately.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

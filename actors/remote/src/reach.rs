@@ -1,9 +1,8 @@
-//! Which addresses a node connects to when somebody registers a deployment there. Looked at before every connection, because
-//! what a name stands for changes.
+//! Restricts the addresses of deployments. The check runs before every connection, because DNS records can change.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// What may be connected to.
+/// The addresses that a node may connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reach {
     /// This machine.

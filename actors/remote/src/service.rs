@@ -26,7 +26,7 @@ const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-invocation-
 const SERVICE_KEY: HeaderName = HeaderName::from_static("x-restate-service-key");
 /// A longer key is left out of the headers, of which the Rust SDK takes 16 KiB; the start has it.
 const KEY_HEADER_MAX: usize = 4 << 10;
-/// What is written as it is in a path segment and in a header.
+/// The characters to percent-encode in a path segment or header.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// Messages of the code that wait for the log.
 const UNDER_WAY_MAX: usize = 32;
@@ -219,7 +219,7 @@ fn write(
             EagerState::All => start.fields.iter().map(state).collect(),
             EagerState::Some(keys) => start.fields.iter().filter(|(key, _)| keys.contains(key)).map(state).collect(),
         },
-        // A service has none; SDKs then ask, and are told so.
+        // An un-keyed service has no state. Marking it partial makes SDKs send their reads to the node, which refuses them.
         partial_state: *eager != EagerState::All || start.key.is_none(),
         key: start.key.clone().unwrap_or_default(),
         retry_count_since_last_stored_entry: start.failures,

@@ -1,11 +1,10 @@
-//! The door for requests: HTTP/1.1 and h2c on one port, the paths of service protocol §4.
+//! The listener for client requests. It serves the paths of service protocol §4 over HTTP/1.1 and h2c on one port.
 //!
-//! A request is checked in the order of what is cheapest to refuse: size of the head, path, method, content type, and only then
-//! is the body read and the engine asked. Requests that a browser sends for a stranger's page are refused before all of that.
-//! What the path asks for is decided by [`path`], what is read from the request by [`request`] and [`headers`], how it is
-//! answered by [`answer`] and [`error`]; this file connects them.
+//! Browser requests from foreign origins are refused first. The other checks run cheapest first: head size, path, method, content type.
+//! Only then does the ingress read the body and call the engine. [`path`], [`request`] and [`headers`] parse the request; [`answer`] and
+//! [`error`] build the response.
 //!
-//! The outside can call public handlers ([`directory`]), and sees their invocations alone.
+//! Clients can call only public handlers ([`directory`]) and see only their invocations.
 
 mod answer;
 mod directory;
@@ -58,7 +57,6 @@ use abide_engine::metrics::{DoorMetrics, HandlerMetrics, Rejections};
 use abide_engine::request::{EngineError, InvokeRequest};
 use abide_engine::shutdown::Stop;
 
-/// What can be set about the door.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Most open connections.
@@ -73,7 +71,6 @@ pub struct Settings {
     pub idle_time: Duration,
     /// Whether handlers may receive credential headers.
     credentials: bool,
-    /// What web pages may do.
     origins: OriginPolicy,
 }
 
@@ -214,7 +211,7 @@ impl<E: Requests> Front<E> {
             Ok(reader) => tokio::select! {
                 biased;
                 answered = self.route(&directory, &head, upload, &mut counted) => (reader, answered),
-                // Nobody would ever tell this node what became of it.
+                // A removed node never receives the outcome.
                 () = self.health.removed() => (reader, Err(EngineError::Refused(Refusal::OutcomeUnknown).into())),
             },
         };
@@ -332,7 +329,7 @@ impl<E: Requests> Front<E> {
         if handler.reads && !send || handler.is_deployed && !origin::may_be_strangers(&head.headers) {
             allow(head, &[Method::GET, Method::POST], "GET, POST")?;
         } else {
-            // Whoever sends a GET request, a browser above all, takes it for harmless.
+            // Clients, especially browsers, assume that GET has no side effects.
             allow(head, &[Method::POST], "POST")?;
         }
         request::check_key(invoke.key.as_deref())?;
@@ -398,7 +395,7 @@ impl<E: Requests> Front<E> {
         let (invocation, result) = self.engine.call(invoke)?;
         match result.await.unwrap_or(Err(Refusal::OutcomeUnknown)) {
             Ok(completion) => Ok(answer::completion(completion, handler.gives.as_ref())),
-            // That the workflow has run is said in the name of the invocation: clients repeat what the ingress refuses.
+            // Report a repeated run as the invocation's own failure, because clients retry errors of the ingress.
             Err(Refusal::Invalid(failure)) if handler.run && failure.code == ALREADY_INVOKED => {
                 let outcome = Outcome::failure(failure);
                 Ok(answer::completion(Completion { invocation, outcome, expires_at: None }, None))
@@ -419,7 +416,7 @@ impl<E: Requests> Front<E> {
         Ok(answer::with_id(answer::json(StatusCode::ACCEPTED, body.to_string()), accepted.invocation))
     }
 
-    /// What an invocation runs, if the outside may know of it. Ids are not secret: that of a workflow is computed from its key.
+    /// Returns the handler of an invocation if it is public. Ids are not secret: a workflow's id is derived from its key.
     async fn shown<'a>(&self, directory: &'a Directory, id: InvocationId) -> Result<Option<&'a Handler>, IngressError> {
         Ok(self.engine.target(id).await?.and_then(|target| directory.handler(&target)))
     }
@@ -427,7 +424,7 @@ impl<E: Requests> Front<E> {
     async fn result(&self, directory: &Directory, of: &Target<'_>, wait: Wait) -> Result<Answer, IngressError> {
         use abide_engine::request::EngineError::NotFound;
         let (id, named) = target::resolve(of, directory)?;
-        // What was named is public: otherwise it has no id.
+        // A handler given by name is public, or its name would not have resolved to an id.
         let handler = if named.is_some() { named } else { self.shown(directory, id).await? };
         let Some(handler) = handler else {
             return match wait {
@@ -484,7 +481,7 @@ impl<E: Requests> Front<E> {
         }
     }
 
-    /// A named signal. Unlike an awakeable it is addressed by who knows the invocation, so they are told when there is none.
+    /// Sends a named signal. Unlike an awakeable, a signal names its invocation, so the caller gets an error if that does not exist.
     async fn signal<B>(
         &self,
         directory: &Directory,

@@ -1,10 +1,9 @@
-//! A TCP door that speaks HTTP/1.1 and h2c on one port, with bounds on everything a peer could hold on to.
+//! A TCP listener that serves HTTP/1.1 and h2c on one port and limits the resources that a peer can hold.
 //!
-//! Bounds: open connections, of all clients and of one (further ones get a short 429), time without a complete request head
-//! (slow or silent peers are closed after one to two times [`IDLE_TIME`]), streams and pending resets of an HTTP/2 connection,
-//! buffer sizes.
-//! The time bound is one timer per connection, not per request: a tick that finds no request in flight, none begun since the
-//! last tick, and no answer whose client gets on with it, closes the connection.
+//! Open connections are limited in total and per client; excess connections get a short 429. HTTP/2 streams, pending resets and buffer
+//! sizes are limited too. A peer that sends no complete request head is disconnected after one to two [`IDLE_TIME`] periods. Each
+//! connection has one timer for this. A tick closes the connection unless a request is in flight, a request began since the last tick, or
+//! the client is still reading a response.
 //!
 //! HTTP/1.1 can announce the end of a connection only in a response. After a stop, every response therefore carries
 //! `connection: close`, and idle connections stay open for `LINGER_TIME`, because a request may be on its way.
@@ -46,7 +45,7 @@ pub const STREAMS_MAX: u32 = 256;
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// Bytes of one HTTP/2 request head, above the limits that are answered in full.
 const H2_HEADER_BYTES_MAX: u32 = 64 << 10;
-/// What a client takes of an answer in [`IDLE_TIME`] at least, in bytes. Less is what HTTP/2 says of itself.
+/// Minimum bytes of a response that a client must read per [`IDLE_TIME`]. Smaller amounts may be only HTTP/2 control frames.
 const PROGRESS_BYTES_MIN: u64 = 4 << 10;
 /// How long a peer whose idle connection is being closed may take to agree.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
@@ -56,7 +55,7 @@ const LINGER_TIME: Duration = Duration::from_millis(250);
 const BACKLOG: u32 = 1_024;
 /// Clients that have closed their side and are waited for at the same time; the requests of more end at once.
 const HALF_CLOSED_MAX: usize = 256;
-/// Connections past the bound that are told so at the same time; more are closed without a word.
+/// Maximum excess connections that receive a refusal concurrently. Further ones are closed without a response.
 const REFUSALS_MAX: usize = 64;
 
 const _: () = assert!(BUFFER_BYTES_MAX > abide_model::limits::URL_BYTES_MAX + abide_model::limits::HEADER_BYTES_MAX);
@@ -70,11 +69,9 @@ pub struct BindError {
     pub addr: SocketAddr,
     /// Which door: `ingress` or `admin`.
     pub door: &'static str,
-    /// What the operating system says.
     pub source: io::Error,
 }
 
-/// What is different between doors.
 #[derive(Clone)]
 pub struct Settings {
     /// Most open connections; one client gets three quarters of them at most.
@@ -94,8 +91,7 @@ pub struct Drained {
     pub cut: usize,
 }
 
-/// An address that is taken, at which nobody is heard yet: who connects is refused by the operating system at once, and
-/// can go to another node.
+/// A socket that is bound but not yet listening. The operating system refuses connections immediately, so clients can try another node.
 #[derive(Debug)]
 pub struct Reserved {
     socket: TcpSocket,
@@ -369,7 +365,7 @@ impl Drop for Decrement {
     }
 }
 
-/// What happens on a connection.
+/// The activity of one connection, used to detect idleness.
 #[derive(Default)]
 struct Activity {
     /// Requests whose head was complete, wrapping.

@@ -1,4 +1,4 @@
-//! The cluster's setting `log_level`, brought to whoever set up the logging of this process.
+//! Passes the cluster setting `log_level` to the logger of this process.
 
 use abide_model::setting::LOG_LEVEL;
 

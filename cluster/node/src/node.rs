@@ -1,7 +1,7 @@
 //! A running node: its threads, in the order in which they depend on each other.
 //!
-//! Starting: data directory, databases, handler threads, driver (every partition leads before anything is served), doors.
-//! Stopping: the same backwards, so that what was accepted is finished or safely in the log.
+//! A node starts in this order: data directory, databases, handler threads, driver, listeners. It stops in reverse order, so accepted work
+//! is either finished or durable in the log.
 
 mod disk;
 mod second_cluster;
@@ -33,7 +33,7 @@ use crate::ingress::Ingress;
 use crate::listener::BindError;
 use crate::log_level;
 
-/// Exit code of a process whose log or tables failed: the outcome of requests under way is unknown.
+/// Exit code after a failure of the log or the tables. The outcome of requests in flight is unknown.
 pub const EXIT_FATAL: i32 = 70;
 /// Exit code of a process whose node was removed from its cluster: starting it again with this data folder is of no use.
 pub const EXIT_REMOVED: u8 = 69;
@@ -76,15 +76,15 @@ pub enum StartError {
     Identity {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why the key is unusable.
         reason: String,
     },
     /// The operating system refused a thread or a runtime.
     #[error("cannot start {what}: {source}")]
     System {
-        /// What was to be started.
+        /// The component that failed to start.
         what: &'static str,
-        /// What the operating system says.
+        /// The error from the operating system.
         source: std::io::Error,
     },
     /// A schedule that the program declares was refused. The node was stopped again.
@@ -100,7 +100,7 @@ pub enum StartError {
     Peer {
         /// Where.
         addr: SocketAddr,
-        /// What the operating system says.
+        /// The error from the operating system.
         source: std::io::Error,
     },
     /// The transport between nodes was refused.
@@ -127,10 +127,10 @@ pub struct Node {
     stop: Stop,
     health: Health,
     addresses: Addresses,
-    /// What listens, and what goes on beside it.
+    /// The listeners and background tasks.
     tasks: Vec<TaskHandle<()>>,
     runtimes: Runtimes,
-    /// Of its own, so that nothing that serves waits for snapshots.
+    /// A separate runtime, so that snapshots never delay requests.
     _archive_runtime: Option<Background>,
     peers: Peers,
     host: Host,
@@ -214,7 +214,7 @@ impl Node {
         self.health.enter(Phase::Stopping);
         let retired = self.driver.retire();
         self.runtimes.listeners.handle().block_on(async {
-            // Who does not find an heir in time leaves an election to the others.
+            // If the leadership transfer times out, the other replicas hold an election.
             let _ = tokio::time::timeout(RETIRE_TIME, retired).await;
         });
         self.stop.request();

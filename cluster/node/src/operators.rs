@@ -1,8 +1,7 @@
-//! The listener for operators: who may ask, and how much. What they are answered is `abide_admin`.
+//! The admin listener, with its access rules and limits. `abide_admin` handles the requests.
 //!
-//! There is no authentication, so it opens to loopback only unless the configuration says otherwise, and requests are refused that a
-//! web page could make a browser send: those for a foreign host name (DNS rebinding) and those from another origin. There are no
-//! cross-origin headers.
+//! The listener has no authentication, so it binds to loopback by default. It refuses requests that a web page could forge: those for a
+//! foreign host name (DNS rebinding) and those from another origin. It sends no CORS headers.
 
 mod guard;
 

@@ -1,14 +1,12 @@
-//! What web pages may make a browser send to a door.
+//! Protects the listeners from requests that foreign web pages send through a browser.
 //!
-//! Any page that a person looks at can have their browser send requests to whatever their machine reaches, this node included.
-//! Two rules keep strangers' pages out, and concern nobody else:
+//! A web page can make a browser send requests to any address that the browser reaches, including this node. Two rules block them:
 //!
-//! - **Origins.** A browser says from where a request comes: `Sec-Fetch-Site`, where it trusts the connection, and `Origin`. Pages
-//!   that the door's own address served may use it, and those of the origins that the settings name. No other request of a page is
-//!   carried out, not even one whose answer the page could not read.
-//! - **Names.** A page of `evil.example` can point that name at 127.0.0.1 and then use the door as its own origin (DNS rebinding).
-//!   Such requests name `evil.example` in `Host`, so a door to which it matters is addressed by names that it knows. An address in
-//!   `Host` is always fine: it cannot be pointed elsewhere.
+//! - **Origins.** Browsers report a request's source in `Origin` and, on trusted connections, in `Sec-Fetch-Site`. The listener accepts its
+//!   own origin and the configured ones. It refuses requests from other pages, even if the page could not read the response.
+//! - **Names.** A page on `evil.example` can resolve that name to 127.0.0.1 and so become same-origin (DNS rebinding). Its requests carry
+//!   `evil.example` in `Host`, so a listener that checks names accepts only known ones. IP addresses are always accepted, because they
+//!   cannot be rebound.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -39,13 +37,13 @@ pub(crate) struct OriginPolicy {
     /// The setting that `hosts` come from.
     hosts_setting: &'static str,
     origins: Vec<String>,
-    /// What to do about a refused origin.
+    /// The hint in the error for a refused origin.
     advice: &'static str,
 }
 
 impl OriginPolicy {
-    /// The rules of the door for requests, which listens at `addr`. Where others reach the node, it has names that nobody told it, so
-    /// names matter on loopback, or when the settings have some.
+    /// Returns the policy for an ingress at `addr`. Host names are checked only on loopback or if some are configured, because a node on a
+    /// network may not know all its names.
     pub(crate) fn ingress(settings: &config::Ingress, addr: SocketAddr) -> Self {
         let matter = addr.ip().is_loopback() || !settings.hosts.is_empty();
         let any = settings.hosts.iter().any(|host| host == ANY);
@@ -105,8 +103,8 @@ impl OriginPolicy {
     }
 }
 
-/// Whether a page of another origin may have made a browser send a GET request that was let in: for a link that somebody followed, or, where
-/// browsers do not trust the connection and say nothing, for an image. The page does not get the answer, but it must not change anything.
+/// Returns whether a foreign page may have caused an admitted GET request. The cause may be a followed link or, on untrusted connections
+/// where browsers report no source, an image. The page cannot read the response, but the request must not change anything.
 pub(crate) fn may_be_strangers(headers: &HeaderMap) -> bool {
     let text = |name: &HeaderName| headers.get(name).map(HeaderValue::as_bytes);
     match text(&FETCH_SITE) {
@@ -116,7 +114,7 @@ pub(crate) fn may_be_strangers(headers: &HeaderMap) -> bool {
     }
 }
 
-/// So much of a foreign name is repeated in the refusal.
+/// Maximum length of a foreign name quoted in a refusal.
 const SHOWN_MAX: usize = 100;
 
 /// Whether `host`, with or without a port, is an address, a name of loopback, or one of `names`.
@@ -228,7 +226,7 @@ mod tests {
         assert!(refused.contains("`https://app.example:444`") && refused.contains("`ingress.origins`"), "{refused}");
         let policy = ingress("127.0.0.1:8080", &[], &["*"]);
         assert_eq!(check(&policy, &Method::POST, &other), Ok(Some("*".to_owned())));
-        // Whoever may use the door is still to address it by its name.
+        // The host name is checked even if the origin is allowed.
         assert!(check(&policy, &Method::POST, &[("host", "evil.example")]).is_err());
     }
 }

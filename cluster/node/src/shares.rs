@@ -1,8 +1,8 @@
-//! A limited amount that clients take of, none of them so much that nothing is left for others.
+//! Shares a limited resource among clients, so that no single client can exhaust it.
 //!
-//! A fixed share for each client would be wrong for most nodes: behind a proxy all requests come from one address. So a
-//! client may hold [`LEAD`] times what is still free. One alone gets three quarters of all; the more others hold, the less it
-//! gets, and whoever comes next always finds some.
+//! A fixed share per client would not work behind a proxy, where all requests come from one address. Instead, a client may hold [`LEAD`]
+//! times the free amount. A single client gets three quarters of the total. Its share shrinks as others take more, and some always remains
+//! for the next client.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -15,10 +15,10 @@ use tokio::time::{Instant, timeout_at};
 /// A client may hold so many times what is free.
 const LEAD: usize = 3;
 
-/// What is free, and who holds the rest.
+/// Tracks the free amount and the amount that each client holds.
 pub(crate) struct Shares {
     taken: Mutex<Taken>,
-    /// Told whenever something was given back.
+    /// Notified on every release.
     returned: Notify,
 }
 
@@ -33,7 +33,7 @@ impl Shares {
         Arc::new(Self { taken: Mutex::new(Taken { free: amount, held: HashMap::new() }), returned: Notify::new() })
     }
 
-    /// What the client at `address` is going to hold for one purpose: nothing yet.
+    /// Creates an empty reservation for the client at `address`.
     pub(crate) fn part(self: &Arc<Self>, address: IpAddr) -> Part {
         Part { shares: Arc::clone(self), client: client(address), amount: 0 }
     }
@@ -70,14 +70,14 @@ impl Part {
         true
     }
 
-    /// As [`Part::grow`], as soon as there is enough; `false` when there is not by `until`. Only who holds nothing may wait: others would
-    /// wait for one another.
+    /// Like [`Part::grow`], but waits for capacity and returns `false` at `until`. Only an empty part may wait, because parts that hold
+    /// capacity could deadlock.
     pub(crate) async fn grow_patiently(&mut self, amount: usize, until: Instant) -> bool {
         debug_assert_eq!(self.amount, 0);
         let shares = Arc::clone(&self.shares);
         loop {
             let mut returned = pin!(shares.returned.notified());
-            // What is given back from here on is heard of.
+            // Register before checking, so that no release is missed.
             returned.as_mut().enable();
             if self.grow(amount) {
                 return true;
@@ -107,7 +107,7 @@ impl Drop for Part {
     }
 }
 
-/// Who is one client: an IPv4 address, or an IPv6 network of 64 bits, of which one machine may use every address.
+/// Maps an address to its client: the IPv4 address, or the IPv6 /64 network, because one machine may use a whole /64.
 fn client(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),

@@ -1,5 +1,5 @@
-//! Bodies of requests: each within a size and a pace, all together within an amount of memory that clients share. They count until the
-//! log has them.
+//! Reads request bodies, with a maximum size, a minimum rate and a shared memory budget. A body counts against the budget until it is in
+//! the log.
 
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::shares::{Part, Shares};
 use abide_engine::metrics::Rejection;
 
-/// So much of a body has to arrive in each [`Pace::piece`], in bytes.
+/// Minimum bytes of a body that must arrive per [`Pace::piece`].
 const PIECE_BYTES: usize = 64 << 10;
 /// Shorter bodies count only while they are received: they may wait for long in places that are bounded by number.
 const COUNTED_BYTES_MIN: usize = 64 << 10;
@@ -32,7 +32,7 @@ const DISCARD_BYTES: usize = 64 << 20;
 pub struct Pace {
     /// It has to be complete within this time.
     pub whole: Duration,
-    /// And 64 KiB of it, or its rest, have to arrive within each such time. What stands still is given up long before `whole`.
+    /// Time limit for each 64 KiB of the body, or its remainder. It ends a stalled upload long before `whole` does.
     pub piece: Duration,
 }
 
@@ -90,7 +90,8 @@ impl Uploads {
         Self { bytes_max, pace, memory: Shares::new(memory) }
     }
 
-    /// The whole body of a request from `client`, which `waits` for room if it says how long it is. What arrived in one piece is not copied.
+    /// Reads a whole request body from `client`. If `waits` is set, a body with a declared length waits for memory. A body that arrives in
+    /// one chunk is not copied.
     pub(crate) async fn read<B>(&self, client: IpAddr, body: B, waits: bool) -> Result<Bytes, UploadError>
     where
         B: Body<Data = Bytes>,
@@ -99,7 +100,7 @@ impl Uploads {
         if body.is_end_stream() {
             return Ok(Bytes::new());
         }
-        // What the length header announces.
+        // The size hint comes from `content-length`.
         let mut body = pin!(body);
         if body.size_hint().lower() > self.bytes_max as u64 {
             discard(body).await;
@@ -119,7 +120,7 @@ impl Uploads {
     {
         let announced =
             body.size_hint().exact().filter(|_| waits).and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(0);
-        // Whoever was given room for all of it has to fill it in time.
+        // A body that reserves its full length must arrive at a rate in proportion to that length.
         let pieces = (self.pace.whole.as_millis() / self.pace.piece.as_millis().max(1)).max(1);
         let piece_bytes = PIECE_BYTES.max(announced / usize::try_from(pieces).unwrap_or(1) / 2);
         let mut begun = Instant::now();
@@ -145,8 +146,8 @@ impl Uploads {
                 first = data;
                 continue;
             }
-            // From the second piece on the body counts, with its first. One that says how long it is waits until there is room for all of it:
-            // whoever sends it has to wait as well. Others take room as they come, and are refused when there is none.
+            // The body counts against the budget once its second chunk arrives. A body with a declared length waits until all of it fits,
+            // which applies backpressure to the client. Other bodies reserve memory per chunk and are refused when none is left.
             let part = held.get_or_insert_with(|| self.memory.part(client));
             if announced > 0 {
                 if joined.is_empty() {
@@ -173,7 +174,7 @@ impl Uploads {
     }
 }
 
-/// A body that counts until nobody needs it any more: it is in the log, or was refused.
+/// A body that counts against the budget until it is dropped, after it is logged or refused.
 struct Received {
     bytes: Bytes,
     _part: Part,
@@ -290,7 +291,7 @@ mod tests {
         assert_eq!(uploads.memory.free(), MEMORY);
     }
 
-    /// A body counts until nobody has it, and the next one waits for that.
+    /// A body holds its memory until it is dropped, and the next body waits for that memory.
     #[tokio::test(start_paused = true)]
     async fn who_says_how_much_waits_for_room() {
         let uploads = Arc::new(Uploads::new(MEMORY, MEMORY, Pace::default()));

@@ -1,7 +1,7 @@
 //! Durable virtual objects in one dependency.
 //!
-//! A struct is the state, its methods are the handlers; every object with a key lives once, remembers its state, gets
-//! its messages in order and exactly once, and survives crashes.
+//! A struct is the state, and its methods are the handlers. Each key has one object, which keeps its state across crashes and receives its
+//! messages in order and exactly once.
 //!
 //! ```no_run
 //! use abide::prelude::*;
@@ -24,11 +24,11 @@
 //! }
 //! ```
 //!
-//! `curl localhost:8080/Counter/alice/add --json 5` answers `5`, and still does the sum after a `kill -9`.
+//! `curl localhost:8080/Counter/alice/add --json 5` returns `5`. The sum survives a `kill -9`.
 //!
 //! # Workflows and promises
 //!
-//! A workflow runs once for each key. Its other handlers run beside it and after it, and complete its promises.
+//! A workflow runs once per key. Its other handlers can run during and after that run, and can complete its promises.
 //!
 //! ```
 //! use abide::prelude::*;
@@ -70,7 +70,7 @@
 //!
 //! # Versions
 //!
-//! A flow finishes on the code that it started on. What the code was is kept beside what it is, until no flow needs it.
+//! A flow finishes on the code that it started on. Keep the old version next to the current one until no flow needs it.
 //!
 //! ```no_run
 //! use abide::prelude::*;
@@ -108,8 +108,8 @@
 //!
 //! # Schedules
 //!
-//! A schedule invokes a handler by the clock. The ones that a program declares are there when it has started; further ones
-//! are made and changed by `Running::schedules`, by the admin API, and by the command `abide`.
+//! A schedule invokes a handler at set times. Schedules that a program declares exist once it has started. Use `Running::schedules`, the
+//! admin API or the `abide` command to create or change others.
 //!
 //! ```no_run
 //! # #[cfg(feature = "server")]
@@ -142,8 +142,8 @@
 //!
 //! # Tests
 //!
-//! With the feature `testing`, for `[dev-dependencies]`, handlers are tested against the engine itself, in memory, with virtual
-//! time, and with a crash at every commit.
+//! The `testing` feature, for `[dev-dependencies]`, runs handlers on the real engine in memory. Tests use virtual time and can crash the
+//! node at every commit.
 //!
 //! ```
 //! # #[cfg(feature = "testing")]
@@ -177,13 +177,15 @@
 //! # fn main() {}
 //! ```
 //!
-//! `#[abide::test]` makes a test of a function; `abide::testing` tells the rest.
+//! `#[abide::test]` turns a function into such a test. See `abide::testing` for details.
 //!
 //! # Features
 //!
-//! The feature `server` (default) brings the node; without it this crate is the SDK alone: handlers, contexts, typed
-//! clients. The feature `http` brings the client for programs that talk to a node over HTTP, and `https` the same over TLS; `axum`
-//! makes errors of calls responses of a web program. The feature `testing`, for `[dev-dependencies]`, brings `abide::testing`: the engine in memory, with virtual time.
+//! - `server` (default): the node. Without it, this crate has only handlers, contexts and typed clients.
+//! - `http`: a client that calls a node over HTTP.
+//! - `https`: the same client over TLS.
+//! - `axum`: converts call errors into axum responses.
+//! - `testing`, for `[dev-dependencies]`: `abide::testing`, the engine in memory with virtual time.
 
 #[doc(hidden)]
 pub use abide_sdk::{__private, macro_support};

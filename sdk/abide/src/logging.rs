@@ -1,4 +1,4 @@
-//! What a program that is a node logs: to standard error, as the environment says or the cluster does.
+//! Logs to standard error, at the level that the environment or the cluster sets.
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
@@ -39,7 +39,7 @@ impl Logging {
     pub(crate) fn set(&self, level: Option<&str>) {
         let told = level.and_then(|level| directives(level).parse().ok());
         let filter = told.unwrap_or_else(of_environment);
-        // It fails when the subscriber is gone, which nobody logs to then.
+        // This fails only if the subscriber is gone, and then the filter no longer matters.
         let _ = self.0.reload(filter);
     }
 }

@@ -1,4 +1,4 @@
-//! Schedules in the hands of a program.
+//! Manages schedules from within a program.
 
 use abide_node::engine::Engine;
 use abide_node::request::EngineError;
@@ -82,7 +82,7 @@ impl Schedules {
         self.0.schedules_reschedule(name, change).await
     }
 
-    /// Forgets a schedule. Runs under way go on.
+    /// Deletes a schedule. Runs in progress continue.
     ///
     /// # Errors
     /// [`EngineError::UnknownSchedule`].

@@ -36,7 +36,7 @@ impl Server {
     }
 }
 
-/// What a node is to run.
+/// Collects the services and schedules that a node runs.
 pub struct ServerBuilder {
     registry: RegistryBuilder,
     schedules: Vec<Schedule>,
@@ -161,7 +161,7 @@ impl ServerBuilder {
         if let Some(logging) = logging {
             running.0.on_log_level(move |level| logging.set(level));
         }
-        // Before anyone is told that the node is ready: a service manager may stop it at once.
+        // Listen for signals before reporting readiness, because a service manager may stop the node immediately.
         let signalled = {
             let _context = running.0.runtime().enter();
             shutdown::listen()
@@ -223,9 +223,11 @@ impl Running {
         self.0.client()
     }
 
-    /// The ingress as a `tower::Service`: a part of a web program with middleware of its own, which may ask who calls. The node's own
-    /// address goes on serving; `ingress.addr = "127.0.0.1:0"` puts it where nobody looks for it. Requests that name another host than
-    /// this machine are refused until `ingress.hosts` has the names of the program: a page of the web could send them.
+    /// Returns the ingress as a `tower::Service`, to mount in a web application with its own middleware, such as authentication.
+    ///
+    /// The node still serves its own address; `ingress.addr = "127.0.0.1:0"` moves that to an ephemeral loopback port. Add the
+    /// application's host names to `ingress.hosts`. Otherwise requests for hosts other than this machine are refused, because a web page
+    /// could forge them.
     ///
     /// ```no_run
     /// # async fn serve(node: abide::Running) -> std::io::Result<()> {

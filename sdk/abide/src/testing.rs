@@ -1,6 +1,6 @@
 //! Tests of handlers against the real engine, in memory, with a virtual clock and one seed.
 //!
-//! Switch it on for tests only, with `abide = { version = "…", features = ["testing"] }` under `[dev-dependencies]`.
+//! Enable it for tests only, with `abide = { version = "…", features = ["testing"] }` under `[dev-dependencies]`.
 //!
 //! A [`World`] is a node without sockets, threads and files: the same driver, partitions, rules and handlers, on one
 //! thread, over model disks. [`#[abide::test]`](crate::test) runs a test in one:
@@ -57,30 +57,28 @@
 //! # }
 //! ```
 //!
-//! **Time.** Awaiting a result moves time as far as needed: through retries, sleeps and timers, and no further.
-//! [`World::advance`] moves it by a given span; everything that becomes due on the way happens, in order. A test that
-//! awaits something that can never come fails, and says what is blocked. Code under test that reads the clock or sleeps by
-//! tokio's functions follows the virtual time; the functions of the standard library do not. Real I/O has no place in a
-//! world: while it is waited for, time runs away.
+//! **Time.** Awaiting a result advances time just far enough, through retries, sleeps and timers. [`World::advance`] advances it by a given
+//! duration and runs all due work in order. A test that awaits an impossible result fails and lists the blocked work. Tokio's clock and
+//! sleeps follow virtual time, but those of the standard library do not. Avoid real I/O, because virtual time races ahead while the test
+//! waits for it.
 //!
 //! A schedule given to [`WorldBuilder::schedule`] fires as time passes. [`World::down_for`] lets time pass while no node runs.
 //!
-//! **Crashes.** [`crash_at_every_commit`] runs a test with a crash at every place where one can hurt. The world's client
-//! gives every request an idempotency key, except plain reads, and repeats it when its answer was lost: calls of the test
-//! are executed exactly once and its awaits survive. What steps ([`Flow::run`](crate::Flow::run)) do outside the world can happen
-//! twice, as in life; their results are recorded once. As every result is therefore kept, a result can be asked for until
-//! [`WorldBuilder::retention`] is over.
+//! **Crashes.** [`crash_at_every_commit`] repeats a test with a crash at each point where one matters. The world's client adds an
+//! idempotency key to every request except plain reads, and retries if the response is lost. The test's calls therefore execute exactly
+//! once, and their results stay available for [`WorldBuilder::retention`]. As in production, the side effects of a step
+//! ([`Flow::run`](crate::Flow::run)) can happen twice, but its result is recorded once.
 //!
 //! **Cancellations.** [`cancel_at_every_await`] repeats a test and cancels a flow at each point where one waits. Use it to check
 //! that a saga undoes its work. A `dropped` line in the trace names the fields whose changes a returned error discarded.
 //!
 //! **Stored values.** A world reads state, step results and arguments back when they are written, and refuses any that differ.
 //!
-//! **When a test fails**, the trace is printed: every durable command and every effect with its virtual time; and the seed.
-//! `ABIDE_SEED=… cargo test …` runs it again in exactly the same way, as far as the code under test has no randomness of
-//! its own (such as the order of a `HashMap`, or `tokio::select!` without `biased`).
+//! **When a test fails**, it prints its seed and a trace of all durable commands and effects, with their virtual times.
+//! `ABIDE_SEED=… cargo test …` repeats the run exactly, unless the tested code has its own randomness. Examples are the order of a
+//! `HashMap` and `tokio::select!` without `biased`.
 //!
-//! **Before a release** [`rehearse`] runs the new code through the journals of flows that are under way in the cluster.
+//! **Before a release**, [`rehearse`] replays the journals of the cluster's unfinished flows on the new code.
 
 pub use abide_node::testing::{
     Crashes, EngineError, Faults, InvocationDetails, Side, Status, Stranded, TestOutcome, World, WorldBuilder,

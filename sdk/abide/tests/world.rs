@@ -52,7 +52,7 @@ impl Account {
         Ok(self.balance)
     }
 
-    /// Calls an account without a name, or sends to it; whether it was told that there is none.
+    /// Calls or sends to an account with an empty key. Returns whether the call was refused.
     async fn pay_nobody(&mut self, cx: &mut Flow, sends: bool) -> Result<bool, Terminal> {
         let nobody = cx.object::<Account>("");
         if sends {
@@ -133,7 +133,7 @@ async fn awaiting_moves_the_time(world: World) -> Result<(), Box<dyn std::error:
     Ok(())
 }
 
-/// What an outsider gives as a name reaches a flow that calls it. It was tried again for an hour, while the key was held.
+/// A flow may call a key that comes from user input. Retrying an invalid key would lock the flow's own key for an hour.
 #[abide::test(world = bank())]
 async fn a_flow_that_calls_nobody_fails_at_once(world: World) {
     let account = world.client().object::<Account>("a");
@@ -264,7 +264,7 @@ fn the_same_seed_gives_the_same_run() {
     assert!(first.contains("CRASH") && first.contains("Run \"confirm\""), "{first}");
 }
 
-/// What a failing test says.
+/// Returns the panic message of a failing test.
 fn failure(test: impl FnOnce() + std::panic::UnwindSafe) -> String {
     let panic = catch_unwind(test).unwrap_err();
     panic.downcast::<String>().map_or_else(|panic| (*panic.downcast::<&str>().unwrap()).to_owned(), |text| *text)
@@ -323,7 +323,7 @@ impl Careless {
     }
 }
 
-/// The bug that the tool is for: without a crash nobody notices.
+/// Only a crash exposes this bug.
 #[test]
 fn a_flow_that_is_not_deterministic_is_found() {
     let text = failure(|| {
@@ -387,7 +387,7 @@ async fn the_attribute_takes_options(world: World) {
     assert_eq!(world.state::<Account>("alice").balance, 1);
 }
 
-/// The figure of the guide. It is told, not asserted: machines do other things too.
+/// Prints the figure quoted in the guide. It is not asserted, because it depends on the machine's load.
 #[test]
 fn a_simple_test_says_how_long_it_takes() {
     let rounds = 20;

@@ -1,16 +1,14 @@
-//! One attempt of a flow: user code that is fed its journal first and then lives on, as a value without I/O.
+//! One attempt of a flow. It replays the journal and then continues the user's code, without any I/O of its own.
 //!
-//! *Problem.* After a crash the same code runs again, and must come to the same point by the same path: also when it
-//! awaits several things at once, and although a notification may enter the journal a moment before or after a command
-//! that this process had already decided on.
+//! After a crash the code runs again and must take the same path. This must hold even if it awaits several operations at once. It must also
+//! hold whether a notification enters the journal just before or just after a command that was already issued.
 //!
-//! *Idea.* What user code does is a function of the order in which it learns results. So results are revealed to it one
-//! at a time, in journal order, and only when its future can go no further. The position of a step's result that
-//! this process produced itself is not known before it is committed; it is revealed early only when nothing else
-//! is outstanding that could come before it.
+//! The path depends on the order in which the code sees results. The attempt therefore reveals them one at a time, in journal order, and
+//! only when the future is blocked. The result of a local step has no journal position until it commits. It is revealed earlier only if no
+//! outstanding result could precede it.
 //!
-//! *Steps.* [`Attempt::poll`] polls the user's future; compares (replay) or emits (live) the commands it issued; reveals
-//! the next result; and so on until nothing is left to reveal.
+//! [`Attempt::poll`] polls the user's future, then compares its commands with the journal (replay) or emits them (live). It then reveals
+//! the next result and repeats until none is left.
 
 mod compare;
 pub(crate) mod engine;
@@ -57,7 +55,7 @@ pub trait Clock {
     fn now(&self) -> Millis;
 }
 
-/// What an attempt is started with.
+/// The inputs of an attempt.
 pub struct AttemptStart {
     /// The invocation.
     pub id: InvocationId,
@@ -75,11 +73,11 @@ pub struct AttemptStart {
     pub clock: Rc<dyn Clock>,
     /// The idempotency key of the request that made the invocation.
     pub idempotency_key: Option<String>,
-    /// What it weighs while it is on its way to code elsewhere.
+    /// Accounts for the memory of these inputs until they are sent to a deployment.
     pub weight: Weight,
 }
 
-/// What an attempt came to.
+/// The result of polling an attempt.
 pub enum Progress {
     /// Not finished.
     Pending {
@@ -97,9 +95,9 @@ pub enum Progress {
     Failed {
         /// Durable progress made before it failed, to be proposed now.
         messages: Vec<RawMessage>,
-        /// What went wrong. Code 570 is a journal mismatch.
+        /// The cause. Code 570 is a journal mismatch.
         failure: Failure,
-        /// What the retry policy of a step decided; `None` leaves it to the handler's.
+        /// The decision of a step's retry policy. `None` defers to the handler's policy.
         next: Option<Next>,
     },
 }
@@ -115,7 +113,7 @@ pub enum AttemptError {
     Journal {
         /// The invocation.
         id: InvocationId,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
 }
@@ -132,24 +130,23 @@ impl AttemptError {
     }
 }
 
-/// An attempt under way, wherever its code runs.
+/// A running attempt, native or in a deployment.
 pub trait Execution {
-    /// What it has come to. To be called after its start, after [`Execution::notify`] and [`Execution::committed`], and when the
-    /// waker fires. A panic of user code passes through; then only [`Execution::salvage`] is left to be called.
+    /// Advances the attempt. Call this after the start, after [`Execution::notify`] and [`Execution::committed`], and when the waker fires.
+    /// A panic of user code propagates; after that, only [`Execution::salvage`] may be called.
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress;
 
-    /// What user code had done before it panicked in [`Execution::poll`], to be proposed before the failure: without it, a
-    /// step that has ended would run again.
+    /// Returns the messages produced before a panic in [`Execution::poll`]. Propose them before the failure, or a finished step runs again.
     fn salvage(&mut self) -> Vec<RawMessage>;
 
-    /// A notification was appended to the journal at `index`. Results of this attempt's own steps are told only to those who ask
-    /// for them ([`abide_model::protocol::ProposeRunCompletion::told`]).
+    /// Delivers the notification at journal position `index`. Results of this attempt's own steps are delivered only on request
+    /// ([`abide_model::protocol::ProposeRunCompletion::told`]).
     fn notify(&mut self, index: u32, entry: JournalRow);
 
     /// The oldest uncommitted flush is durable; to be called once per non-empty `messages` returned.
     fn committed(&mut self);
 
-    /// What the code waits for, when nothing else can wake it.
+    /// Returns the results that the code awaits, if nothing else can wake it.
     fn waiting(&self) -> Option<Awaiting>;
 
     /// Returns whether a step may be in progress, which another attempt would repeat.
@@ -167,7 +164,7 @@ pub trait Execution {
         None
     }
 
-    /// Journal entries below this index are known to the code, where that may be less than it was told.
+    /// Returns the number of journal entries that reached the code, if that can be fewer than the attempt received.
     fn seen(&self) -> Option<u32> {
         None
     }

@@ -1,4 +1,4 @@
-//! The traits behind `#[object]`, `#[service]`, `#[workflow]` and `#[handlers]`: what the macros write can be written by hand.
+//! The traits that `#[object]`, `#[service]`, `#[workflow]` and `#[handlers]` implement. You can also implement them manually.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -30,7 +30,7 @@ pub trait Entity: Sized + 'static {
     /// Whether clients outside of the cluster reach its handlers, as far as those are public themselves.
     const PUBLIC: bool = true;
 
-    /// What holds for its handlers unless they say otherwise.
+    /// Returns the default options of this entity's handlers.
     fn options() -> Options {
         Options::default()
     }
@@ -238,7 +238,7 @@ pub trait KeptHandlers: Handlers {}
     label = "write its handlers in an `impl` block with `#[handlers]`"
 )]
 pub trait Handlers: Entity {
-    /// What the handlers are.
+    /// Returns a descriptor for each handler.
     fn handlers() -> Vec<HandlerDescriptor>;
 
     /// Runs an exclusive turn or a service's turn.

@@ -1,4 +1,4 @@
-//! Failures: of handlers, of steps, and of calls.
+//! Errors of handlers, steps and calls.
 
 use std::any::Any;
 use std::fmt;
@@ -34,7 +34,7 @@ impl Terminal {
         Self { code, message: message.into() }
     }
 
-    /// What every pending operation answers when the invocation is cancelled.
+    /// Returns the error that every pending operation yields when the invocation is cancelled.
     #[must_use]
     pub fn cancelled() -> Self {
         Self::new(Self::CANCELLED, "cancelled")
@@ -277,7 +277,7 @@ pub enum CallError<E> {
     },
     /// No such service, handler or invocation.
     NotFound {
-        /// What is missing.
+        /// A description of the missing item.
         message: String,
     },
     /// The answer was lost: the invocation may or may not have been executed. Ask again with the same idempotency key, or
@@ -410,10 +410,10 @@ impl<T, E: HandlerError> OrTerminal<T> for Result<T, CallError<E>> {
 /// Tells the callee's own error, which the caller has an answer to, from everything else that can become of a call:
 /// `match cx.object::<Account>("a").withdraw(5).await.or_domain()? { Ok(left) => …, Err(BankError::Overdrawn { by }) => … }`.
 pub trait OrDomain<T, E> {
-    /// What the handler answered, its own error included.
+    /// Returns the handler's own result, with its error in the inner `Result`.
     ///
     /// # Errors
-    /// Why it gave no answer.
+    /// Returns a [`Terminal`] if the call failed for any other reason.
     fn or_domain(self) -> Result<Result<T, E>, Terminal>;
 }
 

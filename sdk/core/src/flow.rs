@@ -34,12 +34,12 @@ pub use step::Step;
 
 /// Context of a handler `async fn (&mut self, cx: &mut Flow, …)` or `async fn (&self, cx: &mut Flow, …)`.
 ///
-/// Every operation is an entry of the invocation's journal. After a crash the handler runs again from its beginning, and
-/// each operation gives what the journal says it gave before. So between operations the code must do the same every
-/// time: outside effects belong in [`Flow::run`], time and chance come from [`Flow::now`] and [`Flow::random`].
+/// Every operation is an entry in the invocation's journal. After a crash the handler restarts from the beginning, and each operation
+/// returns its recorded result. The code between operations must therefore be deterministic. Put side effects in [`Flow::run`], and use
+/// [`Flow::now`] and [`Flow::random`] for time and randomness.
 ///
-/// An operation begins when its method is called, except for [`Flow::run`] and calls, which begin when they are first
-/// polled or awaited. Several operations can be under way at once, see [`Flow::join`] and [`Flow::race`].
+/// An operation starts when its method is called, except that [`Flow::run`] and calls start when first polled. Several operations can run
+/// concurrently, see [`Flow::join`] and [`Flow::race`].
 ///
 /// Changes of the object become durable with the next operation. Returning an error drops the changes since the last one; call
 /// [`Flow::save`] to keep them. Changes inside a helper that takes `&mut self` (`self.step(cx).await`) become visible after the helper
@@ -52,8 +52,8 @@ pub use step::Step;
 /// the flow is cancelled, may compensate, and fails with 413. An endless loop should end and send its object the next round:
 /// `cx.object::<Self>(&cx.key()).round().send_after(day)`.
 ///
-/// When the invocation is cancelled, everything that is being awaited gives a [`Terminal`] with code 409. The handler may
-/// clean up with further operations before it returns.
+/// When the invocation is cancelled, every awaited operation returns a [`Terminal`] with code 409. The handler may clean up with further
+/// operations before it returns.
 pub struct Flow {
     engine: Rc<RefCell<Engine>>,
     key: OnceCell<String>,
@@ -303,7 +303,7 @@ impl Flow {
         self.invocation(invocation).attach()
     }
 
-    /// The result of another invocation; `None` while it is under way.
+    /// Returns the result of another invocation, or `None` if it has not finished.
     pub fn output<T: DeserializeOwned + 'static>(&self, invocation: InvocationId) -> Awaited<Option<T>> {
         self.invocation(invocation).output()
     }
@@ -371,12 +371,12 @@ impl Flow {
         FlowCaller { engine: Rc::clone(&self.engine) }
     }
 
-    /// Waits for both. Both are under way at the same time.
+    /// Runs two operations concurrently and waits for both.
     pub fn join<A: IntoFuture, B: IntoFuture>(&self, a: A, b: B) -> Join<A::IntoFuture, B::IntoFuture> {
         Join::new(a.into_future(), b.into_future())
     }
 
-    /// Waits for all, in the order given. All are under way at the same time.
+    /// Runs all operations concurrently and returns their results in the given order.
     pub fn join_all<A: IntoFuture>(&self, all: impl IntoIterator<Item = A>) -> JoinAll<A::IntoFuture> {
         JoinAll::new(all.into_iter().map(IntoFuture::into_future))
     }

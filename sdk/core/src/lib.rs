@@ -36,15 +36,15 @@
 //! # fn main() {}
 //! ```
 //!
-//! `&mut self` is exclusive (one at a time per key), `&self` is shared; `fn` is a turn, `async fn` is a flow. The same
-//! typed clients call them from turns ([`Turn`]), from flows ([`Flow`]) and from outside ([`Client`]).
+//! A `&mut self` handler is exclusive (one at a time per key), and a `&self` handler is shared. A `fn` is a turn, and an `async fn` is a
+//! flow. The same typed clients call them from turns ([`Turn`]), from flows ([`Flow`]) and from outside ([`Client`]).
 //!
-//! A workflow ([`macro@workflow`]) is an object whose `async fn run(&mut self, …)` is executed once per key; its other handlers
-//! run beside it and after it, read its state, and complete its promises ([`Flow::promise`]).
+//! A workflow ([`macro@workflow`]) is an object whose `async fn run(&mut self, …)` executes once per key. Its other handlers can run during
+//! and after `run`, read its state, and complete its promises ([`Flow::promise`]).
 //!
-//! Options stand in the attributes, see [`macro@object`]: how long results are kept, retries, limits, and the version of the
-//! code. Flows finish on the version that they started on; code of an earlier one is kept beside the current one, see
-//! [`KeptHandlers`]. State outlives the struct that it was stored by; see [`macro@object`] for what may change.
+//! Attributes set the retention, retries, limits and code version, see [`macro@object`]. Flows finish on the version that they started on,
+//! and [`KeptHandlers`] keeps earlier versions next to the current one. Stored state outlives its struct; [`macro@object`] lists the
+//! compatible changes.
 //!
 //! A turn that ends with `Err` changes nothing. A flow that ends with `Err` keeps the state it had at its last `.await`, where it
 //! was journaled; later changes are dropped unless it calls [`Flow::save`].
@@ -53,12 +53,12 @@
 //! field. Tests in `abide::testing` also read every value back, and so find `Some(None)` or `skip_serializing_if` without `default`.
 //! `HashMap` and `HashSet` work in all of them. Their order differs in every replay, so sort the entries before a flow acts on each.
 //!
-//! What a handler takes and answers is described by a JSON Schema where its types have one: numbers, texts, lists and maps do, and
-//! types of your own with `#[derive(schemars::JsonSchema)]` and `schemars = "1"` in the manifest. The web UI makes forms of it, and `/services/{name}/openapi` a
-//! description for other tools.
+//! A handler's input and output have a JSON Schema if their types provide one, as numbers, strings, lists and maps do. For your own types,
+//! add `#[derive(schemars::JsonSchema)]` and the dependency `schemars = "1"`. The web UI builds forms from the schemas, and
+//! `/services/{name}/openapi` publishes them for other tools.
 //!
-//! What the macros write is ordinary code against the traits [`Entity`], [`Handlers`] and [`client::Callable`].
-//! [`attempt`] runs a flow against its journal; it does no I/O and is driven by the host.
+//! The macros generate ordinary implementations of [`Entity`], [`Handlers`] and [`client::Callable`]. [`attempt`] runs a flow against its
+//! journal; it does no I/O and is driven by the host.
 
 pub mod attempt;
 pub mod client;

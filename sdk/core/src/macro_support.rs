@@ -1,4 +1,4 @@
-//! What the code written by the macros refers to. Not part of the public interface.
+//! Items used by macro-generated code. Not part of the public API.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -33,9 +33,9 @@ pub type LocalFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
     note = "a handler whose return type is called `…Result` is taken to be fallible; rename the type, or return `Result<T, E>`"
 )]
 pub trait Fallible {
-    /// Of success.
+    /// The success type.
     type Value;
-    /// Of failure.
+    /// The error type.
     type Error;
 }
 
@@ -47,7 +47,7 @@ impl<T, E> Fallible for Result<T, E> {
 /// Finds out whether a type is a `Result`: what the type itself has is found before what a trait gives to all.
 pub struct IsResult<T>(std::marker::PhantomData<T>);
 
-/// What holds for all types that are no `Result`.
+/// The fallback for types other than `Result`.
 pub trait NoResult {
     /// Whether it is one.
     const YES: bool = false;

@@ -1,4 +1,4 @@
-//! What handlers take and answer, as JSON Schema.
+//! Describes the inputs and outputs of handlers with JSON Schema.
 
 use std::any::TypeId;
 use std::marker::PhantomData;
@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
-/// What a handler takes, or what it answers with.
+/// The type of a handler's input or output.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Payload {
     /// Nothing: the body is empty.
@@ -17,16 +17,16 @@ pub enum Payload {
     Json,
     /// JSON that this schema (draft 2020-12) describes.
     Described(Value),
-    /// What a handler of a deployment says.
+    /// The media type that a deployment's handler declares.
     Media(Media),
 }
 
-/// What a handler of a deployment takes or answers: bytes of a media type.
+/// The input or output of a deployment's handler: bytes of a media type.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Media {
     /// `type/subtype`; of what it takes also `type/*` and `*/*`. `None` when there is never a body.
     pub content_type: Option<String>,
-    /// Of what it takes: a body has to be there. Of what it answers: the type is told without a body, too.
+    /// For an input, whether a body is required. For an output, whether an empty body also gets the content type.
     pub always: bool,
     /// A schema of the body, where it is JSON.
     pub schema: Option<Value>,
@@ -80,8 +80,8 @@ impl Payload {
 
 /// Stands for a type in [`Told`] and [`Untold`].
 ///
-/// Whether `T` is a [`JsonSchema`] is decided where the macros name it, by the order in which the compiler looks for methods: first
-/// those of `PayloadOf<T>`, which only types with a schema have, then those of a reference to it.
+/// Method resolution at the macro's call site detects whether `T` implements [`JsonSchema`]. The compiler first tries the methods of
+/// `PayloadOf<T>`, which require a schema, and then those of a reference to it.
 pub struct PayloadOf<T>(PhantomData<fn() -> T>);
 
 impl<T> PayloadOf<T> {
@@ -135,7 +135,7 @@ fn describe<T: JsonSchema + 'static>(settings: SchemaSettings) -> Payload {
     if TypeId::of::<T>() == TypeId::of::<()>() {
         return Payload::Nothing;
     }
-    // Of one piece, but for types that contain themselves.
+    // Inline all subschemas except those of recursive types.
     let settings = settings.with(|settings| {
         settings.inline_subschemas = true;
         settings.meta_schema = None;
@@ -157,7 +157,7 @@ mod tests {
             schema,
         };
         let json = Some("application/json");
-        // What it takes, the type that is given, whether there is no body, the verdict.
+        // Columns: accepted type, given type, whether the body is empty, expected result.
         for (takes, given, is_empty, expected) in [
             (Media::any(), Some("image/png"), false, true),
             (Media::any(), None, true, true),

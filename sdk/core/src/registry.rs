@@ -14,7 +14,7 @@ pub struct Registry(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// What the program binds. It never changes.
+    /// The services bound by the program. They never change.
     bound: Catalog,
     /// All there is now.
     current: RwLock<Arc<Catalog>>,
@@ -101,7 +101,7 @@ impl Registry {
         self.catalog().services.values().cloned().collect::<Vec<_>>().into_iter()
     }
 
-    /// What the program itself binds; it never changes.
+    /// Returns the services bound by the program itself. They never change.
     pub fn bound(&self) -> impl Iterator<Item = &Arc<dyn Executable>> {
         self.0.bound.services.values()
     }
@@ -111,14 +111,14 @@ impl Registry {
         self.0.bound.kept.values()
     }
 
-    /// Counts the changes of what there is: whoever keeps something made of it looks here whether that still holds.
+    /// Returns a counter that increases with every change, so that caches can detect that they are stale.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.0.revision.load(Ordering::Acquire)
     }
 
-    /// Replaces what deployments offer: their current services, and versions that are kept for flows that started on them. What
-    /// the program binds itself stands before a deployment's service of the same name.
+    /// Replaces the services of deployments: the current ones, and older versions kept for unfinished flows. A service bound by the program
+    /// takes precedence over a deployed service with the same name.
     pub fn deploy(
         &self,
         services: impl IntoIterator<Item = Arc<dyn Executable>>,

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use abide_model::command::Next;
 
-/// What follows failed attempts of a handler, or failed executions of a step.
+/// Controls how a failed handler or step is retried.
 ///
-/// The default is 500 ms, doubled each time up to 60 s, 70 attempts in all, then a pause.
+/// By default the delay starts at 500 ms and doubles up to 60 s. The invocation pauses after 70 attempts.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RetryPolicy {
     /// Delay after the first failure.
@@ -17,11 +17,11 @@ pub struct RetryPolicy {
     pub max_interval: Duration,
     /// Most attempts, counting the first; `None` never gives up.
     pub max_attempts: Option<u32>,
-    /// What follows the last one.
+    /// The action after the last attempt fails.
     pub exhausted: Exhausted,
 }
 
-/// What follows when all attempts of a [`RetryPolicy`] have failed.
+/// The action to take when all attempts of a [`RetryPolicy`] have failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exhausted {
     /// The invocation waits for an operator.

@@ -1,4 +1,4 @@
-//! What a bound service is to the platform: a description, and erased instances that run its handlers.
+//! The platform's view of a bound service: a descriptor, and type-erased instances that run its handlers.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -18,10 +18,10 @@ pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::state::StateError;
 use crate::{Flow, Read, Turn};
 
-/// What a handler answers: its encoded value, or the failure that is its caller's answer.
+/// The encoded return value of a handler, or the failure that its caller receives.
 pub type HandlerResult = Result<Bytes, Failure>;
 
-/// What [`Instance::flow`] returns: the instance as the handler left it, and the answer.
+/// The future returned by [`Instance::flow`]. It yields the updated instance and the handler's result.
 pub type FlowFuture = Pin<Box<dyn Future<Output = (Box<dyn Instance>, HandlerResult)>>>;
 
 /// Whether a service has keys, and what they mean.
@@ -55,23 +55,22 @@ pub struct Rate {
 /// Headers that authenticate a caller. [`Options::credentials`] selects those that a handler receives.
 pub const CREDENTIALS: [&str; 3] = abide_model::protocol::credentials::NAMES;
 
-/// What a service or a handler says about how it is run. A handler's word beats its service's, and that the node's
-/// settings.
+/// The options of a service or handler. Handler options override service options, which override the node's settings.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Options {
-    /// What follows failed attempts.
+    /// The retry policy for failed attempts.
     pub retry: Option<RetryPolicy>,
     /// How long results are kept: of requests with an idempotency key, of sends, and of a workflow's `run`.
     pub retention: Option<Duration>,
     /// How long journals of completed invocations are kept.
     pub journal_retention: Option<Duration>,
-    /// The state of an object expires when it was not changed for this long. Of services only.
+    /// The time after its last change at which an object's state expires. It cannot be set per handler.
     pub state_ttl: Option<Duration>,
     /// The class of exclusive invocations in the mailbox of their object, unless the request names another. Normal by
     /// default.
     pub priority: Option<Priority>,
-    /// Whether requests from outside may choose their priority, with the header `x-abide-priority`. No by default: who is in a
-    /// hurry would be before everybody else. Other handlers may always.
+    /// Whether external requests may set their priority with the `x-abide-priority` header. Off by default, because any client could skip
+    /// the queue. Other handlers may always set it.
     pub request_priority: Option<bool>,
     /// The [`CREDENTIALS`] that the handler receives from HTTP requests, in lower case. The default is `authorization` and `cookie`.
     /// They are stored with the request, so use an empty list for handlers that do not read them.
@@ -82,14 +81,13 @@ pub struct Options {
     pub rate: Option<Rate>,
     /// As `rate`, for each key.
     pub key_rate: Option<Rate>,
-    /// How long an attempt may be silent before it is asked to put itself away. Of deployments; for native flows the node's settings
-    /// say it.
+    /// The idle time after which an attempt is asked to suspend. Deployments only; native flows use the node's settings.
     pub inactivity: Option<Duration>,
-    /// How long it may take for that before it is cut off. Of deployments.
+    /// The time that an attempt may take to suspend before it is aborted. Deployments only.
     pub abort: Option<Duration>,
-    /// Whether attempts fetch state when they need it, instead of being given it at their start. Of deployments.
+    /// Whether attempts fetch state on demand instead of receiving it at the start. Deployments only.
     pub lazy_state: Option<bool>,
-    /// What its author says of it for tools. Of deployments; what a service says is not said of its handlers.
+    /// The author's annotations for tools. Deployments only; handlers do not inherit them from their service.
     pub metadata: BTreeMap<String, String>,
 }
 
@@ -121,11 +119,11 @@ impl Options {
 pub struct HandlerDescriptor {
     /// Its name in paths and journals; unique in its service.
     pub name: String,
-    /// Who may run beside it on one key.
+    /// Whether the handler is exclusive or shared on its key.
     pub access: Access,
     /// Turn or flow.
     pub form: Form,
-    /// What it says of itself; [`ServiceDescriptor::options_of`] has what holds.
+    /// The handler's own options. [`ServiceDescriptor::options_of`] returns the effective ones.
     pub options: Options,
     /// Whether the ingress may call it.
     pub public: bool,
@@ -146,7 +144,7 @@ pub struct ServiceDescriptor {
     pub kind: Kind,
     /// The version of its code: flows finish on the version they started on. Empty for code without versions.
     pub version: String,
-    /// What holds for handlers that do not say otherwise.
+    /// The default options of the service's handlers.
     pub options: Options,
     /// Its handlers.
     pub handlers: Vec<HandlerDescriptor>,
@@ -155,7 +153,7 @@ pub struct ServiceDescriptor {
 }
 
 impl ServiceDescriptor {
-    /// What the service and its handler number `handler` say together.
+    /// Returns the options of the handler at index `handler`, merged with those of the service.
     #[must_use]
     pub fn options_of(&self, handler: usize) -> Options {
         self.handlers[handler].options.or(&self.options)
@@ -164,7 +162,7 @@ impl ServiceDescriptor {
 
 /// A bound service, erased. Shared by all threads; its instances are not.
 pub trait Executable: Send + Sync + 'static {
-    /// What it is.
+    /// Returns the description of the service and its handlers.
     fn descriptor(&self) -> &ServiceDescriptor;
 
     /// An instance holding the state `fields`.
@@ -173,7 +171,7 @@ pub trait Executable: Send + Sync + 'static {
     /// [`StateError`] when the stored fields do not fit the type.
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError>;
 
-    /// Who runs its flows, when the code is not in this process; then it has no instances.
+    /// Returns the executor of a service whose code runs in another process. Such a service has no instances.
     fn remote(&self) -> Option<&dyn Remote> {
         None
     }

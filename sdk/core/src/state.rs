@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::service::Fields;
 
-/// What an object's struct has to be able to do: become fields, be made of fields, and exist before there are any.
+/// The bounds on an object's struct: it converts to and from stored fields, and has a default value.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the state of an object",
     note = "`#[object]` derives `Serialize`, `Deserialize` and `Default`; every field needs them too"
@@ -28,9 +28,9 @@ pub struct StateError {
     pub object: String,
     /// The field, if one is to blame.
     pub field: Option<String>,
-    /// What was stored there, shortened.
+    /// The stored value, truncated.
     pub found: Option<String>,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub reason: String,
 }
 

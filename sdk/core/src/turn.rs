@@ -10,7 +10,7 @@ use crate::client::{Callable, TurnCaller};
 use crate::random::Random;
 use crate::{Object, Service, Workflow};
 
-/// What a turn is started with.
+/// The inputs of a turn.
 #[derive(Clone, Debug)]
 pub struct TurnStart {
     /// The invocation.
@@ -65,13 +65,13 @@ impl Turn {
         Self { start, random, sends: RefCell::default(), cancels: RefCell::default(), refused: RefCell::default() }
     }
 
-    /// What the handler sent, in order.
+    /// Returns the messages that the handler sent, in order.
     #[must_use]
     pub fn into_sends(self) -> Vec<OutgoingSend> {
         self.sends.into_inner()
     }
 
-    /// What the handler took back, in order.
+    /// Returns the invocations that the handler cancelled, in order.
     #[must_use]
     pub fn cancelled(&self) -> Vec<InvocationId> {
         self.cancels.borrow().clone()
@@ -138,10 +138,10 @@ impl Turn {
         T::client(TurnCaller { turn: self }, Some(key.into()))
     }
 
-    /// Takes an invocation back when the turn commits. One that has not begun never does; one under way is asked to stop; what has
-    /// ended stays as it is.
+    /// Cancels an invocation when the turn commits. A pending invocation never starts, a running one is asked to stop, and a finished one
+    /// is unaffected.
     ///
-    /// A message that is to be taken back gets an idempotency key, by which its id is known:
+    /// To cancel a message later, send it with an idempotency key, which determines its id:
     ///
     /// ```
     /// # extern crate abide_sdk as abide;
@@ -169,7 +169,7 @@ impl Turn {
     /// # fn main() {}
     /// ```
     ///
-    /// In a cluster that is being upgraded it has an effect once all nodes have this version.
+    /// During a cluster upgrade, this method has an effect only once all nodes run this version.
     pub fn cancel(&self, invocation: InvocationId) {
         self.cancels.borrow_mut().push(invocation);
     }

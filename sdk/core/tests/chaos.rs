@@ -1,5 +1,5 @@
-//! Flows with several things under way, driven in random order: results come, commits lag, cancellation strikes, the
-//! process crashes. Whatever happens, replay must never contradict the journal, and the flow must end.
+//! Runs flows with concurrent operations under a random order of results, delayed commits, cancellations and crashes. Replay must always
+//! match the journal, and the flow must end.
 
 #![allow(clippy::unwrap_used)]
 

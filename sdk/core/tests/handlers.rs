@@ -1,4 +1,4 @@
-//! What `#[object]`, `#[service]` and `#[handlers]` make of a type, run without a platform.
+//! Tests of the code that `#[object]`, `#[service]` and `#[handlers]` generate, without a node.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! What the compiler says about mistakes in handlers.
+//! Tests of the compiler errors for invalid handlers.
 
 #[test]
 fn mistakes_are_explained() {

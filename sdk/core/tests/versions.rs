@@ -194,7 +194,7 @@ fn a_turn_brings_state_up_to_date() {
     let mut new = registry.get("Account").unwrap().instantiate(&old.fields().unwrap()).unwrap();
     assert_eq!(turn(new.as_mut(), 0, json(1)), Ok(json(101)));
     assert_eq!(new.fields().unwrap(), renewed("101"));
-    // What is up to date is left alone.
+    // Migration leaves current state unchanged.
     let again = registry.get("Account").unwrap().instantiate(&new.fields().unwrap()).unwrap();
     assert_eq!(again.fields().unwrap(), renewed("101"));
 }

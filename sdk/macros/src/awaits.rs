@@ -5,8 +5,8 @@
 //! An operand that borrows the whole of `self` (`self.helper(cx).await`) leaves nothing to hand over afterwards; there
 //! the state is handed over before the operand is evaluated.
 //!
-//! After an operand that cannot have changed `self` the attempt is told that it has seen everything up to here. When the handler
-//! fails, that says whether what was changed since then can be undone.
+//! If the operand cannot have changed `self`, the generated code marks the state as seen after the `.await`. When the handler fails, this
+//! mark determines whether later changes can be undone.
 
 use proc_macro2::Span;
 use quote::{quote, quote_spanned};
@@ -26,7 +26,7 @@ impl VisitMut for Rewriter {
     fn visit_expr_mut(&mut self, expression: &mut Expr) {
         visit_mut::visit_expr_mut(self, expression);
         let Expr::Await(ExprAwait { attrs, base, await_token, .. }) = expression else { return };
-        // What does not compile is shown where it stands, and not at `#[handlers]`.
+        // Report compile errors at the `.await` rather than at `#[handlers]`.
         let span = Span::call_site().located_at(await_token.span);
         let hand_over = quote_spanned!(span=> ::abide::__private::macro_support::at_await(&*self));
         let rewritten = if borrows_self(base) {
@@ -81,7 +81,7 @@ fn borrows_self(operand: &Expr) -> bool {
     search.found || is_self(root(operand))
 }
 
-/// What a chain of method calls and fields starts with.
+/// Returns the first receiver in a chain of method calls and field accesses.
 fn root(expression: &Expr) -> &Expr {
     match expression {
         Expr::MethodCall(call) => root(&call.receiver),

@@ -62,7 +62,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     Ok(quote!(#item #generated #assertions #faults))
 }
 
-/// What is wrong with a block, all of it in one message to the compiler.
+/// Combines all errors of a block into one.
 struct Faults(Option<Error>);
 
 impl Faults {
@@ -74,8 +74,7 @@ impl Faults {
     }
 }
 
-/// Leaves of a method that is no proper handler what others may call. What its body says about a context of the wrong
-/// kind is beside the point.
+/// Reduces an invalid handler to its signature, so that its callers still compile and its body causes no further errors.
 fn leave_signature(method: &mut ImplItemFn) {
     method.attrs.retain(|attribute| !attribute.path().is_ident("handler"));
     method.attrs.push(parse_quote!(#[allow(unused)]));
@@ -206,7 +205,7 @@ impl Handler {
         }
     }
 
-    /// What it takes and answers. The reference is what has the compiler find out whether the type tells its schema.
+    /// Generates the input and output payloads. The reference lets method resolution detect whether a type has a schema.
     fn payloads(&self) -> (TokenStream, TokenStream) {
         let support = quote!(::abide::__private::macro_support);
         let nothing = quote!(#support::Payload::Nothing);
@@ -313,8 +312,8 @@ impl Handler {
 /// Name of the handler that a workflow executes once per key.
 const RUN: &str = "run";
 
-/// A check that compiles unless the entity is a workflow without a proper `run`. What kind it is stands above the struct,
-/// not above this block, so the compiler has to look: at `Entity::KIND`, in a constant.
+/// Generates a check that fails to compile for a workflow without a valid `run`. This macro cannot see the struct's attribute, so the check
+/// reads `Entity::KIND` in a constant.
 fn check_run(entity: &Ident, handlers: &[Handler]) -> TokenStream {
     if handlers.iter().any(Handler::is_run) {
         return quote!();

@@ -1,7 +1,6 @@
 //! `#[handlers(version = …)]`: code of an earlier version, kept beside the current one.
 //!
-//! The block becomes a type of its own around the entity, with the entity's name and state and its own version: what is
-//! bound for it can be told from the current code by the version alone.
+//! The block becomes a wrapper type with the entity's name and state. Only its version distinguishes it from the current code.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};

@@ -1,10 +1,10 @@
 //! The attributes `#[object]`, `#[service]`, `#[workflow]` and `#[handlers]` of Abide.
 //!
-//! They are thin: what they write are implementations of the public traits `Entity`, `Handlers` and `Callable` of
-//! `abide-sdk`, a typed client, and, in the body of exclusive flows, a call before every `.await` that journals changed
-//! state. All mistakes that can be seen in the syntax are reported here; the rest is left to trait bounds with
-//! explanations of their own. Whether a type is a workflow stands above its struct, which `#[handlers]` does not see: bounds
-//! on the types decide, and constants of theirs (`Entity::KIND`), which are looked at when the crate is compiled.
+//! The macros implement the public traits `Entity`, `Handlers` and `Callable` of `abide-sdk` and generate a typed client. In exclusive
+//! flows, they insert a call before every `.await` that journals changed state.
+//!
+//! They report all mistakes that are visible in the syntax. Trait bounds with custom diagnostics catch the rest. `#[handlers]` cannot see
+//! whether a struct is a workflow, so bounds and the constant `Entity::KIND` check that at compile time.
 
 mod awaits;
 mod client;

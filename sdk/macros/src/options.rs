@@ -1,4 +1,4 @@
-//! `#[handler(…)]`, what `#[object]`, `#[service]` and `#[workflow]` have in common with it, and doc comments.
+//! Parses doc comments and the options of `#[handler(…)]`, including those shared with `#[object]`, `#[service]` and `#[workflow]`.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens as _, quote};
@@ -6,7 +6,7 @@ use syn::meta::ParseNestedMeta;
 use syn::spanned::Spanned as _;
 use syn::{Attribute, Error, Expr, ExprArray, ExprLit, Lit, LitBool, LitFloat, LitInt, LitStr, Meta, Result};
 
-/// What `#[handler(…)]` says.
+/// The arguments of `#[handler(…)]`.
 #[derive(Default)]
 pub(crate) struct Options {
     pub(crate) name: Option<LitStr>,

@@ -1,4 +1,4 @@
-//! What a method's signature says about the handler it is.
+//! Derives a handler's properties from its method signature.
 
 use proc_macro2::{Ident, Span};
 use syn::ext::IdentExt as _;

@@ -1,4 +1,4 @@
-//! An activation that has its state.
+//! An activation whose state is loaded.
 
 use abide_model::command::{
     Access, AttemptFailed, Body, FieldChange, Form, Invoke, Next, Outcome, StateVersion, Target, Turn,

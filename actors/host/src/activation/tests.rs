@@ -322,7 +322,7 @@ fn classes_behind_a_flow_need_one_loading_each_way() {
         bench.apply();
         id
     });
-    // The first one that is not last in its order; from then on it is known who holds the key.
+    // Only the first item that overtakes another causes a load. After that, the key's holder is known.
     assert_eq!(bench.applied("activate"), before + 1);
     bench.port.world().kill(flow);
     bench.apply();
@@ -407,7 +407,7 @@ fn a_direct_call_does_not_overtake_one_on_its_way_into_the_mailbox() {
     bench.apply();
     let mut placed = bench.call("add", "1");
     bench.port.world().kill(flow);
-    // The flow's end is told and the state loaded before the placed call is in the log of this model.
+    // The flow's end is delivered and the state is loaded before the placed call reaches the model's log.
     bench.deliver();
     let late = bench.fresh();
     let mut late_caller = bench.call_as(late, "add", "10");
@@ -504,7 +504,7 @@ fn a_panic_whose_place_is_not_known_does_not_block() {
     let mut bench = Bench::ready();
     let bad = bench.fresh();
     plant(bad, 1);
-    // Accepted before the panic reaches the log, but told after it.
+    // Accepted before the panic reaches the log, but delivered after it.
     let first = bench.enqueue_elsewhere("add", "10");
     let mut panicking = bench.call_as(bad, "add", "1");
     bench.apply();

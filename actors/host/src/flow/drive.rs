@@ -32,7 +32,7 @@ const JOURNAL_BYTES_WARNED: u64 = Quotas::IMPLIED.journal_bytes / 2;
 /// Attempts of code that does not fit its journal, before an operator has to look at it.
 const MISMATCHES_MAX: u32 = 5;
 
-/// Who the attempt is, for everything it proposes.
+/// Drives one attempt and identifies it in every proposal.
 pub(super) struct Driver<P> {
     env: Rc<Env<P>>,
     id: InvocationId,
@@ -58,7 +58,7 @@ pub(super) struct Driver<P> {
     _weight: Option<Weight>,
 }
 
-/// What the attempt came to.
+/// The result of polling the attempt.
 enum Step {
     /// It was aborted.
     Gone,
@@ -72,7 +72,7 @@ enum Step {
         next: Option<Next>,
     },
     Panicked {
-        /// What was done before.
+        /// Messages produced before the panic.
         messages: Vec<RawMessage>,
         panic: String,
     },
@@ -332,7 +332,7 @@ impl<P: Port> Driver<P> {
         }
     }
 
-    /// Code of a deployment that does not fit its journal rarely does the next time: somebody would have to put the service back.
+    /// Returns the retry decision after a deployment's journal mismatch. It pauses early, because retries rarely help before a rollback.
     fn after_mismatch(&self) -> Next {
         match self.policy() {
             Next::RetryAfter(_) if self.failures + 1 >= MISMATCHES_MAX => Next::Pause(true),
@@ -340,7 +340,7 @@ impl<P: Port> Driver<P> {
         }
     }
 
-    /// What the retry policy of the handler says about one more failure.
+    /// Returns the decision of the handler's retry policy for one more failure.
     fn policy(&self) -> Next {
         let service = self.env.code(&self.service, &self.handler, Some(&self.version)).ok();
         let handler = service.as_deref().and_then(|service| {
@@ -356,11 +356,11 @@ enum Appended {
     Yes,
     /// The attempt was aborted, or the node is shutting down.
     GivenUp,
-    /// Something cannot be proposed, at most what came before it was. What follows, if that is not for the handler's policy.
+    /// A message cannot be proposed, though earlier ones may have been. The `Next`, if any, overrides the handler's retry policy.
     Failed(Failure, Option<Next>),
 }
 
-/// Passes on what the attempt was told, and polls user code.
+/// Delivers pending events to the attempt and polls user code.
 fn poll(slot: &Slot, patience: &mut Patience, cx: &mut Context<'_>) -> Poll<Step> {
     if !slot.waker.borrow().as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
         *slot.waker.borrow_mut() = Some(cx.waker().clone());
@@ -416,7 +416,7 @@ impl Patience {
         Self { limit, timer: None, running: false }
     }
 
-    /// The wait begins anew with the next poll.
+    /// Restarts the wait at the next poll.
     fn restart(&mut self) {
         self.running = false;
     }

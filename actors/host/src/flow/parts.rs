@@ -1,4 +1,4 @@
-//! What a flow did between two awaits, cut into commands that the log takes.
+//! Splits the messages that a flow produces between two awaits into commands that fit the log.
 
 use abide_model::command::FlowMessage;
 use abide_model::error::TOO_LARGE;
@@ -9,11 +9,11 @@ use prost::Message as _;
 /// Room for what a command says besides its messages.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// The messages in one part, or in several when they are more than [`SizeLimits::turn`]. What has to take effect at once stays
-/// together: a change of the state and the command that follows it, a step and its result.
+/// Splits the messages into parts if they exceed [`SizeLimits::turn`]. Messages that must apply atomically stay together: a state change
+/// and the following command, or a step and its result.
 ///
 /// # Errors
-/// The failure of the flow, when some that have to stay together are too large: it would do the same again.
+/// Returns the flow's failure if such a group is too large. A retry would produce the same group.
 pub(super) fn parts(messages: Vec<FlowMessage>, sizes: &SizeLimits) -> Result<Vec<Vec<FlowMessage>>, Failure> {
     let total: usize = messages.iter().map(FlowMessage::encoded_len).sum();
     if total <= sizes.turn {

@@ -1,4 +1,4 @@
-//! The whole host, on threads of its own, before the model of the machine.
+//! Tests of the whole host, on real threads, against a model of the machine.
 
 use std::time::{Duration, Instant};
 
@@ -226,7 +226,7 @@ fn a_suspension_says_what_its_attempt_has_seen() {
     let flow = id("steps-seen", 1);
     bench.start(flow, GREETER, None, "steps", "");
     eventually("it sleeps", || bench.journal(flow).contains(&Code::SLEEP));
-    // Somebody else's sleep: entry 4 of the journal, and nothing that the flow waits for.
+    // An unrelated sleep ends. It becomes journal entry 4, and the flow does not await it.
     bench.port.act(|world| world.wake(flow, SLEEP_IN_STEPS + 100));
     eventually("it is suspended", || matches!(bench.status(flow), Some(Status::Suspended(_))));
     assert_eq!(bench.port.world().suspended_having_seen, 5);
@@ -344,7 +344,7 @@ fn a_full_thread_refuses_calls() {
     assert_eq!(blocked.wait(), value("hello 200"));
 }
 
-/// What a thread does names the leadership in which it was begun, however many the node has had when it ends.
+/// This holds even if leadership changes several times before the work ends.
 #[test]
 fn orders_name_the_leadership_in_which_their_work_began() {
     let bench = Bench::new(HostSettings::default());

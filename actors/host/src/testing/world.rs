@@ -40,7 +40,7 @@ pub(crate) struct World {
     pub(crate) completed: HashMap<InvocationId, Outcome>,
     /// Ids with an idempotency key that are known.
     pub(crate) known: HashSet<InvocationId>,
-    /// What the last suspension said that its attempt had seen.
+    /// The number of seen journal entries that the last suspension reported.
     pub(crate) suspended_having_seen: u32,
     /// Commands applied, by kind.
     pub(crate) applied: BTreeMap<&'static str, usize>,
@@ -131,7 +131,7 @@ impl World {
         }
     }
 
-    /// Carries out everything that was submitted and returns what the host is to be told.
+    /// Applies all submitted orders.
     pub(crate) fn apply_all(&mut self) {
         while self.apply_one() {}
     }
@@ -160,7 +160,6 @@ impl World {
         true
     }
 
-    /// What the host is to be told.
     pub(crate) fn take_events(&mut self) -> Vec<HostEvent> {
         std::mem::take(&mut self.events)
     }

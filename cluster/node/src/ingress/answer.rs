@@ -17,7 +17,7 @@ use serde::Serialize;
 use super::directory::Given;
 use super::error::IngressError;
 
-/// What the ingress sends back: always whole.
+/// A response of the ingress. It is never streamed.
 pub(super) type Answer = Response<Full<Bytes>>;
 
 const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-id");
@@ -25,7 +25,7 @@ const ERROR_SOURCE: HeaderName = HeaderName::from_static("x-restate-error-source
 const IDEMPOTENCY_EXPIRES: HeaderName = HeaderName::from_static("idempotency-expires");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// Who made an error.
+/// The origin of an error.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Source {

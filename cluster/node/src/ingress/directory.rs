@@ -1,7 +1,7 @@
-//! What the outside can reach: the public handlers, with what the ingress needs of them.
+//! The public handlers, with the metadata that the ingress needs.
 //!
-//! Of private handlers it has the names alone, for those who call them. Whatever else names them, or one of their invocations, is
-//! answered like a name that does not exist, without a look at every place where one is used.
+//! For private handlers the directory keeps only the names, to explain refused calls. All other lookups treat these handlers and their
+//! invocations as nonexistent, so call sites need no check of their own.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Once, PoisonError, RwLock};
@@ -47,7 +47,7 @@ pub(super) struct Directories {
 }
 
 impl Directories {
-    /// Of everything in `registry`, whenever it changes.
+    /// Creates a directory that follows the changes of `registry`.
     pub(super) fn of(registry: Registry, activity: Activity) -> Self {
         let current = read(&registry, &activity);
         Self { source: Some((registry, activity)), current: RwLock::new(current) }
@@ -105,9 +105,9 @@ pub(super) struct Handler {
     pub(super) request_priority: bool,
     /// Limits the warning about an ignored priority to one per handler.
     pub(super) priority_warning: Once,
-    /// What it takes, where a deployment says so. Others take JSON.
+    /// The input type that a deployment declares. `None` means JSON.
     pub(super) takes: Option<Media>,
-    /// What it answers, where a deployment says so. Others answer JSON.
+    /// The output type that a deployment declares. `None` means JSON.
     pub(super) gives: Option<Given>,
     /// The credentials that it is given, in lower case ([`Options::credentials`]).
     pub(super) credentials: &'static [&'static str],
@@ -171,8 +171,7 @@ impl Directory {
         self.services.get(service).is_some_and(|found| found.private.contains(handler))
     }
 
-    /// What an invocation runs, if the outside can reach it. Nobody can when this node does not have the service: it may be
-    /// private.
+    /// Returns the handler of `target` if it is public. A service that this node lacks gives `None`, because it may be private.
     pub(super) fn handler(&self, target: &Target) -> Option<&Handler> {
         self.get(&target.service)?.handler(&target.handler)
     }

@@ -1,4 +1,4 @@
-//! Everything the ingress itself answers with an error, and how each is answered. The one place for status codes.
+//! The errors of the ingress, and the only place that maps them to status codes.
 
 use abide_host::port::Refusal;
 use abide_model::error::{self, ErrorCode};

@@ -1,17 +1,16 @@
-//! Which headers of a request its handler gets. They are written into the log, and from there into the journal, dead letters and
-//! snapshots, so what a handler gets is also what is kept.
+//! Selects the request headers that a handler receives. These headers are also stored in the log, the journal, dead letters and snapshots.
 //!
 //! | header | handlers |
 //! |---|---|
-//! | of the connection, of idempotency | do not get it |
+//! | connection and idempotency headers | do not get it |
 //! | `authorization`, `proxy-authorization`, `cookie` | get those in [`Options::credentials`], unless `ingress.credentials` is off |
-//! | `x-abide-read` | get it: how old an answer may be is the caller's to say |
+//! | `x-abide-read` | get it: the caller chooses how stale a read may be |
 //! | `x-abide-priority` | get it when they let requests choose ([`Options::request_priority`]); for others it is dropped, with a warning |
 //! | `x-abide-…`, `x-restate-…` | get those that the platform sets |
 //! | anything else | get it |
 //!
-//! What the platform sets is dropped from outside, not refused: programs pass on all headers that they were sent themselves, and
-//! some of them are handlers.
+//! Reserved headers from clients are dropped rather than refused, because some programs, including handlers, forward every header they
+//! receive.
 
 use abide_model::command::Priority;
 use abide_model::protocol::Header;

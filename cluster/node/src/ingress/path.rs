@@ -1,4 +1,4 @@
-//! What a path asks for (service protocol §4.1). Pure; borrows from the path unless a segment is percent-encoded.
+//! Parses request paths (service protocol §4.1). The result borrows from the path unless a segment is percent-encoded.
 
 use std::borrow::Cow;
 
@@ -6,7 +6,7 @@ use abide_model::protocol::scope::{InvalidScope, Scope};
 use abide_sdk::service::Kind;
 use percent_encoding::percent_decode_str;
 
-/// What to do with an invocation's result.
+/// Whether a request waits for an invocation's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
     /// Wait for it.

@@ -1,4 +1,4 @@
-//! What is read from a request's head (service protocol §4.2), and the limits it is held to (reliability 3.4).
+//! Parses a request's head (service protocol §4.2) and enforces its limits.
 
 use abide_engine::request::EngineError;
 use abide_model::limits;
@@ -79,7 +79,7 @@ pub(super) enum ContentType {
 }
 
 impl ContentType {
-    /// Refuses a body whose type is not told.
+    /// Refuses a non-empty body without a content type.
     pub(super) fn check(self, body: &Bytes) -> Result<(), IngressError> {
         if self == Self::Absent && !body.is_empty() {
             return Err(IngressError::ContentType("a body without content-type".to_owned()));

@@ -1,4 +1,4 @@
-//! What the ingress needs of the engine, so that its tests can put anything in its place.
+//! The ingress's interface to the engine, which tests replace with a fake.
 
 use abide_engine::engine::Engine;
 use abide_engine::request::{Accepted, EngineError, InvokeRequest, Pending};
@@ -10,7 +10,7 @@ use abide_model::protocol::SignalResult;
 
 type Asked<T> = Result<T, EngineError>;
 
-/// What the ingress asks for. See [`Engine`] for what each does.
+/// The methods of [`Engine`] that the ingress calls.
 pub(crate) trait Requests: Send + Sync + 'static {
     fn call(&self, request: InvokeRequest) -> Asked<(InvocationId, Pending)>;
     fn send(&self, request: InvokeRequest) -> impl Future<Output = Asked<Accepted>> + Send;
@@ -23,7 +23,7 @@ pub(crate) trait Requests: Send + Sync + 'static {
         result: SignalResult,
     ) -> impl Future<Output = Asked<Answer>> + Send;
     fn complete_awakeable(&self, id: AwakeableId, result: SignalResult) -> impl Future<Output = Asked<Answer>> + Send;
-    /// What the invocation runs, or ran; `None` when there is none.
+    /// Returns the invocation's target, or `None` if the invocation does not exist.
     fn target(&self, id: InvocationId) -> impl Future<Output = Asked<Option<Target>>> + Send;
     fn clock(&self) -> Millis;
 }

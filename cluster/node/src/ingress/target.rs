@@ -1,4 +1,4 @@
-//! Which invocation a request for a result means: by id, or by what the id is computed from.
+//! Resolves the invocation that a request for a result names, either by id or by the values that determine the id.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! The door as its clients see it: a real socket, and an engine of this file behind it.
+//! Tests of the ingress over a real socket, with a fake engine.
 
 mod client;
 mod limits;
@@ -33,7 +33,7 @@ struct Asked {
     signals: Vec<(InvocationId, String, SignalResult)>,
     /// Awakeables that were completed.
     completions: Vec<(AwakeableId, SignalResult)>,
-    /// What invocations run, where it is something else than `Counter/add`.
+    /// The targets of invocations. The default is `Counter/add`.
     targets: HashMap<InvocationId, Target>,
     results: HashMap<InvocationId, Option<Completion>>,
     /// Calls of `wait` that are not answered yet.

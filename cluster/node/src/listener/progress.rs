@@ -1,4 +1,4 @@
-//! A connection that counts what its peer takes.
+//! A connection that counts the bytes written to its peer.
 
 use std::future::Future as _;
 use std::io::{self, IoSlice};
@@ -15,12 +15,12 @@ use tokio::time::{Sleep, sleep};
 
 use super::Activity;
 
-/// How long a client that sends nothing more is taken for one that still listens. Whoever is gone looks the same, and what it asked
-/// for would be kept for it.
+/// Time that a half-closed client may wait for its response. A disconnected client looks the same, and its request would otherwise stay in
+/// memory.
 const LISTENING_TIME: Duration = Duration::from_secs(10);
 
-/// A stream whose written bytes count as activity: an answer is under way for as long as its client takes it, also when all of it
-/// was handed to HTTP long ago. A client may close its side behind its request, and is answered if that does not take long.
+/// A stream whose writes count as activity, because a client may still be reading a response long after the HTTP layer received it. A
+/// client that half-closes after its request still gets a response within [`LISTENING_TIME`].
 pub(super) struct Progress {
     stream: TcpStream,
     activity: Arc<Activity>,
@@ -35,7 +35,7 @@ impl Progress {
         Self { stream, activity, places, listens: None }
     }
 
-    /// Ready when nobody listens any more, or for nothing.
+    /// Resolves once no request is in flight or the client counts as disconnected.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.activity.in_flight.load(Ordering::Relaxed) == 0 {
             return Poll::Ready(());

@@ -1,12 +1,12 @@
-//! How a node starts: five steps, each of which begins with what the one before has made.
+//! Starts a node in five steps, each of which uses the result of the previous one.
 //!
 //! | step | then there is |
 //! |---|---|
 //! | [`bind`] | the addresses: one in use is found before anything is written |
-//! | [`identify`] | a folder, a number in a cluster, and the way to other nodes |
+//! | [`identify`] | a data folder, a node id, and the transport to other nodes |
 //! | [`open`] | the databases, the handler threads and the driver; every partition of which no other node has a replica has its leader |
 //! | [`lead`] | the engine, in a cluster that knows it |
-//! | [`serve`] | operators and clients that are answered |
+//! | [`serve`] | listeners that serve operators and clients |
 
 use std::net::{SocketAddr, TcpListener};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -80,7 +80,7 @@ pub(super) fn start(config: &Config, registry: &Registry) -> Result<Node, StartE
     serve(start, member, opened, engine, (bound.at_ingress, bound.at_admin), bound.addresses)
 }
 
-/// Who signs requests to deployments; nobody when `path` is empty.
+/// Loads the key that signs requests to deployments. Returns `None` if `path` is empty.
 fn identity(path: &Path) -> Result<Option<Arc<DeploymentIdentity>>, StartError> {
     if path.as_os_str().is_empty() {
         return Ok(None);
@@ -91,7 +91,7 @@ fn identity(path: &Path) -> Result<Option<Arc<DeploymentIdentity>>, StartError> 
     Ok(Some(Arc::new(identity)))
 }
 
-/// What every step uses.
+/// Inputs shared by all startup steps.
 struct Start<'a> {
     config: &'a Config,
     registry: &'a Registry,
@@ -126,7 +126,7 @@ pub(super) struct Addresses {
 
 /// Addresses that are taken.
 struct Bound {
-    /// Nobody is heard there until the node can answer.
+    /// Refuses connections until the node can serve requests.
     at_ingress: Reserved,
     at_admin: Listener,
     at_peer: TcpListener,
@@ -155,7 +155,7 @@ struct Member {
     is_known: bool,
     /// The node founded its cluster from an empty folder, at its current address.
     founded_here: bool,
-    /// What the cluster said when the node joined just now.
+    /// The cluster's response, if the node joined during this start.
     joined: Option<Joined>,
     peers: Peers,
     service: PeerService,
@@ -170,7 +170,7 @@ fn identify(start: &Start<'_>, at_peer: TcpListener, addresses: &Addresses) -> R
     let (service, transport) =
         (PeerService::new(driver.clone(), health.clone(), known.is_none()), Transport::default());
     let store_uuid = known.as_ref().map_or_else(|| format!("{:032x}", random::u128()), |of| of.store_uuid.clone());
-    // Others may hear of this start only once its number is durable. Who joins has no directory yet, and no name.
+    // The number of this start must be durable before peers see it. A joining node has no directory or id yet.
     let clock = clock::system().0;
     let (opened, start) = match &known {
         Some(_) => {
@@ -220,7 +220,7 @@ fn identify(start: &Start<'_>, at_peer: TcpListener, addresses: &Addresses) -> R
     Ok((Member { identity, node, start, info, is_known, founded_here, joined, peers, service, transport }, data))
 }
 
-/// What runs handlers, and what is known and kept.
+/// The components that [`open`] starts.
 struct Opened {
     cluster: Cluster,
     host: Host,
@@ -281,7 +281,7 @@ fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Re
     let driver_thread = spawn("abide-driver", move || {
         let tell = || {
             disk.clear_suspect();
-            // Nobody listens when the start was given up meanwhile.
+            // The receiver is gone if startup was abandoned.
             let _ = ready.send(());
         };
         let run = AssertUnwindSafe(|| opened.run(tell));
@@ -483,7 +483,7 @@ fn join_or_found(
     callers: &Callers,
     info: &NodeInfo,
 ) -> Result<Option<Joined>, StartError> {
-    // Nobody can know a port that was chosen just now.
+    // Other nodes cannot know an ephemeral port, so do not wait for them.
     let listen = if config.peer.addr.port() == 0 { Duration::ZERO } else { LISTEN_TIME };
     let seeker = Seeker { peers, addresses: &config.cluster.join, callers, join: &introduction(info) };
     Ok(runtimes.listeners.handle().block_on(seeker.join_or_found(listen))?)

@@ -1,4 +1,4 @@
-//! What every request of operators passes first: the rules for web pages, and the bounds of its body.
+//! Middleware that applies the origin policy and body limits to every admin request.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub(super) async fn check(
     let (head, body) = request.into_parts();
     match guard.uploads.read(client, body, false).await {
         Ok(body) => {
-            // Whatever is logged on the way says who asked.
+            // The span adds the client's address to every log line of the request.
             next.run(Request::from_parts(head, Body::from(body)))
                 .instrument(tracing::info_span!("operator", %client))
                 .await

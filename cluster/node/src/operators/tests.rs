@@ -1,4 +1,4 @@
-//! Who may ask, and how much; what is answered is tested with the API.
+//! Tests of the admin listener's access rules and limits. The API's own tests cover the responses.
 
 use axum::Extension;
 use axum::body::Body;

@@ -1,4 +1,4 @@
-//! Comparing what the code does with what the journal says it did, and saying so to people.
+//! Compares replayed commands with the journal and describes mismatches.
 
 use abide_model::error::JOURNAL_MISMATCH;
 use abide_model::protocol::{

@@ -1,5 +1,4 @@
-//! The state of an attempt that its operations share: the rest of the journal to replay, what was issued, what is
-//! waited for.
+//! State shared by an attempt's operations: the journal left to replay, the issued commands and the awaited results.
 
 mod failures;
 mod reveals;
@@ -31,7 +30,7 @@ use failures::StepFailures;
 /// Number of an operation, in the order in which the code began them.
 pub(crate) type OpId = u64;
 
-/// What an operation came to: a notification's result, or the failure in it.
+/// The result of an operation, or the failure that its notification carries.
 pub(crate) type OpResult = Result<NotificationResult, Failure>;
 
 /// Checks that a body decodes as the type that an awakeable expects.
@@ -82,7 +81,7 @@ pub(crate) struct Engine {
     pub(crate) id: InvocationId,
     pub(crate) key: Option<String>,
     pub(crate) headers: Vec<Header>,
-    /// What the ids of its awakeables carry.
+    /// The token embedded in this invocation's awakeable ids.
     pub(crate) awakeable_token: Option<AwakeableToken>,
     pub(crate) random: Random,
     /// The handler is a workflow's: there are promises.

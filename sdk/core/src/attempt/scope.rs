@@ -1,4 +1,4 @@
-//! Which attempt is being polled on this thread: how the code that `#[handlers]` writes at every `.await` finds it.
+//! Tracks the attempt that this thread is polling, for the code that `#[handlers]` inserts at every `.await`.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -48,7 +48,7 @@ pub(crate) fn is_replaying() -> bool {
     CURRENT.with_borrow(|engine| engine.as_ref().is_some_and(|engine| engine.borrow().is_replaying()))
 }
 
-/// What was awaited is over, and did not change the object on the way: an error may undo what is changed from here on.
+/// Marks the end of an `.await` that did not change the object. An error may undo changes made after this point.
 pub fn after_await() {
     CURRENT.with_borrow(|engine| engine.iter().for_each(|engine| engine.borrow_mut().saw_all()));
 }

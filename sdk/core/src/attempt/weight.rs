@@ -1,4 +1,4 @@
-//! Memory that is on its way to code which runs elsewhere.
+//! Accounts for memory that is queued for deployments.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// So many bytes count until all pieces that [`Weight::hold`] gave out are gone. Clones are the same one.
+/// A byte count that stays charged until all clones and all buffers from [`Weight::hold`] are dropped. Clones share one charge.
 #[derive(Clone, Default)]
 pub struct Weight(Option<Arc<Counted>>);
 
@@ -29,7 +29,7 @@ impl Weight {
         Self(Some(Arc::new(Counted { sum: Arc::clone(sum), bytes })))
     }
 
-    /// The same bytes, which count until nobody has them any more.
+    /// Wraps `bytes` so that this weight stays charged while they are alive.
     #[must_use]
     pub fn hold(&self, bytes: Bytes) -> Bytes {
         match &self.0 {

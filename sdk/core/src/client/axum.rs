@@ -1,4 +1,4 @@
-//! What axum answers when a handler of a web program passes an error of a call on with `?`.
+//! Converts call errors into axum responses, so that axum handlers can use `?`.
 
 use abide_model::protocol::Failure;
 use axum_core::response::{IntoResponse, Response};

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use super::{Accepted, AcceptedStatus, BoxFuture, OutgoingRequest, Start, Stop, Transport, TransportError};
 use crate::wire;
 
-/// What is written as it is in a path segment.
+/// The characters to percent-encode in a path segment.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// Tells failures of the invocation from those of the way to it.
 const ERROR_SOURCE: &str = "x-restate-error-source";
@@ -40,8 +40,8 @@ type Connector = HttpConnector;
 /// # Ok::<(), abide_sdk::client::InvalidBase>(())
 /// ```
 ///
-/// A node speaks HTTP only. Where a proxy in front of it ends TLS and checks who asks, `https://` needs the feature `https`, which
-/// trusts the certificate authorities of the system, and [`HttpTransport::token`] says who asks.
+/// A node serves only plain HTTP, but a proxy in front of it may terminate TLS and authenticate callers. `https://` URLs need the `https`
+/// feature, which trusts the system's certificate authorities. [`HttpTransport::token`] sets the caller's credentials.
 #[derive(Clone, Debug)]
 pub struct HttpTransport {
     base: String,
@@ -63,7 +63,7 @@ pub struct InvalidBase {
 #[error("the token has characters that a header cannot have: is there a line break at its end?")]
 pub struct InvalidToken;
 
-/// What opens connections, encrypted ones if `tls`.
+/// Creates a connector, which uses TLS if `tls` is set.
 #[cfg(feature = "https")]
 fn connector(tls: bool) -> Result<Connector, String> {
     let (builder, provider) = (hyper_rustls::HttpsConnectorBuilder::new(), rustls::crypto::ring::default_provider());
@@ -81,13 +81,13 @@ fn connector(tls: bool) -> Result<Connector, String> {
     Ok(builder.https_or_http().enable_http1().wrap_connector(tcp))
 }
 
-/// What opens connections, none of them encrypted.
+/// Creates a plain connector. Fails if `tls` is set.
 #[cfg(not(feature = "https"))]
 fn connector(tls: bool) -> Result<Connector, String> {
     if tls { Err("`https://` needs the feature `https`".to_owned()) } else { Ok(tcp()) }
 }
 
-/// What opens TCP connections. The end of a request is sent at once, and does not wait until its beginning is acknowledged.
+/// Creates a TCP connector with `TCP_NODELAY`, so that the end of a request does not wait for an acknowledgement of its start.
 fn tcp() -> HttpConnector {
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);

@@ -193,10 +193,10 @@ impl InvocationClient {
         decoded(&bytes)
     }
 
-    /// The result; `None` while the invocation is under way.
+    /// Returns the result, or `None` if the invocation has not finished.
     ///
     /// # Errors
-    /// The failure the invocation ended with, or why there is none.
+    /// Returns the invocation's failure, or the reason why its result is unavailable.
     pub async fn output<T>(&self) -> Result<Option<T>, CallError<AnyError>>
     where
         T: DeserializeOwned + 'static,
@@ -213,10 +213,10 @@ impl InvocationClient {
         self.id
     }
 
-    /// Signals it: [`crate::Flow::signal`]. An invocation that has ended, or has not begun, does not hear it.
+    /// Sends a signal, see [`crate::Flow::signal`]. An invocation that has ended or not yet started does not receive it.
     ///
     /// # Errors
-    /// Why the signal is not recorded.
+    /// Fails if the signal could not be recorded.
     pub async fn signal(&self, name: impl Into<String>, value: &impl Serialize) -> Result<(), CallError<NoError>> {
         let (name, content) = (name.into(), encoded(value));
         let result = SignalResult::Value(Value { content: content.map_err(rejected)? });

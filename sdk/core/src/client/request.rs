@@ -12,7 +12,7 @@ use super::TurnCaller;
 use crate::turn::OutgoingSend;
 use crate::wire::{self, Encoded};
 
-/// Who calls: decides what can be done with a [`Request`].
+/// The calling context, which determines the methods available on a [`Request`].
 pub trait Caller: Clone {}
 
 /// Calls from handlers: they reach private handlers, too.
@@ -39,7 +39,6 @@ pub struct Request<C, T, E> {
     result: PhantomData<fn() -> (T, E)>,
 }
 
-/// Whom a request is for.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestTarget {
     pub(crate) service: String,
@@ -81,9 +80,9 @@ impl<C: Caller, T, E> Request<C, T, E> {
         self
     }
 
-    /// The class in which an exclusive invocation queues when its object is busy; otherwise that of the handler. High
-    /// ones come before normal ones, and these before low ones; within a class the order of acceptance holds. What runs
-    /// is not interrupted, and a stream of high ones keeps low ones waiting without end.
+    /// Overrides the handler's priority, which orders exclusive invocations while their object is busy. High runs before normal, and normal
+    /// before low. Invocations of equal priority run in order of acceptance. A running invocation is never interrupted, and a steady stream
+    /// of high-priority invocations starves the lower ones.
     ///
     /// A request over HTTP is refused unless the handler has `request_priority = true`.
     pub fn priority(mut self, priority: Priority) -> Self {

@@ -38,7 +38,7 @@ pub enum Start {
     /// As soon as it can.
     #[default]
     Now,
-    /// So long after it is accepted.
+    /// After this delay, measured from acceptance.
     After(Duration),
     /// At this time, or at once if that is past.
     At(Millis),
@@ -96,15 +96,15 @@ pub enum TransportError {
     /// No such service, handler or invocation.
     #[error("not found: {message}")]
     NotFound {
-        /// What is missing.
+        /// A description of the missing item.
         message: String,
     },
     /// This transport cannot do it.
     #[error("not supported by this transport: {what}; {instead}")]
     Unsupported {
-        /// What was wanted.
+        /// The unsupported operation.
         what: &'static str,
-        /// What to do instead.
+        /// The suggested alternative.
         instead: &'static str,
     },
     /// The answer was lost.
@@ -112,7 +112,7 @@ pub enum TransportError {
     OutcomeUnknown {
         /// The invocation, if known.
         id: Option<InvocationId>,
-        /// What happened.
+        /// A description of the cause.
         message: String,
     },
 }
@@ -145,7 +145,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Waits for the result of an invocation.
     fn attach(&self, id: InvocationId) -> BoxFuture<'_, Result<Bytes, TransportError>>;
 
-    /// The result of an invocation; `None` while it is under way.
+    /// Returns the result of an invocation, or `None` if it has not finished.
     fn output(&self, id: InvocationId) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>>;
 
     /// Gives an invocation the signal of this name.

@@ -1,8 +1,8 @@
-//! Several operations at once, with the same result on every execution.
+//! Deterministic combinators for concurrent operations.
 //!
-//! Results are revealed to the code one at a time in journal order ([`crate::attempt`]), so mostly only one branch becomes
-//! ready per poll. When several are, because their results came while something else was awaited, the one whose result
-//! is first in the journal wins. All branches are polled every time: that, too, is the same on every execution.
+//! The code sees results one at a time in journal order ([`crate::attempt`]), so usually only one branch becomes ready per poll. Several
+//! can be ready if their results arrived during another `.await`; then the earliest result in the journal wins. Every poll visits all
+//! branches, so polling is deterministic too.
 
 use std::future::Future;
 use std::pin::Pin;

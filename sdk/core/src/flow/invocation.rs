@@ -36,7 +36,7 @@ impl InvocationHandle {
         self.target(Code::ATTACH_INVOCATION)
     }
 
-    /// Its result; `None` while it is under way. An invocation that does not exist fails with code 404.
+    /// Returns the result, or `None` if the invocation has not finished. Fails with code 404 if it does not exist.
     pub fn output<T: DeserializeOwned + 'static>(&self) -> Awaited<Option<T>> {
         self.target::<()>(Code::GET_INVOCATION_OUTPUT).optional()
     }
@@ -55,7 +55,7 @@ impl InvocationHandle {
         Operation::new(&self.engine, op)
     }
 
-    /// Signals it. An invocation that has ended, or has not begun, does not hear it.
+    /// Sends a signal. An invocation that has ended or not yet started does not receive it.
     ///
     /// # Errors
     /// [`Terminal`] when `value` does not encode.

@@ -14,13 +14,13 @@ use crate::attempt::scope;
 use crate::error::Terminal;
 use crate::wire;
 
-/// A sleep under way.
+/// A pending sleep.
 pub type Slept = Operation<()>;
 
 /// A value on its way from elsewhere.
 pub type Awaited<T> = Operation<T>;
 
-/// An operation under way. Dropping it stops waiting; what the operation did stays done.
+/// A pending operation. Dropping it stops the wait but does not undo the operation.
 #[must_use = "an operation's result has to be awaited"]
 pub struct Operation<T> {
     state: State,
@@ -29,7 +29,7 @@ pub struct Operation<T> {
 
 enum State {
     Begun(Watch),
-    /// Nothing was begun; `None` once that was told.
+    /// The operation never started. `None` once the error has been returned.
     Refused(Option<Terminal>),
 }
 

@@ -128,7 +128,7 @@ where
     }
 }
 
-/// A call under way. Dropping it stops waiting for the result, not the callee.
+/// A call in flight. Dropping it stops the wait but does not cancel the callee.
 #[must_use = "a call's result has to be awaited"]
 pub struct CallFuture<T, E> {
     state: CallState,

@@ -37,7 +37,6 @@ enum State<F, Fut> {
     New(F),
     /// Begun; its action has not started, or will not because its result is in the journal.
     Waiting { begun: Begun, action: F },
-    /// Its action is under way.
     Running { begun: Begun, since: Millis, action: Pin<Box<Fut>>, _running: Running },
     /// Its action has ended. Its result is not revealed yet, or it has failed and waits for the next attempt.
     Ended { begun: Begun },
@@ -45,7 +44,7 @@ enum State<F, Fut> {
     Done,
 }
 
-/// What the engine knows the step by.
+/// The ids of a started step.
 struct Begun {
     completion: u32,
     op: OpId,

@@ -1,4 +1,4 @@
-//! A serde serializer that catches the fields of the outermost struct as JSON each.
+//! A serde serializer that encodes each field of the outermost struct as separate JSON.
 
 use bytes::Bytes;
 use serde::Serialize;

@@ -36,9 +36,9 @@ pub struct World {
     pub calls: Vec<Call>,
     pub sends: Vec<OneWayCall>,
     pub signals: Vec<SendSignal>,
-    /// Of the workflow; completed ones.
+    /// The workflow's completed promises.
     pub promises: BTreeMap<String, Result<Value, Failure>>,
-    /// Who waits for promises.
+    /// Pending waits for promises: the name and the completion id.
     listeners: Vec<(String, u32)>,
     pub answer: Answer,
     /// Start a new attempt whenever one could be suspended.
@@ -209,7 +209,7 @@ impl World {
         Some(self.notify(Code::SLEEP_DONE, NotificationId::Completion(completion), NotificationResult::Void(Void {})))
     }
 
-    /// Applies a flush; the notifications to be told.
+    /// Applies a flush and returns the notifications to deliver.
     pub fn apply(&mut self, messages: Vec<RawMessage>) -> Vec<(u32, JournalRow)> {
         let mut told = vec![];
         for message in messages {
@@ -307,7 +307,7 @@ impl World {
         told
     }
 
-    /// Another invocation of the workflow completed a promise: the notifications to be told.
+    /// Completes a promise as another invocation of the workflow would, and returns the notifications to deliver.
     pub fn complete_promise(&mut self, name: &str, result: Result<Bytes, Failure>) -> Vec<(u32, JournalRow)> {
         self.promises.insert(name.to_owned(), result.map(|content| Value { content }));
         self.tell_promises()

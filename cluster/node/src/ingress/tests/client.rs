@@ -1,4 +1,4 @@
-//! A client that sends exactly the bytes it is told, HTTP/1.1 only, so that malformed requests can be sent too.
+//! A raw HTTP/1.1 client that can also send malformed requests.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! One request beyond each limit, over a real connection: refused with the right code, counted, and the door still open.
+//! Exceeds each limit over a real connection. The ingress must refuse with the right code, count the refusal and keep serving.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -207,7 +207,7 @@ async fn requests_of_one_client() {
     let mut other = Client::connect_from([127, 0, 0, 2], door.addr).await;
     other.write("POST /Greeter/echo HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
     assert_eq!(other.read().await.unwrap().status, 200);
-    // Whoever goes away makes room.
+    // Clients that disconnect free their slots.
     waiting.clear();
     while call(door.addr, "/Greeter/echo").await.status != 200 {
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -250,7 +250,7 @@ async fn bodies_of_one_client() {
         "POST /Greeter/echo HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
         large.len()
     );
-    // They do not say how long they are: whoever does waits for room instead of being refused.
+    // Use chunked bodies, because a body with a declared length waits for memory instead of being refused.
     let chunked = "POST /Greeter/echo HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n\
                    transfer-encoding: chunked\r\n\r\n7fffff\r\n";
     let before = counted(Rejection::BodyBudget);

@@ -1,4 +1,4 @@
-//! Who calls what is private is told so. Whatever else names it is answered as if it were not there.
+//! A call to a private handler is refused as private. All other requests treat the handler as nonexistent.
 
 use super::client::{Reply, request};
 use super::*;
@@ -121,7 +121,7 @@ async fn calls_of_private_handlers_are_refused_and_nothing_else_knows_them() {
     assert!(door.engine.asked(|asked| asked.requests.is_empty()));
 }
 
-/// Ids are no secret: callers are told them, and those of idempotent requests and workflows follow from names.
+/// Ids are not secret: callers receive them, and the ids of idempotent requests and workflows are derived from names.
 #[tokio::test]
 async fn invocations_of_private_handlers_are_unknown() {
     let door = Door::open(settings());

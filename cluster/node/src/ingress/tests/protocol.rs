@@ -313,7 +313,7 @@ async fn workflows_have_paths_of_their_own() {
     let asked = door.engine.last_request();
     assert_eq!((asked.key.as_deref(), asked.handler.as_str()), (Some("a b"), "echo"));
     assert_eq!(post(door.addr, "/Signup/echo", "1").await.status, 400);
-    // That it has run is told by the run; others are refused by the ingress.
+    // The error for a repeated run comes from the invocation. Other refusals come from the ingress.
     let again = post(door.addr, "/Signup/a/run", "1").await;
     assert_eq!((again.status, again.header("x-restate-error-source")), (409, Some("invocation")));
     assert!(again.header("x-restate-id").is_some());
@@ -424,7 +424,7 @@ async fn pages_of_other_origins_reach_no_handler() {
         "OPTIONS /Greeter/echo".to_owned(),
         "GET /nothing".to_owned(),
     ] {
-        // What a form or a `fetch` without a preflight can send.
+        // A form, or a `fetch` without a preflight, can send this request.
         let reply = request(door.addr, &line, &[("origin", page), ("content-type", "text/plain")], "").await;
         let body = reply.json();
         assert_eq!((reply.status, &body["abide_code"]), (403, &"AB0403".into()), "{line}");

@@ -1,4 +1,4 @@
-//! Results: in which order the code learns them.
+//! Determines the order in which the code sees results.
 
 use abide_model::protocol::{Code, NotificationId, NotificationResult, SIGNAL_CANCEL};
 use abide_model::table::{Awaiting, JournalRow};
@@ -24,10 +24,10 @@ impl Engine {
         }
     }
 
-    /// The place of the event that is to be revealed next, if one can be.
+    /// Returns the position of the next event to reveal, if any.
     ///
-    /// Events nobody has asked for yet are passed over. An event of an operation that was issued after a step whose own
-    /// result has no place in the journal yet waits for that step.
+    /// Events that the code has not requested yet are skipped. If a local step's result has no journal position yet, events of later
+    /// operations wait for that step.
     pub(super) fn next_event(&self) -> Option<usize> {
         let unplaced = self.local.front().map(|step| step.staged_at);
         for (place, event) in self.events.iter().enumerate() {
@@ -143,7 +143,7 @@ impl Engine {
         self.held
     }
 
-    /// What the code waits for, when nothing else can wake it.
+    /// Returns the results that the code awaits, if nothing else can wake it.
     pub(in crate::attempt) fn waiting(&self) -> Option<Awaiting> {
         if self.flushed != self.committed || self.steps_running > 0 {
             return None;

@@ -1,4 +1,4 @@
-//! State of an object as a flow sees it: what it first read, and what it changed since.
+//! Tracks a flow's view of its object: the initial state and the changes since.
 
 use std::collections::BTreeSet;
 
@@ -141,7 +141,7 @@ impl Engine {
         self.seen_at = (self.staged_count, self.next_op);
     }
 
-    /// Whether an operation began since the state was seen: changes made before it cannot be told from later ones.
+    /// Returns whether an operation began since the state was last seen. If so, changes before and after it are indistinguishable.
     pub(in crate::attempt) fn missed_some(&self) -> bool {
         self.seen_at != (self.staged_count, self.next_op)
     }

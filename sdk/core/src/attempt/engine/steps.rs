@@ -110,7 +110,7 @@ impl Engine {
         self.stage(run_message(completion, name));
         self.stage(proposal(completion, 0, Ok(value.clone())));
         if saw_all {
-            // Nobody else learns of it: an error may undo what was changed before and after.
+            // The value is not visible outside the flow, so an error may still undo the changes before and after it.
             self.saw_all();
         }
         value
