@@ -152,7 +152,7 @@ impl<P: Port> Activation<P> {
         }
     }
 
-    /// After what time [`Input::Tick`] is wanted, because the partition's queue was full.
+    /// Returns the delay until the next [`Input::Tick`], if the partition's queue was full.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         self.retry
     }
@@ -275,7 +275,7 @@ impl<P: Port> Activation<P> {
         }
     }
 
-    /// Drops what is in memory and asks for the applied state.
+    /// Discards the state in memory and requests the applied state.
     fn load(&mut self, now: Instant) {
         self.phase = Phase::Away;
         match self.env.submit(self.order(Job::Activate { object: self.object.clone() })) {

@@ -26,7 +26,7 @@ pub struct Wish {
     pub one_way: bool,
 }
 
-/// How long what is completed is kept, where services and handlers do not say.
+/// The default retention of completed invocations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// Results of invocations with an idempotency key and of sends, in ms.

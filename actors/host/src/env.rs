@@ -22,7 +22,7 @@ use crate::turn::Fault;
 /// Maximum attempts of a panicking turn while a caller waits for it.
 const PANICS_AWAITED_MAX: u32 = 3;
 
-/// A bound service with what the host keeps beside it.
+/// A bound service with its metrics and options.
 pub(crate) struct Service {
     pub(crate) executable: Arc<dyn Executable>,
     pub(crate) metrics: ServiceMetrics,
@@ -176,7 +176,7 @@ impl<P: Port> Env<P> {
         known.services.get(name).cloned()
     }
 
-    /// The code on which an invocation goes on: the version it is pinned to, or the current one, as [`Registry::version`] says.
+    /// Returns the code that continues an invocation: its pinned version or the current one, see [`Registry::version`].
     ///
     /// # Errors
     /// A fault when this build has no such code.

@@ -89,15 +89,12 @@ pub enum HostEvent {
     /// The node now leads this partition, which invalidates its objects' state in memory. This event precedes all others for the partition
     /// under this leadership.
     Leading {
-        /// Which one.
         partition: PartitionId,
         /// Names the leadership; at least 1, never given twice. Every [`crate::port::Order`] hands it back.
         leadership: u64,
     },
-    /// The node does not lead this partition (any more): everything of it in memory is void, and its next leader has
-    /// what was accepted.
+    /// The node does not lead this partition, so its state in memory is invalid. The next leader has all accepted work.
     Lost {
-        /// Which one.
         partition: PartitionId,
     },
     /// The answer to [`crate::port::Job::Activate`] when the node does not lead the object's partition.

@@ -180,12 +180,12 @@ impl<P: Port> Flows<P> {
         }
     }
 
-    /// Drops all attempts: the journal has what they did.
+    /// Drops all attempts. Their progress is in the journal.
     pub(crate) fn abort_all(&self) {
         self.abort_where(|_| true);
     }
 
-    /// Drops the attempts of some invocations: the journal has what they did.
+    /// Drops the attempts of matching invocations. Their progress is in the journal.
     pub(crate) fn abort_where(&self, of: impl Fn(InvocationId) -> bool) {
         let mut slots: Vec<_> = self.running.borrow_mut().extract_if(|id, _| of(*id)).collect();
         // Equal runs are equal in a simulation, which a map's order is not.
@@ -263,8 +263,7 @@ pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, order: Order) {
     }
 }
 
-/// Hands an order over, again and again while the partition's queue is full and `wanted` says so. `false` when it was
-/// given up.
+/// Submits an order, retrying while the partition's queue is full and `wanted` holds. Returns whether it was submitted.
 async fn submit_patiently<P: Port>(env: &Env<P>, mut order: Order, wanted: impl Fn() -> bool) -> bool {
     let mut delay = RETRY_MIN;
     loop {

@@ -95,8 +95,8 @@ impl Host {
         Ok(Self { handle: HostHandle::new(shards, &settings), threads, settings })
     }
 
-    /// Starts the host on this thread: what would be threads are local tasks of the current
-    /// [`tokio::task::LocalSet`], which has to be entered. They run when it does, and end when it is dropped.
+    /// Starts the shards as tasks of the current [`tokio::task::LocalSet`] instead of as threads. They run while the set runs and end when
+    /// it is dropped.
     ///
     /// # Errors
     /// [`StartError::Settings`] when a setting is out of range.
@@ -125,8 +125,8 @@ impl Host {
         self.handle.clone()
     }
 
-    /// Ends the threads: attempts of flows and objects are dropped, what they did is in the log. Waits for the handlers
-    /// that are running, at most [`HostSettings::stop_timeout`]; a thread whose handler blocks longer is left behind.
+    /// Stops the threads and drops their attempts and objects, whose progress is in the log. Waits up to [`HostSettings::stop_timeout`] for
+    /// running handlers, then detaches any thread that is still blocked.
     pub fn stop(mut self) {
         self.order_stop();
         let deadline = Instant::now() + self.settings.stop_timeout;
@@ -256,9 +256,9 @@ impl HostHandle {
         has_room
     }
 
-    /// Delivers events, which are handled in this order and before every direct call made later. Never waits and never
-    /// drops: the channel has no bound of its own. Its content is bounded by what the node admits, as each event belongs
-    /// to a command that was admitted. Events for a thread that has ended are of no use to anyone; they are dropped.
+    /// Delivers events, which the shard handles in order and before any later direct call. This never blocks, because the channel is
+    /// unbounded. Admission limits its length, since each event belongs to an admitted command. Events are dropped only if the thread has
+    /// ended.
     pub fn deliver(&self, shard: usize, events: Vec<HostEvent>) {
         if events.is_empty() {
             return;
@@ -271,8 +271,7 @@ impl HostHandle {
         }
     }
 
-    /// Events that were delivered and not looked at yet, of the thread that has the fewest: how far the handlers are behind. One that
-    /// blocks its thread says nothing about the others.
+    /// Returns the smallest backlog of events among the threads, so that one blocked thread does not make all appear behind.
     #[must_use]
     pub fn behind(&self) -> usize {
         self.0.shards.iter().map(|way| way.queued.events.load(Ordering::Relaxed)).min().unwrap_or(0)

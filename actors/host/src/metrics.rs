@@ -96,7 +96,7 @@ const fn doc(
     MetricDoc { name, kind, labels, unit, help }
 }
 
-/// Why an attempt failed, as far as metrics tell causes apart.
+/// The cause of a failed attempt, as labelled in metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FailureKind {
     Panic,

@@ -21,7 +21,7 @@ pub(crate) struct Inbox {
     /// Whether a wake-up is on its way.
     waking: Cell<bool>,
     used_at: Cell<Instant>,
-    /// As the activation said last.
+    /// The last value that the activation reported.
     is_idle: Cell<bool>,
     is_loading: Cell<bool>,
     waiting: Cell<usize>,
@@ -55,7 +55,7 @@ impl Inbox {
         !self.waking.replace(true)
     }
 
-    /// Direct calls that the actor has not looked at.
+    /// Returns the number of direct calls that the actor has not yet handled.
     pub(crate) fn calls(&self) -> usize {
         self.calls.get()
     }
@@ -75,7 +75,7 @@ impl Inbox {
         (self.is_idle.get() && self.inputs.borrow().is_empty()).then(|| self.used_at.get())
     }
 
-    /// Says how much state the object holds in memory now.
+    /// Records the current size of the object's state in memory.
     pub(crate) fn weigh(&self, bytes: usize) {
         let before = self.bytes.replace(bytes);
         self.memory.set(self.memory.get() - before + bytes);

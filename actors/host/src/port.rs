@@ -24,7 +24,6 @@ pub trait Port: Clone + Send + 'static {
 pub struct Refused {
     /// The order, untouched.
     pub order: Order,
-    /// Why.
     pub refusal: Refusal,
 }
 
@@ -48,9 +47,8 @@ impl Refused {
 pub struct Order {
     /// Which partition.
     pub partition: PartitionId,
-    /// The leadership in which the work behind the order began: what [`crate::event::HostEvent::Leading`] or
-    /// [`crate::event::StartAttempt::term`] said. Under any other one the order must be refused, because another node may have
-    /// done the work meanwhile. 0 when the host has not heard of a leadership.
+    /// The leadership under which this work began, from [`crate::event::HostEvent::Leading`] or [`crate::event::StartAttempt::term`]. Any
+    /// other leadership must refuse the order, because another node may have done the work meanwhile. 0 if the host knows of none.
     pub leadership: u64,
     pub job: Job,
 }

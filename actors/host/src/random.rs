@@ -32,7 +32,7 @@ impl Random {
 
     /// Evenly in `0.0..1.0`.
     pub(crate) fn fraction(&self) -> f64 {
-        /// 2^53: what an f64 holds exactly.
+        /// 2^53, up to which an f64 represents integers exactly.
         const STEPS: f64 = 9_007_199_254_740_992.0;
         #[expect(clippy::cast_precision_loss, reason = "53 bits fit")]
         let part = (self.u64() >> 11) as f64;

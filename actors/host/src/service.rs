@@ -93,7 +93,7 @@ pub(crate) fn unresolved<P: Port>(
     }
 }
 
-/// Puts a direct call whose attempt failed into the log, and says what follows there; `None` when that was refused.
+/// Proposes a failed direct call together with its retry decision. Returns `None` if the proposal was refused.
 pub(crate) fn fail_call<P: Port>(
     env: &Env<P>,
     service: &Service,

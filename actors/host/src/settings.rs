@@ -9,7 +9,7 @@ use abide_sdk::service::RetryPolicy;
 use crate::admission::Retention;
 use crate::format::LogFormat;
 
-/// How handlers are run. Each bound is per thread or per object as said, so memory grows with `threads`.
+/// Settings for running handlers. Limits apply per thread or per object, so memory use grows with `threads`.
 #[derive(Clone, Debug)]
 pub struct HostSettings {
     /// Number of partitions of the cluster; has to be the node's. Default 8.
@@ -23,8 +23,7 @@ pub struct HostSettings {
     pub local_queue: usize,
     /// An object that was not used for this long leaves memory. Default 60 s.
     pub idle: Duration,
-    /// A flow that has only waited for this long leaves memory; it comes back when what it waits for happens.
-    /// Default 30 s.
+    /// Idle time after which a flow is suspended until an awaited result arrives. Default 30 s.
     pub suspend_after: Duration,
     /// Most queued invocations of one object that are kept in memory; further ones are loaded again when it is their
     /// turn. At least 1. Default 256.
@@ -37,16 +36,16 @@ pub struct HostSettings {
     pub stop_timeout: Duration,
     /// The default retry policy of handlers.
     pub retry: RetryPolicy,
-    /// How long what is completed is kept. Default 24 h for results, and no journals.
+    /// Retention of completed invocations. By default results are kept for 24 h and journals are not kept.
     pub retention: Retention,
-    /// After this long at the latest a flow whose code is not in this build is looked at again. Default 60 s.
+    /// Maximum delay before retrying a flow whose code is missing from this build. Default 60 s.
     pub code_wait: Duration,
     /// Most objects in memory; beyond, idle ones leave it before their time, those that were used longest ago first.
     /// Objects that have something to do do not. Default 20,000.
     pub objects: usize,
     /// Most bytes of state that objects in memory hold; as `objects`. Default 64 MiB.
     pub object_bytes: usize,
-    /// Most bytes of what a turn takes, changes, sends and answers together, at most [`TURN_BYTES_MAX`], which is the default.
+    /// Maximum total bytes of a turn's input, changes, messages and result. [`TURN_BYTES_MAX`] is the default and the upper limit.
     pub turn_bytes: usize,
     /// The cluster's log format, which decides the size limits.
     pub format: LogFormat,

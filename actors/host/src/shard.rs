@@ -56,7 +56,7 @@ pub(crate) struct Shard<P: Port> {
     /// By service, then by key.
     objects: HashMap<String, HashMap<String, Object<P>>>,
     live: usize,
-    /// Until then it is of no use to look for objects that may go.
+    /// Searching for objects to evict is pointless before this time.
     crowded_until: Option<Instant>,
     /// Whether the next sweep is planned: only while an object is in memory, so that an idle shard sleeps.
     sweeping: bool,
@@ -69,7 +69,7 @@ pub(crate) struct Shard<P: Port> {
     _running: tokio::sync::oneshot::Sender<()>,
 }
 
-/// An object in memory; what it holds is released with it.
+/// An object in memory. Dropping it releases its resources.
 struct Object<P: Port> {
     addr: Addr<ObjectActor<P>>,
     inbox: Rc<Inbox>,
@@ -208,8 +208,7 @@ impl<P: Port> Shard<P> {
         self.tell_all(partition, || Input::Lost);
     }
 
-    /// Tells all objects of a partition that are in memory, in the order of their names: equal runs are equal in a simulation,
-    /// which the order of a map is not.
+    /// Sends an input to all active objects of a partition. They are sorted by name to keep simulations deterministic.
     fn tell_all(&self, partition: PartitionId, input: impl Fn() -> Input) {
         let all =
             self.objects.iter().flat_map(|(service, objects)| objects.iter().map(move |(key, it)| (key, service, it)));
@@ -280,14 +279,14 @@ impl<P: Port> Shard<P> {
         self.objects.get(service)?.get(key)
     }
 
-    /// Tells an object that is in memory.
+    /// Sends an input to an object if it is active.
     fn tell_active(&self, object: &ObjectId, input: Input) {
         if let Some(found) = self.find(&object.service, &object.key) {
             found.tell(input);
         }
     }
 
-    /// Tells an object, and brings it into memory for that.
+    /// Sends an input to an object, activating it if needed.
     fn tell(&mut self, object: ObjectId, service: &Rc<Service>, input: Input) {
         match self.find(&object.service, &object.key) {
             Some(found) => {

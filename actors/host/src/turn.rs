@@ -106,7 +106,7 @@ impl Fault {
         Self { kind: FailureKind::NoCode, failure }
     }
 
-    /// Whether no code ran: such an attempt says nothing about the handler.
+    /// Returns whether no code ran, in which case the attempt does not count as a failure of the handler.
     pub(crate) fn is_uncounted(&self) -> bool {
         self.kind == FailureKind::NoCode
     }

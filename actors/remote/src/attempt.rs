@@ -20,7 +20,7 @@ use crate::message::{
 };
 use crate::outbox::Outbox;
 
-/// From this version on the code says what it waits for as a tree, and keeps the results of its steps.
+/// The first protocol version in which deployments report awaited results as a tree and keep their step results.
 pub(crate) const FUTURES: u32 = 7;
 /// Something that the protocol does not allow.
 const VIOLATION: u32 = 571;
@@ -99,7 +99,7 @@ impl Open {
                 self.of.remove(&id);
             }
         } else if entry.code.is_command()
-            // Every command that is answered says in the same field where.
+            // All commands with a result store its completion id in the same field.
             && let Ok(PlainCommand { result_completion_id: id @ 1.., .. }) = entry.decode()
         {
             self.of.insert(id, entry.code);
@@ -172,14 +172,14 @@ impl RemoteAttempt {
         }
     }
 
-    /// A suspension as journals know it: any of what it names ends the wait.
+    /// Converts a suspension to the journal's form, in which any listed result ends the wait.
     fn suspension(&self, message: RawMessage) -> Result<RawMessage, (String, Option<Next>)> {
         let named = if self.protocol < FUTURES {
             let Suspension { waiting_completions: completions, waiting_signals: signals, waiting_named_signals: names } =
                 message.decode().map_err(|error| (error.to_string(), None))?;
             Awaiting { completions, signals, names }
         } else {
-            // The decoder ends at a hundred levels. The same code would say the same again.
+            // The decoder stops at 100 levels of nesting. Pause, because a retry would send the same message.
             let on: SuspensionOnFuture =
                 message.decode().map_err(|error| (error.to_string(), Some(Next::Pause(true))))?;
             let seen = self.outbox.seen();
@@ -323,7 +323,7 @@ fn violation(messages: Vec<RawMessage>, text: String) -> Progress {
     Progress::Failed { messages, failure: Failure::new(VIOLATION, text), next: None }
 }
 
-/// Why the code gave up, and what it wants to follow.
+/// Decodes a deployment's error and the retry decision that it requests.
 fn error(message: &RawMessage) -> (Failure, Option<Next>) {
     let error: Error = match message.decode() {
         Ok(error) => error,
@@ -364,7 +364,7 @@ mod tests {
 
     const ALL: Rights = Rights { state: true, change: true, promises: true };
 
-    /// An attempt with an empty journal whose code says this, and the way on which it may say more.
+    /// Creates an attempt with an empty journal and the events `heard`, and a sender for further events.
     fn attempt(protocol: u32, heard: Vec<Heard>) -> (RemoteAttempt, mpsc::Sender<Heard>) {
         let (sender, receiver) = mpsc::channel(8);
         for heard in heard {

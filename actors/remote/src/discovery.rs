@@ -25,9 +25,9 @@ const PAUSES: [Duration; 3] = [Duration::from_millis(250), Duration::from_millis
 #[derive(Clone, Debug, PartialEq)]
 pub struct Discovered {
     pub manifest: Manifest,
-    /// The same as it was said.
+    /// The manifest exactly as received.
     pub json: Bytes,
-    /// The SDK and its version, where it tells.
+    /// The SDK and its version, if reported.
     pub sdk: Option<String>,
 }
 

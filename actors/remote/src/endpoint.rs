@@ -27,7 +27,7 @@ use crate::reach::Reach;
 
 /// Attempts on one connection. Servers take 100 (hypercorn 0.18) or more, and a client that asks for one more waits silently.
 const STREAMS_MAX: usize = 64;
-/// Requests on one connection in all: hypercorn 0.18 says goodbye after 1,000, and answers none of those that are open.
+/// Maximum requests over a connection's lifetime. hypercorn 0.18 closes it after 1,000 without answering the open ones.
 const REQUESTS_MAX: usize = 900;
 /// A connection without attempts is left after this time: hypercorn 0.18 closes it after 5 s without a word.
 const IDLE_TIME: Duration = Duration::from_secs(4);
@@ -238,7 +238,7 @@ impl Endpoint {
         Ok(Line { sender: Sender::Http2(sender), stream: Stream(Some(connection)), is_reused: false })
     }
 
-    /// Connects to an address that the name stands for now, and that may be connected to.
+    /// Resolves the host name and connects to an allowed address.
     async fn connect(&self) -> Result<TcpStream, String> {
         let found =
             tokio::net::lookup_host((self.host.as_str(), self.port)).await.map_err(|error| error.to_string())?;
@@ -275,7 +275,7 @@ fn tls(http1: bool) -> Result<TlsConnector, String> {
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
-/// An error with what caused it: `connection error: broken pipe`.
+/// Formats an error with its causes: `connection error: broken pipe`.
 pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

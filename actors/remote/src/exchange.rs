@@ -149,13 +149,13 @@ impl Exchange {
         }
     }
 
-    /// How long the code may say nothing.
+    /// Returns how long the deployment may stay silent.
     fn patience(&self) -> Duration {
         if self.outbox.is_closed() { self.carriage.abort } else { self.carriage.inactivity }
     }
 }
 
-/// How an attempt ended that did not say so itself, and what follows if that is not for the handler's policy.
+/// The failure of an attempt that sent no final message, and an optional override of the handler's retry policy.
 type Ended = (Failure, Option<Next>);
 
 fn failed(text: impl Into<String>) -> Ended {
@@ -184,7 +184,7 @@ fn refused(status: StatusCode, headers: &HeaderMap) -> Ended {
     (Failure::new(500, text), wait.filter(|_| busy).map(Next::RetryAfter))
 }
 
-/// `Retry-After` in ms: seconds, or a date, which is by the clock that also says when the answer was made.
+/// Converts `Retry-After` to milliseconds. It holds either seconds or a date, which is compared with the response's `Date`.
 fn retry_after(value: &str, date: Option<&str>) -> Option<u64> {
     /// Longer ones are not believed.
     const MAX: u64 = 24 * 60 * 60;

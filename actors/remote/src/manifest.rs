@@ -203,10 +203,10 @@ pub enum ManifestError {
     /// A service has a name that is not its own.
     #[error("{0}: this name is kept for the platform")]
     Reserved(String),
-    /// A service or handler cannot be what it says.
+    /// The declaration of a service or handler is invalid.
     #[error("{what}: {reason}")]
     Invalid {
-        /// Which one.
+        /// The name of the invalid item.
         what: String,
         reason: String,
     },
@@ -233,7 +233,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Whether it can be registered. One that is registered already need not pass: earlier builds looked at less.
+    /// Validates the options for a new registration. Existing deployments need not pass, because earlier builds checked less.
     ///
     /// # Errors
     /// [`ManifestError::Invalid`].
@@ -274,8 +274,8 @@ impl Manifest {
         }
     }
 
-    /// Whether whatever runs with `other` can go on with this one: the same services and kinds, all its handlers, and its versions of the
-    /// protocol.
+    /// Checks that invocations of `other` can continue on this deployment. It needs the same services and kinds, and all handlers and
+    /// protocol versions of `other`.
     ///
     /// # Errors
     /// [`ManifestError::Invalid`] names the first thing that is missing.
@@ -369,7 +369,7 @@ impl Service {
         Ok(())
     }
 
-    /// Whether what it says of its handlers can be meant.
+    /// Validates the options of the service's handlers.
     fn check_terms(&self) -> Result<(), ManifestError> {
         for handler in &self.handlers {
             let what = format!("{}/{}", self.name, handler.name);
@@ -524,7 +524,7 @@ impl Body {
     }
 }
 
-/// Why this is no JSON Schema that stands for itself. Only its shape is looked at: the platform does not check values by it.
+/// Returns why `schema` is not a self-contained JSON Schema. Only its shape is checked, because the node validates no values with it.
 fn schema_fault(schema: &Value) -> Option<String> {
     const TYPES: [&str; 7] = ["array", "boolean", "integer", "null", "number", "object", "string"];
     let Value::Object(words) = schema else {

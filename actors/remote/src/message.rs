@@ -19,7 +19,7 @@ pub(crate) const RUN_ACK: Code = Code(0x0007);
 /// Begins an attempt.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Start {
-    /// The id of the invocation, and what the ids of its awakeables carry besides.
+    /// The invocation id, plus the token for its awakeable ids.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) id: Bytes,
     /// The id as text.
@@ -76,7 +76,7 @@ pub(crate) struct Error {
     /// In ms.
     #[prost(uint64, optional, tag = "8")]
     pub(crate) next_retry_delay: Option<u64>,
-    /// 1 pauses, 2 makes the error the result. Some SDKs say it in versions that do not have the field.
+    /// 1 pauses the invocation, and 2 makes the error its result. Some SDKs send this field in protocol versions that lack it.
     #[prost(uint32, tag = "9")]
     pub(crate) behavior: u32,
 }
@@ -109,7 +109,7 @@ pub(crate) enum Combinator {
 }
 
 impl Future {
-    /// Its leaves. Any of them ends the wait: code that is woken too early waits again, for what is left.
+    /// Returns the leaves. Any one ends the wait, which is safe because code that wakes too early waits again for the rest.
     pub(crate) fn leaves(self) -> Awaiting {
         let mut found = Awaiting::default();
         self.gather(&mut found);
@@ -125,7 +125,7 @@ impl Future {
         found
     }
 
-    /// Whether it is a success, as soon as that is sure. Signals are not looked at.
+    /// Returns whether the tree succeeded, once that is certain. Signals count as pending.
     fn outcome(&self, told: &impl Fn(u32) -> Option<bool>) -> Option<bool> {
         let completions = self.waiting_completions.iter().map(|id| told(*id));
         let signals = self.waiting_signals.len() + self.waiting_named_signals.len();
@@ -156,7 +156,7 @@ pub(crate) struct SuspensionOnFuture {
     pub(crate) awaiting_on: Option<Future>,
 }
 
-/// Tells what the code waits for while its request is open; of version 7.
+/// Reports the awaited results while the request is open. Added in protocol version 7.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct AwaitingOn {
     #[prost(message, optional, tag = "1")]
@@ -223,10 +223,10 @@ struct WorkflowTarget {
     scope: String,
 }
 
-/// The command with the id of the invocation that it names in another way, by which journals know it.
+/// Adds the invocation id to a command that names its target in another way, because journals need the id.
 ///
-/// The id is written in front of what the code wrote. Both are members of one `oneof`, of which the last one counts: in a replay the code
-/// reads what it wrote.
+/// The id is prepended to the original fields. Both belong to one `oneof`, where the last member wins, so on replay the deployment decodes
+/// its original target.
 pub(crate) fn with_target_id(command: RawMessage) -> RawMessage {
     if ![Code::ATTACH_INVOCATION, Code::GET_INVOCATION_OUTPUT].contains(&command.code) {
         return command;
@@ -307,7 +307,7 @@ mod tests {
         ] {
             assert_eq!(of(kind, ids).left(told).completions, left, "{kind:?} {ids:?}");
         }
-        // As SDKs say it: cancelled, or all of these.
+        // The shape that SDKs send: a cancellation, or all of these completions.
         let nested = vec![of(Combinator::AllCompleted, &[1, 3])];
         let tree = Future { waiting_signals: vec![1], nested_futures: nested, ..of(first, &[]) };
         assert_eq!(tree.left(told), Awaiting { completions: vec![3], signals: vec![1], names: Vec::new() });

@@ -80,7 +80,7 @@ impl Outbox {
         }
     }
 
-    /// Ends the body behind what it has.
+    /// Ends the body after the queued frames.
     pub(crate) fn close(&self) {
         let mut inner = self.inner();
         inner.closed = true;
@@ -153,8 +153,8 @@ impl Inner {
         }
     }
 
-    /// Lets go of what was given. A request is sent again, from its beginning, until it is answered; a large one only until all of it was
-    /// given, because its answer may come after hours.
+    /// Drops sent frames that are no longer needed for a resend. They are normally kept until the response arrives. A large request drops
+    /// them once it is fully sent, because the response may take hours.
     fn forget(&mut self) {
         let is_over = self.closed && self.given == self.dropped + self.frames.len() && self.bytes >= KEPT_BYTES_MAX;
         if self.answered || is_over {

@@ -7,11 +7,11 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// A stream whose peer never waits for an acknowledgement before it sends its next few bytes.
+/// A stream that sets `TCP_QUICKACK`, so that its peer's small writes are not delayed.
 ///
-/// Servers of some SDKs (Rust 0.13) leave Nagle's algorithm on: what they write after a first small frame stays with them until that is
-/// acknowledged. A node that waits for the rest has nothing to send that would carry the acknowledgement, and the system holds it back
-/// for 40 ms. That was the time of most flows on a busy key.
+/// Some SDK servers (`restate-sdk` 0.13) leave Nagle's algorithm on, so they hold back later frames until the first is acknowledged. The
+/// waiting node has no data to carry that acknowledgement, and Linux delays it by 40 ms. This delay would dominate the latency of flows on
+/// a busy key.
 pub(crate) struct QuickAcks(pub(crate) TcpStream);
 
 impl AsyncRead for QuickAcks {

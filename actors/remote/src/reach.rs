@@ -37,11 +37,11 @@ impl Reach {
 }
 
 const SPECIAL: &str = "no service has such an address";
-/// Where clouds tell machines their secrets, beside link-local addresses.
+/// Cloud metadata endpoints outside the link-local ranges.
 const METADATA: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)), IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254))];
 
-/// The IPv4 address that an IPv6 one stands for, if it does: mapped, or translated (`64:ff9b::/96`).
+/// Converts a mapped or translated (`64:ff9b::/96`) IPv6 address to IPv4.
 fn canonical(address: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = address else { return address };
     let [a, b, c, d, e, f, high, low] = v6.segments();

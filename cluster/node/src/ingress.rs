@@ -75,7 +75,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// As `config` says, for a door at `addr`.
+    /// Creates the settings for an ingress at `addr`.
     #[must_use]
     pub fn new(config: &config::Ingress, addr: SocketAddr) -> Self {
         Self {
@@ -98,8 +98,8 @@ impl Settings {
 pub struct Ingress(Arc<Front<Engine>>);
 
 impl Ingress {
-    /// The process's metrics recorder must be installed before ([`abide_engine::metrics::recorder`]): the counters are there when this
-    /// returns, so a node that says that it is ready shows them.
+    /// Creates the ingress and registers its counters, so that a ready node always exports them. Install the metrics recorder
+    /// ([`abide_engine::metrics::recorder`]) first.
     pub(crate) fn new(engine: Engine, settings: &Settings, health: Health) -> Self {
         let directories = Directories::of(engine.registry().clone(), engine.driver().activity().clone());
         Self(Arc::new(Front::new(engine, directories, settings, health)))
@@ -229,7 +229,7 @@ impl<E: Requests> Front<E> {
         answer
     }
 
-    /// Finds out what is asked for and does it. `counted` is set to what the request counts for as soon as it is known.
+    /// Routes and executes a request. Sets `counted` to the request's metrics target as soon as that is known.
     async fn route<'a, B>(
         &self,
         directory: &'a Directory,
@@ -313,7 +313,7 @@ impl<E: Requests> Front<E> {
         }
     }
 
-    /// Checks an invocation's request and adds what it carries.
+    /// Validates a request and copies its contents into `invoke`.
     async fn complete<B>(
         &self,
         invoke: &mut InvokeRequest,
@@ -435,7 +435,7 @@ impl<E: Requests> Front<E> {
         match wait {
             Wait::Attach => match self.engine.attach(id).await {
                 Ok(completion) => Ok(answer::completion(completion, handler.gives.as_ref())),
-                // Clients of the reference expect this one as if the invocation itself had said it.
+                // Restate's clients expect this error to appear to come from the invocation.
                 Err(NotFound(id)) => Ok(answer::with_id(answer::error(&IngressError::AttachNotFound), id)),
                 Err(error) => Err(error.into()),
             },

@@ -67,7 +67,7 @@ const _: () = assert!(H2_HEADER_BYTES_MAX as usize > abide_model::limits::HEADER
 pub struct BindError {
     /// The address.
     pub addr: SocketAddr,
-    /// Which door: `ingress` or `admin`.
+    /// The listener's name: `ingress` or `admin`.
     pub door: &'static str,
     pub source: io::Error,
 }
@@ -155,8 +155,8 @@ impl Listener {
         self.addr
     }
 
-    /// Accepts connections and serves each with what `service` makes for its client, until `stop` is requested; then lets
-    /// requests in flight finish for at most `drain` and cuts the rest.
+    /// Serves connections until `stop` is requested, calling `service` once per connection. Requests in flight then get up to `drain` to
+    /// finish before their connections are closed.
     pub async fn serve<S, B>(
         self,
         service: impl Fn(IpAddr) -> S + Send,
@@ -258,8 +258,7 @@ fn builder() -> Builder<TokioExecutor> {
     builder
 }
 
-/// Tells a peer that there are too many connections. Reading what it sent keeps its side from seeing a reset before
-/// the answer.
+/// Sends a 429 for an excess connection. The request is read too, or the peer might see a reset before the response.
 async fn refuse(mut stream: TcpStream) -> io::Result<()> {
     const BODY: &str = "{\"code\":429,\"message\":\"the node has as many connections as it may, or \
                         your address its share of them; try again later\",\

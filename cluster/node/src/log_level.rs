@@ -5,7 +5,7 @@ use abide_model::setting::LOG_LEVEL;
 use abide_engine::cluster::Cluster;
 use abide_engine::shutdown::Stop;
 
-/// Tells the level, as it is and whenever it changes, until the node stops.
+/// Calls `apply` with the current level and on every change, until the node stops.
 pub(crate) async fn follow(cluster: Cluster, mut apply: impl FnMut(Option<&str>), stop: Stop) {
     let mut changes = cluster.changes();
     let mut applied: Option<String> = None;

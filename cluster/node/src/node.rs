@@ -37,7 +37,7 @@ use crate::log_level;
 pub const EXIT_FATAL: i32 = 70;
 /// Exit code of a process whose node was removed from its cluster: starting it again with this data folder is of no use.
 pub const EXIT_REMOVED: u8 = 69;
-/// How long a node that stops looks for heirs of its leaderships.
+/// Time that a stopping node allows for transferring its leaderships.
 const RETIRE_TIME: Duration = Duration::from_secs(3);
 
 /// The node was removed from its cluster for ever.
@@ -62,10 +62,10 @@ pub enum StartError {
     /// A database was refused.
     #[error("{0} ({code})", code = .0.code())]
     Storage(#[from] StorageError),
-    /// The partitions cannot be opened from what the databases hold.
+    /// The partitions could not be loaded from the databases.
     #[error(transparent)]
     Driver(#[from] Fatal),
-    /// A door could not be opened.
+    /// The ingress or admin listener could not be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
     /// The handler threads did not start.
@@ -92,13 +92,13 @@ pub enum StartError {
     Schedule {
         /// Its name.
         name: String,
-        /// Why.
+        /// The reason for the refusal.
         source: EngineError,
     },
-    /// The door for other nodes could not be opened.
+    /// The peer listener could not be bound.
     #[error("cannot listen for other nodes at {addr}: {source}; choose another `peer.addr`")]
     Peer {
-        /// Where.
+        /// The configured address.
         addr: SocketAddr,
         /// The error from the operating system.
         source: std::io::Error,
@@ -120,7 +120,7 @@ pub enum StartError {
     DriverGone,
 }
 
-/// A running node. Dropping it without [`Node::stop`] closes its doors; the driver ends when the last client is gone.
+/// A running node. Dropping it without [`Node::stop`] closes its listeners; the driver ends when the last client is dropped.
 pub struct Node {
     engine: Engine,
     ingress: Ingress,
@@ -189,8 +189,8 @@ impl Node {
         self.addresses.peer
     }
 
-    /// Calls `apply` with the cluster's setting `log_level`, as it is and whenever it changes; `None` is that nodes log as
-    /// their own configurations say. Ends with the node.
+    /// Calls `apply` with the cluster setting `log_level` and on every change, until the node stops. `None` means that each node uses its
+    /// own configuration.
     pub fn on_log_level(&self, apply: impl FnMut(Option<&str>) + Send + 'static) {
         let cluster = self.engine.cluster().clone();
         self.runtimes.listeners.handle().spawn(log_level::follow(cluster, apply, self.stop.clone()));
@@ -202,7 +202,7 @@ impl Node {
         Removed
     }
 
-    /// The runtime of the doors, for waiting on something beside it.
+    /// Returns the runtime of the listeners.
     #[must_use]
     pub fn runtime(&self) -> &tokio::runtime::Handle {
         self.runtimes.listeners.handle()

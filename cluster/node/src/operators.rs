@@ -27,7 +27,7 @@ const CONNECTIONS_MAX: usize = 256;
 /// Bytes of all bodies that are being received in more than one piece.
 const BODIES_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
 
-/// The admin API would be open to the network without anyone having said so.
+/// The admin API would be exposed to the network without an explicit setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "refusing to serve the admin API on {0}: it is not a loopback address, and there is no authentication. Bind \

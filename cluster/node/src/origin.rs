@@ -29,10 +29,10 @@ pub(crate) enum Foreign {
     Origin { origin: String, advice: &'static str },
 }
 
-/// The rules of one door.
+/// The hosts and origins that one listener accepts.
 #[derive(Clone, Debug)]
 pub(crate) struct OriginPolicy {
-    /// Names beside those of loopback; `None` when every name will do.
+    /// Accepted names in addition to the loopback names. `None` accepts all.
     hosts: Option<Vec<String>>,
     /// The setting that `hosts` come from.
     hosts_setting: &'static str,
@@ -55,14 +55,13 @@ impl OriginPolicy {
         }
     }
 
-    /// The rules of the door for operators: names always matter, and no other origin is let in.
+    /// Returns the policy for the admin listener, which always checks host names and accepts no other origin.
     pub(crate) fn admin(settings: &config::Admin) -> Self {
         let hosts = Some(settings.hosts.clone());
         Self { hosts, hosts_setting: "admin.hosts", origins: Vec::new(), advice: "" }
     }
 
-    /// Whether a request may go on. The value is what `Access-Control-Allow-Origin` has to be in its answer, when it comes from
-    /// a page of another origin that may read it.
+    /// Checks a request. Returns the value for `Access-Control-Allow-Origin` if the request comes from another allowed origin.
     pub(crate) fn check(
         &self,
         method: &Method,
@@ -80,7 +79,7 @@ impl OriginPolicy {
         }
         let origin = text(&header::ORIGIN);
         match (text(&FETCH_SITE), origin) {
-            // `none` is what a person typed.
+            // `none` means that the user entered the URL.
             (Some("same-origin" | "none"), _) | (None, None) => return Ok(None),
             // A link that was followed: the page before does not get the answer, and GET changes nothing.
             (Some(_), None) if method == Method::GET && text(&FETCH_MODE) == Some("navigate") => return Ok(None),
@@ -131,8 +130,7 @@ fn is_ours(host: &str, names: &[String]) -> bool {
     name == "localhost" || name.ends_with(".localhost") || names.iter().any(|known| known.eq_ignore_ascii_case(&name))
 }
 
-/// Whether `origin` is a page that this door itself served: under the name and port by which it is addressed now. A page of
-/// another port of the machine is another one's.
+/// Returns whether `origin` has the same name and port as `host`. Another port on the same machine is a different origin.
 fn is_own(origin: &str, host: &str) -> bool {
     let authority = origin.split_once("://").map(|(_, authority)| authority);
     authority.is_some_and(|authority| authority.eq_ignore_ascii_case(host))
@@ -180,7 +178,7 @@ mod tests {
         assert!(refused.to_string().contains("`ingress.hosts`"), "{refused}");
     }
 
-    /// Every kind of request that a browser sends, at a door without settings.
+    /// Covers every kind of browser request, with default settings.
     #[test]
     fn pages_of_other_origins_are_refused() {
         let policy = ingress("127.0.0.1:8080", &[], &[]);
@@ -189,7 +187,7 @@ mod tests {
             // Not a browser, and `fetch` of programs that run without one.
             (Method::POST, &[][..], true),
             (Method::POST, &[("sec-fetch-mode", "cors")], true),
-            // The door's own pages, with and without a secure context, and behind a proxy that changes `Host`.
+            // Same-origin pages, with and without a secure context, and behind a proxy that changes `Host`.
             (Method::POST, &[("origin", "http://localhost:8080")], true),
             (Method::POST, &[("origin", "http://localhost:8080"), ("sec-fetch-site", "same-origin")], true),
             (Method::POST, &[("origin", "https://app.example"), ("sec-fetch-site", "same-origin")], true),

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// A client may hold so many times what is free.
+/// The multiple of the free amount that one client may hold.
 const LEAD: usize = 3;
 
 /// Tracks the free amount and the amount that each client holds.

@@ -42,7 +42,7 @@ impl Default for Pace {
     }
 }
 
-/// Why a body was not taken. Nothing was done with what had arrived.
+/// The reason why a body was refused. Any received part is discarded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UploadError {
     #[error("the body is larger than {limit} bytes")]
@@ -65,7 +65,7 @@ pub(crate) enum UploadError {
 }
 
 impl UploadError {
-    /// How it is answered, and what it counts as.
+    /// Returns the response's status and error code, and the rejection to count.
     pub(crate) fn class(&self) -> (StatusCode, ErrorCode, Option<Rejection>) {
         match self {
             Self::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, error::TOO_LARGE, Some(Rejection::Body)),
@@ -131,7 +131,7 @@ impl Uploads {
         while !body.is_end_stream() {
             let frame = timeout_at(due.min(begun + self.pace.whole), body.frame()).await;
             let Some(frame) = frame.map_err(|_| UploadError::Slow(self.pace))? else { break };
-            // Trailers say nothing about the input.
+            // Skip trailers.
             let Ok(data) = frame.map_err(|error| UploadError::Broken(error.to_string()))?.into_data() else {
                 continue;
             };
@@ -186,8 +186,8 @@ impl AsRef<[u8]> for Received {
     }
 }
 
-/// Throws away the rest of a body that was refused, for a while: most clients look for the answer only when they have sent
-/// everything, and would see a broken connection instead.
+/// Drains a refused body for a limited time. Most clients read the response only after sending the whole body, and would otherwise see a
+/// broken connection.
 async fn discard<B: Body<Data = Bytes>>(mut body: Pin<&mut B>) {
     let rest = async {
         let mut left = DISCARD_BYTES;

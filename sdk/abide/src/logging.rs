@@ -4,11 +4,10 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, fmt, reload};
 
-/// Says what is logged, for example `info` or `warn,abide_peer=debug`.
+/// The environment variable with the log filter, for example `info` or `warn,abide_peer=debug`.
 const VARIABLE: &str = "RUST_LOG";
-/// Without anything said.
 const DEFAULT: LevelFilter = LevelFilter::WARN;
-/// Libraries below, whose details say nothing of the node: with `debug` and `trace` they keep to this.
+/// Dependencies whose level is capped under `debug` and `trace`, because their details are irrelevant to the node.
 const BELOW: [&str; 12] = [
     "actix",
     "aws_config",
@@ -35,7 +34,7 @@ pub(crate) fn init() -> Option<Logging> {
 }
 
 impl Logging {
-    /// Logs with this level; without one as the environment says.
+    /// Sets the log level. `None` restores the level from the environment.
     pub(crate) fn set(&self, level: Option<&str>) {
         let told = level.and_then(|level| directives(level).parse().ok());
         let filter = told.unwrap_or_else(of_environment);

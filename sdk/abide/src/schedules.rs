@@ -5,9 +5,9 @@ use abide_node::request::EngineError;
 use abide_node::schedule::{Schedule, ScheduleChange, ScheduleDetails};
 use abide_sdk::prelude::InvocationId;
 
-/// The schedules of a node: looks at them and changes them. See [`Running::schedules`](crate::Running::schedules).
+/// A handle to inspect and change a node's schedules. See [`Running::schedules`](crate::Running::schedules).
 ///
-/// When a node stops, what was asked and not answered ends with [`EngineError::Refused`]; it may or may not have been done.
+/// When the node stops, requests in flight fail with [`EngineError::Refused`]. They may still have taken effect.
 #[derive(Clone)]
 pub struct Schedules(Engine);
 
@@ -33,11 +33,11 @@ impl Schedules {
         self.0.schedules_describe(name).await
     }
 
-    /// Creates a schedule. One of the same name is replaced; it keeps its counters, and stays paused if it is.
+    /// Creates or replaces a schedule. A replaced schedule keeps its counters and its paused state.
     ///
     /// # Errors
-    /// [`EngineError::Invalid`] points at what is wrong; [`EngineError::UnknownService`] and
-    /// [`EngineError::UnknownHandler`] when there is nothing to invoke.
+    /// [`EngineError::Invalid`] if the schedule is invalid. [`EngineError::UnknownService`] or [`EngineError::UnknownHandler`] if its
+    /// target does not exist.
     pub async fn put(&self, schedule: Schedule) -> Result<(), EngineError> {
         self.0.schedules_put(schedule, false).await
     }
@@ -66,7 +66,7 @@ impl Schedules {
         self.0.schedules_resume(name).await
     }
 
-    /// Runs a schedule now, beside its times, also while it is paused. Returns the id of the run.
+    /// Starts an extra run now, even if the schedule is paused. Returns the id of the run.
     ///
     /// # Errors
     /// [`EngineError::UnknownSchedule`], or why its handler cannot be invoked.

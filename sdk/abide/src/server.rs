@@ -61,7 +61,7 @@ impl ServerBuilder {
         self
     }
 
-    /// Binds an object or a workflow whose instances `prepare` gives what is not state; see
+    /// Binds an object or workflow, and calls `prepare` on each instance to set the fields that are not state. See
     /// [`RegistryBuilder::bind_prepared`](abide_sdk::RegistryBuilder::bind_prepared).
     #[must_use]
     pub fn bind_prepared<T: Handlers + Keyed>(mut self, prepare: impl Fn(&mut T) + Send + Sync + 'static) -> Self {
@@ -69,8 +69,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Keeps code of an earlier version beside the current one, for flows that started on it: what
-    /// `#[handlers(version = 1)]` makes of `Account` is `AccountV1`.
+    /// Keeps an earlier version of the code for flows that started on it. For `Account`, `#[handlers(version = 1)]` generates the type
+    /// `AccountV1`.
     #[must_use]
     pub fn keep<T: KeptHandlers>(mut self) -> Self {
         self.registry = self.registry.keep::<T>();
@@ -85,9 +85,9 @@ impl ServerBuilder {
         self
     }
 
-    /// Declares a schedule: the node sees to it at every start that it is there as described. One that is there already is not
-    /// touched, so that what it missed is made up for, and it stays paused if an operator paused it. One that is no longer
-    /// declared stays until it is deleted. A later one replaces an earlier one of the same name.
+    /// Declares a schedule, which the node creates or updates at every start. An unchanged schedule is left alone, so it catches up on
+    /// missed runs and stays paused if an operator paused it. A schedule that is no longer declared remains until it is deleted. If two
+    /// declarations have the same name, the last one wins.
     #[must_use]
     pub fn schedule(mut self, schedule: Schedule) -> Self {
         self.schedules.retain(|known| known.name != schedule.name);
@@ -271,7 +271,7 @@ impl Running {
     }
 }
 
-/// Runs something that blocks on a thread of its own, whatever runtime the caller has.
+/// Runs blocking work on a new thread, independently of the caller's runtime.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {

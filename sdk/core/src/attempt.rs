@@ -49,7 +49,7 @@ use engine::Engine;
 #[doc(hidden)]
 pub const STEP_FAILURES_METADATA: &str = "abide-step-failures";
 
-/// Where a flow's time comes from; what the flow reads is journaled.
+/// The source of a flow's time. Values that the flow reads are journaled.
 pub trait Clock {
     /// The current time.
     fn now(&self) -> Millis;
@@ -228,11 +228,10 @@ impl Attempt {
         Some(check(body))
     }
 
-    /// Runs the code through its journal and no further: no step begins, nothing is sent. For tests of code that is to go on with
-    /// journals of other code.
+    /// Replays the journal and stops, without starting a step or sending a message. Use it to test new code against existing journals.
     ///
     /// # Errors
-    /// Where the code does something else than the journal says, or what it fails with.
+    /// Returns the journal mismatch, or any other failure of the attempt.
     pub fn rehearse(mut self) -> Result<(), Failure> {
         self.engine.borrow_mut().rehearse();
         match self.poll(&mut Context::from_waker(std::task::Waker::noop())) {
@@ -338,8 +337,8 @@ impl Execution for Attempt {
     }
 }
 
-/// Ends the journal: state as the handler left it, Output, End. An error undoes what was changed since the last operation; what
-/// came before that operation is durable with it.
+/// Ends the journal with the final state, Output and End. An error undoes the changes since the last operation; earlier changes became
+/// durable with that operation.
 fn finish(engine: &mut Engine, instance: &dyn Instance, result: HandlerResult) -> Progress {
     let result = bounded(format_args!("the result"), result);
     if engine.is_exclusive() && (result.is_ok() || engine.missed_some()) {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// Name of the metadata under which a handler's own error travels, as JSON.
 pub const ERROR_METADATA: &str = "abide-error";
 
-/// A failure that is final: it is not retried, and is what the caller gets.
+/// A final failure, which is returned to the caller and not retried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Terminal {
@@ -148,8 +148,7 @@ pub trait HandlerError: Serialize + DeserializeOwned + fmt::Display {
         500
     }
 
-    /// The error that a handler ended with, from what it travels as: code, text, and itself in JSON. `None` when it is of another
-    /// type.
+    /// Rebuilds a handler's error from its code, message and JSON. Returns `None` if the error has another type.
     fn received(code: u16, message: &str, json: &str) -> Option<Self> {
         let _ = (code, message);
         serde_json::from_str(json).ok()
@@ -182,7 +181,7 @@ impl fmt::Display for AnyError {
 
 impl std::error::Error for AnyError {}
 
-/// As the error that it stands for.
+/// Serializes as the original error.
 impl Serialize for AnyError {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.value.serialize(serializer)
@@ -407,7 +406,7 @@ impl<T, E: HandlerError> OrTerminal<T> for Result<T, CallError<E>> {
     }
 }
 
-/// Tells the callee's own error, which the caller has an answer to, from everything else that can become of a call:
+/// Separates the callee's own error from all other failures of a call:
 /// `match cx.object::<Account>("a").withdraw(5).await.or_domain()? { Ok(left) => …, Err(BankError::Overdrawn { by }) => … }`.
 pub trait OrDomain<T, E> {
     /// Returns the handler's own result, with its error in the inner `Result`.

@@ -267,7 +267,7 @@ impl Flow {
         Operation::new(&self.engine, op)
     }
 
-    /// Another invocation by its id: as a send tells it ([`Sent::invocation_id`]), or as it follows from an idempotency key
+    /// Returns a handle to another invocation. Get its id from a send ([`Sent::invocation_id`]) or from an idempotency key
     /// ([`Request::invocation_id`], [`InvocationId::idempotent`]).
     #[must_use]
     pub fn invocation(&self, id: InvocationId) -> InvocationHandle {

@@ -44,7 +44,7 @@ impl<T, E> Fallible for Result<T, E> {
     type Error = E;
 }
 
-/// Finds out whether a type is a `Result`: what the type itself has is found before what a trait gives to all.
+/// Detects whether a type is a `Result`: an inherent item takes precedence over that of a blanket trait.
 pub struct IsResult<T>(std::marker::PhantomData<T>);
 
 /// The fallback for types other than `Result`.
@@ -117,7 +117,7 @@ pub fn requires_keyed<T: Keyed>() {}
 /// Compiles for services only.
 pub fn requires_service<T: Service>() {}
 
-/// Access of the exclusive flow `run`: in a workflow it is what runs once per key.
+/// Returns the access of an exclusive flow named `run`. In a workflow, it runs once per key.
 #[must_use]
 pub const fn access_of_run(kind: Kind) -> Access {
     match kind {

@@ -13,7 +13,7 @@ pub enum Payload {
     /// Nothing: the body is empty.
     #[default]
     Nothing,
-    /// JSON. The type does not say which: it is no [`JsonSchema`].
+    /// JSON without a schema, because the type does not implement [`JsonSchema`].
     Json,
     /// JSON that this schema (draft 2020-12) describes.
     Described(Value),
@@ -24,7 +24,7 @@ pub enum Payload {
 /// The input or output of a deployment's handler: bytes of a media type.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Media {
-    /// `type/subtype`; of what it takes also `type/*` and `*/*`. `None` when there is never a body.
+    /// `type/subtype`; inputs also allow `type/*` and `*/*`. `None` if there is never a body.
     pub content_type: Option<String>,
     /// For an input, whether a body is required. For an output, whether an empty body also gets the content type.
     pub always: bool,
@@ -85,7 +85,7 @@ impl Payload {
 pub struct PayloadOf<T>(PhantomData<fn() -> T>);
 
 impl<T> PayloadOf<T> {
-    /// Stands for `T`.
+    /// Creates the marker for `T`.
     #[must_use]
     pub const fn new() -> Self {
         Self(PhantomData)
@@ -98,7 +98,7 @@ impl<T> Default for PayloadOf<T> {
     }
 }
 
-/// Types that tell their schema.
+/// Describes types that have a schema.
 pub trait Told {
     /// The payload as a handler reads it.
     fn taken(&self) -> Payload;

@@ -8,7 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use crate::entity::{Executor, Handlers, KeptHandlers};
 use crate::service::Executable;
 
-/// All services that this process can run, by name: its own code, and what deployments offer. Cloning shares them.
+/// All services that this process can run, native or deployed, by name. Clones share the same services.
 #[derive(Clone, Default)]
 pub struct Registry(Arc<Inner>);
 
@@ -68,8 +68,7 @@ impl Registry {
         self.catalog().services.get(service).cloned()
     }
 
-    /// The code of a version: the current one, or one that is kept beside it for flows that started on it. Code without
-    /// versions stands in for all that are not kept.
+    /// Returns the code of a current or kept version. Unversioned code serves all versions that are not kept.
     #[must_use]
     pub fn version(&self, service: &str, version: &str) -> Option<Arc<dyn Executable>> {
         let catalog = self.catalog();
@@ -79,15 +78,15 @@ impl Registry {
         is(version).or_else(kept).or_else(|| is("")).cloned()
     }
 
-    /// Versions that are kept beside the current ones, by service and version.
+    /// Returns the kept earlier versions, ordered by service and version.
     pub fn kept(&self) -> impl Iterator<Item = Arc<dyn Executable>> {
         self.catalog().kept.values().cloned().collect::<Vec<_>>().into_iter()
     }
 
-    /// The service and the number of its handler.
+    /// Returns the service and the index of the handler.
     ///
     /// # Errors
-    /// [`UnknownTarget`] naming what is missing.
+    /// [`UnknownTarget`] if the service or the handler does not exist.
     pub fn handler(&self, service: &str, handler: &str) -> Result<(Arc<dyn Executable>, usize), UnknownTarget> {
         let found = self.get(service).ok_or_else(|| UnknownTarget::Service { name: service.to_owned() })?;
         let index = found.descriptor().handlers.iter().position(|known| known.name == handler);
@@ -176,8 +175,7 @@ impl RegistryBuilder {
         self.reserve_name::<T>(None).with(Arc::new(Executor::<T>::new()))
     }
 
-    /// Adds the un-keyed service `T`, whose instances are made by `make`: the way to give a service what it needs, such
-    /// as a connection pool.
+    /// Adds the un-keyed service `T`, whose instances `make` creates. Use this to pass in dependencies, such as a connection pool.
     #[must_use]
     pub fn bind_with<T: Handlers + crate::Service>(self, make: impl Fn() -> T + Send + Sync + 'static) -> Self {
         self.reserve_name::<T>(None).with(Arc::new(Executor::with(move |_| Ok(make()))))

@@ -11,7 +11,7 @@ use abide_model::command::Next;
 pub struct RetryPolicy {
     /// Delay after the first failure.
     pub initial: Duration,
-    /// By what the delay grows with each further failure; at least 1.
+    /// The factor by which the delay grows after each failure. At least 1.
     pub factor: f64,
     /// Longest delay.
     pub max_interval: Duration,

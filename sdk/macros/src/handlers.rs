@@ -44,8 +44,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
             }
         }
     }
-    // The other handlers are there in spite of a fault: without them the compiler would find it once more wherever the
-    // type is used, and say that it has no handlers.
+    // Generate the valid handlers despite errors. Otherwise the compiler would report missing handlers at every use of the type.
     let generated = match version {
         Some(version) => kept::expand(&entity, &version, &handlers).unwrap_or_else(|fault| {
             faults.add(fault);
@@ -81,7 +80,7 @@ fn leave_signature(method: &mut ImplItemFn) {
     method.block = parse_quote!({ ::core::unreachable!() });
 }
 
-/// The version in `#[handlers(version = …)]`: the block is code of that version, kept beside the current one.
+/// Parses the version in `#[handlers(version = …)]`, which marks the block as kept code.
 fn version(options: TokenStream) -> Result<Option<LitStr>> {
     let mut version = None;
     let parser = syn::meta::parser(|meta| {
@@ -227,8 +226,7 @@ impl Handler {
         (input, output)
     }
 
-    /// Whether it has the name and the shape of what runs once per key of a workflow. In an object it is a handler like
-    /// any other.
+    /// Returns whether the handler has the name and signature of a workflow's `run`. In an object, such a handler is ordinary.
     fn is_run(&self) -> bool {
         self.signature.shape == Shape::ExclusiveFlow && self.name.value() == RUN
     }
@@ -254,7 +252,7 @@ impl Handler {
         }
     }
 
-    /// A check that a type which is not called a result is none: its errors would be answers, and what they leave would be kept.
+    /// Generates a check that a plain return type is not an alias of `Result`. Its errors would count as successes and keep their changes.
     fn plain_answer(&self) -> TokenStream {
         let Returns::Plain(Some(ty)) = &self.signature.returns else { return quote!() };
         let name = quote!(#ty).to_string().replace(' ', "");
@@ -266,7 +264,7 @@ impl Handler {
             use ::abide::__private::macro_support::NoResult as _;
             ::core::assert!(!::abide::__private::macro_support::IsResult::<#ty>::YES, #message);
         };
-        // Only a constant of its own is looked at by `cargo check`, and only the other kind knows `Self`.
+        // `cargo check` evaluates only constant items, but only an inline constant can use `Self`.
         if name.contains("Self") {
             return quote_spanned!(ty.span()=> const { #check });
         }

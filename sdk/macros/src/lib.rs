@@ -21,40 +21,39 @@ use proc_macro::TokenStream;
 
 /// Makes a struct an object: its fields are the state of each key, stored by name as JSON.
 ///
-/// `Serialize`, `Deserialize` and `Default` are derived unless they are derived already; a derive has to stand below
-/// `#[object]`. An `impl Default` in the same module replaces the derive, and sets the state of new keys.
+/// `Serialize`, `Deserialize` and `Default` are derived unless you derive them; put your derives below `#[object]`. An `impl Default` in
+/// the same module replaces the derive, and sets the state of new keys.
 ///
 /// # Options
 /// All are optional. Durations are `500ms`, `10s`, `5m`, `2h`, `7d`; rates `100/s`, `5/m`, `10/30s`.
 ///
 /// | option | meaning |
 /// |---|---|
-/// | `name = "…"` | another name than the struct's |
-/// | `version = 2` | version of the code, a number or a text, for flows that are to finish on the code they started on; without it they go on with the current code |
+/// | `name = "…"` | the service name, by default the struct's name |
+/// | `version = 2` | a number or string that pins flows to the code they started on; without it they continue on the current code |
 /// | `private` | only other handlers reach it; for one handler: `#[handler(private)]` |
 /// | `own_default` | do not derive `Default`; needed if your `impl` is in another module, behind `#[cfg]`, or written by a macro |
 /// | `migrate = path` | see below |
 /// | `retention = "7d"` | how long results are kept |
 /// | `journal_retention = "1d"` | how long journals of completed flows are kept |
-/// | `state_ttl = "30d"` | state that was not changed for so long expires |
-/// | `retry(initial = "1s", factor = 2.0, max_interval = "1m", max_attempts = 5, exhausted = "pause")` | what follows failed attempts |
-/// | `priority = "high"` | exclusive handlers are taken from the mailbox of a busy object before `"normal"` ones, and these before `"low"` ones |
+/// | `state_ttl = "30d"` | state expires this long after its last change |
+/// | `retry(initial = "1s", factor = 2.0, max_interval = "1m", max_attempts = 5, exhausted = "pause")` | the retry policy |
+/// | `priority = "high"` | a busy object runs `"high"` exclusive handlers first, then `"normal"`, then `"low"` |
 /// | `request_priority = true` | requests from outside may choose their priority; without it only other handlers may |
 /// | `credentials = ["authorization", "cookie"]` | the credential headers that handlers receive, by default these two; they are stored with the request, and `[]` removes them |
-/// | `concurrency = 10` | most attempts of flows at a time, on one node |
-/// | `rate = "100/s"`, `key_rate = "5/s"` | most requests that a node accepts, in all and for each key |
+/// | `concurrency = 10` | maximum concurrent attempts of flows per node |
+/// | `rate = "100/s"`, `key_rate = "5/s"` | maximum request rate per node, in total and per key |
 ///
 /// # When the struct changes
-/// State that is stored is read into the struct as it is now:
+/// Stored state is read into the current struct:
 ///
 /// * A new field has its default in state that was stored without it.
 /// * A field that is gone is ignored, and removed when the state is next changed.
-/// * A field with a new name keeps its content with `#[serde(alias = "old")]`: it is stored under the new name when the
-///   state is next changed. With `#[serde(rename = "old")]` it stays stored under the old name, which is the choice
-///   while flows are in flight that have changed it: their journals know it by that name.
-/// * Everything else is for `migrate = path`, a `fn(&mut Fields)` that brings the stored fields up to date before they
-///   are read: `Fields` maps names to JSON. It is called whenever state is read, so it has to leave alone what is up to
-///   date already, and it must be deterministic.
+/// * A renamed field keeps its value with `#[serde(alias = "old")]`, and moves to the new name at the next state change. With
+///   `#[serde(rename = "old")]` it stays under the old name. Use `rename` while flows that changed the field are in flight, because their
+///   journals use the old name.
+/// * For other changes, set `migrate = path` to a `fn(&mut Fields)` that updates the stored fields before they are read. `Fields` maps
+///   names to JSON. The function runs on every read, so it must be deterministic and leave current state unchanged.
 #[proc_macro_attribute]
 pub fn object(options: TokenStream, item: TokenStream) -> TokenStream {
     entity::expand(entity::Role::Object, options.into(), item.into())
@@ -76,9 +75,8 @@ pub fn service(options: TokenStream, item: TokenStream) -> TokenStream {
 
 /// Makes a struct a workflow: its fields are the state of each key, and its handler `run` is executed once per key.
 ///
-/// Only `run` changes the state. The other handlers run beside it and after it, for as long as its result is kept:
-/// `retention = "7d"` says how long result, state and promises are. Further options are those of [`macro@object`] but
-/// `state_ttl`.
+/// Only `run` changes the state. The other handlers can run during and after it, for as long as its result is kept. `retention = "7d"` sets
+/// how long the result, state and promises are kept. All options of [`macro@object`] apply except `state_ttl`.
 #[proc_macro_attribute]
 pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
     entity::expand(entity::Role::Workflow, options.into(), item.into())
@@ -103,14 +101,14 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// Your own types may be named `Turn`, `Read` or `Flow`; write the context as `abide::Turn` then. A helper that borrows such a type
 /// exactly as a handler borrows its context belongs in another `impl` block.
 ///
-/// `#[handler(…)]` above a method sets options: `name = "…"`; `private` for handlers that only other handlers may call;
-/// and what [`macro@object`] has, for this handler alone: `retry(…)`, `retention`, `journal_retention`, `priority`,
-/// `request_priority`, `credentials`, `concurrency`, `rate`, `key_rate`.
+/// `#[handler(…)]` sets the options of one method. `name = "…"` renames it, and `private` allows calls only from other handlers. It also
+/// accepts these options of [`macro@object`]: `retry(…)`, `retention`, `journal_retention`, `priority`, `request_priority`, `credentials`,
+/// `concurrency`, `rate`, `key_rate`.
 ///
 /// # Earlier versions
-/// Flows finish on the code that they started on. `#[handlers(version = 1)]` stands above a further `impl` block of the
-/// type with the `async fn`s as they were, named as they were by `#[handler(name = "…")]`. It makes a type, `AccountV1`
-/// for `Account`, to be given to `keep` when the server is built. The struct is the current one for all versions.
+/// Flows finish on the code that they started on. Put the old `async fn`s in another `impl` block under `#[handlers(version = 1)]`, and
+/// give them their original names with `#[handler(name = "…")]`. For `Account` this generates the type `AccountV1`; pass it to `keep` when
+/// building the server. All versions share the current struct.
 #[proc_macro_attribute]
 pub fn handlers(options: TokenStream, item: TokenStream) -> TokenStream {
     handlers::expand(options.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()

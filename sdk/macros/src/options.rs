@@ -48,12 +48,11 @@ impl Options {
     }
 }
 
-/// How handlers are run: what a whole type and a single handler can both say. Each is the expression of a field of
-/// `abide::service::Options`.
+/// Options that both a type and a single handler accept. Each is the expression for a field of `abide::service::Options`.
 #[derive(Default)]
 pub(crate) struct RunOptions {
     fields: Vec<(&'static str, TokenStream)>,
-    /// Where `concurrency` stands, if it does.
+    /// The span of the `concurrency` option, if present.
     pub(crate) concurrency: Option<proc_macro2::Span>,
 }
 

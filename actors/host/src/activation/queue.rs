@@ -126,7 +126,7 @@ impl Queue {
         }
     }
 
-    /// Whether the mailbox has to be loaded again to know what is next.
+    /// Returns whether the mailbox must be reloaded to find the next item.
     pub(crate) fn is_spent(&self) -> bool {
         self.items.is_empty() && self.more
     }

@@ -33,12 +33,12 @@ pub(super) struct Ready {
     pub(super) stale: bool,
 }
 
-/// How a turn ended, as its record will say.
+/// The outcome and effects of a turn, to be recorded in the log.
 struct End {
     outcome: Outcome,
     changes: Vec<FieldChange>,
     messages: Messages,
-    /// The state after it; looked at only when there are changes.
+    /// The state after the turn. Used only if there are changes.
     fields: Fields,
 }
 
@@ -272,7 +272,7 @@ impl<P: Port> Activation<P> {
         submitted
     }
 
-    /// Runs what is in the mailbox, as far as nothing holds the place.
+    /// Runs the turns in the mailbox until an invocation holds the key.
     pub(super) fn run_queue(&mut self, now: Instant) {
         while !self.env.draining.get() {
             let Phase::Ready(ready) = &mut self.phase else { return };
@@ -350,7 +350,7 @@ impl<P: Port> Activation<P> {
     }
 }
 
-/// The request as it will stand in the mailbox after its first attempt.
+/// Returns the mailbox item for a request whose first attempt failed.
 fn work_of(id: InvocationId, invoke: &Invoke) -> Option<Work> {
     let target: Target = invoke.target.clone()?;
     let (input, headers, awaited) = (invoke.input.clone(), invoke.headers.clone(), !invoke.one_way);

@@ -29,7 +29,7 @@ use crate::turn::Fault;
 /// Size of a journal at which the log warns, in bytes: half of the default limit.
 const JOURNAL_BYTES_WARNED: u64 = Quotas::IMPLIED.journal_bytes / 2;
 
-/// Attempts of code that does not fit its journal, before an operator has to look at it.
+/// Maximum attempts with a journal mismatch before the invocation pauses for an operator.
 const MISMATCHES_MAX: u32 = 5;
 
 /// Drives one attempt and identifies it in every proposal.
@@ -48,7 +48,7 @@ pub(super) struct Driver<P> {
     version: String,
     /// Whether the log knows that the invocation goes on with it.
     is_pinned: bool,
-    /// Whether the code runs in a deployment, which may send what it should not, and gets another chance.
+    /// Whether the code runs in a deployment, where an invalid message leads to a retry.
     is_remote: bool,
     /// The handler's form, if it has changed and the flow has no journal yet.
     registered: Option<Box<HandlerForm>>,
@@ -216,8 +216,7 @@ impl<P: Port> Driver<P> {
         })
     }
 
-    /// Code that took the invocation on and did nothing for its journal is to go on with it all the same. `false` when the attempt was given
-    /// up.
+    /// Pins the invocation to the code that began it, even if that code journaled nothing. Returns `false` if the attempt was dropped.
     async fn pin(&mut self, slot: &Slot) -> bool {
         let has_begun = slot.attempt.borrow().as_ref().is_some_and(|attempt| attempt.has_begun());
         // One that was removed meanwhile does not go on with anything.
@@ -245,7 +244,7 @@ impl<P: Port> Driver<P> {
         }
     }
 
-    /// Proposes that the attempt be put away. Not tried again when refused: meanwhile something may happen.
+    /// Proposes a suspension. A refused one is not retried, because a result may arrive meanwhile.
     fn suspend(&self, slot: &Slot, awaiting: Awaiting) -> bool {
         let suspension = Suspension {
             waiting_completions: awaiting.completions,
@@ -284,7 +283,7 @@ impl<P: Port> Driver<P> {
             None if uncounted => self.env.without_code(self.attempt),
             None if fault.kind == FailureKind::Mismatch && self.is_remote => self.after_mismatch(),
             None => self.policy(),
-            // It says how long, and its policy how often.
+            // The deployment sets the delay, but the policy limits the number of attempts.
             Some(Next::RetryAfter(ms)) if self.is_remote => match self.policy() {
                 Next::RetryAfter(_) => Next::RetryAfter(ms),
                 last => last,

@@ -6,7 +6,7 @@ use abide_model::limits::SizeLimits;
 use abide_model::protocol::{Code, Failure};
 use prost::Message as _;
 
-/// Room for what a command says besides its messages.
+/// Bytes reserved for a command's fields other than its messages.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Splits the messages into parts if they exceed [`SizeLimits::turn`]. Messages that must apply atomically stay together: a state change

@@ -157,7 +157,7 @@ pub(super) fn status_of(code: u32) -> StatusCode {
     }
 }
 
-/// Lets the page that sent the request read the answer, without credentials. `reader` is its origin, when it is not the door's own.
+/// Lets the requesting page read the response, without credentials. `reader` is the page's origin, if it differs from the listener's.
 pub(super) fn allow_origin(answer: &mut Answer, reader: Option<HeaderValue>) {
     let headers = answer.headers_mut();
     headers.insert(

@@ -80,7 +80,7 @@ impl Directories {
 }
 
 fn read(registry: &Registry, activity: &Activity) -> (u64, Arc<Directory>) {
-    // Looked at first: what changes meanwhile is read again.
+    // Read the revision first, so that a concurrent change causes another refresh.
     let revision = registry.revision();
     let services: Vec<_> = registry.services().collect();
     (revision, Arc::new(Directory::new(services.iter().map(|service| service.descriptor()), activity)))

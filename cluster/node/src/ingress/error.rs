@@ -117,7 +117,7 @@ pub(super) struct Class {
     pub(super) code: ErrorCode,
     /// Whether repeating the request a little later may succeed.
     pub(super) again: bool,
-    /// For the metric, when a limit of the door was exceeded.
+    /// The exceeded limit, if any, for metrics.
     pub(super) rejection: Option<Rejection>,
 }
 
@@ -226,7 +226,7 @@ fn of_refusal(refusal: &Refusal) -> Class {
     Class { status, code, again, rejection: None }
 }
 
-/// The stable code of a refusal by the machine, which tells its status.
+/// Maps the status of a refusal by the machine to its stable error code.
 fn of_failure(status: u32) -> Option<ErrorCode> {
     match status {
         404 => Some(error::NOT_FOUND),

@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 pub(super) enum Wait {
     /// Wait for it.
     Attach,
-    /// Look whether it is there.
+    /// Return the result if it is available, without waiting.
     Output,
 }
 
@@ -59,7 +59,7 @@ pub(super) enum Target<'a> {
 /// Why a path asks for nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PathError {
-    /// Not one of the shapes; the text says which one was expected.
+    /// The path matches no route. The text names the expected form.
     Shape(&'static str),
     /// A segment is not UTF-8 once decoded.
     Encoding,

@@ -11,7 +11,7 @@ use super::error::IngressError;
 
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// Refuses what is too large before anything is done with it.
+/// Refuses an oversized head before any other processing.
 pub(super) fn check_head(head: &Parts) -> Result<(), IngressError> {
     let url = head.uri.path_and_query().map_or(0, |path| path.as_str().len());
     if url > limits::URL_BYTES_MAX {
@@ -60,7 +60,7 @@ pub(super) fn json(mut body: Bytes) -> Result<Bytes, IngressError> {
     Ok(body)
 }
 
-/// Refuses what a handler of a deployment does not take.
+/// Refuses a body or content type that a deployment's handler does not accept.
 pub(super) fn check_media(headers: &HeaderMap, body: &Bytes, takes: &Media) -> Result<(), IngressError> {
     let given = headers.get(header::CONTENT_TYPE).map(|value| String::from_utf8_lossy(value.as_bytes()));
     if takes.takes(given.as_deref(), body.is_empty()) {

@@ -62,8 +62,8 @@ fn parse_scope(name: &str) -> Result<Scope<'_>, IngressError> {
     Scope::new(name).map_err(|error| IngressError::LookupBody(error.to_string()))
 }
 
-/// The id of a target, and what it runs. It need not exist; when it is computed from the names of a service and a handler, these must,
-/// and be public. An id that was given is of whatever it is of: see [`Directory::handler`].
+/// Returns the id of a target, and its handler if the target names one. The invocation need not exist, but a named handler must exist and
+/// be public. A target given by id is not checked here, see [`Directory::handler`].
 pub(super) fn resolve<'a>(
     target: &Target<'_>,
     directory: &'a Directory,

@@ -58,7 +58,7 @@ use crate::operators;
 
 /// The versions of the protocol between nodes that this build speaks.
 const PROTOCOL: ProtocolRange = ProtocolRange { min: 1, max: 1 };
-/// Folder in the data directory for what people look at after a replica was found to be wrong.
+/// The folder in the data directory that holds diagnostics of a faulty replica.
 const EVIDENCE: &str = "evidence";
 
 pub(super) fn start(config: &Config, registry: &Registry) -> Result<Node, StartError> {
@@ -105,7 +105,7 @@ struct Start<'a> {
 pub(super) struct Runtimes {
     /// Clients and operators.
     pub(super) listeners: Background,
-    /// Other nodes: apart, so that requests do not hold up what they wait for.
+    /// Peer traffic has its own runtime, so that client requests cannot delay the replication that they wait for.
     pub(super) peers: Background,
 }
 
@@ -148,7 +148,7 @@ fn bind(config: &Config, runtimes: &Runtimes) -> Result<Bound, StartError> {
 struct Member {
     identity: Identity,
     node: NodeId,
-    /// Tells this process from earlier ones of the node.
+    /// Distinguishes this process from earlier ones of the same node.
     start: u64,
     info: NodeInfo,
     /// The folder is from an earlier start.

@@ -15,7 +15,7 @@ const ADVICE: &str = "the code of a flow must do the same on every execution: ke
                       code beside it with `#[handlers(version = …)]`; deploy the previous code again to let this \
                       invocation finish";
 
-/// The failure that says how `issued` differs from entry `index` of the journal; `None` when they are the same.
+/// Returns a failure that describes how `issued` differs from journal entry `index`, or `None` if they match.
 pub(super) fn difference(index: u32, recorded: &RawMessage, issued: &RawMessage, sets: &Sets) -> Option<Failure> {
     if same(recorded, issued, sets) {
         return None;

@@ -115,11 +115,11 @@ pub(crate) struct Engine {
     unloaded: UnloadedEntries,
     local: VecDeque<LocalStep>,
     ops: BTreeMap<OpId, Op>,
-    /// Operations without a result, by what completes them.
+    /// Pending operations, by the notification that completes them.
     waiting_for: BTreeMap<NotificationId, VecDeque<OpId>>,
     /// Operations without a result that are not steps.
     outstanding: usize,
-    /// Calls without a result: the completion of the result, and the operation that tells the callee's id.
+    /// Pending calls. Maps the result's completion id to the operation that yields the callee's id.
     children: BTreeMap<u32, OpId>,
     next_op: OpId,
     next_completion: u32,
@@ -286,7 +286,7 @@ impl Engine {
         self.staged.push(message);
     }
 
-    /// Compares what was staged with the journal, as far as that goes, and emits the rest.
+    /// Compares staged commands with the remaining journal, and emits those past its end.
     pub(crate) fn settle(&mut self) {
         for message in std::mem::take(&mut self.staged) {
             if self.failure.is_some() {
@@ -305,7 +305,7 @@ impl Engine {
         }
     }
 
-    /// Takes what is to be proposed now.
+    /// Takes the messages that are ready to propose.
     pub(super) fn flush(&mut self) -> Vec<RawMessage> {
         let messages = std::mem::take(&mut self.out);
         if !messages.is_empty() {
@@ -416,7 +416,7 @@ impl Engine {
         self.begin(NotificationId::Completion(completion), OpKind::InvocationId)
     }
 
-    /// Remembers that `id_op` tells the id of the callee whose result is `result`: cancellation is passed on to it.
+    /// Records a call so that cancellation reaches the callee. `id_op` yields the callee's id, and `result` is the result's completion id.
     pub(crate) fn add_child(&mut self, id_op: OpId, result: u32) {
         self.children.insert(result, id_op);
     }

@@ -58,7 +58,7 @@ pub(crate) fn took(order: u64) {
     TAKEN.set(order);
 }
 
-/// The place of the result that was taken last: what decides a race.
+/// Returns the position of the result taken last, which decides a race.
 pub(crate) fn last_taken() -> u64 {
     TAKEN.get()
 }

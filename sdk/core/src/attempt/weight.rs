@@ -50,7 +50,7 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-/// It says nothing of what it weighs.
+/// All weights are equal, so that they do not affect comparisons of the values that hold them.
 impl PartialEq for Weight {
     fn eq(&self, _: &Self) -> bool {
         true

@@ -20,7 +20,7 @@ use crate::wire;
 
 /// The characters to percent-encode in a path segment.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-/// Tells failures of the invocation from those of the way to it.
+/// The header that distinguishes failures of the invocation from errors on the way to it.
 const ERROR_SOURCE: &str = "x-restate-error-source";
 /// Status of an output that is not there yet.
 const NOT_READY: u16 = 470;
@@ -71,7 +71,7 @@ fn connector(tls: bool) -> Result<Connector, String> {
         let refused = |error| format!("the system's certificate authorities cannot be read: {error}");
         builder.with_provider_and_native_roots(provider).map_err(refused)?
     } else {
-        // A small container has none, and plain HTTP looks at no certificate.
+        // Plain HTTP needs no root certificates, and minimal containers have none.
         let config = rustls::ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
         let config = config.map_err(|error| error.to_string())?.with_root_certificates(rustls::RootCertStore::empty());
         builder.with_tls_config(config.with_no_client_auth())
@@ -165,7 +165,7 @@ impl HttpTransport {
         builder.body(Full::new(request.input.clone())).map_err(rejected)
     }
 
-    /// A request that tells an invocation something; `path` is below that of the platform.
+    /// Builds a POST request to `/restate/{path}` that notifies an invocation.
     fn telling(&self, path: &str, body: Bytes, json: bool) -> Result<Request<Full<Bytes>>, TransportError> {
         let mut builder = Request::builder().method(Method::POST).uri(format!("{}/restate/{path}", self.base));
         if json && !body.is_empty() {
@@ -324,7 +324,7 @@ struct ErrorBody {
 
 impl Answer {
     fn into_body(self, id: Option<InvocationId>) -> Result<Bytes, TransportError> {
-        // Nodes of earlier builds answer a failure with its own code, whatever that is.
+        // Earlier builds use a failure's own code as the status, even if it is a success code.
         let failed = self.header(ERROR_SOURCE).is_some();
         if self.status.is_success() && !failed { Ok(self.body) } else { Err(self.error(id)) }
     }

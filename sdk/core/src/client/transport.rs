@@ -118,7 +118,7 @@ pub enum TransportError {
 }
 
 impl TransportError {
-    /// HTTP-like code of what no transport method does.
+    /// The status code for an unsupported operation.
     const UNSUPPORTED: u16 = 501;
 
     pub(crate) fn into_call_error<E: HandlerError>(self) -> CallError<E> {

@@ -102,7 +102,7 @@ where
             }
         };
         if self.target.key.as_ref().is_some_and(String::is_empty) {
-            // The key may come from outside. The code learns of it, and can undo what it did.
+            // The key may be user input. Return an error, so that the flow can compensate.
             let message = format!("`{}` was called with an empty key", self.target.service);
             return CallFuture { state: CallState::Rejected(Some(message)), result: PhantomData };
         }

@@ -132,7 +132,7 @@ where
     }
 }
 
-/// The error and what caused it.
+/// Formats an error with its causes.
 fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -26,7 +26,7 @@ impl Engine {
         let claims = |(index, recorded): &(u32, RawMessage)| self.unloaded.uses(*index, recorded, completion);
         let Some(place) = self.replay.iter().position(claims) else { return };
         if self.replay[place].1.code != Code::RUN {
-            // Its place in the queue tells what the journal has instead.
+            // Compare with the journal entry at the step's position in the queue.
             let (index, recorded) = &self.replay[place];
             if let Some(failure) = self.unloaded.difference(*index, recorded, &issued, &self.sets) {
                 self.fail(failure, None);
