@@ -33,7 +33,7 @@ pub struct AdminError {
     pub(super) status: StatusCode,
     pub(super) code: ErrorCode,
     pub(super) message: String,
-    /// The code of the reference, where programs that were made for it look for one.
+    /// Restate's error code, for the errors where its tools expect one.
     restate_code: Option<&'static str>,
     /// Seconds after which repeating the request may succeed.
     retry_after: Option<u64>,
@@ -82,7 +82,7 @@ impl AdminError {
         Self::new(StatusCode::CONFLICT, error::CONFLICT, message)
     }
 
-    /// An order that what it is for does not allow. The machine chose the code: a status, or a stable code of ours.
+    /// Converts the failure of a refused order. The machine's code is an HTTP status or a stable Abide code.
     pub(super) fn refused(failure: &Failure) -> Self {
         let (status, code) = match failure.code {
             400 => (400, error::INVALID_REQUEST),
@@ -97,7 +97,7 @@ impl AdminError {
             _ => (409, error::CONFLICT),
         };
         let status = StatusCode::from_u16(status).expect("a literal above");
-        // What was refused about the cluster says its own code.
+        // Refused cluster orders carry their stable code in the metadata.
         let said = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).map(|fact| fact.value.as_str());
         let known = error::CODES.iter().map(|(code, _)| *code).find(|code| said == Some(code.to_string().as_str()));
         Self::new(status, known.unwrap_or(code), failure.message.clone())

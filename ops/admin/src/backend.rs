@@ -1,4 +1,4 @@
-//! What the API needs of the engine, so that its tests can put anything in its place.
+//! The admin API's interface to the engine, which tests replace with a fake.
 
 use abide_api::{Invocation, InvocationDetails, Journal, Now, Recording, Why};
 use abide_engine::engine::{DeploymentError, Engine, Order};
@@ -12,7 +12,7 @@ use abide_model::table::ServiceWish;
 
 type Asked<T> = Result<T, EngineError>;
 
-/// What the admin API asks for. See [`Engine`] for what each does.
+/// The engine operations that the admin API uses. [`Engine`] documents each method.
 pub(crate) trait Backend: Send + Sync + 'static {
     fn control(&self, target: InvocationId, order: Order) -> impl Future<Output = Asked<Answer>> + Send;
     fn send(&self, request: InvokeRequest) -> impl Future<Output = Asked<Accepted>> + Send;
@@ -60,7 +60,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
     fn redrive(&self, at: &LetterAddress) -> impl Future<Output = Asked<Answer>> + Send;
     fn drop_letter(&self, at: &LetterAddress) -> impl Future<Output = Asked<Answer>> + Send;
     fn clock(&self) -> Millis;
-    /// The how-manieth registration of the cluster a deployment is.
+    /// Returns the sequence number of a deployment's registration in the cluster.
     fn revision(&self, deployment: &str) -> Option<u64>;
     fn configure(&self, wish: ServiceWish) -> impl Future<Output = Result<(), DeploymentError>> + Send;
 }

@@ -1,4 +1,4 @@
-//! One order for many invocations: named by their ids (service protocol §5.3), or by a filter, which can be tried first.
+//! Batch orders. A batch selects invocations by id (service protocol §5.3) or by a filter, which allows a dry run.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -20,11 +20,11 @@ use abide_engine::engine::Order;
 
 /// Most invocations of one request.
 pub(super) const BATCH_MAX: usize = 1_000;
-/// Most that are counted before an order is given.
+/// The maximum number of matches that a dry run counts.
 const COUNT_MAX: usize = 1_000_000;
-/// Those of a look for more of them.
+/// The page size while counting matches.
 const COUNT_STEP: usize = 10_000;
-/// Orders under way at the same time: they share the driver's fsyncs, and leave room for others in its queue.
+/// The maximum number of orders in flight. They share the driver's fsyncs and leave room in its queue for other requests.
 const CONCURRENT: usize = 64;
 
 pub(super) async fn run<E: Backend>(
@@ -87,8 +87,7 @@ pub(super) async fn run<E: Backend>(
     }
 }
 
-/// The first `limit` invocations behind `after` that match, and where to go on when there are more. All are found before the first
-/// order is given.
+/// Returns the first `limit` matches after the cursor, and the next cursor if there are more. The scan ends before any order is sent.
 async fn find<E: Backend>(
     admin: &Arc<AdminState<E>>,
     filter: &Filter,
@@ -104,7 +103,7 @@ async fn find<E: Backend>(
             return Ok((ids, None));
         }
         if ids.len() >= limit {
-            // Behind the last of them there may be nothing that matches.
+            // A cursor does not guarantee further matches, so check for one.
             let more = admin.engine.ids(filter.clone(), 1, after.clone()).await?;
             let none = more.items.is_empty() && more.next.is_none();
             return Ok((ids, after.filter(|_| !none)));
@@ -112,7 +111,7 @@ async fn find<E: Backend>(
     }
 }
 
-/// How many match, and the first `limit` of them.
+/// Counts the matches and returns the first `limit` ids.
 async fn tried<E: Backend>(
     admin: &Arc<AdminState<E>>,
     filter: &Filter,
@@ -142,7 +141,7 @@ async fn tried<E: Backend>(
     }
 }
 
-/// Gives the order to all of them. Returns the ids of those that took it, and the others with the reason.
+/// Sends the order to each invocation. Returns the successes, and the failures with their reasons.
 async fn all<E: Backend>(
     admin: &Arc<AdminState<E>>,
     ids: Vec<InvocationId>,

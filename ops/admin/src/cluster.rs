@@ -1,7 +1,7 @@
-//! The cluster as a resource: `/cluster`, its nodes, partitions, settings and hashes.
+//! The `/cluster` routes: nodes, partitions, settings and hashes.
 //!
-//! Any node answers, with what it knows: the tables of its own replica of meta, and what the others last told it. Orders
-//! go to whoever leads meta, or the partition. A node that has just joined may know less than the others.
+//! Any node answers from its own replica of meta and the last reports of the other nodes. A node that has just joined may have an
+//! incomplete view. Orders go to the leader of meta or of the partition.
 
 mod backups;
 mod hashes;
@@ -35,13 +35,13 @@ use abide_engine::membership::controller::send_wish;
 use abide_engine::request::EngineError;
 use abide_engine::transport::Transport;
 
-/// What the pages about the cluster need of the node.
+/// The node operations that the cluster routes use.
 pub(super) trait ClusterControl: Clone + Send + Sync + 'static {
-    /// What this node knows.
+    /// Returns this node's view of the cluster.
     fn cluster(&self) -> &Cluster;
     /// Gives an order to the meta group.
     fn order(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send;
-    /// Tells a leader what to do to its group. May be lost.
+    /// Sends a group change to a leader. The message may be lost.
     fn wish(&self, leader: NodeId, wish: Wish);
 }
 
@@ -68,7 +68,6 @@ impl ClusterControl for NodeControl {
 
 type Shared<H> = State<Arc<H>>;
 
-/// The routes.
 pub(super) fn router<H: ClusterControl>(control: H) -> Router {
     Router::new()
         .route("/cluster", get(all::<H>))

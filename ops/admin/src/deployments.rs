@@ -27,7 +27,7 @@ use super::services::{self, Defaults, Reader};
 const CREDENTIALS_NOTICE: &str = "Handlers receive the `authorization` and `cookie` headers, which are stored with each request. \
                                   `abide deployments update ID --credentials false` removes them.";
 
-/// What the requests need.
+/// The shared state of the deployment routes.
 #[derive(Clone)]
 struct Registrar {
     engine: Engine,
@@ -125,7 +125,7 @@ async fn change(
     Ok(answer::json(&admin.document(&id, &row, reader)))
 }
 
-/// How an operator wants a service to run.
+/// Parses an operator's overrides for a service.
 pub(super) fn wish(service: String, body: &[u8]) -> Result<ServiceWish, AdminError> {
     let body: ServiceChange = request::json(body)?;
     let ms = |text: Option<String>| text.map(|text| delay::parse_with_unit(&text).map(delay::ms)).transpose();
@@ -141,7 +141,7 @@ pub(super) fn wish(service: String, body: &[u8]) -> Result<ServiceWish, AdminErr
     })
 }
 
-/// Without `force` only what nobody needs is removed.
+/// Removes a deployment. A deployment that is in use requires `force`.
 async fn remove(
     State(admin): State<Registrar>,
     reader: Reader,

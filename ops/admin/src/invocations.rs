@@ -1,4 +1,4 @@
-//! Invocations as operators look at them.
+//! Lists and describes invocations.
 
 use abide_api::{Invocation, Invocations, Time};
 use axum::extract::{Path, RawQuery, State};
@@ -21,7 +21,7 @@ pub(super) async fn list<E: Backend>(
     Ok(answer::json(&Invocations { invocations: page.items, next: page.next.map(|next| next.to_string()) }))
 }
 
-/// Everything about one, with the reason why it waits, and where its time went.
+/// Describes an invocation, with its reason for waiting and its time breakdown.
 pub(super) async fn describe<E: Backend>(
     State(admin): Shared<E>,
     Path(id): Path<String>,

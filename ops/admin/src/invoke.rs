@@ -1,4 +1,4 @@
-//! What operators do in the place of somebody else: invoke a handler, and answer an invocation that waits. Not in the reference.
+//! Lets operators invoke handlers, complete awakeables and send signals. Restate's admin API has no such routes.
 
 use abide_api::{AnswerBody, InvokeBody, Invoked};
 use abide_model::effect::Answer as Verdict;

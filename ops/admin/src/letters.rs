@@ -84,7 +84,7 @@ pub(super) async fn redrive_all<E: Backend>(
     Ok(answer::json(&Redriven { matched, succeeded, failed, more }))
 }
 
-/// Invokes a letter again; the new id, if the answer tells it.
+/// Redrives a dead letter and returns the new invocation id, if the engine reports one.
 async fn again<E: Backend>(admin: &Arc<AdminState<E>>, at: &LetterAddress) -> Result<Option<InvocationId>, AdminError> {
     settled(at, admin.engine.redrive(at).await?)
 }

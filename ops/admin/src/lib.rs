@@ -1,6 +1,6 @@
-//! The admin API: invocations, state, schedules, services, the cluster, health and metrics, as `ops/admin-api.md` describes it.
+//! The admin API: invocations, state, schedules, services, the cluster, health and metrics. See `ops/admin-api.md`.
 //!
-//! [`router`] answers; who may ask is for whoever listens. There is no authentication.
+//! [`router`] does not authenticate requests. The listener that serves it must control access.
 
 mod answer;
 mod backend;
@@ -50,10 +50,10 @@ use self::services::{Defaults, Reader};
 /// Largest request body, in bytes: the largest input or state field with the JSON around it.
 pub const BODY_BYTES_MAX: usize = limits::BODY_BYTES_MAX + (1 << 20);
 
-/// How long a count is told to whoever asks.
+/// The time for which the `/now` response is cached.
 const NOW_TIME: Duration = Duration::from_secs(1);
 
-/// What operators are served: the API, and the UI that asks it. `ingress` is the address that `/version` tells.
+/// Returns the router of the admin API and the web UI. `/version` reports the address `ingress`.
 pub fn router(
     engine: &Engine,
     transport: Transport,
@@ -75,15 +75,15 @@ pub fn router(
 /// Everything a request needs.
 struct AdminState<E> {
     engine: E,
-    /// What there is now.
+    /// Returns the currently registered services.
     services: Box<dyn Fn() -> Vec<ServiceDescriptor> + Send + Sync>,
     defaults: Defaults,
     ingress: SocketAddr,
     metrics: PrometheusHandle,
     health: Health,
-    /// What was last counted, and when.
+    /// The cached `/now` response and its time.
     now: Mutex<Option<(Instant, Now)>>,
-    /// Pages with a state of their own.
+    /// Routes that have their own state.
     beside: Router,
 }
 
@@ -103,7 +103,7 @@ impl<E: Backend> AdminState<E> {
         Self { engine, services, defaults, ingress, metrics, health, now: Mutex::default(), beside }
     }
 
-    /// The API, and the UI that asks it.
+    /// Builds the router of the API and the UI.
     fn router(mut self) -> Router {
         let beside = std::mem::take(&mut self.beside);
         let api = routes(Arc::new(self), beside);
@@ -174,7 +174,7 @@ fn routes<E: Backend>(admin: Arc<AdminState<E>>, beside: Router) -> Router {
         .with_state(admin)
 }
 
-/// The layer around the API alone: a page of the UI asks it for what its form says.
+/// Logs orders. This layer wraps only the API, because the UI sends its orders through the API.
 async fn log_orders(request: Request, next: Next) -> Response {
     let order = (request.method() != Method::GET).then(|| (request.method().clone(), request.uri().path().to_owned()));
     let response = next.run(request).await;
@@ -232,7 +232,7 @@ async fn service_openapi<E: Backend>(
     Ok(answer::json(&abide_api::openapi::service(&service, &ingress(&admin))))
 }
 
-/// As of less than a second ago: many may look at the same time, and one of them counts.
+/// Returns counts that are less than a second old. Concurrent requests share one computation.
 async fn now<E: Backend>(State(admin): Shared<E>) -> Response {
     let mut last = admin.now.lock().await;
     if let Some((counted, now)) = &*last

@@ -16,7 +16,7 @@ use super::{AdminState, Shared};
 use crate::backend::Backend;
 use abide_engine::engine::{Deployment, Order};
 
-/// What an order may need beside its name.
+/// The optional parameters of an order.
 #[derive(Default)]
 pub(super) struct Details<'a> {
     pub(super) deployment: Option<Cow<'a, str>>,
@@ -108,15 +108,14 @@ pub(super) async fn end<E: Backend>(
 
 /// How an order was carried out.
 pub(super) enum Carried {
-    /// At once.
+    /// The order took effect immediately.
     Out,
-    /// The invocation will see it.
+    /// The invocation will receive the order later.
     Later,
-    /// By making another invocation.
+    /// The order created this invocation.
     As(InvocationId),
 }
 
-/// Gives an order.
 pub(super) async fn carry_out<E: Backend>(
     admin: &Arc<AdminState<E>>,
     id: InvocationId,

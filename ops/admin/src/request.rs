@@ -1,4 +1,4 @@
-//! What is read from a request: ids, parameters, bodies.
+//! Parses the ids, parameters and bodies of requests.
 
 use std::borrow::Cow;
 
@@ -14,12 +14,12 @@ use serde_json::error::Category;
 use super::answer::AdminError;
 use abide_engine::delay;
 
-/// Items of a page when nothing is said.
+/// The default page size.
 const LIMIT_DEFAULT: usize = 100;
-/// Most items of a page.
+/// The maximum page size.
 pub(super) const LIMIT_MAX: usize = 1_000;
 
-/// The parameters behind the path.
+/// The query parameters.
 pub(super) struct Parameters(pub(super) Option<String>);
 
 impl Parameters {
@@ -36,7 +36,6 @@ impl Parameters {
         })
     }
 
-    /// A number.
     pub(super) fn number(&self, name: &str) -> Result<Option<u32>, AdminError> {
         let parse =
             |text: Cow<'_, str>| text.parse().map_err(|_| AdminError::invalid(format!("`{name}` must be a number")));
@@ -79,7 +78,6 @@ pub(super) fn cursor(text: &str) -> Result<Cursor, AdminError> {
     text.parse().map_err(|error| AdminError::invalid(format!("{error}")))
 }
 
-/// A JSON body.
 pub(super) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     serde_json::from_slice(input::json_body(body).map_err(AdminError::invalid)?).map_err(|fault| {
         let status = match fault.classify() {

@@ -26,12 +26,12 @@ use abide_engine::engine::{Engine, SCHEDULES_PER_PAGE_MAX};
 use abide_engine::request::EngineError;
 use abide_engine::schedule::{ScheduleDetails, ScheduleWrite};
 
-/// Schedules on a page, unless the request says otherwise.
+/// The default page size.
 const PER_PAGE_DEFAULT: usize = 100;
 /// Largest body: the input, headers, and room for the rest with its escapes.
 const BODY_BYTES_MAX: usize = 2 * (limits::SCHEDULE_INPUT_BYTES_MAX + limits::HEADER_BYTES_MAX);
 
-/// What the pages about schedules need of the engine; see [`Engine`] for what each does.
+/// The engine operations that the schedule routes use. [`Engine`] documents each method.
 pub(super) trait Schedules: Clone + Send + Sync + 'static {
     fn write(
         &self,
@@ -95,7 +95,6 @@ impl Schedules for Engine {
     }
 }
 
-/// The routes.
 pub(super) fn router<S: Schedules>(schedules: S) -> Router {
     let one = get(describe::<S>).put(put::<S>).patch(reschedule::<S>).delete(delete::<S>);
     Router::new()
@@ -119,7 +118,7 @@ async fn list<S: Schedules>(State(schedules): Shared<S>, RawQuery(query): RawQue
     let parameters = Parameters(query);
     let after = parameters.get("after");
     let found = schedules.list(after.as_deref(), limit).await?;
-    // Whoever gets a full page asks again; the last page may be empty.
+    // A full page always has a cursor, so the last page may be empty.
     let next = found.last().filter(|_| found.len() == limit).map(|last| last.definition().name);
     let page = found.iter().map(|details| render::summary(details, schedules.now())).collect();
     Ok(answer::json(&abide_api::Schedules { schedules: page, next }))

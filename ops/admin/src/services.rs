@@ -13,10 +13,10 @@ use axum::http::request::Parts;
 use abide_engine::config::units::friendly;
 use abide_engine::config::{self, Config};
 
-/// A handler that blocks is never cut off; this is what the field says for native services.
+/// The abort timeout reported for native services. A native handler that blocks is never aborted.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What holds for every service unless it says otherwise.
+/// The options that apply unless a service overrides them.
 #[derive(Clone)]
 pub(super) struct Defaults {
     retention: config::Retention,
@@ -67,7 +67,7 @@ pub(super) fn metadata(
     let options = &service.options;
     // The version of a deployment's code is the deployment.
     let deployment = Some(service.version.as_str()).filter(|version| version.starts_with("dp_"));
-    // Its run says for itself how long it is kept.
+    // The `run` handler determines a workflow's retention.
     let run = service.handlers.iter().position(|handler| handler.access == Access::Workflow);
     let kept = run.and_then(|number| service.options_of(number).retention).unwrap_or(defaults.retention.workflow);
     Service {
@@ -142,7 +142,7 @@ fn content_type(payload: &Payload) -> String {
     }
 }
 
-/// What is said here, not what holds.
+/// Returns the limits that `options` sets, without inherited values.
 fn limits(options: &Options) -> Limits {
     let rate = |rate: Rate| format!("{} per {}", rate.count, friendly(rate.per));
     Limits {

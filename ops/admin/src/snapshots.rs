@@ -20,10 +20,9 @@ use abide_engine::archive::Archive;
 use abide_engine::cluster::wire::SavedPartition;
 use abide_engine::engine::Engine;
 
-/// Snapshots of a partition that are listed when nothing is said.
+/// The default number of snapshots listed per partition.
 const LIMIT_DEFAULT: u32 = 10;
 
-/// The routes.
 pub(super) fn router(engine: Engine) -> Router {
     Router::new()
         .route("/cluster/snapshots", get(list).merge(post(create)))
@@ -31,7 +30,7 @@ pub(super) fn router(engine: Engine) -> Router {
         .with_state(engine)
 }
 
-/// Saves a partition, or all; answers when that is done. Each node saves what it leads.
+/// Saves one partition or all, and responds when done. Each node saves the partitions that it leads.
 async fn create(State(engine): State<Engine>, body: Bytes) -> Result<Response, AdminError> {
     let body: SnapshotBody = if body.is_empty() { SnapshotBody::default() } else { request::json(&body)? };
     let partitions = chosen(archive(&engine)?, body.partition.as_deref())?;
@@ -45,7 +44,7 @@ async fn create(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
     Ok(answer::json(&SnapshotsMade { snapshots, failed }))
 }
 
-/// What is in the store, the newest first.
+/// Lists the stored snapshots, newest first.
 async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
     let parameters = Parameters(query);
     let limit = parameters.number("limit")?.unwrap_or(LIMIT_DEFAULT) as usize;
@@ -62,7 +61,7 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
     Ok(answer::json(&Snapshots { cluster_id, place, snapshots }))
 }
 
-/// Checks one. What is wrong with it is the answer, not an error.
+/// Verifies a snapshot. Damage is reported in a successful response.
 async fn verify(State(engine): State<Engine>, body: Bytes) -> Result<Response, AdminError> {
     let VerifyBody { id, deep } = request::json(&body)?;
     let id: SnapshotId = id.parse().map_err(|error| AdminError::invalid(format!("{error}")))?;
@@ -115,7 +114,7 @@ async fn render_listed(repository: &Repository, listed: Listed) -> Result<Snapsh
     }
 }
 
-/// What the name of a snapshot says.
+/// Returns a document with only the fields that the snapshot id contains.
 fn named(id: SnapshotId) -> Snapshot {
     let (partition, index) = (id.partition.to_string(), id.index);
     Snapshot { id: id.to_string(), partition, index, manifest: None, fault: None }

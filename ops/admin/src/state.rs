@@ -68,7 +68,7 @@ pub(super) async fn keys<E: Backend>(
     Ok(answer::json(&Keys { keys: page.items, next: page.next }))
 }
 
-/// The whole state.
+/// Replaces the whole state.
 pub(super) async fn replace<E: Backend>(
     State(admin): Shared<E>,
     Path(service): Path<String>,
@@ -83,7 +83,7 @@ pub(super) async fn replace<E: Backend>(
     carry_out(&admin, object(&admin, service, object_key)?, edit, StatusCode::ACCEPTED).await
 }
 
-/// Some fields.
+/// Sets or clears some fields.
 pub(super) async fn change<E: Backend>(
     State(admin): Shared<E>,
     Path((service, key)): Path<(String, String)>,
@@ -115,7 +115,7 @@ pub(super) async fn clear<E: Backend>(
     carry_out(&admin, object(&admin, service, key)?, edit, StatusCode::OK).await
 }
 
-/// Hands the edit in and waits for it a while: `applied` when it is carried out, 202 when it is still queued.
+/// Submits the edit and waits for a limited time. Responds with `applied` if it took effect, or with 202 if it is still queued.
 async fn carry_out<E: Backend>(
     admin: &Arc<AdminState<E>>,
     object: ObjectId,

@@ -1,4 +1,4 @@
-//! The admin API as its clients see it, with an engine of this file behind it.
+//! Tests of the admin API against a fake engine.
 
 mod bulk;
 mod invocations;
@@ -287,7 +287,7 @@ impl Api {
         send_to(routes(Arc::clone(&self.0), Router::new()), request(method, path, body)).await
     }
 
-    /// The orders that were given since the last look.
+    /// Returns the orders received since the last call.
     fn orders(&self) -> Vec<(InvocationId, Order)> {
         std::mem::take(&mut self.engine().orders.lock().unwrap())
     }

@@ -1,7 +1,7 @@
-//! The cluster: its nodes, partitions, settings and hashes, and what is wrong.
+//! The cluster's nodes, partitions, settings, hashes and problems.
 //!
-//! Nodes are named `n1`, partitions `p0` and `meta`, replicas `n1` or, when they are not the first of their partition on that
-//! node, `n1.2`. What the asked node does not know is null.
+//! Nodes have names such as `n1`, and partitions `p0` or `meta`. The first replica of a partition on a node is `n1`, and a later
+//! incarnation `n1.2`. A field is null if the responding node does not know its value.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,22 @@ use serde_json::Value;
 
 use crate::Time;
 
-/// All of it.
+/// The state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Cluster {
-    /// Its id.
+    /// The cluster id.
     pub cluster_id: Option<String>,
-    /// The node that answers.
+    /// The responding node.
     pub asked: String,
-    /// Features that all nodes have.
+    /// The feature level that all nodes support.
     pub features: u32,
-    /// Values of the settings that hold, by name.
+    /// The effective settings, by name.
     pub settings: BTreeMap<String, Option<String>>,
-    /// Its nodes, those that are gone included.
+    /// All nodes, including removed ones.
     pub nodes: Vec<Node>,
-    /// Its partitions, that of meta last.
+    /// All partitions, with meta last.
     pub partitions: Vec<Partition>,
-    /// What is wrong, the worst first.
+    /// The problems, most severe first.
     pub problems: Vec<Problem>,
     /// The state of the backups. Older nodes leave it out.
     pub backups: Option<Backups>,
@@ -50,40 +50,40 @@ impl Backups {
     }
 }
 
-/// Something to know.
+/// A problem or notice about the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
-    /// How bad it is.
+    /// The severity.
     pub severity: Severity,
-    /// Nodes and partitions that it is about.
+    /// The affected nodes and partitions.
     pub about: Vec<String>,
-    /// In words.
+    /// A human-readable description.
     pub text: String,
 }
 
-/// How bad something is, the worst first.
+/// The severity of a problem, highest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
     /// Requests fail, or data is in danger.
     Bad,
-    /// Less can fail than should be able to.
+    /// Fault tolerance is reduced.
     Warning,
-    /// Passes by itself, or was asked for.
+    /// The condition is temporary or intended.
     #[default]
     #[serde(other)]
     Note,
 }
 
-/// What is wanted of a node.
+/// The desired state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeState {
-    /// It takes replicas and leaders.
+    /// The node accepts replicas and leaders.
     Active,
-    /// Leaders and replicas leave it.
+    /// Leaders and replicas are moving to other nodes.
     Draining,
-    /// It is gone for ever.
+    /// The node is permanently removed.
     Removed,
     /// A state of a later build.
     #[serde(other)]
@@ -91,7 +91,7 @@ pub enum NodeState {
 }
 
 impl NodeState {
-    /// The word for it.
+    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -106,25 +106,25 @@ impl NodeState {
 /// A node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Node {
-    /// Its name.
+    /// The name of the node.
     pub id: String,
-    /// Where other nodes reach it.
+    /// The address for connections from other nodes.
     pub address: Option<String>,
-    /// Where requests go.
+    /// The address of the ingress.
     pub ingress: Option<String>,
-    /// Where its admin API is.
+    /// The address of the admin API.
     pub admin: Option<String>,
-    /// Its zone.
+    /// The node's zone.
     pub zone: Option<String>,
-    /// What is wanted of it.
+    /// The desired state of a node.
     pub state: Option<NodeState>,
-    /// Whether it was heard of within 2 s, and is reached.
+    /// Whether the node is reachable and has reported within 2 s.
     pub alive: bool,
-    /// For how long nothing was heard of it, when it is not alive.
+    /// The time since the node's last report, if it is not alive.
     pub silent_ms: Option<u64>,
     /// Whether it is stopping.
     pub stopping: bool,
-    /// How long a sync of its disk takes, where that is too slow to lead with.
+    /// The disk's sync latency, if it is too high for a leader.
     pub slow_disk_ms: Option<u64>,
     /// How far its clock is ahead of those of most nodes.
     pub clock_off_ms: Option<i64>,
@@ -134,75 +134,75 @@ pub struct Node {
     pub build: Option<String>,
     /// Features of that build.
     pub features: Option<u32>,
-    /// Which start of the node this is.
+    /// The sequence number of the node's current start.
     pub boot: Option<u64>,
     /// When it joined.
     pub joined_at: Option<Time>,
-    /// Partitions that it leads, that of meta not counted.
+    /// The number of partitions that the node leads, excluding meta.
     pub leaders: usize,
-    /// Their names.
+    /// The names of the partitions that the node leads.
     pub leads: Vec<String>,
-    /// Partitions of which it has a replica, that of meta not counted.
+    /// The number of partitions with a replica on the node, excluding meta.
     pub replicas: usize,
-    /// Whether it has nothing that others would miss.
+    /// Whether no partition depends on the node.
     pub empty: bool,
 }
 
 /// All nodes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Nodes {
-    /// They.
+    /// The nodes.
     pub nodes: Vec<Node>,
 }
 
-/// A node with what keeps it from being emptied.
+/// A node with its drain progress.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeDetails {
-    /// What lists show.
+    /// The fields that lists also show.
     #[serde(flatten)]
     pub node: Node,
-    /// While it is drained: partitions that are still on it.
+    /// The partitions that remain on a draining node.
     pub left: Option<Vec<String>>,
-    /// Why that does not end by itself.
+    /// The reason why the drain cannot finish.
     pub note: Option<String>,
 }
 
 /// A partition.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Partition {
-    /// Its name.
+    /// The name of the partition.
     pub id: String,
     /// The node that leads it.
     pub leader: Option<String>,
-    /// For how long.
+    /// The duration of the current leadership.
     pub leads_for_ms: Option<u64>,
-    /// The latest term that anybody tells.
+    /// The highest term that any replica reports.
     pub term: Option<u64>,
     /// The node that leads it whenever it can.
     pub pinned: Option<String>,
-    /// Members of its group, as the leader tells.
+    /// The members of the group, as the leader reports them.
     pub members: Members,
-    /// Replicas that are wanted.
+    /// The desired replicas.
     pub wanted: Option<Vec<String>>,
     /// Its replicas.
     pub replicas: Vec<Replica>,
-    /// How large it is.
+    /// The size of a partition.
     pub size: PartitionSize,
-    /// When it was last saved outside of the nodes.
+    /// The time of the newest stored snapshot.
     pub last_snapshot: Option<Time>,
 }
 
 /// All partitions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Partitions {
-    /// They.
+    /// The partitions.
     pub partitions: Vec<Partition>,
 }
 
 /// A partition whose leader was moved.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PartitionMoved {
-    /// It.
+    /// The partition.
     #[serde(flatten)]
     pub partition: Partition,
     /// The node that led it before.
@@ -212,31 +212,31 @@ pub struct PartitionMoved {
 /// Members of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Members {
-    /// Those that vote.
+    /// The voting members.
     pub voters: Vec<String>,
-    /// Those that follow.
+    /// The non-voting members.
     pub learners: Vec<String>,
-    /// While members change: those that voted before.
+    /// The previous voters, during a membership change.
     pub outgoing: Vec<String>,
 }
 
-/// How large a partition is.
+/// The size of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PartitionSize {
     /// Entries in the leader's log.
     pub log_entries: Option<u64>,
-    /// Its newest snapshot outside of the nodes, as it is stored there.
+    /// The stored size of the newest snapshot.
     pub snapshot_bytes: Option<u64>,
 }
 
-/// A replica. Of a silent node what it told last.
+/// A replica, as its node last reported it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Replica {
-    /// Its node.
+    /// The replica's node.
     pub node: String,
-    /// Its name.
+    /// The name of the replica.
     pub replica: String,
-    /// Whether it leads, by its own word.
+    /// Whether the replica reports that it leads.
     pub leads: bool,
     /// Its term.
     pub term: Option<u64>,
@@ -244,67 +244,67 @@ pub struct Replica {
     pub first: Option<u64>,
     /// Last index of its log.
     pub last: Option<u64>,
-    /// How far it knows the log to be committed.
+    /// The commit index that the replica knows.
     pub committed: Option<u64>,
-    /// How far it has applied it.
+    /// The last applied index.
     pub applied: Option<u64>,
-    /// How far its tables are on disk.
+    /// The last index whose changes are durable in the tables.
     pub durable: Option<u64>,
     /// Committed entries that it has not applied.
     pub lag: Option<u64>,
     /// Whether its node is alive.
     pub alive: bool,
-    /// Whether it is being sent a whole state.
+    /// Whether the replica is receiving a snapshot.
     pub snapshot_in_progress: bool,
 }
 
-/// A node that a partition is to go to.
+/// The target node of a leader transfer or pin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeBody {
-    /// Its name.
+    /// The name of the node.
     pub node: String,
 }
 
-/// Leaders that were asked to move.
+/// The requested leader transfers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Transfers {
-    /// They.
+    /// The transfers.
     pub transfers: Vec<Transfer>,
 }
 
-/// A leader that was asked to move.
+/// A requested leader transfer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Transfer {
-    /// Of which partition.
+    /// The name of the partition.
     pub partition: String,
-    /// The node that leads.
+    /// The current leader.
     pub from: String,
-    /// The node that is to lead.
+    /// The intended leader.
     pub to: String,
 }
 
 /// A setting of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Setting {
-    /// Its name.
+    /// The name of the setting.
     pub name: String,
-    /// The value that holds; null where each node does as its own configuration says.
+    /// The effective value, or null if each node uses its own configuration.
     pub value: Option<String>,
     /// The value when nothing is set.
     pub default: Option<String>,
     /// Whether it is set.
     pub set: bool,
-    /// What its values look like.
+    /// The format of valid values.
     pub expected: String,
-    /// What it does.
+    /// The description of the setting.
     pub what: String,
 }
 
 /// All settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Settings {
-    /// They.
+    /// The settings.
     pub settings: Vec<Setting>,
 }
 
@@ -312,17 +312,17 @@ pub struct Settings {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SettingBody {
-    /// It.
+    /// The new value.
     pub value: Value,
 }
 
-/// What a comparison of replicas says.
+/// The result of comparing replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     /// All members are the same.
     Equal,
-    /// Somebody differs.
+    /// At least one replica differs.
     Different,
     /// Some members, or all, have no point in common with the others yet.
     #[default]
@@ -335,7 +335,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// The word for it.
+    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -351,7 +351,7 @@ impl Verdict {
 /// Whether replicas have the same state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Hashes {
-    /// The worst of all.
+    /// The worst verdict of all partitions.
     pub verdict: Verdict,
     /// One comparison for each partition.
     pub partitions: Vec<PartitionHashes>,
@@ -360,38 +360,38 @@ pub struct Hashes {
 /// A comparison of the replicas of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PartitionHashes {
-    /// Which.
+    /// The name of the partition.
     pub partition: String,
-    /// What it says.
+    /// The result of comparing replicas.
     pub verdict: Verdict,
-    /// The last index at which several were compared.
+    /// The last log index at which several replicas were compared.
     pub index: Option<u64>,
     /// Replicas that were compared.
     pub compared: Vec<String>,
-    /// Those that are not as most are; all of them when there is no majority.
+    /// The replicas that differ from the majority, or all of them if there is no majority.
     pub different: Vec<String>,
-    /// Those that could not be compared.
+    /// The replicas that could not be compared.
     pub waiting: Vec<String>,
-    /// What each replica tells.
+    /// The hashes of each replica.
     pub replicas: Vec<ReplicaHashes>,
 }
 
-/// Hashes that a replica tells.
+/// The hashes that a replica reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaHashes {
-    /// Its node.
+    /// The replica's node.
     pub node: String,
-    /// Its name.
+    /// The name of the replica.
     pub replica: String,
-    /// Its last points.
+    /// The most recent hashes.
     pub points: Vec<HashPoint>,
 }
 
 /// The hash of a state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HashPoint {
-    /// At this log index.
+    /// The log index of the state.
     pub index: u64,
-    /// In sixteen hexadecimal digits: a number of 64 bits is not safe in every reader of JSON.
+    /// The hash as 16 hexadecimal digits, because some JSON parsers round 64-bit numbers.
     pub hash: String,
 }

@@ -1,8 +1,8 @@
-//! The facts about invocations that people read and ask for: one table for the filter language, the command and the UI.
+//! The columns of an invocation. The filter language, the CLI and the UI share this table.
 
 use crate::{Finish, Invocation, InvokedBy, Time};
 
-/// A fact of an invocation.
+/// The value of a column.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Fact<'a> {
     /// A word or a name.
@@ -16,7 +16,7 @@ pub enum Fact<'a> {
 }
 
 impl Fact<'_> {
-    /// Whether a filter that asks for `wanted` means this one.
+    /// Returns whether this value matches the filter value `wanted`.
     #[must_use]
     pub fn is(&self, wanted: &str) -> bool {
         match self {
@@ -27,7 +27,7 @@ impl Fact<'_> {
     }
 }
 
-/// One kind of fact.
+/// A named property of invocations.
 ///
 /// ```
 /// use abide_api::{Column, Fact, Invocation};
@@ -40,16 +40,16 @@ impl Fact<'_> {
 pub struct Column {
     /// Its name, in filters and as a column of lists.
     pub name: &'static str,
-    /// What it is, in words.
+    /// The human-readable title.
     pub title: &'static str,
-    /// Whether filters can ask for it. Times are asked for with `older` and `newer`.
+    /// Whether filters accept this column. Times are filtered with `older` and `newer` instead.
     pub filters: bool,
-    /// The only words that it can be; none when it can be anything.
+    /// The allowed values. An empty list allows any value.
     pub words: &'static [&'static str],
     get: fn(&Invocation) -> Option<Fact<'_>>,
 }
 
-/// There is one of each name.
+/// Compares by name, which is unique.
 impl PartialEq for Column {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
@@ -67,7 +67,7 @@ const fn time(name: &'static str, title: &'static str, get: fn(&Invocation) -> O
 }
 
 impl Column {
-    /// All of them, those first that are read most.
+    /// All columns, most used first.
     pub const ALL: &[Self] = &[
         column("target", "What it runs", |it| Some(Fact::Text(&it.target))),
         column("service", "Service", |it| Some(Fact::Text(&it.target_service_name))),
@@ -98,13 +98,13 @@ impl Column {
         time("journal-expires", "Journal forgotten", |it| it.journal_expires_at.map(Fact::Time)),
     ];
 
-    /// The one of this name.
+    /// Returns the column with this name.
     #[must_use]
     pub fn find(name: &str) -> Option<&'static Self> {
         Self::ALL.iter().find(|column| column.name == name)
     }
 
-    /// The fact of `invocation`, if it has one.
+    /// Returns this column's value for `invocation`, if it has one.
     #[must_use]
     pub fn of<'a>(&self, invocation: &'a Invocation) -> Option<Fact<'a>> {
         (self.get)(invocation)

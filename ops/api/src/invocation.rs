@@ -1,6 +1,6 @@
-//! Invocations, as lists and single looks show them, and orders for many.
+//! Invocation summaries, details and batch orders.
 //!
-//! Fields are named as the columns of the reference's `sys_invocation` where there is one.
+//! Fields have the names of the matching columns in Restate's `sys_invocation`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,16 +12,16 @@ use serde_json::value::RawValue;
 
 use crate::{JournalEntry, Signal, Spent, Time, Why, is_default, understood};
 
-/// Where an invocation is, in the order of its life.
+/// The status of an invocation, in lifecycle order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Status {
-    /// Its time has not come.
+    /// The invocation waits for its start time.
     Scheduled,
     /// In the mailbox of its key, after others.
     #[default]
     Pending,
-    /// An attempt is due or under way.
+    /// An attempt is due or running.
     Running,
     /// Its attempt failed; a timer starts the next one.
     BackingOff,
@@ -37,7 +37,7 @@ pub enum Status {
 }
 
 impl Status {
-    /// Those that an invocation of this build can have.
+    /// All statuses that this build produces.
     pub const ALL: [Self; 7] = [
         Self::Scheduled,
         Self::Pending,
@@ -48,7 +48,7 @@ impl Status {
         Self::Completed,
     ];
 
-    /// The word for it, in documents, filters and texts.
+    /// Returns the name used in documents, filters and messages.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -86,13 +86,13 @@ impl PartialEq<Status> for &str {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Finish {
-    /// With a value.
+    /// The invocation returned a value.
     Success,
-    /// With a failure.
+    /// The invocation failed.
     Failure,
 }
 
-/// Who made an invocation.
+/// The source of an invocation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum InvokedBy {
@@ -103,15 +103,15 @@ pub enum InvokedBy {
     Service,
     /// A schedule.
     Schedule,
-    /// An operator who repeated another one.
+    /// An operator restarted another invocation.
     RestartAsNew,
-    /// Somebody of a later build.
+    /// A source of a later build.
     #[serde(other)]
     Unknown,
 }
 
 impl InvokedBy {
-    /// The word for it.
+    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -124,12 +124,12 @@ impl InvokedBy {
     }
 }
 
-/// An invocation. Facts that it does not have are left out.
+/// An invocation. Fields that do not apply are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Invocation {
     /// `inv_1…`.
     pub id: String,
-    /// Where it is.
+    /// The current status.
     pub status: Status,
     /// `Service/handler`, or `Service/key/handler`.
     pub target: String,
@@ -150,7 +150,7 @@ pub struct Invocation {
     /// When it ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
-    /// Who made it.
+    /// The source of an invocation.
     pub invoked_by: InvokedBy,
     /// The invocation that invoked it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -183,7 +183,7 @@ pub struct Invocation {
     /// The idempotency key that it was accepted with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: Option<String>,
-    /// The schedule that made it.
+    /// The schedule that created the invocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
     /// The invocation that it repeats.
@@ -192,20 +192,20 @@ pub struct Invocation {
     /// Its priority, when that is not the normal one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<String>,
-    /// Whether nobody waits for its result: a failure leaves a dead letter.
+    /// Whether the invocation is one-way. A failed one-way invocation leaves a dead letter.
     #[serde(default, skip_serializing_if = "is_default")]
     pub one_way: bool,
     /// How long its result is kept after it ended, such as `PT86400S`.
     pub completion_retention: String,
     /// How long its journal is kept after it ended.
     pub journal_retention: String,
-    /// Whether its journal is only in the memory of the nodes: it is soon forgotten, and cannot be repeated from there.
+    /// Whether the journal exists only in memory. Such a journal is dropped soon and cannot be used for a restart.
     #[serde(default, skip_serializing_if = "is_default")]
     pub remembered: bool,
-    /// When its result is forgotten.
+    /// The expiry time of the result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
-    /// When its journal is forgotten, where that is before the result.
+    /// The expiry time of the journal, if it expires before the result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal_expires_at: Option<Time>,
     /// Completions that it waits for, while suspended.
@@ -217,7 +217,7 @@ pub struct Invocation {
     /// Named signals that it waits for, while suspended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspended_waiting_for_named_signals: Option<Vec<String>>,
-    /// Why it is not done. In lists only what it waits for itself, not what that waits for.
+    /// The reason for waiting. Lists contain only the first link of the chain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<Why>,
     /// The older name of `retry_count`.
@@ -247,17 +247,17 @@ impl Invocation {
 /// A page of invocations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Invocations {
-    /// They.
+    /// The invocations.
     pub invocations: Vec<Invocation>,
-    /// Where the next page begins, as long as there may be one: pass it as `after`.
+    /// The cursor of the next page, if there may be one. Pass it as `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
-/// All that is known of an invocation, with the first of its journal.
+/// The details of an invocation, with the start of its journal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct InvocationDetails {
-    /// What lists show.
+    /// The fields that lists also show.
     #[serde(flatten)]
     pub summary: Invocation,
     /// How it ended, with the value.
@@ -265,15 +265,14 @@ pub struct InvocationDetails {
     pub outcome: Option<Outcome>,
     /// Callers that wait for its result.
     pub waiting_for_result: usize,
-    /// Who waits for it and holds a key meanwhile, outermost first.
+    /// The callers that hold a key while they wait for this invocation, outermost first.
     #[serde(default, skip_serializing_if = "is_default")]
     pub chain: Vec<Holder>,
-    /// Failed attempts in all, those that are not kept included.
+    /// The total number of failed attempts, including those no longer kept.
     pub attempts_failed: u32,
     /// Its last failed attempts, oldest first.
     pub attempts: Vec<Attempt>,
-    /// Where its time went. The parts add up to the time from its acceptance to its end, or to now. None are told when its
-    /// journal is gone, or longer than `journal`.
+    /// The breakdown of the time from acceptance to completion, or to now. Empty if the journal is gone or longer than `journal`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub spent: Vec<Spent>,
     /// The first entries of its journal.
@@ -284,8 +283,9 @@ pub struct InvocationDetails {
 }
 
 impl InvocationDetails {
-    /// When it was first asked to stop. It has not done so yet unless it is completed: it is in the middle of a step, undoes what it
-    /// did, or no node has its code.
+    /// Returns the time of the first cancellation request.
+    ///
+    /// The invocation has not stopped until it is completed. It may be running a step or its compensation, or no node may have its code.
     #[must_use]
     pub fn asked_to_stop(&self) -> Option<Time> {
         let asks = |entry: &&JournalEntry| entry.kind == "Signal" && entry.signal == Some(Signal::Number(1));
@@ -301,14 +301,14 @@ impl Deref for InvocationDetails {
     }
 }
 
-/// What went wrong.
+/// An error with its code.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Failure {
     /// An HTTP status, or a stable code of Abide without its letters.
     pub code: u32,
-    /// In words.
+    /// A human-readable description.
     pub message: String,
-    /// Facts beside the words.
+    /// Additional key-value details.
     #[serde(default, skip_serializing_if = "is_default")]
     pub metadata: BTreeMap<String, String>,
 }
@@ -323,31 +323,31 @@ impl fmt::Display for Failure {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "result", rename_all = "kebab-case")]
 pub enum Outcome {
-    /// With a value.
+    /// The invocation returned a value.
     Success {
-        /// Its length.
+        /// The length of the value, in bytes.
         bytes: usize,
-        /// It, as far as it is shown.
+        /// The value, which may be truncated.
         #[serde(flatten)]
         value: Content,
     },
-    /// With a failure.
+    /// The invocation failed.
     Failure {
-        /// Which.
+        /// The failure.
         failure: Failure,
     },
 }
 
-/// A value of user code: a text where the bytes are one, otherwise base64. Long ones are cut.
+/// A user value, as text or else as base64. Long values are truncated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Content {
     /// The text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// What is no text.
+    /// The value in base64, if it is not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_base64: Option<String>,
-    /// Whether there is more.
+    /// Whether the value is truncated.
     #[serde(default, skip_serializing_if = "is_default")]
     pub value_cut: bool,
 }
@@ -359,160 +359,160 @@ pub struct Holder {
     pub service: String,
     /// The object's key.
     pub key: String,
-    /// The invocation.
+    /// The invocation id.
     pub invocation_id: Option<String>,
 }
 
 /// A failed attempt.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Attempt {
-    /// Which one.
+    /// The attempt number.
     pub attempt: u32,
     /// When it failed.
     pub failed_at: Time,
-    /// What went wrong.
+    /// The failure.
     pub failure: Option<Failure>,
-    /// Journal entries there were.
+    /// The number of journal entries at the time of the failure.
     pub journal_size: u32,
-    /// What followed.
+    /// The action after a failed attempt.
     #[serde(default, deserialize_with = "understood")]
     pub next: Option<Next>,
 }
 
-/// What follows a failed attempt.
+/// The action after a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Next {
-    /// Another one, after this many ms.
+    /// Retry after this many ms.
     RetryAfterMs(u64),
-    /// An operator decides.
+    /// Pause until an operator acts.
     Pause,
     /// The invocation fails.
     Fail,
 }
 
-/// One order for many invocations: those with these ids, or those that match a filter.
+/// An order for many invocations, selected by id or by a filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Batch {
-    /// At most 1,000.
+    /// At most 1,000 invocation ids.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invocation_ids: Option<Vec<String>>,
-    /// Instead of ids; not the empty one.
+    /// A non-empty filter to use instead of ids.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
-    /// Count those that match, say which the first ones are, and change nothing.
+    /// Count the matches and return the first ids, without changing anything.
     #[serde(default, skip_serializing_if = "is_default")]
     pub dry_run: bool,
-    /// Most invocations to take: 1 to 1,000, or up to 1,000,000 in a dry run.
+    /// The maximum number of invocations: 1 to 1,000, or up to 1,000,000 in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
-    /// `next` of the request before: the order is for those behind.
+    /// Continue after this cursor, the `next` of the previous response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
-    /// Of `resume` and `restart-as-new`: `keep`, `latest`, or a version of the code.
+    /// For `resume` and `restart-as-new`: `keep`, `latest`, or a version of the code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deployment: Option<String>,
-    /// Of `restart-as-new`: the last journal entry that is taken over.
+    /// For `restart-as-new`: the last journal entry to copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<u32>,
-    /// Of `reschedule`: when it is to start.
+    /// For `reschedule`: the new start time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
-    /// Of `reschedule`: after how long it is to start.
+    /// For `reschedule`: the delay until the start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<String>,
 }
 
-/// What became of an order for many.
+/// The result of a batch order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchDone {
-    /// How many matched the filter: when it was only tried, all of them, otherwise those that the order was given for.
+    /// The number of matches that the order was sent to. A dry run counts all matches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub matched: Option<usize>,
-    /// Whether it was only tried.
+    /// Whether this was a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dry_run: Option<bool>,
     /// Whether more match than the limit allowed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub more: Option<bool>,
-    /// Where to go on with those, as long as there may be any: pass it as `after`.
+    /// The cursor of the next page, if there may be one. Pass it as `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
-    /// The first of those that match, when it was only tried.
+    /// The first matches, in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invocation_ids: Option<Vec<String>>,
-    /// Those that took it.
+    /// The invocations that accepted the order.
     pub succeeded: Vec<Succeeded>,
-    /// Those that did not, and why.
+    /// The invocations for which the order failed, with the reasons.
     pub failed: Vec<Failed>,
 }
 
-/// An invocation that took an order.
+/// An invocation that accepted an order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Succeeded {
-    /// It, by its id.
+    /// The invocation id.
     Invocation(String),
-    /// It was repeated by another one.
+    /// The invocation was restarted as a new one.
     Restarted {
-        /// The one that was to be repeated.
+        /// The id of the original invocation.
         old_invocation_id: String,
-        /// The one that repeats it.
+        /// The id of the new invocation.
         new_invocation_id: String,
     },
 }
 
-/// An invocation that did not take an order.
+/// An invocation for which an order failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Failed {
-    /// Its id.
+    /// The invocation id.
     pub invocation_id: String,
-    /// Why.
+    /// The error message.
     pub error: String,
     /// The stable code of the reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub abide_code: Option<String>,
 }
 
-/// What an invocation waits for, by the hand of an operator: a value or a failure, or neither, which is no value.
+/// An operator's result for an awakeable or signal: a value or a failure. With neither, the result is empty.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AnswerBody {
     /// The value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<Box<RawValue>>,
-    /// Why there is none.
+    /// The failure message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
 }
 
-/// An invocation to make.
+/// A request to invoke a handler.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InvokeBody {
-    /// The key, of keyed services.
+    /// The key, for objects and workflows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The argument; absent for handlers that take none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<Box<RawValue>>,
-    /// After how long it starts, such as `10s`; at once when absent.
+    /// The delay until the start, such as `10s`. By default, the invocation starts immediately.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<String>,
 }
 
-/// The invocation that was made.
+/// The created invocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Invoked {
-    /// Its id.
+    /// The invocation id.
     pub invocation_id: String,
 }
 
-/// The invocation that was made in place of another one, or of a dead letter.
+/// The invocation created by a restart or a redrive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Renewed {
-    /// Its id.
+    /// The id of the new invocation.
     pub new_invocation_id: String,
 }
 

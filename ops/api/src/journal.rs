@@ -1,14 +1,14 @@
-//! Journal entries for people: what each says, without the bytes of the protocol.
+//! Journal entries, decoded for display.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Content, Failure, Time};
 
-/// An entry of a journal. What its type does not have is left out.
+/// A journal entry. Fields that do not apply to its type are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JournalEntry {
-    /// Its place, from 0.
+    /// The position in the journal, from 0.
     pub index: u32,
     /// The protocol's code of its type, in four hexadecimal digits.
     pub code: String,
@@ -17,15 +17,15 @@ pub struct JournalEntry {
     pub kind: String,
     /// When it was written.
     pub appended_at: Time,
-    /// Of a step's result: how long its code ran, where that is known.
+    /// The run time of a step, if this entry is its result and the time is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub took_ms: Option<u32>,
-    /// Length of what is stored.
+    /// The stored size, in bytes.
     pub bytes: usize,
     /// The name that the code gave it: of a step, for example.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Headers of the request.
+    /// The number of request headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<usize>,
     /// An input, a result, or the value of a state field.
@@ -40,7 +40,7 @@ pub struct JournalEntry {
     /// All state fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<Vec<String>>,
-    /// Whom it calls: `Service/key/handler`.
+    /// The target of a call: `Service/key/handler`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// The idempotency key of a call.
@@ -64,16 +64,16 @@ pub struct JournalEntry {
     /// The signal that is sent, or was received.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signal: Option<Signal>,
-    /// The completion that is its result; of a completion, its own number.
+    /// The id of the completion that holds this command's result. A completion has its own id here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub completion_id: Option<u32>,
-    /// The completion that tells the id of the invocation that was called.
+    /// The id of the completion that holds the callee's invocation id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invocation_id_completion_id: Option<u32>,
 }
 
 impl JournalEntry {
-    /// Whether it is the result of an earlier entry, or a signal, and not something that the code did.
+    /// Returns whether the entry is a completion or a signal rather than a command.
     #[must_use]
     pub fn is_notification(&self) -> bool {
         // The protocol's codes of notifications have the highest bit.
@@ -81,7 +81,7 @@ impl JournalEntry {
     }
 }
 
-/// A signal: numbered ones are of the protocol and of awakeables, named ones of user code.
+/// A signal. The protocol and awakeables use numbers, and user code uses names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Signal {
@@ -94,13 +94,13 @@ pub enum Signal {
 /// A part of a journal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Journal {
-    /// The invocation.
+    /// The invocation id.
     pub id: String,
     /// How many entries there are in all.
     pub journal_size: u32,
-    /// These.
+    /// The entries of this page.
     pub journal: Vec<JournalEntry>,
-    /// Index of the entry after them, when there is one.
+    /// The index of the next entry, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<u32>,
 }

@@ -5,26 +5,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Failure, Time, is_default};
 
-/// Where a dead letter is: service, partition and number.
+/// The address of a dead letter: service, partition and number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LetterPlace {
     /// The service that was invoked.
     pub service: String,
     /// The partition that keeps it.
     pub partition: String,
-    /// Its number among those of the service there.
+    /// The sequence number within the service and partition.
     pub seq: u64,
 }
 
 /// A dead letter.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Letter {
-    /// Where it is.
+    /// The address of the dead letter.
     #[serde(flatten)]
     pub place: LetterPlace,
     /// The invocation that failed.
     pub invocation_id: Option<String>,
-    /// What was invoked: `Service/key/handler`.
+    /// The invocation's target: `Service/key/handler`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// Name of the service.
@@ -55,26 +55,26 @@ pub struct Letter {
 /// A page of dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Letters {
-    /// They.
+    /// The dead letters.
     pub deadletters: Vec<Letter>,
-    /// Where the next page begins, as long as there may be one: pass it as `after`.
+    /// The cursor of the next page, if there may be one. Pass it as `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
-/// A dead letter with what it takes to invoke it again.
+/// A dead letter with its input and headers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LetterDetails {
-    /// What lists show.
+    /// The fields that lists also show.
     #[serde(flatten)]
     pub letter: Letter,
-    /// The input, where it is a text.
+    /// The input, if it is text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<String>,
-    /// The input, where it is no text.
+    /// The input in base64, if it is not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input_base64: Option<String>,
-    /// Whether there is more of it than is shown.
+    /// Whether the input is truncated.
     #[serde(default, skip_serializing_if = "is_default")]
     pub input_cut: bool,
     /// Headers of the request.
@@ -90,23 +90,23 @@ pub struct Header {
     pub value: String,
 }
 
-/// What became of the dead letters of a service that were invoked again.
+/// The result of redriving a service's dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Redriven {
-    /// How many were tried.
+    /// The number of dead letters tried.
     pub matched: usize,
-    /// Those that were invoked.
+    /// The dead letters that were invoked again.
     pub succeeded: Vec<RedrivenLetter>,
-    /// Those that were not.
+    /// The dead letters that could not be invoked again.
     pub failed: Vec<RefusedLetter>,
-    /// Whether there are others.
+    /// Whether more dead letters remain.
     pub more: bool,
 }
 
 /// A dead letter that was invoked again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RedrivenLetter {
-    /// Where it was.
+    /// The address of the dead letter.
     #[serde(flatten)]
     pub place: LetterPlace,
     /// The new invocation.
@@ -116,10 +116,10 @@ pub struct RedrivenLetter {
 /// A dead letter that was not invoked again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedLetter {
-    /// Where it is.
+    /// The address of the dead letter.
     #[serde(flatten)]
     pub place: LetterPlace,
-    /// Why.
+    /// The error message.
     pub error: String,
     /// The stable code of the reason.
     pub abide_code: String,

@@ -1,11 +1,10 @@
-//! The documents of the admin API (`ops/admin-api.md`) as types.
+//! The request and response types of the admin API (`ops/admin-api.md`).
 //!
-//! Nodes write them; the command `abide`, the web UI and tests read them. Fields have the names that they have in JSON. A
-//! reader of one build understands a node of another one: fields that it does not know are skipped, those that are missing
-//! are absent, and a word that it does not know is an `Unknown`, or absent too.
+//! Nodes write the responses, and the `abide` command, the web UI and tests read them. Fields have their JSON names. A client can read
+//! responses from another build: it skips unknown fields and treats missing fields as absent. An unknown enum value becomes `Unknown` or
+//! absent.
 //!
-//! Bodies of requests are the exception: nodes refuse fields that they do not know, because what was asked for would not be
-//! done.
+//! Request bodies are stricter. Nodes refuse unknown fields, because they would otherwise ignore part of the request.
 //!
 //! ```
 //! use abide_api::{Invocations, Status};
@@ -63,20 +62,20 @@ pub use why::*;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Refused {
-    /// What happened, to what, and what to do.
+    /// A description of the error and how to resolve it.
     pub message: String,
-    /// The reference's code for it; Abide has none of these.
+    /// Restate's error code, for the errors where its tools expect one.
     pub restate_code: Option<String>,
     /// A stable code: `ops/runbooks/errors.md` explains each.
     pub abide_code: Option<String>,
 }
 
-/// A value as far as this build understands it: `None` for one that only later builds know.
+/// Deserializes a value, or returns `None` if only later builds understand it.
 fn understood<'de, T: DeserializeOwned, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     serde_json::Value::deserialize(deserializer).map(|value| serde_json::from_value(value).ok())
 }
 
-/// Whether a value is what it is when nothing is said; such fields are left out of documents.
+/// Returns whether a value is the default, which documents omit.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

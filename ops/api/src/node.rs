@@ -1,4 +1,4 @@
-//! The node that was asked.
+//! The version and health of the responding node.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,19 +6,19 @@ use serde::{Deserialize, Serialize};
 /// `GET /version`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Version {
-    /// Of the build.
+    /// The version of the build.
     pub version: String,
     /// The oldest version of this API that is served.
     pub min_admin_api_version: u32,
     /// The newest version of this API that is served.
     pub max_admin_api_version: u32,
-    /// Where requests go.
+    /// The address of the ingress.
     pub ingress_endpoint: String,
-    /// What clients of the reference ask for.
+    /// The feature flags that Restate's clients check.
     pub features: VersionFeatures,
 }
 
-/// Features of the reference that its clients ask for.
+/// The feature flags that Restate's clients check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct VersionFeatures {

@@ -1,4 +1,4 @@
-//! What needs somebody, and what is under way.
+//! Current problems and activity.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Status, Time, Why, is_default};
 
-/// What needs somebody now, and how many invocations are under way.
+/// The problems that need an operator, and the counts of unfinished invocations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Now {
-    /// When this was so; an answer may be a second old.
+    /// The time of this data, which may be a second old.
     pub at: Time,
-    /// What needs somebody, the worst first; the same of many invocations is said once.
+    /// The problems, most severe first. Invocations with the same cause share one entry.
     pub troubles: Vec<Trouble>,
-    /// Handlers with invocations that have not ended, or that did something of late.
+    /// The handlers with unfinished invocations or recent activity.
     pub handlers: Vec<HandlerNow>,
-    /// Partitions that did not answer, or that count nothing before all nodes have been upgraded: what is in them is missing here.
+    /// The partitions missing from this data. They did not respond, or they keep no counts until all nodes are upgraded.
     #[serde(default, skip_serializing_if = "is_default")]
     pub silent: Vec<String>,
     /// Mailboxes that are at least half full, the longest first; at most 20.
@@ -53,23 +53,23 @@ impl CrowdedMailbox {
     }
 }
 
-/// Something that needs somebody: one invocation, or several with the same cause.
+/// One or more invocations that need an operator for the same reason.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Trouble {
-    /// What kind.
+    /// The kind of problem.
     pub kind: TroubleKind,
-    /// What the invocation runs: `Service/key/handler`.
+    /// The invocation's target: `Service/key/handler`.
     pub target: String,
     /// The invocation, or one of them.
     pub invocation_id: String,
-    /// What it waits for, and why.
+    /// The reason for waiting.
     pub why: Why,
     /// How many invocations have this cause.
     pub count: u64,
     /// How many wait for its key.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waiting: u64,
-    /// Since when nothing has changed.
+    /// The time of the last change.
     pub since: Time,
     /// A filter that finds all of them.
     pub filter: String,
@@ -79,7 +79,7 @@ pub struct Trouble {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TroubleKind {
-    /// Paused: nothing happens before somebody resumes it.
+    /// The invocation is paused until an operator resumes it.
     Paused,
     /// No node has the version of the code that it runs on.
     Version,
@@ -91,21 +91,21 @@ pub enum TroubleKind {
     Held,
 }
 
-/// Invocations of a handler that have not ended, and what it did of late.
+/// A handler's unfinished invocations and recent activity.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HandlerNow {
-    /// Its service.
+    /// The name of the service.
     pub service: String,
-    /// Its name.
+    /// The name of the handler.
     pub handler: String,
-    /// How many there are, by status; those of which there are none are left out.
+    /// The number of invocations by status. Zero counts are omitted.
     pub counts: BTreeMap<Status, u64>,
-    /// What it did in the last minutes, if anything.
+    /// The activity of the last few minutes, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub activity: Option<Activity>,
 }
 
-/// What a handler did in the last minutes, on all nodes that answered.
+/// A handler's activity in the last few minutes, across all nodes that responded.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Activity {
     /// How long a slot is, in ms.
@@ -114,16 +114,16 @@ pub struct Activity {
     pub ended: Vec<u32>,
     /// How many of them failed.
     pub failed: Vec<u32>,
-    /// Half of the requests from outside were answered within this time.
+    /// The median latency of external requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answered_p50_ms: Option<f64>,
-    /// 99 of 100 requests from outside were answered within this time.
+    /// The 99th percentile latency of external requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answered_p99_ms: Option<f64>,
 }
 
 impl HandlerNow {
-    /// All of them.
+    /// Returns the number of unfinished invocations.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.counts.values().sum()
@@ -131,7 +131,7 @@ impl HandlerNow {
 }
 
 impl Now {
-    /// How many there are, by status.
+    /// Returns the number of unfinished invocations by status.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<Status, u64> {
         let mut all = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Descriptions for other tools, in OpenAPI 3.1: of the admin API, and of how a service is called.
+//! OpenAPI 3.1 descriptions of the admin API and of services.
 
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
@@ -38,7 +38,7 @@ pub fn admin(version: &str) -> Value {
     document("Abide admin API", about, version, paths, schemas.take_definitions(true))
 }
 
-/// `get_invocations_id`.
+/// Returns the operation id, such as `get_invocations_id`.
 fn name(route: &Route) -> String {
     let words = route.path.split(['/', '-']).filter(|word| !word.is_empty());
     words.fold(route.method.to_owned(), |name, word| name + "_" + word.trim_matches(['{', '}']))
@@ -56,7 +56,7 @@ fn parameters(route: &Route) -> Vec<Value> {
     path.chain(query).collect()
 }
 
-/// How the public handlers of a service are called, at the address `ingress`.
+/// Describes the public handlers of a service, served at `ingress`.
 #[must_use]
 pub fn service(service: &Service, ingress: &str) -> Value {
     let (mut paths, mut schemas) = (Map::new(), Map::new());
@@ -119,7 +119,7 @@ fn content(schema: Value) -> Value {
     json!({ "application/json": { "schema": schema } })
 }
 
-/// A schema as a part of a document: its own definitions move to those of the document, under names that begin with `name`.
+/// Embeds a schema in a document. Its definitions move to `schemas`, with `name` as their prefix.
 fn embed(mut schema: Value, name: &str, schemas: &mut Map<String, Value>) -> Value {
     let own = schema.as_object_mut().and_then(|schema| schema.remove("$defs"));
     point(&mut schema, name);
@@ -132,7 +132,7 @@ fn embed(mut schema: Value, name: &str, schemas: &mut Map<String, Value>) -> Val
     schema
 }
 
-/// Has references to own definitions point to where these are now.
+/// Rewrites a schema's references to point to its moved definitions.
 fn point(schema: &mut Value, name: &str) {
     match schema {
         Value::Object(fields) => {
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
     use crate::{Handler, ServiceKind};
 
-    /// All references in a document lead somewhere.
+    /// Asserts that all references resolve.
     fn check(document: &Value, part: &Value) {
         match part {
             Value::Object(fields) => {

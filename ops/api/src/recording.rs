@@ -1,4 +1,4 @@
-//! Flows under way, as tests replay them.
+//! Recordings of unfinished flows, for replay in tests.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,17 +9,17 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// All that the code of a flow is given after a crash: `abide::testing::rehearse` gives it to other code. It holds what the flow
-/// was sent and what its steps answered, secrets included. Only credential headers are masked.
+/// The data needed to replay a flow. `abide::testing::rehearse` replays it against other code. It contains the flow's inputs and step
+/// results, including secrets. Only credential headers are masked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Recording {
-    /// The invocation.
+    /// The invocation id.
     pub id: String,
-    /// What it runs.
+    /// The name of the service.
     pub service: String,
-    /// What it runs.
+    /// The name of the handler.
     pub handler: String,
-    /// Of which object.
+    /// The object's key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The version of the code it is pinned to.
@@ -28,7 +28,7 @@ pub struct Recording {
     /// The object's state as it is now, by field.
     #[serde(default)]
     pub state: BTreeMap<String, Binary>,
-    /// Its journal, whole.
+    /// The complete journal.
     pub journal: Vec<RecordedEntry>,
 }
 

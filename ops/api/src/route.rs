@@ -16,15 +16,15 @@ use crate::{
 pub struct Route {
     /// Its method, in lower case.
     pub method: &'static str,
-    /// Its path; parameters stand in braces.
+    /// The path, with parameters in braces.
     pub path: &'static str,
-    /// What it does.
+    /// The summary of the operation.
     pub about: &'static str,
-    /// Names of the parameters that may stand behind the path, and what each says.
+    /// The names and descriptions of the query parameters.
     pub query: &'static [(&'static str, &'static str)],
-    /// The document that it takes.
+    /// The schema of the request body.
     pub body: Option<Document>,
-    /// The document that is answered.
+    /// The schema of the response body.
     pub answer: Option<Document>,
 }
 
@@ -35,7 +35,7 @@ const LIMIT: (&str, &str) = ("limit", "how many, 1 to 1,000");
 const AFTER: (&str, &str) = ("after", "`next` of the page before");
 const FILTER: (&str, &str) = ("filter", "conditions that must all hold: `status=paused service=Account older=1h`");
 
-/// All of them, by topic.
+/// All routes, by topic.
 pub const ROUTES: &[Route] = &[
     get("/health", "Whether the node serves").answers(of::<Health>),
     get("/version", "The build, and the versions of this API that it serves").answers(of::<Version>),

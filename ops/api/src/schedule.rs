@@ -1,4 +1,4 @@
-//! Schedules: named rules by which invocations are made.
+//! Schedules, which are named rules that create invocations.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,16 @@ use serde_json::value::RawValue;
 
 use crate::{Time, understood};
 
-/// Whether a schedule makes invocations.
+/// The status of a schedule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ScheduleStatus {
-    /// For its next time.
+    /// The schedule waits for its next run.
     #[default]
     Waiting,
     /// An operator has stopped it.
     Paused,
-    /// It has no times to come.
+    /// The schedule has no future runs.
     Over,
     /// A status of a later build.
     #[serde(other)]
@@ -25,7 +25,7 @@ pub enum ScheduleStatus {
 }
 
 impl ScheduleStatus {
-    /// The word for it.
+    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -37,21 +37,21 @@ impl ScheduleStatus {
     }
 }
 
-/// What becomes of times that were missed.
+/// The policy for missed runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CatchUp {
-    /// Nothing.
+    /// Skip the missed runs.
     #[default]
     Skip,
-    /// One run for all of them.
+    /// Run once for all missed runs.
     One,
-    /// A run for each.
+    /// Run once for each missed run.
     All,
 }
 
 impl CatchUp {
-    /// The word for it.
+    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -62,21 +62,21 @@ impl CatchUp {
     }
 }
 
-/// What becomes of a run that is due while an earlier one is under way.
+/// The policy for a run that is due while an earlier run is active.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Overlap {
-    /// Both run.
+    /// Allow concurrent runs.
     #[default]
     Allow,
-    /// It is left out.
+    /// Skip the new run.
     Skip,
-    /// The earlier one is cancelled.
+    /// Cancel the earlier run.
     CancelOther,
 }
 
 impl Overlap {
-    /// The word for it.
+    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -90,13 +90,13 @@ impl Overlap {
 /// A schedule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Schedule {
-    /// Its name.
+    /// The name of the schedule.
     pub name: String,
     /// `sched_1…`.
     pub id: String,
-    /// Whether it makes invocations.
+    /// The current status.
     pub status: ScheduleStatus,
-    /// When it is due, in one text.
+    /// The timing rule as text.
     pub spec: String,
     /// A cron expression.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -107,33 +107,33 @@ pub struct Schedule {
     /// A period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every: Option<String>,
-    /// Where the period begins.
+    /// The start of the first period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<Time>,
-    /// The only time.
+    /// The time of a single run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<Time>,
     /// Why `spec` cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spec_fault: Option<String>,
-    /// Whom it invokes.
+    /// The service to invoke.
     pub service: String,
     /// The object's key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// Which handler.
+    /// The handler to invoke.
     pub handler: String,
-    /// What becomes of times that were missed.
+    /// The policy for missed runs.
     #[serde(default, deserialize_with = "understood")]
     pub catch_up: Option<CatchUp>,
-    /// What becomes of a run that is due while an earlier one is under way.
+    /// The policy for a run that is due while an earlier run is active.
     #[serde(default, deserialize_with = "understood")]
     pub overlap: Option<Overlap>,
     /// When it is due next.
     pub next_at: Option<Time>,
     /// When it last ran.
     pub last_run_at: Option<Time>,
-    /// The invocation that it last made.
+    /// The invocation of the last run.
     pub last_run: Option<String>,
     /// The last failure of a run, or why nothing could be run.
     pub last_fault: Option<String>,
@@ -141,11 +141,11 @@ pub struct Schedule {
     pub runs: u64,
     /// Runs that failed.
     pub failed: u64,
-    /// Times that were left out.
+    /// The number of skipped runs.
     pub skipped: u64,
-    /// Runs under way.
+    /// The number of active runs.
     pub active: usize,
-    /// When it was made.
+    /// The creation time.
     pub created_at: Time,
     /// When it was last changed.
     pub modified_at: Time,
@@ -154,16 +154,16 @@ pub struct Schedule {
 /// A page of schedules.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Schedules {
-    /// They.
+    /// The schedules.
     pub schedules: Vec<Schedule>,
-    /// Where the next page begins, as long as there may be one: pass it as `after`.
+    /// The cursor of the next page, if there may be one. Pass it as `after`.
     pub next: Option<String>,
 }
 
-/// All that is known of a schedule.
+/// The details of a schedule.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleDetails {
-    /// What lists show.
+    /// The fields that lists also show.
     #[serde(flatten)]
     pub schedule: Schedule,
     /// Changes with every edit, pause and resumption. Older nodes omit it.
@@ -173,50 +173,50 @@ pub struct ScheduleDetails {
     pub input: Box<RawValue>,
     /// Headers for the handler.
     pub headers: BTreeMap<String, String>,
-    /// Its next times.
+    /// The times of the next runs.
     pub upcoming: Vec<Time>,
-    /// Invocations of it that are under way.
+    /// The invocation ids of the active runs.
     pub active_runs: Vec<String>,
 }
 
-/// A schedule to make, or what is to change in one: then what is absent stays as it is.
+/// A new schedule or a change to one. In a change, absent fields keep their values.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleBody {
     /// A cron expression. Either this, `every` or `at`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
-    /// The time zone of the expression; UTC when nothing is said.
+    /// The time zone of the expression. The default is UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// A period, such as `90s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every: Option<String>,
-    /// Where the period begins.
+    /// The start of the first period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// The only time.
+    /// The time of a single run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
-    /// Whom it invokes.
+    /// The service to invoke.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
-    /// Which handler.
+    /// The handler to invoke.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handler: Option<String>,
-    /// The object's key; `null` takes it away.
+    /// The object's key. `null` removes it.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub key: Option<Option<String>>,
-    /// The argument; `null` is one too.
+    /// The argument. `null` is a valid argument.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub input: Option<Box<RawValue>>,
     /// Headers for the handler.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<BTreeMap<String, String>>,
-    /// What becomes of times that were missed.
+    /// The policy for missed runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUp>,
-    /// What becomes of a run that is due while an earlier one is under way.
+    /// The policy for a run that is due while an earlier run is active.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Overlap>,
     /// Pauses or resumes the schedule; `PUT` only. Without it, an existing schedule keeps its status.
@@ -227,7 +227,7 @@ pub struct ScheduleBody {
     pub version: Option<String>,
 }
 
-/// What is there is told apart from what is left out, also when it is `null`.
+/// Distinguishes a field that is `null` from an absent one.
 fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     T::deserialize(deserializer).map(Some)
 }

@@ -1,6 +1,6 @@
 //! Services and their handlers.
 //!
-//! Fields are named as the reference names them; those that it does not have are left out where nothing is said.
+//! Fields have Restate's names. Fields that only Abide has are omitted when unset.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,12 @@ pub const NATIVE_DEPLOYMENT: &str = "dp_10000000000000000native";
 /// Kind of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ServiceKind {
-    /// Without keys.
+    /// A service without keys or state.
     #[default]
     Service,
-    /// With state by key.
+    /// An object, which has state for each key.
     VirtualObject,
-    /// Whose `run` is executed once for each key.
+    /// A workflow, whose `run` handler executes once for each key.
     Workflow,
     /// A kind of a later build.
     #[serde(other)]
@@ -50,7 +50,7 @@ impl ServiceKind {
 pub enum HandlerKind {
     /// One at a time for each key.
     Exclusive,
-    /// Beside others.
+    /// Concurrently with other handlers.
     Shared,
     /// Once for each key.
     Workflow,
@@ -60,7 +60,7 @@ pub enum HandlerKind {
 }
 
 impl HandlerKind {
-    /// The word for it.
+    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -75,7 +75,7 @@ impl HandlerKind {
 /// A service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Service {
-    /// Its name.
+    /// The name of the service.
     pub name: String,
     /// Its kind.
     #[serde(rename = "ty")]
@@ -84,7 +84,7 @@ pub struct Service {
     pub handlers: Vec<Handler>,
     /// The deployment of its code.
     pub deployment_id: String,
-    /// How often its code was registered anew.
+    /// The revision, which increases with new registrations.
     pub revision: u64,
     /// Whether it can be called from outside.
     pub public: bool,
@@ -95,23 +95,23 @@ pub struct Service {
     pub workflow_completion_retention: Option<String>,
     /// How long journals are kept.
     pub journal_retention: String,
-    /// After which time a waiting flow leaves memory.
+    /// The time after which a waiting flow suspends.
     pub inactivity_timeout: String,
-    /// After which time an attempt that does not leave is cut off.
+    /// The time after which an attempt that fails to suspend is aborted.
     pub abort_timeout: String,
     /// Whether handlers fetch state when they need it.
     pub enable_lazy_state: bool,
-    /// What follows failed attempts.
+    /// The retry policy.
     pub retry_policy: RetryPolicy,
     /// The version of the code.
     pub version: Option<String>,
-    /// State is forgotten when it was not changed for this long.
+    /// The time without a change after which state expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_ttl: Option<String>,
-    /// What its author wrote.
+    /// The author's documentation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub documentation: Option<String>,
-    /// What its author says for tools.
+    /// Metadata for tools.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
     /// Limits of all handlers together.
@@ -119,7 +119,8 @@ pub struct Service {
     pub limits: Limits,
 }
 
-/// How a service of a deployment is to run, until it is registered again. What is absent stays. Times are durations: `1d`, `PT1H`.
+/// Overrides for a deployment's service, valid until it is registered again. Absent fields keep their values. Times are durations, such as
+/// `1d` or `PT1H`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceChange {
@@ -135,10 +136,10 @@ pub struct ServiceChange {
     /// How long journals are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal_retention: Option<String>,
-    /// How long an attempt may be silent before it is asked to put itself away.
+    /// How long an attempt may be inactive before it is asked to suspend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inactivity_timeout: Option<String>,
-    /// How long it may take for that before it is cut off.
+    /// How long an attempt may take to suspend before it is aborted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub abort_timeout: Option<String>,
 }
@@ -146,22 +147,22 @@ pub struct ServiceChange {
 /// All services.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Services {
-    /// They.
+    /// The services.
     pub services: Vec<Service>,
 }
 
 /// A handler.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Handler {
-    /// Its name.
+    /// The name of the handler.
     pub name: String,
-    /// Of a keyed service: whether it waits for others.
+    /// The concurrency mode, for handlers of objects and workflows.
     #[serde(rename = "ty", skip_serializing_if = "Option::is_none")]
     pub kind: Option<HandlerKind>,
-    /// What its author wrote.
+    /// The author's documentation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub documentation: Option<String>,
-    /// What its author says for tools.
+    /// Metadata for tools.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
     /// Retention of results, if the handler overrides its service's.
@@ -173,13 +174,13 @@ pub struct Handler {
     /// Retention of journals, if the handler overrides its service's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal_retention: Option<String>,
-    /// After which time a waiting attempt leaves memory, where it says so itself.
+    /// The time after which a waiting attempt suspends, if the handler overrides it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inactivity_timeout: Option<String>,
-    /// After which time an attempt that does not leave is cut off, where it says so itself.
+    /// The time after which an attempt that fails to suspend is aborted, if the handler overrides it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub abort_timeout: Option<String>,
-    /// Whether it fetches state when it needs it, where it says so itself.
+    /// Whether state is fetched on demand, if the handler overrides it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enable_lazy_state: Option<bool>,
     /// Whether it can be called from outside.
@@ -188,13 +189,13 @@ pub struct Handler {
     pub input_description: String,
     /// The content type of its result, or `none`.
     pub output_description: String,
-    /// The JSON Schema of what it takes, where its type has one.
+    /// The JSON Schema of the argument, if its type has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input_json_schema: Option<Value>,
-    /// The JSON Schema of what it answers, where its type has one.
+    /// The JSON Schema of the result, if its type has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_json_schema: Option<Value>,
-    /// What follows failed attempts, where it says so itself.
+    /// The retry policy, if the handler overrides it.
     #[serde(default)]
     pub retry_policy: RetryPolicy,
     /// Its own limits.
@@ -205,20 +206,20 @@ pub struct Handler {
 /// All handlers of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Handlers {
-    /// They.
+    /// The handlers.
     pub handlers: Vec<Handler>,
 }
 
-/// Limits, the priority, and what requests may say, where that is said.
+/// The limits, priority and request options that are explicitly set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Limits {
-    /// Invocations in a time: `5 per 1s`.
+    /// The rate limit for invocations, such as `5 per 1s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<String>,
-    /// The same, for each key.
+    /// The rate limit for each key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_rate: Option<String>,
-    /// Invocations at the same time.
+    /// The maximum number of concurrent invocations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
     /// The class of its invocations: `high`, `normal` or `low`.
@@ -227,27 +228,27 @@ pub struct Limits {
     /// Whether requests may name a priority.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_priority: Option<bool>,
-    /// Credentials of requests that handlers are given: names of headers.
+    /// The names of the credential headers that handlers receive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials: Option<Vec<String>>,
 }
 
-/// What follows failed attempts. Of a handler that says nothing all is absent: its service's holds.
+/// A retry policy. All fields are absent for a handler that uses the policy of its service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RetryPolicy {
-    /// The first pause.
+    /// The delay before the first retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub initial_interval: Option<String>,
-    /// Each pause is this many times the one before.
+    /// The factor by which each delay grows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exponentiation_factor: Option<f64>,
-    /// After how many attempts it ends; absent is never.
+    /// The maximum number of attempts. Absent means unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_attempts: Option<u32>,
-    /// The longest pause.
+    /// The maximum delay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_interval: Option<String>,
-    /// What comes after the last attempt: `Pause` or `Kill`.
+    /// The action after the last attempt: `Pause` or `Kill`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_max_attempts: Option<String>,
 }

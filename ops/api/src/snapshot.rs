@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
-/// What to save.
+/// A request to create snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SnapshotBody {
@@ -13,7 +13,7 @@ pub struct SnapshotBody {
     pub partition: Option<String>,
 }
 
-/// What was saved.
+/// The result of creating snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SnapshotsMade {
     /// One for each partition.
@@ -25,25 +25,25 @@ pub struct SnapshotsMade {
 /// A snapshot that was just made.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SnapshotMade {
-    /// Its name.
+    /// The snapshot id.
     pub id: String,
-    /// Of which partition.
+    /// The name of the partition.
     pub partition: String,
-    /// The log index that it is the state of.
+    /// The log index of the saved state.
     pub index: u64,
-    /// When it was made.
+    /// The creation time.
     pub created_at: Time,
     /// The node that made it.
     pub node: String,
-    /// Rows in it.
+    /// The number of rows.
     pub rows: u64,
-    /// Parts in it.
+    /// The number of parts.
     pub parts: u64,
-    /// As it is stored.
+    /// The stored size, in bytes.
     pub bytes: u64,
     /// Parts that were new.
     pub uploaded_parts: u64,
-    /// Their bytes.
+    /// The size of the uploaded parts, in bytes.
     pub uploaded_bytes: u64,
     /// Parts that were there already.
     pub reused_parts: u64,
@@ -52,33 +52,33 @@ pub struct SnapshotMade {
 /// A partition that was not saved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SnapshotFailed {
-    /// Which.
+    /// The name of the partition.
     pub partition: String,
-    /// Why.
+    /// The error message.
     pub error: String,
 }
 
-/// What is in the store.
+/// The snapshots in the store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Snapshots {
-    /// The cluster whose they are.
+    /// The cluster id.
     pub cluster_id: String,
-    /// Where the store is.
+    /// The location of the store.
     pub place: String,
-    /// They, the newest first.
+    /// The snapshots, newest first.
     pub snapshots: Vec<Snapshot>,
 }
 
-/// A snapshot. One that cannot be read has a fault, and only what its name says.
+/// A snapshot. An unreadable snapshot has only a fault and the fields that its id contains.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Snapshot {
-    /// Its name.
+    /// The snapshot id.
     pub id: String,
-    /// Of which partition.
+    /// The name of the partition.
     pub partition: String,
-    /// The log index that it is the state of.
+    /// The log index of the saved state.
     pub index: u64,
-    /// What its manifest says.
+    /// The summary of a snapshot's manifest.
     #[serde(flatten)]
     pub manifest: Option<SnapshotManifest>,
     /// Why its manifest cannot be read.
@@ -86,37 +86,37 @@ pub struct Snapshot {
     pub fault: Option<SnapshotFault>,
 }
 
-/// What the manifest of a snapshot says.
+/// The summary of a snapshot's manifest.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SnapshotManifest {
-    /// The term of that entry.
+    /// The term of the entry at the snapshot's index.
     pub term: u64,
-    /// When it was made.
+    /// The creation time.
     pub created_at: Time,
     /// The time of the log.
     pub log_time: Time,
     /// The node that made it.
     pub node: String,
-    /// Rows in it.
+    /// The number of rows.
     pub rows: u64,
-    /// Parts in it.
+    /// The number of parts.
     pub parts: usize,
-    /// As it is stored.
+    /// The stored size, in bytes.
     pub bytes: u64,
-    /// As it is in a node.
+    /// The size of the state on a node, in bytes.
     pub state_bytes: u64,
 }
 
-/// Something that is wrong with a snapshot.
+/// A fault in a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SnapshotFault {
     /// A stable code.
     pub code: String,
-    /// In words.
+    /// A human-readable description.
     pub message: String,
 }
 
-/// What to check.
+/// A request to verify a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VerifyBody {
@@ -131,16 +131,16 @@ fn deep_by_default() -> bool {
     true
 }
 
-/// What a check found.
+/// The result of verifying a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Verified {
     /// The snapshot.
     pub id: String,
     /// Whether all of it was read.
     pub deep: bool,
-    /// Whether nothing is wrong.
+    /// Whether no fault was found.
     pub sound: bool,
-    /// What is wrong.
+    /// The faults that were found.
     pub faults: Vec<SnapshotFault>,
     /// The snapshot, when its manifest can be read.
     #[serde(skip_serializing_if = "Option::is_none")]

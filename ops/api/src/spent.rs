@@ -6,17 +6,17 @@ use serde::{Deserialize, Serialize};
 /// A part of an invocation's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Spent {
-    /// On what.
+    /// The category.
     pub on: SpentOn,
-    /// How long, in ms.
+    /// The duration, in ms.
     pub ms: u64,
 }
 
-/// What time is spent on.
+/// A category of an invocation's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SpentOn {
-    /// It had not begun: its time had not come, or others had its key.
+    /// Waiting for the start time or for the key.
     Start,
     /// Its own code between steps, and the platform.
     Code,
@@ -38,7 +38,7 @@ pub enum SpentOn {
 }
 
 impl SpentOn {
-    /// The words for it.
+    /// Returns the display label.
     #[must_use]
     pub const fn words(self) -> &'static str {
         match self {

@@ -11,9 +11,9 @@ use crate::{Time, is_default};
 /// A page of keys that have state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Keys {
-    /// They.
+    /// The keys.
     pub keys: Vec<String>,
-    /// Where the next page begins, as long as there may be one: pass it as `after`.
+    /// The cursor of the next page, if there may be one. Pass it as `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
@@ -23,16 +23,16 @@ pub struct Keys {
 pub struct State {
     /// Its service.
     pub service: String,
-    /// Its key.
+    /// The object's key.
     pub key: String,
-    /// Which state it is: to be passed with an edit.
+    /// The version of the state, to pass with an edit.
     pub version: String,
     /// Values that are JSON, by field.
     pub fields: BTreeMap<String, Box<RawValue>>,
-    /// Values that are not, as base64.
+    /// Values that are not JSON, in base64.
     #[serde(default, skip_serializing_if = "is_default")]
     pub binary: BTreeMap<String, String>,
-    /// When it is forgotten unless it is changed before.
+    /// The time at which the state expires unless it changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
     /// Exclusive invocations that are queued or running.
@@ -43,7 +43,7 @@ pub struct State {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StateChange {
-    /// The state that was read: an edit of another one is refused.
+    /// The version that was read. The edit is refused if the state has changed since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// New values.
@@ -54,14 +54,14 @@ pub struct StateChange {
     pub clear: Vec<String>,
 }
 
-/// A whole state, as the reference writes it.
+/// A complete state in Restate's format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StateReplacement {
-    /// The state that was read: an edit of another one is refused.
+    /// The version that was read. The edit is refused if the state has changed since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The object.
+    /// The object's key.
     pub object_key: String,
     /// The scope of the object, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,11 +70,11 @@ pub struct StateReplacement {
     pub new_state: BTreeMap<String, Vec<u8>>,
 }
 
-/// What became of an edit.
+/// The result of an edit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Edited {
-    /// The invocation that makes it.
+    /// The invocation that applies the edit.
     pub invocation_id: String,
-    /// Whether it is made; otherwise it will be, unless its invocation is cancelled.
+    /// Whether the edit is applied. If not, it will be applied later unless its invocation is cancelled.
     pub applied: bool,
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct Time(pub Millis);
 
 impl Time {
-    /// What the clock of this machine shows.
+    /// Returns the current system time.
     #[must_use]
     pub fn now() -> Self {
         Self(SystemTime::now().into())
@@ -34,7 +34,7 @@ impl From<Time> for SystemTime {
     }
 }
 
-/// A text that is no time.
+/// The error for text that is not a valid time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoTime(String);
 

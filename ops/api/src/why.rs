@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Failure, Time, is_default};
 
-/// Longest chain that is told link by link; of a longer one the middle is left out.
+/// The maximum number of links described in full. The middle of a longer chain is omitted.
 const TOLD_MAX: usize = 4;
-/// Characters of a failure that are told.
+/// The maximum number of characters shown of a failure.
 const FAILURE_MAX: usize = 200;
 
-/// What an invocation waits for, what that waits for, and so on to the last thing.
+/// The chain of waits from an invocation to their root cause.
 ///
 /// ```
 /// use abide_api::{Cause, Why, WhyLink};
@@ -24,42 +24,42 @@ const FAILURE_MAX: usize = 200;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Why {
-    /// All of it in a sentence, with times in UTC; its subject is the invocation.
+    /// The chain as a sentence about the invocation, with times in UTC.
     pub text: String,
-    /// First what the invocation itself waits for.
+    /// The links, starting with the invocation itself.
     pub links: Vec<WhyLink>,
 }
 
-/// What one invocation of a chain waits for.
+/// One invocation in a wait chain.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct WhyLink {
-    /// Which invocation.
+    /// The invocation id.
     pub invocation_id: String,
-    /// What it runs: `Service/key/handler`.
+    /// The invocation's target: `Service/key/handler`.
     pub target: String,
-    /// What it waits for.
+    /// The reason for waiting.
     #[serde(flatten)]
     pub cause: Cause,
-    /// Other things that it waits for at the same time.
+    /// The number of other events that the invocation also waits for.
     #[serde(default, skip_serializing_if = "is_default")]
     pub others: usize,
 }
 
-/// What an invocation waits for.
+/// The event that an invocation waits for.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "cause", rename_all = "kebab-case")]
 pub enum Cause {
     /// Its time to start.
     Start {
-        /// When that is.
+        /// The start time.
         at: Time,
     },
-    /// Its key, which another one holds: the next link, when it is known.
+    /// Its key, which another invocation holds. The holder is the next link, if known.
     Key {
-        /// What that one runs.
+        /// The target of the invocation that holds the key.
         #[serde(skip_serializing_if = "Option::is_none")]
         holder: Option<String>,
-        /// Those that get the key before this one, the holder included.
+        /// The number of invocations ahead of this one, including the holder.
         ahead: u64,
     },
     /// Its own code, which runs.
@@ -77,35 +77,35 @@ pub enum Cause {
     },
     /// The end of a sleep.
     Sleep {
-        /// When that is.
+        /// The wake-up time.
         until: Time,
     },
     /// The result of another invocation: the next link, when it is known.
     Result {
-        /// What that one runs.
+        /// The callee's target.
         callee: String,
-        /// Which it is.
+        /// The callee's invocation id.
         #[serde(skip_serializing_if = "Option::is_none")]
         callee_id: Option<String>,
     },
     /// A promise of its workflow.
     Promise {
-        /// Its name.
+        /// The name of the promise.
         name: String,
     },
-    /// An awakeable that somebody outside completes.
+    /// An awakeable that an external caller completes.
     Awakeable {
         /// Its number in the invocation, from 17 on.
         signal: u32,
     },
     /// A signal.
     Signal {
-        /// Its name.
+        /// The name of the signal.
         name: String,
     },
     /// Its next attempt.
     Retry {
-        /// When that is due.
+        /// The time of the next attempt.
         at: Time,
         /// Attempts that failed since the last progress.
         failures: u32,
@@ -113,7 +113,7 @@ pub enum Cause {
         #[serde(skip_serializing_if = "Option::is_none")]
         failure: Option<Failure>,
     },
-    /// An operator, who is to resume or end it.
+    /// An operator's order to resume or end it.
     Operator {
         /// Attempts that failed since the last progress.
         failures: u32,
@@ -123,14 +123,14 @@ pub enum Cause {
     },
     /// A node that has its version of the code.
     Version {
-        /// Which version.
+        /// The required version.
         version: String,
     },
-    /// One that waits for it: none of them can go on.
+    /// An invocation that waits for this one, which is a deadlock.
     Cycle,
-    /// Not known: its partition does not answer.
+    /// The cause is unknown, because the partition does not respond.
     Silence {
-        /// Which partition.
+        /// The name of the partition.
         partition: String,
     },
     /// Something that cannot be named: it is too far back in the journal, or of a later build.
@@ -140,7 +140,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// Whether something is wrong, and not only not there yet.
+    /// Returns whether the cause is a problem rather than a normal wait.
     #[must_use]
     pub fn is_trouble(&self) -> bool {
         matches!(
@@ -167,7 +167,7 @@ impl Why {
         let mut joint = String::new();
         for (place, link) in self.links.iter().enumerate() {
             if count > TOLD_MAX && place >= TOLD_MAX - 1 {
-                // The end is what matters.
+                // Always describe the last link, which is the root cause.
                 if place + 1 < count {
                     continue;
                 }
@@ -185,7 +185,7 @@ impl Why {
         out
     }
 
-    /// The last thing in the chain.
+    /// Returns the last link of the chain.
     #[must_use]
     pub fn last(&self) -> Option<&WhyLink> {
         self.links.last()
@@ -193,7 +193,7 @@ impl Why {
 }
 
 impl WhyLink {
-    /// What it waits for, without what that waits for; times as in [`Why::sentence`].
+    /// Describes only this link. Formats times as [`Why::sentence`] does.
     #[must_use]
     pub fn sentence(&self, due: impl Fn(Time) -> String) -> String {
         let mut out = String::new();
@@ -201,7 +201,7 @@ impl WhyLink {
         out
     }
 
-    /// What it waits for, without a subject.
+    /// Appends the description of this link, without a subject.
     fn clause(&self, out: &mut String, due: &impl Fn(Time) -> String) {
         let name = |name: &Option<String>| name.as_ref().map(|name| format!(" `{name}`")).unwrap_or_default();
         let _ = match &self.cause {

@@ -1,5 +1,6 @@
-//! The client of the nodes' two doors: blocking, bounded in time and size. Of several addresses the first that answers is
-//! asked, from then on before the others.
+//! A blocking client for the admin API and the ingress, with limits on time and response size.
+//!
+//! The client tries its addresses in order. It starts each later request with the address that answered last.
 
 use std::cell::Cell;
 use std::ops::Deref;
@@ -20,18 +21,16 @@ const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
 const CONNECT_TIME: Duration = Duration::from_secs(5);
 
-/// Everything but what RFC 3986 lets stand in a path segment unescaped.
+/// The characters to escape in a path segment: all but the unreserved ones of RFC 3986.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~').remove(b'.');
 
-/// What would break a message that quotes a body.
+/// The characters to escape when an error message quotes a body.
 const UNPRINTABLE: &AsciiSet = CONTROLS;
 
-/// One of the node's doors.
+/// A listener of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Door {
-    /// For operators.
     Admin,
-    /// For requests.
     Ingress,
 }
 
@@ -58,34 +57,32 @@ impl Door {
     }
 }
 
-/// A client of one door.
+/// A client of one listener.
 pub(crate) struct Client {
     agent: Agent,
     bases: Vec<String>,
-    /// Which of them answered last.
+    /// The index of the address that answered last.
     current: Cell<usize>,
     door: Door,
 }
 
-/// What came back, whatever the status.
+/// An HTTP response with any status.
 pub(crate) struct Answer {
-    /// HTTP status.
     pub(crate) status: u16,
-    /// The body; not UTF-8 is replaced.
+    /// The body, with invalid UTF-8 replaced.
     pub(crate) body: String,
 }
 
 impl Client {
-    /// A client of the door at `addresses`, each `http://host:port` or `host:port`. Waits at most `patience` for each
-    /// answer; without it, for ever.
+    /// Creates a client for `addresses`, each `http://host:port` or `host:port`. `patience` is the request timeout, if any.
     ///
     /// # Errors
-    /// [`CliError::Usage`] when one of them is no address.
+    /// Returns [`CliError::Usage`] if an address is invalid.
     pub(crate) fn new(door: Door, addresses: &[String], patience: Option<Duration>) -> Result<Self, CliError> {
         let bases = addresses.iter().map(|address| base(door, address)).collect::<Result<Vec<_>, _>>()?;
         let config = Agent::config_builder()
             .http_status_as_error(false)
-            // The doors are local or in a private network; a proxy of the environment is for the outside.
+            // Nodes are local or on a private network, so ignore the proxy of the environment.
             .proxy(None)
             .max_redirects(0)
             .timeout_connect(Some(CONNECT_TIME))
@@ -95,10 +92,10 @@ impl Client {
         Ok(Self { agent: config.into(), bases, current: Cell::new(0), door })
     }
 
-    /// The same, which waits for its answers for ever: for what takes its time.
+    /// Returns a copy of this client without a timeout, for slow operations.
     ///
     /// # Errors
-    /// None: the addresses are known to be some.
+    /// Never fails, because the addresses were already validated.
     pub(crate) fn patient(&self) -> Result<Self, CliError> {
         Self::new(self.door, &self.bases, None)
     }
@@ -108,7 +105,7 @@ impl Client {
         &self.bases[self.current.get()]
     }
 
-    /// The document under a path.
+    /// Fetches the document at `path`.
     ///
     /// # Errors
     /// As [`Self::ask`].
@@ -116,15 +113,15 @@ impl Client {
         self.ask(&Method::GET, path)
     }
 
-    /// The document that a request without a body is answered with.
+    /// Sends a request without a body and parses the response.
     ///
     /// # Errors
-    /// No answer, an error status, or an answer that is not understood.
+    /// Fails if no node responds, the status is an error, or the response cannot be parsed.
     pub(crate) fn ask<T: DeserializeOwned>(&self, method: &Method, path: &Path) -> Result<Told<T>, CliError> {
         self.read(path, &self.send(method, path)?.success()?)
     }
 
-    /// The document that a request with this body is answered with.
+    /// Sends a request with a JSON body and parses the response.
     ///
     /// # Errors
     /// As [`Self::ask`].
@@ -149,10 +146,10 @@ impl Client {
         })
     }
 
-    /// A request without a body, answered with whatever status.
+    /// Sends a request without a body and returns the response, whatever its status.
     ///
     /// # Errors
-    /// No answer.
+    /// Fails if no node responds.
     pub(crate) fn send(&self, method: &Method, path: &Path) -> Result<Answer, CliError> {
         self.send_body(method, path, None)
     }
@@ -169,7 +166,7 @@ impl Client {
                     return Ok(answer);
                 }
                 Err(Lost::Address(error)) => return Err(error),
-                // What may have been carried out is not asked for once more.
+                // Do not retry a request that may have taken effect.
                 Err(Lost::Answer(error)) if *method != Method::GET && !not_sent(&error) => {
                     return Err(self.unreachable(base.clone(), &error));
                 }
@@ -210,15 +207,15 @@ impl Client {
     }
 }
 
-/// Why there is no answer.
+/// The reason why a request got no response.
 enum Lost {
-    /// The address is none.
+    /// The address is invalid.
     Address(CliError),
-    /// It did not come.
+    /// The connection failed or timed out.
     Answer(ureq::Error),
 }
 
-/// Whether a request never got to a node.
+/// Returns whether the request failed before it reached a node.
 fn not_sent(error: &ureq::Error) -> bool {
     match error {
         ureq::Error::Io(error) => error.kind() == std::io::ErrorKind::ConnectionRefused,
@@ -229,15 +226,15 @@ fn not_sent(error: &ureq::Error) -> bool {
 }
 
 impl Answer {
-    /// Itself, when the status says so.
+    /// Returns the response if its status is a success.
     ///
     /// # Errors
-    /// [`CliError::Answered`] with what the body says.
+    /// Returns [`CliError::Answered`] with the message from the body otherwise.
     pub(crate) fn success(self) -> Result<Self, CliError> {
         if (200..300).contains(&self.status) { Ok(self) } else { Err(self.error()) }
     }
 
-    /// The invocation that an order has made; most make none, and are answered with an empty body.
+    /// Returns the id of the invocation that an order created. Most orders create none and return an empty body.
     pub(crate) fn renewed(&self) -> Option<String> {
         serde_json::from_str::<Renewed>(&self.body).ok().map(|renewed| renewed.new_invocation_id)
     }
@@ -257,7 +254,7 @@ impl Answer {
     }
 }
 
-/// A document of a node: what this build reads in it, and all of it, fields of later builds included, which `--json` prints.
+/// A response, both parsed and raw. `--json` prints the raw document, which includes the fields of later builds.
 #[derive(Clone, Debug)]
 pub(crate) struct Told<T> {
     text: Box<RawValue>,
@@ -265,7 +262,7 @@ pub(crate) struct Told<T> {
 }
 
 impl<T> Told<T> {
-    /// Only what this build reads.
+    /// Returns the parsed document.
     pub(crate) fn read(self) -> T {
         self.read
     }

@@ -1,4 +1,4 @@
-//! `abide cluster`: nodes, partitions, who leads them, and the settings of all.
+//! `abide cluster`: nodes, partitions, leaders and cluster settings.
 
 mod certs;
 mod config;
@@ -17,15 +17,15 @@ use crate::output::Output;
 use crate::text::{Style, clean};
 use crate::{Context, Watch, restore, snapshots};
 
-/// The commands.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// All on one screen: nodes, leaders, and what is wrong.
+    /// Show nodes, leaders and problems on one screen.
     Status {
         #[command(flatten)]
         watch: Watch,
     },
-    /// Nodes; empties, removes and replaces them.
+    /// List, drain, remove and replace nodes.
     #[command(args_conflicts_with_subcommands = true)]
     Nodes {
         #[command(flatten)]
@@ -33,40 +33,40 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Option<nodes::Command>,
     },
-    /// Partitions, with their replicas and how far these are.
+    /// List partitions with their replicas and replication lag.
     Partitions {
-        /// Only these, each with its replicas: p0, or meta.
+        /// Show only these partitions, such as p0 or meta, each with its replicas.
         #[arg(value_name = "PARTITION")]
         ids: Vec<String>,
         #[command(flatten)]
         watch: Watch,
     },
-    /// Which node leads a partition.
+    /// Move, pin and balance partition leaders.
     #[command(subcommand)]
     Leader(leaders::Command),
-    /// Settings that hold on all nodes, changed while everything runs.
+    /// Read and change cluster settings without a restart.
     #[command(subcommand)]
     Config(config::Command),
-    /// Whether replicas have the same state.
+    /// Check that replicas have the same state.
     #[command(subcommand)]
     Hash(hashes::Command),
-    /// Certificates for connections between nodes; made on this machine.
+    /// Create certificates for connections between nodes. Runs locally.
     #[command(subcommand)]
     Certs(certs::Command),
-    /// The saved state of its partitions.
+    /// Create, list and verify snapshots of partitions.
     #[command(subcommand)]
     Snapshots(snapshots::Online),
-    /// Found a cluster anew from the snapshots of one that is gone.
+    /// Restore a lost cluster from its snapshots.
     ///
-    /// Fills an empty folder with the newest sound snapshot of every partition, as that of the first node of a new cluster.
-    /// Start a node on it, and let others join. No node has to run. Says what is lost.
+    /// Fills an empty folder with a valid snapshot of every partition, as the first node of a new cluster. Start a node on that folder,
+    /// then let the others join. The command needs no running node and reports the data loss.
     Restore(restore::Args),
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server answers.
+/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::Status { watch } => {
@@ -96,10 +96,10 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     }
 }
 
-/// Makes certificates, which asks no node.
+/// Creates certificates without contacting a node.
 ///
 /// # Errors
-/// Files that are there already, or cannot be written.
+/// Fails if a file already exists or cannot be written.
 pub(crate) fn certs(output: &Output, command: &certs::Command) -> Result<(), CliError> {
     certs::run(output, command)
 }

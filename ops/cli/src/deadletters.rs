@@ -1,4 +1,4 @@
-//! `abide deadletters`: messages that failed for good.
+//! `abide deadletters`: one-way invocations that failed permanently.
 
 use abide_api::{Letter, LetterDetails, LetterPlace, Letters, Redriven};
 use clap::{Args, Subcommand};
@@ -11,52 +11,52 @@ use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, failure};
 use crate::{Context, Page, rest};
 
-/// The commands.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// All of them, or those of one service, oldest first.
+    /// List dead letters, oldest first.
     List {
-        /// Only those of this service.
+        /// Show only the dead letters of this service.
         #[arg(long)]
         service: Option<String>,
         #[command(flatten)]
         page: Page,
     },
-    /// Everything about one, with its input.
+    /// Show a dead letter with its input.
     Describe {
-        /// Which one, as `list` shows it: SERVICE/PARTITION/NUMBER.
+        /// The dead letter, as `list` shows it: SERVICE/PARTITION/NUMBER.
         #[arg(value_parser = address)]
         letter: Address,
     },
-    /// Send them again. What is sent again is a dead letter no more.
+    /// Invoke dead letters again and remove them from the list.
     Redrive {
         #[command(flatten)]
         chosen: Chosen,
-        /// Of a service's, take at most so many.
+        /// Redrive at most this many dead letters of the service.
         #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
         limit: u32,
     },
-    /// Forget them.
+    /// Delete dead letters.
     Drop {
-        /// Which ones, as `list` shows them: SERVICE/PARTITION/NUMBER.
+        /// The dead letters, as `list` shows them: SERVICE/PARTITION/NUMBER.
         #[arg(required = true, value_parser = address)]
         letters: Vec<Address>,
     },
 }
 
-/// Which ones.
+/// The selected dead letters.
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct Chosen {
-    /// Which ones, as `list` shows them: SERVICE/PARTITION/NUMBER.
+    /// The dead letters, as `list` shows them: SERVICE/PARTITION/NUMBER.
     #[arg(value_parser = address)]
     letters: Vec<Address>,
-    /// All of this service.
+    /// Select all dead letters of this service.
     #[arg(long)]
     service: Option<String>,
 }
 
-/// Where a dead letter is.
+/// The address of a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     service: String,
@@ -90,10 +90,10 @@ fn address(text: &str) -> Result<Address, String> {
     }
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server answers.
+/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::List { service, page } => {
@@ -136,12 +136,12 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     }
 }
 
-/// Its address, as a document tells it.
+/// Formats the address of a dead letter.
 fn place(place: &LetterPlace) -> String {
     clean(&format!("{}/{}/{}", place.service, place.partition, place.seq))
 }
 
-/// Does the same to each; what it returns is the invocation that came of it.
+/// Applies an operation to each dead letter. The operation returns the invocation that it created, if any.
 fn each(
     context: &Context,
     letters: &[Address],

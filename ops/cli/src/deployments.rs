@@ -12,54 +12,54 @@ use crate::table::{Column, Field, render};
 use crate::text::{Style, Tone, clean};
 use crate::{Context, Watch};
 
-/// How often it is looked whether a deployment is needed.
+/// The polling interval while a deployment drains.
 const DRAIN_LOOK: Duration = Duration::from_secs(1);
 
-/// The commands.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Use the services of a deployment; shows what changes, and asks.
+    /// Register a deployment. Shows the changes and asks for confirmation.
     Register(Register),
-    /// Where each is and what it offers, the latest first.
+    /// List deployments with their addresses and services, newest first.
     List {
         #[command(flatten)]
         watch: Watch,
     },
-    /// Everything about one.
+    /// Show the details of a deployment.
     Describe {
-        /// Its id.
+        /// The deployment id.
         id: String,
     },
-    /// Change where one is and what it is sent; new invocations stay where they go.
+    /// Change a deployment's address or request options. The routing of new invocations does not change.
     Update(Update),
-    /// Forget one.
+    /// Remove a deployment.
     Remove {
-        /// Its id.
+        /// The deployment id.
         id: String,
-        /// Even if new invocations run there; flows that started there wait until it is registered again.
+        /// Remove it even if it receives new invocations. Flows that started on it wait until it is registered again.
         #[arg(long)]
         force: bool,
-        /// Wait until nothing that started there runs any more.
+        /// Wait until all invocations that started on it have ended.
         #[arg(long, conflicts_with = "force")]
         wait: bool,
     },
 }
 
-/// What is registered.
+/// The options of `deployments register`.
 #[derive(Args)]
 pub(crate) struct Register {
-    /// Where it is: http://HOST:PORT.
+    /// The address: http://HOST:PORT.
     uri: String,
-    /// A header of every request to it; may be repeated.
+    /// A header to send with every request to the deployment. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     header: Vec<(String, String)>,
-    /// It speaks HTTP/1.1, not HTTP/2.
+    /// Use HTTP/1.1 instead of HTTP/2.
     #[arg(long)]
     use_http_11: bool,
-    /// Ask one that is registered what it offers now.
+    /// Discover the services of a registered deployment again.
     #[arg(long)]
     force: bool,
-    /// Services may become ones of another kind.
+    /// Allow services to change their kind.
     #[arg(long)]
     breaking: bool,
     /// Pass `proxy-authorization` to its handlers as well as `authorization` and `cookie`. All are stored with the request.
@@ -70,24 +70,24 @@ pub(crate) struct Register {
     no_credentials: bool,
 }
 
-/// What is to be different.
+/// The options of `deployments update`.
 #[derive(Args)]
 pub(crate) struct Update {
-    /// Its id.
+    /// The deployment id.
     id: String,
-    /// Where it is now.
+    /// The new address.
     #[arg(long)]
     uri: Option<String>,
-    /// A header of every request to it, in place of all there are; may be repeated.
+    /// A header to send with every request to the deployment. Replaces all existing headers. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     header: Vec<(String, String)>,
-    /// Whether it speaks HTTP/1.1, not HTTP/2.
+    /// Whether to use HTTP/1.1 instead of HTTP/2.
     #[arg(long)]
     use_http_11: Option<bool>,
     /// Whether its handlers are given the headers `authorization`, `proxy-authorization` and `cookie` of requests.
     #[arg(long)]
     credentials: Option<bool>,
-    /// It may lack services and handlers that it had: what needs them fails until they are back.
+    /// Allow the deployment to drop services and handlers. Invocations that need them fail until they return.
     #[arg(long)]
     overwrite: bool,
 }
@@ -97,10 +97,10 @@ fn pair(text: &str) -> Result<(String, String), String> {
     pair.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or_else(|| "expected NAME=VALUE".to_owned())
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server answers.
+/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::Register(register) => {
@@ -157,7 +157,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     }
 }
 
-/// Waits until no invocation that started in a deployment is under way.
+/// Waits until all invocations that started on a deployment have ended.
 fn drain(context: &Context, id: &str) -> Result<(), CliError> {
     let open: Vec<_> = Status::ALL.iter().filter(|it| **it != Status::Completed).map(|it| it.word()).collect();
     let filter = format!("version={id} status={}", open.join(","));
@@ -175,7 +175,7 @@ fn drain(context: &Context, id: &str) -> Result<(), CliError> {
     }
 }
 
-/// What becomes of each service when the deployment is registered.
+/// Renders the effect of the registration on each service.
 fn preview(found: &Deployment, style: &Style) -> String {
     let change = |service: &DeployedService| match service.current.as_deref() {
         None => "new".to_owned(),

@@ -16,13 +16,12 @@ pub(crate) type Document = BTreeMap<String, Box<RawValue>>;
 
 /// An edited document, and the file it was edited in.
 pub(crate) struct Edited {
-    /// What it is now.
     pub(crate) document: Document,
     file: tempfile::NamedTempFile,
 }
 
 impl Edited {
-    /// Keeps the file, so that the work is not lost; tells where.
+    /// Keeps the file so that the edits are not lost, and returns its location for the operator.
     pub(crate) fn keep(self) -> String {
         kept(self.file)
     }
@@ -31,7 +30,7 @@ impl Edited {
 /// Opens `document` in the editor and reads it back.
 ///
 /// # Errors
-/// No editor, an editor that failed, or a text that is no JSON object: the file is kept then.
+/// Fails if the editor is missing or fails. Also fails if the text is not a JSON object, and keeps the file in that case.
 pub(crate) fn edit(name: &str, document: &Document) -> Result<Edited, CliError> {
     let failed = |error: std::io::Error| CliError::Local(format!("cannot make a file to edit: {error}"));
     let mut file =

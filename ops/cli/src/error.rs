@@ -1,8 +1,8 @@
-//! Everything that can go wrong, and the exit code of each. The one place for exit codes.
+//! The errors of the CLI. All exit codes are defined here.
 
 use serde_json::{Value, json};
 
-/// How the process ends.
+/// The exit code of a failed command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Exit {
@@ -10,17 +10,17 @@ pub(crate) enum Exit {
     Failed = 1,
     /// The command line, or a value in it, is wrong.
     Usage = 2,
-    /// There is no such thing.
+    /// The resource does not exist.
     NotFound = 3,
-    /// The state of the thing does not allow it.
+    /// The state of the resource does not allow the operation.
     Conflict = 4,
-    /// No answer.
+    /// The server did not respond.
     Unreachable = 5,
-    /// The operator said no.
+    /// The operator declined the confirmation.
     Aborted = 130,
 }
 
-/// Why a command did not do what it was asked for.
+/// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
     /// The command line is wrong in a way that its parser cannot see.
@@ -34,22 +34,22 @@ pub(crate) enum CliError {
     /// The server answered with an error.
     #[error("{message}{}", code_note(.code))]
     Answered { status: u16, message: String, code: Option<String> },
-    /// Snapshots or a data folder that were looked at without a node.
+    /// Direct access to snapshots or a data folder failed.
     #[error("{message} [{code}]")]
     Offline { message: String, code: &'static str },
     /// Some of several operations failed; each was already reported.
     #[error("{failed} of {total} failed")]
     Partly { failed: usize, total: usize },
-    /// What was waited for has not come yet.
+    /// The awaited event has not happened yet.
     #[error("{0}")]
     NotYet(String),
-    /// What was shown is not what one would like to see.
+    /// The printed result reports a problem.
     #[error("{message}")]
     Shown { message: String, exit: Exit },
     /// An invocation ended with a failure.
     #[error("the invocation failed with code {code}: {message}")]
     InvocationFailed { code: u64, message: String },
-    /// The operator said no.
+    /// The operator declined the confirmation.
     #[error("aborted; nothing was changed")]
     Aborted,
     /// A file, the editor or the terminal.
@@ -62,7 +62,6 @@ fn code_note(code: &Option<String>) -> String {
 }
 
 impl CliError {
-    /// The exit code.
     pub(crate) fn exit(&self) -> Exit {
         match self {
             Self::Usage(_) => Exit::Usage,

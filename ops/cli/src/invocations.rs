@@ -1,4 +1,4 @@
-//! `abide invocations`: what runs, waits and has ended, and every order for it.
+//! `abide invocations`: inspects and controls invocations.
 
 mod describe;
 mod filter;
@@ -18,10 +18,10 @@ use crate::api::Path;
 use crate::error::{CliError, Exit};
 use crate::{Context, Page};
 
-/// The commands.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Those that match, oldest first within each partition.
+    /// List matching invocations, oldest first within each partition.
     List {
         #[command(flatten)]
         selection: Selection,
@@ -33,68 +33,68 @@ pub(crate) enum Command {
         #[command(flatten)]
         page: Page,
     },
-    /// Everything about one: where it is, why it waits, what failed, its journal.
+    /// Show an invocation's status, reason for waiting, failures and journal.
     Describe {
-        /// Its id.
+        /// The invocation id.
         id: String,
     },
-    /// Print flows under way, with their journals, for a test that replays them against other code (`abide::testing::rehearse`):
-    /// one JSON document a line. They hold all that the flows were given, secrets included.
+    /// Print unfinished flows with their journals, one JSON document per line, for replay with `abide::testing::rehearse`. The output
+    /// contains all inputs of the flows, including secrets.
     Record {
         #[command(flatten)]
         selection: Selection,
-        /// At most so many.
+        /// Record at most this many flows.
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
         limit: u32,
     },
-    /// Ask them to stop; their compensation runs.
+    /// Cancel invocations. Their compensation runs.
     Cancel(Chosen),
-    /// End them now, with all that they called; no compensation runs.
+    /// End invocations and their callees immediately. No compensation runs.
     Kill(Chosen),
-    /// Make no further attempts until they are resumed.
+    /// Pause invocations. No attempt starts until they are resumed.
     Pause(Chosen),
-    /// Try paused and backing-off ones again now.
+    /// Retry paused and backing-off invocations now.
     Resume {
         #[command(flatten)]
         chosen: Chosen,
-        /// With which code: `keep`, `latest`, or a version.
+        /// The code to run: `keep`, `latest`, or a version.
         #[arg(long, value_name = "WHICH")]
         deployment: Option<String>,
     },
-    /// Forget completed ones, with result and journal.
+    /// Delete completed invocations with their results and journals.
     Purge(Chosen),
-    /// Forget the journals of completed ones; their results stay.
+    /// Delete the journals of completed invocations and keep their results.
     PurgeJournal(Chosen),
-    /// Run completed ones again, as new invocations.
+    /// Run completed invocations again as new invocations.
     #[command(visible_alias = "restart-as-new")]
     Restart {
         #[command(flatten)]
         chosen: Chosen,
-        /// Take over the journal up to this entry; without it, only the input.
+        /// Copy the journal up to this entry. By default, only the input is copied.
         #[arg(long, value_name = "ENTRY")]
         from: Option<u32>,
-        /// With which code: `keep`, `latest`, or a version.
+        /// The code to run: `keep`, `latest`, or a version.
         #[arg(long, value_name = "WHICH")]
         deployment: Option<String>,
     },
-    /// Give scheduled ones another time.
+    /// Change the start time of scheduled invocations.
     Reschedule {
         #[command(flatten)]
         chosen: Chosen,
         #[command(flatten)]
         when: When,
     },
-    /// Wait for the result of one and print it.
+    /// Wait for an invocation's result and print it.
     Attach {
-        /// Its id.
+        /// The invocation id.
         id: String,
-        /// Wait at most so long; without it, as long as it takes.
+        /// Wait at most this long. By default, there is no limit.
         #[arg(long, value_name = "TIME", value_parser = abide_api::input::duration)]
         timeout: Option<Duration>,
     },
-    /// Print the result of one, if there is one by now.
+    /// Print an invocation's result if it has one.
     Output {
-        /// Its id.
+        /// The invocation id.
         id: String,
     },
 }
@@ -103,18 +103,18 @@ pub(crate) enum Command {
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct When {
-    /// At this time, such as 2026-12-24T18:00:00Z.
+    /// Start at this time, such as 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
-    /// So long from now, such as 10m.
+    /// Start after this delay, such as 10m.
     #[arg(long, value_name = "TIME")]
     delay: Option<String>,
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server answers.
+/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::List { selection, columns, page } => list(context, &selection, &columns, &page),
@@ -142,7 +142,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     }
 }
 
-/// Turns have no journal, and those that ended meanwhile need none.
+/// Prints recordings of the selected flows. Skips turns, which have no journal, and flows that have ended since the listing.
 fn record(context: &Context, selection: &Selection, limit: u32) -> Result<(), CliError> {
     let chosen = selection.compose().unwrap_or_default();
     let under_way = if chosen.contains("status=") { "" } else { " status=running,suspended,backing-off,paused" };

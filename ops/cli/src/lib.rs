@@ -1,6 +1,7 @@
-//! The command `abide`: what runs, why it waits, and every order an operator can give. Talks HTTP to a node's admin API;
-//! needs nothing of the node's code for that but how certificates between nodes are made. Only snapshots it reads and makes itself,
-//! where no node runs. And it can be a node: one without handlers of its own.
+//! The `abide` command, which inspects and controls a cluster through the admin API.
+//!
+//! It creates certificates locally, and can create, read and restore snapshots without a running node. `abide serve` runs a node without
+//! native handlers.
 
 mod api;
 mod cluster;
@@ -45,7 +46,7 @@ Exit codes:
 /// Heading of the options that every command has.
 const EVERYWHERE: &str = "Options of every command";
 
-/// Looks into an Abide node and controls what runs there.
+/// Inspect and control an Abide node or cluster.
 #[derive(Parser)]
 #[command(name = "abide", version, after_help = EXIT_CODES, propagate_version = false)]
 struct Cli {
@@ -57,10 +58,10 @@ struct Cli {
 
 #[derive(Args)]
 struct Global {
-    /// Address of the admin API; of several, separated by commas, the first that answers is asked.
+    /// Address of the admin API. With several, separated by commas, the first that responds is used.
     #[arg(long, global = true, help_heading = EVERYWHERE, env = "ABIDE_ADMIN", hide_env_values = true, default_value = "http://127.0.0.1:9070", value_name = "URL", value_delimiter = ',')]
     admin: Vec<String>,
-    /// Address of the ingress, or several; only `attach` and `output` ask it.
+    /// Address of the ingress, or several. Only `attach` and `output` use it.
     #[arg(long, global = true, help_heading = EVERYWHERE, env = "ABIDE_INGRESS", hide_env_values = true, default_value = "http://127.0.0.1:8080", value_name = "URL", value_delimiter = ',')]
     ingress: Vec<String>,
     /// How long to wait for an answer.
@@ -69,7 +70,7 @@ struct Global {
     /// Print one JSON document instead of text (with --watch, one line each time).
     #[arg(long, global = true, help_heading = EVERYWHERE)]
     json: bool,
-    /// Do not ask.
+    /// Skip confirmation prompts.
     #[arg(short, long, global = true, help_heading = EVERYWHERE)]
     yes: bool,
     /// Show dates instead of `3m ago`.
@@ -79,30 +80,30 @@ struct Global {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Health, version, and what runs.
+    /// Show health, version and unfinished invocations.
     Status,
-    /// Nodes, partitions and their leaders.
+    /// Manage nodes, partitions and leaders.
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// What is bound on the node.
+    /// Inspect and configure services.
     #[command(subcommand, visible_alias = "svc")]
     Services(services::Command),
-    /// Services in any language that run elsewhere.
+    /// Manage deployments, which run services in other processes and languages.
     #[command(subcommand, visible_alias = "dp")]
     Deployments(deployments::Command),
-    /// What runs, waits and has ended.
+    /// Inspect and control invocations.
     #[command(subcommand, visible_alias = "inv")]
     Invocations(invocations::Command),
-    /// What starts by the clock.
+    /// Manage schedules.
     #[command(subcommand, visible_alias = "sched")]
     Schedules(schedules::Command),
-    /// The state of objects.
+    /// Read and edit the state of objects.
     #[command(subcommand)]
     State(state::Command),
-    /// Messages that failed for good.
+    /// Manage one-way invocations that failed permanently.
     #[command(subcommand, visible_alias = "dl")]
     Deadletters(deadletters::Command),
-    /// The saved state of partitions: made, listed, checked and restored, also where no node runs.
+    /// Create, list, verify and restore snapshots, with or without a running node.
     #[command(subcommand)]
     Snapshot(snapshots::Command),
     /// Run a node without handlers of its own, for services of deployments.
@@ -112,14 +113,14 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "SETTINGS")]
         settings: Vec<OsString>,
     },
-    /// A script that completes commands in a shell.
+    /// Print a shell completion script.
     Completions {
         /// The shell.
         shell: Shell,
     },
 }
 
-/// What every command is given.
+/// The client and options that all commands share.
 struct Context {
     admin: Client,
     ingress: Vec<String>,
@@ -134,9 +135,9 @@ impl Context {
     }
 }
 
-/// Carries out the command line of this process, and tells what came of it on its standard output and error.
+/// Runs the command line of this process and prints the result.
 ///
-/// Ends the process itself where the command line is wrong (2), or asks for help or the version (0).
+/// Exits the process directly on a usage error (2), and after printing the help or the version (0).
 pub fn main() -> ExitCode {
     let Cli { global, command } = Cli::parse();
     if let Command::Serve { settings } = command {
@@ -144,9 +145,9 @@ pub fn main() -> ExitCode {
     }
     let output = Output::new(global.json, global.yes, global.absolute);
     let Err(error) = run(global, command) else { return ExitCode::SUCCESS };
-    // What failed of several, or is not as it should be, is in the document already.
+    // `Partly` and `Shown` have already printed their document.
     if output.is_json() && !matches!(error, CliError::Partly { .. } | CliError::Shown { .. }) {
-        // Who reads documents gets one in any case; standard output being gone is told by the exit code alone.
+        // `--json` always prints a document. If standard output is closed, the exit code still reports the failure.
         let _ = output.write(&format!("{:#}\n", error.json()));
     }
     output.note(&format!("abide: {error}"));
@@ -155,7 +156,7 @@ pub fn main() -> ExitCode {
 
 fn run(global: Global, command: Command) -> Result<(), CliError> {
     let output = Output::new(global.json, global.yes, global.absolute);
-    // What is made on this machine asks no node.
+    // Local commands need no client.
     if let Command::Cluster(cluster::Command::Certs(command)) = &command {
         return cluster::certs(&output, command);
     }
@@ -180,7 +181,7 @@ fn run(global: Global, command: Command) -> Result<(), CliError> {
     }
 }
 
-/// A node to which services are brought by deployments.
+/// Runs a node that gets all its services from deployments.
 fn serve(settings: Vec<OsString>) -> ExitCode {
     let hint = |node: &abide::Running| {
         format!(
@@ -191,13 +192,13 @@ fn serve(settings: Vec<OsString>) -> ExitCode {
     abide::Server::builder().hint(hint).serve_with(settings)
 }
 
-/// How a list is cut into pages and repeated.
+/// The paging options of a list.
 #[derive(Args, Clone)]
 struct Page {
-    /// Show at most so many.
+    /// Show at most this many rows.
     #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
-    /// Go on behind the page that ended with this token.
+    /// Continue after the page that ended with this token.
     #[arg(long, value_name = "TOKEN")]
     after: Option<String>,
     #[command(flatten)]
@@ -207,7 +208,7 @@ struct Page {
 /// Whether a list is repeated.
 #[derive(Args, Clone)]
 struct Watch {
-    /// Show it again and again, every so often; a number alone is seconds.
+    /// Refresh at this interval. A bare number means seconds.
     #[arg(
         long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "2s",
         value_parser = interval
@@ -215,7 +216,7 @@ struct Watch {
     watch: Option<Duration>,
 }
 
-/// A time; a number alone is seconds.
+/// Parses a duration. A bare number means seconds.
 fn interval(text: &str) -> Result<Duration, String> {
     let seconds = text.parse().ok().map(Duration::from_secs);
     seconds.map_or_else(|| abide_api::input::duration(text), Ok)
@@ -228,7 +229,7 @@ impl Page {
     }
 }
 
-/// How to see the rest of a list that has one, from where it begins.
+/// Returns a hint on how to fetch the next page, if there is one.
 fn rest(next: Option<&str>, style: &text::Style) -> String {
     next.map_or_else(String::new, |next| {
         let how = format!("There are more: --after {}", text::clean(next));

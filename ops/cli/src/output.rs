@@ -1,4 +1,4 @@
-//! What goes to standard output, and questions to the operator.
+//! Standard output and confirmation prompts.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, SystemTime};
@@ -29,7 +29,6 @@ impl Output {
         Self { json, yes, absolute }
     }
 
-    /// Whether documents are printed.
     pub(crate) fn is_json(&self) -> bool {
         self.json
     }
@@ -57,8 +56,8 @@ impl Output {
         self.write(&text)
     }
 
-    /// Prints what `fetch` gets, once, or again and again when an interval is given: on a terminal in place, with `--json`
-    /// one line a document. Ctrl-C ends that with success.
+    /// Prints the result of `fetch` once, or repeatedly if an interval is given. A terminal is redrawn in place, and `--json` prints one
+    /// document per line. Ctrl-C exits with success.
     ///
     /// # Errors
     /// As `fetch` and [`Self::result`].
@@ -79,7 +78,7 @@ impl Output {
             let text = match (fetch(), &shown) {
                 (Ok(document), _) if self.json => json(&document, false),
                 (Ok(document), _) => render(&document, &self.style()),
-                // What is looked at goes away now and then, and comes back.
+                // The node may be restarting, so keep the last output and retry.
                 (Err(error @ CliError::Unreachable { .. }), Some(last)) if in_place => {
                     let text = self.style().paint(Tone::Bad, &format!("{error}"));
                     self.write(&over(&format!("{last}\n{text}\n")))?;
@@ -105,7 +104,7 @@ impl Output {
         self.write(&json(document, false))
     }
 
-    /// Bytes as they are.
+    /// Writes `text` unchanged to standard output.
     ///
     /// # Errors
     /// As [`Self::result`].
@@ -118,16 +117,16 @@ impl Output {
         }
     }
 
-    /// Something about the result that is not part of it.
+    /// Prints a note to standard error.
     pub(crate) fn note(&self, text: &str) {
-        // Nothing can be told about a closed standard error.
+        // There is nowhere to report a closed standard error.
         let _ = writeln!(io::stderr().lock(), "{text}");
     }
 
-    /// Asks before something that cannot be taken back, or that concerns many.
+    /// Asks for confirmation of an irreversible or bulk operation.
     ///
     /// # Errors
-    /// [`CliError::Aborted`] on anything but yes, [`CliError::Usage`] when there is nobody to ask.
+    /// Returns [`CliError::Aborted`] unless the answer is yes, and [`CliError::Usage`] if there is no terminal.
     pub(crate) fn confirm(&self, question: &str) -> Result<(), CliError> {
         if self.yes {
             return Ok(());
@@ -136,12 +135,12 @@ impl Output {
     }
 }
 
-/// A document as JSON with the end of its last line: on many lines, or on one.
+/// Serializes a document with a final newline. `many` selects indented output.
 pub(crate) fn json(document: &impl Serialize, many: bool) -> String {
     lay_out(&serde_json::to_string(document).expect("names in documents are texts"), many) + "\n"
 }
 
-/// JSON with other white space. Numbers keep all their digits, which they would lose if they were read.
+/// Reformats JSON without parsing it, so that numbers keep all their digits.
 pub(crate) fn lay_out(json: &str, many: bool) -> String {
     let mut out = String::with_capacity(json.len());
     let (mut depth, mut last) = (0_usize, ' ');
@@ -158,7 +157,7 @@ pub(crate) fn lay_out(json: &str, many: bool) -> String {
         }
         let (opened, closes) = (matches!(last, '{' | '['), matches!(char, '}' | ']'));
         depth = depth.saturating_sub(usize::from(closes));
-        // What is empty stays together.
+        // Empty objects and arrays stay on one line.
         if many && (last == ',' || opened != closes) {
             out.push('\n');
             out.push_str(&"  ".repeat(depth));
@@ -179,7 +178,7 @@ struct Screen {
 }
 
 impl Screen {
-    /// From now on the signals that end a process end this one with success, and leave the terminal as it was.
+    /// Handles termination signals from now on: they restore the terminal and exit with success.
     fn begin(in_place: bool) -> Result<Self, CliError> {
         let lost = |error: io::Error| CliError::Local(format!("cannot watch on this terminal: {error}"));
         let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(lost)?;
@@ -197,7 +196,7 @@ impl Screen {
     fn put(&self, text: &str) {
         if self.in_place {
             let mut stdout = io::stdout().lock();
-            // A terminal that is gone needs nothing.
+            // A closed terminal needs no cleanup.
             let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
         }
     }
@@ -209,7 +208,7 @@ impl Drop for Screen {
     }
 }
 
-/// `text` over what is on the terminal, from its first line on, without clearing it first, which would flicker.
+/// Adds escapes that draw `text` over the screen from the top. Clearing the screen first would flicker.
 fn over(text: &str) -> String {
     format!("\u{1b}[H{}\u{1b}[J", text.replace('\n', "\u{1b}[K\n"))
 }
@@ -246,7 +245,7 @@ mod tests {
         let text = r#"{ "a" : [1.50, 123456789012345678901234567890, {}, [ ]],"b\"{,:":{"c":"x, y: \\"},"d":null}"#;
         let one = r#"{"a":[1.50,123456789012345678901234567890,{},[]],"b\"{,:":{"c":"x, y: \\"},"d":null}"#;
         assert_eq!(lay_out(text, false), one);
-        // As everybody lays it out.
+        // The layout matches that of `serde_json`.
         let value: serde_json::Value =
             serde_json::from_str(r#"{"a":[1,{},[],[2]],"b\"{,:":{"c":"x, y: \\"}}"#).unwrap();
         assert_eq!(lay_out(&value.to_string(), true), format!("{value:#}"));

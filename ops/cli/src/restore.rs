@@ -1,4 +1,4 @@
-//! `abide cluster restore`: a cluster from its snapshots, and what it lost.
+//! `abide cluster restore`: restores a cluster from snapshots and reports the data loss.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,25 +16,25 @@ use crate::store::{location, now, open, wait_for};
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, date};
 
-/// Snapshots that were made further apart are told to be of different moments.
+/// Snapshots further apart than this are reported as taken at different times.
 const APART: Duration = Duration::from_secs(5);
 
-/// What to restore, and where.
+/// The options of `restore`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Where the snapshots are: a folder, or s3://bucket/prefix?region=…
+    /// The snapshot store: a folder, or s3://bucket/prefix?region=…
     #[arg(long, value_name = "URL", value_parser = location)]
     from: Location,
     /// The folder of the new node; empty or missing.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// The cluster, where there are several.
+    /// The cluster id, if the store holds several clusters.
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
-    /// Only snapshots made by then: a date, or how long ago, for example `2h`.
+    /// Use only snapshots taken by this time: a date, or an age such as `2h`.
     #[arg(long, value_name = "TIME", value_parser = time)]
     as_of: Option<Millis>,
-    /// Take the newest snapshot of each partition, although they may be of different moments: less time is lost, and perhaps
+    /// Use the newest snapshot of each partition, even if they were taken at different times. This restores newer data, but may lose
     /// messages between partitions.
     #[arg(long)]
     newest_of_each: bool,
@@ -42,8 +42,7 @@ pub(crate) struct Args {
     /// schedules are lost. May be repeated.
     #[arg(long, value_name = "P", value_delimiter = ',')]
     without_partition: Vec<PartitionId>,
-    /// Keep the id of the cluster. Only when no node of the old one will ever start again: it would be taken for one of the
-    /// new.
+    /// Keep the cluster id. Use this only if no old node will ever start again, because it would be accepted as a node of the new cluster.
     #[arg(long)]
     keep_cluster_id: bool,
 }
@@ -57,10 +56,10 @@ fn time(text: &str) -> Result<Millis, String> {
     Ok(Millis(now().0.saturating_sub(Millis::of(ago))))
 }
 
-/// Restores.
+/// Restores a cluster into a data folder.
 ///
 /// # Errors
-/// As the store answers, and when the folder is not empty.
+/// Fails if the store returns an error or the folder is not empty.
 pub(crate) fn run(context: &Context, args: &Args) -> Result<(), CliError> {
     if args.keep_cluster_id {
         context.output.confirm("Keep the id of the cluster? No node of the old one may ever start again.")?;

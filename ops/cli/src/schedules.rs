@@ -1,4 +1,4 @@
-//! `abide schedules`: what starts by the clock.
+//! `abide schedules`: creates, inspects and changes schedules.
 
 mod describe;
 mod list;
@@ -16,24 +16,24 @@ use crate::target::{self, Target};
 use crate::text::clean;
 use crate::{Context, Page};
 
-/// The commands.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// All of them, by name.
+    /// List schedules by name.
     List {
         #[command(flatten)]
         page: Page,
     },
-    /// Everything about one, with its next times.
+    /// Show a schedule with its upcoming runs.
     Describe {
-        /// Its name.
+        /// The name of the schedule.
         name: String,
     },
-    /// Make a new one: `create nightly Report/make --cron '0 3 * * *' --zone Europe/Berlin`.
+    /// Create a schedule: `create nightly Report/make --cron '0 3 * * *' --zone Europe/Berlin`.
     Create {
-        /// Its name.
+        /// The name of the schedule.
         name: String,
-        /// What it invokes: SERVICE/HANDLER or OBJECT/KEY/HANDLER.
+        /// The handler to invoke: SERVICE/HANDLER or OBJECT/KEY/HANDLER.
         #[arg(value_parser = target::parse)]
         target: Target,
         #[command(flatten)]
@@ -43,15 +43,15 @@ pub(crate) enum Command {
         /// Create it paused.
         #[arg(long)]
         paused: bool,
-        /// Change the one of this name, if there is one.
+        /// Replace an existing schedule with this name.
         #[arg(long)]
         replace: bool,
     },
-    /// Change one; without options in an editor.
+    /// Change a schedule. Opens an editor if no option is given.
     Edit {
-        /// Its name.
+        /// The name of the schedule.
         name: String,
-        /// What it invokes from now on.
+        /// The new handler to invoke.
         #[arg(long, value_parser = target::parse)]
         target: Option<Target>,
         #[command(flatten)]
@@ -62,41 +62,41 @@ pub(crate) enum Command {
         #[arg(long, value_name = "VERSION")]
         if_version: Option<String>,
     },
-    /// Start nothing until it is resumed.
+    /// Pause a schedule until it is resumed.
     Pause {
-        /// Its name.
+        /// The name of the schedule.
         name: String,
     },
-    /// Go on.
+    /// Resume a paused schedule.
     Resume {
-        /// Its name.
+        /// The name of the schedule.
         name: String,
     },
-    /// Run it once, now.
+    /// Run a schedule once, now.
     Trigger {
-        /// Its name.
+        /// The name of the schedule.
         name: String,
     },
-    /// Remove it; runs under way go on.
+    /// Delete a schedule. Active runs continue.
     Delete {
-        /// Its name.
+        /// The name of the schedule.
         name: String,
     },
 }
 
-/// When it is due.
+/// The timing of a schedule.
 #[derive(Args, Default, PartialEq)]
 pub(crate) struct Rule {
-    /// By the calendar, such as '0 9 * * 1-5'.
+    /// Run on a cron expression, such as '0 9 * * 1-5'.
     #[arg(long, value_name = "EXPRESSION", group = "rule")]
     cron: Option<String>,
-    /// Again and again after this long, such as 90s.
+    /// Run at this interval, such as 90s.
     #[arg(long, value_name = "TIME", group = "rule")]
     every: Option<String>,
-    /// Once, such as 2026-12-24T18:00:00Z.
+    /// Run once at this time, such as 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME", group = "rule")]
     at: Option<String>,
-    /// Time zone of --cron, such as Europe/Berlin; UTC unless said otherwise.
+    /// Time zone of --cron, such as Europe/Berlin. The default is UTC.
     #[arg(long, value_name = "ZONE", conflicts_with_all = ["every", "at"])]
     zone: Option<String>,
     /// Start of --every. A new schedule starts now; `edit` keeps the start.
@@ -104,40 +104,40 @@ pub(crate) struct Rule {
     from: Option<String>,
 }
 
-/// What it says and how it behaves.
+/// The request and the policies of a schedule.
 #[derive(Args, Default, PartialEq)]
 pub(crate) struct Options {
     /// Argument of the handler, as JSON.
     #[arg(long, value_name = "JSON", allow_hyphen_values = true)]
     input: Option<String>,
-    /// A header for the handler; can be given again.
+    /// A header for the handler. May be repeated.
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
-    /// What becomes of times that were missed.
+    /// The policy for missed runs.
     #[arg(long, value_enum)]
     catch_up: Option<CatchUp>,
-    /// What becomes of a run that is due while an earlier one is under way.
+    /// The policy for a run that is due while an earlier run is active.
     #[arg(long, value_enum)]
     overlap: Option<Overlap>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum CatchUp {
-    /// They are skipped.
+    /// Skip the missed runs.
     Skip,
-    /// One run for all of them.
+    /// Run once for all missed runs.
     One,
-    /// A run for each.
+    /// Run once for each missed run.
     All,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Overlap {
-    /// Both run.
+    /// Allow concurrent runs.
     Allow,
-    /// It is skipped.
+    /// Skip the new run.
     Skip,
-    /// The earlier one is cancelled.
+    /// Cancel the earlier run.
     CancelOther,
 }
 
@@ -161,10 +161,10 @@ impl From<Overlap> for abide_api::Overlap {
     }
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server answers.
+/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::List { page } => {
@@ -220,7 +220,7 @@ fn change(context: &Context, name: &str, body: &ScheduleBody) -> Result<(), CliE
     show(context, &context.admin.ask_with(&Method::PATCH, &path(name), body)?)
 }
 
-/// What the options say of a schedule.
+/// Builds the request body from the options.
 fn body(target: Option<Target>, rule: Rule, options: Options) -> Result<ScheduleBody, CliError> {
     let input = options.input.map(|input| {
         serde_json::from_str(&input)
@@ -266,7 +266,7 @@ fn edit_in_editor(context: &Context, name: &str, if_version: Option<String>) -> 
     sent.inspect_err(|_| context.output.note(&edited.keep()))
 }
 
-/// What of a schedule can be changed, as it is now.
+/// Returns the editable fields of a schedule with their current values.
 fn editable(schedule: &ScheduleDetails) -> Document {
     let ScheduleDetails { schedule, input, headers, .. } = schedule;
     let body = ScheduleBody {
@@ -288,14 +288,14 @@ fn editable(schedule: &ScheduleDetails) -> Document {
     serde_json::to_string(&body).and_then(|text| serde_json::from_str(&text)).expect("the body is a JSON object")
 }
 
-/// The change that an edited text means.
+/// Builds the request body from the differences between two documents.
 fn changed(before: &Document, after: &Document) -> Result<ScheduleBody, CliError> {
     let (mut set, gone) = difference(before, after);
     for name in gone {
         match name.as_str() {
             "key" | "input" => drop(set.insert(name, Box::default())),
             "headers" => drop(set.insert(name, to_raw_value(&json!({})).expect("values serialize"))),
-            // One rule takes the place of another, with what belongs to it.
+            // A new timing rule replaces the old one with all its fields.
             "cron" | "zone" | "every" | "from" | "at" => {}
             _ => return Err(CliError::Usage(format!("a schedule cannot be without `{name}`"))),
         }

@@ -1,4 +1,4 @@
-//! `abide services`: what is bound on the node.
+//! `abide services`: inspects and configures services.
 
 use abide_api::{Handler, HandlerKind, RetryPolicy, Service, ServiceChange, Services};
 use clap::{Args, Subcommand};
@@ -10,27 +10,27 @@ use crate::table::{Column, Field, render};
 use crate::text::{Style, Tone, clean, count, yes_no};
 use crate::{Context, Watch};
 
-/// The commands.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Name, kind and handlers of each.
+    /// List services with their kinds and handlers.
     List {
         #[command(flatten)]
         watch: Watch,
     },
-    /// Everything about one, with its handlers.
+    /// Show a service with its handlers.
     Describe {
-        /// Its name.
+        /// The name of the service.
         name: String,
     },
-    /// Have a service of a deployment run otherwise, until it is registered again.
+    /// Override the options of a deployment's service until it is registered again.
     Configure(Configure),
 }
 
-/// What is to be different. Times are durations, such as `1d` or `90s`.
+/// The options to change. Times are durations, such as `1d` or `90s`.
 #[derive(Args)]
 pub(crate) struct Configure {
-    /// Its name.
+    /// The name of the service.
     name: String,
     /// Whether it can be called from outside.
     #[arg(long)]
@@ -44,18 +44,18 @@ pub(crate) struct Configure {
     /// How long journals are kept.
     #[arg(long, value_name = "TIME")]
     journal_retention: Option<String>,
-    /// How long an attempt may be silent before it is asked to put itself away.
+    /// How long an attempt may be inactive before it is asked to suspend.
     #[arg(long, value_name = "TIME")]
     inactivity_timeout: Option<String>,
-    /// How long it may take for that before it is cut off.
+    /// How long an attempt may take to suspend before it is aborted.
     #[arg(long, value_name = "TIME")]
     abort_timeout: Option<String>,
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server answers.
+/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::List { watch } => {
@@ -170,7 +170,7 @@ fn handler(handler: &Handler) -> Vec<Field> {
     ]
 }
 
-/// What its author wrote, on one line.
+/// Returns the documentation on one line.
 fn about(documentation: Option<&str>) -> Option<String> {
     Some(clean(&documentation?.split_whitespace().collect::<Vec<_>>().join(" ")))
 }

@@ -1,4 +1,4 @@
-//! `abide cluster snapshots` asks a node; `abide snapshot` does without one where it can.
+//! The snapshot commands. `abide cluster snapshots` needs a running node, and `abide snapshot` also works without one.
 
 use std::path::PathBuf;
 
@@ -21,66 +21,66 @@ use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, size};
 use crate::{Context, restore};
 
-/// What a node is asked for.
+/// The subcommands that need a running node.
 #[derive(Subcommand)]
 pub(crate) enum Online {
     /// Save the state now: each node saves the partitions that it leads.
     Create {
-        /// Only this partition, `p0`, or `meta`.
+        /// Only this partition, such as `p0` or `meta`.
         #[arg(long, value_name = "P")]
         partition: Option<String>,
     },
-    /// What is in the store, newest first.
+    /// List the stored snapshots, newest first.
     List {
-        /// Only of this partition, `p0`, or `meta`.
+        /// Only this partition, such as `p0` or `meta`.
         #[arg(long, value_name = "P")]
         partition: Option<String>,
-        /// Of each partition, show at most so many.
+        /// Show at most this many snapshots per partition.
         #[arg(long, default_value_t = 3, value_name = "N")]
         limit: u32,
     },
     /// Read a snapshot and check it for damage.
     Verify {
-        /// Which one, as `list` shows it.
+        /// The snapshot id, as `list` shows it.
         id: SnapshotId,
         #[command(flatten)]
         depth: VerifyDepth,
     },
 }
 
-/// Saved state, also where no node runs.
+/// The subcommands that also work without a running node.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Save the state: of the running node, or with --data of the folder of one that is stopped.
+    /// Save the state of a running node, or of a stopped node with --data.
     Create {
-        /// The folder of a node that does not run.
+        /// The data folder of a stopped node.
         #[arg(long, value_name = "DIR", requires = "to")]
         data: Option<PathBuf>,
-        /// Where to: a folder, or s3://bucket/prefix?region=…; a running node knows it.
+        /// The destination: a folder, or s3://bucket/prefix?region=… A running node uses its own setting.
         #[arg(long, value_name = "URL", requires = "data", value_parser = location)]
         to: Option<Location>,
-        /// Of a node that was killed, copy what is in its tables, without what is only in its log.
+        /// Copy the tables of a killed node, without the changes that are only in its log.
         #[arg(long, requires = "data")]
         allow_incomplete: bool,
     },
-    /// What was saved, newest first.
+    /// List the stored snapshots, newest first.
     List {
         #[command(flatten)]
         place: Place,
-        /// Of each partition, show at most so many.
+        /// Show at most this many snapshots per partition.
         #[arg(long, default_value_t = 3, value_name = "N")]
         limit: u32,
     },
     /// Read a snapshot and check it for damage.
     Verify {
-        /// Which one, as `list` shows it.
+        /// The snapshot id, as `list` shows it.
         id: SnapshotId,
         #[command(flatten)]
         depth: VerifyDepth,
         #[command(flatten)]
         place: Place,
     },
-    /// Make a data folder of it. The same as `abide cluster restore`.
+    /// Restore snapshots into a data folder. The same as `abide cluster restore`.
     Restore(restore::Args),
 }
 
@@ -101,21 +101,21 @@ impl VerifyDepth {
     }
 }
 
-/// Where snapshots are, when no node is to be asked.
+/// The options for reading the store directly.
 #[derive(Args)]
 pub(crate) struct Place {
-    /// Look there instead of asking a node: a folder, or s3://bucket/prefix?region=…
+    /// Read this store directly: a folder, or s3://bucket/prefix?region=…
     #[arg(long, value_name = "URL", value_parser = location)]
     from: Option<Location>,
-    /// The cluster, where there are several.
+    /// The cluster id, if the store holds several clusters.
     #[arg(long, value_name = "ID", requires = "from")]
     cluster: Option<String>,
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server or the store answers.
+/// Returns the error of the server or the store.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::Create { data: Some(data), to: Some(to), allow_incomplete } => {
@@ -143,12 +143,12 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     }
 }
 
-/// Asks a node.
+/// Runs a subcommand on a node.
 ///
 /// # Errors
-/// As the server answers.
+/// Returns the server's error.
 pub(crate) fn online(context: &Context, command: Online) -> Result<(), CliError> {
-    // What goes to a store takes its time.
+    // Store operations can be slow, so use no timeout.
     let patient = context.admin.patient()?;
     let path = || Path::of(["cluster", "snapshots"]);
     match command {
@@ -169,7 +169,7 @@ pub(crate) fn online(context: &Context, command: Online) -> Result<(), CliError>
     }
 }
 
-/// What a node answers, and what the copy of a folder lacks beside.
+/// The result of an offline snapshot: the admin API's document and the number of missing entries.
 #[derive(Serialize)]
 struct Copies {
     #[serde(flatten)]
@@ -189,7 +189,7 @@ fn create_offline(context: &Context, to: &Location, order: &CopyOrder) -> Result
     created(context, &copies, &copies.made)
 }
 
-/// As the admin API shows one that was just made.
+/// Converts a new snapshot to the admin API's document.
 fn made(created: &Created) -> SnapshotMade {
     let meta = &created.manifest.meta;
     SnapshotMade {
@@ -260,12 +260,12 @@ fn verified(context: &Context, document: &impl Serialize, checked: &Verified) ->
     if checked.sound { Ok(()) } else { Err(CliError::Partly { failed: 1, total: 1 }) }
 }
 
-/// What the name of one says.
+/// Returns a document with only the fields that the snapshot id contains.
 fn named(id: SnapshotId) -> Snapshot {
     Snapshot { id: id.to_string(), partition: id.partition.to_string(), index: id.index, ..Snapshot::default() }
 }
 
-/// As the admin API shows one.
+/// Converts a manifest to the admin API's document.
 fn snapshot(id: SnapshotId, manifest: &Manifest) -> Snapshot {
     let meta = &manifest.meta;
     let read = SnapshotManifest {

@@ -15,25 +15,25 @@ use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, count};
 use crate::{Context, Page, rest};
 
-/// The commands.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Keys of a service that have state.
+    /// List the keys of a service that have state.
     Keys {
         /// Name of the object or workflow.
         service: String,
-        /// Only keys that begin so.
+        /// Show only keys with this prefix.
         #[arg(long)]
         prefix: Option<String>,
         #[command(flatten)]
         page: Page,
     },
-    /// The state of one key.
+    /// Show the state of one key.
     Get {
         #[command(flatten)]
         object: Object,
     },
-    /// Set fields of one key; the others stay. Runs in turn with the key's handlers.
+    /// Set fields of one key and keep the others. The edit queues with the key's exclusive invocations.
     Set {
         #[command(flatten)]
         object: Object,
@@ -43,37 +43,37 @@ pub(crate) enum Command {
         /// Take more fields from a JSON object in this file; `-` is standard input.
         #[arg(long, value_name = "FILE")]
         from: Option<String>,
-        /// Only if the state is still of this version, as `get` tells it.
+        /// Fail if the state no longer has this version, which `get` shows.
         #[arg(long, value_name = "VERSION")]
         if_version: Option<String>,
     },
-    /// Forget fields of one key, or with --all its whole state.
+    /// Delete fields of one key, or its whole state with --all.
     Clear {
         #[command(flatten)]
         object: Object,
         /// Names of fields.
         #[arg(required_unless_present = "all", conflicts_with = "all")]
         fields: Vec<String>,
-        /// All of them.
+        /// Delete all fields.
         #[arg(long)]
         all: bool,
-        /// Only if the state is still of this version, as `get` tells it.
+        /// Fail if the state no longer has this version, which `get` shows.
         #[arg(long, value_name = "VERSION")]
         if_version: Option<String>,
     },
-    /// Change the state of one key in an editor. Refused when it changed meanwhile.
+    /// Edit the state of one key in an editor. Fails if the state changes in the meantime.
     Edit {
         #[command(flatten)]
         object: Object,
     },
 }
 
-/// Whose state.
+/// The object to read or edit.
 #[derive(Args)]
 pub(crate) struct Object {
     /// Name of the object or workflow.
     service: String,
-    /// Its key.
+    /// The object's key.
     key: String,
 }
 
@@ -87,10 +87,10 @@ impl Object {
     }
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server answers.
+/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::Keys { service, prefix, page } => {
@@ -153,7 +153,7 @@ fn done(context: &Context, object: &Object, answer: &Told<Edited>, told: &str) -
     })
 }
 
-/// Fields of the command line, over those of the file.
+/// Merges the fields of the file and the command line. The command line takes precedence.
 fn members(fields: &[String], from: Option<&str>) -> Result<BTreeMap<String, Box<RawValue>>, CliError> {
     let mut members: BTreeMap<_, _> = match from {
         None => BTreeMap::new(),

@@ -1,4 +1,4 @@
-//! `abide status`: health, version, how many invocations are under way, and what needs somebody.
+//! `abide status`: health, version, invocation counts and problems that need an operator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::invocations::tone;
 use crate::text::{Style, Tone, clean, count};
 
-/// Troubles that are told; the web UI and lists have all.
+/// The maximum number of troubles printed. The web UI and the lists show all.
 const TROUBLES_MAX: usize = 10;
 
 /// Most invocations per status that are counted on a node without `/now`.
@@ -28,7 +28,7 @@ struct CountedPage {
     next: Option<IgnoredAny>,
 }
 
-/// What is known of the node. One that does not serve says little.
+/// The status of a node. An unhealthy node reports only some fields.
 #[derive(Serialize)]
 struct Known {
     address: String,
@@ -37,17 +37,17 @@ struct Known {
     ingress: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     services: Option<usize>,
-    /// How many there are, by status; completed ones are not counted.
+    /// The number of unfinished invocations by status.
     #[serde(skip_serializing_if = "Option::is_none")]
     invocations: Option<BTreeMap<Status, u64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     now: Option<Told<Now>>,
 }
 
-/// Runs it.
+/// Prints the status.
 ///
 /// # Errors
-/// As the server answers. A node that is not healthy is shown, and then an error.
+/// Returns the server's error. Also fails for an unhealthy node, after printing its status.
 pub(crate) fn run(context: &Context) -> Result<(), CliError> {
     let version = context.admin.get::<Version>(&Path::of(["version"]))?.read();
     let health = context.admin.send(&Method::GET, &Path::of(["health"]))?.success();
@@ -142,7 +142,7 @@ fn troubles(now: &Now, style: &Style) -> String {
     out
 }
 
-/// Its sentence, and below it which invocation it is and how to find those like it.
+/// Renders a trouble with its invocation id and a hint for finding similar invocations.
 fn told(trouble: &Trouble, now: &Now, style: &Style) -> String {
     let (tone, holds) = match trouble.kind {
         TroubleKind::Paused | TroubleKind::Version => (Tone::Bad, ""),

@@ -1,4 +1,4 @@
-//! The store of snapshots, asked without a node.
+//! Direct access to the snapshot store, without a node.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,17 +9,15 @@ use abide_snapshot::{Location, LocationError, ObjectStore, RetryPolicy, S3Creden
 
 use crate::error::CliError;
 
-/// The key of a bucket, as nodes are told it; without it the provider chain decides.
+/// The variable with the bucket's access key, which nodes also read. If it is unset, the provider chain applies.
 const KEY: &str = "ABIDE_SNAPSHOT__ACCESS_KEY_ID";
-/// Its secret.
 const SECRET: &str = "ABIDE_SNAPSHOT__SECRET_ACCESS_KEY";
 
-/// Where snapshots lie, in an argument.
+/// Parses the location of a snapshot store.
 pub(crate) fn location(text: &str) -> Result<Location, LocationError> {
     text.parse()
 }
 
-/// Opens the store.
 pub(crate) async fn open(location: &Location) -> Result<Arc<dyn ObjectStore>, CliError> {
     let variable = |name| std::env::var(name).ok().filter(|value: &String| !value.is_empty());
     let credentials = match (variable(KEY), variable(SECRET)) {
@@ -32,16 +30,15 @@ pub(crate) async fn open(location: &Location) -> Result<Arc<dyn ObjectStore>, Cl
     opened.map_err(|error| SnapshotError::from(error).into())
 }
 
-/// Does asynchronous work.
+/// Runs `work` to completion on a new runtime.
 ///
 /// # Errors
-/// As the work, and when the system has no room for a runtime.
+/// Fails if `work` fails or the runtime cannot start.
 pub(crate) fn wait_for<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| CliError::Local(format!("cannot start: {error}")))?.block_on(work)
 }
 
-/// The present time.
 pub(crate) fn now() -> Millis {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

@@ -1,5 +1,6 @@
-//! Tables of one line a row, fitted to the terminal: columns of less interest go first, then texts are shortened. Ids are
-//! never cut, because they are there to be copied.
+//! Tables with one line per row, fitted to the terminal.
+//!
+//! A table that is too wide first drops optional columns, then shortens text. Ids are never shortened, because users copy them.
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ContentArrangement, Row, Table};
@@ -10,7 +11,6 @@ use crate::text::{Style, Tone, shorten};
 /// Spaces between columns.
 const GAP: usize = 2;
 
-/// A column.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Column<'a> {
     title: &'a str,
@@ -35,7 +35,7 @@ impl<'a> Column<'a> {
         Self { least: Some(least), ..self }
     }
 
-    /// Numbers stand below each other.
+    /// Aligns the column to the right.
     pub(crate) const fn right(self) -> Self {
         Self { right: true, ..self }
     }
@@ -146,7 +146,7 @@ fn fit(columns: &[Column<'_>], rows: &[Vec<Field>], width: Option<usize>) -> Vec
         let Some((position, _)) = last.max_by_key(|(_, (index, _))| columns[*index].rank) else { break };
         shown.remove(position);
     }
-    // What is too much is taken from the widest that can give.
+    // Shrink the widest shrinkable column until the table fits.
     loop {
         let total = shown.iter().map(|(_, wide)| wide).sum::<usize>() + gaps(&shown);
         if total <= width {

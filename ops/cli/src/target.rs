@@ -1,15 +1,14 @@
-//! What is invoked, as one word: `Service/handler` or `Object/key/handler`.
+//! Invocation targets as text: `Service/handler` or `Object/key/handler`.
 
 use crate::text::clean;
 
-/// What is invoked.
+/// The handler to invoke.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     /// Name of the service, object or workflow.
     pub(crate) service: String,
     /// Key of the object or workflow.
     pub(crate) key: Option<String>,
-    /// Name of the handler.
     pub(crate) handler: String,
 }
 
@@ -30,7 +29,7 @@ pub(crate) fn parse(text: &str) -> Result<Target, String> {
     }
 }
 
-/// The word for what is invoked.
+/// Formats a target.
 pub(crate) fn show(service: &str, key: Option<&str>, handler: &str) -> String {
     clean(&key.map_or_else(|| format!("{service}/{handler}"), |key| format!("{service}/{key}/{handler}")))
 }

@@ -1,4 +1,4 @@
-//! Words for people: times, durations, values; nothing in them can steer a terminal.
+//! Formats times, durations and values for the terminal, with control characters escaped.
 
 use std::time::SystemTime;
 
@@ -23,13 +23,13 @@ pub(crate) struct Style {
 pub(crate) enum Tone {
     /// As it should be.
     Good,
-    /// Waits, by itself ends.
+    /// Waiting, with no action needed.
     Calm,
     /// Something went wrong and is tried again.
     Warning,
-    /// Somebody has to look.
+    /// An operator has to act.
     Bad,
-    /// Of little interest.
+    /// Secondary information.
     Faint,
     /// A heading.
     Strong,
@@ -79,7 +79,7 @@ impl Style {
         clean(&why.sentence(|at| self.moment(at)))
     }
 
-    /// What one invocation of a chain waits for.
+    /// Describes the cause of one link in a wait chain.
     pub(crate) fn link(&self, link: &WhyLink) -> String {
         clean(&link.sentence(|at| self.moment(at)))
     }
@@ -121,7 +121,7 @@ pub(crate) fn clean(text: &str) -> String {
     out
 }
 
-/// `text` in at most `width` columns; `…` tells that there was more.
+/// Shortens `text` to at most `width` columns and marks the cut with `…`.
 pub(crate) fn shorten(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
@@ -145,7 +145,6 @@ pub(crate) fn failure(failure: &Failure) -> String {
     clean(&failure.to_string())
 }
 
-/// `yes` or `no`.
 pub(crate) fn yes_no(yes: bool) -> &'static str {
     if yes { "yes" } else { "no" }
 }

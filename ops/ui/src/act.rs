@@ -1,7 +1,7 @@
-//! Orders: what the forms of the pages send. Each form names the order, what it is for, and the page to go back to.
+//! Handles submitted forms. Each form names an order, its target and the page to return to.
 //!
-//! The origin of every request was checked before it came here, as for the API. What cannot be undone is asked once more by the
-//! form itself ([`confirmed`]).
+//! The listener has already checked the origin of the request, as it does for the API. The form itself asks for confirmation of
+//! irreversible orders ([`confirmed`]).
 
 use abide_api::input::{self, quote};
 use abide_api::{AnswerBody, Batch, BatchDone, Handler, InvokeBody, Invoked, Renewed, StateChange};
@@ -17,7 +17,7 @@ use crate::place::{Place, parameter};
 use crate::selection::{SELECTED_MAX, Selection};
 use crate::{form, frame, html as answer, text};
 
-/// What a form says: names and values.
+/// A URL-encoded form body.
 struct Form(String);
 
 impl Form {
@@ -25,7 +25,7 @@ impl Form {
         parameter(&self.0, name).unwrap_or_default()
     }
 
-    /// The page that the form was on: one of ours, whatever is said.
+    /// Returns the page to go back to. It is always a page of this UI, whatever the form contains.
     fn back(&self) -> String {
         Some(self.get("back"))
             .filter(|back| back == "/ui" || back.starts_with("/ui/"))
@@ -33,7 +33,7 @@ impl Form {
     }
 }
 
-/// Carries out an order, and shows the page again, or what went wrong.
+/// Executes an order, then shows the page again or an error.
 pub(crate) async fn act(State(api): State<Api>, RawForm(form): RawForm) -> Response {
     let form = Form(String::from_utf8_lossy(&form).into_owned());
     match carry_out(&api, &form).await {
@@ -49,11 +49,11 @@ async fn show(api: &Api, page: Page) -> Response {
 }
 
 enum Done {
-    /// The page where it was ordered shows it.
+    /// Redirect to the page of the form.
     Back,
-    /// Another page does.
+    /// Redirect to another page.
     To(Place),
-    /// It takes some words.
+    /// Respond with this page.
     Said(Page),
 }
 
@@ -118,7 +118,7 @@ async fn carry_out(api: &Api, form: &Form) -> Result<Done, Fault> {
     }
 }
 
-/// One order for all that match a filter: first the question, with how many these are.
+/// Handles an order for all matches of a filter. It first shows their number and asks for confirmation.
 async fn batch(api: &Api, form: &Form, order: &str) -> Result<Done, Fault> {
     let filter = form.get("filter");
     if !form.get("sure").is_empty() {
@@ -159,7 +159,7 @@ async fn batch(api: &Api, form: &Form, order: &str) -> Result<Done, Fault> {
     Ok(Done::Said(Page { status: StatusCode::OK, title: order.to_owned(), body }))
 }
 
-/// A new value of one field, or none. One that was changed since the page was made is not overwritten.
+/// Sets or clears one field. Fails if the state has changed since the page was rendered.
 async fn edit(api: &Api, form: &Form) -> Result<Done, Fault> {
     let (service, key, field, value) = (form.get("service"), form.get("key"), form.get("field"), form.get("value"));
     let mut change = StateChange { version: Some(form.get("version")), ..StateChange::default() };
@@ -174,7 +174,7 @@ async fn edit(api: &Api, form: &Form) -> Result<Done, Fault> {
     Ok(Done::To(Place::Object { service, key }))
 }
 
-/// A value that somebody has typed; `None` when nothing is there.
+/// Parses user input as JSON. Returns `None` for empty input.
 fn json(text: &str) -> Result<Option<Box<RawValue>>, Fault> {
     let text = text.trim();
     if text.is_empty() {
@@ -188,7 +188,7 @@ fn wrong(message: &str) -> Fault {
     Fault { status: StatusCode::BAD_REQUEST, refused }
 }
 
-/// Fields of a form that nobody sees.
+/// Renders hidden form fields.
 pub(crate) fn hidden(fields: &[(&str, &str)]) -> Markup {
     html! { @for (name, value) in fields { input type="hidden" name=(name) value=(value); } }
 }
@@ -198,7 +198,7 @@ pub(crate) fn button(word: &str, fields: &[(&str, &str)]) -> Markup {
     html! { form method="post" action="/ui/do" class="act" { (hidden(fields)) button { (word) } } }
 }
 
-/// A button for what cannot be undone: it opens the question, and that has the button that does it.
+/// Renders a button for an irreversible order. It opens a confirmation that contains the submit button.
 pub(crate) fn confirmed(word: &str, question: &str, fields: &[(&str, &str)]) -> Markup {
     html! {
         details class="sure" {

@@ -1,4 +1,4 @@
-//! The admin API of the same process, as the command `abide` would ask it.
+//! An in-process client of the admin API.
 
 use abide_api::Refused;
 use axum::Router;
@@ -13,7 +13,7 @@ use tower::ServiceExt as _;
 use crate::job::Jobs;
 use crate::selection::Selections;
 
-/// Everything but what RFC 3986 lets stand in a path segment unescaped.
+/// The characters to escape in a path segment: all but the unreserved ones of RFC 3986.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~').remove(b'.');
 
 /// `text` as part of an address.
@@ -21,7 +21,7 @@ pub(crate) fn escaped(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).to_string()
 }
 
-/// Asks it. Clones ask the same one.
+/// The client. Clones share its router, jobs and selections.
 #[derive(Clone)]
 pub(crate) struct Api {
     router: Router,
@@ -29,12 +29,10 @@ pub(crate) struct Api {
     selections: Selections,
 }
 
-/// What was asked for was not carried out.
+/// A failed API request.
 #[derive(Clone, Debug)]
 pub(crate) struct Fault {
-    /// The status of the answer.
     pub(crate) status: StatusCode,
-    /// What it says.
     pub(crate) refused: Refused,
 }
 
@@ -47,29 +45,29 @@ impl Api {
         &self.selections
     }
 
-    /// Orders for many that were given here.
+    /// Returns the batch jobs started on this node.
     pub(crate) fn jobs(&self) -> &Jobs {
         &self.jobs
     }
 
-    /// A document.
+    /// Fetches a document.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Fault> {
         let body = self.request(Method::GET, path, Body::empty()).await?;
         serde_json::from_slice(&body).map_err(|error| unreadable(path, &error))
     }
 
-    /// An order whose answer has nothing to say, or which does not matter.
+    /// Sends a request without a body and discards the response body.
     pub(crate) async fn order(&self, method: Method, path: &str) -> Result<(), Fault> {
         self.request(method, path, Body::empty()).await.map(drop)
     }
 
-    /// An order with a body, whose answer has nothing to say.
+    /// Sends a JSON request and discards the response body.
     pub(crate) async fn send(&self, method: Method, path: &str, body: &impl Serialize) -> Result<(), Fault> {
         let body = serde_json::to_vec(body).map_err(|error| unreadable(path, &error))?;
         self.request(method, path, body.into()).await.map(drop)
     }
 
-    /// An order with a body and an answer.
+    /// Sends a JSON request and parses the response.
     pub(crate) async fn ask<T: DeserializeOwned>(
         &self,
         method: Method,

@@ -1,7 +1,7 @@
-//! Forms for what a handler takes, made from its JSON Schema, and the JSON that they say.
+//! Builds a form from a handler's input schema and converts the submitted form to JSON.
 //!
-//! Each field of an object has a field of its own; what is itself an object or a list is written as JSON. A handler whose type has
-//! no schema gets one field for JSON.
+//! Each property of an object gets its own field. Nested objects and lists are entered as JSON. A handler without a schema gets one JSON
+//! field.
 
 use maud::{Markup, html};
 use serde_json::Value;
@@ -38,7 +38,7 @@ impl<'a> Field<'a> {
         Self { name, label, about, kind, optional: nullable || !required }
     }
 
-    /// What is written in it, as JSON; `None` when it is left out.
+    /// Converts the entered text to JSON. Returns `None` for an empty optional field.
     fn read(&self, text: &str) -> Result<Option<String>, String> {
         let label = self.label;
         let quoted = || Value::from(text).to_string();
@@ -140,10 +140,10 @@ fn choice(field: &Field<'_>, words: &[&str]) -> Markup {
     }
 }
 
-/// The argument that a form says.
+/// Builds the handler's argument from a submitted form.
 ///
 /// # Errors
-/// In words, when it is not what the schema asks for.
+/// Returns a message for the user if the input does not match the schema.
 pub(crate) fn read(schema: &Value, form: impl Fn(&str) -> String) -> Result<Option<Box<RawValue>>, String> {
     let fields = fields(schema);
     let json = match fields.as_slice() {
@@ -160,10 +160,10 @@ pub(crate) fn read(schema: &Value, form: impl Fn(&str) -> String) -> Result<Opti
     json.map(|json| parse(&json)).transpose()
 }
 
-/// JSON that somebody has written.
+/// Parses user input as JSON.
 ///
 /// # Errors
-/// In words, when it is none.
+/// Returns a message for the user if the JSON is invalid.
 pub(crate) fn parse(text: &str) -> Result<Box<RawValue>, String> {
     RawValue::from_string(text.to_owned())
         .map_err(|error| format!("`{text}` is not JSON: {error}. Texts stand in quotes: \"yes\""))

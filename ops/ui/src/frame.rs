@@ -1,4 +1,4 @@
-//! What all pages have in common.
+//! The layout that all pages share.
 
 use abide_api::{Cluster, Severity, Version};
 use maud::{DOCTYPE, Markup, html};
@@ -7,7 +7,7 @@ use crate::api::Api;
 use crate::page::Page;
 use crate::place::Place;
 
-/// A whole page. One that answers an order has no address, and stays as it is.
+/// Renders a complete page. The response to an order has no address and gets no live updates.
 pub(crate) async fn whole(api: &Api, place: Option<&Place>, page: Page) -> Markup {
     let (version, cluster) = (api.get::<Version>("/version").await.ok(), api.get::<Cluster>("/cluster").await.ok());
     let version = version.map(|version| version.version).unwrap_or_default();
@@ -49,7 +49,7 @@ pub(crate) async fn whole(api: &Api, place: Option<&Place>, page: Page) -> Marku
     }
 }
 
-/// What there is under an address that is none.
+/// Renders the page for an unknown path.
 pub(crate) fn nothing(path: &str) -> Markup {
     html! {
         (DOCTYPE)

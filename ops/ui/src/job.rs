@@ -1,6 +1,7 @@
-//! Orders for many invocations, which take their time: each is a job, with a page that shows how far it is.
+//! Runs batch orders as background jobs, each with a progress page.
 //!
-//! Jobs are in the memory of the node whose page was used. One that stops half-way has done a part; the filter finds the rest.
+//! Jobs live in the memory of the node that served the form. An interrupted job is partly applied, and its filter finds the remaining
+//! invocations.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,13 +12,13 @@ use axum::http::Method;
 use crate::api::{Api, Fault, escaped};
 use crate::selection::Selection;
 
-/// Invocations of one request.
+/// The number of invocations per batch request.
 const STEP: usize = 500;
 /// Jobs that are remembered.
 const KEPT_MAX: usize = 50;
 /// Jobs that run at the same time.
 const RUNNING_MAX: usize = 8;
-/// Refusals that a job tells.
+/// The maximum number of refusals that a job lists.
 const FAILED_MAX: usize = 20;
 
 /// The jobs of a node. Clones share them.
@@ -32,12 +33,11 @@ pub(crate) struct Job {
     /// How many matched when it was given.
     pub(crate) wanted: usize,
     pub(crate) succeeded: usize,
-    /// Those that did not take it: how many, and the first of them.
+    /// The number of refusals, and the first few of them.
     pub(crate) refused: (usize, Vec<Failed>),
     pub(crate) state: State,
 }
 
-/// Where a job is.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum State {
     #[default]
@@ -56,7 +56,7 @@ impl Jobs {
         self.all().get(&number).cloned()
     }
 
-    /// Begins a job; its number, or `None` when too many run.
+    /// Starts a job and returns its number, or `None` if too many jobs are running.
     pub(crate) fn begin(&self, api: &Api, selection: Selection) -> Option<u64> {
         let Selection { order, filter, ids } = selection;
         let path = format!("/internal/invocations_batch_operations/{}", escaped(&order));

@@ -1,22 +1,25 @@
-//! The web UI of a node: what is wrong, why, and one click to mend it.
+//! The web UI of a node. It shows problems with their causes and lets operators fix them.
 //!
-//! Pages are made here, as HTML, from the documents of the admin API ([`abide_api`]): the UI asks the API of its own node in the
-//! same process, so it shows what the command `abide` shows, from every node of the cluster. Everything works without a script;
-//! with it, a page stays up to date ([`live`]).
+//! The node renders HTML from the documents of the admin API ([`abide_api`]), so the UI needs no JavaScript build or packages. The UI calls
+//! the API's router in the same process and has no other access to the engine. It therefore shows the same data as the `abide` command, on
+//! every node. New data must be added to the API first.
 //!
-//! | part | what it does |
+//! All pages work without JavaScript. A small script keeps them up to date ([`live`]) and shows local times. A visible page costs a few API
+//! requests per second, and a hidden tab costs none.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | [`api`] | asks the admin API |
-//! | [`place`] | addresses of pages: what is shown is kept in them |
+//! | [`api`] | calls the admin API |
+//! | [`place`] | page URLs, which hold the view state |
 //! | [`page`] | one file for each page |
-//! | [`act`] | orders: what forms send |
-//! | [`form`] | forms for what handlers take |
-//! | [`job`] | orders for many, which take their time |
-//! | [`live`] | tells an open page what has changed |
-//! | [`frame`], [`text`] | what all pages have in common |
+//! | [`act`] | handles submitted forms |
+//! | [`form`] | forms for handler inputs |
+//! | [`job`] | runs batch orders in the background |
+//! | [`live`] | sends updates to open pages |
+//! | [`frame`], [`text`] | shared layout and formatting |
 //!
-//! Names, keys and values come from users. `maud` escapes all of them, and the policy that is sent with every page lets nothing
-//! run or load that this node did not serve.
+//! Names, keys and values come from users, and `maud` escapes all of them. The content security policy allows only resources that this node
+//! serves.
 
 mod act;
 mod api;
@@ -42,15 +45,16 @@ const STYLE: &str = include_str!("style.css");
 const ICON: &str = include_str!("icon.svg");
 const SCRIPT: &str = include_str!("live.js");
 
-/// Nothing but what this node serves: no inline script or style, no other host, no frame around it.
+/// The content security policy. It forbids inline scripts and styles, other hosts and framing.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// The UI, under `/` and `/ui`. `admin` is the router of the admin API of this node, without what guards it from outside: whoever
-/// serves this router guards both.
+/// Returns the router of the UI, for `/` and `/ui`.
+///
+/// `admin` is this node's admin API router without its access checks. The caller must apply those checks to both routers.
 ///
 /// # Errors
-/// None: what the API does not answer is shown as such.
+/// Never fails. Pages display the errors of the API.
 pub fn router(admin: Router) -> Router {
     Router::new()
         .route("/", get(|| async { Redirect::temporary("/ui") }))
@@ -64,7 +68,7 @@ pub fn router(admin: Router) -> Router {
         .with_state(Api::new(admin))
 }
 
-/// A page; or, when the script asks for it, what changes on it from now on.
+/// Serves a page, or its stream of updates if the script requests that.
 async fn show(State(api): State<Api>, uri: Uri, RawQuery(query): RawQuery, headers: HeaderMap) -> Response {
     let Some(place) = Place::read(uri.path(), query.as_deref().unwrap_or_default()) else {
         return html(StatusCode::NOT_FOUND, frame::nothing(uri.path()));
@@ -77,7 +81,7 @@ async fn show(State(api): State<Api>, uri: Uri, RawQuery(query): RawQuery, heade
     html(page.status, frame::whole(&api, Some(&place), page).await)
 }
 
-/// Where what is typed into the search field leads.
+/// Redirects a search to the matching page.
 async fn find(RawQuery(query): RawQuery) -> Redirect {
     let text = place::parameter(query.as_deref().unwrap_or_default(), "q").unwrap_or_default();
     Redirect::to(&Place::find(&text).address())
@@ -94,7 +98,7 @@ fn html(status: StatusCode, page: maud::Markup) -> Response {
     (status, headers, page.into_string()).into_response()
 }
 
-/// Part of the program: it changes with its build, whose version is in the address.
+/// Serves an embedded asset. It changes only with the build, whose version is in the URL.
 fn asset(kind: &'static str, text: &'static str) -> Response {
     let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "public, max-age=31536000, immutable")];
     (headers, text).into_response()

@@ -1,7 +1,7 @@
-//! Tells an open page what has changed on it, by server-sent events: each is the page's content anew, as JSON text.
+//! Live page updates through server-sent events. Each event holds the whole page content as a JSON string.
 //!
-//! The script of the page puts it in place of the old one, and listens only while somebody can see the page: browsers keep six
-//! connections to a host, and tabs are many.
+//! The script replaces the old content with it. It listens only while the tab is visible, because browsers allow only six connections per
+//! host.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::api::Api;
 use crate::page;
 use crate::place::Place;
 
-/// How often it is looked whether something has changed.
+/// The interval between checks for changes.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// The changes of a page, until its reader goes away or the node stops.
@@ -26,7 +26,7 @@ pub(crate) fn changes(api: Api, place: Place) -> Response {
         loop {
             sleep_until(due).await;
             due = Instant::now() + EVERY;
-            // A node that stops waits for those who read: it is not kept.
+            // End the stream when the node stops, because shutdown waits for open responses.
             api.get::<abide_api::Health>("/health").await.ok()?;
             let page = page::render(&api, &place).await.body.into_string();
             if page != last {

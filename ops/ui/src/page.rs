@@ -1,4 +1,4 @@
-//! The pages. Each is made from what the API says now; what it does not say is shown as a fault, and the rest is there.
+//! The pages, rendered from current API responses. If the request for one section fails, that section shows the error.
 
 mod cluster;
 mod invocation;
@@ -29,7 +29,7 @@ impl Page {
     }
 }
 
-/// What `place` shows.
+/// Renders the page at `place`.
 pub(crate) async fn render(api: &Api, place: &Place) -> Page {
     let page = match place {
         Place::Now => now::page(api).await,
@@ -48,7 +48,7 @@ pub(crate) async fn render(api: &Api, place: &Place) -> Page {
     page.unwrap_or_else(|fault| refused(&fault, None))
 }
 
-/// What could not be done, and how to go on.
+/// Renders an error page, with a link back if there is one.
 pub(crate) fn refused(fault: &Fault, back: Option<&str>) -> Page {
     let title = if fault.status == StatusCode::NOT_FOUND { "Not found" } else { "That did not work" };
     let body = html! {
@@ -69,7 +69,7 @@ fn said(fault: &Fault) -> Markup {
     }
 }
 
-/// A part of a page; one that could not be read says why.
+/// Renders a section of a page, or its error.
 fn part<T>(found: Result<T, Fault>, show: impl FnOnce(T) -> Markup) -> Markup {
     match found {
         Ok(found) => show(found),

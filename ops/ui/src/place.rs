@@ -1,4 +1,4 @@
-//! Addresses of pages. What a page shows is kept in its address, so that it can be sent to somebody else.
+//! Page URLs. A URL holds the whole view state, so users can share it.
 
 use std::borrow::Cow;
 
@@ -6,10 +6,10 @@ use percent_encoding::percent_decode_str;
 
 use crate::api::escaped;
 
-/// A page with what it shows.
+/// A page and its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// What needs somebody, and what is under way.
+    /// Problems and current activity.
     Now,
     /// Invocations that match a filter.
     Invocations { filter: String, after: Option<String> },
@@ -21,9 +21,9 @@ pub(crate) enum Place {
     Objects { service: Option<String>, prefix: String, after: Option<String> },
     /// The state of one key.
     Object { service: String, key: String },
-    /// What will happen when.
+    /// Schedules and scheduled invocations.
     Schedules,
-    /// What is bound.
+    /// All services.
     Services,
     /// One service.
     Service { name: String },
@@ -57,7 +57,6 @@ impl Place {
         })
     }
 
-    /// Its address.
     pub(crate) fn address(&self) -> String {
         match self {
             Self::Now => "/ui".to_owned(),
@@ -83,7 +82,7 @@ impl Place {
         Self::Invocations { filter: filter.into(), after: None }
     }
 
-    /// What somebody looks for: an id is that invocation, anything with `=` a filter, anything else a key.
+    /// Returns the page for a search. An id opens that invocation, text with `=` is a filter, and other text is a key.
     pub(crate) fn find(text: &str) -> Self {
         let text = text.trim();
         if text.starts_with("inv_1") && !text.contains(char::is_whitespace) {

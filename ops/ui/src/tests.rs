@@ -1,4 +1,4 @@
-//! The UI in front of an API that is made up.
+//! Tests of the UI against a fake API.
 
 use std::sync::{Arc, Mutex};
 
@@ -11,7 +11,7 @@ use tower::ServiceExt as _;
 
 use super::*;
 
-/// What the API was asked for: method, address and body.
+/// The requests that the API received: method, URL and body.
 type Asked = Arc<Mutex<Vec<(String, String, String)>>>;
 
 fn json(document: &impl Serialize) -> String {

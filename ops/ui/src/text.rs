@@ -7,10 +7,10 @@ use crate::place::Place;
 
 /// Characters of a value that stand in a line; the rest is behind a click.
 const LINE_MAX: usize = 80;
-/// Stand around times in a sentence: [`Why::sentence`] gives a text.
+/// The delimiters that mark times in the plain text of [`Why::sentence`].
 const MARKS: [char; 2] = ['\u{1}', '\u{2}'];
 
-/// How a time is written. The script writes it anew, in the time zone of whoever looks.
+/// The format of a time. The script rewrites times in the browser's time zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum As {
     /// `3m ago`.
@@ -37,7 +37,7 @@ pub(crate) fn time(time: Time, form: As) -> Markup {
 pub(crate) fn why(why: &Why) -> Markup {
     let [begin, end] = MARKS;
     let text = why.sentence(|time| format!("{begin}{}{end}", time.0.0));
-    // What users wrote may have a mark, but not the whole of one.
+    // User text may contain a delimiter, so accept only a number between both delimiters.
     let marked = |part: &str| {
         let (ms, rest) = part.split_once(end)?;
         Some((Time(Millis(ms.parse().ok()?)), rest.to_owned()))
@@ -101,12 +101,11 @@ pub(crate) fn count(number: u64, one: &str) -> String {
     format!("{} {one}{}", groups.join(","), if number == 1 { "" } else { "s" })
 }
 
-/// A link to a page.
 pub(crate) fn link(place: &Place, text: &str) -> Markup {
     html! { a href=(place.address()) { (text) } }
 }
 
-/// A link to an invocation, by what it runs.
+/// Renders a link to an invocation, labelled with its target.
 pub(crate) fn target(id: &str, target: &str) -> Markup {
     html! { a class="target" href=(Place::Invocation { id: id.to_owned() }.address()) title=(id) { (target) } }
 }

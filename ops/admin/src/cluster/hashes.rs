@@ -1,8 +1,8 @@
-//! Whether the replicas of each partition have the same state.
+//! Checks that the replicas of each partition have the same state.
 //!
-//! Every replica keeps a running hash of what it wrote and notes it every 64 entries; nodes tell the last few of these
-//! points. Replicas are compared at the points that several of them tell: one that is far behind, or has just begun, has
-//! none in common with the others yet, and a partition in which less happened has none at all.
+//! Each replica keeps a running hash of its writes and records it every 64 entries. Nodes report the last few of these points, and replicas
+//! are compared at the points they share. A new or lagging replica may share none yet. A partition with fewer than 64 entries has no
+//! points.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,11 +23,11 @@ const CHECK_TIME: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Comparison {
     pub(super) verdict: Verdict,
-    /// The last point at which several were compared.
+    /// The last log index at which several replicas were compared.
     pub(super) index: Option<u64>,
-    /// Those that were.
+    /// The replicas that were compared.
     pub(super) compared: BTreeSet<ReplicaId>,
-    /// Those that are not as most of the others are; all of them when there is no majority.
+    /// The replicas that differ from the majority, or all of them if there is no majority.
     pub(super) different: BTreeSet<ReplicaId>,
     /// Members that could not be compared.
     pub(super) waiting: BTreeSet<ReplicaId>,
@@ -37,7 +37,7 @@ pub(super) async fn show<H: ClusterControl>(State(control): Shared<H>) -> Respon
     answer::json(&render(&Picture::of(control.cluster())))
 }
 
-/// As a look, but waits a moment for what is not comparable yet.
+/// Compares the replicas, and waits briefly for those that share no point yet.
 pub(super) async fn check<H: ClusterControl>(State(control): Shared<H>) -> Response {
     let complete = |cluster: &abide_engine::cluster::Cluster| {
         let picture = Picture::of(cluster);
@@ -47,7 +47,6 @@ pub(super) async fn check<H: ClusterControl>(State(control): Shared<H>) -> Respo
     answer::json(&render(&Picture::of(control.cluster())))
 }
 
-/// Compares the replicas of a partition.
 pub(super) fn compare(picture: &Picture, partition: PartitionId) -> Comparison {
     let members: BTreeSet<ReplicaId> =
         picture.group(partition).map_or_else(|| picture.replicas(partition), |group| group.members().collect());
@@ -71,7 +70,7 @@ pub(super) fn compare(picture: &Picture, partition: PartitionId) -> Comparison {
     Comparison { verdict, index: points.keys().next_back().copied(), compared, different, waiting }
 }
 
-/// Those that are not as most are.
+/// Returns the replicas that differ from the majority.
 fn odd_ones(told: &BTreeMap<ReplicaId, u64>) -> Vec<ReplicaId> {
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
     for hash in told.values() {
@@ -88,7 +87,7 @@ fn render(picture: &Picture) -> Hashes {
     let partitions: Vec<_> =
         picture.partitions().into_iter().map(|partition| (partition, compare(picture, partition))).collect();
     let any = |verdict| partitions.iter().any(|(_, of)| of.verdict == verdict);
-    // The worst of all.
+    // The worst verdict of all partitions.
     let all = [Verdict::Different, Verdict::Waiting, Verdict::Equal].into_iter().find(|verdict| any(*verdict));
     Hashes {
         verdict: all.unwrap_or(Verdict::Alone),

@@ -1,4 +1,4 @@
-//! Who leads: transfers, pins, and their balance.
+//! Transfers, pins and balances leaders.
 
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ use super::picture::Picture;
 use super::{ClusterControl, Shared, orders, render};
 use abide_engine::cluster::wire::Wish;
 
-/// How long a transfer may take, with the moment until this node hears of it.
+/// The timeout of a transfer, including the time until this node learns of it.
 const TRANSFER_TIME: Duration = Duration::from_secs(3);
-/// After this long it is asked for again: a wish may be lost.
+/// The interval for resending a transfer request, which may be lost.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Has another node lead, now.
+/// Transfers leadership to another node.
 pub(super) async fn transfer<H: ClusterControl>(
     State(control): Shared<H>,
     Path(id): Path<String>,
@@ -52,7 +52,7 @@ pub(super) async fn transfer<H: ClusterControl>(
     Ok(answer::json(&PartitionMoved { partition, from: from.to_string() }))
 }
 
-/// Who leads, and the replica on `to` that can take over; or why there is none.
+/// Returns the leading node and the replica on `to` that can take over. Fails with the reason if there is none.
 fn heir(picture: &Picture, partition: PartitionId, to: NodeId) -> Result<(NodeId, ReplicaId), AdminError> {
     let placement = picture.placement(partition)?;
     let state = picture.row(to)?.state();
@@ -79,7 +79,7 @@ fn heir(picture: &Picture, partition: PartitionId, to: NodeId) -> Result<(NodeId
     Ok((leader.node, replica))
 }
 
-/// Has a node lead as long as it can.
+/// Makes a node the leader whenever it is able to lead.
 pub(super) async fn pin<H: ClusterControl>(
     State(control): Shared<H>,
     Path(id): Path<String>,
@@ -90,7 +90,6 @@ pub(super) async fn pin<H: ClusterControl>(
     set_pin(&*control, partition, Some(node)).await
 }
 
-/// Takes a pin away.
 pub(super) async fn unpin<H: ClusterControl>(
     State(control): Shared<H>,
     Path(id): Path<String>,

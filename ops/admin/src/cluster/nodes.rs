@@ -1,4 +1,4 @@
-//! Nodes: looked at, emptied, and used again.
+//! Lists, drains and activates nodes.
 
 use abide_api::{NodeDetails, Nodes};
 use abide_model::command::{MetaAction, SetNodeState};
@@ -24,7 +24,7 @@ pub(super) async fn describe<H: ClusterControl>(
     Ok(answer::json(&ordered(&picture, node)))
 }
 
-/// Leaders leave it at once, and replicas as others take over. It serves requests all the while.
+/// Drains a node. Leaders move immediately, and replicas leave as other nodes take over. The node keeps serving requests.
 pub(super) async fn drain<H: ClusterControl>(
     State(control): Shared<H>,
     Path(id): Path<String>,
@@ -34,7 +34,7 @@ pub(super) async fn drain<H: ClusterControl>(
     Ok(answer::json(&ordered(&Picture::of(control.cluster()), node)))
 }
 
-/// Takes a drain back.
+/// Cancels a drain.
 pub(super) async fn activate<H: ClusterControl>(
     State(control): Shared<H>,
     Path(id): Path<String>,
@@ -44,7 +44,7 @@ pub(super) async fn activate<H: ClusterControl>(
     Ok(answer::json(&ordered(&Picture::of(control.cluster()), node)))
 }
 
-/// Changes what is wanted of a node.
+/// Sets the desired state of a node.
 pub(super) async fn set_state<H: ClusterControl>(
     control: &H,
     node: NodeId,
@@ -54,7 +54,7 @@ pub(super) async fn set_state<H: ClusterControl>(
     orders::carry_out(control, action, |wanted| wanted.nodes.get(&node).is_some_and(|row| row.state() == state)).await
 }
 
-/// A node with what is left on it, and what keeps it from being empty.
+/// Describes a node with its remaining partitions and any obstacle to draining it.
 pub(super) fn ordered(picture: &Picture, node: NodeId) -> NodeDetails {
     let leaving = matches!(picture.state(node), Some(NodeState::Draining));
     let left = leaving.then(|| picture.left_on(node).iter().map(ToString::to_string).collect());

@@ -1,4 +1,4 @@
-//! Orders to the meta group, and the wait until this node shows what they did.
+//! Sends orders to the meta group and waits until this node has applied them.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use super::ClusterControl;
 use abide_engine::cluster::Cluster;
 use abide_engine::request::EngineError;
 
-/// How long an order's effect is waited for on this node, which may hear of it later than the leader.
+/// The time to wait for an order to take effect on this node, which may lag behind the leader.
 const SHOWN_TIME: Duration = Duration::from_secs(2);
-/// How often an order is given whose outcome is not known. All of them can be repeated.
+/// The maximum number of attempts while an order's outcome is unknown. All orders are idempotent.
 const ATTEMPTS: usize = 3;
 /// Largest body.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Gives an order, and waits until the tables of this node show it, so that whoever looks next finds it done.
+/// Sends an order and waits until this node's tables reflect it, so that the next read sees the change.
 pub(super) async fn carry_out<H: ClusterControl>(
     control: &H,
     action: MetaAction,
@@ -48,7 +48,7 @@ async fn give<H: ClusterControl>(control: &H, action: MetaAction) -> Result<(), 
     }
 }
 
-/// Waits until something can be seen, for at most `patience`. Whether it can.
+/// Waits up to `patience` for the condition, and returns whether it holds.
 pub(super) async fn shown(cluster: &Cluster, is: impl Fn(&Cluster) -> bool, patience: Duration) -> bool {
     const PAUSE: Duration = Duration::from_millis(50);
     let until = Instant::now() + patience;
@@ -57,7 +57,7 @@ pub(super) async fn shown(cluster: &Cluster, is: impl Fn(&Cluster) -> bool, pati
         if Instant::now() >= until {
             return false;
         }
-        // Not everything that can be seen is told as a change.
+        // Poll as well, because some changes send no notification.
         let pause = (Instant::now() + PAUSE).min(until);
         if let Ok(Err(_)) = timeout_at(pause, changes.changed()).await {
             return is(cluster);
@@ -77,7 +77,6 @@ pub(super) fn partition(text: &str) -> Result<PartitionId, AdminError> {
         .map_err(|error| AdminError::invalid(format!("{error}: partitions are named p0, p1 and so on, or meta")))
 }
 
-/// A JSON body.
 pub(super) async fn body<T: DeserializeOwned>(body: Body) -> Result<T, AdminError> {
     let bytes = to_bytes(body, BODY_BYTES_MAX).await;
     let text = format!("the body was cut off, or is larger than {BODY_BYTES_MAX} bytes");

@@ -1,4 +1,4 @@
-//! What this node knows of the cluster, at one moment.
+//! This node's view of the cluster at one moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,19 +17,19 @@ use abide_engine::clock;
 use abide_engine::cluster::wire::ReplicaStatus;
 use abide_engine::cluster::{Claim, Cluster, Told, Unreached};
 
-/// What is wanted and what was told.
+/// The desired and the reported state of the cluster.
 pub(super) struct Picture {
-    /// The node that was asked.
+    /// The local node.
     pub(super) asked: NodeId,
     /// The tables of meta.
     pub(super) wanted: Arc<Wanted>,
-    /// What nodes last told, also those that have been silent since.
+    /// The last report of each node, including nodes that are now silent.
     pub(super) told: BTreeMap<NodeId, Told>,
-    /// What follows from it for the planner.
+    /// The planner's view, derived from the reports.
     pub(super) seen: Seen,
-    /// Nodes to which the asked one cannot connect.
+    /// The nodes that this node cannot connect to.
     pub(super) unreached: BTreeMap<NodeId, Unreached>,
-    /// Another cluster takes the asked node for one of its own.
+    /// Set if another cluster claims this node as a member.
     pub(super) claim: Option<Claim>,
     now: Instant,
 }
@@ -52,28 +52,28 @@ impl Picture {
         picture
     }
 
-    /// All nodes that were ever heard of.
+    /// Returns all known nodes.
     pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
         self.wanted.nodes.keys().chain(self.told.keys()).copied().chain([self.asked]).collect()
     }
 
-    /// All partitions that were ever heard of, that of meta last.
+    /// Returns all known partitions, with meta last.
     pub(super) fn partitions(&self) -> BTreeSet<PartitionId> {
         let told = self.told.values().flat_map(|told| &told.status.replicas);
         self.wanted.placements.keys().copied().chain(told.map(|replica| PartitionId(replica.partition))).collect()
     }
 
-    /// For how long nothing was heard of a node; `None` when nothing ever was.
+    /// Returns the time since a node's last report, or `None` if it never reported.
     pub(super) fn silent(&self, node: NodeId) -> Option<Duration> {
         self.told.get(&node).map(|told| told.silent(self.now))
     }
 
-    /// Whether a node was heard of a moment ago.
+    /// Returns whether a node has reported recently.
     pub(super) fn is_alive(&self, node: NodeId) -> bool {
         node == self.asked || self.told.get(&node).is_some_and(|told| told.is_alive(self.now))
     }
 
-    /// Whether a node says that it is stopping.
+    /// Returns whether a node reports that it is stopping.
     pub(super) fn is_stopping(&self, node: NodeId) -> bool {
         self.is_alive(node) && self.told.get(&node).is_some_and(|told| told.status.stopping)
     }
@@ -82,28 +82,27 @@ impl Picture {
         self.told.get(&node).is_some_and(|told| told.status.disk_low)
     }
 
-    /// How long syncs of its disk take, where a node says that it is slow.
+    /// Returns the sync latency of a node that reports a slow disk.
     pub(super) fn disk_delay_ms(&self, node: NodeId) -> Option<u64> {
         let told = self.told.get(&node).filter(|_| self.is_alive(node))?;
         Some(told.status.disk_delay_ms).filter(|delay| *delay > 0)
     }
 
-    /// Bounds that were reached between a node and others, by what it says itself.
+    /// Returns the limits that a node reports as reached, for each peer.
     pub(super) fn full(&self, node: NodeId) -> impl Iterator<Item = (NodeId, Bound)> {
         let told = self.told.get(&node).filter(|_| self.is_alive(node));
         let full = told.into_iter().flat_map(|told| &told.status.full);
         full.filter_map(|full| Some((NodeId(full.node), full.bound()?)))
     }
 
-    /// How far the system's clock of a node is ahead of those of most nodes, in ms; of that of the asked node where there is no
-    /// majority. `None` when it is not known.
+    /// Returns how far a node's clock is ahead of the majority, in ms, if known. Without a majority, this node's clock is the reference.
     pub(super) fn clock_off_ms(&self, node: NodeId) -> Option<i64> {
         let clock = |node: &NodeId| self.told.get(node).filter(|_| self.is_alive(*node))?.clock;
         let right = self.majority_of_clocks().or_else(|| clock(&self.asked))?;
         Some(clock(&node)?.saturating_sub(right))
     }
 
-    /// What the clocks of most nodes show, if there is a majority that agrees.
+    /// Returns the clock value that a majority of the live nodes agrees on, if any.
     pub(super) fn majority_of_clocks(&self) -> Option<i64> {
         let alive = self.told.iter().filter(|(node, _)| self.is_alive(**node));
         clock::majority(alive.filter_map(|(_, told)| told.clock).collect())
@@ -114,46 +113,44 @@ impl Picture {
         Some(self.told.get(&node).filter(|_| self.is_alive(node))?.status.logs_ahead_ms)
     }
 
-    /// The state that is wanted of a node; `None` when this node knows nothing of that.
+    /// Returns the desired state of a node, if known.
     pub(super) fn state(&self, node: NodeId) -> Option<NodeState> {
         self.wanted.nodes.get(&node).map(NodeRow::state)
     }
 
-    /// The row of a node.
     pub(super) fn row(&self, node: NodeId) -> Result<&NodeRow, AdminError> {
         let known = self.wanted.nodes.get(&node);
         known.ok_or_else(|| AdminError::not_found(format!("there is no node {node}; `GET /cluster/nodes` lists them")))
     }
 
-    /// The placement of a partition.
     pub(super) fn placement(&self, partition: PartitionId) -> Result<&PlacementRow, AdminError> {
         let known = self.wanted.placements.get(&partition);
         let text = || format!("there is no partition {partition}; `GET /cluster/partitions` lists them");
         known.ok_or_else(|| AdminError::not_found(text()))
     }
 
-    /// What the leader of a group tells of it, when one that is heard of does.
+    /// Returns the leader's report of a group, or `None` if no live leader is known.
     pub(super) fn group(&self, partition: PartitionId) -> Option<&GroupSeen> {
         self.seen.groups.get(&partition).filter(|group| group.leader.is_some())
     }
 
-    /// What a replica's node tells of it.
+    /// Returns the last reported status of a replica.
     pub(super) fn status(&self, partition: PartitionId, replica: ReplicaId) -> Option<&ReplicaStatus> {
         let of = |status: &&ReplicaStatus| status.partition == partition.0 && status.replica == replica.to_u64();
         self.told.get(&replica.node)?.status.replicas.iter().find(of)
     }
 
-    /// For how long a replica has lacked something and not moved.
+    /// Returns how long a lagging replica has made no progress.
     pub(super) fn stands_still(&self, partition: PartitionId, replica: ReplicaId) -> Duration {
         self.told.get(&replica.node).map_or(Duration::ZERO, |told| told.stands_still(partition))
     }
 
-    /// What the leader of a group tells of itself.
+    /// Returns the last reported status of a partition's leader.
     pub(super) fn leader_status(&self, partition: PartitionId) -> Option<&ReplicaStatus> {
         self.status(partition, self.group(partition)?.leader?)
     }
 
-    /// Replicas of a partition: its members, and whatever nodes say that they have.
+    /// Returns a partition's members and any other replicas that nodes report.
     pub(super) fn replicas(&self, partition: PartitionId) -> BTreeSet<ReplicaId> {
         let told = self.told.values().flat_map(|told| &told.status.replicas);
         let told = told.filter(|status| status.partition == partition.0);
@@ -161,14 +158,14 @@ impl Picture {
         told.map(|status| ReplicaId::from_u64(status.replica)).chain(members).collect()
     }
 
-    /// Partitions that a node leads, that of meta not counted.
+    /// Returns the partitions that a node leads, excluding meta.
     pub(super) fn led_by(&self, node: NodeId) -> impl Iterator<Item = PartitionId> {
         let led = move |group: &GroupSeen| group.leader.is_some_and(|leader| leader.node == node);
         let groups = self.seen.groups.iter().filter(move |(_, group)| led(group));
         groups.map(|(partition, _)| *partition).filter(|partition| *partition != PartitionId::META)
     }
 
-    /// Partitions of which a node has a replica, that of meta not counted.
+    /// Returns the partitions with a replica on a node, excluding meta.
     pub(super) fn on(&self, node: NodeId) -> impl Iterator<Item = PartitionId> {
         let told = self.told.get(&node).into_iter().flat_map(|told| &told.status.replicas);
         let told = told.map(|replica| PartitionId(replica.partition));
@@ -177,12 +174,12 @@ impl Picture {
         all.into_iter().filter(|partition| *partition != PartitionId::META)
     }
 
-    /// Whether a node has nothing that others would miss.
+    /// Returns whether no partition depends on the node.
     pub(super) fn is_empty(&self, node: NodeId) -> bool {
         !self.wanted.placements.is_empty() && abide_placement::is_empty(&self.wanted, &self.seen, node)
     }
 
-    /// Partitions that keep a node from being empty, with those of which nobody knows.
+    /// Returns the partitions that remain on a node, including those whose members are unknown.
     pub(super) fn left_on(&self, node: NodeId) -> Vec<PartitionId> {
         let placements = self.wanted.placements.iter().filter(|(partition, _)| **partition != PartitionId::META);
         let left = placements.filter(|(partition, row)| {
@@ -192,7 +189,7 @@ impl Picture {
         left.map(|(partition, _)| *partition).collect()
     }
 
-    /// Whether a replica could lead its group now: it votes, its node answers, and it lacks next to nothing.
+    /// Returns whether a replica could lead now: it is a voter on a live node and has almost caught up.
     pub(super) fn can_lead(&self, group: &GroupSeen, replica: ReplicaId) -> bool {
         let active = group.leader == Some(replica) || group.progress.get(&replica).is_some_and(|of| of.active);
         let near = group.is_near(replica, Limits::default().caught_up_entries);
@@ -204,7 +201,7 @@ impl Picture {
         usize::try_from(self.wanted.number(&REPLICATION_FACTOR)).unwrap_or(usize::MAX).max(1)
     }
 
-    /// Why a node that is to be emptied cannot be, until something changes.
+    /// Returns the reason why a node cannot finish draining, if any.
     pub(super) fn stuck(&self, node: NodeId) -> Option<String> {
         let others = self.wanted.nodes.keys().filter(|other| **other != node);
         let others = others.filter(|other| self.state(**other) == Some(NodeState::Active) && self.is_alive(**other));

@@ -1,4 +1,4 @@
-//! What is not as it should be, in words, the worst first.
+//! Detects cluster problems and describes them, most severe first.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,18 +18,16 @@ use abide_engine::clock;
 use abide_engine::cluster::{Claim, Cluster, SILENCE_MAX, Unreached};
 use abide_engine::config::units::friendly;
 
-/// A replica that lacks something and has not moved for this long does not get on: a large snapshot that is loaded
-/// for longer is also worth a look.
+/// The time without progress after which a lagging replica counts as stalled. A snapshot that loads for longer also deserves attention.
 const STILL_MAX: Duration = Duration::from_secs(10);
 
-/// What is more than a note, in words: what somebody should look at.
+/// Returns the descriptions of all problems that are more severe than a note.
 #[must_use]
 pub fn serious(cluster: &Cluster) -> Vec<String> {
     let problems = find(&Picture::of(cluster)).into_iter().filter(|problem| problem.severity < Severity::Note);
     problems.map(|problem| problem.text).collect()
 }
 
-/// All of them.
 pub(super) fn find(picture: &Picture) -> Vec<Problem> {
     if picture.wanted.cluster.cluster_id.is_empty() {
         let text = format!("{} does not know the cluster yet: its replica of meta has not begun", picture.asked);
@@ -50,7 +48,7 @@ pub(super) fn find(picture: &Picture) -> Vec<Problem> {
     found
 }
 
-/// This node is known to another cluster as a node of that: whoever emptied its folder has founded a second cluster.
+/// Reports that another cluster claims this node. This happens when a node with an emptied data folder founds a second cluster.
 fn claimed(picture: &Picture) -> Option<Problem> {
     let claim = picture.claim.as_ref()?;
     let Claim { cluster_id, by, meant, address, .. } = claim;
@@ -139,7 +137,7 @@ fn of_node(picture: &Picture, node: NodeId) -> Option<Problem> {
     None
 }
 
-/// A system's clock that is not that of the others.
+/// Reports a system clock that differs from those of the other nodes.
 fn wrong_clock(picture: &Picture, node: NodeId) -> Option<Problem> {
     let off = picture.clock_off_ms(node).filter(|off| !clock::is_near(*off, 0))?;
     let by = span(Duration::from_millis(off.unsigned_abs() + 500));
@@ -165,7 +163,7 @@ fn logs_ahead(picture: &Picture, node: NodeId) -> Option<Problem> {
     Some(Problem { severity: Severity::Warning, about: vec![node.to_string()], text })
 }
 
-/// As much waits between two nodes as may.
+/// Reports a full queue between two nodes.
 fn full(from: NodeId, to: NodeId, bound: Bound) -> Problem {
     let (severity, text) = match bound {
         Bound::Frames => (
@@ -191,7 +189,7 @@ fn full(from: NodeId, to: NodeId, bound: Bound) -> Problem {
     Problem { severity, about: vec![from.to_string(), to.to_string()], text }
 }
 
-/// Fewer nodes than there are to be replicas.
+/// Reports fewer active nodes than the replication factor.
 fn few_nodes(picture: &Picture) -> Option<Problem> {
     let active = picture.wanted.nodes.keys().filter(|node| picture.state(**node) == Some(NodeState::Active)).count();
     let factor = picture.factor();
@@ -202,7 +200,7 @@ fn few_nodes(picture: &Picture) -> Option<Problem> {
     let votes = picture.seen.groups.values().map(|group| group.voters.len()).min();
     let alone =
         if votes == Some(1) { "; who has the only vote of a partition is waited for when it is away" } else { "" };
-    // A single node is what whoever has one wanted.
+    // A single-node cluster is assumed to be intentional.
     let severity = if picture.wanted.nodes.len() == 1 { Severity::Note } else { Severity::Warning };
     let text = format!("{nodes} active of the {factor} that `replication_factor` asks for{alone}");
     Some(Problem { severity, about: Vec::new(), text })
@@ -226,7 +224,7 @@ fn builds(picture: &Picture) -> Option<Problem> {
     })
 }
 
-/// What is said of a partition; the same of several is said once.
+/// Returns the problems of all partitions, with identical problems merged.
 fn of_partitions(picture: &Picture) -> Vec<Problem> {
     let mut found: BTreeMap<(Severity, String), Vec<PartitionId>> = BTreeMap::new();
     for partition in picture.partitions() {

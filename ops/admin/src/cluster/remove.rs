@@ -1,14 +1,14 @@
-//! The end of a node.
+//! Removes and replaces nodes.
 //!
-//! | it is | remove | remove with `force` | replace |
+//! | node | remove | remove with `force` | replace |
 //! |---|---|---|---|
 //! | removed | done | done | done |
 //! | empty | removed | removed | removed, if it is dead; else 409 |
 //! | alive, not empty | 409: drain it first | 409 | 409: drain it |
-//! | dead, not empty | 409 | removed: its groups go on with the replicas they have left | drained; 202 while something is left |
+//! | dead, not empty | 409 | removed: its groups continue with their other replicas | drained; 202 while partitions remain |
 //!
-//! A group that has lost its leader with the node keeps it from being removed: what only that node knew would be gone.
-//! The last say is that of the meta group, which keeps the last active node.
+//! A node cannot be removed while one of its groups has no leader, because data that only this node holds would be lost. The meta group
+//! makes the final decision and never removes the last active node.
 
 use abide_model::command::{MetaAction, PlaceReplicas};
 use abide_model::error::CONFLICT;
@@ -24,7 +24,7 @@ use super::nodes::{ordered, set_state};
 use super::picture::Picture;
 use super::{ClusterControl, Shared, orders};
 
-/// How often placements are taken from a dead node, while whoever leads meta may change them too.
+/// The maximum number of attempts to remove a dead node from the placements. The meta leader may change them concurrently.
 const ATTEMPTS: usize = 5;
 /// Partitions that a text names at most.
 const NAMED_MAX: usize = 8;
@@ -50,8 +50,7 @@ pub(super) async fn remove<H: ClusterControl>(
     Ok(answer::json(&ordered(&Picture::of(control.cluster()), node)))
 }
 
-/// Has others take over from a dead node at once, and removes it when they have. Ask until it is removed: nothing goes on
-/// asking by itself.
+/// Moves a dead node's replicas to other nodes, and removes it once it is empty. The client must repeat the request until then.
 pub(super) async fn replace<H: ClusterControl>(
     State(control): Shared<H>,
     Path(id): Path<String>,
@@ -133,7 +132,7 @@ async fn abandon<H: ClusterControl>(control: &H, node: NodeId) -> Result<(), Adm
             };
             match orders::carry_out(control, order, shows).await {
                 Ok(()) => {}
-                // Somebody else has changed it meanwhile.
+                // The placement changed concurrently.
                 Err(error) if error.status == StatusCode::CONFLICT => refused = Some(error),
                 Err(error) => return Err(error),
             }

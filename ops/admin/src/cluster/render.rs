@@ -14,7 +14,7 @@ pub(super) fn nodes(picture: &Picture) -> Vec<Node> {
     picture.nodes().into_iter().map(|node| self::node(picture, node)).collect()
 }
 
-/// One node. What only the tables of meta say is absent while they are not there.
+/// Describes a node. Fields from the meta tables are absent until this node has those tables.
 pub(super) fn node(picture: &Picture, node: NodeId) -> Node {
     let row = picture.wanted.nodes.get(&node);
     let info = row.and_then(|row| row.info.as_ref());
@@ -49,12 +49,11 @@ pub(super) fn node(picture: &Picture, node: NodeId) -> Node {
     }
 }
 
-/// All partitions, that of meta last.
+/// Returns all known partitions, with meta last.
 pub(super) fn partitions(picture: &Picture) -> Vec<Partition> {
     picture.partitions().into_iter().map(|partition| self::partition(picture, partition)).collect()
 }
 
-/// One partition.
 pub(super) fn partition(picture: &Picture, partition: PartitionId) -> Partition {
     let group = picture.group(partition);
     let row = picture.wanted.placements.get(&partition);
@@ -85,14 +84,14 @@ pub(super) fn partition(picture: &Picture, partition: PartitionId) -> Partition 
     }
 }
 
-/// The newest snapshot outside of the nodes that anybody tells of.
+/// Returns the newest stored snapshot that any node reports.
 pub(super) fn last_snapshot(picture: &Picture, partition: PartitionId) -> Option<SavedStatus> {
     let told = picture.told.values().flat_map(|told| &told.status.replicas);
     let told = told.filter(|replica| replica.partition == partition.0).filter_map(|replica| replica.saved);
     told.max_by_key(|saved| saved.created_at)
 }
 
-/// The latest term that anybody tells.
+/// Returns the highest term that any replica reports.
 fn term(picture: &Picture, partition: PartitionId) -> Option<u64> {
     let told = picture.told.values().flat_map(|told| &told.status.replicas);
     told.filter(|replica| replica.partition == partition.0).map(|replica| replica.term).max()
@@ -102,7 +101,7 @@ fn replicas(picture: &Picture, partition: PartitionId) -> Vec<Replica> {
     let all: BTreeSet<ReplicaId> = picture.replicas(partition);
     let told = |replica: &ReplicaId| picture.status(partition, *replica);
     let leader = picture.leader_status(partition);
-    // Nobody may lead: then the furthest one is what the others are compared with.
+    // Without a leader, measure the lag against the highest commit index.
     let furthest = all.iter().filter_map(told).map(|status| status.committed).max();
     let committed = leader.map(|leader| leader.committed).or(furthest);
     let replica = |replica: &ReplicaId| {

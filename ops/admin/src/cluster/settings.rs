@@ -1,4 +1,4 @@
-//! The settings of the cluster, which hold on all nodes and are changed while everything runs.
+//! Cluster settings, which apply to all nodes and change without a restart.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::super::answer::{self, AdminError};
 use super::{ClusterControl, Shared, orders};
 
-/// The values that hold, by name; null where each node does as its own configuration says.
+/// Returns the effective values by name. `None` means that each node uses its own configuration.
 pub(super) fn values(wanted: &Wanted) -> BTreeMap<String, Option<String>> {
     SETTINGS.iter().map(|setting| (setting.name.to_owned(), value(setting, wanted))).collect()
 }

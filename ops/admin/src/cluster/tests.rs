@@ -1,4 +1,4 @@
-//! The pages about the cluster as clients see them, with what a node knows made up here.
+//! Tests of the cluster routes against a fake node.
 
 mod backups;
 mod changes;
@@ -22,13 +22,13 @@ use tower::ServiceExt;
 use super::*;
 use abide_engine::cluster::wire::{FollowerStatus, HashPoint, NodeStatus, ReplicaStatus};
 
-/// A node of a cluster that is made up: orders change its tables as the machine does, as far as these tests go.
+/// A fake node. Orders change its tables as the machine would, as far as these tests need.
 #[derive(Clone)]
 struct Fake {
     cluster: Cluster,
     orders: Arc<Mutex<Vec<MetaAction>>>,
     wishes: Arc<Mutex<Vec<(NodeId, Wish)>>>,
-    /// What the next order is answered instead.
+    /// The failure to return for the next order.
     refusal: Arc<Mutex<Option<Failure>>>,
 }
 
@@ -71,7 +71,7 @@ impl ClusterControl for Fake {
         Ok(Answer::Done)
     }
 
-    /// Leaders do as they are told at once, and say so.
+    /// Applies the change immediately and reports it.
     fn wish(&self, leader: NodeId, wish: Wish) {
         let (partition, to) = (PartitionId(wish.partition), wish.transfer_to);
         self.wishes.lock().unwrap().push((leader, wish));
@@ -161,14 +161,14 @@ impl Fake {
         self.ask(Method::POST, path, "").await
     }
 
-    /// Changes what a node tells.
+    /// Changes a node's report.
     fn tell(&self, node: u32, change: impl Fn(&mut NodeStatus)) {
         let mut status = NodeStatus::clone(&self.cluster.statuses()[&NodeId(node)].status);
         change(&mut status);
         self.cluster.told(NodeId(node), status);
     }
 
-    /// Changes what is wanted.
+    /// Changes the desired state.
     fn want(&self, change: impl Fn(&mut Wanted)) {
         let mut wanted = Wanted::clone(&self.cluster.wanted());
         change(&mut wanted);

@@ -1,4 +1,4 @@
-//! What bodies say of schedules.
+//! Converts request bodies to schedules and schedule changes.
 
 use abide_api::{ScheduleBody, input};
 use abide_model::command::{CatchUp, Overlap};

@@ -9,10 +9,10 @@ use serde_json::value::to_raw_value;
 
 use abide_engine::schedule::ScheduleDetails;
 
-/// Times to come that are told.
+/// The number of upcoming run times reported.
 const UPCOMING: usize = 5;
 
-/// What lists tell.
+/// Describes a schedule for a list.
 pub(super) fn summary(details: &ScheduleDetails, now: Millis) -> Schedule {
     let definition = details.definition();
     let row = &details.row;
@@ -62,7 +62,7 @@ pub(super) fn summary(details: &ScheduleDetails, now: Millis) -> Schedule {
     out
 }
 
-/// What is told of a single one.
+/// Describes a schedule in full.
 pub(super) fn details(details: &ScheduleDetails, now: Millis) -> abide_api::ScheduleDetails {
     let definition = details.definition();
     // Only programs can store an argument that is not JSON.

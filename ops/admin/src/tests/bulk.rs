@@ -39,7 +39,7 @@ async fn a_filter_is_tried_and_carried_out() {
     assert_eq!(done["succeeded"], json!(ids[..2]));
     assert_eq!(done["failed"].as_array().unwrap().len(), 2);
     assert_eq!(api.orders().len(), 4);
-    // Many are ordered in several requests, each of which goes on behind the one before.
+    // A large batch takes several requests. Each continues from the cursor of the previous one.
     let (_, first) = api.send(Method::POST, &format!("{PATH}/resume"), &ask(3, false)).await;
     let rest = json!({ "filter": "status=paused older=1h", "after": first["next"] }).to_string();
     let (_, last) = api.send(Method::POST, &format!("{PATH}/resume"), &rest).await;

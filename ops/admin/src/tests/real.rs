@@ -175,11 +175,11 @@ async fn state_is_edited_between_turns() {
     let (_, cleared) = ask(engine, Method::GET, path, "").await;
     assert_eq!(cleared["fields"], json!({}));
     assert_eq!(world_add(engine, "a", 1).await, "1");
-    // A key that nobody ever used gets a state as well.
+    // An edit also creates state for an unused key.
     let fresh = json!({ "version": "0.0", "set": { "value": 3 } }).to_string();
     assert_eq!(ask(engine, Method::PATCH, "/services/Counter/state/new", &fresh).await.0, 200);
     assert_eq!(world_add(engine, "new", 1).await, "4");
-    // Earlier builds had objects with an empty key: nobody may call them, and an operator may take out what they hold.
+    // Earlier builds allowed an empty key. Calls to such objects are refused, but an operator may clear their state.
     assert!(engine.call(Headless::request("", "add", "1", None)).is_err());
     let old = json!({ "object_key": "", "new_state": {} }).to_string();
     assert_eq!(ask(engine, Method::POST, "/services/Counter/state", &old).await.0, 202);

@@ -12,34 +12,34 @@ use crate::error::CliError;
 use crate::output::Output;
 use crate::text::{Style, Tone, clean};
 
-/// The orders.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Make certificates of nodes, and an authority for them if there is none in the folder.
+    /// Create node certificates, and a certificate authority if the folder has none.
     Create(Create),
 }
 
-/// What is made.
+/// The options of `certs create`.
 #[derive(Args)]
 pub(crate) struct Create {
-    /// Folder of the authority; each node gets one in it, to be copied to its machine.
+    /// Folder of the authority. Each node gets a subfolder to copy to its machine.
     #[arg(long)]
     dir: PathBuf,
-    /// The node that a certificate is for, such as n2; can be given again. Without it, one for any node.
+    /// The node to create a certificate for, such as n2. May be repeated. By default, one certificate is valid for any node.
     #[arg(long = "node", value_name = "NODE", value_parser = node)]
     nodes: Vec<u32>,
-    /// A name or address to add, for other programs; nodes do not look at it. Can be given again.
+    /// A host name or address to add for other programs. Nodes ignore it. May be repeated.
     #[arg(long = "host", value_name = "HOST")]
     hosts: Vec<String>,
-    /// How long the certificates of nodes are valid; a year unless said otherwise.
+    /// Validity of the node certificates. The default is one year.
     #[arg(long, value_name = "TIME", value_parser = abide_api::input::duration)]
     valid_for: Option<Duration>,
-    /// Replace certificates of nodes that are there. The authority is never replaced.
+    /// Replace existing node certificates. The authority is never replaced.
     #[arg(long)]
     force: bool,
 }
 
-/// What was made.
+/// The result of `certs create`.
 #[derive(Serialize)]
 struct Made {
     authority: Authority,
@@ -51,7 +51,7 @@ struct Made {
 struct Authority {
     certificate: String,
     key: String,
-    /// Whether it was made now.
+    /// Whether this command created the authority.
     created: bool,
 }
 
@@ -72,10 +72,10 @@ fn node(text: &str) -> Result<u32, String> {
     number.ok_or_else(|| "expected a node such as n2".to_owned())
 }
 
-/// Makes them.
+/// Creates certificates without contacting a node.
 ///
 /// # Errors
-/// Files that are there already, or cannot be written.
+/// Fails if a file already exists or cannot be written.
 pub(super) fn run(output: &Output, command: &Command) -> Result<(), CliError> {
     let Command::Create(order) = command;
     let made = create(order)?;
@@ -84,7 +84,7 @@ pub(super) fn run(output: &Output, command: &Command) -> Result<(), CliError> {
 
 fn create(order: &Create) -> Result<Made, CliError> {
     let authority = order.dir.join("ca.pem");
-    // What is there is used: to replace it would make every certificate of before worthless.
+    // Reuse an existing authority, because a new one would invalidate all earlier certificates.
     let created = !authority.exists();
     if created {
         create_ca(&order.dir, Options::for_ca()).map_err(told)?;

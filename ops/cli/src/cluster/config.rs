@@ -1,4 +1,4 @@
-//! `abide cluster config`: settings that hold on all nodes.
+//! `abide cluster config`: settings that apply to all nodes.
 
 use abide_api::{Setting, SettingBody, Settings};
 use clap::Subcommand;
@@ -10,32 +10,32 @@ use crate::error::CliError;
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean};
 
-/// The orders.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// All settings, or one.
+    /// Show all settings, or one.
     Get {
-        /// Its name.
+        /// The name of the setting.
         name: Option<String>,
     },
-    /// Change one, on all nodes, now.
+    /// Change a setting on all nodes immediately.
     Set {
-        /// Its name.
+        /// The name of the setting.
         name: String,
-        /// Its value.
+        /// The new value.
         value: String,
     },
-    /// Go back to the default of one.
+    /// Reset a setting to its default.
     Unset {
-        /// Its name.
+        /// The name of the setting.
         name: String,
     },
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server answers.
+/// Returns the server's error.
 pub(super) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     let path = |name: &str| Path::of(["cluster", "settings", name]);
     match command {

@@ -11,17 +11,17 @@ use crate::error::{CliError, Exit};
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean};
 
-/// The orders.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Compare them. Ends with 1 when some differ, and with 4 when nothing could be compared.
+    /// Compare the replicas. Exits with 1 if some differ, and with 4 if none could be compared.
     Check,
 }
 
-/// Compares, and says so by the exit code too.
+/// Compares the replicas and prints the verdict.
 ///
 /// # Errors
-/// [`CliError::Shown`], or as the server answers.
+/// Returns [`CliError::Shown`] to set the exit code, or the server's error.
 pub(super) fn check(context: &Context) -> Result<(), CliError> {
     let answer = context.admin.ask::<Hashes>(&Method::POST, &Path::of(["cluster", "hashes", "check"]))?;
     context.output.result(&answer, |style| render(&answer, style))?;

@@ -9,36 +9,36 @@ use crate::api::Path;
 use crate::error::CliError;
 use crate::text::{Style, Tone, clean};
 
-/// The orders.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Have another node lead, now; it may be moved again when leaders are spread.
+    /// Transfer leadership to another node. Balancing may move it again.
     Transfer {
         /// The partition, such as p0.
         partition: String,
         /// The node, such as n2.
         node: String,
     },
-    /// Spread leaders over nodes, now.
+    /// Balance leaders across the nodes now.
     Balance,
-    /// Have a node lead whenever it can.
+    /// Make a node the leader whenever it is able to lead.
     Pin {
         /// The partition.
         partition: String,
         /// The node.
         node: String,
     },
-    /// Have any node lead.
+    /// Remove the pin, so that any node may lead.
     Unpin {
         /// The partition.
         partition: String,
     },
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server answers.
+/// Returns the server's error.
 pub(super) fn run(context: &Context, command: &Command) -> Result<(), CliError> {
     let path = |partition: &str, what: &str| Path::of(["cluster", "partitions", partition, what]);
     let to = |node: &String| NodeBody { node: node.clone() };

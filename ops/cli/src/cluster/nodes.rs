@@ -1,4 +1,4 @@
-//! `abide cluster nodes`: what nodes there are, and the orders about them.
+//! `abide cluster nodes`: lists, drains, removes and replaces nodes.
 
 use std::time::{Duration, Instant};
 
@@ -13,56 +13,56 @@ use crate::error::CliError;
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, count};
 
-/// How often it is looked whether a node is empty.
+/// The polling interval while a node drains.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// The orders.
+/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Empty one: its leaders and replicas go to others; it serves all the while.
+    /// Move a node's leaders and replicas to other nodes. The node keeps serving requests.
     Drain {
-        /// Its name, such as n2.
+        /// The node, such as n2.
         node: String,
         #[command(flatten)]
         until: Until,
     },
-    /// Use one again that was to be emptied.
+    /// Stop draining a node and use it again.
     Activate {
-        /// Its name.
+        /// The node, such as n2.
         node: String,
     },
-    /// Remove one that is empty, for ever.
+    /// Remove an empty node permanently.
     Remove {
-        /// Its name.
+        /// The node, such as n2.
         node: String,
-        /// Also when it is dead and had replicas: they are given up.
+        /// Also remove a dead node that has replicas. Those replicas are abandoned.
         #[arg(long)]
         force: bool,
     },
-    /// Have others take over from a dead one at once, and remove it when they have.
+    /// Rebuild a dead node's replicas on other nodes now, then remove it.
     Replace {
-        /// Its name.
+        /// The node, such as n2.
         node: String,
         #[command(flatten)]
         until: Until,
     },
 }
 
-/// Whether the end is waited for.
+/// The options for waiting until an operation completes.
 #[derive(Args)]
 pub(crate) struct Until {
-    /// Wait until it is done.
+    /// Wait until the operation completes.
     #[arg(long)]
     wait: bool,
-    /// Wait at most so long; then the exit code is 4.
+    /// Wait at most this long, then exit with 4.
     #[arg(long, value_name = "TIME", requires = "wait", value_parser = abide_api::input::duration)]
     timeout: Option<Duration>,
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// As the server answers; [`CliError::NotYet`] when waiting takes too long.
+/// Returns the server's error, or [`CliError::NotYet`] if the wait times out.
 pub(super) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::Drain { node, until } => {
@@ -112,7 +112,7 @@ fn is_empty(node: &Node) -> bool {
     is_removed(node) || (node.empty && node.leaders == 0)
 }
 
-/// Looks until an order is carried out, and tells what is left.
+/// Polls until an order completes, and prints the progress.
 fn wait(
     context: &Context,
     until: &Until,
@@ -152,7 +152,7 @@ fn wait(
     }
 }
 
-/// What is left on a node, on one line.
+/// Formats the number of partitions and leaders that remain on a node.
 fn left(NodeDetails { node, left, note }: &NodeDetails) -> String {
     let partitions = count(left.as_ref().map_or(0, Vec::len) as u64, "partition");
     let leaders = count(node.leaders as u64, "leader");
@@ -193,7 +193,6 @@ const COLUMNS: &[Column] = &[
     Column::new("LEADS").optional(1).shrinks(12),
 ];
 
-/// The table of nodes.
 pub(super) fn list(nodes: &[Node], style: &Style) -> String {
     if nodes.is_empty() {
         return "No nodes are known.\n".to_owned();

@@ -1,4 +1,4 @@
-//! `abide cluster partitions`: who leads them, on which nodes they are, and how far their replicas are.
+//! `abide cluster partitions`: leaders, placement and replication lag.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use crate::error::CliError;
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, size};
 
-/// Committed entries that a replica may lack without being shown as one that is behind.
+/// The number of committed entries that a replica may lack before it is shown as lagging.
 const LAG_SHOWN: u64 = 1_000;
 
-/// Some partitions, with all that the node tells of them.
+/// The selected partitions, with all fields that the node reported.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Chosen {
     partitions: Vec<Told<Partition>>,
 }
 
-/// Those with one of `ids`, in that order.
+/// Fetches the partitions in `ids`, in that order.
 ///
 /// # Errors
-/// As the server answers; 404 when there is none of a name.
+/// Returns the server's error, or 404 for an unknown partition.
 pub(super) fn chosen(context: &Context, ids: &[String]) -> Result<Chosen, CliError> {
     let all = context.admin.get::<Chosen>(&Path::of(["cluster", "partitions"]))?;
     let find = |id: &String| {
@@ -60,7 +60,6 @@ const COLUMNS: &[Column] = &[
     Column::new("SNAPSHOT").optional(8),
 ];
 
-/// The table of partitions.
 pub(super) fn list(partitions: &[Partition], style: &Style) -> String {
     if partitions.is_empty() {
         return "No partitions are known.\n".to_owned();
@@ -96,7 +95,7 @@ fn leads_for(partition: &Partition) -> Option<String> {
     partition.leads_for_ms.map(|ms| span(Duration::from_millis(ms)))
 }
 
-/// Who follows without a vote, comes, or goes.
+/// Formats the learners and the replicas that are joining or leaving.
 fn others(partition: &Partition) -> String {
     let members = &partition.members;
     let mut out: Vec<String> = members.learners.iter().map(|learner| format!("{learner} follows")).collect();
@@ -108,7 +107,7 @@ fn others(partition: &Partition) -> String {
     clean(&out.join(", "))
 }
 
-/// The lag of the replica that is furthest behind, of those that are heard of.
+/// Returns the largest lag among the live replicas.
 fn worst(replicas: &[Replica]) -> Field {
     let lags = replicas.iter().filter(|replica| replica.alive);
     let lags = lags.filter_map(|replica| Some((replica.lag?, &replica.replica)));

@@ -8,7 +8,7 @@ use crate::text::{Style, Tone, clean, count};
 /// Settings that explain what is on the screen; `config get` has all.
 const SETTINGS: [&str; 2] = ["replication_factor", "log_level"];
 
-/// The screen, as the node at `address` tells it.
+/// Renders the cluster as the node at `address` reports it.
 pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String {
     let name = clean(cluster.cluster_id.as_deref().unwrap_or("unknown cluster"));
     let mut out = format!("{}\n", style.paint(Tone::Strong, &name));

@@ -1,4 +1,4 @@
-//! One invocation as a block of text: what, where, since when, why it waits, what failed, its journal.
+//! Renders the details of one invocation.
 
 use std::time::Duration;
 
@@ -13,10 +13,9 @@ use crate::text::{Style, Tone, clean, count, failure, shorten};
 /// Longest value that is shown.
 const VALUE_MAX: usize = 200;
 
-/// Columns that the first lines tell already.
+/// The columns that the first lines already show.
 const SAID: [&str; 6] = ["target", "service", "handler", "key", "due", "result"];
 
-/// The block.
 pub(super) fn render(invocation: &InvocationDetails, style: &Style) -> String {
     let mut out = head(invocation, style);
     out.push_str(&attempts(invocation, style));
@@ -42,7 +41,7 @@ fn head(invocation: &InvocationDetails, style: &Style) -> String {
     }
     line("asked to stop", invocation.asked_to_stop().map(|at| style.time(at)));
     let cause = invocation.why.as_ref().and_then(|why| why.links.first()).map(|link| &link.cause);
-    // What waits because it failed has said how.
+    // The `why` line already shows this failure.
     let said = matches!(cause, Some(Cause::Retry { failure: Some(_), .. } | Cause::Operator { failure: Some(_), .. }));
     line("last failure", invocation.last_failure.as_ref().filter(|_| !said).map(|last| bad(failure(last))));
     line("failure", text(&invocation.completion_failure).map(bad));
@@ -149,7 +148,7 @@ fn row_of_entry(entry: &JournalEntry, style: &Style) -> Vec<Field> {
     ]
 }
 
-/// What an entry says, in a line.
+/// Summarizes a journal entry in one line.
 fn content(entry: &JournalEntry, style: &Style) -> String {
     let due = entry.wake_up_at.or(entry.invoke_at);
     let signal = entry.signal.as_ref().map(|signal| match signal {

@@ -1,12 +1,12 @@
-//! Which invocations are meant: the server's filter text, composed from flags.
+//! Builds the server's invocation filter from command-line flags.
 
 use clap::Args;
 
 /// Conditions that all have to hold.
 #[derive(Args, Clone, Default)]
 pub(crate) struct Selection {
-    /// Which ones, such as `status=paused,backing-off service=Account key=alice older=1h`. Names: status, id, error, older, newer, and
-    /// any column that is no time, such as service, handler, key, schedule, version or result.
+    /// A filter, such as `status=paused,backing-off service=Account key=alice older=1h`. Names: status, id, error, older, newer, and any
+    /// column that is not a time, such as service, handler, key, schedule, version or result.
     #[arg(short, long, value_name = "FILTER")]
     filter: Option<String>,
     /// Short for `status=…`: scheduled, pending, running, backing-off, suspended, paused, completed.
@@ -24,7 +24,7 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// The filter, unless nothing was said.
+    /// Returns the filter, or `None` if no condition was given.
     pub(crate) fn compose(&self) -> Option<String> {
         let mut words: Vec<String> = self.filter.iter().cloned().collect();
         for (name, value) in

@@ -24,7 +24,7 @@ pub(super) fn column(name: &str) -> Result<&'static Kind, String> {
     })
 }
 
-/// The table of a list's answer, with the columns that were chosen, if any were.
+/// Renders a page of invocations. Uses the default columns if `chosen` is empty.
 pub(super) fn render(page: &Invocations, chosen: &[&'static Kind], style: &Style) -> String {
     let rest = rest(page.next.as_deref(), style);
     if page.invocations.is_empty() {
@@ -54,7 +54,6 @@ pub(super) fn fact(fact: &Fact<'_>, style: &Style) -> String {
     }
 }
 
-/// One of them.
 pub(super) fn row(invocation: &Invocation, style: &Style) -> Vec<Field> {
     let (status, tone) = status(invocation);
     vec![
@@ -67,7 +66,7 @@ pub(super) fn row(invocation: &Invocation, style: &Style) -> Vec<Field> {
     ]
 }
 
-/// Its status as a word; a completed one tells how it ended.
+/// Returns the status label. For a completed invocation, the label is its outcome.
 pub(super) fn status(invocation: &Invocation) -> (&'static str, Tone) {
     if invocation.completion_result == Some(Finish::Failure) {
         return ("failed", Tone::Bad);
@@ -75,7 +74,6 @@ pub(super) fn status(invocation: &Invocation) -> (&'static str, Tone) {
     (invocation.status.word(), tone(invocation.status))
 }
 
-/// The emphasis of a status.
 pub(crate) fn tone(status: Status) -> Tone {
     match status {
         Status::Running => Tone::Good,
@@ -91,7 +89,7 @@ pub(super) fn tries(invocation: &Invocation) -> Option<u32> {
     Some(invocation.attempt).filter(|tries| *tries > 0)
 }
 
-/// How it failed, or why it is not done, in a line; not what its status says.
+/// Returns the failure or the reason for waiting in one line, unless it only repeats the status.
 fn detail(invocation: &Invocation, style: &Style) -> Option<String> {
     if let Some(failure) = &invocation.completion_failure {
         return Some(clean(failure));

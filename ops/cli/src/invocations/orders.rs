@@ -16,24 +16,24 @@ use crate::output::Output;
 use crate::table;
 use crate::text::{Style, clean, count};
 
-/// How many of those that match are shown before the question.
+/// The number of matches shown before the confirmation prompt.
 const SAMPLE: u32 = 5;
-/// Invocations of one request.
+/// The number of invocations per batch request.
 const STEP: usize = 1_000;
 /// Most ids that a node lists in a dry run.
 const SELECTED_MAX: usize = 1_000_000;
 
-/// Whom an order is for.
+/// The invocations that an order applies to.
 #[derive(Args)]
 pub(crate) struct Chosen {
     /// Ids of invocations.
     ids: Vec<String>,
     #[command(flatten)]
     selection: Selection,
-    /// Only show what matches.
+    /// Show the matches and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Of those that match, take at most so many; without it, all.
+    /// Act on at most this many matches. The default is all.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
 }
@@ -45,7 +45,7 @@ impl Chosen {
     }
 }
 
-/// What may be ordered.
+/// The kind of an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verb {
     Cancel,
@@ -59,7 +59,7 @@ pub(super) enum Verb {
 }
 
 impl Verb {
-    /// As the server's paths say it.
+    /// Returns the verb's path segment in the admin API.
     fn path(self) -> &'static str {
         match self {
             Self::Cancel => "cancel",
@@ -73,7 +73,7 @@ impl Verb {
         }
     }
 
-    /// The question whether to do it to `whom`.
+    /// Returns the confirmation prompt for `whom`.
     fn ask(self, whom: &str) -> String {
         match self {
             Self::Cancel => format!("Cancel {whom}?"),
@@ -87,7 +87,7 @@ impl Verb {
         }
     }
 
-    /// What was done, behind the name of what it was done to.
+    /// Returns the past-tense phrase that follows the invocation in the report.
     fn done(self) -> &'static str {
         match self {
             Self::Cancel => "cancelled",
@@ -101,12 +101,12 @@ impl Verb {
         }
     }
 
-    /// Whether an invocation under way only sees it a little later.
+    /// Returns whether a running invocation receives the order asynchronously.
     fn takes_time(self) -> bool {
         matches!(self, Self::Cancel | Self::Pause)
     }
 
-    /// Whether it takes something away that cannot be had again.
+    /// Returns whether the order is irreversible.
     fn destroys(self) -> bool {
         matches!(self, Self::Cancel | Self::Kill | Self::Purge | Self::PurgeJournal)
     }
@@ -114,9 +114,8 @@ impl Verb {
 
 /// A verb with its parameters.
 pub(super) struct Order {
-    /// What is to be done.
     pub(super) verb: Verb,
-    /// With which code it goes on.
+    /// The version of the code to continue on.
     pub(super) deployment: Option<String>,
     /// The last journal entry that is taken over.
     pub(super) from: Option<u32>,
@@ -142,7 +141,7 @@ impl Order {
         }
     }
 
-    /// Where it is given for one invocation.
+    /// Returns the path of this order for one invocation.
     fn path(&self, id: &str) -> Path {
         let path = Path::of(["invocations", id, self.verb.path()]).with("from", self.from);
         path.with("deployment", self.deployment.as_ref())
@@ -151,24 +150,24 @@ impl Order {
     }
 }
 
-/// What became of an order.
+/// The results of an order.
 #[derive(Default)]
 struct Outcome {
     matched: Option<usize>,
     more: bool,
-    /// Done at once.
+    /// The invocations that accepted the order.
     succeeded: Vec<String>,
-    /// Of those, the ones that may see the order only later.
+    /// The subset of `succeeded` that may receive the order later.
     requested: Vec<String>,
     created: BTreeMap<String, String>,
     failed: Vec<(String, String)>,
     first_error: Option<CliError>,
 }
 
-/// Shows whom it is for, asks where it has to, and gives the order.
+/// Previews the selection, asks for confirmation if needed, and sends the order.
 ///
 /// # Errors
-/// For one id what the server answered; for several, [`CliError::Partly`] when some failed.
+/// Returns the server's error for a single id, or [`CliError::Partly`] if some of several failed.
 pub(super) fn run(context: &Context, chosen: &Chosen, order: &Order) -> Result<(), CliError> {
     // The node would take a bare number for milliseconds.
     if let Some(Err(error)) = order.delay.as_deref().map(abide_api::input::duration) {
@@ -202,7 +201,6 @@ pub(super) fn run(context: &Context, chosen: &Chosen, order: &Order) -> Result<(
     outcome.report(context, order)
 }
 
-/// How many match.
 fn count_of(done: &BatchDone) -> usize {
     done.matched.unwrap_or_default()
 }
@@ -218,7 +216,7 @@ fn invocations(number: usize) -> String {
     count(number as u64, "invocation")
 }
 
-/// Tells how many match, and shows the first of them on standard error.
+/// Prints the number of matches and a sample to standard error.
 fn preview(context: &Context, chosen: &Chosen, order: &Order, filter: &str) -> Result<BatchDone, CliError> {
     let select = |most| {
         let (filter, limit) = (Some(filter.to_owned()), Some(chosen.taken(most)));
@@ -250,7 +248,7 @@ fn preview(context: &Context, chosen: &Chosen, order: &Order, filter: &str) -> R
 }
 
 fn sample_table(sample: &Invocations, matched: usize, style: &Style) -> String {
-    // It goes to standard error, of which nothing is known.
+    // Standard error may not be a terminal.
     let style = Style { colors: false, ..*style };
     let rows: Vec<_> = sample.invocations.iter().map(|invocation| list::row(invocation, &style)).collect();
     let left = matched.saturating_sub(rows.len());
@@ -291,7 +289,7 @@ fn give(context: &Context, order: &Order, batch: &Batch) -> Result<BatchDone, Cl
     context.admin.ask_with(&Method::POST, &path, batch).map(Told::read)
 }
 
-/// Tells what an order would concern. Those that were named are only looked up.
+/// Prints the invocations that an order would affect. Explicit ids are only looked up.
 fn dry_run(context: &Context, chosen: &Chosen, order: &Order, matched: Option<BatchDone>) -> Result<(), CliError> {
     let matched = matched.unwrap_or_default();
     let total = chosen.taken(count_of(&matched)) + chosen.ids.len();
@@ -315,7 +313,7 @@ fn dry_run(context: &Context, chosen: &Chosen, order: &Order, matched: Option<Ba
 }
 
 impl Outcome {
-    /// Takes in what a bulk operation answered.
+    /// Merges the response to a batch request.
     fn add_bulk(&mut self, verb: Verb, answer: BatchDone) {
         for done in answer.succeeded {
             let id = match done {
@@ -333,7 +331,7 @@ impl Outcome {
         self.failed.extend(answer.failed.into_iter().map(|failed| (failed.invocation_id, clean(&failed.error))));
     }
 
-    /// Gives the order for one id. A server that is gone ends it all; other errors are kept.
+    /// Sends the order for one id. Fails if the server is unreachable, and records any other error.
     fn add(&mut self, context: &Context, order: &Order, id: &str) -> Result<(), CliError> {
         match context.admin.send(&Method::PATCH, &order.path(id))?.success() {
             Ok(answer) => {

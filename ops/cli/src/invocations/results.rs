@@ -11,13 +11,13 @@ use crate::api::{Answer, Client, Path};
 use crate::editor::Document;
 use crate::error::CliError;
 
-/// The ingress answers so while there is no result.
+/// The status that the ingress returns while there is no result.
 const NOT_READY: u16 = 470;
 
 /// Waits for the result and prints it.
 ///
 /// # Errors
-/// [`CliError::InvocationFailed`] when that is how it ended, else as the ingress answers.
+/// Returns [`CliError::InvocationFailed`] if the invocation failed, or the error of the ingress.
 pub(super) fn attach(context: &Context, id: &str, timeout: Option<Duration>) -> Result<(), CliError> {
     let ingress = context.ingress(timeout)?;
     print(context, id, &ask(&ingress, id, "attach")?)
@@ -59,10 +59,10 @@ fn print(context: &Context, id: &str, answer: &Answer) -> Result<(), CliError> {
     context.output.write(&format!("{}{end}", answer.body))
 }
 
-/// The failure of the invocation, or that of the question.
+/// Distinguishes a failed invocation from a failed request.
 fn failure(answer: &Answer) -> CliError {
     let document: Value = serde_json::from_str(&answer.body).unwrap_or_default();
-    // Ids that nobody knows are told as of the invocation too.
+    // The ingress also reports unknown ids with the source `invocation`.
     if document["source"] == "invocation" && document["message"] != "not found" {
         let code = document["code"].as_u64().unwrap_or(u64::from(answer.status));
         let message = document["message"].as_str().unwrap_or_default().to_owned();

@@ -7,7 +7,6 @@ use super::list::{target, tone, when};
 use crate::output::lay_out;
 use crate::text::{Style, Tone, clean, count};
 
-/// The block.
 pub(super) fn render(details: &ScheduleDetails, style: &Style) -> String {
     let schedule = &details.schedule;
     let mut out = format!("{}\n", style.paint(Tone::Strong, &clean(&schedule.name)));

@@ -45,7 +45,6 @@ fn row(schedule: &Schedule, style: &Style) -> Vec<Field> {
     ]
 }
 
-/// The emphasis of a status.
 pub(super) fn tone(status: ScheduleStatus) -> Tone {
     match status {
         ScheduleStatus::Waiting => Tone::Good,
@@ -55,7 +54,6 @@ pub(super) fn tone(status: ScheduleStatus) -> Tone {
     }
 }
 
-/// What it invokes.
 pub(super) fn target(schedule: &Schedule) -> String {
     target::show(&schedule.service, schedule.key.as_deref(), &schedule.handler)
 }

@@ -163,7 +163,7 @@ fn the_first_address_that_answers_is_asked() {
 
 #[test]
 fn an_order_is_not_given_twice() {
-    // The first one takes the order and says nothing.
+    // The first server accepts the order and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = silent.local_addr().unwrap();
     std::thread::spawn(move || {

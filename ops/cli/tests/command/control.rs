@@ -1,4 +1,4 @@
-//! Orders for invocations: who is asked, what is sent, what is told.
+//! Tests of invocation orders: confirmation, requests and output.
 
 use serde_json::json;
 
@@ -57,7 +57,7 @@ fn one_of_several_that_fails_does_not_stop_the_others() {
     let document = fake.run(&["inv", "kill", "-y", "--json", "inv_1a", "inv_1b"]).json();
     assert_eq!(document["succeeded"], json!(["inv_1b"]));
     assert_eq!(document["failed"], json!([{"invocation_id": "inv_1a", "error": "already completed"}]));
-    // One alone ends as it failed.
+    // With a single id, the exit code is that of its error.
     assert_eq!(fake.run(&["inv", "kill", "-y", "inv_1a"]).code, 4);
 }
 

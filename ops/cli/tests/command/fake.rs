@@ -1,4 +1,4 @@
-//! A server of prepared answers that remembers what it was asked, and the command run against it.
+//! A fake server that returns prepared responses and records requests, and helpers that run the command against it.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -41,17 +41,17 @@ impl Fake {
         Self { addr, asked }
     }
 
-    /// What it was asked so far.
+    /// Returns the requests received so far.
     pub(crate) fn asked(&self) -> Vec<Asked> {
         self.asked.lock().unwrap().clone()
     }
 
-    /// The first lines of what it was asked so far.
+    /// Returns the request lines received so far.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.asked().into_iter().map(|asked| asked.line).collect()
     }
 
-    /// The command, with both doors being this server, and nothing of the environment of the tests.
+    /// Builds a command that uses this server for both listeners and ignores the test's environment.
     pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = bare(args);
         command.env("ABIDE_ADMIN", format!("http://{}/", self.addr)).env("ABIDE_INGRESS", self.addr.to_string());
@@ -74,7 +74,7 @@ pub(crate) fn bare(args: &[&str]) -> Command {
     command
 }
 
-/// What became of a command.
+/// The exit code and output of a command.
 #[derive(Debug)]
 pub(crate) struct Ran {
     pub(crate) code: i32,

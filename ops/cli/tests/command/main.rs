@@ -1,4 +1,4 @@
-//! The command as a process, against a server that answers as it is told to.
+//! Runs the command as a process against a fake server.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod cluster;

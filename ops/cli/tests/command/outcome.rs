@@ -147,7 +147,7 @@ fn a_watched_list_is_a_line_each_time() {
         let document: Value = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
         assert_eq!(document["next"], "p1.a");
     }
-    // Nobody reads any more: it ends by itself.
+    // The command exits when its pipe closes.
     drop(lines);
     assert!(child.wait().unwrap().success());
 }

@@ -1,4 +1,4 @@
-//! Nodes and partitions, and what is wrong, in words.
+//! The cluster page: nodes, partitions and problems.
 
 use abide_api::{Cluster, Node, NodeState, Partition, Severity, span};
 use maud::{Markup, html};

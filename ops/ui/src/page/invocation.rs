@@ -1,4 +1,4 @@
-//! One invocation: why it waits, down to the last thing; what it did, and when; what failed; and what can be done.
+//! The page of one invocation: its wait chain, timeline, failures and available orders.
 
 use abide_api::{Attempt, Cause, Column, Fact, Finish, InvocationDetails, Next, Outcome, Status, WhyLink};
 use axum::http::StatusCode;
@@ -10,7 +10,7 @@ use crate::api::{Api, Fault, escaped};
 use crate::place::Place;
 use crate::text::{self, As};
 
-/// Columns that the page tells elsewhere.
+/// The columns that the page shows elsewhere.
 const SAID: [&str; 7] = ["target", "service", "handler", "key", "due", "result", "journal"];
 
 pub(super) async fn page(api: &Api, id: &str) -> Result<Page, Fault> {
@@ -42,7 +42,7 @@ pub(super) async fn page(api: &Api, id: &str) -> Result<Page, Fault> {
     ))
 }
 
-/// Nothing is known of it. Whoever looked at it while it ran sees this when it has ended and is not kept.
+/// Renders the page of an unknown invocation. An open page also changes to this when its invocation ends and is not retained.
 fn gone(id: &str) -> Page {
     let body = html! {
         h1 { "Not here any more" }
@@ -55,7 +55,7 @@ fn gone(id: &str) -> Page {
     Page { status: StatusCode::NOT_FOUND, title: "Not here any more".to_owned(), body }
 }
 
-/// What waits for what.
+/// Renders the wait chain.
 fn chain(links: &[WhyLink]) -> Markup {
     html! {
         ol class="chain" aria-label="What it waits for" {
@@ -66,7 +66,7 @@ fn chain(links: &[WhyLink]) -> Markup {
     }
 }
 
-/// A form for what the last one in the chain waits for, where somebody can give it.
+/// Renders a form that supplies the value that the last link waits for, if an operator can supply it.
 fn answer(last: &WhyLink, page: &str) -> Markup {
     let (order, what) = match &last.cause {
         Cause::Awakeable { signal } => (format!("awakeables/{signal}"), "the awakeable".to_owned()),
@@ -94,7 +94,7 @@ fn outcome(found: &InvocationDetails) -> Markup {
     }
 }
 
-/// What can be done with it now.
+/// Renders the orders that the invocation's status allows.
 fn orders(found: &InvocationDetails) -> Markup {
     let id = found.id.as_str();
     let back = Place::Invocation { id: id.to_owned() }.address();

@@ -12,7 +12,7 @@ use crate::text::{self, As};
 
 /// Invocations on a page.
 const PER_PAGE: usize = 100;
-/// Filters that are asked for most.
+/// Shortcuts for common filters.
 const QUICK: [(&str, &str); 6] = [
     ("all", ""),
     ("in trouble", "status=paused,backing-off"),
@@ -63,7 +63,7 @@ fn rows(filter: &str, after: Option<&str>, found: &Invocations) -> Markup {
     }
 }
 
-/// What can be done with all that match. The next page says how many these are, and asks.
+/// Renders the orders for all matches. The next page shows their number and asks for confirmation.
 fn orders(filter: &str) -> Markup {
     html! {
         div class="acts" {
@@ -75,7 +75,6 @@ fn orders(filter: &str) -> Markup {
     }
 }
 
-/// A table of invocations.
 pub(super) fn table(invocations: &[Invocation]) -> Markup {
     html! {
         div class="wide" {

@@ -1,4 +1,4 @@
-//! How far an order for many invocations is.
+//! The progress page of a batch job.
 
 use abide_api::Refused;
 use axum::http::StatusCode;

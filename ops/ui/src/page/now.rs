@@ -1,4 +1,4 @@
-//! What needs somebody, grouped by cause, the worst first; and below it what is under way.
+//! The overview page: problems grouped by cause, most severe first, followed by current activity.
 
 use abide_api::{Activity, Cause, Cluster, HandlerNow, Now, Severity, Status, Trouble, TroubleKind};
 use maud::{Markup, html};
@@ -81,7 +81,7 @@ fn trouble(trouble: &Trouble) -> Markup {
     }
 }
 
-/// What mends it.
+/// Renders the orders that can resolve a trouble.
 fn acts(trouble: &Trouble) -> Markup {
     let id = trouble.invocation_id.as_str();
     let one = |order| [("of", "invocation"), ("order", order), ("id", id), ("back", "/ui")];
@@ -140,7 +140,7 @@ fn under_way(handlers: &[HandlerNow]) -> Markup {
     }
 }
 
-/// What a handler did of late.
+/// Renders a handler's recent activity.
 fn did(handler: &HandlerNow) -> Markup {
     let nothing = Activity::default();
     let activity = handler.activity.as_ref().unwrap_or(&nothing);
@@ -175,7 +175,7 @@ fn milliseconds(ms: f64) -> String {
     }
 }
 
-/// A bar for each slot; what failed is its lower part.
+/// Renders one bar per slot, with the failures at the bottom.
 fn chart(activity: &Activity) -> Markup {
     const HEIGHT: u64 = 100;
     let most = activity.ended.iter().copied().max().unwrap_or_default().max(1);

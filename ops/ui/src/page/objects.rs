@@ -1,4 +1,4 @@
-//! State of objects: found by key, shown by field, changed with a check that nobody else did meanwhile.
+//! The pages that list, show and edit object state. Edits check for concurrent changes.
 
 use abide_api::{Invocations, Keys, Service, Services, State};
 use maud::{Markup, html};

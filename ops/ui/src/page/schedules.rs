@@ -1,4 +1,4 @@
-//! One agenda of what will happen: schedules, and invocations whose time has not come.
+//! The page of schedules and scheduled invocations.
 
 use abide_api::{Invocation, Invocations, Schedule, ScheduleStatus, Schedules, Time};
 use maud::{Markup, html};
@@ -25,7 +25,7 @@ pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
 
 fn rules(found: &Schedules) -> Markup {
     let mut schedules: Vec<&Schedule> = found.schedules.iter().collect();
-    // What is due next stands first; what is never due, last.
+    // Sort by the next run, and put schedules without one last.
     schedules.sort_by_key(|schedule| (schedule.next_at.is_none(), schedule.next_at));
     html! {
         @if schedules.is_empty() {
@@ -92,7 +92,7 @@ fn delayed(found: &Invocations) -> Markup {
                 table class="stack" {
                     thead { tr { th { "Starts" } th { "What" } th { span class="unseen" { "Actions" } } } }
                     tbody {
-                        // Each partition tells its own in order.
+                        // The API sorts only within each partition.
                         @for invocation in by_time(&found.invocations) { (later(invocation)) }
                     }
                 }

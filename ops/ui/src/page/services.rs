@@ -1,4 +1,4 @@
-//! What is bound: services, their handlers, and what holds for them.
+//! The pages of services, with their handlers and options.
 
 use abide_api::{Deployments, Handler, Limits, NATIVE_DEPLOYMENT, RetryPolicy, Service, Services};
 use maud::{Markup, html};

@@ -1,4 +1,4 @@
-//! What an invocation did, and when: a line for each command of its journal, with a bar from its beginning to its result.
+//! The timeline of an invocation: one line per journal command, with a bar from its start to its result.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ impl Line<'_> {
     }
 }
 
-/// Where the time went: a bar whose parts are as wide as they were long, and what each is.
+/// Renders the time breakdown as a stacked bar with a legend.
 pub(super) fn spent(found: &InvocationDetails) -> Markup {
     let whole = found.spent.iter().map(|part| part.ms).sum::<u64>();
     if whole == 0 {
@@ -125,7 +125,7 @@ fn row(line: &Line<'_>, begin: Time, end: Time) -> Markup {
     }
 }
 
-/// A bar as SVG: a style in the page would be refused by its own policy.
+/// Renders a bar as SVG, because the content security policy forbids inline styles.
 fn bar(line: &Line<'_>, begin: Time, end: Time) -> Markup {
     let whole = end.0.0.saturating_sub(begin.0.0).max(1);
     let at = |time: Time| (time.0.0.saturating_sub(begin.0.0) * WIDTH / whole).min(WIDTH);
@@ -153,7 +153,7 @@ fn lines<'a>(journal: &'a [JournalEntry]) -> Vec<Line<'a>> {
     commands.map(line).collect()
 }
 
-/// What the types of entries are called.
+/// Returns the label of a journal entry type.
 fn word(kind: &str) -> &str {
     match kind {
         "Input" => "called with",

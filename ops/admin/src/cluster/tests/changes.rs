@@ -71,7 +71,7 @@ async fn a_dead_node_is_replaced_or_given_up() {
     assert_eq!((status, &removed["state"]), (200, &json!("removed")), "{removed}");
     assert_eq!(fake.cluster.wanted().placements[&PartitionId(0)].replicas, [1, 2]);
 
-    // What nobody leads is not given up.
+    // Forced removal is refused while a partition has no leader.
     let fake = three();
     fake.die(2);
     fake.cluster.silent(NodeId(3));

@@ -136,7 +136,7 @@ async fn who_cannot_be_reached_is_told_with_the_reason() {
     ] {
         let fake = three();
         fake.cluster.not_reached(NodeId(3), unreached(refusal));
-        // What it says is heard, and is no sign that it can be told anything.
+        // A report from a node does not prove that the node is reachable.
         fake.tell(3, |_| {});
         let all = fake.get("/cluster").await;
         assert_eq!(all["nodes"][2]["alive"], false);
@@ -198,7 +198,7 @@ async fn clocks_that_differ_are_told() {
     assert!(text.starts_with("warning: the logs that n2 leads are 1h ahead") && text.ends_with("over in 2h"), "{text}");
 }
 
-/// Requests were refused, and `/cluster` said that all is well.
+/// A full queue refuses requests, so `/cluster` must report it.
 #[tokio::test(start_paused = true)]
 async fn what_has_no_room_between_two_nodes_is_told() {
     let fake = three();
@@ -219,7 +219,7 @@ async fn what_has_no_room_between_two_nodes_is_told() {
     assert_eq!(fake.get("/cluster").await["problems"], json!([]));
 }
 
-/// However little it lacks: a node that had joined was never sent its state, and nobody was told.
+/// Even a small lag counts, because a new node may never have received its state.
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_does_not_get_on_is_told() {
     let fake = three();
@@ -259,7 +259,7 @@ async fn hashes_are_compared_where_several_tell_them() {
     assert_eq!(looked["partitions"][1]["waiting"], json!(["n3"]));
     assert_eq!((&looked["verdict"], &looked["partitions"][2]["compared"]), (&json!("different"), &json!(["n1", "n2"])));
 
-    // Two that differ, and no third to tell who is right.
+    // Two replicas differ, and no third breaks the tie.
     fake.tell(1, |status| status.replicas[0].hashes.clear());
     let looked = fake.get("/cluster/hashes").await;
     assert_eq!(looked["partitions"][0]["different"], json!(["n2", "n3"]));
