@@ -94,9 +94,7 @@ pub enum HostEvent {
         leadership: u64,
     },
     /// The node does not lead this partition, so its state in memory is invalid. The next leader has all accepted work.
-    Lost {
-        partition: PartitionId,
-    },
+    Lost { partition: PartitionId },
     /// The answer to [`crate::port::Job::Activate`] when the node does not lead the object's partition.
     NotLeading {
         /// Which object.

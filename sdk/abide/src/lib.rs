@@ -187,6 +187,8 @@
 //! - `axum`: converts call errors into axum responses.
 //! - `testing`, for `[dev-dependencies]`: `abide::testing`, the engine in memory with virtual time.
 
+#![warn(missing_docs)]
+
 #[doc(hidden)]
 pub use abide_sdk::{__private, macro_support};
 pub use abide_sdk::{

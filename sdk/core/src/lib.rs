@@ -60,6 +60,8 @@
 //! The macros generate ordinary implementations of [`Entity`], [`Handlers`] and [`client::Callable`]. [`attempt`] runs a flow against its
 //! journal; it does no I/O and is driven by the host.
 
+#![warn(missing_docs)]
+
 pub mod attempt;
 pub mod client;
 #[doc(hidden)]

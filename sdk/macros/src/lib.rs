@@ -6,6 +6,8 @@
 //! They report all mistakes that are visible in the syntax. Trait bounds with custom diagnostics catch the rest. `#[handlers]` cannot see
 //! whether a struct is a workflow, so bounds and the constant `Entity::KIND` check that at compile time.
 
+#![warn(missing_docs)]
+
 mod awaits;
 mod client;
 mod entity;

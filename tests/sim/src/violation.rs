@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The promises of `durability.md` that a run can keep or break.
+/// The promises of `cluster/partition/RULES.md` that a run can keep or break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
     /// Acknowledged work is never lost.

@@ -36,10 +36,20 @@ enum State<F, Fut> {
     /// Not polled yet.
     New(F),
     /// Begun; its action has not started, or will not because its result is in the journal.
-    Waiting { begun: Begun, action: F },
-    Running { begun: Begun, since: Millis, action: Pin<Box<Fut>>, _running: Running },
+    Waiting {
+        begun: Begun,
+        action: F,
+    },
+    Running {
+        begun: Begun,
+        since: Millis,
+        action: Pin<Box<Fut>>,
+        _running: Running,
+    },
     /// Its action has ended. Its result is not revealed yet, or it has failed and waits for the next attempt.
-    Ended { begun: Begun },
+    Ended {
+        begun: Begun,
+    },
     /// Its result was taken.
     Done,
 }
