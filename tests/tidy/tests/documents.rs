@@ -185,3 +185,81 @@ fn every_route_of_the_admin_api_is_described() {
     }
     assert_eq!(served, described, "left: served, right: ops/api/src/route.rs");
 }
+
+/// Returns the path and text of each tracked file with `extension`, except the frozen copies of released commits.
+fn texts(folder: &str, extension: &str) -> Vec<(String, String)> {
+    let mut texts = Vec::new();
+    for file in tracked(folder) {
+        if file.ends_with(extension) && !file.starts_with("tests/released/") {
+            let text = read(&file);
+            texts.push((file, text));
+        }
+    }
+    assert!(!texts.is_empty(), "{folder} has no {extension} files");
+    texts
+}
+
+#[test]
+fn cited_decision_pages_exist() {
+    let pages = tracked("ops/decisions");
+    let mut missing = Vec::new();
+    for (file, text) in texts(".", ".rs").into_iter().chain(texts(".", ".md")) {
+        let text = text.to_lowercase();
+        for prefix in ["decisions/", "decisions ", "decision "] {
+            for rest in text.split(prefix).skip(1) {
+                let number: String = rest.chars().take_while(char::is_ascii_digit).collect();
+                let start = format!("ops/decisions/{number:0>4}-");
+                if !number.is_empty() && !pages.iter().any(|page| page.starts_with(&start)) {
+                    missing.push(format!("{file}: {number}"));
+                }
+            }
+        }
+    }
+    assert!(missing.is_empty(), "cited decisions without a page: {missing:#?}");
+}
+
+#[test]
+fn relative_markdown_links_resolve() {
+    let mut broken = Vec::new();
+    for (file, text) in texts(".", ".md") {
+        let page = root().join(&file);
+        let prose: String = text.split("```").step_by(2).collect();
+        for rest in prose.split("](").skip(1) {
+            let target = rest.split([')', '#', ' ']).next().unwrap();
+            if !target.contains(':') && !page.parent().unwrap().join(target).exists() {
+                broken.push(format!("{file}: {target}"));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "broken links: {broken:#?}");
+}
+
+/// Returns whether `line` is a comment in which a sentence begins with a noun clause.
+fn has_noun_clause(line: &str) -> bool {
+    let Some(comment) = line.trim_start().strip_prefix("//") else { return false };
+    let comment = comment.strip_prefix(['/', '!']).unwrap_or(comment);
+    let comment = comment.strip_prefix(' ').unwrap_or(comment);
+    let mut found = ["What ", "Who ", "Whoever ", "Whom "].into_iter().flat_map(|word| comment.match_indices(word));
+    found.any(|(at, _)| at == 0 || [". ", ": ", "; "].into_iter().any(|end| comment[..at].ends_with(end)))
+}
+
+#[test]
+fn noun_clauses_count_only_at_sentence_starts_in_comments() {
+    assert!(has_noun_clause("    /// What is stored."));
+    assert!(has_noun_clause("//! A queue. Whoever waits is served."));
+    assert!(!has_noun_clause("// Whole rows, as in the What column."));
+    assert!(!has_noun_clause("let title = \"Done. What next?\";"));
+}
+
+#[test]
+fn comments_start_sentences_with_their_subject() {
+    let mut found = Vec::new();
+    for (file, text) in ["actors", "cluster", "sdk", "ops"].into_iter().flat_map(|folder| texts(folder, ".rs")) {
+        for (index, line) in text.lines().enumerate() {
+            if has_noun_clause(line) {
+                found.push(format!("{file}:{}", index + 1));
+            }
+        }
+    }
+    assert!(found.is_empty(), "name the subject instead of What, Who, Whoever or Whom: {found:#?}");
+}
