@@ -1,6 +1,6 @@
 //! A stream of large commands through three nodes: each is done or refused, and no replica drops what another one sends.
 //!
-//! `E2E_MB_PER_S` (4) and `E2E_SECONDS` (4) say how much. `tests/results/large.md` has what a machine makes of it.
+//! `E2E_MB_PER_S` (4) and `E2E_SECONDS` (4) say how much. `tests/e2e/README.md` has what a machine makes of it.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
