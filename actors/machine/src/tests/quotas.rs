@@ -165,6 +165,16 @@ fn flow_writes_count_together_against_state_limit() {
 }
 
 #[test]
+fn flow_from_before_the_upgrade_may_exceed_state_limit() {
+    let mut world = world();
+    world.machine.set_version(LEVEL_9 - 1);
+    let flow = world.start_flow(1, flow_on("k"));
+    world.machine.set_version(LEVEL_9);
+    world.append(flow, vec![set_state("a", &text(5_000))]);
+    assert_eq!(world.fields(&object("k")).into_keys().collect::<Vec<_>>(), ["a"]);
+}
+
+#[test]
 fn edit_that_grows_state_past_limit_fails() {
     let mut world = world();
     for (field, replace, fails) in [("a", false, false), ("b", false, true), ("b", true, false)] {

@@ -71,6 +71,10 @@ pub(super) fn state_excess<V: View>(
     let Some(object) = attempt.object.as_ref().filter(|_| attempt.exclusive && !messages.is_empty()) else {
         return Ok(None);
     };
+    // Flows that were accepted before the limits existed must be able to finish.
+    if attempt.row.journal_bytes == 0 {
+        return Ok(None);
+    }
     let row = txn.get::<Objects>(object)?.unwrap_or_default();
     if state_size::has_room(txn, &row, messages.iter().map(|message| message.payload.len() as u64).sum()) {
         return Ok(None);
