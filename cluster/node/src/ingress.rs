@@ -376,7 +376,9 @@ impl<E: Requests> Front<E> {
 
     /// When a send with this query is to start; `None` is at once.
     fn start(&self, query: &str, send: bool) -> Result<Option<Millis>, IngressError> {
-        delay::check_spelling(query, &["delay", "at"]).map_err(IngressError::BadDelay)?;
+        // Calls take no start time, and webhooks append short names that resemble `at`.
+        let known: &[&str] = if send { &["delay", "at"] } else { &["delay"] };
+        delay::check_spelling(query, known).map_err(IngressError::BadDelay)?;
         let (delay, at) = (delay::parameter(query, "delay"), delay::parameter(query, "at"));
         if !send && (delay.is_some() || at.is_some()) {
             return Err(IngressError::DelayOnCall);

@@ -34,6 +34,12 @@ async fn send_with_an_unclear_time_is_refused() {
 }
 
 #[tokio::test]
+async fn call_with_a_parameter_that_resembles_at_runs() {
+    let door = Door::open(settings());
+    assert_eq!(post(door.addr, "/Greeter/echo?att=1", "1").await.status, 200);
+}
+
+#[tokio::test]
 async fn body_saved_in_other_ways_is_equal_or_names_the_cause() {
     let door = Door::open(settings());
     assert_eq!(post(door.addr, "/Greeter/echo", "\u{feff}[1]\r\n").await.body, "[1]\r\n");
