@@ -112,8 +112,8 @@ impl<P: Port> FlowPool<P> {
 
     fn isolated_worker(&mut self) -> Option<usize> {
         let free = self.free_worker(BLOCKING_WORKERS_MAX);
-        free.or_else(|| self.unshared(BLOCKING_WORKERS_MAX).min_by_key(|index| self.workers[*index].attempts))
-            .or(self.shared)
+        let load = |index: usize| (index, self.workers[index].is_blocked(), self.workers[index].attempts);
+        free.or_else(|| least_loaded(self.unshared(BLOCKING_WORKERS_MAX).map(load))).or(self.shared)
     }
 
     fn unshared(&self, limit: usize) -> impl Iterator<Item = usize> {
@@ -216,7 +216,7 @@ impl<P: Port> FlowPool<P> {
 
     fn move_stalled(&mut self) {
         let shared_runs = self.shared_worker().is_some_and(|shared| !self.workers[shared].is_blocked());
-        let occupied = |index: &usize| self.workers[*index].attempts > 0 || self.workers[*index].is_blocked();
+        let occupied = |index: &usize| self.workers[*index].is_blocked();
         let mut free =
             (BLOCKING_WORKERS_MAX - 1).saturating_sub(self.unshared(BLOCKING_WORKERS_MAX).filter(occupied).count());
         let mut moved = Vec::new();
@@ -245,6 +245,11 @@ impl<P: Port> FlowPool<P> {
     }
 }
 
+/// Chooses among `(index, is_blocked, attempts)`. Blocked workers come last, because their steps may never return.
+fn least_loaded(workers: impl Iterator<Item = (usize, bool, usize)>) -> Option<usize> {
+    workers.min_by_key(|&(_, is_blocked, attempts)| (is_blocked, attempts)).map(|(index, ..)| index)
+}
+
 impl Placement {
     /// Returns the order that starts the next attempt at once. It does not count for the retry policy.
     fn restart(&self, id: InvocationId) -> Order {
@@ -260,5 +265,16 @@ impl Placement {
             ..AttemptFailed::default()
         });
         Order { partition: self.partition, leadership: self.term, job: Job::Propose { body, waiter: None } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::least_loaded;
+
+    #[test]
+    fn blocked_worker_with_fewest_attempts_is_chosen_last() {
+        assert_eq!(least_loaded([(0, true, 1), (1, false, 9), (2, false, 5)].into_iter()), Some(2));
+        assert_eq!(least_loaded([(0, true, 2), (1, true, 1)].into_iter()), Some(1));
     }
 }
