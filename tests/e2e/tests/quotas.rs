@@ -109,7 +109,7 @@ async fn large_flow_waits_for_memory_and_small_ones_pass() {
     for key in ["a", "b"] {
         process.ingress.json(&format!("/Hoard/{key}/fill"), 120_000).ok::<usize>().await;
     }
-    let holder = process.ingress.post("/Hoard/a/hold/send").expect().await.invocation();
+    let holder = process.ingress.post("/Hoard/a/occupy/send").expect().await.invocation();
     let waiting = process.ingress.json("/Hoard/b/step/send", 7).expect().await.invocation();
     until("the second flow waits", || async {
         (gauge(&process, "abide_flows_waiting_for_memory").await > 0.0).then_some(()).ok_or(())
@@ -118,5 +118,23 @@ async fn large_flow_waits_for_memory_and_small_ones_pass() {
     process.ingress.json("/Hoard/small/step", 1).ok::<usize>().await;
     order(&process, &holder, "kill").await;
     assert_eq!(process.ingress.get(&format!("/restate/invocation/{waiting}/attach")).ok::<usize>().await, 7);
+    process.stop();
+}
+
+#[tokio::test]
+async fn idle_large_flows_suspend_when_others_wait_for_memory() {
+    let (_program, process) = start_with("flow_memory_bytes", 1 << 20).await;
+    // Without early suspension, each holder would delay the last flow by `handlers.suspend_after`.
+    for key in 0..6 {
+        process.ingress.json(&format!("/Hoard/{key}/fill"), 120_000).ok::<usize>().await;
+        process.ingress.post(&format!("/Hoard/{key}/hold/send")).expect().await;
+    }
+    process.ingress.json("/Hoard/last/fill", 120_000).ok::<usize>().await;
+    let last = process.ingress.json("/Hoard/last/step/send", 7).expect().await.invocation();
+    until("the last flow has run", || async {
+        let status = process.ingress.get(&format!("/restate/invocation/{last}/output")).expect().await.status;
+        (status == 200).then_some(()).ok_or(status)
+    })
+    .await;
     process.stop();
 }

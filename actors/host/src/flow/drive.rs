@@ -3,6 +3,8 @@
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -32,6 +34,9 @@ const JOURNAL_BYTES_WARNED: u64 = Quotas::IMPLIED.journal_bytes / 2;
 /// Maximum attempts with a journal mismatch before the invocation pauses for an operator.
 const MISMATCHES_MAX: u32 = 5;
 
+/// Time between two checks of an idle attempt for flows that wait for its memory.
+const CONTENTION_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Drives one attempt and identifies it in every proposal.
 pub(super) struct Driver<P> {
     env: Rc<Env<P>>,
@@ -55,7 +60,7 @@ pub(super) struct Driver<P> {
     /// A lower bound of the size of its journal: notifications and unloaded payloads are missing.
     journal_bytes: u64,
     /// Counts the memory of a native attempt until it ends.
-    _weight: Option<Weight>,
+    weight: Option<Weight>,
 }
 
 /// The result of polling the attempt.
@@ -105,7 +110,7 @@ impl<P: Port> Driver<P> {
             registered,
             journal_bytes: u64::from(start.journal_len()) * JOURNAL_ENTRY_OVERHEAD_BYTES
                 + start.journal.iter().map(|entry| entry.payload.len() as u64).sum::<u64>(),
-            _weight: (!is_remote).then(|| start.weight.clone()),
+            weight: (!is_remote).then(|| start.weight.clone()),
         }
     }
 
@@ -116,7 +121,8 @@ impl<P: Port> Driver<P> {
 
     /// Polls the attempt to its end.
     pub(super) async fn run(mut self, slot: &Slot) {
-        let mut patience = Patience::new(self.env.settings.suspend_after);
+        let mut patience =
+            Patience::new(self.env.settings.suspend_after, self.weight.as_ref().and_then(Weight::contention));
         loop {
             let alive = || slot.is_alive();
             match poll_fn(|cx| poll(slot, &mut patience, cx)).await {
@@ -408,11 +414,15 @@ struct Patience {
     limit: Duration,
     timer: Option<Pin<Box<Sleep>>>,
     running: bool,
+    /// Set while other flows wait for memory. `None` if the memory of this attempt is not counted.
+    contended: Option<Arc<AtomicBool>>,
+    /// The next check of `contended`. A restart keeps it, so a flow that wakes often also suspends.
+    check: Option<Pin<Box<Sleep>>>,
 }
 
 impl Patience {
-    fn new(limit: Duration) -> Self {
-        Self { limit, timer: None, running: false }
+    fn new(limit: Duration, contended: Option<Arc<AtomicBool>>) -> Self {
+        Self { limit, timer: None, running: false, contended, check: None }
     }
 
     /// Restarts the wait at the next poll.
@@ -420,8 +430,17 @@ impl Patience {
         self.running = false;
     }
 
-    /// Ready when the attempt has waited long enough without a restart.
+    /// Ready when the attempt has waited long enough without a restart, or other flows need its memory.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(contended) = &self.contended {
+            let check = self.check.get_or_insert_with(|| Box::pin(tokio::time::sleep(CONTENTION_INTERVAL)));
+            while check.as_mut().poll(cx).is_ready() {
+                check.as_mut().reset(Instant::now() + CONTENTION_INTERVAL);
+                if contended.load(Ordering::Relaxed) {
+                    return Poll::Ready(());
+                }
+            }
+        }
         let limit = self.limit;
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
         if !self.running {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use abide_host::StartAttempt;
@@ -37,11 +37,17 @@ struct Way {
     bytes_max: usize,
     bytes: Arc<AtomicUsize>,
     waiting: VecDeque<InvocationId>,
+    /// Set while attempts wait. Idle native flows then suspend early.
+    contended: Arc<AtomicBool>,
 }
 
 impl Way {
     fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, bytes: Arc::default(), waiting: VecDeque::new() }
+        Self { bytes_max, bytes: Arc::default(), waiting: VecDeque::new(), contended: Arc::default() }
+    }
+
+    fn publish_contention(&self) {
+        self.contended.store(!self.waiting.is_empty(), Ordering::Relaxed);
     }
 
     fn is_free(&self) -> bool {
@@ -101,20 +107,25 @@ impl Carried {
         };
         if !way.is_free() {
             way.waiting.push_back(invocation);
+            way.publish_contention();
             return false;
         }
-        attempt.weight = Weight::new(&way.bytes, bytes);
+        attempt.weight = Weight::with_contention(&way.bytes, bytes, Some(Arc::clone(&way.contended)));
         true
     }
 
     /// Those attempts are over, or for another node to run.
     pub(super) fn forget(&mut self, of: impl Fn(InvocationId) -> bool) {
-        self.all().for_each(|way| way.waiting.retain(|waiting| !of(*waiting)));
+        for way in self.all() {
+            way.waiting.retain(|waiting| !of(*waiting));
+            way.publish_contention();
+        }
     }
 
     /// Dequeues an invocation whose budget has room. Its size is unknown until it is loaded.
     pub(super) fn next(&mut self) -> Option<InvocationId> {
         let next = self.all().find_map(|way| way.is_free().then(|| way.waiting.pop_front()).flatten());
+        self.all().for_each(|way| way.publish_contention());
         if next.is_none() {
             self.ways.retain(|_, way| !way.waiting.is_empty() || way.bytes.load(Ordering::Relaxed) > 0);
         }

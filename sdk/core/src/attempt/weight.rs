@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
@@ -13,6 +13,7 @@ pub struct Weight(Option<Arc<Counted>>);
 struct Counted {
     sum: Arc<AtomicUsize>,
     bytes: usize,
+    contended: Option<Arc<AtomicBool>>,
 }
 
 impl Drop for Counted {
@@ -25,8 +26,22 @@ impl Weight {
     /// Adds `bytes` to `sum` for as long as it lasts.
     #[must_use]
     pub fn new(sum: &Arc<AtomicUsize>, bytes: usize) -> Self {
+        Self::with_contention(sum, bytes, None)
+    }
+
+    /// As [`Weight::new`]. The owner of `sum` sets `contended` while other attempts wait for memory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_contention(sum: &Arc<AtomicUsize>, bytes: usize, contended: Option<Arc<AtomicBool>>) -> Self {
         sum.fetch_add(bytes, Ordering::Relaxed);
-        Self(Some(Arc::new(Counted { sum: Arc::clone(sum), bytes })))
+        Self(Some(Arc::new(Counted { sum: Arc::clone(sum), bytes, contended })))
+    }
+
+    /// Returns the flag passed to [`Weight::with_contention`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn contention(&self) -> Option<Arc<AtomicBool>> {
+        self.0.as_ref()?.contended.clone()
     }
 
     /// Wraps `bytes` so that this weight stays charged while they are alive.

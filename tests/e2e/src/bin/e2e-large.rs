@@ -88,6 +88,11 @@ impl Hoard {
         Ok(self.received)
     }
 
+    /// Runs a step that never ends, so the flow cannot suspend.
+    async fn occupy(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.run("wait", std::future::pending).await
+    }
+
     /// Holds the key until a signal arrives.
     async fn hold(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.signal::<()>("go").await
