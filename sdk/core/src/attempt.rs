@@ -271,7 +271,6 @@ impl Execution for Attempt {
         };
         self.engine.borrow_mut().polled_by(cx.waker());
         loop {
-            self.engine.borrow_mut().set_polled_running(false);
             let polled = {
                 let _scope = scope::enter(&self.engine);
                 future.as_mut().poll(cx)
@@ -293,7 +292,7 @@ impl Execution for Attempt {
                     self.future = Some(future);
                     return Progress::Pending { messages: Vec::new(), waiting: None };
                 }
-                Poll::Pending if engine.start_steps() => {}
+                Poll::Pending if engine.start_steps() || engine.probe_running_steps() => {}
                 Poll::Pending => {
                     let stuck = engine.stuck_in_replay().map(|failure| (failure, None));
                     if let Some((failure, next)) = stuck.or_else(|| engine.step_failure()) {

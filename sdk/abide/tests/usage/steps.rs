@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use abide::prelude::*;
 use abide::testing::World;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::{SECOND, assert_fails};
 
@@ -39,6 +40,11 @@ impl Worker {
     async fn join(&self, cx: &mut Flow, chains: Vec<Vec<Plan>>) -> Result<(), Terminal> {
         let all = cx.join_all(chains.into_iter().map(|chain| self.perform(cx, chain)));
         cx.timeout(600 * SECOND, all).await?.into_iter().collect()
+    }
+
+    async fn unordered(&self, cx: &mut Flow, steps: Vec<Plan>) -> Result<(), Terminal> {
+        let all: FuturesUnordered<_> = steps.into_iter().map(|step| self.perform(cx, vec![step])).collect();
+        cx.timeout(600 * SECOND, all.collect::<Vec<_>>()).await?.into_iter().collect()
     }
 }
 
@@ -77,4 +83,19 @@ fn joined_steps_each_get_their_own_attempts() {
 fn timeout_interrupts_the_wait_for_running_steps() {
     let (started, result) = join(&[&[('a', 1, 99, None)], &[('b', 9_999, 0, None)]]);
     assert_eq!((started.as_str(), result.unwrap_err().code), ("ab", 408));
+}
+
+#[test]
+fn failed_step_in_futures_unordered_lets_running_steps_finish() {
+    let started = Arc::<Mutex<String>>::default();
+    let shared = Arc::clone(&started);
+    let result = World::builder().bind_with(move || Worker { started: Arc::clone(&shared) }).run(async |world| {
+        world
+            .client()
+            .service::<Worker>()
+            .unordered(vec![('a', 1, 1, None), ('b', 5, 0, None), ('c', 9, 0, None)])
+            .await
+    });
+    assert_eq!(result.or_terminal(), Ok(()));
+    assert_eq!(*started.lock().unwrap(), "abca");
 }

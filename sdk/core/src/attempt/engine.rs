@@ -466,6 +466,7 @@ impl Engine {
         if let NotificationId::Completion(completion) = &op.on {
             self.children.remove(completion);
         }
+        self.failures.expire_probe();
         op.result = Some((self.reveals, result));
         op.awaited = false;
         if let Some(waker) = op.waker.take() {

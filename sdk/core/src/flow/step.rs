@@ -194,7 +194,7 @@ where
                         return self.finish(result);
                     }
                     let Poll::Ready(result) = observe(invocation, &self.name, || action.as_mut().poll(cx)) else {
-                        self.engine.borrow_mut().set_polled_running(true);
+                        self.engine.borrow_mut().set_polled_running();
                         self.state = State::Running { begun, since, action, _running };
                         return Poll::Pending;
                     };

@@ -24,8 +24,10 @@ pub(super) struct StepFailures {
     fallback: u32,
     /// The failures of this attempt and the decisions of the steps' own policies, by completion id.
     pending: BTreeMap<u32, (Failure, Option<Next>)>,
-    /// Whether the last poll reached a running step. A step that the code does not poll would never finish.
+    /// Whether a running step was polled since the last probe. A step that the code does not poll would never finish.
     polled_running: bool,
+    /// The number of running steps at the last probe. `None` if a result was revealed since.
+    probed_at: Option<usize>,
     /// The count of the step that failed the attempt.
     reported: Option<u32>,
 }
@@ -33,6 +35,10 @@ pub(super) struct StepFailures {
 impl StepFailures {
     pub(super) fn new(fallback: u32) -> Self {
         Self { fallback, ..Self::default() }
+    }
+
+    pub(super) fn expire_probe(&mut self) {
+        self.probed_at = None;
     }
 
     pub(super) fn progressed(&mut self) {
@@ -61,8 +67,22 @@ impl Engine {
         self.failures.pending.insert(completion, (failure, next));
     }
 
-    pub(crate) fn set_polled_running(&mut self, polled: bool) {
-        self.failures.polled_running = polled;
+    pub(crate) fn set_polled_running(&mut self) {
+        self.failures.polled_running = true;
+    }
+
+    /// Wakes the steps after a failure, so the next poll shows whether the code still awaits a running one. Returns whether to poll.
+    ///
+    /// The answer holds until a result is revealed or a step stops. A probe at every poll would wake the task forever.
+    pub(in crate::attempt) fn probe_running_steps(&mut self) -> bool {
+        let now = Some(self.steps_running);
+        if self.steps_running == 0 || self.failures.probed_at == now || !self.has_failed_step() {
+            return false;
+        }
+        self.failures.probed_at = now;
+        self.failures.polled_running = false;
+        self.wake_steps();
+        true
     }
 
     pub(super) fn has_failed_step(&self) -> bool {

@@ -73,7 +73,17 @@ impl Engine {
     pub(in crate::attempt) fn start_steps(&mut self) -> bool {
         self.starting = self.step_blocked && !self.rehearsing && self.is_quiet();
         self.step_blocked &= !self.starting;
+        if self.starting {
+            self.wake_steps();
+        }
         self.starting
+    }
+
+    /// Wakes the steps inside combinators that poll only woken children, such as `FuturesUnordered`.
+    pub(super) fn wake_steps(&self) {
+        for waker in self.ops.values().filter(|op| op.kind == OpKind::Step).filter_map(|op| op.waker.as_ref()) {
+            waker.wake_by_ref();
+        }
     }
 
     /// A step that began at `since` ran to its end: journals it, and reveals its result in time.
