@@ -492,9 +492,9 @@ impl<S: StateStore> Partition<S> {
     }
 
     /// Switches new entries to the format of feature level `level`. The tables are upgraded by the first such entry, so an
-    /// idle partition proposes one too.
+    /// idle partition proposes one too. The format never decreases.
     fn take_features(&mut self, level: u32) {
-        let version = codec::entry_version(level);
+        let version = codec::entry_version(level).max(self.entry_version);
         if version > self.entry_version && self.settings.partition != PartitionId::META {
             let now = self.now;
             self.leadership.iter_mut().for_each(|leadership| leadership.next_timer = Some(now));

@@ -85,9 +85,19 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(())
     }
 
-    /// Passes a changed feature level to the partitions and the handler threads.
+    /// Starts a restored node at the `level` of its data directory, so that its outboxes are delivered under the rules that
+    /// accepted them. Call this before [`Driver::run`].
+    ///
+    /// Does nothing on a member of a cluster, where the directory's level is only an upper bound.
+    pub fn adopt_restored_level(&mut self, level: u32) -> Result<(), Fatal> {
+        let is_alone = !self.slots.is_empty() && self.slots.values().all(|slot| slot.partition.is_alone());
+        if is_alone && self.cluster.wanted().nodes.is_empty() { self.set_features(level) } else { Ok(()) }
+    }
+
+    /// Passes a higher feature level to the partitions and the handler threads.
     fn set_features(&mut self, level: u32) -> Result<(), Fatal> {
-        if std::mem::replace(&mut self.features, level) != level {
+        if level > self.features {
+            self.features = level;
             tracing::info!(level, "features are in force");
             self.host.format().set_features(level);
             for id in self.hosted() {

@@ -276,6 +276,9 @@ fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Re
     };
     let mut opened = Driver::open(log, &state, settings, surroundings, registry)?;
     check_features(&cluster)?;
+    if *node == FOUNDER && identity.format >= u32::from(codec::LEVEL_9) {
+        opened.adopt_restored_level(identity.format)?;
+    }
     step("logs");
     let (ready, is_ready) = std::sync::mpsc::channel();
     let driver_thread = spawn("abide-driver", move || {

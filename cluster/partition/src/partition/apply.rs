@@ -74,6 +74,13 @@ impl<S: StateStore> Partition<S> {
             self.apply_change(raft_entry)?;
         }
         let entry = self.commands_of(raft_entry, leads)?;
+        // A committed entry proves that its level is in force, even if this node's meta replica lags.
+        if let Some(&version) = raft_entry.data.first()
+            && version > self.entry_version
+            && !entry.commands.is_empty()
+        {
+            self.take_features(u32::from(version));
+        }
         self.begin_cut(entry.cut, leads)?;
         self.machine.advance_time(Millis(entry.proposed_at));
         self.machine.set_version(raft_entry.data.first().copied().unwrap_or(codec::VERSION));

@@ -121,3 +121,13 @@ fn a_start_removes_what_nobody_reads() {
     assert_eq!(generations(&state).unwrap(), [(0, 0)]);
     host.stop();
 }
+
+#[test]
+fn restored_level_cluster_not_founded_is_adopted_and_kept() {
+    let (mut driver, host) = driver(MemState::new(), Writers::InPlace);
+    driver.adopt_restored_level(9).unwrap();
+    driver.adopt_restored_level(8).unwrap();
+    driver.lead().unwrap();
+    assert_eq!(driver.features, 9);
+    host.stop();
+}

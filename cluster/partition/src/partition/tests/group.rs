@@ -845,3 +845,16 @@ fn followers_apply_the_quotas_of_the_leader() {
     group.agree(&[1, 2, 3]);
     assert_eq!(group.value(leader).as_deref(), Some("9"));
 }
+
+#[test]
+fn entry_version_meta_lags_follows_applied_entries() {
+    let mut group = Group::of(&[1, 2, 3]).elected();
+    let leader = group.leader().unwrap();
+    group.handle(leader, Input::Features(u32::from(codec::LEVEL_9)));
+    group.count(1, 2);
+    group.tick(5);
+    for replica in [1, 2, 3] {
+        group.handle(replica, Input::Features(8));
+        assert_eq!(group.replicas[&replica].partition.entry_version, codec::LEVEL_9);
+    }
+}
