@@ -245,7 +245,10 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Where the rows of a snapshot for a replica are to be loaded; `None` when they are of no use, or while another one is
     /// being loaded or removed.
     pub(super) fn begin_restore(&mut self, id: PartitionId, replica: ReplicaId) -> Result<Option<Load>, Fatal> {
-        let is_full = id != PartitionId::META && self.cluster.space().is_low();
+        // A replica that the quorum needs must catch up, or not even a purge could commit.
+        let is_full = id != PartitionId::META
+            && self.cluster.space().is_low()
+            && self.slots.get(&id).is_none_or(|slot| self.cluster.full_voter(&slot.partition.members()).is_none());
         if is_full || !self.host_replica(id, replica)? || self.restores.0.contains_key(&id) {
             return Ok(None);
         }

@@ -131,3 +131,11 @@ fn restored_level_cluster_not_founded_is_adopted_and_kept() {
     assert_eq!(driver.features, 9);
     host.stop();
 }
+
+#[test]
+fn snapshot_low_space_on_needed_voter_is_loaded() {
+    let (mut driver, host) = driver(MemState::new(), Writers::InPlace);
+    driver.cluster.set_space(crate::cluster::DiskSpace { free: 1, reserve: 100 });
+    assert!(begin(&mut driver).is_some());
+    host.stop();
+}
