@@ -322,7 +322,12 @@ impl Engine {
         partition: PartitionId,
         look: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, EngineError> {
-        if self.0.others.is_none() || self.0.cluster.hosts(partition) {
+        let cluster = &self.0.cluster;
+        // A follower with critically low space stops taking entries, so a read of its replica would time out.
+        let is_stalled = partition != PartitionId::META
+            && cluster.space().is_critical()
+            && matches!(cluster.route(partition), Route::There(_));
+        if self.0.others.is_none() || (cluster.hosts(partition) && !is_stalled) {
             return Ok(self.look_here(partition, look).await?);
         }
         let view = RemoteView { engine: self.clone(), partition, runtime: Handle::current() };
