@@ -8,7 +8,7 @@ mod second_cluster;
 mod start;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use abide_host::Host;
 use abide_model::error::NODE_REMOVED;
 use abide_peer::Peers;
 use abide_sdk::{Client, Registry};
-use abide_storage::{DataDirError, StorageError};
+use abide_storage::{DataDir, DataDirError, StorageError};
 use tokio::task::JoinHandle as TaskHandle;
 
 use self::start::{Addresses, Background, Runtimes};
@@ -48,6 +48,16 @@ const RETIRE_TIME: Duration = Duration::from_secs(3);
     code = NODE_REMOVED
 )]
 pub struct Removed;
+
+/// Explains why the node with the data directory `data` ended with [`Removed`]. A second cluster ends that way too, but its
+/// directory may hold the only copy of its data.
+#[must_use]
+pub fn removal_message(data: &Path) -> String {
+    match DataDir::check_may_serve_at(data) {
+        Err(error @ DataDirError::SecondCluster { .. }) => StartError::DataDir(error).to_string(),
+        _ => Removed.to_string(),
+    }
+}
 
 /// Why a node did not start. Nothing was changed unless the text says so.
 #[derive(Debug, thiserror::Error)]

@@ -170,8 +170,9 @@ pub enum DataDirError {
     },
     /// The directory holds a cluster that was founded by mistake in the place of another cluster's node.
     #[error(
-        "data directory `{}` holds a second cluster: {reason}. Start with an empty directory and `--join`. To use this \
-         directory anyway, stop the other cluster's nodes and delete the file `{SECOND_CLUSTER}`",
+        "data directory `{}` holds a second cluster: {reason}. Its data is intact. To keep using it, stop the other \
+         cluster's nodes and delete the file `{SECOND_CLUSTER}` in it. To join the other cluster, start with a different, \
+         empty directory and `--join`",
         path.display()
     )]
     SecondCluster {
@@ -319,8 +320,16 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError::SecondCluster`] after [`mark_second_cluster`], and [`DataDirError::Io`].
     pub fn check_may_serve(&self) -> Result<(), DataDirError> {
-        match read_note(&self.path.join(SECOND_CLUSTER))? {
-            Some(reason) => Err(DataDirError::SecondCluster { path: self.path.clone(), reason }),
+        Self::check_may_serve_at(&self.path)
+    }
+
+    /// Checks that a node may serve from the directory at `path`, without opening it.
+    ///
+    /// # Errors
+    /// See [`DataDir::check_may_serve`].
+    pub fn check_may_serve_at(path: &Path) -> Result<(), DataDirError> {
+        match read_note(&path.join(SECOND_CLUSTER))? {
+            Some(reason) => Err(DataDirError::SecondCluster { path: path.to_path_buf(), reason }),
             None => Ok(()),
         }
     }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use abide_node::config::{Parsed, usage};
-use abide_node::node::EXIT_REMOVED;
+use abide_node::node::{EXIT_REMOVED, removal_message};
 use abide_node::schedule::Schedule;
 use abide_node::{Node, shutdown};
 use abide_sdk::service::Executable;
@@ -149,13 +149,13 @@ impl ServerBuilder {
         abide_node::print_panics_once();
         let running = match Running::start(&config, &self.registry.build(), self.schedules) {
             Ok(running) => running,
+            Err(StartError::Removed(_)) => {
+                eprintln!("error: {}", removal_message(&config.data));
+                return ExitCode::from(EXIT_REMOVED);
+            }
             Err(error) => {
                 eprintln!("error: {error}");
-                return if matches!(error, StartError::Removed(_)) {
-                    ExitCode::from(EXIT_REMOVED)
-                } else {
-                    ExitCode::FAILURE
-                };
+                return ExitCode::FAILURE;
             }
         };
         if let Some(logging) = logging {
@@ -189,8 +189,8 @@ impl ServerBuilder {
         running.0.stop();
         match removed {
             None => ExitCode::SUCCESS,
-            Some(removed) => {
-                eprintln!("error: {removed}");
+            Some(Removed) => {
+                eprintln!("error: {}", removal_message(&config.data));
                 ExitCode::from(EXIT_REMOVED)
             }
         }

@@ -58,6 +58,7 @@ async fn wiped_founder_called_by_its_first_cluster_refuses_from_then_on() {
     let ended = cluster.ended(0);
     assert_eq!(ended.code, Some(EXIT_REMOVED), "{ended:?}");
     assert!(ended.stderr.contains("holds a second cluster"), "{ended:?}");
+    assert!(!ended.stderr.contains("error: this node was removed"), "{ended:?}");
     assert_eq!(deposit(&cluster, 1).await, 2);
     // The folder stays refused while no other node runs.
     cluster.kill(1);
