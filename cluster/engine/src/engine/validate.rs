@@ -10,6 +10,7 @@ use abide_api::{Binary, Recording};
 use abide_host::Refusal;
 use abide_model::command::StateEdit;
 use abide_model::id::{InvocationId, ObjectId};
+use abide_model::protocol::credentials::MASK;
 use abide_model::protocol::{Input, SignalResult};
 use abide_model::table::Journals;
 use abide_model::view::View as _;
@@ -102,8 +103,7 @@ impl Engine {
             None => Default::default(),
         };
         // One page of the journal bounds the cost of the replay.
-        let page = self.look(self.partition(id), move |view| abide_inspect::recording(view, id, 0)).await?;
-        let Some((mut flow, None)) = page else { return Ok(check_json(&body)) };
+        let Some(mut flow) = self.unmasked_flow(id).await? else { return Ok(check_json(&body)) };
         let body = check_json(&body).unwrap_or(body);
         let (value, now) = (body.clone(), clock::now());
         let typed = run_user_code(move || {
@@ -117,6 +117,24 @@ impl Engine {
             }
             None => check_json(&body),
         })
+    }
+
+    /// Returns the flow with its stored journal, if that fits in one page. The flow may verify a credential, so none is
+    /// masked. Never show the result to a client.
+    async fn unmasked_flow(&self, id: InvocationId) -> Result<Option<Recording>, EngineError> {
+        self.look(self.partition(id), move |view| {
+            let Some((mut flow, None)) = abide_inspect::recording(view, id, 0)? else { return Ok(None) };
+            let mask = MASK.as_bytes();
+            for (index, entry) in (0..).zip(&mut flow.journal) {
+                // Read only masked entries again, because the view may be remote.
+                if entry.payload.0.windows(mask.len()).any(|bytes| bytes == mask) {
+                    let Some(row) = view.get::<Journals>(&(id, index))? else { return Ok(None) };
+                    entry.payload = Binary(row.message().payload.to_vec());
+                }
+            }
+            Ok(Some(flow))
+        })
+        .await
     }
 
     /// Returns the flow without its journal. A wrong token finds none, so it reveals nothing and starts no replay.
