@@ -302,7 +302,15 @@ mod tests {
                 assert!(begun.elapsed().as_secs() < 60, "no table is written");
                 std::thread::sleep(std::time::Duration::from_millis(5));
             }
-            copy(root.path(), killed.path());
+            // A compaction may replace files during the copy. Such a copy is no state that a crash could leave.
+            loop {
+                let version = fs::read(&current).unwrap();
+                if copy(root.path(), killed.path()).is_ok() && fs::read(&current).unwrap() == version {
+                    break;
+                }
+                assert!(begun.elapsed().as_secs() < 120, "the tables keep changing");
+                fs::remove_dir_all(killed.path()).unwrap();
+            }
             drop((keyspace, db));
             let journal = killed.path().join("engine/0.jnl");
             let before = fs::read(&journal).unwrap();
@@ -321,16 +329,17 @@ mod tests {
         }
     }
 
-    fn copy(from: &Path, to: &Path) {
-        fs::create_dir_all(to).unwrap();
-        for entry in fs::read_dir(from).unwrap() {
-            let entry = entry.unwrap();
+    fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
+        fs::create_dir_all(to)?;
+        for entry in fs::read_dir(from)? {
+            let entry = entry?;
             let to = to.join(entry.file_name());
-            if entry.file_type().unwrap().is_dir() {
-                copy(&entry.path(), &to);
+            if entry.file_type()?.is_dir() {
+                copy(&entry.path(), &to)?;
             } else {
-                fs::copy(entry.path(), to).unwrap();
+                fs::copy(entry.path(), to)?;
             }
         }
+        Ok(())
     }
 }
