@@ -66,7 +66,9 @@ async fn a_flow_finishes_on_the_code_that_it_began_with() {
     // The third build has kept it. Flows look for their code now and then; an operator need not wait.
     program.set_env("E2E_KEEP", "1");
     let process = program.start();
-    cli(&process).ok(&format!("invocations resume {id}"));
+    let resumed = cli(&process).run(&format!("invocations resume {id}"));
+    // The flow may find its code and complete first.
+    assert!(resumed.code == 0 || resumed.document["error"]["code"] == "AB0419", "{resumed:?}");
     let answer: String = process.ingress.get(&format!("/restate/invocation/{id}/attach")).ok().await;
     assert_eq!(answer, "old code, parcel-7");
     assert_eq!(lines(&program, "o", 1).await.len(), 1, "the step ran again");
