@@ -3,6 +3,7 @@
 
 mod collections;
 mod names;
+mod readme;
 mod sagas;
 mod steps;
 mod values;
