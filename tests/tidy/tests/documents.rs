@@ -177,7 +177,7 @@ fn every_route_of_the_admin_api_is_described() {
     let document: Value = serde_json::from_str(&read("ops/openapi.json")).unwrap();
     let described: BTreeSet<_> = document["paths"].as_object().unwrap().keys().map(|path| shape(path)).collect();
     let mut served = BTreeSet::new();
-    for file in ["lib.rs", "deployments.rs", "schedules.rs", "cluster.rs", "snapshots.rs"] {
+    for file in ["lib.rs", "deployments.rs", "schedules.rs", "cluster.rs", "snapshots.rs", "query.rs"] {
         let text = read(&format!("ops/admin/src/{file}"));
         let routes =
             text.split(".route(").skip(1).filter_map(|route| route.trim_start().strip_prefix('"')?.split('"').next());
