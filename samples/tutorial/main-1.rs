@@ -7,7 +7,7 @@ struct Item {
     cents: u64,
 }
 
-/// What a table has ordered and not paid. There is one for every key: here, the number of the table.
+/// The unpaid orders of one table. The key is the table number.
 #[object]
 struct Tab {
     cents: u64,
@@ -21,7 +21,7 @@ impl Tab {
         self.cents
     }
 
-    /// What is on it.
+    /// Returns the unpaid amount.
     fn total(&self, _cx: &Read) -> u64 {
         self.cents
     }

@@ -1,6 +1,6 @@
 use abide::prelude::*;
 
-/// What came in today, and on each day before.
+/// The takings of today and of each earlier day.
 #[object]
 pub struct Till {
     today: u64,
@@ -20,7 +20,7 @@ impl Till {
         self.days.push(std::mem::take(&mut self.today));
     }
 
-    /// What came in on each day.
+    /// Returns the takings of each day.
     fn days(&self, _cx: &Read) -> Vec<u64> {
         self.days.clone()
     }

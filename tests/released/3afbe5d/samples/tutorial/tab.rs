@@ -3,7 +3,7 @@ use abide::prelude::*;
 use super::card::Card;
 use super::till::Till;
 
-/// What a table has ordered and not paid. There is one for every key: here, the number of the table.
+/// The unpaid orders of one table. The key is the table number.
 #[object]
 pub struct Tab {
     cents: u64,
@@ -17,7 +17,7 @@ impl Tab {
         self.cents
     }
 
-    /// What is on it.
+    /// Returns the unpaid amount.
     fn total(&self, _cx: &Read) -> u64 {
         self.cents
     }

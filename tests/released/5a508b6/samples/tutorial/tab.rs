@@ -10,7 +10,7 @@ pub struct Item {
     pub cents: u64,
 }
 
-/// What a table has ordered and not paid. There is one for every key: here, the number of the table.
+/// The unpaid orders of one table. The key is the table number.
 #[object]
 pub struct Tab {
     cents: u64,
@@ -24,7 +24,7 @@ impl Tab {
         self.cents
     }
 
-    /// What is on it.
+    /// Returns the unpaid amount.
     fn total(&self, _cx: &Read) -> u64 {
         self.cents
     }

@@ -374,7 +374,7 @@ fn state_changes_are_journaled_before_the_operation_they_precede() {
     let mut world = World::new::<Order>("fails_late", Bytes::new());
     assert_eq!(world.run(), Ended::Done);
     assert_eq!(world.entries(), ["Input", "GetEagerState", "SetState", "Sleep", "SleepCompletion", "Output"]);
-    // What was changed after the last `.await` is dropped with the error.
+    // The error drops changes made after the last `.await`.
     assert_eq!(world.field("total"), Some("1"));
     let failure = world.outcome.unwrap().unwrap_err();
     assert_eq!((failure.code, failure.message.as_str()), (422, "nothing ordered"));

@@ -264,7 +264,7 @@ fn the_same_seed_gives_the_same_run() {
     assert!(first.contains("CRASH") && first.contains("Run \"confirm\""), "{first}");
 }
 
-/// What a failing test says.
+/// Returns the message of a failing test.
 fn failure(test: impl FnOnce() + std::panic::UnwindSafe) -> String {
     let panic = catch_unwind(test).unwrap_err();
     panic.downcast::<String>().map_or_else(|panic| (*panic.downcast::<&str>().unwrap()).to_owned(), |text| *text)
