@@ -183,7 +183,7 @@ fn every_route_of_the_admin_api_is_described() {
             text.split(".route(").skip(1).filter_map(|route| route.trim_start().strip_prefix('"')?.split('"').next());
         served.extend(routes.filter(|path| !path.starts_with("/v1/")).map(shape));
     }
-    assert_eq!(served, described, "left: served, right: ops/api/src/route.rs");
+    assert_eq!(served, described, "left: served, right: actors/api/src/route.rs");
 }
 
 /// Returns the path and text of each tracked file with `extension`, except the frozen copies of released commits.

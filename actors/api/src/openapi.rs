@@ -176,7 +176,7 @@ mod tests {
         let document = admin(env!("CARGO_PKG_VERSION"));
         check(&document, &document);
         let text = serde_json::to_string_pretty(&document).unwrap() + "\n";
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../openapi.json");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ops/openapi.json");
         if std::env::var_os("BLESS").is_some() {
             std::fs::write(path, &text).unwrap();
         }
