@@ -69,7 +69,7 @@ pub(crate) trait Asker: Send + Sync {
         to: NodeId,
         request: wire::Request,
         patience: Duration,
-    ) -> Pin<Box<dyn Future<Output = Result<wire::Told, AskFailed>> + Send + '_>>;
+    ) -> Pin<Box<dyn Future<Output = Result<wire::PeerResponse, AskFailed>> + Send + '_>>;
 }
 
 /// Where requests for a partition go.
@@ -97,7 +97,7 @@ struct Inner {
     backup: Mutex<BackupStatus>,
     /// The last cut that was heard of.
     cut: AtomicU64,
-    told: Mutex<BTreeMap<NodeId, Told>>,
+    told: Mutex<BTreeMap<NodeId, LastStatus>>,
     /// Groups of which this node has a replica.
     hosted: RwLock<BTreeSet<PartitionId>>,
     /// The other nodes that this one talks to.
@@ -156,7 +156,7 @@ pub struct Claim {
 
 /// The last that a node said of itself.
 #[derive(Clone, Debug)]
-pub struct Told {
+pub struct LastStatus {
     pub(crate) at: Instant,
     /// The node's last status report.
     pub status: Arc<NodeStatus>,
@@ -176,7 +176,7 @@ struct Pace {
     at: Instant,
 }
 
-impl Told {
+impl LastStatus {
     /// For how long nothing was heard of the node.
     pub fn silent(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.at)
@@ -478,16 +478,16 @@ impl Cluster {
             (partition, stands.unwrap_or(Pace { replica: of.replica, applied: of.applied, at }))
         });
         let pace = pace.collect();
-        all.insert(node, Told { at, status: Arc::new(status), connected, clock, pace });
+        all.insert(node, LastStatus { at, status: Arc::new(status), connected, clock, pace });
         self.0.space.note(&all);
     }
 
     /// Returns the last status report of every node.
-    pub fn statuses(&self) -> BTreeMap<NodeId, Told> {
+    pub fn statuses(&self) -> BTreeMap<NodeId, LastStatus> {
         self.all_told().clone()
     }
 
-    /// The clocks of the other nodes, as [`Told::clock`] has them. One that has fallen silent still goes on.
+    /// The clocks of the other nodes, as [`LastStatus::clock`] has them. One that has fallen silent still goes on.
     pub(crate) fn clocks(&self) -> Vec<i64> {
         let contacts = self.contacts();
         let told = self.all_told();
@@ -501,7 +501,7 @@ impl Cluster {
         }
     }
 
-    fn all_told(&self) -> MutexGuard<'_, BTreeMap<NodeId, Told>> {
+    fn all_told(&self) -> MutexGuard<'_, BTreeMap<NodeId, LastStatus>> {
         self.0.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -15,7 +15,7 @@ use abide_model::id::NodeId;
 use abide_peer::{AskError, Lasts, NotSent, Peers, SendError};
 use bytes::Bytes;
 
-use crate::cluster::wire::{Ask, Forwarded, FullStatus, Reply, Request, Told};
+use crate::cluster::wire::{Forwarded, FullStatus, PeerRequest, PeerResponse, Reply, Request};
 use crate::cluster::{AskFailed, Asker, Post};
 
 /// The transport, once it is started; everything before is lost.
@@ -56,7 +56,7 @@ impl Asker for Transport {
         to: NodeId,
         request: Request,
         patience: Duration,
-    ) -> Pin<Box<dyn Future<Output = Result<Told, AskFailed>> + Send + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
         Box::pin(async move {
             let peers = self.peers().ok_or_else(|| AskFailed::NotSent("the node is starting".into()))?;
             let lasts = request.ask.as_ref().map_or(Lasts::Moment, lasts);
@@ -66,40 +66,40 @@ impl Asker for Transport {
     }
 }
 
-fn answered(reply: Result<Bytes, AskError>) -> Result<Told, AskFailed> {
+fn answered(reply: Result<Bytes, AskError>) -> Result<PeerResponse, AskFailed> {
     match reply {
         // As many wait for the node as may: it would say the same of itself.
-        Err(AskError::NotSent(NotSent::Full)) => Ok(Told::Refused(Refusal::Overloaded.into())),
+        Err(AskError::NotSent(NotSent::Full)) => Ok(PeerResponse::Refused(Refusal::Overloaded.into())),
         reply => read_reply(&reply.map_err(failed)?),
     }
 }
 
 /// How long the answer to a request may take.
-fn lasts(ask: &Ask) -> Lasts {
+fn lasts(ask: &PeerRequest) -> Lasts {
     match ask {
-        Ask::Call(Forwarded { invoke: Some(Invoke { target: Some(target), .. }), .. })
+        PeerRequest::Call(Forwarded { invoke: Some(Invoke { target: Some(target), .. }), .. })
             if target.form() == Form::Turn =>
         {
             Lasts::Work
         }
-        Ask::Call(_) | Ask::Attach(_) | Ask::Run(_) => Lasts::Long,
-        Ask::Join(_)
-        | Ask::Send(_)
-        | Ask::SendAgain(_)
-        | Ask::Output(_)
-        | Ask::Control(_)
-        | Ask::Rows(_)
-        | Ask::Save(_)
-        | Ask::Activity(_)
-        | Ask::News(_)
-        | Ask::Deeds(_)
-        | Ask::Meet(_)
-        | Ask::Waiting(_) => Lasts::Moment,
+        PeerRequest::Call(_) | PeerRequest::Attach(_) | PeerRequest::Run(_) => Lasts::Long,
+        PeerRequest::Join(_)
+        | PeerRequest::Send(_)
+        | PeerRequest::SendAgain(_)
+        | PeerRequest::Output(_)
+        | PeerRequest::Control(_)
+        | PeerRequest::Rows(_)
+        | PeerRequest::Save(_)
+        | PeerRequest::Activity(_)
+        | PeerRequest::News(_)
+        | PeerRequest::Deeds(_)
+        | PeerRequest::Meet(_)
+        | PeerRequest::Waiting(_) => Lasts::Moment,
     }
 }
 
 /// The answer in a reply.
-pub(crate) fn read_reply(reply: &Bytes) -> Result<Told, AskFailed> {
+pub(crate) fn read_reply(reply: &Bytes) -> Result<PeerResponse, AskFailed> {
     let reply: Reply = codec::decode("a reply", reply).map_err(|error| AskFailed::Unknown(error.to_string()))?;
     reply.told.ok_or_else(|| AskFailed::Unknown("the reply is of a kind that this build does not know".into()))
 }
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn a_full_queue_is_no_missing_leader() {
         let full = answered(Err(AskError::NotSent(NotSent::Full)));
-        assert_eq!(full, Ok(Told::Refused(Refusal::Overloaded.into())));
+        assert_eq!(full, Ok(PeerResponse::Refused(Refusal::Overloaded.into())));
         let away = answered(Err(AskError::NotSent(NotSent::NotConnected)));
         assert!(matches!(away, Err(AskFailed::NotSent(_))), "{away:?}");
     }
@@ -135,14 +135,17 @@ mod tests {
     fn who_waits_for_an_invocation_takes_no_place_of_others() {
         let call = |form: Form| {
             let target = Some(Target { form: form.into(), ..Target::default() });
-            Ask::Call(Forwarded { invoke: Some(Invoke { target, ..Invoke::default() }), ..Forwarded::default() })
+            PeerRequest::Call(Forwarded {
+                invoke: Some(Invoke { target, ..Invoke::default() }),
+                ..Forwarded::default()
+            })
         };
         for (ask, expected) in [
-            (Ask::Attach(Known::default()), Lasts::Long),
+            (PeerRequest::Attach(Known::default()), Lasts::Long),
             (call(Form::Flow), Lasts::Long),
             (call(Form::Turn), Lasts::Work),
-            (Ask::Send(Forwarded::default()), Lasts::Moment),
-            (Ask::Output(Known::default()), Lasts::Moment),
+            (PeerRequest::Send(Forwarded::default()), Lasts::Moment),
+            (PeerRequest::Output(Known::default()), Lasts::Moment),
         ] {
             assert_eq!(lasts(&ask), expected, "{ask:?}");
         }

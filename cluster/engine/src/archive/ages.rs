@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::groups;
 use crate::clock;
-use crate::cluster::{Cluster, Told};
+use crate::cluster::{Cluster, LastStatus};
 use crate::metrics::BackupAges;
 use crate::shutdown::Stop;
 
@@ -20,7 +20,7 @@ pub async fn export_ages(cluster: Cluster, partitions: u32, stop: Stop) {
     let mut exported = None;
     loop {
         let statuses = cluster.statuses();
-        let saves = |told: &Told| told.status.backup.as_ref().is_some_and(|backup| backup.saves_since.is_some());
+        let saves = |told: &LastStatus| told.status.backup.as_ref().is_some_and(|backup| backup.saves_since.is_some());
         if exported.is_none()
             && (cluster.backup().saves_since.is_some()
                 || statuses.values().any(saves)
@@ -42,7 +42,7 @@ pub async fn export_ages(cluster: Cluster, partitions: u32, stop: Stop) {
 }
 
 /// Returns the time of the newest whole cut that a live node has found in the store.
-pub fn whole_cut_at<'a>(statuses: impl Iterator<Item = &'a Told>) -> Option<Millis> {
+pub fn whole_cut_at<'a>(statuses: impl Iterator<Item = &'a LastStatus>) -> Option<Millis> {
     let now = Instant::now();
     statuses
         .filter(|told| told.is_alive(now))

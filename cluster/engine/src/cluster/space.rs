@@ -11,7 +11,7 @@ use abide_model::protocol::Failure;
 use abide_partition::Members;
 use tokio::time::Instant;
 
-use super::{Cluster, Route, Told, node_of};
+use super::{Cluster, LastStatus, Route, node_of};
 
 /// The space on the file system of a data folder, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(super) struct SpaceState {
 }
 
 impl SpaceState {
-    pub(super) fn note(&self, statuses: &BTreeMap<NodeId, Told>) {
+    pub(super) fn note(&self, statuses: &BTreeMap<NodeId, LastStatus>) {
         self.any_low.store(statuses.values().any(|told| told.connected && told.status.disk_low), Ordering::Relaxed);
     }
 }

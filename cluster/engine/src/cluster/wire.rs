@@ -225,13 +225,13 @@ pub struct HashPoint {
 /// A request that is answered.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Request {
-    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17")]
-    pub(crate) ask: Option<Ask>,
+    #[prost(oneof = "PeerRequest", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17")]
+    pub(crate) ask: Option<PeerRequest>,
 }
 
 /// A request to another node.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub(crate) enum Ask {
+pub(crate) enum PeerRequest {
     /// To belong to the cluster.
     #[prost(message, tag = "1")]
     Join(Join),
@@ -394,13 +394,13 @@ pub struct SavedPartition {
 /// The answer to a [`Request`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Reply {
-    #[prost(oneof = "Told", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16")]
-    pub(crate) told: Option<Told>,
+    #[prost(oneof = "PeerResponse", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16")]
+    pub(crate) told: Option<PeerResponse>,
 }
 
 /// A response from another node.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub(crate) enum Told {
+pub(crate) enum PeerResponse {
     #[prost(message, tag = "1")]
     Joined(Joined),
     #[prost(message, tag = "2")]
@@ -425,7 +425,7 @@ pub(crate) enum Told {
     /// Acknowledges a request that has no result.
     #[prost(bool, tag = "10")]
     Noted(bool),
-    /// Where nodes are; the answer to [`Ask::Meet`].
+    /// Where nodes are; the answer to [`PeerRequest::Meet`].
     #[prost(message, tag = "14")]
     Met(Addresses),
     /// The events that a flow's code awaits.
@@ -704,28 +704,28 @@ mod tests {
     fn requests_are_golden() {
         let ask = |ask| codec::encode(&Request { ask: Some(ask) });
         let join = Join { store_uuid: "u".into(), address: "a:1".into(), features: 2, ..Join::default() };
-        assert_eq!(ask(Ask::Join(join)), [1, 10, 10, 10, 1, b'u', 18, 3, b'a', b':', b'1', 40, 2][..]);
+        assert_eq!(ask(PeerRequest::Join(join)), [1, 10, 10, 10, 1, b'u', 18, 3, b'a', b':', b'1', 40, 2][..]);
         let call = Forwarded { partition: 1, invoke: None, repeated: true, since: 5 };
-        assert_eq!(ask(Ask::Call(call)), [1, 18, 6, 8, 1, 24, 1, 32, 5][..]);
+        assert_eq!(ask(PeerRequest::Call(call)), [1, 18, 6, 8, 1, 24, 1, 32, 5][..]);
         let send = Forwarded { partition: 1, invoke: None, repeated: true, since: 5 };
-        assert_eq!(ask(Ask::SendAgain(send)), [1, 122, 6, 8, 1, 24, 1, 32, 5][..]);
+        assert_eq!(ask(PeerRequest::SendAgain(send)), [1, 122, 6, 8, 1, 24, 1, 32, 5][..]);
         let rows = Rows { partition: 1, from: Bytes::from_static(b"a"), to: Bytes::new(), limit: 3 };
         let save = Save { partitions: vec![0, 3], cut: 0 };
-        assert_eq!(ask(Ask::Save(save)), [1, 66, 4, 10, 2, 0, 3][..]);
-        assert_eq!(ask(Ask::Rows(rows)), [1, 58, 7, 8, 1, 18, 1, b'a', 32, 3][..]);
+        assert_eq!(ask(PeerRequest::Save(save)), [1, 66, 4, 10, 2, 0, 3][..]);
+        assert_eq!(ask(PeerRequest::Rows(rows)), [1, 58, 7, 8, 1, 18, 1, b'a', 32, 3][..]);
         let known = Known { id: Bytes::from_static(&[7]) };
-        assert_eq!(ask(Ask::Waiting(known)), [1, 130, 1, 3, 10, 1, 7][..]);
+        assert_eq!(ask(PeerRequest::Waiting(known)), [1, 130, 1, 3, 10, 1, 7][..]);
         let meet = Addresses { nodes: vec![address()] };
-        assert_eq!(ask(Ask::Meet(meet)), [&[1, 114, 18, 10, 16][..], &ADDRESS].concat());
+        assert_eq!(ask(PeerRequest::Meet(meet)), [&[1, 114, 18, 10, 16][..], &ADDRESS].concat());
     }
 
     #[test]
     fn replies_are_golden_and_come_back() {
         for (told, bytes) in [
-            (Told::NoResult(true), &[1, 32, 1][..]),
-            (Told::Refused(Refusal::NotLeader.into()), &[1, 58, 2, 8, 6]),
-            (Told::Overtaken(300), &[1, 72, 172, 2]),
-            (Told::Met(Addresses::default()), &[1, 114, 0]),
+            (PeerResponse::NoResult(true), &[1, 32, 1][..]),
+            (PeerResponse::Refused(Refusal::NotLeader.into()), &[1, 58, 2, 8, 6]),
+            (PeerResponse::Overtaken(300), &[1, 72, 172, 2]),
+            (PeerResponse::Met(Addresses::default()), &[1, 114, 0]),
         ] {
             let reply = Reply { told: Some(told) };
             assert_eq!(codec::encode(&reply), bytes);

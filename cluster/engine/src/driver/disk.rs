@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::disk_health::{self, DiskHealth, DiskState, Heir};
 use super::{Driver, Fatal};
-use crate::cluster::{Told, node_of};
+use crate::cluster::{LastStatus, node_of};
 
 /// Maximum age of a usable report on a peer's disk. Nodes report five times a second.
 const TOLD_MAX: Duration = Duration::from_secs(1);
@@ -163,6 +163,6 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 }
 
 /// Whether a node that said this can take a leadership over.
-fn is_of_use(told: &Told) -> bool {
+fn is_of_use(told: &LastStatus) -> bool {
     told.connected && told.at.elapsed() < TOLD_MAX && !told.status.stopping && !told.status.disk_low
 }

@@ -5,18 +5,16 @@ use abide_model::id::{InvocationId, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
 use super::Engine;
-use crate::cluster::wire::{AttemptDeeds, AttemptNews, Told, WireAttempt};
+use crate::cluster::wire::{AttemptDeeds, AttemptNews, PeerResponse, WireAttempt};
 use crate::driver::{LoanEvent, News, attempt_of};
 use crate::transport::loan;
-
-type Asked<T> = Result<T, Refusal>;
 
 /// Commands of one attempt that wait for their way.
 const DEEDS_MAX: usize = 4_096;
 
 impl Engine {
     /// Runs an attempt for a leader and responds when it ends. Drops the attempt if the leader stops waiting.
-    pub(super) async fn serve_run(&self, attempt: WireAttempt) -> Asked<Told> {
+    pub(super) async fn serve_run(&self, attempt: WireAttempt) -> Result<PeerResponse, Refusal> {
         let lender = NodeId(attempt.lender);
         let start = attempt.read().ok_or(Refusal::NotFound)?;
         let others = self.0.others.as_ref().ok_or(Refusal::NotLeader)?;
@@ -24,10 +22,10 @@ impl Engine {
         let (sender, deeds) = mpsc::channel(DEEDS_MAX);
         self.0.driver.loan(LoanEvent::Borrow { start: Box::new(start), deeds: sender })?;
         loan::give_back(&*others.asker, lender, partition, id, number, deeds).await;
-        Ok(Told::Noted(true))
+        Ok(PeerResponse::Noted(true))
     }
 
-    pub(super) async fn serve_news(&self, told: AttemptNews) -> Asked<Told> {
+    pub(super) async fn serve_news(&self, told: AttemptNews) -> Result<PeerResponse, Refusal> {
         let id = InvocationId::from_bytes(&told.id).ok_or(Refusal::NotFound)?;
         let read = |news: crate::cluster::wire::WireNews| match news.entry {
             Some(entry) => News::Entry { index: news.index, entry },
@@ -37,10 +35,10 @@ impl Engine {
         let (responder, noted) = oneshot::channel();
         self.0.driver.loan(LoanEvent::News { id, attempt: told.attempt, news, responder })?;
         noted.await.unwrap_or(Err(Refusal::NotFound))?;
-        Ok(Told::Noted(true))
+        Ok(PeerResponse::Noted(true))
     }
 
-    pub(super) async fn serve_deeds(&self, deeds: AttemptDeeds) -> Asked<Told> {
+    pub(super) async fn serve_deeds(&self, deeds: AttemptDeeds) -> Result<PeerResponse, Refusal> {
         let id = InvocationId::from_bytes(&deeds.id).ok_or(Refusal::NotFound)?;
         let mut bodies = Vec::with_capacity(deeds.commands.len());
         for command in deeds.commands {
@@ -52,6 +50,6 @@ impl Engine {
         let (responder, noted) = oneshot::channel();
         self.0.driver.loan(LoanEvent::Deeds { id, attempt: deeds.attempt, bodies, responder })?;
         noted.await.unwrap_or(Err(Refusal::NotFound))?;
-        Ok(Told::Noted(true))
+        Ok(PeerResponse::Noted(true))
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 use super::Engine;
 use super::route::known;
 use crate::cluster::Route;
-use crate::cluster::wire::{Ask, Rows, RowsFound, Told};
+use crate::cluster::wire::{PeerRequest, PeerResponse, Rows, RowsFound};
 use crate::driver::Query;
 use crate::request::EngineError;
 
@@ -114,8 +114,8 @@ impl Engine {
     async fn waiting(&self, partition: PartitionId, id: InvocationId) -> Option<Awaiting> {
         match self.0.cluster.route(partition) {
             Route::Here => self.0.host.waiting(id).await,
-            Route::There(node) => match self.ask(node, Ask::Waiting(known(id)), WHY_PATIENCE).await {
-                Ok(Told::Waits(awaiting)) => Some(awaiting),
+            Route::There(node) => match self.ask(node, PeerRequest::Waiting(known(id)), WHY_PATIENCE).await {
+                Ok(PeerResponse::Waits(awaiting)) => Some(awaiting),
                 _ => None,
             },
             Route::Nobody => None,
@@ -396,12 +396,12 @@ impl RemoteView {
         };
         let found = self.runtime.block_on(async {
             match self.engine.0.cluster.route(self.partition) {
-                Route::There(node) => self.engine.ask(node, Ask::Rows(rows), LOOK_PATIENCE).await,
+                Route::There(node) => self.engine.ask(node, PeerRequest::Rows(rows), LOOK_PATIENCE).await,
                 Route::Here | Route::Nobody => Err(Refusal::NotLeader),
             }
         });
         match found {
-            Ok(Told::Rows(found)) => Ok(found),
+            Ok(PeerResponse::Rows(found)) => Ok(found),
             Ok(_) => Err(failed("the answer is of another kind".into())),
             Err(refusal) => Err(failed(refusal.to_string())),
         }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::Engine;
 use crate::activity::HandlerActivity;
-use crate::cluster::wire::{Ask, Told};
+use crate::cluster::wire::{PeerRequest, PeerResponse};
 
 /// Causes that are told.
 const CAUSES_MAX: usize = 50;
@@ -74,9 +74,9 @@ impl Engine {
             .statuses()
             .into_iter()
             .filter(|(node, told)| *node != self.cluster().node() && told.is_alive(now));
-        let asked = alive.map(|(node, _)| self.ask(node, Ask::Activity(true), ACTIVITY_PATIENCE));
+        let asked = alive.map(|(node, _)| self.ask(node, PeerRequest::Activity(true), ACTIVITY_PATIENCE));
         let told = join_all(asked).await.into_iter().filter_map(|told| match told {
-            Ok(Told::Activity(told)) => Some(told.handlers),
+            Ok(PeerResponse::Activity(told)) => Some(told.handlers),
             // Those of earlier builds do not know.
             Ok(_) | Err(_) => None,
         });

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Engine;
-use crate::cluster::wire::{Ask, Forwarded, Known, Proposal, Request, Told};
+use crate::cluster::wire::{Forwarded, Known, PeerRequest, PeerResponse, Proposal, Request};
 use crate::cluster::{AskFailed, Route};
 use crate::config;
 use crate::driver::{Query, Rule, SendCopy};
@@ -50,8 +50,6 @@ const BUSY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// to answer.
 const HELD: Duration = Duration::from_millis(100);
 
-type Asked<T> = Result<T, Refusal>;
-
 impl Engine {
     /// Hands in an invocation; its result arrives in the receiver.
     pub(super) fn invoke(
@@ -59,7 +57,7 @@ impl Engine {
         partition: PartitionId,
         form: Form,
         invoke: Invoke,
-    ) -> Asked<oneshot::Receiver<Asked<Completion>>> {
+    ) -> Result<oneshot::Receiver<Result<Completion, Refusal>>, Refusal> {
         let (responder, receiver) = oneshot::channel();
         let is_large = invoke.input.len() >= LARGE_BYTES_MIN;
         // All calls of a workflow's run have one id: its copies are told from the others on the longer way.
@@ -90,7 +88,7 @@ impl Engine {
         form: Form,
         invoke: Invoke,
         freshness: Freshness,
-    ) -> Asked<oneshot::Receiver<Asked<Completion>>> {
+    ) -> Result<oneshot::Receiver<Result<Completion, Refusal>>, Refusal> {
         let Some(others) = &self.0.others else { return self.invoke(partition, form, invoke) };
         if !is_read(&invoke) || !self.0.cluster.hosts(partition) {
             return self.invoke(partition, form, invoke);
@@ -120,7 +118,7 @@ impl Engine {
         invoke: Invoke,
         leadership: Option<u64>,
         responder: Responder,
-    ) -> Asked<()> {
+    ) -> Result<(), Refusal> {
         if form == Form::Turn {
             let call = DirectCall { partition, invoke: Box::new(invoke), leadership, responder };
             self.0.host.call(call).map_err(|refused| refused.1)
@@ -136,14 +134,19 @@ impl Engine {
         form: Form,
         invoke: Invoke,
         leadership: Option<u64>,
-    ) -> Asked<Completion> {
+    ) -> Result<Completion, Refusal> {
         let (responder, receiver) = oneshot::channel();
         self.call_here(partition, form, invoke, leadership, responder)?;
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 
     /// The result of an invocation of which a copy may have been taken since the partition was applied up to `since`.
-    pub(super) async fn result_again(&self, partition: PartitionId, invoke: Invoke, since: u64) -> Asked<Completion> {
+    pub(super) async fn result_again(
+        &self,
+        partition: PartitionId,
+        invoke: Invoke,
+        since: u64,
+    ) -> Result<Completion, Refusal> {
         let (responder, receiver) = oneshot::channel();
         self.0.driver.query(Query::Again { partition, invoke, since, responder })?;
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
@@ -178,7 +181,7 @@ impl Engine {
         let _ = responder.send(result);
     }
 
-    async fn routed_result(&self, partition: PartitionId, form: Form, invoke: Invoke) -> Asked<Completion> {
+    async fn routed_result(&self, partition: PartitionId, form: Form, invoke: Invoke) -> Result<Completion, Refusal> {
         let invoke = self.with_token(invoke);
         let repeats_freely = is_read(&invoke);
         let mut since = if repeats_freely { 0 } else { self.index_before(partition).await };
@@ -201,11 +204,11 @@ impl Engine {
                         repeated: repeated.is_some(),
                         since,
                     };
-                    let told = self.ask_leader(partition, node, Ask::Call(forwarded), CALL_PATIENCE).await;
+                    let told = self.ask_leader(partition, node, PeerRequest::Call(forwarded), CALL_PATIENCE).await;
                     match told {
-                        Ok(Told::Completed(completion)) => completion.read().ok_or(Refusal::OutcomeUnknown),
+                        Ok(PeerResponse::Completed(completion)) => completion.read().ok_or(Refusal::OutcomeUnknown),
                         // The first copy was rejected and no other is in flight, so starting over is safe.
-                        Ok(Told::Overtaken(now)) if repeated.is_none() => {
+                        Ok(PeerResponse::Overtaken(now)) if repeated.is_none() => {
                             since = start_over(since, now).await;
                             continue;
                         }
@@ -246,7 +249,7 @@ impl Engine {
     }
 
     /// Hands in an invocation, again and again until it is known to be accepted or not.
-    pub(super) async fn route_send(&self, partition: PartitionId, invoke: Invoke) -> Asked<Accepted> {
+    pub(super) async fn route_send(&self, partition: PartitionId, invoke: Invoke) -> Result<Accepted, Refusal> {
         let invoke = self.with_token(invoke);
         // Leaders take index 0 for a send without an index. No request is in the first entry of a log.
         let since = if self.0.others.is_none() { 0 } else { self.index_before(partition).await.max(1) };
@@ -266,10 +269,14 @@ impl Engine {
                         let index = since.load(Ordering::Relaxed);
                         let forwarded =
                             Forwarded { partition: partition.0, invoke: Some(invoke.clone()), repeated, since: index };
-                        let ask = if repeated && !retained { Ask::SendAgain(forwarded) } else { Ask::Send(forwarded) };
+                        let ask = if repeated && !retained {
+                            PeerRequest::SendAgain(forwarded)
+                        } else {
+                            PeerRequest::Send(forwarded)
+                        };
                         match engine.ask_leader(partition, node, ask, ASK_PATIENCE).await? {
-                            Told::Accepted(accepted) => break accepted.read().ok_or(Refusal::OutcomeUnknown),
-                            Told::Overtaken(now) if !repeated => {
+                            PeerResponse::Accepted(accepted) => break accepted.read().ok_or(Refusal::OutcomeUnknown),
+                            PeerResponse::Overtaken(now) if !repeated => {
                                 since.store(start_over(index, now).await, Ordering::Relaxed)
                             }
                             _ => break Err(Refusal::OutcomeUnknown),
@@ -284,14 +291,14 @@ impl Engine {
         Ok(Accepted { known: accepted.known && shared, ..accepted })
     }
 
-    pub(super) async fn route_attach(&self, partition: PartitionId, id: InvocationId) -> Asked<Completion> {
+    pub(super) async fn route_attach(&self, partition: PartitionId, id: InvocationId) -> Result<Completion, Refusal> {
         self.route(partition, Copies::Wait, move |engine, route, _| {
             Box::pin(async move {
                 match route {
                     Route::Here => engine.attach_here(partition, id).await,
                     Route::There(node) => {
-                        match engine.ask_leader(partition, node, Ask::Attach(known(id)), CALL_PATIENCE).await? {
-                            Told::Completed(completion) => completion.read().ok_or(Refusal::OutcomeUnknown),
+                        match engine.ask_leader(partition, node, PeerRequest::Attach(known(id)), CALL_PATIENCE).await? {
+                            PeerResponse::Completed(completion) => completion.read().ok_or(Refusal::OutcomeUnknown),
                             _ => Err(Refusal::OutcomeUnknown),
                         }
                     }
@@ -302,15 +309,21 @@ impl Engine {
         .await
     }
 
-    pub(super) async fn route_output(&self, partition: PartitionId, id: InvocationId) -> Asked<Option<Completion>> {
+    pub(super) async fn route_output(
+        &self,
+        partition: PartitionId,
+        id: InvocationId,
+    ) -> Result<Option<Completion>, Refusal> {
         self.route(partition, Copies::Look, move |engine, route, _| {
             Box::pin(async move {
                 match route {
                     Route::Here => engine.output_here(partition, id).await,
                     Route::There(node) => {
-                        match engine.ask_leader(partition, node, Ask::Output(known(id)), ASK_PATIENCE).await? {
-                            Told::Completed(completion) => completion.read().map(Some).ok_or(Refusal::OutcomeUnknown),
-                            Told::NoResult(_) => Ok(None),
+                        match engine.ask_leader(partition, node, PeerRequest::Output(known(id)), ASK_PATIENCE).await? {
+                            PeerResponse::Completed(completion) => {
+                                completion.read().map(Some).ok_or(Refusal::OutcomeUnknown)
+                            }
+                            PeerResponse::NoResult(_) => Ok(None),
                             _ => Err(Refusal::OutcomeUnknown),
                         }
                     }
@@ -323,7 +336,7 @@ impl Engine {
 
     /// An order is carried out once for each time it is given, so one whose outcome is not known is not repeated. An awakeable is
     /// completed by the first completion, and further ones that say the same change nothing.
-    pub(super) async fn route_control(&self, partition: PartitionId, body: Body) -> Asked<Answer> {
+    pub(super) async fn route_control(&self, partition: PartitionId, body: Body) -> Result<Answer, Refusal> {
         let copies = if completes_awakeable(&body) { Copies::Known } else { Copies::Anew };
         self.route(partition, copies, move |engine, route, repeated| {
             let body = body.clone();
@@ -332,8 +345,8 @@ impl Engine {
                     Route::Here => engine.control_here(partition, body).await,
                     Route::There(node) => {
                         let proposal = Proposal { partition: partition.0, command: Some(Command::new(body)) };
-                        match engine.ask_leader(partition, node, Ask::Control(proposal), ASK_PATIENCE).await? {
-                            Told::Answered(answer) => answer.read().ok_or(Refusal::OutcomeUnknown),
+                        match engine.ask_leader(partition, node, PeerRequest::Control(proposal), ASK_PATIENCE).await? {
+                            PeerResponse::Answered(answer) => answer.read().ok_or(Refusal::OutcomeUnknown),
                             _ => Err(Refusal::OutcomeUnknown),
                         }
                     }
@@ -346,25 +359,34 @@ impl Engine {
         .await
     }
 
-    pub(super) async fn send_here(&self, partition: PartitionId, invoke: Invoke, copy: SendCopy) -> Asked<Accepted> {
+    pub(super) async fn send_here(
+        &self,
+        partition: PartitionId,
+        invoke: Invoke,
+        copy: SendCopy,
+    ) -> Result<Accepted, Refusal> {
         let (responder, receiver) = oneshot::channel();
         self.0.driver.query(Query::Send { partition, invoke, copy, responder })?;
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 
-    pub(super) async fn attach_here(&self, partition: PartitionId, id: InvocationId) -> Asked<Completion> {
+    pub(super) async fn attach_here(&self, partition: PartitionId, id: InvocationId) -> Result<Completion, Refusal> {
         let (responder, receiver) = oneshot::channel();
         self.0.driver.query(Query::Attach { partition, id, responder })?;
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 
-    pub(super) async fn output_here(&self, partition: PartitionId, id: InvocationId) -> Asked<Option<Completion>> {
+    pub(super) async fn output_here(
+        &self,
+        partition: PartitionId,
+        id: InvocationId,
+    ) -> Result<Option<Completion>, Refusal> {
         let (responder, receiver) = oneshot::channel();
         self.0.driver.query(Query::Output { partition, id, responder })?;
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 
-    pub(super) async fn control_here(&self, partition: PartitionId, body: Body) -> Asked<Answer> {
+    pub(super) async fn control_here(&self, partition: PartitionId, body: Body) -> Result<Answer, Refusal> {
         let (responder, receiver) = oneshot::channel();
         self.0.driver.query(Query::Control { partition, body, responder })?;
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
@@ -375,8 +397,8 @@ impl Engine {
         &self,
         partition: PartitionId,
         copies: Copies,
-        ask: impl Fn(Self, Route, bool) -> BoxFuture<'static, Asked<T>>,
-    ) -> Asked<T> {
+        ask: impl Fn(Self, Route, bool) -> BoxFuture<'static, Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
         let mut search = Search::new(self, partition, copies == Copies::Wait);
         let (mut interrupted, mut taken) = (false, false);
         loop {
@@ -414,7 +436,13 @@ impl Engine {
 
     /// As [`Engine::ask`], of the leader of a partition. When another one is heard of, the answer is not waited for: a node
     /// that hangs, or is cut off, would never give it.
-    async fn ask_leader(&self, partition: PartitionId, node: NodeId, ask: Ask, patience: Duration) -> Asked<Told> {
+    async fn ask_leader(
+        &self,
+        partition: PartitionId,
+        node: NodeId,
+        ask: PeerRequest,
+        patience: Duration,
+    ) -> Result<PeerResponse, Refusal> {
         let mut changes = self.0.cluster.changes();
         let replaced = async {
             while matches!(self.0.cluster.route(partition), Route::There(leader) if leader == node)
@@ -435,10 +463,15 @@ impl Engine {
     }
 
     /// Sends a request to `node`. A transport failure becomes `NotLeader` if nothing was sent, and `Interrupted` otherwise.
-    pub(super) async fn ask(&self, node: NodeId, ask: Ask, patience: Duration) -> Asked<Told> {
+    pub(super) async fn ask(
+        &self,
+        node: NodeId,
+        ask: PeerRequest,
+        patience: Duration,
+    ) -> Result<PeerResponse, Refusal> {
         let Some(others) = &self.0.others else { return Err(Refusal::NotLeader) };
         match others.asker.ask(node, Request { ask: Some(ask) }, patience).await {
-            Ok(Told::Refused(refusal)) => Err(refusal.read()),
+            Ok(PeerResponse::Refused(refusal)) => Err(refusal.read()),
             Ok(told) => Ok(told),
             Err(AskFailed::NotSent(_)) => Err(Refusal::NotLeader),
             Err(AskFailed::Unknown(_)) => Err(Refusal::Interrupted),
@@ -541,7 +574,7 @@ impl<'a> Search<'a> {
 
     /// Records the outcome of trying `route`. Returns the final answer, or `None` if the request must be retried. `interrupted`
     /// means that an earlier leader may have accepted it.
-    fn ended<T>(&mut self, route: Route, interrupted: bool, asked: Asked<T>) -> Option<Asked<T>> {
+    fn ended<T>(&mut self, route: Route, interrupted: bool, asked: Result<T, Refusal>) -> Option<Result<T, Refusal>> {
         let now = Instant::now();
         let going = matches!(asked, Err(Refusal::ShuttingDown)) && !self.engine.0.cluster.is_alone();
         match asked {

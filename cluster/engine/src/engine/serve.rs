@@ -13,7 +13,8 @@ use tokio::sync::oneshot;
 use super::Engine;
 use super::route::is_read;
 use crate::cluster::wire::{
-    Activities, Ask, Forwarded, Proposal, Row, Rows, RowsFound, Told, WireAnswer, WireCompletion, WireRefusal,
+    Activities, Forwarded, PeerRequest, PeerResponse, Proposal, Row, Rows, RowsFound, WireAnswer, WireCompletion,
+    WireRefusal,
 };
 use crate::driver::{Query, SendCopy};
 
@@ -22,13 +23,12 @@ const ROWS_MAX: u32 = 2_000;
 /// Once the rows of an answer have this many bytes it ends.
 const ROW_BYTES_SOFT_MAX: usize = 4 << 20;
 
-type Asked<T> = Result<T, Refusal>;
-type Waiting = Vec<oneshot::Sender<Asked<Served>>>;
+type Waiting = Vec<oneshot::Sender<Result<Served, Refusal>>>;
 
 /// The state of a call that another node forwarded.
 enum Served {
     /// It is over.
-    Told(Told),
+    PeerResponse(PeerResponse),
     /// The driver has accepted the call. A retry finds it there for as long as it is remembered.
     Taken(Taken),
 }
@@ -36,21 +36,21 @@ enum Served {
 /// A call that the driver has.
 struct Taken {
     /// Where its result is told.
-    result: oneshot::Receiver<Asked<Completion>>,
+    result: oneshot::Receiver<Result<Completion, Refusal>>,
     /// The index from which to begin again, if a later copy may have overtaken this one, and the call is not carried out.
     forgotten: Option<oneshot::Receiver<u64>>,
 }
 
 impl Served {
     /// Waits for the result.
-    async fn told(self) -> Asked<Told> {
+    async fn told(self) -> Result<PeerResponse, Refusal> {
         match self {
-            Self::Told(told) => Ok(told),
+            Self::PeerResponse(told) => Ok(told),
             Self::Taken(Taken { result, forgotten }) => match result.await {
-                Ok(completion) => Ok(Told::Completed((&completion?).into())),
+                Ok(completion) => Ok(PeerResponse::Completed((&completion?).into())),
                 Err(_) => {
                     let now = forgotten.and_then(|mut forgotten| forgotten.try_recv().ok());
-                    now.map(Told::Overtaken).ok_or(Refusal::Interrupted)
+                    now.map(PeerResponse::Overtaken).ok_or(Refusal::Interrupted)
                 }
             },
         }
@@ -73,7 +73,7 @@ impl Serving {
     }
 
     /// Adds a waiter and returns whether it is the first.
-    fn join(&self, name: RequestName, sender: oneshot::Sender<Asked<Served>>) -> bool {
+    fn join(&self, name: RequestName, sender: oneshot::Sender<Result<Served, Refusal>>) -> bool {
         match self.all().entry(name) {
             Entry::Occupied(mut waiting) => {
                 waiting.get_mut().push(sender);
@@ -87,7 +87,7 @@ impl Serving {
     }
 
     /// Passes a call's outcome to all waiters. A sole waiter awaits the result itself, so no state remains here if it leaves.
-    async fn end(&self, name: &RequestName, result: Asked<Served>) {
+    async fn end(&self, name: &RequestName, result: Result<Served, Refusal>) {
         let mut waiting = self.all().remove(name).unwrap_or_default();
         let told = match result {
             Ok(Served::Taken(taken)) if waiting.len() == 1 => {
@@ -99,7 +99,7 @@ impl Serving {
         };
         for sender in waiting {
             // The caller may have stopped waiting.
-            let _ = sender.send(told.clone().map(Served::Told));
+            let _ = sender.send(told.clone().map(Served::PeerResponse));
         }
     }
 }
@@ -107,37 +107,39 @@ impl Serving {
 impl Engine {
     /// Answers a member of the cluster. This node is asked because it is thought to lead; if it does not, it says so, and
     /// passes nothing on.
-    pub(crate) async fn serve(&self, ask: Ask) -> Told {
+    pub(crate) async fn serve(&self, ask: PeerRequest) -> PeerResponse {
         let told = match ask {
-            Ask::Call(forwarded) => self.serve_call(forwarded).await,
-            Ask::Send(forwarded) => self.serve_send(forwarded, true).await,
-            Ask::SendAgain(forwarded) => self.serve_send(forwarded, false).await,
-            Ask::Attach(known) => match InvocationId::from_bytes(&known.id) {
-                Some(id) => self.serve_attach(id).await.map(|done| Told::Completed((&done).into())),
+            PeerRequest::Call(forwarded) => self.serve_call(forwarded).await,
+            PeerRequest::Send(forwarded) => self.serve_send(forwarded, true).await,
+            PeerRequest::SendAgain(forwarded) => self.serve_send(forwarded, false).await,
+            PeerRequest::Attach(known) => match InvocationId::from_bytes(&known.id) {
+                Some(id) => self.serve_attach(id).await.map(|done| PeerResponse::Completed((&done).into())),
                 None => Err(Refusal::NotFound),
             },
-            Ask::Output(known) => match InvocationId::from_bytes(&known.id) {
+            PeerRequest::Output(known) => match InvocationId::from_bytes(&known.id) {
                 Some(id) => self.serve_output(id).await,
                 None => Err(Refusal::NotFound),
             },
-            Ask::Control(proposal) => self.serve_control(proposal).await.map(Told::Answered),
-            Ask::Rows(rows) => self.serve_rows(rows).await.map(Told::Rows),
-            Ask::Save(save) => Ok(Told::Saved(self.serve_save(&save).await)),
-            Ask::Waiting(known) => match InvocationId::from_bytes(&known.id) {
-                Some(id) => self.0.host.waiting(id).await.map(Told::Waits).ok_or(Refusal::NotFound),
+            PeerRequest::Control(proposal) => self.serve_control(proposal).await.map(PeerResponse::Answered),
+            PeerRequest::Rows(rows) => self.serve_rows(rows).await.map(PeerResponse::Rows),
+            PeerRequest::Save(save) => Ok(PeerResponse::Saved(self.serve_save(&save).await)),
+            PeerRequest::Waiting(known) => match InvocationId::from_bytes(&known.id) {
+                Some(id) => self.0.host.waiting(id).await.map(PeerResponse::Waits).ok_or(Refusal::NotFound),
                 None => Err(Refusal::NotFound),
             },
-            Ask::Activity(_) => Ok(Told::Activity(Activities { handlers: self.0.driver.activity().told() })),
-            Ask::Run(attempt) => self.serve_run(attempt).await,
-            Ask::News(news) => self.serve_news(news).await,
-            Ask::Deeds(deeds) => self.serve_deeds(deeds).await,
+            PeerRequest::Activity(_) => {
+                Ok(PeerResponse::Activity(Activities { handlers: self.0.driver.activity().told() }))
+            }
+            PeerRequest::Run(attempt) => self.serve_run(attempt).await,
+            PeerRequest::News(news) => self.serve_news(news).await,
+            PeerRequest::Deeds(deeds) => self.serve_deeds(deeds).await,
             // Answered before: they are about nodes, not about what these run.
-            Ask::Join(_) | Ask::Meet(_) => Err(Refusal::NotFound),
+            PeerRequest::Join(_) | PeerRequest::Meet(_) => Err(Refusal::NotFound),
         };
-        told.unwrap_or_else(|refusal| Told::Refused(WireRefusal::from(refusal)))
+        told.unwrap_or_else(|refusal| PeerResponse::Refused(WireRefusal::from(refusal)))
     }
 
-    async fn serve_call(&self, forwarded: Forwarded) -> Asked<Told> {
+    async fn serve_call(&self, forwarded: Forwarded) -> Result<PeerResponse, Refusal> {
         let Forwarded { partition, invoke, repeated, since } = forwarded;
         let invoke = invoke.ok_or(Refusal::NotFound)?;
         let id = invoke.id().ok_or(Refusal::NotFound)?;
@@ -155,7 +157,13 @@ impl Engine {
         receiver.await.unwrap_or(Err(Refusal::Interrupted))?.told().await
     }
 
-    async fn take(&self, partition: PartitionId, invoke: Invoke, repeated: bool, since: u64) -> Asked<Served> {
+    async fn take(
+        &self,
+        partition: PartitionId,
+        invoke: Invoke,
+        repeated: bool,
+        since: u64,
+    ) -> Result<Served, Refusal> {
         let form = invoke.target.as_ref().map_or(Form::Turn, Target::form);
         let (responder, result) = oneshot::channel();
         let mut taken = Taken { result, forgotten: None };
@@ -171,11 +179,11 @@ impl Engine {
         let taken = Served::Taken(taken);
         // Wait for a turn here, because only this table knows it until it has run. Other forms leave no state here once their
         // callers leave.
-        if form == Form::Turn { taken.told().await.map(Served::Told) } else { Ok(taken) }
+        if form == Form::Turn { taken.told().await.map(Served::PeerResponse) } else { Ok(taken) }
     }
 
     /// `retained` is as in [`SendCopy::Retry`].
-    async fn serve_send(&self, forwarded: Forwarded, retained: bool) -> Asked<Told> {
+    async fn serve_send(&self, forwarded: Forwarded, retained: bool) -> Result<PeerResponse, Refusal> {
         let Forwarded { partition, invoke, repeated, since } = forwarded;
         let invoke = invoke.ok_or(Refusal::NotFound)?;
         let (start_over, mut newer_index) = oneshot::channel();
@@ -185,26 +193,28 @@ impl Engine {
             (false, _) => SendCopy::First { since, start_over },
         };
         match self.send_here(PartitionId(partition), invoke, copy).await {
-            Ok(accepted) => Ok(Told::Accepted((&accepted).into())),
-            Err(refusal) => newer_index.try_recv().map(Told::Overtaken).map_err(|_| refusal),
+            Ok(accepted) => Ok(PeerResponse::Accepted((&accepted).into())),
+            Err(refusal) => newer_index.try_recv().map(PeerResponse::Overtaken).map_err(|_| refusal),
         }
     }
 
-    async fn serve_attach(&self, id: InvocationId) -> Asked<Completion> {
+    async fn serve_attach(&self, id: InvocationId) -> Result<Completion, Refusal> {
         self.attach_here(self.partition(id), id).await
     }
 
-    async fn serve_output(&self, id: InvocationId) -> Asked<Told> {
+    async fn serve_output(&self, id: InvocationId) -> Result<PeerResponse, Refusal> {
         let output = self.output_here(self.partition(id), id).await?;
-        Ok(output.map_or(Told::NoResult(true), |completion| Told::Completed(WireCompletion::from(&completion))))
+        Ok(output.map_or(PeerResponse::NoResult(true), |completion| {
+            PeerResponse::Completed(WireCompletion::from(&completion))
+        }))
     }
 
-    async fn serve_control(&self, proposal: Proposal) -> Asked<WireAnswer> {
+    async fn serve_control(&self, proposal: Proposal) -> Result<WireAnswer, Refusal> {
         let body = proposal.command.and_then(|command| command.body).ok_or(Refusal::NotFound)?;
         Ok(self.control_here(PartitionId(proposal.partition), body).await?.into())
     }
 
-    async fn serve_rows(&self, rows: Rows) -> Asked<RowsFound> {
+    async fn serve_rows(&self, rows: Rows) -> Result<RowsFound, Refusal> {
         let Rows { partition, from, to, limit } = rows;
         let limit = limit.min(ROWS_MAX) as usize;
         let found = self.look_here(PartitionId(partition), move |view| {

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use super::Engine;
 use crate::archive::Archive;
 use crate::cluster::Route;
-use crate::cluster::wire::{Ask, Save, SavedAll, SavedPartition, Told};
+use crate::cluster::wire::{PeerRequest, PeerResponse, Save, SavedAll, SavedPartition};
 
 /// How long a round of another node may take.
 const SAVE_PATIENCE: Duration = Duration::from_secs(30 * 60);
@@ -60,8 +60,8 @@ impl Engine {
 
     async fn save_there(&self, node: NodeId, partitions: Vec<PartitionId>, cut: u64) -> Vec<SavedPartition> {
         let save = Save { partitions: partitions.iter().map(|id| id.0).collect(), cut };
-        let reason = match self.ask(node, Ask::Save(save), SAVE_PATIENCE).await {
-            Ok(Told::Saved(saved)) => return saved.partitions,
+        let reason = match self.ask(node, PeerRequest::Save(save), SAVE_PATIENCE).await {
+            Ok(PeerResponse::Saved(saved)) => return saved.partitions,
             Ok(_) => format!("{node} does not know how"),
             Err(refusal) => format!("{node}: {refusal}"),
         };

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use super::fitness::{too_old, until_too_old};
 use super::join::{JoinError, PAUSE, meta, resolve};
 use crate::cluster::Cluster;
-use crate::cluster::wire::{Addresses, Ask, NodeAddress, Request, Told};
+use crate::cluster::wire::{Addresses, NodeAddress, PeerRequest, PeerResponse, Request};
 use crate::engine::Engine;
 use crate::transport::read_reply;
 
@@ -104,7 +104,7 @@ async fn tell_others(engine: &Engine, peers: &Peers, join: &[String], own: &str)
 
 /// Sends the known node addresses to every address of `join` except `own`.
 async fn meet(peers: &Peers, join: &[String], told: &[NodeAddress], own: &str) -> Vec<Met> {
-    let ask = Ask::Meet(Addresses { nodes: told.to_vec() });
+    let ask = PeerRequest::Meet(Addresses { nodes: told.to_vec() });
     let request = codec::encode(&Request { ask: Some(ask) });
     let others = join.iter().filter(|address| *address != own);
     let found = join_all(others.map(|address| resolve(address))).await.into_iter().flatten();
@@ -118,7 +118,7 @@ async fn meet(peers: &Peers, join: &[String], told: &[NodeAddress], own: &str) -
 fn met(answer: Result<bytes::Bytes, AskError>) -> Met {
     match answer {
         Ok(reply) => match read_reply(&reply) {
-            Ok(Told::Met(addresses)) => Met::Member(addresses.nodes),
+            Ok(PeerResponse::Met(addresses)) => Met::Member(addresses.nodes),
             _ => Met::Nobody,
         },
         Err(AskError::NotSent(NotSent::Refused(Refusal::OtherCluster))) => Met::Stranger,

@@ -13,7 +13,7 @@ use abide_placement::{Action, GroupSeen, Limits, Liveness, Progress, Seen, Wante
 use tokio::time::Instant;
 
 use crate::cluster::wire::{Frame, ReplicaStatus, Wish};
-use crate::cluster::{Cluster, Post, Route, Told};
+use crate::cluster::{Cluster, LastStatus, Post, Route};
 use crate::driver::PeerInput;
 use crate::engine::Engine;
 use crate::shutdown::Stop;
@@ -138,7 +138,7 @@ impl Witness {
 }
 
 /// Takes in what a node tells of the groups that it leads; of several, the one of the latest term.
-pub fn groups(told: &Told, seen: &mut Seen) {
+pub fn groups(told: &LastStatus, seen: &mut Seen) {
     for replica in told.status.replicas.iter().filter(|replica| replica.leads) {
         let known = seen.groups.entry(PartitionId(replica.partition)).or_default();
         if replica.term >= known.term {

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::service::EMPTY;
-use crate::cluster::wire::{Ask, Join, Joined, NodeAddress, Request, Told};
+use crate::cluster::wire::{Join, Joined, NodeAddress, PeerRequest, PeerResponse, Request};
 use crate::engine::Engine;
 use crate::request::EngineError;
 use crate::transport::{failed, read_reply};
@@ -186,14 +186,14 @@ impl Seeker<'_> {
     }
 
     async fn ask(&self, address: &str) -> Result<Asked, JoinError> {
-        let request = codec::encode(&Request { ask: Some(Ask::Join(self.join.clone())) });
+        let request = codec::encode(&Request { ask: Some(PeerRequest::Join(self.join.clone())) });
         let reply = match self.peers.ask_addr(address, request, JOIN_PATIENCE).await {
             Err(AskError::Declined(Declined { code: EMPTY, .. })) => return Ok(Asked::Empty),
             reply => reply.map_err(failed).and_then(|reply| read_reply(&reply)),
         };
         Ok(match reply {
-            Ok(Told::Joined(joined)) => Asked::Joined(joined),
-            Ok(Told::Refused(refusal)) => match refusal.read() {
+            Ok(PeerResponse::Joined(joined)) => Asked::Joined(joined),
+            Ok(PeerResponse::Refused(refusal)) => match refusal.read() {
                 Refusal::Invalid(failure) => return Err(JoinError::Refused(failure.message)),
                 refusal => Asked::Other(refusal.to_string()),
             },

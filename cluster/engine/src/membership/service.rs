@@ -13,7 +13,7 @@ use metrics::{Counter, counter};
 use tokio::time::Instant;
 
 use super::join::{self, Callers};
-use crate::cluster::wire::{Addresses, Ask, Reply, Request, Told, WireRefusal};
+use crate::cluster::wire::{Addresses, PeerRequest, PeerResponse, Reply, Request, WireRefusal};
 use crate::cluster::{Claim, Unreached};
 use crate::driver::{DriverHandle, PeerInput, decode_frame};
 use crate::engine::Engine;
@@ -67,7 +67,7 @@ impl PeerService {
         let _ = self.engine.set(engine);
     }
 
-    async fn answer(&self, from: &Caller, request: Bytes) -> Result<Told, Declined> {
+    async fn answer(&self, from: &Caller, request: Bytes) -> Result<PeerResponse, Declined> {
         let decline = |code, message: &str| Declined { code, message: message.to_owned() };
         let request: Request =
             codec::decode("a request", &request).map_err(|error| decline(NOT_UNDERSTOOD, &error.to_string()))?;
@@ -77,13 +77,13 @@ impl PeerService {
         }
         let engine = self.engine.get().ok_or_else(|| decline(NOT_READY, "the node is starting"))?;
         match ask {
-            Ask::Join(join) => Ok(join::welcome(engine, join)
+            PeerRequest::Join(join) => Ok(join::welcome(engine, join)
                 .await
-                .map_or_else(|refusal| Told::Refused(WireRefusal::from(refusal)), Told::Joined)),
+                .map_or_else(|refusal| PeerResponse::Refused(WireRefusal::from(refusal)), PeerResponse::Joined)),
             _ if !from.member => Err(decline(NOT_A_MEMBER, "only members of the cluster may ask this")),
-            Ask::Meet(Addresses { nodes }) => {
+            PeerRequest::Meet(Addresses { nodes }) => {
                 engine.cluster().locate(&nodes);
-                Ok(Told::Met(Addresses { nodes: engine.cluster().told_addresses() }))
+                Ok(PeerResponse::Met(Addresses { nodes: engine.cluster().told_addresses() }))
             }
             ask => Ok(engine.serve(ask).await),
         }

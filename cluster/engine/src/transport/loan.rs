@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::Transport;
-use crate::cluster::wire::{Ask, AttemptDeeds, AttemptNews, Request, Told, WireAttempt, WireNews};
+use crate::cluster::wire::{AttemptDeeds, AttemptNews, PeerRequest, PeerResponse, Request, WireAttempt, WireNews};
 use crate::cluster::{AskFailed, Asker};
 use crate::driver::{Lender, Loan, News};
 use crate::tasks::Tasks;
@@ -41,7 +41,7 @@ pub(crate) fn lender(runtime: Tasks, asker: Arc<dyn Asker>, node: NodeId) -> Len
     Arc::new(move |to, Loan { start, mut news }| {
         let asker = Arc::clone(&asker);
         let (id, attempt) = (start.work.id, start.attempt);
-        let run = Request { ask: Some(Ask::Run(WireAttempt::new(node, start))) };
+        let run = Request { ask: Some(PeerRequest::Run(WireAttempt::new(node, start))) };
         runtime.spawn(async move {
             tokio::select! {
                 biased;
@@ -62,14 +62,14 @@ async fn pass_on(asker: &dyn Asker, to: NodeId, id: InvocationId, attempt: u32, 
     while let Some(batch) = gather(news, wire_news).await {
         let told = AttemptNews { id: Bytes::copy_from_slice(&id.to_bytes()), attempt, news: batch };
         loop {
-            match asker.ask(to, Request { ask: Some(Ask::News(told.clone())) }, NOTE_PATIENCE).await {
-                Ok(Told::Noted(_)) => break,
-                Ok(Told::Refused(refusal)) if refusal.clone().read() == Refusal::NotFound && early > 0 => {
+            match asker.ask(to, Request { ask: Some(PeerRequest::News(told.clone())) }, NOTE_PATIENCE).await {
+                Ok(PeerResponse::Noted(_)) => break,
+                Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::NotFound && early > 0 => {
                     early -= 1;
                     tokio::time::sleep(PAUSE).await;
                 }
                 // It never got there.
-                Ok(Told::Refused(refusal)) if refusal.clone().read() == Refusal::Overloaded => {
+                Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::Overloaded => {
                     tokio::time::sleep(PAUSE).await;
                 }
                 _ => return,
@@ -107,10 +107,10 @@ pub(crate) async fn give_back(
         let id = Bytes::copy_from_slice(&id.to_bytes());
         let deeds = AttemptDeeds { partition: partition.0, id, attempt, commands };
         loop {
-            match asker.ask(lender, Request { ask: Some(Ask::Deeds(deeds.clone())) }, NOTE_PATIENCE).await {
-                Ok(Told::Noted(_)) => break,
+            match asker.ask(lender, Request { ask: Some(PeerRequest::Deeds(deeds.clone())) }, NOTE_PATIENCE).await {
+                Ok(PeerResponse::Noted(_)) => break,
                 // It never got there.
-                Ok(Told::Refused(refusal)) if refusal.clone().read() == Refusal::Overloaded => {
+                Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::Overloaded => {
                     tokio::time::sleep(PAUSE).await;
                 }
                 Ok(_) | Err(AskFailed::NotSent(_) | AskFailed::Unknown(_)) => return,
@@ -151,8 +151,8 @@ mod tests {
     /// A node that answers as it is told to, and notes everything else.
     #[derive(Default)]
     struct Other {
-        answers: Mutex<VecDeque<Result<Told, AskFailed>>>,
-        asked: Mutex<Vec<Ask>>,
+        answers: Mutex<VecDeque<Result<PeerResponse, AskFailed>>>,
+        asked: Mutex<Vec<PeerRequest>>,
     }
 
     impl Asker for Other {
@@ -161,15 +161,15 @@ mod tests {
             _: NodeId,
             request: Request,
             _: Duration,
-        ) -> Pin<Box<dyn Future<Output = Result<Told, AskFailed>> + Send + '_>> {
+        ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
             self.asked.lock().unwrap().extend(request.ask);
-            let answer = self.answers.lock().unwrap().pop_front().unwrap_or(Ok(Told::Noted(true)));
+            let answer = self.answers.lock().unwrap().pop_front().unwrap_or(Ok(PeerResponse::Noted(true)));
             Box::pin(std::future::ready(answer))
         }
     }
 
     impl Other {
-        fn answering(answers: impl Into<VecDeque<Result<Told, AskFailed>>>) -> Self {
+        fn answering(answers: impl Into<VecDeque<Result<PeerResponse, AskFailed>>>) -> Self {
             Self { answers: Mutex::new(answers.into()), ..Self::default() }
         }
 
@@ -177,15 +177,15 @@ mod tests {
         fn told(&self) -> Vec<Vec<u32>> {
             let asked = self.asked.lock().unwrap();
             let batches = asked.iter().map(|ask| match ask {
-                Ask::News(news) => news.news.iter().map(|news| news.index).collect(),
+                PeerRequest::News(news) => news.news.iter().map(|news| news.index).collect(),
                 other => panic!("{other:?}"),
             });
             batches.collect()
         }
     }
 
-    fn refused(refusal: Refusal) -> Result<Told, AskFailed> {
-        Ok(Told::Refused(refusal.into()))
+    fn refused(refusal: Refusal) -> Result<PeerResponse, AskFailed> {
+        Ok(PeerResponse::Refused(refusal.into()))
     }
 
     fn entry(index: u32, bytes: usize) -> News {
@@ -208,7 +208,7 @@ mod tests {
     async fn an_attempt_that_is_not_known_any_more_ends_the_loan() {
         let (sender, mut news) = mpsc::channel(8);
         sender.try_send(entry(1, 1)).unwrap();
-        let other = Other::answering([Ok(Told::Noted(true)), refused(Refusal::NotFound)]);
+        let other = Other::answering([Ok(PeerResponse::Noted(true)), refused(Refusal::NotFound)]);
         let later = async {
             tokio::time::sleep(PAUSE).await;
             sender.try_send(entry(2, 1)).unwrap();
@@ -231,7 +231,7 @@ mod tests {
         let (sender, deeds) = mpsc::channel(8);
         sender.try_send(append(1)).unwrap();
         let lost = Err(AskFailed::Unknown("the connection is gone".into()));
-        let other = Other::answering([refused(Refusal::Overloaded), Ok(Told::Noted(true)), lost]);
+        let other = Other::answering([refused(Refusal::Overloaded), Ok(PeerResponse::Noted(true)), lost]);
         let giving = give_back(&other, NodeId(1), PartitionId(0), ID, 1, deeds);
         let doing = async {
             tokio::time::sleep(2 * PAUSE).await;

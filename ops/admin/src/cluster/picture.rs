@@ -15,7 +15,7 @@ use super::super::answer::AdminError;
 use super::controller;
 use abide_engine::clock;
 use abide_engine::cluster::wire::ReplicaStatus;
-use abide_engine::cluster::{Claim, Cluster, Told, Unreached};
+use abide_engine::cluster::{Claim, Cluster, LastStatus, Unreached};
 
 /// The desired and the reported state of the cluster.
 pub(super) struct Picture {
@@ -24,7 +24,7 @@ pub(super) struct Picture {
     /// The tables of meta.
     pub(super) wanted: Arc<Wanted>,
     /// The last report of each node, including nodes that are now silent.
-    pub(super) told: BTreeMap<NodeId, Told>,
+    pub(super) told: BTreeMap<NodeId, LastStatus>,
     /// The planner's view, derived from the reports.
     pub(super) seen: Seen,
     /// The nodes that this node cannot connect to.

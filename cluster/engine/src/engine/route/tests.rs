@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Another node that answers as it is told to, one answer a copy.
 #[derive(Default)]
 struct Leader {
-    answers: Mutex<VecDeque<Result<Told, AskFailed>>>,
+    answers: Mutex<VecDeque<Result<PeerResponse, AskFailed>>>,
     copies: Mutex<Vec<Forwarded>>,
     /// How long it takes to answer.
     takes: Mutex<Duration>,
@@ -37,11 +37,13 @@ impl Asker for Leader {
         to: NodeId,
         request: Request,
         _: Duration,
-    ) -> std::pin::Pin<Box<dyn Future<Output = Result<Told, AskFailed>> + Send + '_>> {
+    ) -> std::pin::Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
         assert_eq!(to, LEADER);
         match request.ask {
-            Some(Ask::Call(copy) | Ask::Send(copy) | Ask::SendAgain(copy)) => self.copies.lock().unwrap().push(copy),
-            Some(Ask::Attach(_) | Ask::Control(_)) => {}
+            Some(PeerRequest::Call(copy) | PeerRequest::Send(copy) | PeerRequest::SendAgain(copy)) => {
+                self.copies.lock().unwrap().push(copy)
+            }
+            Some(PeerRequest::Attach(_) | PeerRequest::Control(_)) => {}
             _ => panic!("another request"),
         }
         let answer = self.answers.lock().unwrap().pop_front().expect("no more copies are expected");
@@ -54,17 +56,17 @@ impl Asker for Leader {
     }
 }
 
-fn lost() -> Result<Told, AskFailed> {
+fn lost() -> Result<PeerResponse, AskFailed> {
     Err(AskFailed::Unknown("the connection is gone".into()))
 }
 
-fn answered(answer: Answer) -> Result<Told, AskFailed> {
-    Ok(Told::Answered(answer.into()))
+fn answered(answer: Answer) -> Result<PeerResponse, AskFailed> {
+    Ok(PeerResponse::Answered(answer.into()))
 }
 
-fn done(invoke: &Invoke) -> Result<Told, AskFailed> {
+fn done(invoke: &Invoke) -> Result<PeerResponse, AskFailed> {
     let (id, outcome) = (invoke.id.clone(), Some(Outcome::success("1".into())));
-    Ok(Told::Completed(WireCompletion { id, outcome, expires_at: None }))
+    Ok(PeerResponse::Completed(WireCompletion { id, outcome, expires_at: None }))
 }
 
 fn call(access: Access) -> Invoke {
@@ -117,7 +119,11 @@ impl Desk {
         });
     }
 
-    async fn ask(&self, invoke: &Invoke, answers: impl Into<VecDeque<Result<Told, AskFailed>>>) -> Asked<Completion> {
+    async fn ask(
+        &self,
+        invoke: &Invoke,
+        answers: impl Into<VecDeque<Result<PeerResponse, AskFailed>>>,
+    ) -> Result<Completion, Refusal> {
         *self.leader.answers.lock().unwrap() = answers.into();
         self.engine.invoke(P0, Form::Turn, invoke.clone())?.await.unwrap()
     }
@@ -164,12 +170,12 @@ async fn a_first_copy_that_a_leader_cannot_judge_begins_again_at_its_index() {
     let desk = Desk::new();
     desk.hear(40);
     let invoke = call(Access::Exclusive);
-    desk.ask(&invoke, [Ok(Told::Overtaken(70)), lost(), done(&invoke)]).await.unwrap();
+    desk.ask(&invoke, [Ok(PeerResponse::Overtaken(70)), lost(), done(&invoke)]).await.unwrap();
     assert_eq!(desk.copies(), [(false, 40), (false, 70), (true, 70)]);
     // A retry cannot start over, because the first copy may have run.
     let desk = Desk::new();
     desk.hear(40);
-    let asked = desk.ask(&invoke, [lost(), Ok(Told::Overtaken(70))]).await;
+    let asked = desk.ask(&invoke, [lost(), Ok(PeerResponse::Overtaken(70))]).await;
     assert_eq!(asked, Err(Refusal::OutcomeUnknown));
 }
 
@@ -222,7 +228,7 @@ async fn a_leader_that_is_busy_ends_no_request_that_an_earlier_one_had() {
     let desk = Desk::new();
     desk.hear(40);
     let invoke = call(Access::Exclusive);
-    let busy = || Ok(Told::Refused(Refusal::Overloaded.into()));
+    let busy = || Ok(PeerResponse::Refused(Refusal::Overloaded.into()));
     assert_eq!(desk.ask(&invoke, [busy()]).await, Err(Refusal::Overloaded), "nobody had it");
     let answers = [lost()].into_iter().chain((0..100).map(|_| busy())).chain([done(&invoke)]);
     desk.ask(&invoke, answers.collect::<VecDeque<_>>()).await.unwrap();
@@ -280,8 +286,8 @@ async fn an_interrupted_send_is_repeated_until_it_is_known() {
         let known = idempotency_key.is_some();
         let invoke = Invoke { retention_ms, idempotency_key, ..call(Access::Exclusive) };
         let accepted = WireAccepted { id: invoke.id.clone(), known: true, execute_at: None };
-        let busy = Told::Refused(Refusal::Overloaded.into());
-        *desk.leader.answers.lock().unwrap() = [lost(), Ok(busy), Ok(Told::Accepted(accepted))].into();
+        let busy = PeerResponse::Refused(Refusal::Overloaded.into());
+        *desk.leader.answers.lock().unwrap() = [lost(), Ok(busy), Ok(PeerResponse::Accepted(accepted))].into();
         let accepted = desk.engine.route_send(P0, invoke).await.unwrap();
         assert_eq!(accepted.known, known, "only others' requests count");
         assert_eq!(desk.copies(), [(false, 40), (true, 40), (true, 40)]);
@@ -293,8 +299,8 @@ async fn an_interrupted_send_is_repeated_until_it_is_known() {
 async fn send_returned_by_the_leader_starts_over_at_its_index() {
     let desk = Desk::new();
     desk.hear(40);
-    let full = Told::Refused(Refusal::MailboxFull.into());
-    *desk.leader.answers.lock().unwrap() = [Ok(Told::Overtaken(70)), lost(), Ok(full)].into();
+    let full = PeerResponse::Refused(Refusal::MailboxFull.into());
+    *desk.leader.answers.lock().unwrap() = [Ok(PeerResponse::Overtaken(70)), lost(), Ok(full)].into();
     let answer = desk.engine.route_send(P0, call(Access::Exclusive)).await;
     assert_eq!(desk.copies(), [(false, 40), (false, 70), (true, 70)]);
     assert_eq!(answer, Err(Refusal::OutcomeUnknown), "the lost copy may still find room");

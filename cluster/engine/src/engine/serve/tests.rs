@@ -27,7 +27,7 @@ impl Asker for Silence {
         _: NodeId,
         _: Request,
         _: Duration,
-    ) -> Pin<Box<dyn Future<Output = Result<Told, AskFailed>> + Send + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
         panic!("this node passes nothing on")
     }
 }
@@ -51,10 +51,10 @@ impl Desk {
         Self { engine, events: events.events, _host: host }
     }
 
-    fn serve(&self, invoke: &Invoke) -> tokio::task::JoinHandle<Told> {
+    fn serve(&self, invoke: &Invoke) -> tokio::task::JoinHandle<PeerResponse> {
         let forwarded = Forwarded { partition: 0, invoke: Some(invoke.clone()), repeated: false, since: 5 };
         let engine = self.engine.clone();
-        tokio::spawn(async move { engine.serve(Ask::Call(forwarded)).await })
+        tokio::spawn(async move { engine.serve(PeerRequest::Call(forwarded)).await })
     }
 
     /// Lets all tasks run until they wait, then returns the queries that reached the driver.
@@ -97,7 +97,7 @@ async fn copies_of_a_call_join_and_other_callers_of_a_workflow_do_not() {
         responder.send(Ok(Completion { invocation: invoke.id().unwrap(), outcome, expires_at: None })).unwrap();
     }
     for (served, caller) in served.into_iter().zip(["one", "one", "two"]) {
-        let Told::Completed(completion) = served.await.unwrap() else { panic!("not completed") };
+        let PeerResponse::Completed(completion) = served.await.unwrap() else { panic!("not completed") };
         assert_eq!(completion.outcome, Some(Outcome::success(caller.into())));
     }
 }
@@ -110,7 +110,7 @@ async fn a_call_that_may_have_been_overtaken_is_told_so() {
     let Some(Query::PassedOn { forgotten, responder, .. }) = desk.queries().await.pop() else { panic!("no call") };
     forgotten.send(70).unwrap();
     drop(responder);
-    assert_eq!(served.await.unwrap(), Told::Overtaken(70));
+    assert_eq!(served.await.unwrap(), PeerResponse::Overtaken(70));
 }
 
 /// A leader that took every copy for a first one carried them all out.
@@ -121,9 +121,9 @@ async fn a_send_that_comes_again_is_looked_for_and_told_as_it_is() {
     let forwarded = Forwarded { partition: 2, invoke: Some(invoke.clone()), repeated: true, since: 5 };
     let accepted = Accepted { invocation: invoke.id().unwrap(), known: true, execute_at: None };
     for (ask, trusts_tables, told) in [
-        (Ask::Send(forwarded.clone()), true, Ok(accepted)),
-        (Ask::SendAgain(forwarded.clone()), false, Ok(accepted)),
-        (Ask::SendAgain(forwarded), false, Err(Refusal::OutcomeUnknown)),
+        (PeerRequest::Send(forwarded.clone()), true, Ok(accepted)),
+        (PeerRequest::SendAgain(forwarded.clone()), false, Ok(accepted)),
+        (PeerRequest::SendAgain(forwarded), false, Err(Refusal::OutcomeUnknown)),
     ] {
         let engine = desk.engine.clone();
         let served = tokio::spawn(async move { engine.serve(ask).await });
@@ -139,8 +139,8 @@ async fn a_send_that_comes_again_is_looked_for_and_told_as_it_is() {
         assert_eq!((sent, retained), (invoke.clone(), trusts_tables));
         responder.send(told.clone()).unwrap();
         let heard = match served.await.unwrap() {
-            Told::Accepted(accepted) => Ok(accepted.read().unwrap()),
-            Told::Refused(refusal) => Err(refusal.read()),
+            PeerResponse::Accepted(accepted) => Ok(accepted.read().unwrap()),
+            PeerResponse::Refused(refusal) => Err(refusal.read()),
             other => panic!("{other:?}"),
         };
         assert_eq!(heard, told);

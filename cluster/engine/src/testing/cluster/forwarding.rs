@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng as _;
 
-use crate::cluster::wire::{Ask, Forwarded, Request};
+use crate::cluster::wire::{Forwarded, PeerRequest, Request};
 
 /// Longest time for which a request outlives its connection, in ms.
 const LATE_MS_MAX: u64 = 3_000;
@@ -47,19 +47,20 @@ pub(super) struct ForwardingFaults {
 impl ForwardingFaults {
     pub(super) fn apply_canary(&self, request: &mut Request) {
         match (self.canary, &mut request.ask) {
-            (Some(WireCanary::StaleResults), Some(Ask::Call(call))) => {
+            (Some(WireCanary::StaleResults), Some(PeerRequest::Call(call))) => {
                 (call.repeated, call.since) = (true, 0);
                 if let Some(invoke) = &mut call.invoke {
                     invoke.request_token = 0;
                 }
             }
-            (Some(WireCanary::ForeignRuns), Some(Ask::Call(Forwarded { repeated: true, invoke: Some(run), .. })))
-                if run.target.as_ref().is_some_and(|target| target.run_object().is_some()) =>
-            {
+            (
+                Some(WireCanary::ForeignRuns),
+                Some(PeerRequest::Call(Forwarded { repeated: true, invoke: Some(run), .. })),
+            ) if run.target.as_ref().is_some_and(|target| target.run_object().is_some()) => {
                 run.idempotency_key = None;
             }
-            (Some(WireCanary::UncheckedSends), Some(Ask::Send(send) | Ask::SendAgain(send))) => {
-                request.ask = Some(Ask::Send(Forwarded { repeated: false, since: 0, ..send.clone() }));
+            (Some(WireCanary::UncheckedSends), Some(PeerRequest::Send(send) | PeerRequest::SendAgain(send))) => {
+                request.ask = Some(PeerRequest::Send(Forwarded { repeated: false, since: 0, ..send.clone() }));
             }
             _ => {}
         }
@@ -96,7 +97,7 @@ impl ForwardingFaults {
 
 fn invocation(request: &Request) -> Option<Bytes> {
     match request.ask.as_ref()? {
-        Ask::Call(forwarded) | Ask::Send(forwarded) | Ask::SendAgain(forwarded) => {
+        PeerRequest::Call(forwarded) | PeerRequest::Send(forwarded) | PeerRequest::SendAgain(forwarded) => {
             Some(forwarded.invoke.as_ref()?.id.clone())
         }
         _ => None,

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::forwarding::{ForwardingFaults, Orphan, WireCanary};
 use super::process::ProcessTasks;
 use crate::changes::Changes;
-use crate::cluster::wire::{Request, Told};
+use crate::cluster::wire::{PeerResponse, Request};
 use crate::cluster::{AskFailed, Asker, Post};
 use crate::membership::PeerService;
 use crate::transport::read_reply;
@@ -156,7 +156,7 @@ impl Network {
     }
 
     /// Like [`Network::ask`], with the faults of forwarded requests.
-    async fn ask_disturbed(&self, from: NodeId, to: NodeId, mut request: Request) -> Result<Told, AskFailed> {
+    async fn ask_disturbed(&self, from: NodeId, to: NodeId, mut request: Request) -> Result<PeerResponse, AskFailed> {
         let (held, orphan) = {
             let State { forwarding, random, .. } = &mut *self.state();
             forwarding.apply_canary(&mut request);
@@ -409,7 +409,12 @@ impl Network {
     }
 
     /// Asks a node; `from` is absent for one that is no member yet.
-    pub(crate) async fn ask(&self, from: Option<NodeId>, to: NodeId, request: Request) -> Result<Told, AskFailed> {
+    pub(crate) async fn ask(
+        &self,
+        from: Option<NodeId>,
+        to: NodeId,
+        request: Request,
+    ) -> Result<PeerResponse, AskFailed> {
         let request = codec::encode(&request);
         let caller = caller(from);
         let answer = async move |service: PeerService, request: Bytes| service.asked(caller, request).await;
@@ -476,7 +481,7 @@ impl Asker for Way {
         to: NodeId,
         request: Request,
         patience: Duration,
-    ) -> Pin<Box<dyn Future<Output = Result<Told, AskFailed>> + Send + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
         Box::pin(async move {
             let asked = timeout(patience, self.network.ask_disturbed(self.node, to, request)).await;
             asked.unwrap_or_else(|_| Err(AskFailed::Unknown("it takes too long".into())))

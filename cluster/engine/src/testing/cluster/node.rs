@@ -22,7 +22,7 @@ use super::network::{Network, Way};
 use super::process::{ProcessTasks, follow};
 use super::{ClusterPlan, Inner, REPLICAS};
 use crate::clock::{self, NodeClocks};
-use crate::cluster::wire::{Ask, Join, NodeAddress, Request, Told};
+use crate::cluster::wire::{Join, NodeAddress, PeerRequest, PeerResponse, Request};
 use crate::cluster::{Asker, Cluster, Post};
 use crate::driver::{
     Driver, DriverHandle, DriverSettings, FOUNDER, Fatal, Sending, SnapshotSender, Surroundings, Writers,
@@ -279,8 +279,8 @@ impl Inner {
             let NodeInfo { store_uuid, address, features, .. } = info.clone();
             let join = Join { store_uuid, address, features, ..Join::default() };
             if let Some(asked) = asked
-                && let Ok(Told::Joined(joined)) =
-                    self.network.ask(None, asked, Request { ask: Some(Ask::Join(join)) }).await
+                && let Ok(PeerResponse::Joined(joined)) =
+                    self.network.ask(None, asked, Request { ask: Some(PeerRequest::Join(join)) }).await
             {
                 let machine = &mut self.machines.borrow_mut()[place];
                 (machine.node, machine.seeds) = (Some(NodeId(joined.node)), joined.nodes);
