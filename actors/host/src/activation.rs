@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 use crate::env::{Env, Service};
 use crate::event::{Fields, Queued, StartAttempt};
-use crate::port::{DirectCall, Job, Order, Port, Refusal};
+use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
 use ready::Ready;
 
 /// First delay after a full queue of the partition; it doubles.
@@ -290,8 +290,8 @@ impl<P: Port> Activation<P> {
         }
     }
 
-    fn order(&self, job: Job) -> Order {
-        Order { partition: self.partition, leadership: self.leadership, job }
+    fn order(&self, job: Job) -> HostRequest {
+        HostRequest { partition: self.partition, leadership: self.leadership, job }
     }
 
     /// Plans to try refused durable work again.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::clock::NodeClock;
 use crate::metrics::{FailureKind, ServiceMetrics, ShardMetrics};
-use crate::port::{Order, Port, Refusal, Refused};
+use crate::port::{HostRequest, Port, Refusal, Refused};
 use crate::random::Random;
 use crate::settings::HostSettings;
 use crate::turn::Fault;
@@ -249,7 +249,7 @@ impl<P: Port> Env<P> {
     }
 
     /// Hands an order over.
-    pub(crate) fn submit(&self, order: Order) -> Result<(), Box<Refused>> {
+    pub(crate) fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
         self.port.submit(order).inspect_err(|refused| {
             if refused.refusal == Refusal::Overloaded {
                 self.metrics.overloaded_log.increment(1);
@@ -258,7 +258,7 @@ impl<P: Port> Env<P> {
     }
 
     /// Submits an order that matters only to a waiting caller. If the order is refused, the caller receives the refusal.
-    pub(crate) fn submit_or_tell(&self, order: Order) -> bool {
+    pub(crate) fn submit_or_tell(&self, order: HostRequest) -> bool {
         match self.submit(order) {
             Ok(()) => true,
             Err(refused) => {

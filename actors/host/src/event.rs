@@ -90,7 +90,7 @@ pub enum HostEvent {
     /// under this leadership.
     Leading {
         partition: PartitionId,
-        /// Names the leadership; at least 1, never given twice. Every [`crate::port::Order`] hands it back.
+        /// Names the leadership; at least 1, never given twice. Every [`crate::port::HostRequest`] hands it back.
         leadership: u64,
     },
     /// The node does not lead this partition, so its state in memory is invalid. The next leader has all accepted work.

@@ -24,7 +24,7 @@ use abide_sdk::attempt::{Attempt, AttemptStart, Execution};
 use crate::env::Env;
 use crate::event::StartAttempt;
 use crate::guard::{Guarded, catch};
-use crate::port::{Order, Port, Refusal};
+use crate::port::{HostRequest, Port, Refusal};
 use crate::turn::Fault;
 use drive::Driver;
 use lease::LeaseGuard;
@@ -250,7 +250,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
 }
 
 /// Submits an order that must not be lost while this node leads, and retries it in the background.
-pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, order: Order) {
+pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, order: HostRequest) {
     if let Err(refused) = env.submit(order) {
         if refused.refusal == Refusal::ShuttingDown {
             return;
@@ -264,7 +264,7 @@ pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, order: Order) {
 }
 
 /// Submits an order, retrying while the partition's queue is full and `wanted` holds. Returns whether it was submitted.
-async fn submit_patiently<P: Port>(env: &Env<P>, mut order: Order, wanted: impl Fn() -> bool) -> bool {
+async fn submit_patiently<P: Port>(env: &Env<P>, mut order: HostRequest, wanted: impl Fn() -> bool) -> bool {
     let mut delay = RETRY_MIN;
     loop {
         match env.submit(order) {

@@ -46,5 +46,5 @@ pub use admission::Retention;
 pub use event::{Fields, HostEvent, Queued, StartAttempt};
 pub use guard::print_panics_once;
 pub use host::{Host, HostHandle, StartError};
-pub use port::{Completion, DirectCall, Job, Order, Port, Refusal, Refused, Responder, Waiter};
+pub use port::{Completion, DirectCall, HostRequest, Job, Port, Refusal, Refused, Responder, Waiter};
 pub use settings::HostSettings;

@@ -15,7 +15,7 @@ pub trait Port: Clone + Send + 'static {
     ///
     /// # Errors
     /// The order itself, when the bounded queue behind the port is full or the driver is gone. Nothing of it took place.
-    fn submit(&self, order: Order) -> Result<(), Box<Refused>>;
+    fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>>;
 }
 
 /// An order that was not taken, and why.
@@ -23,7 +23,7 @@ pub trait Port: Clone + Send + 'static {
 #[error("the order was refused: {refusal}")]
 pub struct Refused {
     /// The order, untouched.
-    pub order: Order,
+    pub order: HostRequest,
     pub refusal: Refusal,
 }
 
@@ -44,7 +44,7 @@ impl Refused {
 
 /// A request from the host to a partition.
 #[derive(Debug)]
-pub struct Order {
+pub struct HostRequest {
     /// Which partition.
     pub partition: PartitionId,
     /// The leadership under which this work began, from [`crate::event::HostEvent::Leading`] or [`crate::event::StartAttempt::term`]. Any
@@ -53,7 +53,7 @@ pub struct Order {
     pub job: Job,
 }
 
-/// The operation that an [`Order`] requests.
+/// The operation that an [`HostRequest`] requests.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are commands, which would be boxed and unboxed")]
 pub enum Job {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::env::{Env, Service, not_registered};
 use crate::event::{Fields, StartAttempt};
 use crate::flow;
-use crate::port::{Completion, DirectCall, Job, Order, Port, Refusal, Waiter};
+use crate::port::{Completion, DirectCall, HostRequest, Job, Port, Refusal, Waiter};
 use crate::turn::{self, Fault, Messages, Request, Stop};
 
 /// Runs a direct call of an un-keyed service under `leadership`.
@@ -27,13 +27,13 @@ pub(crate) fn call<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, c
             let DirectCall { partition, invoke, responder, .. } = call;
             let body = Body::Turn(end.record(id, 0, Some(invoke)));
             let job = Job::Propose { body, waiter: Some(Waiter { id, responder }) };
-            env.submit_or_tell(Order { partition, leadership, job });
+            env.submit_or_tell(HostRequest { partition, leadership, job });
         }
         Ok(End { outcome, .. }) => {
             env.metrics.calls_turn.increment(1);
             let partition = call.partition;
             let job = Job::Answer { activation: ActivationId(0), outcome, call: Box::new(call) };
-            env.submit_or_tell(Order { partition, leadership, job });
+            env.submit_or_tell(HostRequest { partition, leadership, job });
         }
         Err(fault) => {
             fail_call(env, service, handler, call, leadership, fault);
@@ -86,7 +86,7 @@ pub(crate) fn unresolved<P: Port>(
         env.metrics.calls_queued.increment(1);
         let job =
             Job::Propose { body: Body::Invoke(call.invoke), waiter: Some(Waiter { id, responder: call.responder }) };
-        env.submit_or_tell(Order { partition: call.partition, leadership, job });
+        env.submit_or_tell(HostRequest { partition: call.partition, leadership, job });
     } else {
         env.metrics.calls_refused.increment(1);
         call.refuse(refusal);
@@ -119,7 +119,7 @@ pub(crate) fn fail_call<P: Port>(
         registered: None,
     });
     let job = Job::Propose { body, waiter: Some(Waiter { id, responder }) };
-    env.submit_or_tell(Order { partition, leadership, job }).then_some(next)
+    env.submit_or_tell(HostRequest { partition, leadership, job }).then_some(next)
 }
 
 /// Runs an attempt of a durable turn that is not exclusive.
@@ -152,7 +152,10 @@ pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
             })
         }
     };
-    flow::submit_in_background(env, Order { partition, leadership: term, job: Job::Propose { body, waiter: None } });
+    flow::submit_in_background(
+        env,
+        HostRequest { partition, leadership: term, job: Job::Propose { body, waiter: None } },
+    );
 }
 
 struct End {

@@ -27,7 +27,7 @@ use crate::event::{Fields, HostEvent, StartAttempt};
 use crate::flow::{CHECK_INTERVAL, FlowPool, submit_in_background};
 use crate::host::{Queued, calls_in};
 use crate::object::{Inbox, ObjectActor, Wake};
-use crate::port::{DirectCall, Job, Order, Port, Refusal};
+use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
 use crate::service;
 use crate::turn::Fault;
 
@@ -272,7 +272,7 @@ impl<P: Port> Shard<P> {
         let partition = self.env.partition_of(key);
         let leadership = start.map_or_else(|| self.leadership(partition), |start| start.term);
         let job = Job::Propose { body, waiter: None };
-        submit_in_background(&self.env, Order { partition, leadership, job });
+        submit_in_background(&self.env, HostRequest { partition, leadership, job });
     }
 
     fn find(&self, service: &str, key: &str) -> Option<&Object<P>> {

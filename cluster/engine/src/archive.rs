@@ -65,7 +65,7 @@ const RETRY: RetryPolicy = RetryPolicy {
 };
 
 /// An order to save partitions that this node leads.
-struct Order {
+struct SaveRequest {
     partitions: Vec<PartitionId>,
     /// For which cut, or a later one; 0 for the next one.
     cut: u64,
@@ -92,7 +92,7 @@ struct Inner {
     cluster: Cluster,
     driver: DriverHandle,
     metrics: ArchiveMetrics,
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<SaveRequest>,
     /// States that the driver captured for cuts and that await upload.
     unsaved: Unsaved,
     repository: OnceCell<Repository>,
@@ -130,16 +130,16 @@ impl Place {
 }
 
 /// Orders on their way to [`Archive::keep`].
-pub struct Orders(mpsc::Receiver<Order>);
+pub struct SaveRequests(mpsc::Receiver<SaveRequest>);
 
 impl Archive {
     /// The archive at a place, and the orders that [`Archive::keep`] carries out.
-    pub fn new(place: Place, cluster: Cluster, driver: DriverHandle, unsaved: Unsaved) -> (Self, Orders) {
+    pub fn new(place: Place, cluster: Cluster, driver: DriverHandle, unsaved: Unsaved) -> (Self, SaveRequests) {
         let (orders, receiver) = mpsc::channel(ORDERS_MAX);
         let metrics = ArchiveMetrics::new(place.partitions);
         cluster.backup().saves_since = Some(clock::wall().0);
         let inner = Inner { place, cluster, driver, metrics, orders, unsaved, repository: OnceCell::new() };
-        (Self(Arc::new(inner)), Orders(receiver))
+        (Self(Arc::new(inner)), SaveRequests(receiver))
     }
 
     /// The snapshots of the cluster; opened when they are needed for the first time, since the store may be down.
@@ -151,7 +151,7 @@ impl Archive {
     /// being saved already.
     pub(crate) async fn save(&self, partitions: Vec<PartitionId>, cut: u64) -> Result<Vec<SavedPartition>, NotTaken> {
         let (done, made) = oneshot::channel();
-        self.0.orders.try_send(Order { partitions, cut, done }).map_err(|error| match error {
+        self.0.orders.try_send(SaveRequest { partitions, cut, done }).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => NotTaken::Busy,
             mpsc::error::TrySendError::Closed(_) => NotTaken::Stopping,
         })?;

@@ -522,7 +522,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 
     fn take(&mut self, event: Event) -> Result<(), Fatal> {
         match event {
-            Event::Order(order) => self.order(*order),
+            Event::HostRequest(order) => self.order(*order),
             Event::Query(query) => self.query(*query),
             Event::Loan(event) => self.loan(*event),
             Event::Retire(done) => {

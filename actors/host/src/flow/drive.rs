@@ -25,7 +25,7 @@ use crate::event::StartAttempt;
 use crate::guard::catch;
 use crate::metrics::FailureKind;
 use crate::outgoing;
-use crate::port::{Job, Order, Port};
+use crate::port::{HostRequest, Job, Port};
 use crate::turn::Fault;
 
 /// Size of a journal at which the log warns, in bytes: half of the default limit.
@@ -265,7 +265,7 @@ impl<P: Port> Driver<P> {
         taken
     }
 
-    fn order(&self, slot: &Slot, messages: Vec<FlowMessage>) -> Order {
+    fn order(&self, slot: &Slot, messages: Vec<FlowMessage>) -> HostRequest {
         self.propose(Body::Append(Append {
             id: Bytes::copy_from_slice(&self.id.to_bytes()),
             term: self.term,
@@ -277,8 +277,8 @@ impl<P: Port> Driver<P> {
         }))
     }
 
-    fn propose(&self, body: Body) -> Order {
-        Order { partition: self.partition, leadership: self.term, job: Job::Propose { body, waiter: None } }
+    fn propose(&self, body: Body) -> HostRequest {
+        HostRequest { partition: self.partition, leadership: self.term, job: Job::Propose { body, waiter: None } }
     }
 
     /// Proposes that the attempt failed. `next` is the decision of a step's own policy.

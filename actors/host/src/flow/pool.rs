@@ -25,7 +25,7 @@ use super::{Flows, submit_in_background};
 use crate::env::Env;
 use crate::event::StartAttempt;
 use crate::host::Queued;
-use crate::port::{Job, Order, Port};
+use crate::port::{HostRequest, Job, Port};
 
 /// Time between two calls of [`FlowPool::check`].
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(25);
@@ -252,7 +252,7 @@ fn least_loaded(workers: impl Iterator<Item = (usize, bool, usize)>) -> Option<u
 
 impl Placement {
     /// Returns the order that starts the next attempt at once. It does not count for the retry policy.
-    fn restart(&self, id: InvocationId) -> Order {
+    fn restart(&self, id: InvocationId) -> HostRequest {
         let message = "moved to another thread, because a step of another flow blocks this one".to_owned();
         let body = Body::AttemptFailed(AttemptFailed {
             id: Bytes::copy_from_slice(&id.to_bytes()),
@@ -264,7 +264,7 @@ impl Placement {
             uncounted: true,
             ..AttemptFailed::default()
         });
-        Order { partition: self.partition, leadership: self.term, job: Job::Propose { body, waiter: None } }
+        HostRequest { partition: self.partition, leadership: self.term, job: Job::Propose { body, waiter: None } }
     }
 }
 

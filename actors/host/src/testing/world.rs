@@ -20,7 +20,7 @@ use bytes::Bytes;
 use super::PARTITIONS;
 use crate::event::{Fields, HostEvent, Queued, StartAttempt};
 use crate::host::HostHandle;
-use crate::port::{Completion, Job, Order, Port, Refusal, Refused, Responder, Waiter};
+use crate::port::{Completion, HostRequest, Job, Port, Refusal, Refused, Responder, Waiter};
 
 /// The current leader's term.
 const TERM: u64 = 3;
@@ -29,7 +29,7 @@ const TERM: u64 = 3;
 #[derive(Default)]
 pub(crate) struct World {
     /// Orders that were taken and not carried out.
-    pub(crate) log: VecDeque<Order>,
+    pub(crate) log: VecDeque<HostRequest>,
     /// The leadership that each order named.
     pub(crate) leaderships: Vec<u64>,
     /// How many of the next orders are refused as overloaded.
@@ -106,7 +106,7 @@ impl WorldPort {
 }
 
 impl Port for WorldPort {
-    fn submit(&self, order: Order) -> Result<(), Box<Refused>> {
+    fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
         let mut world = self.world();
         if world.refuse > 0 {
             world.refuse -= 1;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::backoff::Backoff;
 use super::due::Rules;
 use super::upload::NotSaved;
-use super::{Archive, Order, Orders, newest};
+use super::{Archive, SaveRequest, SaveRequests, newest};
 use crate::clock;
 use crate::cluster::Route;
 use crate::cluster::wire::SavedPartition;
@@ -62,7 +62,7 @@ impl KeeperState {
 
 impl Archive {
     /// Saves what cuts bring until the node stops.
-    pub async fn keep(self, mut orders: Orders, stop: Stop) {
+    pub async fn keep(self, mut orders: SaveRequests, stop: Stop) {
         let mut keeper = KeeperState::default();
         let work = async {
             loop {
@@ -92,8 +92,8 @@ impl Archive {
     }
 
     /// Carries out an order, whatever became of cuts before.
-    async fn carry_out(&self, order: Order, keeper: &mut KeeperState) {
-        let Order { partitions: mut left, cut, done } = order;
+    async fn carry_out(&self, order: SaveRequest, keeper: &mut KeeperState) {
+        let SaveRequest { partitions: mut left, cut, done } = order;
         let cut = if cut > 0 { cut } else { self.0.cluster.cut() + 1 };
         let until = Instant::now() + ORDER_PATIENCE;
         let mut outcomes = Vec::new();

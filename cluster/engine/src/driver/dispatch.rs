@@ -2,7 +2,7 @@
 
 mod copies;
 
-use abide_host::{Completion, DirectCall, HostEvent, Job, Order, Refusal, Responder};
+use abide_host::{Completion, DirectCall, HostEvent, HostRequest, Job, Refusal, Responder};
 use abide_model::command::{Command, Form, Invoke, Outcome, OutcomeKind, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
@@ -29,8 +29,8 @@ const ACTIVATION_COUNTER_BITS: u32 = 40;
 impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Executes a handler thread's order if it belongs to the current leadership. A handler from an earlier leadership may still
     /// be running, but its caller has already retried with the new leader.
-    pub(super) fn order(&mut self, order: Order) -> Result<(), Fatal> {
-        let Order { partition, leadership, job } = order;
+    pub(super) fn order(&mut self, order: HostRequest) -> Result<(), Fatal> {
+        let HostRequest { partition, leadership, job } = order;
         let current = self.leadership(partition);
         if current != Some(leadership) && (current.is_none() || self.keeps(Rule::OrdersHaveTerms)) {
             self.refuse_job(partition, job);

@@ -2,7 +2,7 @@
 
 use std::sync::Weak;
 
-use abide_host::{Completion, Order, Port, Refusal, Refused, Responder};
+use abide_host::{Completion, HostRequest, Port, Refusal, Refused, Responder};
 use abide_model::command::{Body, Command, Invoke};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, NodeId, PartitionId, ReplicaId};
@@ -24,7 +24,7 @@ pub(crate) type Look = Box<dyn FnOnce(Result<&dyn RawView, Refusal>) -> Result<(
 /// One thing for the driver. Boxed where large, so that the queue stays small.
 pub(crate) enum Event {
     /// From a handler thread.
-    Order(Box<Order>),
+    HostRequest(Box<HostRequest>),
     /// From the ingress, the admin API, or a client in the process.
     Query(Box<Query>),
     /// From another node, about an attempt that runs elsewhere than where its partition is led.
@@ -217,14 +217,14 @@ impl DriverHandle {
 }
 
 impl Port for DriverHandle {
-    fn submit(&self, order: Order) -> Result<(), Box<Refused>> {
-        self.events.try_send(Event::Order(Box::new(order))).map_err(|error| {
+    fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
+        self.events.try_send(Event::HostRequest(Box::new(order))).map_err(|error| {
             let (event, refusal) = match error {
                 TrySendError::Full(event) => (event, Refusal::Overloaded),
                 TrySendError::Disconnected(event) => (event, Refusal::ShuttingDown),
             };
             match event {
-                Event::Order(order) => Box::new(Refused { order: *order, refusal }),
+                Event::HostRequest(order) => Box::new(Refused { order: *order, refusal }),
                 Event::Query(_) | Event::Loan(_) | Event::Retire(_) | Event::Stop => {
                     unreachable!("the queue gives back what was handed in")
                 }

@@ -53,12 +53,12 @@ impl Steps {
     }
 
     /// Goes on until a handler hands in a command of which `wanted` is true; that is not taken yet.
-    fn until(&mut self, wanted: fn(&Body) -> bool) -> abide_host::Order {
+    fn until(&mut self, wanted: fn(&Body) -> bool) -> abide_host::HostRequest {
         let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             self.step();
             match self.events.recv_timeout(Duration::from_millis(20)) {
-                Ok(Event::Order(order)) => match &order.job {
+                Ok(Event::HostRequest(order)) => match &order.job {
                     Job::Propose { body, .. } if wanted(body) => return *order,
                     _ => self.driver.order(*order).unwrap(),
                 },
@@ -234,13 +234,13 @@ fn what_began_under_another_leadership_is_refused() {
     let mut turn = steps.call_directly(&add(1));
     let order = steps.until(|body| matches!(body, Body::Turn(_)));
     assert_eq!(order.leadership, leadership);
-    steps.driver.order(abide_host::Order { leadership: before, ..order }).unwrap();
+    steps.driver.order(abide_host::HostRequest { leadership: before, ..order }).unwrap();
 
     let (responder, mut read) = oneshot::channel();
     let call = DirectCall { partition: P0, invoke: Box::new(add(2)), leadership: None, responder };
     let job =
         Job::Answer { activation: abide_model::id::ActivationId(0), outcome: Outcome::default(), call: Box::new(call) };
-    steps.driver.order(abide_host::Order { partition: P0, leadership: before, job }).unwrap();
+    steps.driver.order(abide_host::HostRequest { partition: P0, leadership: before, job }).unwrap();
 
     let (responder, mut flow) = oneshot::channel();
     let query = Query::Call { partition: P0, invoke: add(3), leadership: Some(before), responder };
