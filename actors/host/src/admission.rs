@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 /// A request to invoke a handler.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Wish {
+pub struct HandlerRequest {
     /// The key of the object or workflow.
     pub key: Option<String>,
     /// The argument.
@@ -72,7 +72,7 @@ pub fn admit(
     service: &dyn Executable,
     number: usize,
     options: &Options,
-    wish: Wish,
+    wish: HandlerRequest,
     kept: Retention,
     now: Millis,
     draw: impl Fn() -> u128,

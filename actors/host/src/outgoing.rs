@@ -11,7 +11,7 @@ use abide_sdk::service::Kind;
 use abide_sdk::turn::OutgoingSend;
 use bytes::Bytes;
 
-use crate::admission::{Wish, admit};
+use crate::admission::{HandlerRequest, admit};
 use crate::env::{Env, not_registered};
 use crate::port::Port;
 
@@ -42,7 +42,7 @@ struct SendScope {
 /// The failure of the turn, when the callee is not registered or the wish is malformed.
 pub(crate) fn send<P: Port>(env: &Env<P>, caller: InvocationId, send: OutgoingSend) -> Result<Invoke, Failure> {
     let callee = Callee { service: &send.service, handler: &send.handler, scope: None };
-    let wish = Wish {
+    let wish = HandlerRequest {
         key: send.key,
         input: send.input,
         headers: send.headers,
@@ -70,7 +70,7 @@ pub(crate) fn message<P: Port>(
             let call: Call = message.decode().map_err(malformed)?;
             let CallScope { scope } = message.decode().map_err(malformed)?;
             let callee = Callee { service: &call.service_name, handler: &call.handler_name, scope: scope.as_deref() };
-            let wish = Wish {
+            let wish = HandlerRequest {
                 key: Some(call.key),
                 input: call.parameter,
                 headers: call.headers,
@@ -85,7 +85,7 @@ pub(crate) fn message<P: Port>(
             let call: OneWayCall = message.decode().map_err(malformed)?;
             let SendScope { scope } = message.decode().map_err(malformed)?;
             let callee = Callee { service: &call.service_name, handler: &call.handler_name, scope: scope.as_deref() };
-            let wish = Wish {
+            let wish = HandlerRequest {
                 key: Some(call.key),
                 input: call.parameter,
                 headers: call.headers,
@@ -104,7 +104,12 @@ pub(crate) fn message<P: Port>(
     Ok(FlowMessage { callee: callee.map(Box::new), ..FlowMessage::from(message) })
 }
 
-fn resolve<P: Port>(env: &Env<P>, caller: InvocationId, callee: Callee<'_>, wish: Wish) -> Result<Invoke, Failure> {
+fn resolve<P: Port>(
+    env: &Env<P>,
+    caller: InvocationId,
+    callee: Callee<'_>,
+    wish: HandlerRequest,
+) -> Result<Invoke, Failure> {
     let unknown = || not_registered(callee.service, callee.handler);
     let service = env.service(callee.service).ok_or_else(unknown)?;
     let descriptor = service.executable.descriptor();
@@ -114,7 +119,7 @@ fn resolve<P: Port>(env: &Env<P>, caller: InvocationId, callee: Callee<'_>, wish
     }
     // The protocol has an empty one where there is none.
     let key = wish.key.filter(|key| !key.is_empty() || descriptor.kind != Kind::Service);
-    let mut wish = Wish { key, ..wish };
+    let mut wish = HandlerRequest { key, ..wish };
     // A handler that forwards its own headers does not pass on its scope.
     wish.headers.retain(|header| header.key != scope::HEADER);
     if let Some(name) = callee.scope.filter(|name| !name.is_empty()) {

@@ -69,7 +69,7 @@ use disk::Disk;
 pub use event::{DriverHandle, Events};
 pub(crate) use event::{Event, PeerInput, Query, SendCopy};
 use loans::Loans;
-pub(crate) use loans::{Lender, Loan, LoanEvent, News, attempt_of};
+pub(crate) use loans::{AttemptEvent, Lender, Loan, LoanEvent, attempt_of};
 use log::Log;
 use mail::Outgoing;
 pub(crate) use mail::decode_frame;

@@ -20,7 +20,7 @@ mod validate;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use abide_host::admission::{Wish, admit, check_lengths};
+use abide_host::admission::{HandlerRequest, admit, check_lengths};
 use abide_host::{Completion, HostHandle, Refusal};
 use abide_inspect::LetterAddress;
 use abide_model::command::{Access, Body, Form, Invoke, LetterOrder, Signal, StateEdit, Target};
@@ -385,7 +385,7 @@ impl Engine {
         let described = &executable.descriptor().handlers[index];
         let options = executable.descriptor().options_of(index);
         let (access, form) = (described.access, described.form);
-        let wish = Wish {
+        let wish = HandlerRequest {
             key,
             input,
             headers,

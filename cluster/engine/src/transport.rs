@@ -91,7 +91,7 @@ fn lasts(ask: &PeerRequest) -> Lasts {
         | PeerRequest::Rows(_)
         | PeerRequest::Save(_)
         | PeerRequest::Activity(_)
-        | PeerRequest::News(_)
+        | PeerRequest::AttemptEvent(_)
         | PeerRequest::Deeds(_)
         | PeerRequest::Meet(_)
         | PeerRequest::Waiting(_) => Lasts::Moment,
@@ -120,7 +120,7 @@ mod tests {
     use abide_model::command::Target;
 
     use super::*;
-    use crate::cluster::wire::Known;
+    use crate::cluster::wire::InvocationRef;
 
     /// It was taken for a leader that does not lead: 503 after 30 s.
     #[test]
@@ -141,11 +141,11 @@ mod tests {
             })
         };
         for (ask, expected) in [
-            (PeerRequest::Attach(Known::default()), Lasts::Long),
+            (PeerRequest::Attach(InvocationRef::default()), Lasts::Long),
             (call(Form::Flow), Lasts::Long),
             (call(Form::Turn), Lasts::Work),
             (PeerRequest::Send(Forwarded::default()), Lasts::Moment),
-            (PeerRequest::Output(Known::default()), Lasts::Moment),
+            (PeerRequest::Output(InvocationRef::default()), Lasts::Moment),
         ] {
             assert_eq!(lasts(&ask), expected, "{ask:?}");
         }

@@ -28,7 +28,7 @@ use axum::routing::{get, post, put};
 use self::picture::Picture;
 use super::answer;
 use abide_engine::cluster::Cluster;
-use abide_engine::cluster::wire::Wish;
+use abide_engine::cluster::wire::GroupChange;
 use abide_engine::engine::Engine;
 use abide_engine::membership::controller;
 use abide_engine::membership::controller::send_wish;
@@ -42,7 +42,7 @@ pub(super) trait ClusterControl: Clone + Send + Sync + 'static {
     /// Gives an order to the meta group.
     fn order(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send;
     /// Sends a group change to a leader. The message may be lost.
-    fn wish(&self, leader: NodeId, wish: Wish);
+    fn wish(&self, leader: NodeId, wish: GroupChange);
 }
 
 /// The control of a running node.
@@ -61,7 +61,7 @@ impl ClusterControl for NodeControl {
         self.engine.order_in(PartitionId::META, Order::Meta(MetaOrder::new(action)))
     }
 
-    fn wish(&self, leader: NodeId, wish: Wish) {
+    fn wish(&self, leader: NodeId, wish: GroupChange) {
         send_wish(&self.engine, &self.transport, leader, wish);
     }
 }

@@ -7,7 +7,6 @@ use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis, NodeId};
 use abide_model::protocol::Failure;
 use abide_model::table::Awaiting;
-use abide_partition::Message as RaftMessage;
 use bytes::Bytes;
 use prost::Message;
 
@@ -17,7 +16,7 @@ mod loan;
 
 pub use backup::BackupStatus;
 pub use full::FullStatus;
-pub(crate) use loan::{AttemptDeeds, AttemptNews, CodeStatus, WireAttempt, WireNews};
+pub(crate) use loan::{AttemptCommands, AttemptNews, CodeStatus, WireAttempt, WireNews};
 
 use super::Saved;
 use crate::activity::HandlerActivity;
@@ -28,7 +27,7 @@ use crate::request::Accepted;
 pub(crate) struct Frame {
     /// Messages between replicas.
     #[prost(message, repeated, tag = "1")]
-    pub(crate) letters: Vec<Letter>,
+    pub(crate) letters: Vec<RaftMessage>,
     /// Commands for the log of a partition that the receiver leads.
     #[prost(message, repeated, tag = "2")]
     pub(crate) proposals: Vec<Proposal>,
@@ -37,16 +36,16 @@ pub(crate) struct Frame {
     pub(crate) status: Option<NodeStatus>,
     /// Changes requested for groups that the receiver leads.
     #[prost(message, repeated, tag = "4")]
-    pub(crate) wishes: Vec<Wish>,
+    pub(crate) wishes: Vec<GroupChange>,
 }
 
 /// A message between two replicas of a partition.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Letter {
+pub(crate) struct RaftMessage {
     #[prost(uint32, tag = "1")]
     pub(crate) partition: u32,
     #[prost(message, optional, tag = "2")]
-    pub(crate) message: Option<RaftMessage>,
+    pub(crate) message: Option<abide_partition::Message>,
 }
 
 /// A command of another partition: a delivery, or an acknowledgement of one. Lost ones are made again.
@@ -60,7 +59,7 @@ pub(crate) struct Proposal {
 
 /// A change of a group, carried out if the receiver leads it.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Wish {
+pub struct GroupChange {
     /// The group.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
@@ -243,10 +242,10 @@ pub(crate) enum PeerRequest {
     Send(Forwarded),
     /// To wait for a result.
     #[prost(message, tag = "4")]
-    Attach(Known),
+    Attach(InvocationRef),
     /// For a result that is there.
     #[prost(message, tag = "5")]
-    Output(Known),
+    Output(InvocationRef),
     /// To carry out a signal or an order.
     #[prost(message, tag = "6")]
     Control(Proposal),
@@ -261,10 +260,10 @@ pub(crate) enum PeerRequest {
     Run(WireAttempt),
     /// To pass news on to an attempt that runs here.
     #[prost(message, tag = "10")]
-    News(AttemptNews),
+    AttemptEvent(AttemptNews),
     /// To put what an attempt did into the log.
     #[prost(message, tag = "11")]
-    Deeds(AttemptDeeds),
+    Deeds(AttemptCommands),
     /// Where nodes are; the sender is one of them.
     #[prost(message, tag = "14")]
     Meet(Addresses),
@@ -273,7 +272,7 @@ pub(crate) enum PeerRequest {
     SendAgain(Forwarded),
     /// For what the code of a flow waits for whose attempt runs here.
     #[prost(message, tag = "16")]
-    Waiting(Known),
+    Waiting(InvocationRef),
     /// For what handlers did there of late.
     #[prost(bool, tag = "17")]
     Activity(bool),
@@ -316,7 +315,7 @@ pub(crate) struct Forwarded {
 
 /// An invocation that is thought to be known.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Known {
+pub(crate) struct InvocationRef {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) id: Bytes,
 }
@@ -553,7 +552,7 @@ pub(crate) struct SnapshotHeader {
     pub(crate) partition: u32,
     /// The message behind which the rows stand.
     #[prost(message, optional, tag = "2")]
-    pub(crate) message: Option<RaftMessage>,
+    pub(crate) message: Option<abide_partition::Message>,
 }
 
 impl From<&Completion> for WireCompletion {
@@ -675,11 +674,11 @@ mod tests {
     #[test]
     fn frames_are_golden() {
         let frame = Frame {
-            letters: vec![Letter {
+            letters: vec![RaftMessage {
                 partition: 3,
-                message: Some(RaftMessage { kind: 5, to: 2, ..RaftMessage::default() }),
+                message: Some(abide_partition::Message { kind: 5, to: 2, ..abide_partition::Message::default() }),
             }],
-            wishes: vec![Wish { partition: 1, voters: vec![1, 2], learners: vec![], transfer_to: 7 }],
+            wishes: vec![GroupChange { partition: 1, voters: vec![1, 2], learners: vec![], transfer_to: 7 }],
             ..Frame::default()
         };
         let bytes = [1, 10, 8, 8, 3, 18, 4, 8, 5, 16, 2, 34, 8, 8, 1, 18, 2, 1, 2, 32, 7];
@@ -713,7 +712,7 @@ mod tests {
         let save = Save { partitions: vec![0, 3], cut: 0 };
         assert_eq!(ask(PeerRequest::Save(save)), [1, 66, 4, 10, 2, 0, 3][..]);
         assert_eq!(ask(PeerRequest::Rows(rows)), [1, 58, 7, 8, 1, 18, 1, b'a', 32, 3][..]);
-        let known = Known { id: Bytes::from_static(&[7]) };
+        let known = InvocationRef { id: Bytes::from_static(&[7]) };
         assert_eq!(ask(PeerRequest::Waiting(known)), [1, 130, 1, 3, 10, 1, 7][..]);
         let meet = Addresses { nodes: vec![address()] };
         assert_eq!(ask(PeerRequest::Meet(meet)), [&[1, 114, 18, 10, 16][..], &ADDRESS].concat());

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::loans::LoanEvent;
 use super::snapshots::Load;
 use crate::activity::Activity;
-use crate::cluster::wire::{NodeStatus, Wish};
+use crate::cluster::wire::{GroupChange, NodeStatus};
 use crate::request::{Accepted, Freshness};
 
 /// Reads a partition's tables and answers the caller, or passes on the refusal. It runs on the driver thread, so it must read a
@@ -131,11 +131,11 @@ impl Query {
 /// Input from or about other nodes. A full queue drops it, so senders must retry.
 pub(crate) enum PeerInput {
     /// A message for a replica of this node.
-    Letter { partition: PartitionId, message: Box<Message> },
+    RaftMessage { partition: PartitionId, message: Box<Message> },
     /// A command that another partition's leader makes.
     Propose { partition: PartitionId, command: Box<Command> },
     /// A change requested from the leader of a group.
-    Wish(Wish),
+    GroupChange(GroupChange),
     /// A status report from another node.
     Status { from: NodeId, status: Box<NodeStatus> },
     /// Messages to a node are lost.

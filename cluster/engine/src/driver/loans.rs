@@ -40,7 +40,7 @@ const PAUSE_MS: u64 = 500;
 
 /// One thing that the log has for an attempt.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum News {
+pub(crate) enum AttemptEvent {
     /// The machine appended an entry to its journal.
     Entry { index: u32, entry: JournalRow },
     /// The attempt's proposal is durable.
@@ -50,7 +50,7 @@ pub(crate) enum News {
 /// An attempt for another node, and what comes for it later. Dropping the receiver gives it back.
 pub struct Loan {
     pub(crate) start: StartAttempt,
-    pub(crate) news: mpsc::Receiver<News>,
+    pub(crate) news: mpsc::Receiver<AttemptEvent>,
 }
 
 /// Carries a loan to a node.
@@ -61,7 +61,12 @@ pub(crate) enum LoanEvent {
     /// Run an attempt; what it does goes to `deeds`, whose end ends the loan.
     Borrow { start: Box<StartAttempt>, deeds: mpsc::Sender<Body> },
     /// Events from the leader's log for a borrowed attempt.
-    News { id: InvocationId, attempt: u32, news: Vec<News>, responder: oneshot::Sender<Result<(), Refusal>> },
+    AttemptEvent {
+        id: InvocationId,
+        attempt: u32,
+        news: Vec<AttemptEvent>,
+        responder: oneshot::Sender<Result<(), Refusal>>,
+    },
     /// Commands from a lent attempt.
     Deeds { id: InvocationId, attempt: u32, bodies: Vec<Body>, responder: oneshot::Sender<Result<(), Refusal>> },
 }
@@ -73,7 +78,7 @@ struct Lent {
     attempt: u32,
     life: u64,
     /// Absent once it has fallen behind.
-    news: Option<mpsc::Sender<News>>,
+    news: Option<mpsc::Sender<AttemptEvent>>,
 }
 
 /// An attempt that runs here for another node.
@@ -170,9 +175,9 @@ impl Loans {
         let Some(lent) = self.lent.get_mut(&invocation) else { return false };
         let (attempt, news) = match event {
             HostEvent::Notify { attempt, index, entry, .. } => {
-                (*attempt, News::Entry { index: *index, entry: entry.clone() })
+                (*attempt, AttemptEvent::Entry { index: *index, entry: entry.clone() })
             }
-            HostEvent::Appended { attempt, .. } => (*attempt, News::Durable),
+            HostEvent::Appended { attempt, .. } => (*attempt, AttemptEvent::Durable),
             _ => return false,
         };
         if attempt == lent.attempt && lent.news.as_ref().is_some_and(|sender| sender.try_send(news).is_err()) {
@@ -284,7 +289,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     pub(super) fn loan(&mut self, event: LoanEvent) -> Result<(), Fatal> {
         match event {
             LoanEvent::Borrow { start, deeds } => self.borrow(start, deeds),
-            LoanEvent::News { id, attempt, news, responder } => {
+            LoanEvent::AttemptEvent { id, attempt, news, responder } => {
                 let told = self.borrowed_news(id, attempt, news);
                 let _ = responder.send(told);
             }
@@ -315,14 +320,19 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.tell(invocation, HostEvent::Start(start));
     }
 
-    fn borrowed_news(&mut self, invocation: InvocationId, attempt: u32, news: Vec<News>) -> Result<(), Refusal> {
+    fn borrowed_news(
+        &mut self,
+        invocation: InvocationId,
+        attempt: u32,
+        news: Vec<AttemptEvent>,
+    ) -> Result<(), Refusal> {
         if self.loans.borrowed.get(&invocation).is_none_or(|borrowed| borrowed.attempt != attempt) {
             return Err(Refusal::NotFound);
         }
         for news in news {
             let event = match news {
-                News::Entry { index, entry } => HostEvent::Notify { invocation, attempt, index, entry },
-                News::Durable => HostEvent::Appended { invocation, attempt },
+                AttemptEvent::Entry { index, entry } => HostEvent::Notify { invocation, attempt, index, entry },
+                AttemptEvent::Durable => HostEvent::Appended { invocation, attempt },
             };
             self.tell(invocation, event);
         }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::{Driver, Fatal, PeerInput};
-use crate::cluster::wire::{Frame, FullStatus, Letter, NodeStatus, Proposal, Wish};
+use crate::cluster::wire::{Frame, FullStatus, GroupChange, NodeStatus, Proposal, RaftMessage};
 use crate::cluster::{Cluster, Post, Route, node_of};
 
 /// Estimated size of a message without its entries, in bytes.
@@ -47,7 +47,7 @@ impl Outgoing {
     /// A message between replicas.
     pub(super) fn letter(&mut self, partition: PartitionId, message: Message) {
         let (to, bytes) = (node_of(message.to), HEAD_BYTES + message.data_bytes());
-        self.room(to, bytes).letters.push(Letter { partition: partition.0, message: Some(message) });
+        self.room(to, bytes).letters.push(RaftMessage { partition: partition.0, message: Some(message) });
     }
 
     /// Sends a command to a partition's leader on another node. Drops it if there is no leader, because the sender retries.
@@ -109,7 +109,10 @@ pub(crate) fn decode_frame(from: NodeId, bytes: &Bytes) -> Vec<PeerInput> {
         if let Some(message) = letter.message {
             // A node speaks for its own replicas only.
             if node_of(message.from) == from {
-                inputs.push(PeerInput::Letter { partition: PartitionId(letter.partition), message: Box::new(message) });
+                inputs.push(PeerInput::RaftMessage {
+                    partition: PartitionId(letter.partition),
+                    message: Box::new(message),
+                });
             }
         }
     }
@@ -122,7 +125,7 @@ pub(crate) fn decode_frame(from: NodeId, bytes: &Bytes) -> Vec<PeerInput> {
             inputs.push(PeerInput::Propose { partition, command });
         }
     }
-    inputs.extend(frame.wishes.into_iter().map(PeerInput::Wish));
+    inputs.extend(frame.wishes.into_iter().map(PeerInput::GroupChange));
     inputs.extend(frame.status.map(|status| PeerInput::Status { from, status: Box::new(status) }));
     inputs
 }
@@ -131,11 +134,11 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Something of another node.
     pub(super) fn peer(&mut self, input: PeerInput) -> Result<(), Fatal> {
         match input {
-            PeerInput::Letter { partition, message } => self.letter(partition, message),
+            PeerInput::RaftMessage { partition, message } => self.letter(partition, message),
             // It is made again; meanwhile it would only wait.
             PeerInput::Propose { .. } if self.is_stuck() || self.is_flooded() => Ok(()),
             PeerInput::Propose { partition, command } => self.propose(partition, *command),
-            PeerInput::Wish(wish) => self.wish(wish),
+            PeerInput::GroupChange(wish) => self.wish(wish),
             PeerInput::Status { from, status } => {
                 let cut = status.cut;
                 self.cluster.told(from, *status);
@@ -173,12 +176,12 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     }
 
     /// Carries out a wish about a group that this node leads.
-    pub(super) fn wish(&mut self, wish: Wish) -> Result<(), Fatal> {
+    pub(super) fn wish(&mut self, wish: GroupChange) -> Result<(), Fatal> {
         let partition = PartitionId(wish.partition);
         if !self.leads(partition) {
             return Ok(());
         }
-        let Wish { voters, learners, transfer_to, .. } = wish;
+        let GroupChange { voters, learners, transfer_to, .. } = wish;
         if transfer_to > 0 {
             self.handle(partition, Input::Transfer { replica: transfer_to })
         } else {

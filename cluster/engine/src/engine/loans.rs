@@ -5,8 +5,8 @@ use abide_model::id::{InvocationId, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
 use super::Engine;
-use crate::cluster::wire::{AttemptDeeds, AttemptNews, PeerResponse, WireAttempt};
-use crate::driver::{LoanEvent, News, attempt_of};
+use crate::cluster::wire::{AttemptCommands, AttemptNews, PeerResponse, WireAttempt};
+use crate::driver::{AttemptEvent, LoanEvent, attempt_of};
 use crate::transport::loan;
 
 /// Commands of one attempt that wait for their way.
@@ -28,17 +28,17 @@ impl Engine {
     pub(super) async fn serve_news(&self, told: AttemptNews) -> Result<PeerResponse, Refusal> {
         let id = InvocationId::from_bytes(&told.id).ok_or(Refusal::NotFound)?;
         let read = |news: crate::cluster::wire::WireNews| match news.entry {
-            Some(entry) => News::Entry { index: news.index, entry },
-            None => News::Durable,
+            Some(entry) => AttemptEvent::Entry { index: news.index, entry },
+            None => AttemptEvent::Durable,
         };
         let news = told.news.into_iter().map(read).collect();
         let (responder, noted) = oneshot::channel();
-        self.0.driver.loan(LoanEvent::News { id, attempt: told.attempt, news, responder })?;
+        self.0.driver.loan(LoanEvent::AttemptEvent { id, attempt: told.attempt, news, responder })?;
         noted.await.unwrap_or(Err(Refusal::NotFound))?;
         Ok(PeerResponse::Noted(true))
     }
 
-    pub(super) async fn serve_deeds(&self, deeds: AttemptDeeds) -> Result<PeerResponse, Refusal> {
+    pub(super) async fn serve_deeds(&self, deeds: AttemptCommands) -> Result<PeerResponse, Refusal> {
         let id = InvocationId::from_bytes(&deeds.id).ok_or(Refusal::NotFound)?;
         let mut bodies = Vec::with_capacity(deeds.commands.len());
         for command in deeds.commands {

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Engine;
-use crate::cluster::wire::{Forwarded, Known, PeerRequest, PeerResponse, Proposal, Request};
+use crate::cluster::wire::{Forwarded, InvocationRef, PeerRequest, PeerResponse, Proposal, Request};
 use crate::cluster::{AskFailed, Route};
 use crate::config;
 use crate::driver::{Query, Rule, SendCopy};
@@ -255,7 +255,7 @@ impl Engine {
         let since = if self.0.others.is_none() { 0 } else { self.index_before(partition).await.max(1) };
         let since = Arc::new(AtomicU64::new(since));
         let (shared, begun) = (shares_its_id(&invoke), Instant::now());
-        let accepted = self.route(partition, Copies::Known, move |engine, route, repeated| {
+        let accepted = self.route(partition, Copies::InvocationRef, move |engine, route, repeated| {
             let (invoke, since) = (invoke.clone(), Arc::clone(&since));
             let retained = invoke.retention_ms > Millis::of(begun.elapsed() + RETENTION_MARGIN);
             Box::pin(async move {
@@ -337,7 +337,7 @@ impl Engine {
     /// An order is carried out once for each time it is given, so one whose outcome is not known is not repeated. An awakeable is
     /// completed by the first completion, and further ones that say the same change nothing.
     pub(super) async fn route_control(&self, partition: PartitionId, body: Body) -> Result<Answer, Refusal> {
-        let copies = if completes_awakeable(&body) { Copies::Known } else { Copies::Anew };
+        let copies = if completes_awakeable(&body) { Copies::InvocationRef } else { Copies::Anew };
         self.route(partition, copies, move |engine, route, repeated| {
             let body = body.clone();
             Box::pin(async move {
@@ -413,7 +413,7 @@ impl Engine {
                     return Err(Refusal::OutcomeUnknown);
                 }
                 interrupted = true;
-                taken = copies == Copies::Known;
+                taken = copies == Copies::InvocationRef;
             }
             if let Some(result) = search.ended(route, interrupted, asked) {
                 return result.map_err(|refusal| self.after(taken, refusal));
@@ -485,7 +485,7 @@ enum Copies {
     /// It runs again.
     Anew,
     /// It is known by its id, adds nothing to what the first one did, and is answered as that was.
-    Known,
+    InvocationRef,
     /// It changes nothing.
     Look,
     /// It changes nothing, and waits as long as the first one would have.
@@ -516,8 +516,8 @@ fn shares_its_id(invoke: &Invoke) -> bool {
     invoke.idempotency_key.is_some() || invoke.target.as_ref().is_some_and(|target| target.run_object().is_some())
 }
 
-pub(super) fn known(id: InvocationId) -> Known {
-    Known { id: Bytes::copy_from_slice(&id.to_bytes()) }
+pub(super) fn known(id: InvocationId) -> InvocationRef {
+    InvocationRef { id: Bytes::copy_from_slice(&id.to_bytes()) }
 }
 
 /// The search for a partition's leader, for one request.

@@ -131,7 +131,7 @@ impl Engine {
                 Ok(PeerResponse::Activity(Activities { handlers: self.0.driver.activity().told() }))
             }
             PeerRequest::Run(attempt) => self.serve_run(attempt).await,
-            PeerRequest::News(news) => self.serve_news(news).await,
+            PeerRequest::AttemptEvent(news) => self.serve_news(news).await,
             PeerRequest::Deeds(deeds) => self.serve_deeds(deeds).await,
             // Answered before: they are about nodes, not about what these run.
             PeerRequest::Join(_) | PeerRequest::Meet(_) => Err(Refusal::NotFound),

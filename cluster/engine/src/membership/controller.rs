@@ -12,7 +12,7 @@ use abide_model::table::NodeState;
 use abide_placement::{Action, GroupSeen, Limits, Liveness, Progress, Seen, Wanted, plan};
 use tokio::time::Instant;
 
-use crate::cluster::wire::{Frame, ReplicaStatus, Wish};
+use crate::cluster::wire::{Frame, GroupChange, ReplicaStatus};
 use crate::cluster::{Cluster, LastStatus, Post, Route};
 use crate::driver::PeerInput;
 use crate::engine::Engine;
@@ -72,20 +72,20 @@ async fn carry_out(engine: &Engine, post: &dyn Post, action: Action) {
             }
         }
         Action::ChangeMembers { partition, leader, voters, learners } => {
-            let wish = Wish { partition: partition.0, voters, learners, transfer_to: 0 };
+            let wish = GroupChange { partition: partition.0, voters, learners, transfer_to: 0 };
             send_wish(engine, post, leader, wish);
         }
         Action::Transfer { partition, leader, to } => {
-            let wish = Wish { partition: partition.0, transfer_to: to.to_u64(), ..Wish::default() };
+            let wish = GroupChange { partition: partition.0, transfer_to: to.to_u64(), ..GroupChange::default() };
             send_wish(engine, post, leader, wish);
         }
     }
 }
 
 /// Tells the leader of a group, wherever it is. A wish that is lost is made again.
-pub fn send_wish(engine: &Engine, post: &dyn Post, leader: NodeId, wish: Wish) {
+pub fn send_wish(engine: &Engine, post: &dyn Post, leader: NodeId, wish: GroupChange) {
     if leader == engine.cluster().node() {
-        engine.driver().mail(PeerInput::Wish(wish));
+        engine.driver().mail(PeerInput::GroupChange(wish));
     } else {
         post.send(leader, codec::encode(&Frame { wishes: vec![wish], ..Frame::default() }));
     }

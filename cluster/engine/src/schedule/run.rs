@@ -1,7 +1,7 @@
 //! The invocations that schedules make.
 
 use abide_api::Time;
-use abide_host::admission::{Wish, admit};
+use abide_host::admission::{HandlerRequest, admit};
 use abide_model::command::{
     Access, Body, Command, Invoke, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleOrder,
 };
@@ -58,7 +58,7 @@ impl Runner {
             headers.push(Header { key: key.into(), value });
         }
         let (key, input) = (key.clone(), input.clone());
-        let wish = Wish { key, input, headers, attachable: true, ..Wish::default() };
+        let wish = HandlerRequest { key, input, headers, attachable: true, ..HandlerRequest::default() };
         let options = descriptor.options_of(index);
         let admitted = admit(&*executable, index, &options, wish, self.retention, now, random::u128);
         let (id, invoke) = admitted.map_err(|error| EngineError::Invalid { reason: error.to_string() })?;

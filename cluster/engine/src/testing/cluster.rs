@@ -36,7 +36,7 @@ use tokio::time::Instant;
 use crate::client::LocalTransport;
 use crate::clock;
 use crate::cluster::Cluster;
-use crate::cluster::wire::{FollowerStatus, Wish};
+use crate::cluster::wire::{FollowerStatus, GroupChange};
 use crate::config::LEADER_PATIENCE;
 use crate::driver::PeerInput;
 pub use crate::driver::Rule;
@@ -240,8 +240,8 @@ impl SimulatedCluster {
         let (Some(process), Some(heir)) = (&machines[from].process, machines[to].node) else { return };
         for (partition, row) in &process.engine.cluster().wanted().placements {
             if let Some(heir) = row.wanted().find(|replica| replica.node == heir) {
-                let wish = Wish { partition: partition.0, transfer_to: heir.to_u64(), ..Wish::default() };
-                process.engine.driver().mail(PeerInput::Wish(wish));
+                let wish = GroupChange { partition: partition.0, transfer_to: heir.to_u64(), ..GroupChange::default() };
+                process.engine.driver().mail(PeerInput::GroupChange(wish));
             }
         }
     }

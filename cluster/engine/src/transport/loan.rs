@@ -16,9 +16,9 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::Transport;
-use crate::cluster::wire::{AttemptDeeds, AttemptNews, PeerRequest, PeerResponse, Request, WireAttempt, WireNews};
+use crate::cluster::wire::{AttemptCommands, AttemptNews, PeerRequest, PeerResponse, Request, WireAttempt, WireNews};
 use crate::cluster::{AskFailed, Asker};
-use crate::driver::{Lender, Loan, News};
+use crate::driver::{AttemptEvent, Lender, Loan};
 use crate::tasks::Tasks;
 
 /// An attempt may take as long as its flow.
@@ -57,12 +57,18 @@ pub(crate) fn lender(runtime: Tasks, asker: Arc<dyn Asker>, node: NodeId) -> Len
 }
 
 /// Passes news on until the attempt is over, or its borrower does not take them.
-async fn pass_on(asker: &dyn Asker, to: NodeId, id: InvocationId, attempt: u32, news: &mut mpsc::Receiver<News>) {
+async fn pass_on(
+    asker: &dyn Asker,
+    to: NodeId,
+    id: InvocationId,
+    attempt: u32,
+    news: &mut mpsc::Receiver<AttemptEvent>,
+) {
     let mut early = EARLY_TIMES;
     while let Some(batch) = gather(news, wire_news).await {
         let told = AttemptNews { id: Bytes::copy_from_slice(&id.to_bytes()), attempt, news: batch };
         loop {
-            match asker.ask(to, Request { ask: Some(PeerRequest::News(told.clone())) }, NOTE_PATIENCE).await {
+            match asker.ask(to, Request { ask: Some(PeerRequest::AttemptEvent(told.clone())) }, NOTE_PATIENCE).await {
                 Ok(PeerResponse::Noted(_)) => break,
                 Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::NotFound && early > 0 => {
                     early -= 1;
@@ -79,13 +85,13 @@ async fn pass_on(asker: &dyn Asker, to: NodeId, id: InvocationId, attempt: u32, 
     }
 }
 
-fn wire_news(news: News) -> (WireNews, usize) {
+fn wire_news(news: AttemptEvent) -> (WireNews, usize) {
     match news {
-        News::Entry { index, entry } => {
+        AttemptEvent::Entry { index, entry } => {
             let bytes = entry.payload.len();
             (WireNews { index, entry: Some(entry) }, bytes)
         }
-        News::Durable => (WireNews { index: 0, entry: None }, 0),
+        AttemptEvent::Durable => (WireNews { index: 0, entry: None }, 0),
     }
 }
 
@@ -105,7 +111,7 @@ pub(crate) async fn give_back(
     };
     while let Some(commands) = gather(&mut deeds, sized).await {
         let id = Bytes::copy_from_slice(&id.to_bytes());
-        let deeds = AttemptDeeds { partition: partition.0, id, attempt, commands };
+        let deeds = AttemptCommands { partition: partition.0, id, attempt, commands };
         loop {
             match asker.ask(lender, Request { ask: Some(PeerRequest::Deeds(deeds.clone())) }, NOTE_PATIENCE).await {
                 Ok(PeerResponse::Noted(_)) => break,
@@ -177,7 +183,7 @@ mod tests {
         fn told(&self) -> Vec<Vec<u32>> {
             let asked = self.asked.lock().unwrap();
             let batches = asked.iter().map(|ask| match ask {
-                PeerRequest::News(news) => news.news.iter().map(|news| news.index).collect(),
+                PeerRequest::AttemptEvent(news) => news.news.iter().map(|news| news.index).collect(),
                 other => panic!("{other:?}"),
             });
             batches.collect()
@@ -188,8 +194,11 @@ mod tests {
         Ok(PeerResponse::Refused(refusal.into()))
     }
 
-    fn entry(index: u32, bytes: usize) -> News {
-        News::Entry { index, entry: JournalRow { code: 1, payload: vec![0; bytes].into(), ..JournalRow::default() } }
+    fn entry(index: u32, bytes: usize) -> AttemptEvent {
+        AttemptEvent::Entry {
+            index,
+            entry: JournalRow { code: 1, payload: vec![0; bytes].into(), ..JournalRow::default() },
+        }
     }
 
     #[tokio::test(start_paused = true)]

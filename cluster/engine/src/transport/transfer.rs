@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use abide_model::codec;
 use abide_model::id::{PartitionId, ReplicaId};
-use abide_partition::Message as RaftMessage;
 use abide_peer::PartStream;
 use abide_snapshot::{Part, PartBuilder, PartDescriptor, PartHash, PartReader, PartSequence};
 use abide_storage::{load_rows, paged_rows};
@@ -81,7 +80,7 @@ pub fn sender(runtime: tokio::runtime::Handle, transport: Transport) -> Snapshot
     })
 }
 
-async fn send(transport: &Transport, message: RaftMessage, exported: Arc<Exported>) -> Result<(), String> {
+async fn send(transport: &Transport, message: abide_partition::Message, exported: Arc<Exported>) -> Result<(), String> {
     let peers = transport.peers().ok_or("the node is starting")?;
     let to = node_of(message.to);
     let header = SnapshotHeader { partition: exported.partition.0, message: Some(message) };

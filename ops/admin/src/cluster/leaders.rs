@@ -16,7 +16,7 @@ use axum::response::Response;
 use super::super::answer::{self, AdminError};
 use super::picture::Picture;
 use super::{ClusterControl, Shared, orders, render};
-use abide_engine::cluster::wire::Wish;
+use abide_engine::cluster::wire::GroupChange;
 
 /// The timeout of a transfer, including the time until this node learns of it.
 const TRANSFER_TIME: Duration = Duration::from_secs(3);
@@ -34,7 +34,7 @@ pub(super) async fn transfer<H: ClusterControl>(
     let picture = Picture::of(control.cluster());
     let (from, heir) = heir(&picture, partition, to)?;
     let leads = || Picture::of(control.cluster()).group(partition).and_then(|group| group.leader) == Some(heir);
-    let wish = Wish { partition: partition.0, transfer_to: heir.to_u64(), ..Wish::default() };
+    let wish = GroupChange { partition: partition.0, transfer_to: heir.to_u64(), ..GroupChange::default() };
     let (mut done, mut waited) = (from == to, Duration::ZERO);
     while !done && waited < TRANSFER_TIME {
         let leader = Picture::of(control.cluster()).group(partition).and_then(|group| group.leader);
@@ -117,7 +117,10 @@ pub(super) async fn balance<H: ClusterControl>(State(control): Shared<H>) -> Res
     let mut transfers = Vec::new();
     for action in plan(&picture.wanted, &picture.seen, &limits) {
         if let Action::Transfer { partition, leader, to } = action {
-            control.wish(leader, Wish { partition: partition.0, transfer_to: to.to_u64(), ..Wish::default() });
+            control.wish(
+                leader,
+                GroupChange { partition: partition.0, transfer_to: to.to_u64(), ..GroupChange::default() },
+            );
             let (partition, from, to) = (partition.to_string(), leader.to_string(), to.node.to_string());
             transfers.push(Transfer { partition, from, to });
         }

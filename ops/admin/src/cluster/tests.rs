@@ -27,7 +27,7 @@ use abide_engine::cluster::wire::{FollowerStatus, HashPoint, NodeStatus, Replica
 struct Fake {
     cluster: Cluster,
     orders: Arc<Mutex<Vec<MetaAction>>>,
-    wishes: Arc<Mutex<Vec<(NodeId, Wish)>>>,
+    wishes: Arc<Mutex<Vec<(NodeId, GroupChange)>>>,
     /// The failure to return for the next order.
     refusal: Arc<Mutex<Option<Failure>>>,
 }
@@ -72,7 +72,7 @@ impl ClusterControl for Fake {
     }
 
     /// Applies the change immediately and reports it.
-    fn wish(&self, leader: NodeId, wish: Wish) {
+    fn wish(&self, leader: NodeId, wish: GroupChange) {
         let (partition, to) = (PartitionId(wish.partition), wish.transfer_to);
         self.wishes.lock().unwrap().push((leader, wish));
         let statuses = self.cluster.statuses();

@@ -88,7 +88,7 @@ pub(crate) struct WireNews {
 
 /// Commands of a lent attempt, for the log of its partition.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct AttemptDeeds {
+pub(crate) struct AttemptCommands {
     #[prost(uint32, tag = "1")]
     pub(crate) partition: u32,
     #[prost(bytes = "bytes", tag = "2")]
@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(codec::encode(&wire), [1, 8, 1, 16, 2, 72, 3, 80, 4, 90, 1, b'v', 96, 5][..]);
         let news = AttemptNews { attempt: 1, news: vec![WireNews { index: 2, entry: None }], ..AttemptNews::default() };
         assert_eq!(codec::encode(&news), [1, 16, 1, 26, 2, 8, 2][..]);
-        let deeds = AttemptDeeds { partition: 1, attempt: 2, ..AttemptDeeds::default() };
+        let deeds = AttemptCommands { partition: 1, attempt: 2, ..AttemptCommands::default() };
         assert_eq!(codec::encode(&deeds), [1, 8, 1, 24, 2][..]);
         let code = CodeStatus { service: "S".into(), version: "1".into(), current: true };
         assert_eq!(codec::encode(&code), [1, 10, 1, b'S', 18, 1, b'1', 24, 1][..]);

@@ -163,7 +163,7 @@ fn news_of_the_attempt_that_was_lent_go_with_it() {
     assert!(!loans.pass_on(id(7), &HostEvent::Abort { invocation: id(7), object: None }), "the object hears of it");
     assert!(!loans.pass_on(id(8), &durable(2)));
     let (to, mut loan) = lent.lock().unwrap().pop().unwrap();
-    assert_eq!((to, loan.news.try_recv(), loan.news.try_recv().is_err()), (OTHER, Ok(News::Durable), true));
+    assert_eq!((to, loan.news.try_recv(), loan.news.try_recv().is_err()), (OTHER, Ok(AttemptEvent::Durable), true));
     loans.over(id(7));
     assert!(loan.news.is_closed(), "the borrower is told by the end of its news");
     assert!(loans.broken().0.is_empty(), "an attempt that is over needs no other");

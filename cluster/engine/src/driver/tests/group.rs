@@ -6,7 +6,7 @@ use abide_model::command::FireTimers;
 use bytes::Bytes;
 
 use super::*;
-use crate::cluster::wire::Wish;
+use crate::cluster::wire::GroupChange;
 use crate::request::Freshness;
 
 const P0: PartitionId = PartitionId(0);
@@ -69,7 +69,7 @@ impl Group {
         }
         let mut group = Self { drivers, sent, _hosts: hosts };
         let learners = (voters + 1..=voters + learners).map(replica).collect();
-        let wish = Wish { voters: (1..=voters).map(replica).collect(), learners, ..Wish::default() };
+        let wish = GroupChange { voters: (1..=voters).map(replica).collect(), learners, ..GroupChange::default() };
         group.drivers[0].wish(wish).unwrap();
         group.tick(10);
         assert!(group.drivers[0].leads(P0) && !group.partition(0).members().is_joint());

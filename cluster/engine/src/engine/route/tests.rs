@@ -185,8 +185,8 @@ async fn who_was_interrupted_is_not_told_that_nothing_was_accepted() {
     let desk = Desk::new();
     desk.hear(40);
     for (copies, refusal, expected) in [
-        (Copies::Known, Refusal::NotLeader, Refusal::NotLeader),
-        (Copies::Known, Refusal::Interrupted, Refusal::OutcomeUnknown),
+        (Copies::InvocationRef, Refusal::NotLeader, Refusal::NotLeader),
+        (Copies::InvocationRef, Refusal::Interrupted, Refusal::OutcomeUnknown),
         (Copies::Anew, Refusal::Interrupted, Refusal::OutcomeUnknown),
         (Copies::Look, Refusal::Interrupted, Refusal::NotLeader),
     ] {

@@ -151,7 +151,7 @@ async fn leaders_are_spread_at_once() {
     let fake = three();
     assert_eq!(fake.post("/cluster/leaders/balance").await, (200, json!({ "transfers": [] })));
     for partition in [1, 2] {
-        fake.wish(NodeId(partition + 1), Wish { partition, transfer_to: 1, ..Wish::default() });
+        fake.wish(NodeId(partition + 1), GroupChange { partition, transfer_to: 1, ..GroupChange::default() });
     }
     fake.wishes.lock().unwrap().clear();
     let (_, spread) = fake.post("/cluster/leaders/balance").await;
