@@ -70,7 +70,7 @@ impl Host {
         let mut threads = Vec::with_capacity(settings.threads);
         let mut shards = Vec::with_capacity(settings.threads);
         for shard in 0..settings.threads {
-            let (way, inputs, counter) = Way::new();
+            let (way, inputs, counter) = ShardSender::new();
             let (registry, port, settings) = (registry.clone(), port.clone(), settings.clone());
             let (ready, started) = blocking::channel();
             let (alive, ended) = blocking::channel::<()>();
@@ -108,7 +108,7 @@ impl Host {
             return Err(StartError::Settings(fault));
         }
         let shards = (0..settings.threads).map(|shard| {
-            let (way, inputs, counter) = Way::new();
+            let (way, inputs, counter) = ShardSender::new();
             let env = Env::new(registry, port.clone(), settings.clone(), shard);
             // The shard is dropped with the task set, so nothing awaits its stop.
             let (running, _) = oneshot::channel();
@@ -159,14 +159,14 @@ impl Drop for Host {
 pub struct HostHandle(Arc<Inner>);
 
 struct Inner {
-    shards: Vec<Way>,
+    shards: Vec<ShardSender>,
     mailbox: usize,
     partitions: u32,
     overloaded: Counter,
     format: LogFormat,
 }
 
-struct Way {
+struct ShardSender {
     sender: UnboundedSender<Inbound>,
     queued: Arc<Queued>,
 }
@@ -180,7 +180,7 @@ pub(crate) struct Queued {
     pub(crate) events: AtomicUsize,
 }
 
-impl Way {
+impl ShardSender {
     /// A way, and for the shard at its end: the inputs, and how many they are.
     fn new() -> (Self, UnboundedReceiver<Inbound>, Arc<Queued>) {
         let (sender, inputs) = unbounded_channel();
@@ -195,7 +195,7 @@ pub(crate) fn calls_in(events: &[HostEvent]) -> usize {
 }
 
 impl HostHandle {
-    fn new(shards: Vec<Way>, settings: &HostSettings) -> Self {
+    fn new(shards: Vec<ShardSender>, settings: &HostSettings) -> Self {
         let (mailbox, partitions) = (settings.mailbox, settings.partitions);
         Self(Arc::new(Inner {
             shards,

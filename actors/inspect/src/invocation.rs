@@ -4,8 +4,8 @@ use abide_api::{Attempt, Finish, Holder, InvocationDetails, InvokedBy, NATIVE_DE
 use abide_model::command::{self, Outcome, OutcomeKind, Priority, Target};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{
-    Awaiting, CompletionRow, Completions, FailedAttempt, Failures, InvocationRow, Invocations, Status as Place,
-    StatusKind,
+    Awaiting, CompletionRow, Completions, FailedAttempt, Failures, InvocationRow, Invocations,
+    Status as MailboxPosition, StatusKind,
 };
 use abide_model::view::{RawView, ReadError, View};
 
@@ -67,16 +67,16 @@ pub fn active(id: InvocationId, row: InvocationRow) -> abide_api::Invocation {
         last_failure: row.last_failure.as_ref().map(failure),
         ..common!(id, row)
     };
-    out.status = status(row.status.as_ref().map_or(StatusKind::Queued, Place::kind));
+    out.status = status(row.status.as_ref().map_or(StatusKind::Queued, MailboxPosition::kind));
     match row.status {
-        Some(Place::Scheduled(at)) => out.scheduled_start_at = Some(time(at)),
-        Some(Place::BackingOff(at)) => out.next_retry_at = Some(time(at)),
-        Some(Place::Suspended(Awaiting { completions, signals, names })) => {
+        Some(MailboxPosition::Scheduled(at)) => out.scheduled_start_at = Some(time(at)),
+        Some(MailboxPosition::BackingOff(at)) => out.next_retry_at = Some(time(at)),
+        Some(MailboxPosition::Suspended(Awaiting { completions, signals, names })) => {
             out.suspended_waiting_for_completions = Some(completions);
             out.suspended_waiting_for_signals = Some(signals);
             out.suspended_waiting_for_named_signals = Some(names);
         }
-        None | Some(Place::Queued(_) | Place::Running(_) | Place::Paused(_)) => {}
+        None | Some(MailboxPosition::Queued(_) | MailboxPosition::Running(_) | MailboxPosition::Paused(_)) => {}
     }
     out
 }

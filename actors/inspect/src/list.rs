@@ -26,12 +26,12 @@ pub struct Cursor {
     /// In which partition.
     pub partition: PartitionId,
     /// Where there.
-    pub place: Place,
+    pub place: ListCursor,
 }
 
 /// A place in the list of one partition; what follows it is still to be looked at.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ListCursor {
     /// The beginning.
     Start,
     /// Behind the row with this encoded key.
@@ -41,8 +41,8 @@ pub enum Place {
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.place {
-            Place::Start => write!(f, "{}.s", self.partition),
-            Place::Behind(key) => write!(f, "{}.b.{}", self.partition, URL_SAFE_NO_PAD.encode(key)),
+            ListCursor::Start => write!(f, "{}.s", self.partition),
+            ListCursor::Behind(key) => write!(f, "{}.b.{}", self.partition, URL_SAFE_NO_PAD.encode(key)),
         }
     }
 }
@@ -54,9 +54,9 @@ impl FromStr for Cursor {
         let parse = || {
             let parts: Vec<_> = text.split('.').collect();
             let place = match parts.get(1..)? {
-                ["s"] => Place::Start,
+                ["s"] => ListCursor::Start,
                 ["b", key] => {
-                    Place::Behind(RowKey::from(&*URL_SAFE_NO_PAD.decode(key).ok().filter(|key| !key.is_empty())?))
+                    ListCursor::Behind(RowKey::from(&*URL_SAFE_NO_PAD.decode(key).ok().filter(|key| !key.is_empty())?))
                 }
                 _ => return None,
             };
@@ -109,8 +109,8 @@ impl Plan {
         cursor.partition.0 < count
             && self.partition(count).is_none_or(|only| only == cursor.partition)
             && match &cursor.place {
-                Place::Start => true,
-                Place::Behind(key) => is_read(key),
+                ListCursor::Start => true,
+                ListCursor::Behind(key) => is_read(key),
             }
     }
 
@@ -224,7 +224,7 @@ pub struct Step<T> {
     /// The matches, up to the limit.
     pub found: Vec<T>,
     /// Where to go on; `None` when the partition is through.
-    pub next: Option<Place>,
+    pub next: Option<ListCursor>,
     /// Rows that were read.
     pub rows: usize,
 }
@@ -234,7 +234,7 @@ pub struct Step<T> {
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
-pub fn step(view: &dyn RawView, plan: &Plan, place: &Place, limit: usize) -> Result<Step<Invocation>, ReadError> {
+pub fn step(view: &dyn RawView, plan: &Plan, place: &ListCursor, limit: usize) -> Result<Step<Invocation>, ReadError> {
     let mut budget = Budget::default();
     let mut matching = Vec::new();
     let next = walk(view, plan, place, limit.min(FOUND_MAX), &mut matching, &mut budget)?;
@@ -250,7 +250,7 @@ pub fn step(view: &dyn RawView, plan: &Plan, place: &Place, limit: usize) -> Res
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
-pub fn ids(view: &dyn RawView, plan: &Plan, place: &Place, limit: usize) -> Result<Step<InvocationId>, ReadError> {
+pub fn ids(view: &dyn RawView, plan: &Plan, place: &ListCursor, limit: usize) -> Result<Step<InvocationId>, ReadError> {
     let mut budget = Budget::default();
     let mut matching = Vec::new();
     let next = walk(view, plan, place, limit, &mut matching, &mut budget)?;
@@ -260,13 +260,13 @@ pub fn ids(view: &dyn RawView, plan: &Plan, place: &Place, limit: usize) -> Resu
 fn walk(
     view: &dyn RawView,
     plan: &Plan,
-    place: &Place,
+    place: &ListCursor,
     limit: usize,
     found: &mut Vec<(InvocationId, Invocation)>,
     budget: &mut Budget,
-) -> Result<Option<Place>, ReadError> {
+) -> Result<Option<ListCursor>, ReadError> {
     let mut ranges = plan.ranges(is_listed(view)?);
-    if let Place::Behind(last) = place {
+    if let ListCursor::Behind(last) = place {
         // The last one of its table that begins before it. When the index has come meanwhile there is none: all is read again.
         let here = |range: &Range| Some(&range.table()) == last.first() && range.from <= *last;
         let at = ranges.iter().rposition(here).unwrap_or_default();
@@ -283,7 +283,7 @@ fn walk(
             if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         if let Some(last) = last {
-            return Ok(Some(Place::Behind(last)));
+            return Ok(Some(ListCursor::Behind(last)));
         }
     }
     Ok(None)

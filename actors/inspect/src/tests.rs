@@ -9,12 +9,12 @@ use abide_model::protocol::{
 use abide_model::table::{
     Applied, AppliedRow, Awaiting, CompletionRow, Completions, CountRow, Counts, Empty, Fields, FieldsPlace, Group,
     InvocationRow, Invocations, JournalRow, Journals, Lane, Lanes, LetterRow, Letters, Listing, Listings, MailboxRow,
-    Mailboxes, ObjectRow, Objects, StateRow, States, Status as Place, TimerKey, TimerKind, Timers,
+    Mailboxes, ObjectRow, Objects, StateRow, States, Status as ListCursor, TimerKey, TimerKind, Timers,
 };
 use abide_model::view::{RowKey, View as _};
 use bytes::Bytes;
 
-use super::{Place as At, *};
+use super::{ListCursor as At, *};
 
 #[derive(Default)]
 struct Rows(BTreeMap<RowKey, Bytes>);
@@ -86,7 +86,7 @@ fn target(key: &str) -> Option<Target> {
     })
 }
 
-fn row(status: Place, created_at: u64) -> InvocationRow {
+fn row(status: ListCursor, created_at: u64) -> InvocationRow {
     InvocationRow { target: target("a"), status: Some(status), created_at, ..InvocationRow::default() }
 }
 
@@ -110,14 +110,14 @@ fn all(rows: &Rows, filter: &str, now: u64, limit: usize) -> Vec<InvocationId> {
 #[test]
 fn lists_are_filtered_and_paged() {
     let mut rows = Rows::default();
-    rows.put::<Invocations>(&id(1), &row(Place::Running(Empty {}), 1_000));
-    rows.put::<Invocations>(&id(2), &row(Place::Paused(Empty {}), 2_000));
+    rows.put::<Invocations>(&id(1), &row(ListCursor::Running(Empty {}), 1_000));
+    rows.put::<Invocations>(&id(2), &row(ListCursor::Paused(Empty {}), 2_000));
     let other = InvocationRow {
         target: target("b"),
         schedule: "nightly".into(),
         version: Some("v1".into()),
         idempotency_key: Some("i".into()),
-        ..row(Place::Suspended(Awaiting::default()), 3_000)
+        ..row(ListCursor::Suspended(Awaiting::default()), 3_000)
     };
     let b = InvocationId { partition_key: PartitionKey::of("b"), unique: 9 };
     rows.put::<Invocations>(&b, &other);
@@ -162,7 +162,7 @@ fn lists_are_filtered_and_paged() {
 fn scheduled_ones_come_in_the_order_of_their_times() {
     let mut rows = Rows::default();
     for (n, due) in [(5, 100), (4, 200), (3, 300)] {
-        rows.put::<Invocations>(&id(n), &row(Place::Scheduled(due), 0));
+        rows.put::<Invocations>(&id(n), &row(ListCursor::Scheduled(due), 0));
         let timer = |kind| TimerKey { due: Millis(due), kind, invocation: id(n), completion: 0 };
         for kind in [TimerKind::Start, TimerKind::Wake, TimerKind::Retry] {
             rows.put::<Timers>(&timer(kind), &Empty {});
@@ -184,7 +184,7 @@ fn scheduled_ones_come_in_the_order_of_their_times() {
 fn a_look_is_bounded() {
     let mut rows = Rows::default();
     for n in 0..5_000 {
-        rows.put::<Invocations>(&id(n), &row(Place::Running(Empty {}), 0));
+        rows.put::<Invocations>(&id(n), &row(ListCursor::Running(Empty {}), 0));
         // Many timers at one time are no trap for the cursor.
         let timer = TimerKey { due: Millis(1), kind: TimerKind::Wake, invocation: id(n), completion: 1 };
         rows.put::<Timers>(&timer, &Empty {});
@@ -196,7 +196,7 @@ fn a_look_is_bounded() {
     assert_eq!(all(&rows, "status=scheduled", 0, 10), []);
     assert_eq!(all(&rows, "", 0, 5_000).len(), 5_000);
     // Those that are wanted are found among all others at once.
-    rows.put::<Invocations>(&id(4_000), &row(Place::Paused(Empty {}), 0));
+    rows.put::<Invocations>(&id(4_000), &row(ListCursor::Paused(Empty {}), 0));
     let first = step(&rows.listed(), &plan, &At::Start, 10).unwrap();
     assert!(first.found.len() == 1 && first.next.is_none() && first.rows == 1);
 }
@@ -204,7 +204,7 @@ fn a_look_is_bounded() {
 #[test]
 fn a_cursor_behind_the_end_finds_nothing() {
     let mut rows = Rows::default();
-    rows.put::<Invocations>(&id(1), &row(Place::Running(Empty {}), 0));
+    rows.put::<Invocations>(&id(1), &row(ListCursor::Running(Empty {}), 0));
     let last = InvocationId { partition_key: PartitionKey(u64::MAX), unique: u128::MAX };
     for filter in ["", "key=a", "status=completed", &format!("id={}", id(1))] {
         let plan = Plan::new(Filter::parse(filter).unwrap(), Millis(0));
@@ -248,7 +248,7 @@ fn an_invocation_is_described_with_the_first_of_its_journal() {
     let mut rows = Rows::default();
     assert_eq!(describe(&rows, id(1)).unwrap(), None);
     assert_eq!(journal(&rows, id(1), 0, 10).unwrap(), None);
-    let row = InvocationRow { journal_len: 3, ..row(Place::BackingOff(7), 1) };
+    let row = InvocationRow { journal_len: 3, ..row(ListCursor::BackingOff(7), 1) };
     rows.put::<Invocations>(&id(1), &row);
     let entry = JournalRow::new(RawMessage::new(Code::INPUT, &Input::default()), Millis(1));
     assert!(describe(&rows, id(1)).is_err(), "a gap in a journal is damage");
@@ -346,17 +346,17 @@ fn the_same_trouble_of_many_is_said_once() {
     let mut rows = Rows::default();
     let failing = |own: u64, since, text: &str| {
         let last_failure = Some(Failure::new(500, text));
-        (id(own), InvocationRow { modified_at: since, last_failure, ..row(Place::BackingOff(9), 0) })
+        (id(own), InvocationRow { modified_at: since, last_failure, ..row(ListCursor::BackingOff(9), 0) })
     };
-    let queued = |own: u64| (id(own), row(Place::Queued(Empty {}), 0));
+    let queued = |own: u64| (id(own), row(ListCursor::Queued(Empty {}), 0));
     let all = [
         failing(1, 500, "refused by 10.0.0.1"),
         failing(2, 300, "refused by 10.0.0.2"),
         failing(3, 400, "no such account"),
         queued(4),
         queued(5),
-        (id(6), row(Place::Paused(Empty {}), 0)),
-        (id(7), row(Place::Running(Empty {}), 0)),
+        (id(6), row(ListCursor::Paused(Empty {}), 0)),
+        (id(7), row(ListCursor::Running(Empty {}), 0)),
     ];
     for (id, row) in &all {
         rows.put::<Invocations>(id, row);
@@ -395,7 +395,7 @@ fn the_same_trouble_of_many_is_said_once() {
 }
 
 /// A flow with these entries, and what it waits for.
-fn flow(rows: &mut Rows, own: u64, status: Place, entries: &[RawMessage]) {
+fn flow(rows: &mut Rows, own: u64, status: ListCursor, entries: &[RawMessage]) {
     let journal_len = u32::try_from(entries.len()).unwrap();
     rows.put::<Invocations>(&id(own), &InvocationRow { journal_len, ..row(status, 1_000) });
     for (index, entry) in (0..).zip(entries) {
@@ -445,7 +445,7 @@ fn a_flow_waits_for_what_its_journal_lacks() {
         (awaiting(&[], &[1], &["go"]), Cause::Signal { name: "go".into() }, 0, vec![]),
         (awaiting(&[99], &[1], &[]), Cause::Unknown, 0, vec![]),
     ] {
-        flow(&mut rows, 1, Place::Suspended(awaiting.clone()), &entries);
+        flow(&mut rows, 1, ListCursor::Suspended(awaiting.clone()), &entries);
         let suspended = cause(&rows, 1, None);
         assert_eq!(
             (&suspended.link.cause, suspended.link.others, &suspended.on),
@@ -453,7 +453,7 @@ fn a_flow_waits_for_what_its_journal_lacks() {
             "{awaiting:?}"
         );
         // One that is still in memory says the same as soon as its node has told.
-        flow(&mut rows, 1, Place::Running(Empty {}), &entries);
+        flow(&mut rows, 1, ListCursor::Running(Empty {}), &entries);
         assert_eq!(cause(&rows, 1, Some(&awaiting)), suspended);
     }
     let running = cause(&rows, 1, None);
@@ -465,11 +465,11 @@ fn a_flow_waits_for_what_its_journal_lacks() {
 fn who_waits_for_a_key_waits_for_its_holder() {
     let mut rows = Rows::default();
     let object = ObjectId { service: "Account".into(), key: "a".into() };
-    let queued = |seq| InvocationRow { mailbox_seq: Some(seq), ..row(Place::Queued(Empty {}), 1_000) };
+    let queued = |seq| InvocationRow { mailbox_seq: Some(seq), ..row(ListCursor::Queued(Empty {}), 1_000) };
     let place = |own: u64| MailboxRow { invocation: Bytes::copy_from_slice(&id(own).to_bytes()) };
     rows.put::<Objects>(&object, &ObjectRow { head: 5, tail: 9, ..ObjectRow::default() });
     rows.put::<Mailboxes>(&(object.clone(), 5), &place(1));
-    rows.put::<Invocations>(&id(1), &row(Place::Paused(Empty {}), 1_000));
+    rows.put::<Invocations>(&id(1), &row(ListCursor::Paused(Empty {}), 1_000));
     rows.put::<Invocations>(&id(2), &queued(8));
     let last = cause(&rows, 2, None);
     assert_eq!(last.link.cause, Cause::Key { holder: Some("Account/a/pay".into()), ahead: 3 });
@@ -489,7 +489,7 @@ fn who_waits_for_a_key_waits_for_its_holder() {
 fn code_that_no_node_has_is_waited_for() {
     let mut rows = Rows::default();
     let failure = |code| Some(Failure::new(code, "no"));
-    let failed = InvocationRow { failures: 3, version: Some("v1".into()), ..row(Place::BackingOff(7_000), 1_000) };
+    let failed = InvocationRow { failures: 3, version: Some("v1".into()), ..row(ListCursor::BackingOff(7_000), 1_000) };
     rows.put::<Invocations>(&id(1), &InvocationRow { last_failure: failure(572), ..failed.clone() });
     assert_eq!(cause(&rows, 1, None).link.cause, Cause::Version { version: "v1".into() });
     rows.put::<Invocations>(&id(1), &InvocationRow { last_failure: failure(500), ..failed });

@@ -9,7 +9,9 @@ use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::{
     Call, Code, InvocationTarget, Notification, NotificationId, NotificationResult, PlainCommand, PromiseCommand, Sleep,
 };
-use abide_model::table::{Awaiting, InvocationRow, Invocations, JournalRow, Lanes, Mailboxes, Objects, Place, Status};
+use abide_model::table::{
+    Awaiting, InvocationRow, Invocations, JournalRow, Lanes, MailboxPosition, Mailboxes, Objects, Status,
+};
 use abide_model::view::{RawView, ReadError, View};
 
 use crate::invocation::time;
@@ -100,7 +102,7 @@ fn queue(view: &dyn RawView, of: &Target, row: &InvocationRow) -> Result<(Cause,
     let (Some(object), Some(seq)) = (of.exclusive_object(), row.mailbox_seq) else { return Ok(unknown) };
     let Some(queues) = view.get::<Objects>(&object)? else { return Ok(unknown) };
     let Some(first) = queues.holder() else { return Ok(unknown) };
-    let own = Place { class: of.class(), seq };
+    let own = MailboxPosition { class: of.class(), seq };
     // Higher classes are ahead, and so is the key holder of any class.
     let higher = Priority::ORDER.into_iter().filter(|class| class.rank() < own.class.rank());
     let before = higher.map(|class| queues.lane(class).len()).sum::<u64>()
@@ -112,7 +114,7 @@ fn queue(view: &dyn RawView, of: &Target, row: &InvocationRow) -> Result<(Cause,
 }
 
 /// The invocation at a place of a mailbox.
-fn queued(view: &dyn RawView, object: ObjectId, place: Place) -> Result<Option<InvocationId>, ReadError> {
+fn queued(view: &dyn RawView, object: ObjectId, place: MailboxPosition) -> Result<Option<InvocationId>, ReadError> {
     let row = match place.class {
         Priority::Normal => view.get::<Mailboxes>(&(object, place.seq))?,
         class => view.get::<Lanes>(&(object, class, place.seq))?,

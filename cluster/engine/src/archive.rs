@@ -88,7 +88,7 @@ pub(crate) enum NotTaken {
 pub struct Archive(Arc<Inner>);
 
 struct Inner {
-    place: Place,
+    place: SnapshotLocation,
     cluster: Cluster,
     driver: DriverHandle,
     metrics: ArchiveMetrics,
@@ -99,14 +99,14 @@ struct Inner {
 }
 
 /// Where snapshots lie, and of which cluster.
-pub struct Place {
+pub struct SnapshotLocation {
     location: Location,
     credentials: S3Credentials,
     cluster_id: String,
     partitions: u32,
 }
 
-impl Place {
+impl SnapshotLocation {
     /// Where the configuration says; `None` when it names no place.
     pub fn of(config: &config::Snapshot, cluster_id: &str, partitions: u32) -> Option<Self> {
         // A place that is none was a fault of the configuration.
@@ -134,7 +134,12 @@ pub struct SaveRequests(mpsc::Receiver<SaveRequest>);
 
 impl Archive {
     /// The archive at a place, and the orders that [`Archive::keep`] carries out.
-    pub fn new(place: Place, cluster: Cluster, driver: DriverHandle, unsaved: Unsaved) -> (Self, SaveRequests) {
+    pub fn new(
+        place: SnapshotLocation,
+        cluster: Cluster,
+        driver: DriverHandle,
+        unsaved: Unsaved,
+    ) -> (Self, SaveRequests) {
         let (orders, receiver) = mpsc::channel(ORDERS_MAX);
         let metrics = ArchiveMetrics::new(place.partitions);
         cluster.backup().saves_since = Some(clock::wall().0);

@@ -29,9 +29,9 @@ impl Share {
         Self { requests, bytes, refusal: LastRefusal::default() }
     }
 
-    fn take(&self, bytes: u32) -> Result<Place<'_>, TryAcquireError> {
+    fn take(&self, bytes: u32) -> Result<Permit<'_>, TryAcquireError> {
         let request = self.requests.try_acquire()?;
-        Ok(Place { _request: request, _bytes: self.bytes.try_acquire_many(bytes)? })
+        Ok(Permit { _request: request, _bytes: self.bytes.try_acquire_many(bytes)? })
     }
 
     fn is_full(&self) -> bool {
@@ -47,7 +47,7 @@ pub(crate) struct Places {
 }
 
 /// A request's place, for as long as it lives.
-pub(crate) struct Place<'a> {
+pub(crate) struct Permit<'a> {
     _request: SemaphorePermit<'a>,
     _bytes: SemaphorePermit<'a>,
 }
@@ -62,7 +62,7 @@ impl Places {
     }
 
     /// A place for a request of so many bytes, which are kept until it is answered.
-    pub(crate) fn take(&self, lasts: Lasts, bytes: usize) -> Result<Place<'_>, NotSent> {
+    pub(crate) fn take(&self, lasts: Lasts, bytes: usize) -> Result<Permit<'_>, NotSent> {
         let share = self.of(lasts);
         // A request is never larger than a frame, which the settings have room for.
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);

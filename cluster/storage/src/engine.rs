@@ -29,12 +29,12 @@ pub(crate) struct Options {
 pub(crate) struct Engine {
     pub(crate) keyspace: Keyspace,
     pub(crate) db: Database,
-    pub(crate) place: Place,
+    pub(crate) place: StoreDir,
 }
 
 impl Engine {
     /// Opens the engine, or creates it if its directory is missing.
-    pub(crate) fn open(place: Place, options: Options) -> Result<Self, StorageError> {
+    pub(crate) fn open(place: StoreDir, options: Options) -> Result<Self, StorageError> {
         let db = Database::builder(&place.dir)
             // Recovery of compressed journals depends on bit-identical output of the compressor.
             .journal_compression(CompressionType::None)
@@ -77,7 +77,7 @@ impl std::fmt::Debug for Engine {
 
 /// Where a store lives, locked.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct StoreDir {
     /// `log` or `state`, also the name of the keyspace.
     pub(crate) store: &'static str,
     /// The directory of the engine; what guards it lies in the parent.
@@ -86,7 +86,7 @@ pub(crate) struct Place {
     _lock: File,
 }
 
-impl Place {
+impl StoreDir {
     /// Creates `root` if needed and locks it.
     pub(crate) fn lock(store: &'static str, root: &Path, advice: &'static str) -> Result<Self, StorageError> {
         files::create_dir(root).map_err(|error| StorageError::io("create", root, error))?;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     GENERATIONS, HardState, LogBatch, LogEntry, LogPosition, LogStore, LogWrite, Owner, PARTITIONS_MAX, RecoveredLog,
     StorageError,
-    engine::{Engine, Options, Place},
+    engine::{Engine, Options, StoreDir},
     files,
     log::{Bounds, Page, Plan, check_distinct},
     manifest::{self, Manifest},
@@ -111,7 +111,7 @@ impl FjallLog {
     /// [`StorageError::InUse`] and [`StorageError::Io`] leave the log as it was, try again once the cause is gone. With
     /// [`StorageError::is_quarantine`] the replica must not come back under its identity.
     pub fn open(dir: &Path, settings: FjallLogSettings) -> Result<Self, StorageError> {
-        let place = Place::lock(STORE, dir, "replace this replica")?;
+        let place = StoreDir::lock(STORE, dir, "replace this replica")?;
         let created = match Manifest::read(dir)? {
             Some(manifest) if manifest.ready => {
                 preflight::check_log(&place.dir, manifest)?;

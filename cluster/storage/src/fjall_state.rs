@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     StateSnapshot, StateStore, StateWrite, StorageError,
-    engine::{Engine, Options, Place},
+    engine::{Engine, Options, StoreDir},
     pins, preflight,
 };
 
@@ -61,7 +61,7 @@ impl FjallState {
     /// # Errors
     /// [`StorageError::InUse`], [`StorageError::JournalDamaged`], [`StorageError::Engine`], [`StorageError::Io`].
     pub fn open(dir: &Path, settings: FjallStateSettings) -> Result<Self, StorageError> {
-        let place = Place::lock(STORE, dir, ADVICE)?;
+        let place = StoreDir::lock(STORE, dir, ADVICE)?;
         if place.is_created()? {
             preflight::check_state(&place.dir)?;
             pins::renew(&place);

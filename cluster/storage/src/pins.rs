@@ -18,7 +18,7 @@ use fjall::{
 };
 use lsm_tree::{Guard as _, SequenceNumberCounter};
 
-use crate::engine::Place;
+use crate::engine::StoreDir;
 
 /// With 10 bits, one `get` in a hundred of a row that a table does not have reads a block of the table all the same.
 const FILTER_BITS_PER_ROW: f32 = 10.0;
@@ -42,7 +42,7 @@ pub(crate) fn pinned(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
 /// Gives the options to a store that was created with others. The engine must not be open.
 ///
 /// Without them the store works as well, only slower, so a failure is logged and nothing else.
-pub(crate) fn renew(place: &Place) {
+pub(crate) fn renew(place: &StoreDir) {
     if let Err(error) = rewrite(&place.dir, place.store) {
         let path = place.dir.display();
         tracing::warn!(%path, %error, "the store keeps its old options: reads get slower as it grows");

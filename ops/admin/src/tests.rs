@@ -12,7 +12,7 @@ use std::sync::Mutex;
 
 use abide_api::{Invocation, InvocationDetails, Journal, Recording, Why};
 use abide_host::port::{Completion, Refusal};
-use abide_inspect::{Cursor, Filter, Letter, LetterAddress, ObjectState, Page, Place};
+use abide_inspect::{Cursor, Filter, Letter, LetterAddress, ListCursor, ObjectState, Page};
 use abide_model::command::{Access, Form, Outcome, StateEdit, StateVersion, Target};
 use abide_model::effect::Answer as Verdict;
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
@@ -114,7 +114,7 @@ impl Backend for Fake {
     async fn list(&self, filter: Filter, limit: usize, after: Option<Cursor>) -> Asked<Page<Invocation, Cursor>> {
         self.filters.lock().unwrap().push(filter);
         let begin = match after.map(|cursor| cursor.place) {
-            Some(Place::Behind(last)) => {
+            Some(ListCursor::Behind(last)) => {
                 let last = Invocations::decode_key(&last).unwrap();
                 self.listed.iter().position(|unique| *unique == last.unique).unwrap() + 1
             }
@@ -123,7 +123,7 @@ impl Backend for Fake {
         let end = (begin + limit.min(2)).min(self.listed.len());
         let listed = &self.listed[begin..end];
         let items = listed.iter().map(|unique| invocations::active(id(*unique))).collect();
-        let last = listed.last().map(|unique| Place::Behind(Invocations::encode_key(&id(*unique))));
+        let last = listed.last().map(|unique| ListCursor::Behind(Invocations::encode_key(&id(*unique))));
         let next = last.filter(|_| end < self.listed.len());
         Ok(Page { items, next: next.map(|place| Cursor { partition: PartitionId(0), place }) })
     }

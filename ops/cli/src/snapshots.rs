@@ -66,7 +66,7 @@ pub(crate) enum Command {
     /// List the stored snapshots, newest first.
     List {
         #[command(flatten)]
-        place: Place,
+        place: SnapshotSource,
         /// Show at most this many snapshots per partition.
         #[arg(long, default_value_t = 3, value_name = "N")]
         limit: u32,
@@ -78,7 +78,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         depth: VerifyDepth,
         #[command(flatten)]
-        place: Place,
+        place: SnapshotSource,
     },
     /// Restore snapshots into a data folder. The same as `abide cluster restore`.
     Restore(restore::Args),
@@ -103,7 +103,7 @@ impl VerifyDepth {
 
 /// The options for reading the store directly.
 #[derive(Args)]
-pub(crate) struct Place {
+pub(crate) struct SnapshotSource {
     /// Read this store directly: a folder, or s3://bucket/prefix?region=…
     #[arg(long, value_name = "URL", value_parser = location)]
     from: Option<Location>,
@@ -123,17 +123,19 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
             create_offline(context, &to, &order)
         }
         Command::Create { .. } => online(context, Online::Create { partition: None }),
-        Command::List { place: Place { from: None, .. }, limit } => {
+        Command::List { place: SnapshotSource { from: None, .. }, limit } => {
             online(context, Online::List { partition: None, limit })
         }
-        Command::List { place: Place { from: Some(from), cluster }, limit } => {
+        Command::List { place: SnapshotSource { from: Some(from), cluster }, limit } => {
             let document = wait_for(async {
                 list_offline(&open_cluster(open(&from).await?, cluster.as_deref()).await?, limit).await
             })?;
             context.output.result(&document, |style| list(&document, style))
         }
-        Command::Verify { id, depth, place: Place { from: None, .. } } => online(context, Online::Verify { id, depth }),
-        Command::Verify { id, depth, place: Place { from: Some(from), cluster } } => {
+        Command::Verify { id, depth, place: SnapshotSource { from: None, .. } } => {
+            online(context, Online::Verify { id, depth })
+        }
+        Command::Verify { id, depth, place: SnapshotSource { from: Some(from), cluster } } => {
             let document = wait_for(async {
                 verify_offline(&open_cluster(open(&from).await?, cluster.as_deref()).await?, id, depth.is_deep()).await
             })?;

@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 
 use crate::api::{Api, Fault, escaped};
 use crate::page::{Page, refused};
-use crate::place::{Place, parameter};
+use crate::place::{PageAddress, parameter};
 use crate::selection::{SELECTED_MAX, Selection};
 use crate::{form, frame, html as answer, text};
 
@@ -52,7 +52,7 @@ enum Done {
     /// Redirect to the page of the form.
     Back,
     /// Redirect to another page.
-    To(Place),
+    To(PageAddress),
     /// Respond with this page.
     Said(Page),
 }
@@ -65,7 +65,7 @@ async fn carry_out(api: &Api, form: &Form) -> Result<Done, Fault> {
             let path = format!("/invocations/{segment}/restart-as-new?from={}", escaped(&form.get("from")));
             let path = path.trim_end_matches("?from=");
             let renewed: Renewed = api.ask(Method::PATCH, path, &()).await?;
-            Ok(Done::To(Place::Invocation { id: renewed.new_invocation_id }))
+            Ok(Done::To(PageAddress::Invocation { id: renewed.new_invocation_id }))
         }
         "invocation" if order == "reschedule" => {
             // The API would take a bare number for milliseconds.
@@ -94,7 +94,7 @@ async fn carry_out(api: &Api, form: &Form) -> Result<Done, Fault> {
             };
             let body = InvokeBody { key, input, delay: None };
             let made: Invoked = api.ask(Method::POST, &(path + "/invoke"), &body).await?;
-            Ok(Done::To(Place::Invocation { id: made.invocation_id }))
+            Ok(Done::To(PageAddress::Invocation { id: made.invocation_id }))
         }
         "invocations" => batch(api, form, &order).await,
         "schedule" if order == "delete" => {
@@ -129,7 +129,7 @@ async fn batch(api: &Api, form: &Form, order: &str) -> Result<Done, Fault> {
         })?;
         let number = api.jobs().begin(api, selection);
         let number = number.ok_or_else(|| wrong("many such orders are under way; wait until one of them is done"))?;
-        return Ok(Done::To(Place::Job { number }));
+        return Ok(Done::To(PageAddress::Job { number }));
     }
     let path = format!("/internal/invocations_batch_operations/{}", escaped(order));
     let body = Batch { filter: Some(filter.clone()), dry_run: true, limit: Some(SELECTED_MAX), ..Batch::default() };
@@ -138,7 +138,7 @@ async fn batch(api: &Api, form: &Form, order: &str) -> Result<Done, Fault> {
     let ids = tried.invocation_ids.unwrap_or_default();
     let selected = ids.len();
     let many = text::count(selected as u64, "invocation");
-    let back = Place::list(&filter).address();
+    let back = PageAddress::list(&filter).address();
     let token = api.selections().insert(Selection { order: order.to_owned(), filter: filter.clone(), ids });
     let fields = [("of", "invocations"), ("order", order), ("sure", &token), ("back", &back)];
     let body = html! {
@@ -171,7 +171,7 @@ async fn edit(api: &Api, form: &Form) -> Result<Done, Fault> {
     }
     let path = format!("/services/{}/state/{}", escaped(&service), escaped(&key));
     let _: abide_api::Edited = api.ask(Method::PATCH, &path, &change).await?;
-    Ok(Done::To(Place::Object { service, key }))
+    Ok(Done::To(PageAddress::Object { service, key }))
 }
 
 /// Parses user input as JSON. Returns `None` for empty input.

@@ -5,14 +5,14 @@ use maud::{DOCTYPE, Markup, html};
 
 use crate::api::Api;
 use crate::page::Page;
-use crate::place::Place;
+use crate::place::PageAddress;
 
 /// Renders a complete page. The response to an order has no address and gets no live updates.
-pub(crate) async fn whole(api: &Api, place: Option<&Place>, page: Page) -> Markup {
+pub(crate) async fn whole(api: &Api, place: Option<&PageAddress>, page: Page) -> Markup {
     let (version, cluster) = (api.get::<Version>("/version").await.ok(), api.get::<Cluster>("/cluster").await.ok());
     let version = version.map(|version| version.version).unwrap_or_default();
     let search = match place {
-        Some(Place::Invocations { filter, .. }) => filter.as_str(),
+        Some(PageAddress::Invocations { filter, .. }) => filter.as_str(),
         _ => "",
     };
     let worst = cluster.as_ref().and_then(|cluster| cluster.problems.iter().map(|problem| problem.severity).min());
@@ -28,7 +28,7 @@ pub(crate) async fn whole(api: &Api, place: Option<&Place>, page: Page) -> Marku
                         @for (name, to) in pages() {
                             a href=(to.address()) aria-current=[place.is_some_and(|place| is_under(&to, place)).then_some("page")] {
                                 (name)
-                                @if alarm && to == Place::Cluster { span class="alarm" title="something is wrong" { "!" } }
+                                @if alarm && to == PageAddress::Cluster { span class="alarm" title="something is wrong" { "!" } }
                             }
                         }
                     }
@@ -38,7 +38,7 @@ pub(crate) async fn whole(api: &Api, place: Option<&Place>, page: Page) -> Marku
                         button { "Find" }
                     }
                 }
-                main id="main" data-live=[place.map(Place::address)] { (page.body) }
+                main id="main" data-live=[place.map(PageAddress::address)] { (page.body) }
                 footer {
                     @if let Some(cluster) = &cluster { "node " (cluster.asked) " · " }
                     "Abide " (version)
@@ -74,26 +74,29 @@ fn head(title: &str, version: &str) -> Markup {
     }
 }
 
-fn pages() -> [(&'static str, Place); 6] {
+fn pages() -> [(&'static str, PageAddress); 6] {
     [
-        ("Now", Place::Now),
-        ("Invocations", Place::list("")),
-        ("Objects", Place::Objects { service: None, prefix: String::new(), after: None }),
-        ("Schedules", Place::Schedules),
-        ("Services", Place::Services),
-        ("Cluster", Place::Cluster),
+        ("Now", PageAddress::Now),
+        ("Invocations", PageAddress::list("")),
+        ("Objects", PageAddress::Objects { service: None, prefix: String::new(), after: None }),
+        ("Schedules", PageAddress::Schedules),
+        ("Services", PageAddress::Services),
+        ("Cluster", PageAddress::Cluster),
     ]
 }
 
 /// Whether `place` belongs to the part of the UI that begins with `top`.
-fn is_under(top: &Place, place: &Place) -> bool {
+fn is_under(top: &PageAddress, place: &PageAddress) -> bool {
     matches!(
         (top, place),
-        (Place::Now, Place::Now)
-            | (Place::Invocations { .. }, Place::Invocations { .. } | Place::Invocation { .. } | Place::Job { .. })
-            | (Place::Objects { .. }, Place::Objects { .. } | Place::Object { .. })
-            | (Place::Schedules, Place::Schedules)
-            | (Place::Services, Place::Services | Place::Service { .. })
-            | (Place::Cluster, Place::Cluster)
+        (PageAddress::Now, PageAddress::Now)
+            | (
+                PageAddress::Invocations { .. },
+                PageAddress::Invocations { .. } | PageAddress::Invocation { .. } | PageAddress::Job { .. }
+            )
+            | (PageAddress::Objects { .. }, PageAddress::Objects { .. } | PageAddress::Object { .. })
+            | (PageAddress::Schedules, PageAddress::Schedules)
+            | (PageAddress::Services, PageAddress::Services | PageAddress::Service { .. })
+            | (PageAddress::Cluster, PageAddress::Cluster)
     )
 }

@@ -39,7 +39,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 
 use self::api::Api;
-use self::place::Place;
+use self::place::PageAddress;
 
 const STYLE: &str = include_str!("style.css");
 const ICON: &str = include_str!("icon.svg");
@@ -70,7 +70,7 @@ pub fn router(admin: Router) -> Router {
 
 /// Serves a page, or its stream of updates if the script requests that.
 async fn show(State(api): State<Api>, uri: Uri, RawQuery(query): RawQuery, headers: HeaderMap) -> Response {
-    let Some(place) = Place::read(uri.path(), query.as_deref().unwrap_or_default()) else {
+    let Some(place) = PageAddress::read(uri.path(), query.as_deref().unwrap_or_default()) else {
         return html(StatusCode::NOT_FOUND, frame::nothing(uri.path()));
     };
     let accepts = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
@@ -84,7 +84,7 @@ async fn show(State(api): State<Api>, uri: Uri, RawQuery(query): RawQuery, heade
 /// Redirects a search to the matching page.
 async fn find(RawQuery(query): RawQuery) -> Redirect {
     let text = place::parameter(query.as_deref().unwrap_or_default(), "q").unwrap_or_default();
-    Redirect::to(&Place::find(&text).address())
+    Redirect::to(&PageAddress::find(&text).address())
 }
 
 fn html(status: StatusCode, page: maud::Markup) -> Response {

@@ -13,13 +13,13 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::api::Api;
 use crate::page;
-use crate::place::Place;
+use crate::place::PageAddress;
 
 /// The interval between checks for changes.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// The changes of a page, until its reader goes away or the node stops.
-pub(crate) fn changes(api: Api, place: Place) -> Response {
+pub(crate) fn changes(api: Api, place: PageAddress) -> Response {
     let begin = (api, place, String::new(), Instant::now());
     let changes = stream::unfold(begin, |(api, place, last, due)| async move {
         let mut due = due;

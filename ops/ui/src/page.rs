@@ -14,7 +14,7 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 
 use crate::api::{Api, Fault};
-use crate::place::Place;
+use crate::place::PageAddress;
 
 /// A page without its frame.
 pub(crate) struct Page {
@@ -30,20 +30,20 @@ impl Page {
 }
 
 /// Renders the page at `place`.
-pub(crate) async fn render(api: &Api, place: &Place) -> Page {
+pub(crate) async fn render(api: &Api, place: &PageAddress) -> Page {
     let page = match place {
-        Place::Now => now::page(api).await,
-        Place::Invocations { filter, after } => invocations::page(api, filter, after.as_deref()).await,
-        Place::Invocation { id } => invocation::page(api, id).await,
-        Place::Job { number } => job::page(api, *number),
-        Place::Objects { service, prefix, after } => {
+        PageAddress::Now => now::page(api).await,
+        PageAddress::Invocations { filter, after } => invocations::page(api, filter, after.as_deref()).await,
+        PageAddress::Invocation { id } => invocation::page(api, id).await,
+        PageAddress::Job { number } => job::page(api, *number),
+        PageAddress::Objects { service, prefix, after } => {
             objects::list(api, service.as_deref(), prefix, after.as_deref()).await
         }
-        Place::Object { service, key } => objects::one(api, service, key).await,
-        Place::Schedules => schedules::page(api).await,
-        Place::Services => services::list(api).await,
-        Place::Service { name } => services::one(api, name).await,
-        Place::Cluster => cluster::page(api).await,
+        PageAddress::Object { service, key } => objects::one(api, service, key).await,
+        PageAddress::Schedules => schedules::page(api).await,
+        PageAddress::Services => services::list(api).await,
+        PageAddress::Service { name } => services::one(api, name).await,
+        PageAddress::Cluster => cluster::page(api).await,
     };
     page.unwrap_or_else(|fault| refused(&fault, None))
 }

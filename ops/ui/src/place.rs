@@ -8,7 +8,7 @@ use crate::api::escaped;
 
 /// A page and its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum PageAddress {
     /// Problems and current activity.
     Now,
     /// Invocations that match a filter.
@@ -31,7 +31,7 @@ pub(crate) enum Place {
     Cluster,
 }
 
-impl Place {
+impl PageAddress {
     /// The page with this path and query; `None` when there is none.
     pub(crate) fn read(path: &str, query: &str) -> Option<Self> {
         let path = path.strip_prefix("/ui")?;
@@ -130,32 +130,32 @@ mod tests {
     fn an_address_leads_back_to_its_page() {
         let text = |text: &str| text.to_owned();
         for place in [
-            Place::Now,
-            Place::list("status=paused key=\"a b\""),
-            Place::Invocations { filter: String::new(), after: Some(text("p3.a.inv_1")) },
-            Place::Invocation { id: text("inv_1a") },
-            Place::Job { number: 7 },
-            Place::Objects { service: Some(text("Account")), prefix: text("ä/ö&"), after: None },
-            Place::Object { service: text("Account"), key: text("a/b?c=d e+f%41") },
-            Place::Schedules,
-            Place::Services,
-            Place::Service { name: text("Account") },
-            Place::Cluster,
+            PageAddress::Now,
+            PageAddress::list("status=paused key=\"a b\""),
+            PageAddress::Invocations { filter: String::new(), after: Some(text("p3.a.inv_1")) },
+            PageAddress::Invocation { id: text("inv_1a") },
+            PageAddress::Job { number: 7 },
+            PageAddress::Objects { service: Some(text("Account")), prefix: text("ä/ö&"), after: None },
+            PageAddress::Object { service: text("Account"), key: text("a/b?c=d e+f%41") },
+            PageAddress::Schedules,
+            PageAddress::Services,
+            PageAddress::Service { name: text("Account") },
+            PageAddress::Cluster,
         ] {
             let address = place.address();
             let (path, query) = address.split_once('?').unwrap_or((&address, ""));
-            assert_eq!(Place::read(path, query), Some(place), "{address}");
+            assert_eq!(PageAddress::read(path, query), Some(place), "{address}");
         }
         for path in ["/", "/ui/nothing", "/ui/objects/a", "/ui/services/a/b"] {
-            assert_eq!(Place::read(path, ""), None, "{path}");
+            assert_eq!(PageAddress::read(path, ""), None, "{path}");
         }
     }
 
     #[test]
     fn whatever_is_typed_finds_something() {
-        assert_eq!(Place::find(" inv_1abc "), Place::Invocation { id: "inv_1abc".into() });
-        assert_eq!(Place::find("status=paused"), Place::list("status=paused"));
-        assert_eq!(Place::find("o3"), Place::list("key=o3"));
-        assert_eq!(Place::find("order \"3\""), Place::list("key=\"order \\\"3\\\"\""));
+        assert_eq!(PageAddress::find(" inv_1abc "), PageAddress::Invocation { id: "inv_1abc".into() });
+        assert_eq!(PageAddress::find("status=paused"), PageAddress::list("status=paused"));
+        assert_eq!(PageAddress::find("o3"), PageAddress::list("key=o3"));
+        assert_eq!(PageAddress::find("order \"3\""), PageAddress::list("key=\"order \\\"3\\\"\""));
     }
 }

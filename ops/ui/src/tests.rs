@@ -164,7 +164,7 @@ async fn commands_with_user_text_are_quoted_for_the_shell() {
     for page in [list, question] {
         assert!(page.contains(r"--filter 'error=it'\''s;$(x)'</code>"), "{page}");
     }
-    let object = place::Place::Object { service: "A".into(), key: "-k; x".into() };
+    let object = place::PageAddress::Object { service: "A".into(), key: "-k; x".into() };
     let object = page(&ui().0, &object.address()).await.2;
     assert!(object.contains("abide state get -- A '-k; x'</code>"), "{object}");
 }

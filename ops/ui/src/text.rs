@@ -3,7 +3,7 @@
 use abide_api::{Content, Failure, Millis, Status, Time, Why};
 use maud::{Markup, html};
 
-use crate::place::Place;
+use crate::place::PageAddress;
 
 /// Characters of a value that stand in a line; the rest is behind a click.
 const LINE_MAX: usize = 80;
@@ -101,13 +101,13 @@ pub(crate) fn count(number: u64, one: &str) -> String {
     format!("{} {one}{}", groups.join(","), if number == 1 { "" } else { "s" })
 }
 
-pub(crate) fn link(place: &Place, text: &str) -> Markup {
+pub(crate) fn link(place: &PageAddress, text: &str) -> Markup {
     html! { a href=(place.address()) { (text) } }
 }
 
 /// Renders a link to an invocation, labelled with its target.
 pub(crate) fn target(id: &str, target: &str) -> Markup {
-    html! { a class="target" href=(Place::Invocation { id: id.to_owned() }.address()) title=(id) { (target) } }
+    html! { a class="target" href=(PageAddress::Invocation { id: id.to_owned() }.address()) title=(id) { (target) } }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use abide_model::command::Form;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::table::{
-    Expiries, Invocations, Lanes, Mailboxes, Objects, Outbox, Place, Ready, Schedules, Status, Table, Timers,
+    Expiries, Invocations, Lanes, MailboxPosition, Mailboxes, Objects, Outbox, Ready, Schedules, Status, Table, Timers,
 };
 use abide_model::view::{ReadError, View};
 
@@ -46,7 +46,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
 /// Offers the turn that holds the key of every mailbox; its object then finds the rest. Flows that do are ready rows.
 fn wake_mailboxes<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     // The key holders of objects that use a lane other than the normal one.
-    let mut holders: BTreeMap<ObjectId, Option<Place>> = BTreeMap::new();
+    let mut holders: BTreeMap<ObjectId, Option<MailboxPosition>> = BTreeMap::new();
     // Mailboxes can be very long, so each scan reads one slot and skips to the next object.
     let (mut from, to) = Lanes::whole();
     while let Some(((object, class, _), _)) = txn.scan_before::<Lanes>(&from, &to, 1)?.pop() {

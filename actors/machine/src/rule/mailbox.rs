@@ -16,8 +16,8 @@ use abide_model::effect::{Effect, Work};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::quota;
 use abide_model::table::{
-    CrowdedMailboxes, Empty, InvocationRow, Invocations, Lanes, MailboxRow, Mailboxes, ObjectRow, Objects, Place,
-    Status,
+    CrowdedMailboxes, Empty, InvocationRow, Invocations, Lanes, MailboxPosition, MailboxRow, Mailboxes, ObjectRow,
+    Objects, Status,
 };
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
@@ -27,9 +27,9 @@ use super::{edit, start};
 use crate::txn::Txn;
 
 /// The place of an invocation in the mailbox of its object.
-pub(crate) fn place(row: &InvocationRow) -> Option<Place> {
+pub(crate) fn place(row: &InvocationRow) -> Option<MailboxPosition> {
     let class = row.target.as_ref().map_or(Priority::Normal, Target::class);
-    row.mailbox_seq.map(|seq| Place { class, seq })
+    row.mailbox_seq.map(|seq| MailboxPosition { class, seq })
 }
 
 /// Whether the invocation with `row` holds the key of its object, whose row is `state`.
@@ -41,7 +41,7 @@ pub(crate) fn holds(state: &ObjectRow, row: &InvocationRow) -> bool {
 pub(crate) fn at<V: View>(
     txn: &Txn<'_, V>,
     object: &ObjectId,
-    place: Place,
+    place: MailboxPosition,
 ) -> Result<Option<InvocationId>, ReadError> {
     let slot = match place.class {
         Priority::Normal => txn.get::<Mailboxes>(&(object.clone(), place.seq))?,
@@ -56,7 +56,7 @@ pub(crate) fn read(object: &ObjectId, slot: &MailboxRow) -> Result<InvocationId,
         .ok_or_else(|| ReadError(format!("the mailbox of {object} holds a malformed invocation id")))
 }
 
-fn put<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, place: Place, id: InvocationId) {
+fn put<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, place: MailboxPosition, id: InvocationId) {
     let slot = MailboxRow { invocation: Bytes::copy_from_slice(&id.to_bytes()) };
     match place.class {
         Priority::Normal => txn.insert::<Mailboxes>(&(object.clone(), place.seq), &slot),
@@ -64,7 +64,7 @@ fn put<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, place: Place, id: Invoc
     }
 }
 
-fn remove<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, place: Place) {
+fn remove<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, place: MailboxPosition) {
     match place.class {
         Priority::Normal => txn.delete::<Mailboxes>(&(object.clone(), place.seq)),
         class => txn.delete::<Lanes>(&(object.clone(), class, place.seq)),
@@ -97,7 +97,7 @@ pub(crate) fn enqueue<V: View>(
         return edit::at_once(txn, id, &object, row, &work.input);
     }
     let mut lane = state.lane(class);
-    let place = Place { class, seq: lane.tail };
+    let place = MailboxPosition { class, seq: lane.tail };
     lane.tail += 1;
     state.set_lane(class, lane);
     if idle {
@@ -124,7 +124,7 @@ pub(crate) fn enqueue<V: View>(
 pub(crate) fn leave<V: View>(
     txn: &mut Txn<'_, V>,
     object: &ObjectId,
-    place: Place,
+    place: MailboxPosition,
     by_turn: bool,
 ) -> Result<(), ReadError> {
     remove(txn, object, place);
@@ -168,7 +168,7 @@ fn advance<V: View>(
     txn: &Txn<'_, V>,
     object: &ObjectId,
     state: &mut ObjectRow,
-) -> Result<Option<(Place, InvocationId)>, ReadError> {
+) -> Result<Option<(MailboxPosition, InvocationId)>, ReadError> {
     let Some(left) = state.holder() else { return Ok(None) };
     let mut lane = state.lane(left.class);
     lane.head += 1;
@@ -176,7 +176,7 @@ fn advance<V: View>(
     for class in Priority::ORDER {
         let mut lane = state.lane(class);
         while !lane.is_empty() {
-            let place = Place { class, seq: lane.head };
+            let place = MailboxPosition { class, seq: lane.head };
             if let Some(id) = at(txn, object, place)? {
                 state.set_lane(class, lane);
                 state.set_holding(class);

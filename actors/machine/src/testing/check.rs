@@ -9,8 +9,8 @@ use abide_model::protocol::{Code, Input};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
     Completions, Counts, CrowdedMailboxes, Direction, Expiries, Expiry, Failures, Group, Invocations, Journals, Lanes,
-    LetterBounds, Letters, Listing, Listings, Mailboxes, Objects, Outbox, Place, Promises, Ready, Schedules, Sequences,
-    States, Status, TimerKind, Timers,
+    LetterBounds, Letters, Listing, Listings, MailboxPosition, Mailboxes, Objects, Outbox, Promises, Ready, Schedules,
+    Sequences, States, Status, TimerKind, Timers,
 };
 
 use super::Rows;
@@ -70,7 +70,7 @@ pub(super) fn structure(rows: &Rows, listed: bool) {
         rows.all::<Mailboxes>().into_iter().map(|((object, seq), slot)| ((object, Priority::Normal, seq), slot));
     for ((object, class, seq), slot) in normal.chain(rows.all::<Lanes>()) {
         let bounds = objects.get(&object).expect("a mailbox without its object");
-        let (lane, place) = (bounds.lane(class), Place { class, seq });
+        let (lane, place) = (bounds.lane(class), MailboxPosition { class, seq });
         assert!((lane.head..lane.tail).contains(&seq), "{object} has {place:?} outside of {bounds:?}");
         let id = InvocationId::from_bytes(&slot.invocation).unwrap();
         let row = invocations.get(&id).unwrap_or_else(|| panic!("{id} is in the mailbox of {object} without a row"));

@@ -529,9 +529,9 @@ impl ObjectRow {
 
     /// The place of the invocation that holds the key; `None` when the object is idle.
     #[must_use]
-    pub fn holder(&self) -> Option<Place> {
+    pub fn holder(&self) -> Option<MailboxPosition> {
         let class = self.holding();
-        (!self.is_idle()).then(|| Place { class, seq: self.lane(class).head })
+        (!self.is_idle()).then(|| MailboxPosition { class, seq: self.lane(class).head })
     }
 
     /// Numbers of all lanes that are taken; those of cancelled invocations count until they are passed.
@@ -575,7 +575,7 @@ impl Lane {
 
 /// A place in a mailbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct MailboxPosition {
     /// In which lane.
     pub class: Priority,
     /// Its number there.

@@ -379,12 +379,12 @@ fn lanes_have_one_holder() {
     assert_eq!((row.is_idle(), row.holder(), row.queued()), (true, None, 0));
     row.set_lane(Priority::Low, Lane { head: 0, tail: 2 });
     row.holding = Priority::Low as i32;
-    assert_eq!((row.holder(), row.queued()), (Some(Place { class: Priority::Low, seq: 0 }), 2));
+    assert_eq!((row.holder(), row.queued()), (Some(MailboxPosition { class: Priority::Low, seq: 0 }), 2));
     row.set_lane(Priority::Normal, Lane { head: 3, tail: 4 });
-    assert_eq!((row.holder(), row.queued()), (Some(Place { class: Priority::Low, seq: 0 }), 3));
+    assert_eq!((row.holder(), row.queued()), (Some(MailboxPosition { class: Priority::Low, seq: 0 }), 3));
     row.set_lane(Priority::Low, Lane { head: 2, tail: 2 });
     row.holding = Priority::Normal as i32;
-    assert_eq!((row.holder(), row.low), (Some(Place { class: Priority::Normal, seq: 3 }), None));
+    assert_eq!((row.holder(), row.low), (Some(MailboxPosition { class: Priority::Normal, seq: 3 }), None));
     assert_eq!(Objects::encode_value(&row).as_ref(), [1, 16, 3, 24, 4], "as objects without lanes");
 }
 

@@ -29,11 +29,11 @@ pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(2);
 /// The budgets of all deployments and of native flows.
 pub(super) struct Carried {
     registry: Registry,
-    ways: BTreeMap<String, Way>,
-    native: Way,
+    ways: BTreeMap<String, CarriedSender>,
+    native: CarriedSender,
 }
 
-struct Way {
+struct CarriedSender {
     bytes_max: usize,
     bytes: Arc<AtomicUsize>,
     waiting: VecDeque<InvocationId>,
@@ -41,7 +41,7 @@ struct Way {
     contended: Arc<AtomicBool>,
 }
 
-impl Way {
+impl CarriedSender {
     fn new(bytes_max: usize) -> Self {
         Self { bytes_max, bytes: Arc::default(), waiting: VecDeque::new(), contended: Arc::default() }
     }
@@ -57,7 +57,7 @@ impl Way {
 
 impl Carried {
     pub(super) fn new(registry: &Registry) -> Self {
-        let mut carried = Self { registry: registry.clone(), ways: BTreeMap::new(), native: Way::new(0) };
+        let mut carried = Self { registry: registry.clone(), ways: BTreeMap::new(), native: CarriedSender::new(0) };
         carried.set_flow_memory(FLOW_MEMORY.number(None));
         carried.set_gauges();
         carried
@@ -75,7 +75,7 @@ impl Carried {
         metrics::gauge!("abide_flows_waiting_for_memory").set(self.native.waiting.len() as f64);
     }
 
-    fn all(&mut self) -> impl Iterator<Item = &mut Way> {
+    fn all(&mut self) -> impl Iterator<Item = &mut CarriedSender> {
         self.ways.values_mut().chain([&mut self.native])
     }
 
@@ -102,7 +102,9 @@ impl Carried {
         };
         let Some(code) = code else { return true };
         let way = match code.remote() {
-            Some(_) => self.ways.entry(code.descriptor().version.clone()).or_insert_with(|| Way::new(BYTES_SOFT_MAX)),
+            Some(_) => {
+                self.ways.entry(code.descriptor().version.clone()).or_insert_with(|| CarriedSender::new(BYTES_SOFT_MAX))
+            }
             None => &mut self.native,
         };
         if !way.is_free() {

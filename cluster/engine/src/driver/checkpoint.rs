@@ -25,12 +25,12 @@ type WriteOut = Arc<dyn Fn(&[&Checkpoint]) -> Result<(), StorageError> + Send + 
 
 /// The driver's handle to the checkpoint writer.
 pub(super) struct Checkpoints {
-    way: Way,
+    way: CheckpointWorker,
     done: Receiver<Done>,
     write: WriteOut,
 }
 
-enum Way {
+enum CheckpointWorker {
     Thread {
         jobs: Sender<Job>,
         thread: JoinHandle<()>,
@@ -71,7 +71,7 @@ impl Checkpoints {
             state.sync()
         });
         let way = match writers {
-            Writers::InPlace => Way::InPlace { report },
+            Writers::InPlace => CheckpointWorker::InPlace { report },
             Writers::Threads => {
                 let (jobs, queue) = crossbeam_channel::unbounded::<Job>();
                 let run = Arc::clone(&write);
@@ -79,7 +79,7 @@ impl Checkpoints {
                     .name("abide-checkpoint".into())
                     .spawn(move || work_off(&queue, &report, &run))
                     .expect("the system can start a thread");
-                Way::Thread { jobs, thread }
+                CheckpointWorker::Thread { jobs, thread }
             }
         };
         Self { way, done, write }
@@ -87,9 +87,9 @@ impl Checkpoints {
 
     fn submit(&self, job: Job) -> Result<(), Fatal> {
         let taken = match &self.way {
-            Way::Thread { jobs, .. } => jobs.send(job).is_ok(),
-            Way::InPlace { report } => work(vec![job], report, &self.write).is_some(),
-            Way::Finished => false,
+            CheckpointWorker::Thread { jobs, .. } => jobs.send(job).is_ok(),
+            CheckpointWorker::InPlace { report } => work(vec![job], report, &self.write).is_some(),
+            CheckpointWorker::Finished => false,
         };
         if taken { Ok(()) } else { Err(Fatal::CheckpointThread) }
     }
@@ -113,7 +113,8 @@ impl Checkpoints {
 
     /// Ends the thread and writes what every partition has left.
     pub(super) fn finish<S: StateStore>(&mut self, slots: &mut BTreeMap<PartitionId, Slot<S>>) -> Result<(), Fatal> {
-        if let Way::Thread { jobs, thread } = std::mem::replace(&mut self.way, Way::Finished) {
+        if let CheckpointWorker::Thread { jobs, thread } = std::mem::replace(&mut self.way, CheckpointWorker::Finished)
+        {
             drop(jobs);
             thread.join().map_err(|_| Fatal::CheckpointThread)?;
         }
@@ -214,7 +215,7 @@ mod tests {
             Arc::new(|_| Err(StorageError::Indeterminate { store: "state", reason: "No space left".into() }));
         let (report, done) = crossbeam_channel::unbounded();
         work(vec![Job { partition: PartitionId(0), generation: 0, through, checkpoint }], &report, &full);
-        let checkpoints = Checkpoints { way: Way::Finished, done, write: full };
+        let checkpoints = Checkpoints { way: CheckpointWorker::Finished, done, write: full };
         let fatal = checkpoints.root_cause(Fatal::CheckpointThread);
         assert!(fatal.to_string().contains("No space left"), "{fatal}");
         host.stop();

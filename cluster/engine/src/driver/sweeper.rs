@@ -18,13 +18,13 @@ type Generation = (PartitionId, u8);
 
 /// Removes the rows of unused generations.
 pub(super) struct Sweeper {
-    way: Way,
+    way: SweepWorker,
     /// Generations that await removal. A partition has few generations with rows, which bounds this list and the queue.
     doomed: Vec<Generation>,
     gone: Receiver<Generation>,
 }
 
-enum Way {
+enum SweepWorker {
     /// A thread of its own: there may be gigabytes.
     Thread { jobs: Sender<Generation>, stop: Arc<AtomicBool>, thread: JoinHandle<()> },
     /// The driver itself, at once.
@@ -37,7 +37,7 @@ impl Sweeper {
     pub(super) fn start(state: Arc<dyn StateStore>, writers: Writers) -> Self {
         let (report, gone) = crossbeam_channel::unbounded();
         let way = match writers {
-            Writers::InPlace => Way::InPlace { state },
+            Writers::InPlace => SweepWorker::InPlace { state },
             Writers::Threads => {
                 let (jobs, queue) = crossbeam_channel::unbounded();
                 let stop = Arc::new(AtomicBool::new(false));
@@ -46,7 +46,7 @@ impl Sweeper {
                     .name("abide-sweep".into())
                     .spawn(move || work_off(&*state, &queue, &report, &stopped))
                     .expect("the system can start a thread");
-                Way::Thread { jobs, stop, thread }
+                SweepWorker::Thread { jobs, stop, thread }
             }
         };
         Self { way, doomed: Vec::new(), gone }
@@ -55,17 +55,17 @@ impl Sweeper {
     /// Removes a generation of rows that has no more readers or writers.
     pub(super) fn sweep(&mut self, id: PartitionId, generation: u8) {
         match &self.way {
-            Way::Thread { jobs, .. } => {
+            SweepWorker::Thread { jobs, .. } => {
                 self.doomed.push((id, generation));
                 // A thread that has ended has said why.
                 let _ = jobs.send((id, generation));
             }
-            Way::InPlace { state } => {
+            SweepWorker::InPlace { state } => {
                 if let Err(error) = drop_rows(&**state, id.0, generation) {
                     warn_of_rest(id, &error);
                 }
             }
-            Way::Finished => {}
+            SweepWorker::Finished => {}
         }
     }
 
@@ -81,7 +81,7 @@ impl Sweeper {
 
     /// Ends the thread, which must not hold the state longer than the driver does.
     pub(super) fn finish(&mut self) {
-        if let Way::Thread { jobs, stop, thread } = std::mem::replace(&mut self.way, Way::Finished) {
+        if let SweepWorker::Thread { jobs, stop, thread } = std::mem::replace(&mut self.way, SweepWorker::Finished) {
             stop.store(true, Ordering::Relaxed);
             drop(jobs);
             if thread.join().is_err() {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use abide_api::{Binary, Cause, Invocation, InvocationDetails, Journal, RecordedEntry, Recording, Why};
 use abide_host::Refusal;
 use abide_inspect::{
-    self as inspect, Cursor, Filter, KeyCursor, Letter, LetterAddress, LetterCursor, ObjectState, Page, Place, Plan,
-    Step, Wait, Walk,
+    self as inspect, Cursor, Filter, KeyCursor, Letter, LetterAddress, LetterCursor, ListCursor, ObjectState, Page,
+    Plan, Step, Wait, Walk,
 };
 use abide_model::command::Target;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
@@ -45,7 +45,7 @@ const PAGE_ROWS: usize = 50_000;
 const PAGE_TIME: Duration = Duration::from_secs(2);
 
 /// A look through a partition behind a place, for at most so many.
-type Take<T> = fn(&dyn RawView, &Plan, &Place, usize) -> Result<Step<T>, ReadError>;
+type Take<T> = fn(&dyn RawView, &Plan, &ListCursor, usize) -> Result<Step<T>, ReadError>;
 
 impl Engine {
     /// Everything known about an invocation, or `None`.
@@ -198,7 +198,7 @@ impl Engine {
         let plan = Arc::new(plan);
         let only = plan.partition(self.partitions());
         let first = only.unwrap_or(PartitionId(0));
-        let mut at = after.unwrap_or(Cursor { partition: first, place: Place::Start });
+        let mut at = after.unwrap_or(Cursor { partition: first, place: ListCursor::Start });
         if !plan.continues(&at, self.partitions()) {
             return Err(EngineError::invalid("the page before had another filter; begin again without `after`"));
         }
@@ -211,7 +211,7 @@ impl Engine {
             rows += step.rows;
             match (step.next, self.next_partition(at.partition, only)) {
                 (Some(place), _) => at.place = place,
-                (None, Some(partition)) => at = Cursor { partition, place: Place::Start },
+                (None, Some(partition)) => at = Cursor { partition, place: ListCursor::Start },
                 (None, None) => return Ok(Page { items, next: None }),
             }
             if items.len() >= limit || (rows >= PAGE_ROWS && begun.elapsed() >= PAGE_TIME) {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use abide_engine::archive::{self, Archive, Place};
+use abide_engine::archive::{self, Archive, SnapshotLocation};
 use abide_engine::cluster;
 use abide_engine::cluster::Cluster;
 use abide_engine::cluster::wire::{Join, Joined};
@@ -226,7 +226,7 @@ struct Opened {
     host: Host,
     driver_thread: JoinHandle<()>,
     /// Where snapshots go, if anywhere, and those that wait for it.
-    archive: Option<(Place, Unsaved)>,
+    archive: Option<(SnapshotLocation, Unsaved)>,
 }
 
 fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Result<Opened, StartError> {
@@ -262,8 +262,8 @@ fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Re
         bounds: Bounds::REAL,
         finished_bytes: config.retention.recent.bytes(),
     };
-    let archive =
-        Place::of(&config.snapshot, &identity.cluster_id, partitions).map(|place| (place, Unsaved::default()));
+    let archive = SnapshotLocation::of(&config.snapshot, &identity.cluster_id, partitions)
+        .map(|place| (place, Unsaved::default()));
     let surroundings = Surroundings {
         events,
         host: host.handle(),

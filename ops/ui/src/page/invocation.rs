@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::{Page, timeline};
 use crate::act::{button, confirmed, hidden};
 use crate::api::{Api, Fault, escaped};
-use crate::place::Place;
+use crate::place::PageAddress;
 use crate::text::{self, As};
 
 /// The columns that the page shows elsewhere.
@@ -73,7 +73,7 @@ fn answer(last: &WhyLink, page: &str) -> Markup {
         Cause::Signal { name } => (format!("signals/{}", escaped(name)), format!("signal `{name}`")),
         _ => return html! {},
     };
-    let back = Place::Invocation { id: page.to_owned() }.address();
+    let back = PageAddress::Invocation { id: page.to_owned() }.address();
     let about = [("of", "answer"), ("order", order.as_str()), ("id", last.invocation_id.as_str()), ("back", &back)];
     html! {
         form method="post" action="/ui/do" class="answer" {
@@ -97,7 +97,7 @@ fn outcome(found: &InvocationDetails) -> Markup {
 /// Renders the orders that the invocation's status allows.
 fn orders(found: &InvocationDetails) -> Markup {
     let id = found.id.as_str();
-    let back = Place::Invocation { id: id.to_owned() }.address();
+    let back = PageAddress::Invocation { id: id.to_owned() }.address();
     let order = |order| [("of", "invocation"), ("order", order), ("id", id), ("back", back.as_str())];
     let over = found.status == Status::Completed;
     html! {
@@ -161,10 +161,9 @@ fn attempts(found: &InvocationDetails) -> Markup {
 }
 
 fn facts(found: &InvocationDetails) -> Markup {
-    let key = found
-        .target_service_key
-        .as_ref()
-        .map(|key| text::link(&Place::Object { service: found.target_service_name.clone(), key: key.clone() }, key));
+    let key = found.target_service_key.as_ref().map(|key| {
+        text::link(&PageAddress::Object { service: found.target_service_name.clone(), key: key.clone() }, key)
+    });
     let fact = |fact| match fact {
         Fact::Text(text) => html! { (text) },
         Fact::Number(number) => html! { (number) },

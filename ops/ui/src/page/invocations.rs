@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::Page;
 use crate::act::button;
 use crate::api::{Api, Fault, escaped};
-use crate::place::Place;
+use crate::place::PageAddress;
 use crate::text::{self, As};
 
 /// Invocations on a page.
@@ -37,7 +37,7 @@ pub(super) async fn page(api: &Api, filter: &str, after: Option<&str>) -> Result
             }
             p class="chips" {
                 @for (name, quick) in QUICK {
-                    a class="chip" href=(Place::list(quick).address()) aria-current=[(filter == quick).then_some("true")] { (name) }
+                    a class="chip" href=(PageAddress::list(quick).address()) aria-current=[(filter == quick).then_some("true")] { (name) }
                 }
             }
             (super::part(found, |found| rows(filter, after, &found)))
@@ -46,8 +46,10 @@ pub(super) async fn page(api: &Api, filter: &str, after: Option<&str>) -> Result
 }
 
 fn rows(filter: &str, after: Option<&str>, found: &Invocations) -> Markup {
-    let next =
-        found.next.as_ref().map(|next| Place::Invocations { filter: filter.to_owned(), after: Some(next.clone()) });
+    let next = found
+        .next
+        .as_ref()
+        .map(|next| PageAddress::Invocations { filter: filter.to_owned(), after: Some(next.clone()) });
     html! {
         @if found.invocations.is_empty() && found.next.is_none() {
             p { "No invocation matches." }
@@ -55,7 +57,7 @@ fn rows(filter: &str, after: Option<&str>, found: &Invocations) -> Markup {
             (table(&found.invocations))
         }
         p class="pages" {
-            @if after.is_some() { (text::link(&Place::list(filter), "First page")) " " }
+            @if after.is_some() { (text::link(&PageAddress::list(filter), "First page")) " " }
             @if let Some(next) = next { (text::link(&next, "Next page")) }
         }
         @if !filter.trim().is_empty() && !found.invocations.is_empty() { (orders(filter)) }

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::{Page, said};
 use crate::api::{Api, Fault};
 use crate::job::{Job, State};
-use crate::place::Place;
+use crate::place::PageAddress;
 use crate::text;
 
 pub(super) fn page(api: &Api, number: u64) -> Result<Page, Fault> {
@@ -36,6 +36,6 @@ fn body(job: &Job, title: &str) -> Markup {
             p { (text::count(*refused as u64, "invocation")) " did not take it:" }
             ul { @for failed in examples { li { (text::target(&failed.invocation_id, &failed.invocation_id)) ": " (failed.error) } } }
         }
-        p { (text::link(&Place::list(&job.filter), "What matches now")) }
+        p { (text::link(&PageAddress::list(&job.filter), "What matches now")) }
     }
 }

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use super::{Page, part};
 use crate::act::{button, confirmed};
 use crate::api::{Api, Fault};
-use crate::place::{Place, quoted};
+use crate::place::{PageAddress, quoted};
 use crate::text::{self, As};
 
 pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
@@ -33,7 +33,7 @@ fn problems(cluster: Cluster) -> Markup {
             div class={ "trouble " (super::cluster::class(problem.severity)) } { p { strong { "Cluster: " } (problem.text) } }
         }
         p class="faint" {
-            (text::link(&Place::Cluster, &text::count(nodes, "node"))) ", "
+            (text::link(&PageAddress::Cluster, &text::count(nodes, "node"))) ", "
             (led) " of " (text::count(cluster.partitions.len() as u64, "partition")) " have a leader."
         }
     }
@@ -69,7 +69,7 @@ fn trouble(trouble: &Trouble) -> Markup {
                     " " strong { (text::count(trouble.waiting, "other")) } (if trouble.waiting == 1 { " waits" } else { " wait" }) " for its key."
                 }
                 @if more > 0 {
-                    " " (text::link(&Place::list(&trouble.filter), &format!("{} more", text::count(more, "invocation"))))
+                    " " (text::link(&PageAddress::list(&trouble.filter), &format!("{} more", text::count(more, "invocation"))))
                     " in the same trouble."
                 }
             }
@@ -104,7 +104,7 @@ fn under_way(handlers: &[HandlerNow]) -> Markup {
     let cell = |handler: &HandlerNow, status: Status| {
         let count = handler.counts.get(&status).copied().unwrap_or_default();
         let (service, name) = (quoted(&handler.service), quoted(&handler.handler));
-        let list = Place::list(format!("status={status} service={service} handler={name}"));
+        let list = PageAddress::list(format!("status={status} service={service} handler={name}"));
         html! { td class="number" { @if count > 0 { (text::link(&list, &count.to_string())) } } }
     };
     html! {
@@ -126,7 +126,7 @@ fn under_way(handlers: &[HandlerNow]) -> Markup {
                         @for handler in handlers {
                             tr {
                                 td {
-                                    (text::link(&Place::Service { name: handler.service.clone() }, &handler.service))
+                                    (text::link(&PageAddress::Service { name: handler.service.clone() }, &handler.service))
                                     "/" (handler.handler)
                                 }
                                 (did(handler))
@@ -147,7 +147,7 @@ fn did(handler: &HandlerNow) -> Markup {
     let sum = |slots: &[u32]| slots.iter().copied().map(u64::from).sum::<u64>();
     let (ended, failed) = (sum(&activity.ended), sum(&activity.failed));
     let seconds = activity.slot_ms * activity.ended.len() as u64 / 1_000;
-    let failures = Place::list(format!(
+    let failures = PageAddress::list(format!(
         "result=failure service={} handler={}",
         quoted(&handler.service),
         quoted(&handler.handler)

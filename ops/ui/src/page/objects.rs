@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use super::{Page, invocations, part};
 use crate::act::{confirmed, hidden};
 use crate::api::{Api, Fault, escaped};
-use crate::place::{Place, quoted};
+use crate::place::{PageAddress, quoted};
 use crate::text::{self, As};
 
 /// Keys on a page.
@@ -21,7 +21,7 @@ pub(super) async fn list(api: &Api, service: Option<&str>, prefix: &str, after: 
     let after_part = after.map(|after| format!("&after={}", escaped(after))).unwrap_or_default();
     let query = format!("prefix={}&limit={PER_PAGE}{after_part}", escaped(prefix));
     let found = api.get::<Keys>(&format!("/services/{}/keys?{query}", escaped(service))).await;
-    let next = |next: &String| Place::Objects {
+    let next = |next: &String| PageAddress::Objects {
         service: Some(service.to_owned()),
         prefix: prefix.to_owned(),
         after: Some(next.clone()),
@@ -32,7 +32,7 @@ pub(super) async fn list(api: &Api, service: Option<&str>, prefix: &str, after: 
             h1 { "Objects" }
             p class="chips" {
                 @for known in &keyed {
-                    @let place = Place::Objects { service: Some(known.name.clone()), prefix: String::new(), after: None };
+                    @let place = PageAddress::Objects { service: Some(known.name.clone()), prefix: String::new(), after: None };
                     a class="chip" href=(place.address()) aria-current=[(known.name == service).then_some("true")] { (known.name) }
                 }
             }
@@ -46,7 +46,7 @@ pub(super) async fn list(api: &Api, service: Option<&str>, prefix: &str, after: 
                 @if found.keys.is_empty() && found.next.is_none() { p { "No key of " (service) " that begins like this has state." } }
                 ul class="keys" {
                     @for key in &found.keys {
-                        li { (text::link(&Place::Object { service: service.to_owned(), key: key.clone() }, key)) }
+                        li { (text::link(&PageAddress::Object { service: service.to_owned(), key: key.clone() }, key)) }
                     }
                 }
                 @if let Some(more) = found.next.as_ref().map(next) { p class="pages" { (text::link(&more, "Next page")) } }
@@ -63,7 +63,7 @@ pub(super) async fn one(api: &Api, service: &str, key: &str) -> Result<Page, Fau
     Ok(Page::new(
         format!("{service}/{key}"),
         html! {
-            h1 { (text::link(&Place::Objects { service: Some(service.to_owned()), prefix: String::new(), after: None }, service)) "/" (key) }
+            h1 { (text::link(&PageAddress::Objects { service: Some(service.to_owned()), prefix: String::new(), after: None }, service)) "/" (key) }
             @if state.fields.is_empty() && state.binary.is_empty() {
                 p { "It has no state." }
             } @else {
@@ -100,7 +100,7 @@ fn row(state: &State, field: &str, value: &str) -> Markup {
             ("version", state.version.as_str()),
         ]
     };
-    let back = Place::Object { service: state.service.clone(), key: state.key.clone() }.address();
+    let back = PageAddress::Object { service: state.service.clone(), key: state.key.clone() }.address();
     let back = [("back", back.as_str())];
     let clear: Vec<_> = about("clear").into_iter().chain(back).collect();
     html! {

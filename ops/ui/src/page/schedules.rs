@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use super::{Page, part};
 use crate::act::{button, confirmed, hidden};
 use crate::api::{Api, Fault};
-use crate::place::Place;
+use crate::place::PageAddress;
 use crate::text::{self, As};
 
 pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
@@ -60,7 +60,7 @@ fn rule(schedule: &Schedule) -> Markup {
             td { (schedule.runs) @if schedule.failed > 0 { ", " (schedule.failed) " failed" } @if schedule.skipped > 0 { ", " (schedule.skipped) " skipped" } }
             td class="why" {
                 @if let (Some(at), Some(id)) = (schedule.last_run_at, &schedule.last_run) {
-                    a href=(Place::Invocation { id: id.clone() }.address()) { (text::time(at, As::Ago)) }
+                    a href=(PageAddress::Invocation { id: id.clone() }.address()) { (text::time(at, As::Ago)) }
                 }
                 @if let Some(fault) = &schedule.last_fault { " " (text::value(fault)) }
             }
@@ -97,7 +97,7 @@ fn delayed(found: &Invocations) -> Markup {
                     }
                 }
             }
-            @if found.next.is_some() { p { (text::link(&Place::list("status=scheduled"), "All of them")) } }
+            @if found.next.is_some() { p { (text::link(&PageAddress::list("status=scheduled"), "All of them")) } }
         }
     }
 }

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use super::{Page, part};
 use crate::act::hidden;
 use crate::api::{Api, Fault, escaped};
-use crate::place::{Place, quoted};
+use crate::place::{PageAddress, quoted};
 use crate::text::As;
 use crate::{form, text};
 
@@ -21,7 +21,7 @@ pub(super) async fn list(api: &Api) -> Result<Page, Fault> {
             div class="cards" {
                 @for service in &services.services {
                     section class="card" {
-                        h2 { (text::link(&Place::Service { name: service.name.clone() }, &service.name)) " " span class="faint" { (service.kind.word()) } }
+                        h2 { (text::link(&PageAddress::Service { name: service.name.clone() }, &service.name)) " " span class="faint" { (service.kind.word()) } }
                         @if let Some(words) = &service.documentation { p { (words) } }
                         p { @for handler in &service.handlers { code { (handler.name) } " " } }
                     }
@@ -48,7 +48,7 @@ fn elsewhere(found: &Deployments) -> Markup {
                                 td { (deployment.uri) br; span class="faint" { (deployment.id) } }
                                 td {
                                     @for service in &deployment.services {
-                                        (text::link(&Place::Service { name: service.service.name.clone() }, &service.service.name))
+                                        (text::link(&PageAddress::Service { name: service.service.name.clone() }, &service.service.name))
                                         @if service.current.as_ref() != Some(&deployment.id) { " " span class="faint" { "earlier code" } }
                                         " "
                                     }
@@ -73,9 +73,9 @@ pub(super) async fn one(api: &Api, name: &str) -> Result<Page, Fault> {
             h1 { (service.name) " " span class="faint" { (kind.word()) } }
             @if let Some(words) = &service.documentation { p { (words) } }
             p {
-                (text::link(&Place::list(format!("service={}", quoted(name))), "Its invocations"))
+                (text::link(&PageAddress::list(format!("service={}", quoted(name))), "Its invocations"))
                 @if kind.is_keyed() {
-                    " · " (text::link(&Place::Objects { service: Some(name.to_owned()), prefix: String::new(), after: None }, "Its objects"))
+                    " · " (text::link(&PageAddress::Objects { service: Some(name.to_owned()), prefix: String::new(), after: None }, "Its objects"))
                 }
             }
             div class="wide" {
@@ -98,7 +98,7 @@ pub(super) async fn one(api: &Api, name: &str) -> Result<Page, Fault> {
 }
 
 fn row(service: &Service, handler: &Handler) -> Markup {
-    let list = Place::list(format!("service={} handler={}", quoted(&service.name), quoted(&handler.name)));
+    let list = PageAddress::list(format!("service={} handler={}", quoted(&service.name), quoted(&handler.name)));
     html! {
         tr {
             td { (text::link(&list, &handler.name)) @if !handler.public { " " span class="faint" { "private" } } }
@@ -112,7 +112,7 @@ fn row(service: &Service, handler: &Handler) -> Markup {
 
 /// A form that invokes a handler, and leads to the invocation.
 fn call(service: &Service, handler: &Handler) -> Markup {
-    let back = Place::Service { name: service.name.clone() }.address();
+    let back = PageAddress::Service { name: service.name.clone() }.address();
     let (of, name) = (service.name.as_str(), handler.name.as_str());
     let about = [("of", "handler"), ("service", of), ("handler", name), ("back", back.as_str())];
     html! {

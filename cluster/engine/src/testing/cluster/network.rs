@@ -464,18 +464,18 @@ fn caller(node: Option<NodeId>) -> Caller {
 }
 
 /// The network as a node uses it.
-pub(crate) struct Way {
+pub(crate) struct NetworkSender {
     pub(crate) network: Network,
     pub(crate) node: NodeId,
 }
 
-impl Post for Way {
+impl Post for NetworkSender {
     fn send(&self, to: NodeId, frame: Bytes) {
         self.network.send_frame(self.node, to, frame);
     }
 }
 
-impl Asker for Way {
+impl Asker for NetworkSender {
     fn ask(
         &self,
         to: NodeId,

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::network::{Network, Way};
+use super::network::{Network, NetworkSender};
 use super::process::{ProcessTasks, follow};
 use super::{ClusterPlan, Inner, REPLICAS};
 use crate::clock::{self, NodeClocks};
@@ -102,7 +102,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         (machine.log.clone(), Arc::new(machine.state.clone()))
     };
     let tasks = ProcessTasks::new(Arc::clone(&clocks));
-    let way = Arc::new(Way { network: world.network.clone(), node });
+    let way = Arc::new(NetworkSender { network: world.network.clone(), node });
     let host_settings = HostSettings {
         partitions: *partitions,
         threads: world.plan.threads,
