@@ -91,7 +91,7 @@ const TICK: Duration = Duration::from_millis(50);
 /// How often gauges are refreshed.
 const STATS_INTERVAL: Duration = Duration::from_secs(1);
 /// Most events that one turn takes, so that a flood cannot delay the fsync of what is proposed.
-const EVENTS_PER_TURN_MAX: usize = 4096;
+const EVENTS_PER_PASS_MAX: usize = 4096;
 
 /// The driver cannot go on; the process has to stop, and a restart finds everything that was acknowledged.
 #[derive(Debug, thiserror::Error)]
@@ -454,11 +454,11 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             }
         }
         // Other nodes go first: they decide whether this one may act at all.
-        for _ in 0..EVENTS_PER_TURN_MAX {
+        for _ in 0..EVENTS_PER_PASS_MAX {
             let Ok(input) = mail.try_recv() else { break };
             self.peer(input)?;
         }
-        for _ in 0..EVENTS_PER_TURN_MAX {
+        for _ in 0..EVENTS_PER_PASS_MAX {
             if self.is_closed() {
                 break;
             }

@@ -22,7 +22,7 @@ use crate::request::Freshness;
 /// The memory of shorter arguments is not counted with the bodies of requests.
 const COPIED_BYTES_MIN: usize = 64 << 10;
 /// Attempts whose journals are read in one turn, so that a restart with many flows answers others in between.
-const STARTS_PER_TURN_MAX: usize = 256;
+const STARTS_PER_PASS_MAX: usize = 256;
 /// Bits of an activation id that count within a term.
 const ACTIVATION_COUNTER_BITS: u32 = 40;
 
@@ -394,7 +394,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         while let Some(invocation) = self.carried.next() {
             self.start_attempt(invocation)?;
         }
-        for _ in 0..STARTS_PER_TURN_MAX {
+        for _ in 0..STARTS_PER_PASS_MAX {
             let Some(invocation) = self.starts.pop_front() else { break };
             let partition = PartitionId::of(invocation.partition_key, self.settings.partitions);
             let target = match self.attempts.looks_at_targets() && self.leads(partition) {

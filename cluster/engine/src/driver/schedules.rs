@@ -14,9 +14,9 @@ use crate::clock;
 use crate::schedule::{Runner, order};
 
 /// Schedules that are fired in one turn, so that a restart with many that are due answers others in between.
-const FIRED_PER_TURN_MAX: usize = 16;
+const FIRED_PER_PASS_MAX: usize = 16;
 /// No further one is fired in a turn that has begun this many runs: each has its input.
-const RUNS_PER_TURN_SOFT_MAX: usize = 100;
+const RUNS_PER_PASS_SOFT_MAX: usize = 100;
 
 /// Schedules that are due by the log, in the order in which they became so.
 pub(super) struct DueSchedules {
@@ -77,8 +77,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             return Ok(());
         }
         let mut runs = 0;
-        for _ in 0..FIRED_PER_TURN_MAX {
-            if runs >= RUNS_PER_TURN_SOFT_MAX {
+        for _ in 0..FIRED_PER_PASS_MAX {
+            if runs >= RUNS_PER_PASS_SOFT_MAX {
                 break;
             }
             let Some(id) = self.schedules.due.pop_front() else { break };
