@@ -103,7 +103,7 @@ struct Due {
     term: u64,
     attempt: u32,
     failures: u32,
-    life: u64,
+    incarnation: u64,
 }
 
 impl<P: Port> Activation<P> {
@@ -229,7 +229,7 @@ impl<P: Port> Activation<P> {
 
     fn start(&mut self, start: &StartAttempt, now: Instant) {
         let StartAttempt { term, attempt, failures, .. } = *start;
-        self.due = Some(Due { id: start.work.id, term, attempt, failures, life: start.work.life });
+        self.due = Some(Due { id: start.work.id, term, attempt, failures, incarnation: start.work.incarnation });
         // A load in progress returns newer state than this event.
         if !self.is_loading() {
             self.load(now);

@@ -114,7 +114,7 @@ pub(crate) fn fail_call<P: Port>(
         attempt: 0,
         failure: Some(fault.failure),
         next: Some(next),
-        life: 0,
+        incarnation: 0,
         uncounted: false,
         registered: None,
     });
@@ -135,7 +135,7 @@ pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
         Err(failure) => Err(Fault::missing(failure.clone())),
     };
     let body = match ended {
-        Ok(end) => Body::Turn(end.record(work.id, work.life, None)),
+        Ok(end) => Body::Turn(end.record(work.id, work.incarnation, None)),
         Err(fault) => {
             env.metrics.attempt_failed(fault.kind);
             let handler = resolved.ok().map(|(service, handler)| (&**service, handler));
@@ -148,7 +148,7 @@ pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
                 uncounted: fault.is_uncounted(),
                 registered: service.as_ref().and_then(|service| env.changed_form(service, &work.target)),
                 failure: Some(fault.failure),
-                life: work.life,
+                incarnation: work.incarnation,
             })
         }
     };
@@ -164,7 +164,7 @@ struct End {
 }
 
 impl End {
-    fn record(self, id: InvocationId, life: u64, accept: Option<Box<Invoke>>) -> Turn {
+    fn record(self, id: InvocationId, incarnation: u64, accept: Option<Box<Invoke>>) -> Turn {
         Turn {
             id: Bytes::copy_from_slice(&id.to_bytes()),
             accept,
@@ -173,7 +173,7 @@ impl End {
             changes: Vec::new(),
             sends: self.messages.sends,
             outcome: Some(self.outcome),
-            life,
+            incarnation,
             cancels: self.messages.cancels,
         }
     }

@@ -266,7 +266,7 @@ impl<P: Port> Shard<P> {
             uncounted: fault.is_uncounted(),
             registered: None,
             failure: Some(fault.failure),
-            life: work.life,
+            incarnation: work.incarnation,
         });
         let key = work.target.key.as_deref().unwrap_or_default();
         let partition = self.env.partition_of(key);

@@ -144,7 +144,7 @@ impl Machine {
         self.leader_term
     }
 
-    /// The last number that an invocation got as its life ([`abide_model::table::InvocationRow::life`]); to be persisted
+    /// The last number that an invocation got as its life ([`abide_model::table::InvocationRow::incarnation`]); to be persisted
     /// with what is applied.
     #[must_use]
     pub fn lives(&self) -> u64 {

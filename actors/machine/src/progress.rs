@@ -62,30 +62,30 @@ impl Progress {
     }
 }
 
-/// Cached progress, keyed by the invocation's incarnation (`life`).
+/// Cached progress, keyed by the invocation's incarnation (`incarnation`).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FlowProgress {
-    by_life: BTreeMap<u64, Progress>,
+    by_incarnation: BTreeMap<u64, Progress>,
     size: usize,
 }
 
 impl FlowProgress {
     /// Takes a journal's progress out of the cache. The result is empty if the journal is new, short or was evicted.
-    pub(crate) fn take(&mut self, life: u64) -> Progress {
-        let known = self.by_life.remove(&life).unwrap_or_default();
+    pub(crate) fn take(&mut self, incarnation: u64) -> Progress {
+        let known = self.by_incarnation.remove(&incarnation).unwrap_or_default();
         self.size -= known.size();
         known
     }
 
-    /// Caches the progress of a long journal. Skips invocations accepted by older builds, which all have `life` 0.
-    pub(crate) fn keep(&mut self, life: u64, progress: Progress) {
-        if life == 0 || progress.next < LONG {
+    /// Caches the progress of a long journal. Skips invocations accepted by older builds, which all have `incarnation` 0.
+    pub(crate) fn keep(&mut self, incarnation: u64, progress: Progress) {
+        if incarnation == 0 || progress.next < LONG {
             return;
         }
         self.size += progress.size();
-        self.by_life.insert(life, progress);
+        self.by_incarnation.insert(incarnation, progress);
         while self.size > REMEMBERED_MAX
-            && let Some((_, oldest)) = self.by_life.pop_first()
+            && let Some((_, oldest)) = self.by_incarnation.pop_first()
         {
             self.size -= oldest.size();
         }

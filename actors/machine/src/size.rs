@@ -16,7 +16,7 @@
 //! acknowledged them.
 
 use abide_model::command::{
-    Append, AttemptFailed, Body, Command, Deliver, Next, Outcome, Parcel, ParcelBody, Response, Signal, Turn,
+    Append, AttemptFailed, Body, Command, Deliver, Next, OutboxBody, OutboxMessage, Outcome, Response, Signal, Turn,
 };
 use abide_model::error::TOO_LARGE;
 use abide_model::limits::{COMMAND_BYTES_MAX, FAILURE_MESSAGE_BYTES_MAX, RESULT_BYTES_MAX, SizeLimits, TURN_BYTES_MAX};
@@ -72,20 +72,20 @@ fn without_effects(turn: Turn, failure: Failure) -> Turn {
 }
 
 fn failed(append: Append, failure: Failure) -> AttemptFailed {
-    let Append { id, term, attempt, life, .. } = append;
+    let Append { id, term, attempt, incarnation, .. } = append;
     let (failure, next) = (Some(failure), Some(Next::Fail(true)));
-    AttemptFailed { id, accept: None, term, attempt, failure, next, life, uncounted: false, registered: None }
+    AttemptFailed { id, accept: None, term, attempt, failure, next, incarnation, uncounted: false, registered: None }
 }
 
 fn with_failures(deliver: Deliver, failure: &Failure) -> Deliver {
-    let fitted = |parcel: Parcel| match parcel.body {
-        Some(ParcelBody::Response(response)) if response.encoded_len() > RESULT_BYTES_MAX => {
+    let fitted = |parcel: OutboxMessage| match parcel.body {
+        Some(OutboxBody::Response(response)) if response.encoded_len() > RESULT_BYTES_MAX => {
             let outcome = Some(Outcome::failure(failure.clone()));
-            Parcel::new(ParcelBody::Response(Response { outcome, ..response }))
+            OutboxMessage::new(OutboxBody::Response(Response { outcome, ..response }))
         }
-        Some(ParcelBody::Signal(signal)) if signal.encoded_len() > RESULT_BYTES_MAX => {
+        Some(OutboxBody::Signal(signal)) if signal.encoded_len() > RESULT_BYTES_MAX => {
             let result = Some(SignalResult::Failure(failure.clone()));
-            Parcel::new(ParcelBody::Signal(Signal { result, ..signal }))
+            OutboxMessage::new(OutboxBody::Signal(Signal { result, ..signal }))
         }
         _ => parcel,
     };
@@ -122,19 +122,25 @@ mod tests {
     #[test]
     fn a_turn_that_did_too_much_did_nothing_and_fails() {
         let change = FieldChange { field: "a".into(), value: Some(large()) };
-        let turn = Turn { id: "id".into(), activation: 3, changes: vec![change], life: 4, ..Turn::default() };
+        let turn = Turn { id: "id".into(), activation: 3, changes: vec![change], incarnation: 4, ..Turn::default() };
         let Ok(Body::Turn(turn)) = fitted(Body::Turn(turn)) else { panic!("a turn") };
-        assert_eq!((turn.id.as_ref(), turn.activation, turn.life), (&b"id"[..], 3, 4));
+        assert_eq!((turn.id.as_ref(), turn.activation, turn.incarnation), (&b"id"[..], 3, 4));
         assert!(turn.changes.is_empty() && turn.outcome.unwrap().is_failure());
     }
 
     #[test]
     fn a_flow_that_did_too_much_fails() {
         let message = abide_model::command::FlowMessage { code: 1, payload: large(), callee: None };
-        let append =
-            Append { id: "id".into(), term: 1, attempt: 2, life: 3, messages: vec![message], ..Append::default() };
+        let append = Append {
+            id: "id".into(),
+            term: 1,
+            attempt: 2,
+            incarnation: 3,
+            messages: vec![message],
+            ..Append::default()
+        };
         let Ok(Body::AttemptFailed(failed)) = fitted(Body::Append(append)) else { panic!("a failure") };
-        assert_eq!((failed.term, failed.attempt, failed.life, failed.next), (1, 2, 3, Some(Next::Fail(true))));
+        assert_eq!((failed.term, failed.attempt, failed.incarnation, failed.next), (1, 2, 3, Some(Next::Fail(true))));
         assert_eq!(failed.failure.unwrap().code, 413);
     }
 
@@ -156,18 +162,18 @@ mod tests {
     fn messages_between_partitions_keep_their_numbers() {
         let response = |bytes| {
             let outcome = Some(Outcome::success(bytes));
-            Parcel::new(ParcelBody::Response(Response { outcome, ..Response::default() }))
+            OutboxMessage::new(OutboxBody::Response(Response { outcome, ..Response::default() }))
         };
         let signal = Signal { result: Some(SignalResult::Value(Value { content: large() })), ..Signal::default() };
-        let signal = Parcel::new(ParcelBody::Signal(signal));
+        let signal = OutboxMessage::new(OutboxBody::Signal(signal));
         let messages = vec![response("a".into()), response(large()), response("b".into()), signal];
         let deliver = Deliver { from: 1, first: 5, messages: messages.clone(), cut: 0 };
         let Ok(Body::Deliver(fitted)) = fitted(Body::Deliver(deliver)) else { panic!("a delivery") };
         assert_eq!((fitted.first, fitted.messages.len()), (5, 4));
-        let Some(ParcelBody::Signal(signal)) = &fitted.messages[3].body else { panic!("a signal") };
+        let Some(OutboxBody::Signal(signal)) = &fitted.messages[3].body else { panic!("a signal") };
         assert!(matches!(signal.result, Some(SignalResult::Failure(_))));
         assert_eq!((&fitted.messages[0], &fitted.messages[2]), (&messages[0], &messages[2]));
-        let Some(ParcelBody::Response(large)) = &fitted.messages[1].body else { panic!("a response") };
+        let Some(OutboxBody::Response(large)) = &fitted.messages[1].body else { panic!("a response") };
         assert!(large.outcome.as_ref().unwrap().is_failure());
     }
 }

@@ -123,7 +123,7 @@ impl World {
 
     /// Applies a command with a request number. Effects that only feed metrics are not returned.
     pub(crate) fn ask(&mut self, request: u64, body: Body) -> Vec<Effect> {
-        let body = self.with_life(body);
+        let body = self.with_incarnation(body);
         let transition = self.machine.apply(&self.rows, Command { request, body: Some(body) }).unwrap();
         self.rows.write(transition.writes);
         check::structure(&self.rows, self.machine.listed());
@@ -143,16 +143,16 @@ impl World {
     }
 
     /// Fills in the life of the invocation where a test leaves it out, as hosts repeat the one they were told.
-    pub(crate) fn with_life(&self, mut body: Body) -> Body {
-        let (id, life) = match &mut body {
-            Body::Append(append) => (&append.id, &mut append.life),
-            Body::AttemptFailed(failed) => (&failed.id, &mut failed.life),
-            Body::Turn(turn) => (&turn.id, &mut turn.life),
+    pub(crate) fn with_incarnation(&self, mut body: Body) -> Body {
+        let (id, incarnation) = match &mut body {
+            Body::Append(append) => (&append.id, &mut append.incarnation),
+            Body::AttemptFailed(failed) => (&failed.id, &mut failed.incarnation),
+            Body::Turn(turn) => (&turn.id, &mut turn.incarnation),
             _ => return body,
         };
         let row = InvocationId::from_bytes(id).and_then(|id| self.rows.row::<Invocations>(&id));
-        if *life == 0 {
-            *life = row.map_or(0, |row| row.life);
+        if *incarnation == 0 {
+            *incarnation = row.map_or(0, |row| row.incarnation);
         }
         body
     }

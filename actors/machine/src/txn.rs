@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use abide_model::codec;
-use abide_model::command::Parcel;
+use abide_model::command::OutboxMessage;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::limits::SizeLimits;
@@ -45,7 +45,7 @@ pub(crate) struct Txn<'v, V> {
     effects: Vec<Effect>,
     fleeting: Vec<(RowKey, Bytes)>,
     /// Messages to this very partition, handled before the command ends.
-    pub(crate) local: VecDeque<Parcel>,
+    pub(crate) local: VecDeque<OutboxMessage>,
 }
 
 impl<'v, V: View> Txn<'v, V> {
@@ -146,7 +146,7 @@ impl<'v, V: View> Txn<'v, V> {
     }
 
     /// A number that no other invocation of the partition has or had.
-    pub(crate) fn next_life(&mut self) -> u64 {
+    pub(crate) fn next_incarnation(&mut self) -> u64 {
         self.lives += 1;
         self.lives
     }
@@ -208,7 +208,7 @@ impl<'v, V: View> Txn<'v, V> {
         row: &InvocationRow,
         ask: impl FnOnce(&Progress) -> T,
     ) -> Result<T, ReadError> {
-        let mut progress = self.progress.take(row.life);
+        let mut progress = self.progress.take(row.incarnation);
         for index in progress.next..row.journal_len {
             if let Some(entry) = self.get::<Journals>(&(id, index))? {
                 progress.read(&entry.message());
@@ -216,7 +216,7 @@ impl<'v, V: View> Txn<'v, V> {
             progress.next = index + 1;
         }
         let answer = ask(&progress);
-        self.progress.keep(row.life, progress);
+        self.progress.keep(row.incarnation, progress);
         Ok(answer)
     }
 

@@ -222,16 +222,16 @@ pub struct Sink {
     /// [`Code::SCHEDULED_RUN_DONE`] when a schedule waits.
     #[prost(uint32, tag = "3")]
     pub code: u32,
-    /// The incarnation of `caller` that waits ([`Append::life`]). A later one with the same id is not notified.
+    /// The incarnation of `caller` that waits ([`Append::incarnation`]). A later one with the same id is not notified.
     #[prost(uint64, tag = "4")]
-    pub life: u64,
+    pub incarnation: u64,
 }
 
 impl Sink {
-    /// A sink of `caller` in its life `life`; see the fields.
+    /// A sink of `caller` in its life `incarnation`; see the fields.
     #[must_use]
-    pub fn new(caller: InvocationId, life: u64, completion: u32, code: Code) -> Self {
-        Self { caller: Bytes::copy_from_slice(&caller.to_bytes()), completion, code: u32::from(code.0), life }
+    pub fn new(caller: InvocationId, incarnation: u64, completion: u32, code: Code) -> Self {
+        Self { caller: Bytes::copy_from_slice(&caller.to_bytes()), completion, code: u32::from(code.0), incarnation }
     }
 }
 
@@ -371,9 +371,9 @@ pub struct Turn {
     /// Its outcome.
     #[prost(message, optional, tag = "7")]
     pub outcome: Option<Outcome>,
-    /// The life of the invocation ([`crate::table::InvocationRow::life`]); ignored with `accept`.
+    /// The life of the invocation ([`crate::table::InvocationRow::incarnation`]); ignored with `accept`.
     #[prost(uint64, tag = "8")]
-    pub life: u64,
+    pub incarnation: u64,
     /// Binary ids of invocations that it takes back. Without effect in entries that are older than
     /// [`crate::codec::ENDINGS`].
     #[prost(bytes = "bytes", repeated, tag = "9")]
@@ -455,9 +455,9 @@ pub struct Append {
     /// for stands at or above it.
     #[prost(uint32, tag = "5")]
     pub seen: u32,
-    /// The life of the invocation ([`crate::table::InvocationRow::life`]) that the attempt belongs to.
+    /// The life of the invocation ([`crate::table::InvocationRow::incarnation`]) that the attempt belongs to.
     #[prost(uint64, tag = "6")]
-    pub life: u64,
+    pub incarnation: u64,
     /// The version of the code that the attempt runs. The first append pins the invocation to it. Empty for code that
     /// has no versions.
     #[prost(string, tag = "7")]
@@ -514,7 +514,7 @@ pub struct AttemptFailed {
     pub next: Option<Next>,
     /// The life of the invocation that the attempt belongs to; ignored with `accept`.
     #[prost(uint64, tag = "9")]
-    pub life: u64,
+    pub incarnation: u64,
     /// The code never ran: it is not there. Such an attempt does not count for the retry policy.
     #[prost(bool, tag = "10")]
     pub uncounted: bool,
@@ -597,7 +597,7 @@ pub struct Deliver {
     pub first: u64,
     /// Consecutive messages.
     #[prost(message, repeated, tag = "3")]
-    pub messages: Vec<Parcel>,
+    pub messages: Vec<OutboxMessage>,
     /// The last cut that the sender has begun. The receiver begins it before it takes the messages.
     #[prost(uint64, tag = "4")]
     pub cut: u64,
@@ -613,15 +613,15 @@ impl Deliver {
 
 /// A message between two partitions.
 #[derive(Clone, PartialEq, Message)]
-pub struct Parcel {
-    #[prost(oneof = "ParcelBody", tags = "1, 2, 3, 4, 5, 6")]
-    pub body: Option<ParcelBody>,
+pub struct OutboxMessage {
+    #[prost(oneof = "OutboxBody", tags = "1, 2, 3, 4, 5, 6")]
+    pub body: Option<OutboxBody>,
 }
 
-impl Parcel {
+impl OutboxMessage {
     /// A parcel saying `body`.
     #[must_use]
-    pub fn new(body: ParcelBody) -> Self {
+    pub fn new(body: OutboxBody) -> Self {
         Self { body: Some(body) }
     }
 
@@ -629,19 +629,19 @@ impl Parcel {
     #[must_use]
     pub fn partition_key(&self) -> Option<PartitionKey> {
         let id = match self.body.as_ref()? {
-            ParcelBody::Invoke(invoke) => &invoke.id,
-            ParcelBody::Response(response) => &response.sink.as_ref()?.caller,
-            ParcelBody::Signal(signal) => &signal.target,
-            ParcelBody::Control(control) => &control.target,
-            ParcelBody::Attach(attach) | ParcelBody::Peek(attach) => &attach.target,
+            OutboxBody::Invoke(invoke) => &invoke.id,
+            OutboxBody::Response(response) => &response.sink.as_ref()?.caller,
+            OutboxBody::Signal(signal) => &signal.target,
+            OutboxBody::Control(control) => &control.target,
+            OutboxBody::Attach(attach) | OutboxBody::Peek(attach) => &attach.target,
         };
         InvocationId::from_bytes(id).map(|id| id.partition_key)
     }
 }
 
-/// The content of a [`Parcel`].
+/// The content of a [`OutboxMessage`].
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum ParcelBody {
+pub enum OutboxBody {
     /// Accept this invocation.
     #[prost(message, boxed, tag = "1")]
     Invoke(Box<Invoke>),

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use crate::command::{Outcome, Parcel, Target};
+use crate::command::{OutboxMessage, Outcome, Target};
 use crate::id::{ActivationId, InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
 use crate::protocol::{Code, Failure, Header, Input};
 use crate::table::{InvocationRow, JournalRow, ScheduleRow};
@@ -15,7 +15,7 @@ use crate::view::ReadError;
 pub enum Effect {
     /// An exclusive invocation took its place in a mailbox, behind all of its class: turns may be run in this order, flows
     /// wait for [`Effect::Start`]. Said again of a turn that gets the key by something other than a turn's record, of one
-    /// that failed before its place had come, and by a new leader. One that rests at the front ([`Effect::Rested`] follows) waits for its Start.
+    /// that failed before its place had come, and by a new leader. One that rests at the front ([`Effect::AttemptStopped`] follows) waits for its Start.
     Enqueued {
         /// Whose mailbox.
         object: ObjectId,
@@ -58,7 +58,7 @@ pub enum Effect {
         object: Option<ObjectId>,
     },
     /// An invocation's attempt is over without its end: suspended, backing off or paused.
-    Rested {
+    AttemptStopped {
         /// Which invocation.
         invocation: InvocationId,
     },
@@ -111,7 +111,7 @@ pub enum Effect {
         /// Its number.
         seq: u64,
         /// The message.
-        parcel: Parcel,
+        parcel: OutboxMessage,
     },
     /// Messages of another partition are taken up to this number; it may forget them.
     Acknowledge {
@@ -154,8 +154,8 @@ pub struct Work {
     pub headers: Vec<Header>,
     /// Failed attempts so far, for the retry policy.
     pub failures: u32,
-    /// Its life ([`crate::table::InvocationRow::life`]), which everything said of it repeats.
-    pub life: u64,
+    /// Its life ([`crate::table::InvocationRow::incarnation`]), which everything said of it repeats.
+    pub incarnation: u64,
     /// Whether a caller waits for the result.
     pub awaited: bool,
 }
@@ -176,7 +176,7 @@ impl Work {
             input: input.value.map(|value| value.content).unwrap_or_default(),
             headers: input.headers,
             failures: row.failures,
-            life: row.life,
+            incarnation: row.incarnation,
             awaited: !row.one_way,
         })
     }

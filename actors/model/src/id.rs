@@ -2,9 +2,9 @@
 //!
 //! An invocation id that derives from an idempotency key or a workflow key can be accepted again after its result expires. Attempt
 //! and completion numbers then restart, so late messages for the first invocation could enter the journal of the second. Each
-//! partition therefore gives every invocation it records an incarnation number, `life`. Attempts, turns, failures and call sinks
+//! partition therefore gives every invocation it records an incarnation number, `incarnation`. Attempts, turns, failures and call sinks
 //! carry it, and are ignored if it does not match. Signals and operator orders carry only the id, so they reach the current
-//! incarnation. Rows from builds without this number have `life` 0.
+//! incarnation. Rows from builds without this number have `incarnation` 0.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub, SubAssign};

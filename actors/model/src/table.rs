@@ -43,7 +43,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::codec;
-use crate::command::{Parcel, Priority};
+use crate::command::{OutboxMessage, Priority};
 use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
 use crate::view::{ReadError, RowKey};
 pub use cluster::*;
@@ -184,7 +184,7 @@ table! {
 }
 table! {
     /// Messages that other partitions have not taken yet.
-    Outbox, 0x09, "outbox", (PartitionId, u64) => Parcel,
+    Outbox, 0x09, "outbox", (PartitionId, u64) => OutboxMessage,
     |key, out| { out.u32(key.0.0); out.u64(key.1); }, |parts| { Some((PartitionId(parts.u32()?), parts.u64()?)) }
 }
 table! {

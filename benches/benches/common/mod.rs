@@ -77,7 +77,7 @@ pub(crate) fn turn(object: u64, before: u64, number: u64) -> Command {
         changes: vec![FieldChange { field: "value".into(), value: Some(value.clone()) }],
         sends: Vec::new(),
         outcome: Some(Outcome::success(value)),
-        life: 0,
+        incarnation: 0,
         cancels: Vec::new(),
     };
     Command { request: number, body: Some(Body::Turn(turn)) }
@@ -97,15 +97,15 @@ pub(crate) fn invoke(id: InvocationId) -> Command {
     Command { request: 1, body: Some(Body::Invoke(Box::new(invoke))) }
 }
 
-/// What the first attempt of the `life`th flow of a partition has done.
-pub(crate) fn append(id: InvocationId, life: u64, seen: u32, messages: Vec<FlowMessage>) -> Command {
+/// What the first attempt of the `incarnation`th flow of a partition has done.
+pub(crate) fn append(id: InvocationId, incarnation: u64, seen: u32, messages: Vec<FlowMessage>) -> Command {
     Command::new(Body::Append(Append {
         id: bytes(id),
         term: TERM,
         attempt: 1,
         messages,
         seen,
-        life,
+        incarnation,
         ..Append::default()
     }))
 }
@@ -129,14 +129,14 @@ pub(crate) fn end() -> [FlowMessage; 2] {
     [RawMessage::new(Code::OUTPUT, &output).into(), RawMessage::new(Code::END, &End {}).into()]
 }
 
-/// The `life`th flow of a partition, of three steps in its four rounds, as the host records them: a step runs once all before it is durable, and the
+/// The `incarnation`th flow of a partition, of three steps in its four rounds, as the host records them: a step runs once all before it is durable, and the
 /// next one is announced with its result.
-pub(crate) fn three_steps(id: InvocationId, life: u64) -> Vec<Command> {
+pub(crate) fn three_steps(id: InvocationId, incarnation: u64) -> Vec<Command> {
     let [output, end] = end();
     vec![
         invoke(id),
-        append(id, life, 1, vec![run(1), ran(1), run(2)]),
-        append(id, life, 4, vec![ran(2), run(3)]),
-        append(id, life, 6, vec![ran(3), output, end]),
+        append(id, incarnation, 1, vec![run(1), ran(1), run(2)]),
+        append(id, incarnation, 4, vec![ran(2), run(3)]),
+        append(id, incarnation, 6, vec![ran(3), output, end]),
     ]
 }

@@ -40,7 +40,7 @@ const KNOWN_PATIENCE: Duration = Duration::from_secs(5);
 const KNOWN_PAUSE: Duration = Duration::from_millis(5);
 
 /// The way to other nodes.
-pub trait Post: Send + Sync {
+pub trait FrameSender: Send + Sync {
     /// Hands a frame over, to be sent in order; may lose it, never waits.
     fn send(&self, to: NodeId, frame: Bytes);
 
@@ -107,7 +107,7 @@ struct Inner {
     unreached: Mutex<BTreeMap<NodeId, Unreached>>,
     claim: Mutex<Option<Claim>>,
     /// The last replica of each group that was on this node and is gone for ever.
-    buried: Mutex<BTreeMap<PartitionId, u64>>,
+    removed_replicas: Mutex<BTreeMap<PartitionId, u64>>,
     space: space::SpaceState,
     changes: Changes,
 }
@@ -211,7 +211,7 @@ impl Cluster {
             addresses: Mutex::default(),
             unreached: Mutex::default(),
             claim: Mutex::default(),
-            buried: Mutex::default(),
+            removed_replicas: Mutex::default(),
             space: space::SpaceState::default(),
             changes: Changes::new(),
         }))
@@ -376,18 +376,18 @@ impl Cluster {
     }
 
     /// A replica of this node is gone for ever.
-    pub(crate) fn buried(&self, partition: PartitionId, replica: u64) {
-        self.0.buried.lock().unwrap_or_else(PoisonError::into_inner).insert(partition, replica);
+    pub(crate) fn note_removed_replica(&self, partition: PartitionId, replica: u64) {
+        self.0.removed_replicas.lock().unwrap_or_else(PoisonError::into_inner).insert(partition, replica);
     }
 
     /// Replicas that are wanted on this node, and are gone for ever.
     pub(crate) fn missing(&self) -> Vec<(PartitionId, ReplicaId)> {
-        let buried = self.0.buried.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let removed_replicas = self.0.removed_replicas.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let wanted = self.wanted();
         let is_wanted = |(partition, replica): &(PartitionId, ReplicaId)| {
             wanted.placements.get(partition).is_some_and(|row| row.on(self.0.node) == Some(*replica))
         };
-        buried.into_iter().map(|(id, replica)| (id, ReplicaId::from_u64(replica))).filter(is_wanted).collect()
+        removed_replicas.into_iter().map(|(id, replica)| (id, ReplicaId::from_u64(replica))).filter(is_wanted).collect()
     }
 
     /// An index that is applied at least: what is asked for now is not in the log up to there.

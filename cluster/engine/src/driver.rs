@@ -54,7 +54,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::clock;
-use crate::cluster::{Cluster, Post};
+use crate::cluster::{Cluster, FrameSender};
 use crate::deployments::Deployments;
 use crate::metrics::{Completions, DriverMetrics, FlowTimes};
 use crate::request::Retention;
@@ -161,7 +161,7 @@ pub struct Surroundings {
     /// This node's view of the cluster.
     pub cluster: Cluster,
     /// The way to other nodes, if there can be any.
-    pub post: Option<Arc<dyn Post>>,
+    pub post: Option<Arc<dyn FrameSender>>,
     /// Sends snapshots to other nodes.
     pub snapshots: Option<SnapshotSender>,
     /// Lends attempts to other nodes.

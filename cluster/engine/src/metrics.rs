@@ -20,7 +20,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use crate::activity::SECONDS_BUCKETS;
 use crate::shutdown::Stop;
 pub use archive::{ArchiveMetrics, BackupAges};
-pub use door::{DoorMetrics, HandlerMetrics, InFlight, Rejection, Rejections, UNKNOWN};
+pub use door::{HandlerMetrics, InFlight, ListenerMetrics, Rejection, Rejections, UNKNOWN};
 pub use driver::{Completions, DriverMetrics};
 pub(crate) use flows::FlowTimes;
 pub use inventory::{INVENTORY, Kind, MetricDoc, inventory_table};

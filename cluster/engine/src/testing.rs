@@ -393,11 +393,11 @@ impl World {
     /// Asks the engine, again after every crash.
     async fn ask<T>(&self, ask: impl AsyncFn(Engine) -> Result<T, EngineError>) -> Result<T, EngineError> {
         loop {
-            let life = self.inner.shared.life();
+            let incarnation = self.inner.shared.incarnation();
             let engine = self.inner.shared.engine().ok_or(Refusal::ShuttingDown)?;
             match ask(engine).await {
                 Err(EngineError::Refused(Refusal::OutcomeUnknown | Refusal::ShuttingDown))
-                    if self.inner.shared.life() != life => {}
+                    if self.inner.shared.incarnation() != incarnation => {}
                 answer => return answer,
             }
         }

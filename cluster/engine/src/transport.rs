@@ -16,7 +16,7 @@ use abide_peer::{AskError, Lasts, NotSent, Peers, SendError};
 use bytes::Bytes;
 
 use crate::cluster::wire::{Forwarded, FullStatus, PeerRequest, PeerResponse, Reply, Request};
-use crate::cluster::{AskFailed, Asker, Post};
+use crate::cluster::{AskFailed, Asker, FrameSender};
 
 /// The transport, once it is started; everything before is lost.
 #[derive(Clone, Default)]
@@ -34,7 +34,7 @@ impl Transport {
     }
 }
 
-impl Post for Transport {
+impl FrameSender for Transport {
     fn send(&self, to: NodeId, frame: Bytes) {
         if let Some(peers) = self.peers() {
             // Lost frames are counted by the transport, and raft sends again. One that is too large would be lost each time.

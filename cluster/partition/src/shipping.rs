@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use abide_model::command::{Deliver, OutboxAck, Parcel};
+use abide_model::command::{Deliver, OutboxAck, OutboxMessage};
 use abide_model::id::PartitionId;
 use abide_model::limits::{DELIVERY_MESSAGES_MAX, ENTRY_BYTES_SOFT_MAX};
 use prost::Message as _;
@@ -19,7 +19,7 @@ const WINDOW_MESSAGES: usize = 1_024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Shipping {
-    parcels: BTreeMap<PartitionId, Vec<(u64, Parcel)>>,
+    parcels: BTreeMap<PartitionId, Vec<(u64, OutboxMessage)>>,
     acks: BTreeMap<PartitionId, u64>,
     routes: BTreeMap<PartitionId, Route>,
 }
@@ -53,7 +53,7 @@ impl Window {
     }
 
     /// Takes one more message. Whether there is room for another one.
-    pub(crate) fn take(&mut self, parcel: &Parcel) -> bool {
+    pub(crate) fn take(&mut self, parcel: &OutboxMessage) -> bool {
         self.messages += 1;
         self.bytes = self.bytes.saturating_sub(parcel.encoded_len());
         self.messages < WINDOW_MESSAGES && self.bytes > 0
@@ -73,7 +73,7 @@ impl Route {
 
 impl Shipping {
     /// Ships the next message. While earlier ones may be lost it waits, in the tables, for its window.
-    pub(crate) fn ship(&mut self, to: PartitionId, seq: u64, parcel: Parcel) {
+    pub(crate) fn ship(&mut self, to: PartitionId, seq: u64, parcel: OutboxMessage) {
         // Messages are shipped in order, so everything before the first one was acknowledged to an earlier leader.
         let first = || Route { acknowledged: seq.saturating_sub(1), ..Route::default() };
         let route = self.routes.entry(to).or_insert_with(first);
@@ -86,7 +86,7 @@ impl Shipping {
     }
 
     /// Ships a message that may be lost.
-    pub(crate) fn ship_again(&mut self, to: PartitionId, seq: u64, parcel: Parcel) {
+    pub(crate) fn ship_again(&mut self, to: PartitionId, seq: u64, parcel: OutboxMessage) {
         self.parcels.entry(to).or_default().push((seq, parcel));
     }
 
@@ -181,7 +181,7 @@ mod tests {
     fn consecutive_messages_share_a_delivery_and_acks_are_merged() {
         let mut shipping = Shipping::default();
         for seq in [1, 2, 3, 7] {
-            shipping.ship(PartitionId(2), seq, Parcel::default());
+            shipping.ship(PartitionId(2), seq, OutboxMessage::default());
         }
         shipping.acknowledge(PartitionId(1), 4);
         shipping.acknowledge(PartitionId(1), 6);
@@ -189,7 +189,7 @@ mod tests {
         shipping.flush(PartitionId(0), 3, |output| outputs.push(output));
         let deliver = |first, count| Output::Deliver {
             to: PartitionId(2),
-            delivery: Deliver { from: 0, first, messages: vec![Parcel::default(); count], cut: 3 },
+            delivery: Deliver { from: 0, first, messages: vec![OutboxMessage::default(); count], cut: 3 },
         };
         let ack = Output::Acknowledge { to: PartitionId(1), ack: OutboxAck { by: 0, up_to: 6, cut: 3 } };
         assert_eq!(outputs, [deliver(1, 3), deliver(7, 1), ack]);
@@ -209,8 +209,8 @@ mod tests {
     #[test]
     fn what_nobody_acknowledges_is_shipped_again_more_and_more_rarely() {
         let (mut shipping, p2) = (Shipping::default(), PartitionId(2));
-        shipping.ship(p2, 5, Parcel::default());
-        shipping.ship(p2, 6, Parcel::default());
+        shipping.ship(p2, 5, OutboxMessage::default());
+        shipping.ship(p2, 6, OutboxMessage::default());
         assert_eq!(shipping.unacknowledged(), 2, "an earlier leader had the first four acknowledged");
         for ticks in [10, 20, 40, 40] {
             assert_eq!(ticks_until_lost(&mut shipping), Some(ticks));
@@ -229,7 +229,7 @@ mod tests {
     fn one_window_follows_the_other() {
         let (mut shipping, p2) = (Shipping::default(), PartitionId(2));
         for seq in 1..=30 {
-            shipping.ship(p2, seq, Parcel::default());
+            shipping.ship(p2, seq, OutboxMessage::default());
         }
         ticks_until_lost(&mut shipping);
         shipping.shipped_again(p2, 10);
@@ -238,17 +238,17 @@ mod tests {
         shipping.acknowledged(p2, 10);
         assert_eq!(shipping.lost(), [(p2, 11, 30)]);
         shipping.flush(PartitionId(0), 3, |_| ());
-        shipping.ship(p2, 31, Parcel::default());
+        shipping.ship(p2, 31, OutboxMessage::default());
         shipping.flush(PartitionId(0), 3, |output| panic!("it would be refused: {output:?}"));
         assert_eq!(shipping.lost(), [(p2, 11, 31)]);
         shipping.shipped_again(p2, 31);
-        shipping.ship(p2, 32, Parcel::default());
+        shipping.ship(p2, 32, OutboxMessage::default());
         let mut shipped = 0;
         shipping.flush(PartitionId(0), 3, |_| shipped += 1);
         assert_eq!((shipped, shipping.lost()), (1, vec![]), "all is under way: new ones follow at once");
         shipping.acknowledged(p2, 32);
         assert_eq!(shipping.lost(), [], "it was only late");
         let mut window = Window::new(1);
-        assert_eq!((1..).find(|_| !window.take(&Parcel::default())), Some(WINDOW_MESSAGES));
+        assert_eq!((1..).find(|_| !window.take(&OutboxMessage::default())), Some(WINDOW_MESSAGES));
     }
 }

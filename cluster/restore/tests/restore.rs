@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::codec;
-use abide_model::command::Parcel;
+use abide_model::command::OutboxMessage;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{Applied, AppliedRow, Direction, Outbox, SequenceRow, Sequences, SettingRow, Settings, Table};
 use abide_model::view::View;
@@ -150,7 +150,7 @@ async fn a_folder_is_that_of_a_founding_node() {
 async fn ends_of_different_moments_are_made_to_fit() {
     let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
     // p0 has had 5 of its 9 messages acknowledged, p1 is from when it had taken 2; p1 is from before it sent the last 3.
-    let waiting = (6..=9).map(|seq| row::<Outbox>(&(P1, seq), &Parcel::default()));
+    let waiting = (6..=9).map(|seq| row::<Outbox>(&(P1, seq), &OutboxMessage::default()));
     let mut rows: Rows = waiting.collect();
     rows.extend([sequences(Direction::Sent, P1, 9), sequences(Direction::Taken, P1, 8)]);
     save(&repository, P0, 70, codec::features(), rows).await;

@@ -53,7 +53,7 @@ use abide_engine::config;
 use abide_engine::delay;
 use abide_engine::engine::Engine;
 use abide_engine::health::{Health, Phase};
-use abide_engine::metrics::{DoorMetrics, HandlerMetrics, Rejections};
+use abide_engine::metrics::{HandlerMetrics, ListenerMetrics, Rejections};
 use abide_engine::request::{EngineError, InvokeRequest};
 use abide_engine::shutdown::Stop;
 
@@ -155,7 +155,7 @@ struct Front<E> {
     origins: OriginPolicy,
     /// Whether handlers may receive credential headers.
     credentials: bool,
-    door: DoorMetrics,
+    door: ListenerMetrics,
     rejections: Arc<Rejections>,
     health: Health,
 }
@@ -169,7 +169,7 @@ impl<E: Requests> Front<E> {
             places: Shares::new(settings.requests_max as usize),
             origins: settings.origins.clone(),
             credentials: settings.credentials,
-            door: DoorMetrics::new("ingress"),
+            door: ListenerMetrics::new("ingress"),
             rejections: Arc::new(Rejections::new("ingress")),
             health,
         }

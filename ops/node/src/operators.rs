@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use abide_admin::BODY_BYTES_MAX;
 use abide_engine::config;
-use abide_engine::metrics::{DoorMetrics, Rejections};
+use abide_engine::metrics::{ListenerMetrics, Rejections};
 use abide_engine::shutdown::Stop;
 use axum::{Router, middleware};
 use http::Request;
@@ -50,7 +50,7 @@ pub(crate) async fn serve(
     if !addr.ip().is_loopback() && !settings.allow_remote {
         return Err(OpenToNetwork(addr));
     }
-    let door = DoorMetrics::new("admin");
+    let door = ListenerMetrics::new("admin");
     let rejections = Arc::new(Rejections::new("admin"));
     let listening = listener::Settings {
         connections_max: CONNECTIONS_MAX,

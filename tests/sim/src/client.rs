@@ -41,7 +41,7 @@ struct Floor {
     /// The highest sum that a client had seen of the counter.
     sum: i64,
     /// The life of the invocation, if it was under way.
-    life: Option<u64>,
+    incarnation: Option<u64>,
 }
 
 /// What a client waits for.
@@ -188,7 +188,7 @@ impl World {
         let sum = if service == names::COUNTER { self.ledger.highest_sum(&object.key) } else { 0 };
         let target = names::target(service, "add", Some(object.key.clone()));
         let mut request = Request::new(client, at, id, target, Wait::Answer, None, None);
-        request.floor = Floor { committed: self.committed_of(id), sum, life: None };
+        request.floor = Floor { committed: self.committed_of(id), sum, incarnation: None };
         self.hand_in(request, Job::State(object));
         Ok(())
     }
@@ -201,9 +201,9 @@ impl World {
             return Ok(());
         }
         let id = last[usize::try_from(self.rng.client.below(last.len() as u64)).unwrap_or(0)];
-        let life = self.model.part(id).invocations.get(&id).map(|inv| inv.life);
+        let incarnation = self.model.part(id).invocations.get(&id).map(|inv| inv.incarnation);
         let mut request = Request::new(client, at, id, Target::default(), Wait::Answer, None, None);
-        request.floor = Floor { committed: self.committed_of(id), sum: 0, life };
+        request.floor = Floor { committed: self.committed_of(id), sum: 0, incarnation };
         self.hand_in(request, Job::Output(id));
         Ok(())
     }
@@ -307,8 +307,8 @@ impl World {
             }
             Said::NotFound => {
                 self.counts.reads += 1;
-                let life = self.model.part(id).invocations.get(&id).map(|inv| inv.life);
-                check(life.is_none() || life != floor.life, Invariant::I2Linearizable, || {
+                let incarnation = self.model.part(id).invocations.get(&id).map(|inv| inv.incarnation);
+                check(incarnation.is_none() || incarnation != floor.incarnation, Invariant::I2Linearizable, || {
                     format!("{id} is under way all the time, but was not found")
                 })?;
                 self.close(number, "does not find");

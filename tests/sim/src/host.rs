@@ -168,7 +168,7 @@ impl Host {
                 Ok(())
             }
             Timer::Suspend(id, attempt) => self.suspend(id, attempt, cx),
-            Timer::Run(life, attempt) => self.run(life, attempt, cx),
+            Timer::Run(incarnation, attempt) => self.run(incarnation, attempt, cx),
         }
     }
 
@@ -207,7 +207,7 @@ impl Host {
             if let Body::Append(append) = &mut record {
                 match cx.canary {
                     Some(Canary::IgnoreFence) => (append.term, append.attempt) = (start.term, start.attempt),
-                    Some(Canary::ReuseIds) => append.life = start.work.life,
+                    Some(Canary::ReuseIds) => append.incarnation = start.work.incarnation,
                     _ => {}
                 }
             }
@@ -228,7 +228,7 @@ fn service_turn(start: &Start, cx: &mut Cx<'_>) {
             attempt: start.attempt,
             failure: Some(Failure::new(501, "panicked")),
             next: Some(next),
-            life: work.life,
+            incarnation: work.incarnation,
             uncounted: false,
             registered: None,
         };
@@ -243,7 +243,7 @@ fn service_turn(start: &Start, cx: &mut Cx<'_>) {
         changes: end.changes,
         sends: end.sends,
         outcome: Some(end.outcome),
-        life: work.life,
+        incarnation: work.incarnation,
         cancels: Vec::new(),
     };
     cx.propose(work.id, 0, Body::Turn(turn));

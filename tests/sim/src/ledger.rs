@@ -38,8 +38,8 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     /// An attempt was handed this journal by the leader of a term (I4, I5).
-    pub(crate) fn journal(&mut self, node: usize, term: u64, life: Life, journal: &[JournalRow]) -> Check {
-        let (last_term, known) = self.journals.entry(life).or_default();
+    pub(crate) fn journal(&mut self, node: usize, term: u64, incarnation: Life, journal: &[JournalRow]) -> Check {
+        let (last_term, known) = self.journals.entry(incarnation).or_default();
         let mut notes = BTreeSet::new();
         for (index, row) in journal.iter().enumerate() {
             let code = row.message().code;
@@ -47,13 +47,13 @@ impl Ledger {
                 let note: Notification = row.message().decode().unwrap_or_default();
                 if let Some(NotificationId::Completion(completion)) = note.id {
                     check(notes.insert(completion), Invariant::I4EffectOnce, || {
-                        format!("{}: completion {completion} has two results in the journal", life.0)
+                        format!("{}: completion {completion} has two results in the journal", incarnation.0)
                     })?;
                     if code == Code::RUN_DONE {
-                        self.told.insert((node, life, completion));
-                        let first = self.runs.entry((life, completion)).or_insert_with(|| row.payload.clone());
+                        self.told.insert((node, incarnation, completion));
+                        let first = self.runs.entry((incarnation, completion)).or_insert_with(|| row.payload.clone());
                         check(*first == row.payload, Invariant::I4EffectOnce, || {
-                            format!("{}: the result of step {completion} changed", life.0)
+                            format!("{}: the result of step {completion} changed", incarnation.0)
                         })?;
                     }
                 }
@@ -61,7 +61,7 @@ impl Ledger {
             let entry = (row.code, row.payload.clone());
             match known.get(index) {
                 Some(before) => check(*before == entry, Invariant::I5JournalAppendOnly, || {
-                    format!("{}: entry {index} was {before:?} and is {entry:?}", life.0)
+                    format!("{}: entry {index} was {before:?} and is {entry:?}", incarnation.0)
                 })?,
                 None => known.push(entry),
             }
@@ -69,7 +69,7 @@ impl Ledger {
         // A leader that has been replaced without knowing may hand out what was true in its term.
         let behind = std::mem::replace(last_term, term.max(*last_term)) > term;
         check(known.len() == journal.len() || behind, Invariant::I5JournalAppendOnly, || {
-            format!("{}: the journal had {} entries and has {}", life.0, known.len(), journal.len())
+            format!("{}: the journal had {} entries and has {}", incarnation.0, known.len(), journal.len())
         })
     }
 
@@ -83,15 +83,15 @@ impl Ledger {
         self.stopped.insert((node, id));
     }
 
-    /// User code is about to run on a node for `completion` of `life` (I4, I22). A host that was not told a result may run
+    /// User code is about to run on a node for `completion` of `incarnation` (I4, I22). A host that was not told a result may run
     /// it again: its leader was replaced, and what it records will not count.
-    pub(crate) fn execute(&mut self, node: usize, life: Life, completion: u32) -> Check {
+    pub(crate) fn execute(&mut self, node: usize, incarnation: Life, completion: u32) -> Check {
         self.executions += 1;
-        check(!self.stopped.contains(&(node, life.0)), Invariant::I22Stopped, || {
-            format!("{}: step {completion} runs although the attempt was stopped", life.0)
+        check(!self.stopped.contains(&(node, incarnation.0)), Invariant::I22Stopped, || {
+            format!("{}: step {completion} runs although the attempt was stopped", incarnation.0)
         })?;
-        check(!self.told.contains(&(node, life, completion)), Invariant::I4EffectOnce, || {
-            format!("{}: step {completion} runs again although its result is recorded", life.0)
+        check(!self.told.contains(&(node, incarnation, completion)), Invariant::I4EffectOnce, || {
+            format!("{}: step {completion} runs again although its result is recorded", incarnation.0)
         })
     }
 

@@ -18,8 +18,8 @@ mod turn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use abide_model::command::{
-    Access, Attach, Body, Command, Deliver, Entry, Form, Holder, Invoke, Outcome, Parcel, ParcelBody, Response, Sink,
-    Target,
+    Access, Attach, Body, Command, Deliver, Entry, Form, Holder, Invoke, OutboxBody, OutboxMessage, Outcome, Response,
+    Sink, Target,
 };
 use abide_model::id::{InvocationId, ObjectId, PartitionId, ScheduleId};
 use abide_model::protocol::{Code, Failure, Input, Notification, NotificationId, NotificationResult, Value, Void};
@@ -68,11 +68,11 @@ pub(crate) struct Part {
     pub(crate) schedules: BTreeMap<ScheduleId, Sched>,
     timers: BTreeSet<Timer>,
     sent: BTreeMap<u32, u64>,
-    outbox: BTreeMap<(u32, u64), Parcel>,
+    outbox: BTreeMap<(u32, u64), OutboxMessage>,
     taken: BTreeMap<u32, u64>,
     /// Every message ever sent.
-    history: BTreeMap<(u32, u64), Parcel>,
-    local: VecDeque<Parcel>,
+    history: BTreeMap<(u32, u64), OutboxMessage>,
+    local: VecDeque<OutboxMessage>,
     /// Everything that was ever accepted, and its ends in order.
     pub(crate) ends: BTreeMap<InvocationId, Vec<Outcome>>,
     /// How often an operator has had a result forgotten.
@@ -144,7 +144,7 @@ pub(crate) struct Inv {
     /// The last failed attempts, and how many there were.
     history: (Vec<FailedAttempt>, u32),
     seq: Option<u64>,
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     version: Option<String>,
 }
 
@@ -299,20 +299,20 @@ impl Part {
         self.taken.retain(|_, taken| *taken > 0);
     }
 
-    fn take(&mut self, parcel: Parcel) {
+    fn take(&mut self, parcel: OutboxMessage) {
         match parcel.body {
-            Some(ParcelBody::Invoke(invoke)) => self.accept(&invoke),
-            Some(ParcelBody::Response(response)) => self.response(response),
-            Some(ParcelBody::Signal(signal)) => self.signal(&signal),
-            Some(ParcelBody::Control(control)) => self.control(&control),
-            Some(ParcelBody::Attach(attach)) => self.attach(attach, true),
-            Some(ParcelBody::Peek(attach)) => self.attach(attach, false),
+            Some(OutboxBody::Invoke(invoke)) => self.accept(&invoke),
+            Some(OutboxBody::Response(response)) => self.response(response),
+            Some(OutboxBody::Signal(signal)) => self.signal(&signal),
+            Some(OutboxBody::Control(control)) => self.control(&control),
+            Some(OutboxBody::Attach(attach)) => self.attach(attach, true),
+            Some(OutboxBody::Peek(attach)) => self.attach(attach, false),
             None => {}
         }
     }
 
-    fn send(&mut self, body: ParcelBody) {
-        let parcel = Parcel::new(body);
+    fn send(&mut self, body: OutboxBody) {
+        let parcel = OutboxMessage::new(body);
         let Some(key) = parcel.partition_key() else { return };
         let to = PartitionId::of(key, self.count).0;
         if to == self.number {
@@ -326,7 +326,7 @@ impl Part {
 
     fn respond(&mut self, callee: InvocationId, sink: &Sink, outcome: Option<Outcome>) {
         let callee = binary(callee);
-        self.send(ParcelBody::Response(Response { sink: Some(sink.clone()), outcome, callee }));
+        self.send(OutboxBody::Response(Response { sink: Some(sink.clone()), outcome, callee }));
     }
 
     /// Whether `invoke` was accepted before; whoever waits is then answered from that.
@@ -382,7 +382,7 @@ impl Part {
             last_failure: None,
             history: (Vec::new(), 0),
             seq: None,
-            life: self.lives,
+            incarnation: self.lives,
             version: None,
         };
         self.invocations.insert(id, inv);
@@ -442,9 +442,9 @@ impl Part {
         let Some(sink) = response.sink else { return };
         let Some(id) = InvocationId::from_bytes(&sink.caller) else { return };
         if sink.code == u32::from(Code::SCHEDULED_RUN_DONE.0) {
-            return self.run_ended(id, sink.life, &response.callee, response.outcome.unwrap_or_default());
+            return self.run_ended(id, sink.incarnation, &response.callee, response.outcome.unwrap_or_default());
         }
-        if self.invocations.get(&id).is_none_or(|inv| inv.life != sink.life) {
+        if self.invocations.get(&id).is_none_or(|inv| inv.incarnation != sink.incarnation) {
             return;
         }
         let result = match response.outcome.and_then(|outcome| outcome.kind) {

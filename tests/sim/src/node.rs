@@ -395,8 +395,8 @@ impl World {
 
     /// A reminder of the host.
     pub(crate) fn host_timer(&mut self, node: &mut Node, timer: Timer) -> Check {
-        if let Timer::Run(life, attempt) = timer {
-            runs_rightly(node, self.config.partitions, life, attempt)?;
+        if let Timer::Run(incarnation, attempt) = timer {
+            runs_rightly(node, self.config.partitions, incarnation, attempt)?;
         }
         self.with_host(node, |host, cx| host.timer(timer, cx))
     }
@@ -426,7 +426,7 @@ impl World {
                 }
                 Ask::Load(object) => node.loads.push((object, None)),
                 Ask::After(delay, timer) => self.soon(node, delay, Step::HostTimer(timer)),
-                Ask::Awaits(id, life, signal) => self.awaits((id, life, signal)),
+                Ask::Awaits(id, incarnation, signal) => self.awaits((id, incarnation, signal)),
             }
         }
         if !node.loads.is_empty() || node.slots.values().any(|slot| !slot.inbox.is_empty()) {
@@ -526,21 +526,23 @@ fn stamp(slot: &Slot, command: &mut Command) {
 }
 
 /// Code is about to run of an attempt: when the host knows all that is applied, the tables say that it is under way.
-fn runs_rightly(node: &Node, partitions: u32, life: Life, attempt: u32) -> Check {
-    let p = PartitionId::of(life.0.partition_key, partitions).0;
+fn runs_rightly(node: &Node, partitions: u32, incarnation: Life, attempt: u32) -> Check {
+    let p = PartitionId::of(incarnation.0.partition_key, partitions).0;
     let told = node.host_inbox.get(&p).is_none_or(VecDeque::is_empty);
-    let (true, true, Some(slot)) = (told, node.host.is_about_to_run(life, attempt), node.slots.get(&p)) else {
+    let (true, true, Some(slot)) = (told, node.host.is_about_to_run(incarnation, attempt), node.slots.get(&p)) else {
         return Ok(());
     };
     // Only of a canary: the tables of a follower go on without its host.
     if slot.partition.leading().is_none() {
         return Ok(());
     }
-    let row = slot.partition.view().get::<Invocations>(&life.0).ok().flatten();
+    let row = slot.partition.view().get::<Invocations>(&incarnation.0).ok().flatten();
     let rightly = row.as_ref().is_some_and(|row| {
-        matches!(row.status, Some(Status::Running(_))) && (row.life, row.attempt) == (life.1, attempt)
+        matches!(row.status, Some(Status::Running(_))) && (row.incarnation, row.attempt) == (incarnation.1, attempt)
     });
-    check(rightly, Invariant::I22Stopped, || format!("attempt {attempt} of {life:?} runs, the tables say {row:?}"))
+    check(rightly, Invariant::I22Stopped, || {
+        format!("attempt {attempt} of {incarnation:?} runs, the tables say {row:?}")
+    })
 }
 
 /// The process stopped although its disks did what they promise.

@@ -207,7 +207,7 @@ impl<P: Port> Activation<P> {
                     changes: Vec::new(),
                     sends: Vec::new(),
                     outcome: Some(outcome),
-                    life: 0,
+                    incarnation: 0,
                     cancels: Vec::new(),
                 });
                 let waiter = Some(Waiter { id, responder });
@@ -241,7 +241,7 @@ impl<P: Port> Activation<P> {
     fn propose(
         &mut self,
         id: Bytes,
-        life: u64,
+        incarnation: u64,
         accept: Option<Box<Invoke>>,
         end: End,
         waiter: Option<Waiter>,
@@ -256,7 +256,7 @@ impl<P: Port> Activation<P> {
             changes: end.changes,
             sends: end.messages.sends,
             outcome: Some(end.outcome),
-            life,
+            incarnation,
             cancels: end.messages.cancels,
         });
         let submitted = self.env.submit(self.order(Job::Propose { body, waiter }));
@@ -308,9 +308,9 @@ impl<P: Port> Activation<P> {
             Err(failure) => Err(Fault::missing(failure.clone())),
         };
         let id = Bytes::copy_from_slice(&item.work.id.to_bytes());
-        let life = due.map_or(item.work.life, |due| due.life);
+        let incarnation = due.map_or(item.work.incarnation, |due| due.incarnation);
         let submitted = match ended {
-            Ok(end) => self.propose(id, life, None, end, None).map(|()| None),
+            Ok(end) => self.propose(id, incarnation, None, end, None).map(|()| None),
             Err(fault) => {
                 let failures = due.map_or(item.work.failures, |due| due.failures) + 1;
                 let handler = resolved.ok().map(|handler| (&*self.service, handler));
@@ -325,7 +325,7 @@ impl<P: Port> Activation<P> {
                     registered: self.env.changed_form(&self.service, &item.work.target),
                     failure: Some(fault.failure),
                     next: Some(next),
-                    life,
+                    incarnation,
                 });
                 item.work.failures = failures;
                 self.env.submit(self.order(Job::Propose { body, waiter: None })).map(|()| Some(next))
@@ -354,5 +354,5 @@ impl<P: Port> Activation<P> {
 fn work_of(id: InvocationId, invoke: &Invoke) -> Option<Work> {
     let target: Target = invoke.target.clone()?;
     let (input, headers, awaited) = (invoke.input.clone(), invoke.headers.clone(), !invoke.one_way);
-    Some(Work { id, target, input, headers, failures: 1, life: 0, awaited })
+    Some(Work { id, target, input, headers, failures: 1, incarnation: 0, awaited })
 }

@@ -43,7 +43,7 @@ pub(super) struct Driver<P> {
     id: InvocationId,
     partition: PartitionId,
     term: u64,
-    life: u64,
+    incarnation: u64,
     attempt: u32,
     /// Failed attempts since the last stored entry.
     failures: u32,
@@ -99,7 +99,7 @@ impl<P: Port> Driver<P> {
             id: start.work.id,
             partition: start.partition,
             term: start.term,
-            life: start.work.life,
+            incarnation: start.work.incarnation,
             attempt: start.attempt,
             failures: start.failures,
             service: start.work.target.service.clone(),
@@ -272,7 +272,7 @@ impl<P: Port> Driver<P> {
             attempt: self.attempt,
             messages,
             seen: slot.seen(),
-            life: self.life,
+            incarnation: self.incarnation,
             version: self.version.clone(),
         }))
     }
@@ -313,7 +313,7 @@ impl<P: Port> Driver<P> {
             attempt: self.attempt,
             failure: Some(failure),
             next: Some(next),
-            life: self.life,
+            incarnation: self.incarnation,
             uncounted,
             registered: self.registered.clone(),
         });

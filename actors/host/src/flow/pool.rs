@@ -63,7 +63,7 @@ struct Placement {
     partition: PartitionId,
     term: u64,
     attempt: u32,
-    life: u64,
+    incarnation: u64,
     /// The failure before this attempt, with nothing but the failure counts of steps. A move passes them on.
     previous: Failure,
 }
@@ -96,7 +96,16 @@ impl<P: Port> FlowPool<P> {
         let previous = Failure { metadata, ..Failure::default() };
         self.placed.insert(
             id,
-            Placement { worker, lease, handler, partition, term, attempt, life: start.work.life, previous },
+            Placement {
+                worker,
+                lease,
+                handler,
+                partition,
+                term,
+                attempt,
+                incarnation: start.work.incarnation,
+                previous,
+            },
         );
         self.workers[worker].attempts += 1;
         self.workers[worker].batch.push(FlowEvent::Start(start, Some(guard)));
@@ -258,7 +267,7 @@ impl Placement {
             id: Bytes::copy_from_slice(&id.to_bytes()),
             term: self.term,
             attempt: self.attempt,
-            life: self.life,
+            incarnation: self.incarnation,
             failure: Some(Failure { code: 503, message, ..self.previous.clone() }),
             next: Some(Next::RetryAfter(0)),
             uncounted: true,

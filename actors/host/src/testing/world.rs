@@ -292,7 +292,8 @@ impl World {
             awakeable_token: invoke.awakeable_token,
         };
         let awaited = !invoke.one_way;
-        let work = Work { id, target, input: invoke.input, headers: invoke.headers, failures: 0, life: 1, awaited };
+        let work =
+            Work { id, target, input: invoke.input, headers: invoke.headers, failures: 0, incarnation: 1, awaited };
         let exclusive = work.target.exclusive_object();
         let form = work.target.form();
         let sink =

@@ -111,11 +111,13 @@ fn is_current<V: View>(
     let target = row.target.clone().unwrap_or_default();
     match &row.status {
         Some(Status::Running(_)) if accepted_here => Ok(true),
-        Some(Status::Running(_)) => {
-            Ok(row.attempt == failed.attempt && row.is_life(failed.life) && failed.term == txn.leader_term())
-        }
+        Some(Status::Running(_)) => Ok(row.attempt == failed.attempt
+            && row.is_incarnation(failed.incarnation)
+            && failed.term == txn.leader_term()),
         // A turn is run from the mailbox without a start; only the one that holds the key can have failed.
-        Some(Status::Queued(_)) if target.form() == Form::Turn && (accepted_here || row.is_life(failed.life)) => {
+        Some(Status::Queued(_))
+            if target.form() == Form::Turn && (accepted_here || row.is_incarnation(failed.incarnation)) =>
+        {
             match target.exclusive_object() {
                 Some(object) => {
                     let state = txn.get::<Objects>(&object)?.unwrap_or_default();
@@ -137,7 +139,7 @@ fn tell_overtaken<V: View>(
     failed: &AttemptFailed,
 ) -> Result<(), ReadError> {
     let Some(target) = row.target.as_ref().filter(|target| target.form() == Form::Turn) else { return Ok(()) };
-    let waits = matches!(row.status, Some(Status::Queued(_))) && row.life == failed.life;
+    let waits = matches!(row.status, Some(Status::Queued(_))) && row.incarnation == failed.incarnation;
     let Some(object) = target.exclusive_object().filter(|_| waits) else { return Ok(()) };
     let holder = txn.get::<Objects>(&object)?.unwrap_or_default().holder();
     if holder.is_some_and(|holder| holder.class != target.class()) {

@@ -11,7 +11,7 @@
 //! | from the mailbox, otherwise | void; it stays where it is |
 //! | not exclusive | messages and outcome take effect, once |
 
-use abide_model::command::{Form, Invoke, ParcelBody, Signal, Target, Turn};
+use abide_model::command::{Form, Invoke, OutboxBody, Signal, Target, Turn};
 use abide_model::effect::{Answer, Effect};
 use abide_model::error::{INVALID_REQUEST, TOO_LARGE};
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId};
@@ -109,7 +109,7 @@ fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> 
     };
     let object = row.target.as_ref().and_then(Target::exclusive_object);
     let runs = matches!(row.status, Some(Status::Running(_) | Status::Queued(_)))
-        && row.is_life(turn.life)
+        && row.is_incarnation(turn.incarnation)
         && !accept::can_listen(&row);
     let state = object.as_ref().map(|object| txn.get::<Objects>(object)).transpose()?.map(Option::unwrap_or_default);
     let holds = |state: &ObjectRow| mailbox::holds(state, &row) && turn.base == Some(state.version());
@@ -142,12 +142,12 @@ fn commit<V: View>(
     }
     for send in &turn.sends {
         let invoked_by = Bytes::copy_from_slice(&id.to_bytes());
-        route::send(txn, ParcelBody::Invoke(Box::new(Invoke { invoked_by, ..send.clone() })))?;
+        route::send(txn, OutboxBody::Invoke(Box::new(Invoke { invoked_by, ..send.clone() })))?;
     }
     // Older replicas do not know them.
     for target in turn.cancels.iter().filter(|_| txn.ends_in_time()).cloned().collect::<Vec<_>>() {
         let (signal, result) = (Some(SignalId::Index(SIGNAL_CANCEL)), Some(SignalResult::Void(Void {})));
-        route::send(txn, ParcelBody::Signal(Signal { target, signal, result, awakeable_token: Some(Bytes::new()) }))?;
+        route::send(txn, OutboxBody::Signal(Signal { target, signal, result, awakeable_token: Some(Bytes::new()) }))?;
     }
     Ok(())
 }

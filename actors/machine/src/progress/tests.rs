@@ -37,7 +37,7 @@ impl RawView for Counting<'_> {
 /// Applies `messages` from a flow that has seen its whole journal. Returns the transition and the number of rows read.
 fn tried(world: &World, machine: &mut Machine, flow: InvocationId, messages: Vec<FlowMessage>) -> (Transition, usize) {
     let row = world.row(flow);
-    let body = world.with_life(appended(flow, machine.leader_term(), row.attempt, row.journal_len, messages));
+    let body = world.with_incarnation(appended(flow, machine.leader_term(), row.attempt, row.journal_len, messages));
     let view = Counting { rows: &world.rows, reads: Cell::new(0) };
     let transition = machine.apply(&view, Command { request: 0, body: Some(body) }).unwrap();
     (transition, view.reads.get())
@@ -93,15 +93,15 @@ fn memory_is_bounded() {
     let with_results = |count| Progress { next: LONG, done: (0..count).collect(), open_steps: BTreeSet::new() };
     let mut known = FlowProgress::default();
     let third = u32::try_from(REMEMBERED_MAX / 3).unwrap();
-    for life in 1..=4 {
-        known.keep(life, with_results(third));
+    for incarnation in 1..=4 {
+        known.keep(incarnation, with_results(third));
     }
-    assert_eq!(known.by_life.keys().copied().collect::<Vec<_>>(), [2, 3, 4]);
+    assert_eq!(known.by_incarnation.keys().copied().collect::<Vec<_>>(), [2, 3, 4]);
     known.keep(0, with_results(1));
     known.keep(9, Progress::default());
-    assert_eq!(known.by_life.len(), 3);
-    for life in 1..=4 {
-        known.take(life);
+    assert_eq!(known.by_incarnation.len(), 3);
+    for incarnation in 1..=4 {
+        known.take(incarnation);
     }
     assert_eq!(known.size, 0);
 }

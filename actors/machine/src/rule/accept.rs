@@ -98,9 +98,16 @@ fn accept_with<V: View>(
         start::set_timer(txn, TimerKey { due, kind: TimerKind::Start, invocation: id, completion: 0 });
         return Ok(());
     }
-    let life = row.life;
-    let work =
-        Work { id, target, input: invoke.input, headers: invoke.headers, failures: 0, life, awaited: !invoke.one_way };
+    let incarnation = row.incarnation;
+    let work = Work {
+        id,
+        target,
+        input: invoke.input,
+        headers: invoke.headers,
+        failures: 0,
+        incarnation,
+        awaited: !invoke.one_way,
+    };
     if first == First::Failed && work.target.exclusive_object().is_none() && work.target.form() != Form::Edit {
         // Count the attempt as started to keep the numbering consistent, but do not make the host run it again.
         start::begin(txn, &mut row);
@@ -233,7 +240,7 @@ pub(crate) fn record<V: View>(
         awakeable_token: if txn.has_awakeable_tokens() { invoke.awakeable_token.clone() } else { Bytes::new() },
     };
     let now = txn.now();
-    let life = txn.next_life();
+    let incarnation = txn.next_incarnation();
     let entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), now);
     txn.insert::<Journals>(&(id, 0), &entry);
     let is_counted = txn.has_quotas() && target.form() == Form::Flow;
@@ -247,7 +254,7 @@ pub(crate) fn record<V: View>(
         invoked_by: invoke.invoked_by.clone(),
         idempotency_key: invoke.idempotency_key.clone(),
         retention_ms: invoke.retention_ms,
-        life,
+        incarnation,
         chain: invoke.chain.clone(),
         journal_retention_ms: invoke.journal_retention_ms,
         state_ttl_ms: invoke.state_ttl_ms,

@@ -1,6 +1,6 @@
 //! Notifications: answers and signals that become journal entries of the invocation that waits for them.
 
-use abide_model::command::{Attach, Outcome, OutcomeKind, ParcelBody, Response, Sink};
+use abide_model::command::{Attach, OutboxBody, Outcome, OutcomeKind, Response, Sink};
 use abide_model::effect::Effect;
 use abide_model::error::{NOT_FOUND, OVERLOADED};
 use abide_model::id::{InvocationId, ScheduleId};
@@ -94,7 +94,7 @@ pub(crate) fn respond<V: View>(
     outcome: Option<Outcome>,
 ) -> Result<(), ReadError> {
     let callee = Bytes::copy_from_slice(&callee.to_bytes());
-    route::send(txn, ParcelBody::Response(Response { sink: Some(sink.clone()), outcome, callee }))
+    route::send(txn, OutboxBody::Response(Response { sink: Some(sink.clone()), outcome, callee }))
 }
 
 /// A response arrives at the partition of the caller.
@@ -103,11 +103,11 @@ pub(crate) fn respond_here<V: View>(txn: &mut Txn<'_, V>, response: Response) ->
     let Some(id) = InvocationId::from_bytes(&sink.caller) else { return Ok(()) };
     if sink.code == u32::from(Code::SCHEDULED_RUN_DONE.0) {
         let outcome = response.outcome.unwrap_or_default();
-        return schedule::run_ended(txn, ScheduleId::from_invocation(id), sink.life, &response.callee, &outcome);
+        return schedule::run_ended(txn, ScheduleId::from_invocation(id), sink.incarnation, &response.callee, &outcome);
     }
     let Some(mut row) = txn.get::<Invocations>(&id)? else { return Ok(()) };
     // An earlier invocation with this id asked; this one did not.
-    if !row.is_life(sink.life) {
+    if !row.is_incarnation(sink.incarnation) {
         return Ok(());
     }
     let code = u16::try_from(sink.code).map(Code).ok().filter(|code| code.is_notification()).unwrap_or(Code::CALL_DONE);

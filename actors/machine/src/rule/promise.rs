@@ -44,7 +44,7 @@ fn forget_gone<V: View>(txn: &Txn<'_, V>, row: &mut PromiseRow) -> Result<(), Re
     let mut here = Vec::new();
     for sink in std::mem::take(&mut row.listeners) {
         let Some(id) = InvocationId::from_bytes(&sink.caller) else { continue };
-        if txn.get::<Invocations>(&id)?.is_some_and(|row| row.life == sink.life) {
+        if txn.get::<Invocations>(&id)?.is_some_and(|row| row.incarnation == sink.incarnation) {
             here.push(sink);
         }
     }

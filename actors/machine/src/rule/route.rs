@@ -1,6 +1,6 @@
 //! Routes messages to other invocations: directly within this partition, otherwise through the outbox.
 
-use abide_model::command::{Parcel, ParcelBody};
+use abide_model::command::{OutboxBody, OutboxMessage};
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Outbox, SequenceRow, Sequences};
@@ -10,14 +10,14 @@ use super::{accept, control, notify, signal};
 use crate::txn::Txn;
 
 /// Sends `body` to the partition that it names. Malformed messages, which only a bug can make, go nowhere.
-pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: ParcelBody) -> Result<(), ReadError> {
-    if let ParcelBody::Invoke(invoke) = &mut body
+pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: OutboxBody) -> Result<(), ReadError> {
+    if let OutboxBody::Invoke(invoke) = &mut body
         && !txn.has_awakeable_tokens()
     {
         // Replicas of builds that know none write the message without it.
         invoke.awakeable_token.clear();
     }
-    let parcel = Parcel::new(body);
+    let parcel = OutboxMessage::new(body);
     let Some(key) = parcel.partition_key() else { return Ok(()) };
     let to = PartitionId::of(key, txn.partitions());
     if to == txn.partition() {
@@ -33,14 +33,14 @@ pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: ParcelBody) -> Resul
 }
 
 /// Takes a message that this partition received, from itself or another one.
-pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, parcel: Parcel) -> Result<(), ReadError> {
+pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, parcel: OutboxMessage) -> Result<(), ReadError> {
     match parcel.body {
-        Some(ParcelBody::Invoke(invoke)) => accept::accept_committed(txn, *invoke),
-        Some(ParcelBody::Response(response)) => notify::respond_here(txn, response),
-        Some(ParcelBody::Signal(it)) => signal::deliver_committed(txn, &it),
-        Some(ParcelBody::Control(it)) => control::carry_out(txn, &it).map(drop),
-        Some(ParcelBody::Attach(it)) => notify::attach(txn, it),
-        Some(ParcelBody::Peek(it)) => notify::peek(txn, it),
+        Some(OutboxBody::Invoke(invoke)) => accept::accept_committed(txn, *invoke),
+        Some(OutboxBody::Response(response)) => notify::respond_here(txn, response),
+        Some(OutboxBody::Signal(it)) => signal::deliver_committed(txn, &it),
+        Some(OutboxBody::Control(it)) => control::carry_out(txn, &it).map(drop),
+        Some(OutboxBody::Attach(it)) => notify::attach(txn, it),
+        Some(OutboxBody::Peek(it)) => notify::peek(txn, it),
         None => Err(ReadError("a message between partitions is of a kind this build does not know".into())),
     }
 }

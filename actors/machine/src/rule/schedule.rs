@@ -32,7 +32,7 @@
 //! The schedule is the sink of its runs, so it receives their outcomes.
 
 use abide_model::command::{
-    CatchUp, Control, Invoke, Outcome, OutcomeKind, Overlap, ParcelBody, ScheduleAction, ScheduleDefinition,
+    CatchUp, Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition,
     ScheduleEdit, ScheduleFire, ScheduleOrder, Sink, Verb,
 };
 use abide_model::effect::{Answer, Effect};
@@ -111,7 +111,7 @@ fn put<V: View>(
     let mut row = known.unwrap_or_else(|| ScheduleRow {
         created_at: txn.now().0,
         paused: definition.paused,
-        life: txn.next_life(),
+        life: txn.next_incarnation(),
         ..ScheduleRow::default()
     });
     row.paused = edit.and_then(|edit| edit.paused).unwrap_or(row.paused);
@@ -254,7 +254,7 @@ fn fire<V: View>(
             Overlap::CancelOther => {
                 for other in row.active.iter().filter(|other| !cancelled.contains(other)) {
                     let control = Control { target: other.clone(), verb: Verb::Cancel as i32, ..Control::default() };
-                    route::send(txn, ParcelBody::Control(control))?;
+                    route::send(txn, OutboxBody::Control(control))?;
                 }
                 cancelled.clone_from(&row.active);
             }
@@ -281,7 +281,7 @@ fn run<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow, inv
         one_way: false,
         ..invoke
     };
-    route::send(txn, ParcelBody::Invoke(Box::new(invoke)))
+    route::send(txn, OutboxBody::Invoke(Box::new(invoke)))
 }
 
 /// A run of the schedule's life `life` has ended.

@@ -36,7 +36,7 @@ pub(crate) fn rest<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut In
     row.modified_at = txn.now().0;
     txn.delete::<Ready>(&id);
     txn.put::<Invocations>(&id, row);
-    txn.emit(Effect::Rested { invocation: id });
+    txn.emit(Effect::AttemptStopped { invocation: id });
 }
 
 /// Sets a timer that is not set, and tells the leader.

@@ -173,7 +173,7 @@ pub(crate) fn record(id: InvocationId, accept: Option<Invoke>, base: StateVersio
         changes,
         sends: Vec::new(),
         outcome: Some(ok("ok")),
-        life: 0,
+        incarnation: 0,
         cancels: Vec::new(),
     }
 }
@@ -314,7 +314,7 @@ pub(crate) fn start(invocation: InvocationId) -> Effect {
 }
 
 pub(crate) fn rested(invocation: InvocationId) -> Effect {
-    Effect::Rested { invocation }
+    Effect::AttemptStopped { invocation }
 }
 
 pub(crate) fn completed(invocation: InvocationId, outcome: Outcome) -> Effect {

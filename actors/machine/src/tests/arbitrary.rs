@@ -2,9 +2,9 @@
 
 use abide_model::command::{
     Append, Attach, AttemptFailed, Body, Control, Deliver, FieldChange, FireTimers, FlowMessage, Form, Invoke,
-    LeaderStart, LetterOrder, MetaAction, MetaOrder, Next, OutboxAck, Outcome, Parcel, ParcelBody, RaiseFeatures,
-    Response, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleNext, ScheduleOrder, Signal, Sink, StateEdit,
-    StateVersion, Target, Turn, Verb,
+    LeaderStart, LetterOrder, MetaAction, MetaOrder, Next, OutboxAck, OutboxBody, OutboxMessage, Outcome,
+    RaiseFeatures, Response, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleNext, ScheduleOrder, Signal,
+    Sink, StateEdit, StateVersion, Target, Turn, Verb,
 };
 use abide_model::id::{AwakeableId, InvocationId, PartitionId, PartitionKey, ScheduleId};
 use abide_model::protocol::{
@@ -38,25 +38,25 @@ pub(super) fn aim(world: &World, mut body: Body) -> Body {
             *attempt = row(id).map_or(0, |row| row.attempt);
         }
     };
-    let life = |id: &Bytes, life: &mut u64| {
-        if *life == u64::from(KNOWN) {
-            *life = row(id).map_or(1, |row| row.life);
+    let incarnation = |id: &Bytes, incarnation: &mut u64| {
+        if *incarnation == u64::from(KNOWN) {
+            *incarnation = row(id).map_or(1, |row| row.incarnation);
         }
     };
     let sink = |sink: &mut Option<Sink>| {
         if let Some(sink) = sink {
-            life(&sink.caller, &mut sink.life);
+            incarnation(&sink.caller, &mut sink.incarnation);
         }
     };
     match &mut body {
         Body::Invoke(it) => sink(&mut it.sink),
         Body::Append(it) => {
             term_and_attempt(&it.id, &mut it.term, &mut it.attempt);
-            life(&it.id, &mut it.life);
+            incarnation(&it.id, &mut it.incarnation);
         }
         Body::AttemptFailed(it) => {
             term_and_attempt(&it.id, &mut it.term, &mut it.attempt);
-            life(&it.id, &mut it.life);
+            incarnation(&it.id, &mut it.incarnation);
         }
         Body::Schedule(it) => {
             let row = ScheduleId::from_bytes(&it.id).and_then(|id| world.rows.row::<Schedules>(&id));
@@ -67,7 +67,7 @@ pub(super) fn aim(world: &World, mut body: Body) -> Body {
             }
         }
         Body::Turn(it) => {
-            life(&it.id, &mut it.life);
+            incarnation(&it.id, &mut it.incarnation);
             let target = match &it.accept {
                 Some(invoke) => invoke.target.clone(),
                 None => row(&it.id).and_then(|row| row.target),
@@ -83,9 +83,9 @@ pub(super) fn aim(world: &World, mut body: Body) -> Body {
             it.first = world.rows.row::<Sequences>(&taken).unwrap_or_default().last + 1;
             for parcel in &mut it.messages {
                 match &mut parcel.body {
-                    Some(ParcelBody::Invoke(it)) => sink(&mut it.sink),
-                    Some(ParcelBody::Response(it)) => sink(&mut it.sink),
-                    Some(ParcelBody::Attach(it) | ParcelBody::Peek(it)) => sink(&mut it.sink),
+                    Some(OutboxBody::Invoke(it)) => sink(&mut it.sink),
+                    Some(OutboxBody::Response(it)) => sink(&mut it.sink),
+                    Some(OutboxBody::Attach(it) | OutboxBody::Peek(it)) => sink(&mut it.sink),
                     _ => {}
                 }
             }
@@ -112,7 +112,7 @@ fn attempts() -> impl Strategy<Value = u32> {
 
 fn body() -> impl Strategy<Value = Body> {
     let fail = (ids(), option::weighted(0.3, invokes()), terms(), attempts(), next(), lives(), any::<bool>()).prop_map(
-        |(id, accept, term, attempt, next, life, uncounted)| {
+        |(id, accept, term, attempt, next, incarnation, uncounted)| {
             // Mostly the same id, as it should be.
             let id = accept.as_ref().map_or(id, |invoke| invoke.id.clone());
             let failure = Some(Failure::new(500, "boom"));
@@ -123,7 +123,7 @@ fn body() -> impl Strategy<Value = Body> {
                 attempt,
                 failure,
                 next,
-                life,
+                incarnation,
                 uncounted,
                 registered: None,
             })
@@ -131,11 +131,11 @@ fn body() -> impl Strategy<Value = Body> {
     );
     let done = (prop::collection::vec(messages(), 0..6), weighted(0.2));
     let append = (ids(), terms(), attempts(), done, 0..6u32, lives(), "v?").prop_map(
-        |(id, term, attempt, (mut messages, ends), seen, life, version)| {
+        |(id, term, attempt, (mut messages, ends), seen, incarnation, version)| {
             if ends {
                 messages.extend([output("y"), end()]);
             }
-            Body::Append(Append { id, term, attempt, messages, seen, life, version })
+            Body::Append(Append { id, term, attempt, messages, seen, incarnation, version })
         },
     );
     let firsts = prop_oneof![6 => Just(u64::from(KNOWN)), 2 => 0..6u64, 1 => Just(u64::MAX)];
@@ -206,15 +206,15 @@ fn targets() -> impl Strategy<Value = Option<Target>> {
 
 fn sinks() -> impl Strategy<Value = Sink> {
     let code = prop_oneof![Just(u32::from(Code::CALL_DONE.0)), any::<u32>()];
-    let of_invocation = (ids(), 0..5u32, code, 1..9u64).prop_map(|(caller, completion, code, life)| Sink {
+    let of_invocation = (ids(), 0..5u32, code, 1..9u64).prop_map(|(caller, completion, code, incarnation)| Sink {
         caller,
         completion,
         code,
-        life,
+        incarnation,
     });
-    let of_schedule = (schedule_ids(), 1..9u64).prop_map(|(caller, life)| {
+    let of_schedule = (schedule_ids(), 1..9u64).prop_map(|(caller, incarnation)| {
         let code = u32::from(Code::SCHEDULED_RUN_DONE.0);
-        Sink { caller, completion: 0, code, life }
+        Sink { caller, completion: 0, code, incarnation }
     });
     prop_oneof![4 => of_invocation, 1 => of_schedule]
 }
@@ -361,13 +361,13 @@ prop_compose! {
         changes in prop::collection::vec(("[ab]", option::of(0..9u8)), 0..3),
         sends in prop::collection::vec(invokes(), 0..3),
         outcome in option::of(prop_oneof![2 => Just(ok("ok")), 1 => Just(failure(500, "no"))]),
-        life in lives(),
+        incarnation in lives(),
         cancels in prop::collection::vec(ids(), 0..2),
     ) -> Turn {
         let id = accept.as_ref().map_or(id, |invoke| invoke.id.clone());
         let base = base.map(|(version, writer)| StateVersion { version, writer: if version == 0 { 0 } else { writer } });
         let changes = changes.into_iter().map(change).collect();
-        Turn { id, accept: accept.map(Box::new), activation, base, changes, sends, outcome, life, cancels }
+        Turn { id, accept: accept.map(Box::new), activation, base, changes, sends, outcome, incarnation, cancels }
     }
 }
 
@@ -393,19 +393,19 @@ fn controls() -> impl Strategy<Value = Control> {
     )
 }
 
-fn parcels() -> impl Strategy<Value = Parcel> {
+fn parcels() -> impl Strategy<Value = OutboxMessage> {
     let attach = || (ids(), option::weighted(0.9, sinks())).prop_map(|(target, sink)| Attach { target, sink });
     let outcome = option::of(prop_oneof![Just(Outcome::default()), Just(failure(500, "no"))]);
     prop_oneof![
-        invokes().prop_map(|invoke| ParcelBody::Invoke(Box::new(invoke))),
+        invokes().prop_map(|invoke| OutboxBody::Invoke(Box::new(invoke))),
         (option::weighted(0.9, sinks()), outcome, ids())
-            .prop_map(|(sink, outcome, callee)| ParcelBody::Response(Response { sink, outcome, callee })),
-        signals().prop_map(ParcelBody::Signal),
-        controls().prop_map(ParcelBody::Control),
-        attach().prop_map(ParcelBody::Attach),
-        attach().prop_map(ParcelBody::Peek),
+            .prop_map(|(sink, outcome, callee)| OutboxBody::Response(Response { sink, outcome, callee })),
+        signals().prop_map(OutboxBody::Signal),
+        controls().prop_map(OutboxBody::Control),
+        attach().prop_map(OutboxBody::Attach),
+        attach().prop_map(OutboxBody::Peek),
     ]
-    .prop_map(Parcel::new)
+    .prop_map(OutboxMessage::new)
 }
 
 pub(super) fn messages() -> BoxedStrategy<FlowMessage> {

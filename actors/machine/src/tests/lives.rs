@@ -2,7 +2,7 @@
 //! affect the second.
 
 use abide_model::command::{
-    Append, AttemptFailed, Body, Deliver, Next, Parcel, ParcelBody, Response, Sink, Target, Turn,
+    Append, AttemptFailed, Body, Deliver, Next, OutboxBody, OutboxMessage, Response, Sink, Target, Turn,
 };
 use abide_model::id::InvocationId;
 use abide_model::protocol::{Code, Failure};
@@ -14,18 +14,26 @@ use crate::testing::*;
 fn second(target: Target) -> World {
     let mut world = World::new();
     world.apply(invoked(keyed(1, target.clone())));
-    assert_eq!(world.row(id(1)).life, 1);
+    assert_eq!(world.row(id(1)).incarnation, 1);
     world.apply(order(id(1), abide_model::command::Verb::Kill));
     world.at(6001).apply(fire());
     assert_eq!(world.status(id(1)), "unknown");
     world.apply(invoked(keyed(1, target)));
-    assert_eq!(world.row(id(1)).life, 2);
+    assert_eq!(world.row(id(1)).incarnation, 2);
     world
 }
 
-fn append(life: u64) -> Body {
+fn append(incarnation: u64) -> Body {
     let messages = vec![run(1), output("x"), end()];
-    Body::Append(Append { id: bytes(id(1)), term: 1, attempt: 1, messages, seen: 1, life, version: String::new() })
+    Body::Append(Append {
+        id: bytes(id(1)),
+        term: 1,
+        attempt: 1,
+        messages,
+        seen: 1,
+        incarnation,
+        version: String::new(),
+    })
 }
 
 #[test]
@@ -42,7 +50,7 @@ fn an_append_of_the_first_is_not_heard() {
 fn a_record_of_a_turn_of_the_first_changes_nothing() {
     for (target, base) in [(turn_on("k"), Some(version(0, 0))), (plain_turn(), None)] {
         let mut world = second(target);
-        let turn = |life| Turn { base, life, ..from_mailbox(1, version(0, 0), vec![set("a", "1")]) };
+        let turn = |incarnation| Turn { base, incarnation, ..from_mailbox(1, version(0, 0), vec![set("a", "1")]) };
         let effects = world.changes_nothing(0, Body::Turn(turn(1)));
         assert_eq!(effects, if base.is_some() { vec![rejected()] } else { vec![] });
         world.apply(Body::Turn(turn(2)));
@@ -55,14 +63,14 @@ fn a_failure_of_the_first_does_not_count() {
     for target in [plain_flow(), flow_on("k"), turn_on("k"), plain_turn()] {
         let mut world = second(target);
         let attempt = world.row(id(1)).attempt;
-        let failed = |life| {
+        let failed = |incarnation| {
             Body::AttemptFailed(AttemptFailed {
                 id: bytes(id(1)),
                 term: 1,
                 attempt,
                 failure: Some(Failure::new(500, "boom")),
                 next: Some(Next::Pause(true)),
-                life,
+                incarnation,
                 ..AttemptFailed::default()
             })
         };
@@ -72,10 +80,15 @@ fn a_failure_of_the_first_does_not_count() {
     }
 }
 
-fn response(to: InvocationId, life: u64) -> Body {
-    let sink = Some(Sink::new(to, life, 2, Code::CALL_DONE));
+fn response(to: InvocationId, incarnation: u64) -> Body {
+    let sink = Some(Sink::new(to, incarnation, 2, Code::CALL_DONE));
     let response = Response { sink, outcome: Some(ok("late")), callee: bytes(far(9)) };
-    Body::Deliver(Deliver { from: 1, first: life, messages: vec![Parcel::new(ParcelBody::Response(response))], cut: 0 })
+    Body::Deliver(Deliver {
+        from: 1,
+        first: incarnation,
+        messages: vec![OutboxMessage::new(OutboxBody::Response(response))],
+        cut: 0,
+    })
 }
 
 #[test]
@@ -127,5 +140,5 @@ fn no_life_is_given_twice() {
     };
     world.machine = crate::Machine::new(abide_model::id::PartitionId(0), 1, &applied);
     world.apply(invoked(invoke(3, plain_flow())));
-    assert_eq!(world.row(id(3)).life, 3);
+    assert_eq!(world.row(id(3)).incarnation, 3);
 }

@@ -1,7 +1,7 @@
 //! This build applies log entries of older versions exactly as older builds do.
 
 use abide_model::codec;
-use abide_model::command::{Body, Invoke, ParcelBody, ScheduleAction};
+use abide_model::command::{Body, Invoke, OutboxBody, ScheduleAction};
 use proptest::prelude::*;
 
 use super::arbitrary::{aim, commands};
@@ -19,8 +19,8 @@ fn without_tokens(mut body: Body) -> Body {
         Body::Deliver(deliver) => {
             for parcel in &mut deliver.messages {
                 match &mut parcel.body {
-                    Some(ParcelBody::Invoke(invoke)) => forget(invoke),
-                    Some(ParcelBody::Signal(signal)) => signal.awakeable_token = None,
+                    Some(OutboxBody::Invoke(invoke)) => forget(invoke),
+                    Some(OutboxBody::Signal(signal)) => signal.awakeable_token = None,
                     _ => {}
                 }
             }

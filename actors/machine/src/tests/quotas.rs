@@ -2,7 +2,7 @@
 
 use abide_model::codec::LEVEL_9;
 use abide_model::command::{
-    Body, Deliver, FlowMessage, Invoke, LetterOrder, OutcomeKind, Parcel, ParcelBody, StateEdit, Turn,
+    Body, Deliver, FlowMessage, Invoke, LetterOrder, OutboxBody, OutboxMessage, OutcomeKind, StateEdit, Turn,
 };
 use abide_model::effect::Effect;
 use abide_model::limits::LETTERS_MAX;
@@ -26,7 +26,7 @@ fn sent(n: u128, key: &str) -> Invoke {
 }
 
 pub(super) fn delivery(first: u64, invokes: impl IntoIterator<Item = Invoke>) -> Body {
-    let messages = invokes.into_iter().map(|invoke| Parcel::new(ParcelBody::Invoke(Box::new(invoke)))).collect();
+    let messages = invokes.into_iter().map(|invoke| OutboxMessage::new(OutboxBody::Invoke(Box::new(invoke)))).collect();
     Body::Deliver(Deliver { from: 1, first, messages, cut: 0 })
 }
 
@@ -226,7 +226,7 @@ fn nearly_full_journal_takes_signals_of_handlers_only() {
     world.apply(Body::Deliver(Deliver {
         from: 1,
         first: 1,
-        messages: vec![Parcel::new(ParcelBody::Signal(signal))],
+        messages: vec![OutboxMessage::new(OutboxBody::Signal(signal))],
         cut: 0,
     }));
     assert_eq!(world.codes(flow).last(), Some(&Code::SIGNAL));

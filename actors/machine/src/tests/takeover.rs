@@ -49,7 +49,7 @@ fn expected(world: &World) -> Vec<Effect> {
                 input: input.value.unwrap().content,
                 headers: input.headers,
                 failures: row.failures,
-                life: row.life,
+                incarnation: row.incarnation,
                 awaited: !row.one_way,
             };
             effects.push(Effect::Enqueued { object: object.clone(), work });

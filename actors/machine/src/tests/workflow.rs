@@ -1,6 +1,6 @@
 //! The lifecycle of a workflow, from handlers called before its run to the data retained after it.
 
-use abide_model::command::{Access, Attach, Body, Form, Invoke, Parcel, ParcelBody, Sink, Target, Turn, Verb};
+use abide_model::command::{Access, Attach, Body, Form, Invoke, OutboxBody, OutboxMessage, Sink, Target, Turn, Verb};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, PartitionKey};
 use abide_model::limits::{EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, SINKS_MAX};
@@ -200,12 +200,12 @@ fn too_many_that_wait_are_told_so() {
     let row = InvocationRow { sinks, ..world.row(id(1)) };
     world.rows.0.insert(Invocations::encode_key(&id(1)), Invocations::encode_value(&row));
     let caller = world.start_flow(2, plain_flow());
-    let sink = |completion| Some(Sink::new(caller, world.row(caller).life, completion, Code::ATTACH_DONE));
+    let sink = |completion| Some(Sink::new(caller, world.row(caller).incarnation, completion, Code::ATTACH_DONE));
     let attach = Attach { target: bytes(id(1)), sink: sink(1) };
     let deliver = abide_model::command::Deliver {
         from: 1,
         first: 1,
-        messages: vec![Parcel::new(ParcelBody::Attach(attach))],
+        messages: vec![OutboxMessage::new(OutboxBody::Attach(attach))],
         cut: 0,
     };
     let again = Invoke { sink: sink(2), ..keyed(1, plain_flow()) };

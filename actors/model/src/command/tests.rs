@@ -12,7 +12,7 @@ fn golden_bytes() {
         changes: vec![FieldChange { field: "n".into(), value: Some(Bytes::from_static(b"5")) }],
         sends: vec![],
         outcome: Some(Outcome::success(Bytes::from_static(b"5"))),
-        life: 0,
+        incarnation: 0,
         cancels: Vec::new(),
     };
     let entry = Entry {
@@ -106,7 +106,7 @@ fn numbers_of_orders_stay() {
 fn golden_later_fields() {
     let invoke = Invoke {
         target: Some(Target { access: Access::Workflow as i32, workflow: true, ..Target::default() }),
-        sink: Some(Sink { caller: Bytes::from_static(&[7]), completion: 2, code: 0xFFFF, life: 3 }),
+        sink: Some(Sink { caller: Bytes::from_static(&[7]), completion: 2, code: 0xFFFF, incarnation: 3 }),
         chain: vec![Holder { service: "S".into(), key: "k".into(), invocation: Bytes::from_static(&[7]) }],
         journal_retention_ms: 2,
         state_ttl_ms: 3,
@@ -123,11 +123,11 @@ fn golden_later_fields() {
     assert_eq!(codec::encode(&invoke).as_ref(), expected);
     assert_eq!(codec::decode::<Invoke>("an invocation", &Bytes::copy_from_slice(&expected)), Ok(invoke));
 
-    let append = Append { term: 1, life: 2, version: "v".into(), ..Append::default() };
+    let append = Append { term: 1, incarnation: 2, version: "v".into(), ..Append::default() };
     assert_eq!(append.encode_to_vec(), [16, 1, 48, 2, 0x3a, 1, b'v']);
-    let failed = AttemptFailed { life: 2, uncounted: true, next: Some(Next::Pause(true)), ..Default::default() };
+    let failed = AttemptFailed { incarnation: 2, uncounted: true, next: Some(Next::Pause(true)), ..Default::default() };
     assert_eq!(failed.encode_to_vec(), [56, 1, 72, 2, 80, 1]);
-    assert_eq!(Turn { life: 2, ..Turn::default() }.encode_to_vec(), [64, 2]);
+    assert_eq!(Turn { incarnation: 2, ..Turn::default() }.encode_to_vec(), [64, 2]);
 
     let signal = Signal { awakeable_token: Some(Bytes::new()), ..Signal::default() };
     assert_eq!(signal.encode_to_vec(), [0x3a, 0]);

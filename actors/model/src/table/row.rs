@@ -36,7 +36,7 @@ pub struct AppliedRow {
     /// Learners of the partition's group at this index.
     #[prost(uint64, repeated, tag = "7")]
     pub learners: Vec<u64>,
-    /// Invocations that were ever recorded: the last number given out as [`InvocationRow::life`].
+    /// Invocations that were ever recorded: the last number given out as [`InvocationRow::incarnation`].
     #[prost(uint64, tag = "8")]
     pub lives: u64,
     /// Highest version of any removed state. Later writes to its object get higher versions, so a version never names two states.
@@ -109,7 +109,7 @@ pub struct InvocationRow {
     /// Tells this invocation from earlier and later ones with the same id, which an idempotency key or a workflow's key
     /// makes possible. At least 1; 0 in rows of builds that knew no lives.
     #[prost(uint64, tag = "20")]
-    pub life: u64,
+    pub incarnation: u64,
     /// The callers that hold a key while they wait for this invocation.
     #[prost(message, repeated, tag = "21")]
     pub chain: Vec<Holder>,
@@ -157,8 +157,8 @@ impl InvocationRow {
     /// Whether what speaks of the life `said` speaks of this one. Commands and sinks of builds that knew no lives say 0:
     /// they are in logs that this build replays, and are taken at their word.
     #[must_use]
-    pub fn is_life(&self, said: u64) -> bool {
-        said == 0 || said == self.life
+    pub fn is_incarnation(&self, said: u64) -> bool {
+        said == 0 || said == self.incarnation
     }
 }
 

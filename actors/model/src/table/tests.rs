@@ -219,7 +219,7 @@ fn golden_promises_and_expiries() {
     let failure = PromiseResult::Failure(Failure::new(409, "x"));
     let failed = PromiseRow { result: Some(failure), listeners: vec![], completed_at: 9 };
     assert_eq!(Promises::encode_value(&failed).as_ref(), [1, 0x1a, 6, 8, 0x99, 3, 0x12, 1, b'x', 40, 9]);
-    let sink = Sink { caller: Bytes::from_static(&[7]), completion: 2, code: 0x8009, life: 3 };
+    let sink = Sink { caller: Bytes::from_static(&[7]), completion: 2, code: 0x8009, incarnation: 3 };
     let open = PromiseRow { listeners: vec![sink], ..PromiseRow::default() };
     assert_eq!(Promises::encode_value(&open).as_ref(), [1, 0x22, 11, 0x0a, 1, 7, 16, 2, 24, 0x89, 0x80, 2, 32, 3]);
     assert_eq!(Expiries::encode_value(&Empty {}).as_ref(), [1]);
@@ -249,7 +249,7 @@ fn golden_later_fields() {
     let holder = Holder { service: "S".into(), key: "k".into(), invocation: Bytes::from_static(&[7]) };
     let row = InvocationRow {
         target: Some(target.clone()),
-        life: 1,
+        incarnation: 1,
         chain: vec![holder],
         journal_retention_ms: 2,
         state_ttl_ms: 3,

@@ -221,7 +221,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 self.tell(invocation, HostEvent::Abort { invocation, object });
                 self.attempt_over(invocation);
             }
-            Effect::Rested { invocation } => self.attempt_over(invocation),
+            Effect::AttemptStopped { invocation } => self.attempt_over(invocation),
             Effect::TurnRejected { object, activation } => {
                 self.answers.void(activation);
                 let shard = self.host.shard_of(PartitionKey::of(&object.key));

@@ -76,7 +76,7 @@ struct Lent {
     to: NodeId,
     term: u64,
     attempt: u32,
-    life: u64,
+    incarnation: u64,
     /// Absent once it has fallen behind.
     news: Option<mpsc::Sender<AttemptEvent>>,
 }
@@ -165,7 +165,7 @@ impl Loans {
         let Some(lender) = &self.lender else { return };
         let (sender, news) = mpsc::channel(UNDER_WAY_MAX);
         let StartAttempt { term, attempt, .. } = start;
-        let lent = Lent { to, term, attempt, life: start.work.life, news: Some(sender) };
+        let lent = Lent { to, term, attempt, incarnation: start.work.incarnation, news: Some(sender) };
         self.lent.insert(start.work.id, lent);
         lender(to, Loan { start, news });
     }
@@ -264,7 +264,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             }
         }
         let (lent, borrowed) = self.loans.broken();
-        for (invocation, Lent { to, term, attempt, life, .. }) in lent {
+        for (invocation, Lent { to, term, attempt, incarnation, .. }) in lent {
             let text = format!("{NO_CODE}: {to}, which has the code of the attempt, let go of it; another one begins");
             let body = Body::AttemptFailed(AttemptFailed {
                 id: Bytes::copy_from_slice(&invocation.to_bytes()),
@@ -273,7 +273,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 attempt,
                 failure: Some(Failure::new(u32::from(NO_CODE.0), text)),
                 next: Some(Next::RetryAfter(PAUSE_MS)),
-                life,
+                incarnation,
                 uncounted: true,
                 registered: None,
             });

@@ -14,7 +14,7 @@ use prost::Message as _;
 
 use super::{Driver, Fatal, PeerInput};
 use crate::cluster::wire::{Frame, FullStatus, GroupChange, NodeStatus, Proposal, RaftMessage};
-use crate::cluster::{Cluster, Post, Route, node_of};
+use crate::cluster::{Cluster, FrameSender, Route, node_of};
 
 /// Estimated size of a message without its entries, in bytes.
 const HEAD_BYTES: usize = 64;
@@ -26,7 +26,7 @@ const _: () =
 
 /// Gathers what goes to each node, so that one frame carries it.
 pub(super) struct Outgoing {
-    post: Option<Arc<dyn Post>>,
+    post: Option<Arc<dyn FrameSender>>,
     frames: BTreeMap<NodeId, Open>,
     /// Bytes of messages and commands that may share a frame. One that is larger has a frame of its own.
     window: usize,
@@ -40,7 +40,7 @@ struct Open {
 }
 
 impl Outgoing {
-    pub(super) fn new(post: Option<Arc<dyn Post>>, window: usize) -> Self {
+    pub(super) fn new(post: Option<Arc<dyn FrameSender>>, window: usize) -> Self {
         Self { post, frames: BTreeMap::new(), window }
     }
 
@@ -206,7 +206,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 mod tests {
     use std::sync::Mutex;
 
-    use abide_model::command::{Deliver, Invoke, Parcel, ParcelBody};
+    use abide_model::command::{Deliver, Invoke, OutboxBody, OutboxMessage};
     use abide_partition::WireEntry;
 
     use super::*;
@@ -214,7 +214,7 @@ mod tests {
     #[derive(Default)]
     struct Sent(Mutex<Vec<Bytes>>);
 
-    impl Post for Sent {
+    impl FrameSender for Sent {
         fn send(&self, _: NodeId, frame: Bytes) {
             self.0.lock().unwrap().push(frame);
         }
@@ -227,7 +227,7 @@ mod tests {
 
     fn delivery(bytes: usize) -> Body {
         let invoke = Invoke { input: vec![0; bytes].into(), ..Invoke::default() };
-        let messages = vec![Parcel::new(ParcelBody::Invoke(Box::new(invoke)))];
+        let messages = vec![OutboxMessage::new(OutboxBody::Invoke(Box::new(invoke)))];
         Body::Deliver(Deliver { from: 0, first: 1, messages, cut: 0 })
     }
 
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn no_frame_is_too_large_whatever_waits() {
         let sent = Arc::new(Sent::default());
-        let mut outgoing = Outgoing::new(Some(Arc::clone(&sent) as Arc<dyn Post>), Bounds::REAL.window);
+        let mut outgoing = Outgoing::new(Some(Arc::clone(&sent) as Arc<dyn FrameSender>), Bounds::REAL.window);
         let cluster = Cluster::new(NodeId(1));
         cluster.leads(PartitionId(0), 1, Some(NodeId(2)));
         let largest = COMMAND_BYTES_MAX + ENTRY_BYTES_SOFT_MAX;

@@ -36,7 +36,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             present.insert(id, recovered.generation);
             let replica = match recovered.owner {
                 Some(Owner { removed: true, replica }) => {
-                    self.cluster.buried(id, replica);
+                    self.cluster.note_removed_replica(id, replica);
                     continue;
                 }
                 Some(Owner { replica, .. }) => ReplicaId::from_u64(replica),
@@ -156,7 +156,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         // Drop the pending write of the removed replica.
         self.unwritten.writes.retain(|write| write.partition != id.0);
         self.log.commit(write)?;
-        self.cluster.buried(id, replica);
+        self.cluster.note_removed_replica(id, replica);
         self.lose(id, Refusal::Interrupted);
         self.forget_restore(id);
         self.sweeper.sweep(id, before);

@@ -13,7 +13,7 @@ use abide_placement::{Action, GroupSeen, Limits, Liveness, Progress, Seen, Wante
 use tokio::time::Instant;
 
 use crate::cluster::wire::{Frame, GroupChange, ReplicaStatus};
-use crate::cluster::{Cluster, LastStatus, Post, Route};
+use crate::cluster::{Cluster, FrameSender, LastStatus, Route};
 use crate::driver::PeerInput;
 use crate::engine::Engine;
 use crate::shutdown::Stop;
@@ -22,7 +22,7 @@ use crate::shutdown::Stop;
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Looks and acts until the node stops.
-pub async fn run(engine: Engine, post: Arc<dyn Post>, stop: Stop) {
+pub async fn run(engine: Engine, post: Arc<dyn FrameSender>, stop: Stop) {
     let mut witness = Witness::default();
     loop {
         tokio::select! {
@@ -63,7 +63,7 @@ async fn renew(engine: &Engine) {
     }
 }
 
-async fn carry_out(engine: &Engine, post: &dyn Post, action: Action) {
+async fn carry_out(engine: &Engine, post: &dyn FrameSender, action: Action) {
     match action {
         Action::Meta(order) => {
             // A refused or lost step is planned again.
@@ -83,7 +83,7 @@ async fn carry_out(engine: &Engine, post: &dyn Post, action: Action) {
 }
 
 /// Tells the leader of a group, wherever it is. A wish that is lost is made again.
-pub fn send_wish(engine: &Engine, post: &dyn Post, leader: NodeId, wish: GroupChange) {
+pub fn send_wish(engine: &Engine, post: &dyn FrameSender, leader: NodeId, wish: GroupChange) {
     if leader == engine.cluster().node() {
         engine.driver().mail(PeerInput::GroupChange(wish));
     } else {

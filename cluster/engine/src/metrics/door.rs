@@ -100,14 +100,14 @@ impl Rejections {
 }
 
 /// Gauges of a listener.
-pub struct DoorMetrics {
+pub struct ListenerMetrics {
     /// Open connections.
     pub connections: Gauge,
     /// Requests that are not answered yet.
     pub in_flight: Gauge,
 }
 
-impl DoorMetrics {
+impl ListenerMetrics {
     /// Gauges of `door`, which is `ingress` or `admin`.
     #[must_use]
     pub fn new(door: &'static str) -> Self {

@@ -57,7 +57,7 @@ fn handles_and_inventory_agree() {
     driver.set_invocations(PartitionId(1), &BTreeMap::from([(StatusKind::Paused, 2)]));
     FlowTimes::default().count("S", "h", &[Spent { on: SpentOn::Code, ms: 3 }]);
     Completions::new(&Registry::builder().build(), &Activity::default()).count("No", "such", true);
-    let door = DoorMetrics::new("ingress");
+    let door = ListenerMetrics::new("ingress");
     drop(door.enter());
     door.connections.set(1.0);
     Rejections::new("ingress").count(Rejection::Body);

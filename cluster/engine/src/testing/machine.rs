@@ -111,10 +111,10 @@ impl Machine {
     }
 
     fn open(&mut self) -> Result<(), Fatal> {
-        let life = self.shared.next_life();
-        self.shared.trace(|trace| trace.line(&format!("START       life {life}")));
+        let incarnation = self.shared.next_incarnation();
+        self.shared.trace(|trace| trace.line(&format!("START       life {incarnation}")));
         // Every life has numbers of its own, or it would give its invocations the ids of the one before.
-        let seed = self.plan.seed.wrapping_add(life.wrapping_mul(GOLDEN_RATIO));
+        let seed = self.plan.seed.wrapping_add(incarnation.wrapping_mul(GOLDEN_RATIO));
         random::reseed(seed);
         let Plan { registry, partitions, threads, retention, suspend_after, idle, .. } = self.plan.clone();
         let host_settings = HostSettings {
@@ -136,7 +136,7 @@ impl Machine {
         let settings = DriverSettings {
             partitions,
             node: FOUNDER,
-            start: life,
+            start: incarnation,
             meta: false,
             overlay_bytes: 1 << 20,
             checkpoint_interval: Duration::from_secs(5),

@@ -24,7 +24,7 @@ struct Inner {
     /// Synced batches of the log since the world began.
     commits: u64,
     /// The process that runs now; it counts from 1.
-    life: u64,
+    incarnation: u64,
     engine: Option<Engine>,
     /// Idempotency keys that were given to requests without one.
     keys: u64,
@@ -48,7 +48,7 @@ impl Shared {
         let random = ChaCha8Rng::seed_from_u64(seed);
         let faults = Faults { random, crashes, loss: 0.0, log_latency: (Duration::ZERO, Duration::ZERO) };
         let trace = Trace::default();
-        let inner = Inner { trace, faults, commits: 0, life: 0, engine: None, keys: 0, root: None };
+        let inner = Inner { trace, faults, commits: 0, incarnation: 0, engine: None, keys: 0, root: None };
         Arc::new(Self(Mutex::new(inner)))
     }
 
@@ -102,14 +102,14 @@ impl Shared {
     }
 
     /// Another process begins; returns its number.
-    pub(super) fn next_life(&self) -> u64 {
+    pub(super) fn next_incarnation(&self) -> u64 {
         let mut inner = self.inner();
-        inner.life += 1;
-        inner.life
+        inner.incarnation += 1;
+        inner.incarnation
     }
 
-    pub(super) fn life(&self) -> u64 {
-        self.inner().life
+    pub(super) fn incarnation(&self) -> u64 {
+        self.inner().incarnation
     }
 
     pub(super) fn set_engine(&self, engine: Option<Engine>) {

@@ -122,7 +122,7 @@ impl Trace {
             Effect::Abort { invocation, .. } => {
                 format!("aborted     {} {invocation}", self.target(&invocation.to_bytes()))
             }
-            Effect::Rested { invocation } => {
+            Effect::AttemptStopped { invocation } => {
                 format!("rests       {} {invocation}", self.target(&invocation.to_bytes()))
             }
             Effect::TurnRejected { object, .. } => format!("rejected    a turn of {}/{}", object.service, object.key),

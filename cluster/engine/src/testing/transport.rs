@@ -78,7 +78,7 @@ impl WorldTransport {
     ) -> Result<(T, bool), TransportError> {
         let mut repeated = false;
         loop {
-            let life = self.shared.life();
+            let incarnation = self.shared.incarnation();
             let Some(transport) = self.shared.transport() else {
                 return Err(TransportError::Overloaded { message: "the world has ended".into(), retry_after: None });
             };
@@ -92,7 +92,7 @@ impl WorldTransport {
             .await;
             match answer {
                 Err(TransportError::OutcomeUnknown { .. } | TransportError::Overloaded { .. })
-                    if self.shared.life() != life =>
+                    if self.shared.incarnation() != incarnation =>
                 {
                     repeated = true;
                 }

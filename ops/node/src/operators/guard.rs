@@ -15,7 +15,7 @@ use super::BODIES_BYTES_MAX;
 use crate::origin::{Foreign, OriginPolicy};
 use crate::upload::{Pace, Uploads};
 use abide_engine::config;
-use abide_engine::metrics::{DoorMetrics, Rejection, Rejections};
+use abide_engine::metrics::{ListenerMetrics, Rejection, Rejections};
 
 /// Where a request comes from; part of each one.
 #[derive(Clone, Copy)]
@@ -26,11 +26,11 @@ pub(super) struct Guard {
     origins: OriginPolicy,
     uploads: Uploads,
     rejections: Arc<Rejections>,
-    door: DoorMetrics,
+    door: ListenerMetrics,
 }
 
 impl Guard {
-    pub(super) fn new(settings: &config::Admin, rejections: Arc<Rejections>, door: DoorMetrics) -> Self {
+    pub(super) fn new(settings: &config::Admin, rejections: Arc<Rejections>, door: ListenerMetrics) -> Self {
         let uploads = Uploads::new(BODY_BYTES_MAX, BODIES_BYTES_MAX, Pace::default());
         Self { origins: OriginPolicy::admin(settings), uploads, rejections, door }
     }

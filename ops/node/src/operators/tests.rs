@@ -18,7 +18,8 @@ fn api() -> Router {
 /// Sends a request as a client on this machine does.
 async fn send(request: Request<Body>) -> (u16, Value) {
     let client = Client(std::net::Ipv4Addr::LOCALHOST.into());
-    let guard = Guard::new(&config::Admin::default(), Arc::new(Rejections::new("admin")), DoorMetrics::new("admin"));
+    let guard =
+        Guard::new(&config::Admin::default(), Arc::new(Rejections::new("admin")), ListenerMetrics::new("admin"));
     let response = guarded(api(), guard).layer(Extension(client)).oneshot(request).await.unwrap();
     let status = response.status().as_u16();
     assert!(response.headers().get(header::ACCESS_CONTROL_ALLOW_ORIGIN).is_none());

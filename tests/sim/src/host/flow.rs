@@ -20,7 +20,7 @@ const VERSION: &str = "v1";
 
 /// An attempt under way.
 pub(super) struct Flow {
-    life: Life,
+    incarnation: Life,
     service: String,
     object: Option<ObjectId>,
     term: u64,
@@ -49,7 +49,11 @@ enum Next {
 impl Host {
     pub(super) fn start_flow(&mut self, start: Start, cx: &mut Cx<'_>) -> Check {
         let id = start.work.id;
-        if self.flows.get(&id).is_some_and(|flow| (flow.life.1, flow.attempt) >= (start.work.life, start.attempt)) {
+        if self
+            .flows
+            .get(&id)
+            .is_some_and(|flow| (flow.incarnation.1, flow.attempt) >= (start.work.incarnation, start.attempt))
+        {
             return Ok(());
         }
         let object = start.work.target.exclusive_object();
@@ -60,10 +64,10 @@ impl Host {
             })?;
         }
         cx.ledger.begins(cx.node, id);
-        cx.ledger.journal(cx.node, start.term, (id, start.work.life), &start.journal)?;
+        cx.ledger.journal(cx.node, start.term, (id, start.work.incarnation), &start.journal)?;
         let target = &start.work.target;
         let flow = Flow {
-            life: (id, start.work.life),
+            incarnation: (id, start.work.incarnation),
             service: target.service.clone(),
             object,
             term: start.term,
@@ -126,26 +130,28 @@ impl Host {
     }
 
     /// Whether an attempt has come to user code.
-    pub(crate) fn is_about_to_run(&self, life: Life, attempt: u32) -> bool {
-        self.flows.get(&life.0).is_some_and(|flow| flow.life == life && flow.attempt == attempt && flow.running)
+    pub(crate) fn is_about_to_run(&self, incarnation: Life, attempt: u32) -> bool {
+        self.flows
+            .get(&incarnation.0)
+            .is_some_and(|flow| flow.incarnation == incarnation && flow.attempt == attempt && flow.running)
     }
 
     /// The user code that an attempt has come to runs, unless the attempt is over.
-    pub(super) fn run(&mut self, life: Life, attempt: u32, cx: &mut Cx<'_>) -> Check {
-        if !self.is_about_to_run(life, attempt) {
+    pub(super) fn run(&mut self, incarnation: Life, attempt: u32, cx: &mut Cx<'_>) -> Check {
+        if !self.is_about_to_run(incarnation, attempt) {
             return Ok(());
         }
-        let Some(flow) = self.flows.get_mut(&life.0) else { return Ok(()) };
+        let Some(flow) = self.flows.get_mut(&incarnation.0) else { return Ok(()) };
         flow.running = false;
-        cx.ledger.execute(cx.node, life, flow.step)?;
+        cx.ledger.execute(cx.node, incarnation, flow.step)?;
         if cx.panics() {
             let records = flow.fail(cx);
-            self.flows.remove(&life.0);
-            self.records.insert(life.0, records);
+            self.flows.remove(&incarnation.0);
+            self.records.insert(incarnation.0, records);
             return Ok(());
         }
         flow.ran(flow.step, cx);
-        self.advance(life.0, cx)
+        self.advance(incarnation.0, cx)
     }
 
     fn advance(&mut self, id: InvocationId, cx: &mut Cx<'_>) -> Check {
@@ -165,7 +171,7 @@ impl Flow {
     fn advance(&mut self, cx: &mut Cx<'_>) -> Check<(Next, Vec<Body>)> {
         match self.interpret(cx) {
             Stop::Mismatch(text) => {
-                let text = format!("{} attempt {}: {text}", self.life.0, self.attempt);
+                let text = format!("{} attempt {}: {text}", self.incarnation.0, self.attempt);
                 Err(Violation { invariant: Invariant::I5JournalAppendOnly, text })
             }
             Stop::End(_) => {
@@ -181,7 +187,7 @@ impl Flow {
                     return Ok((Next::Stay, Vec::new()));
                 }
                 if !std::mem::replace(&mut self.running, true) {
-                    cx.asks.push(Ask::After(cx.rng.range(0, 20), Timer::Run(self.life, self.attempt)));
+                    cx.asks.push(Ask::After(cx.rng.range(0, 20), Timer::Run(self.incarnation, self.attempt)));
                 }
                 self.step = completion;
                 Ok((Next::Stay, Vec::new()))
@@ -193,7 +199,7 @@ impl Flow {
                         NotificationId::SignalName(name) => SignalId::Name(name.clone()),
                         _ => continue,
                     };
-                    cx.asks.push(Ask::Awaits(self.life.0, self.life.1, signal));
+                    cx.asks.push(Ask::Awaits(self.incarnation.0, self.incarnation.1, signal));
                 }
                 if cx.panics() {
                     return Ok((Next::Over, self.fail(cx)));
@@ -203,7 +209,7 @@ impl Flow {
                     return Ok((Next::Over, self.propose(cx)));
                 }
                 let records = if self.outgoing.is_empty() { Vec::new() } else { self.propose(cx) };
-                let timer = Timer::Suspend(self.life.0, self.attempt);
+                let timer = Timer::Suspend(self.incarnation.0, self.attempt);
                 cx.asks.push(Ask::After(cx.rng.range(1, 50), timer));
                 Ok((Next::Stay, records))
             }
@@ -257,16 +263,16 @@ impl Flow {
             let count = if cx.rng.chance(3_000) { 1 } else { messages.len() };
             let rest = messages.split_off(count);
             let append = Append {
-                id: Bytes::copy_from_slice(&self.life.0.to_bytes()),
+                id: Bytes::copy_from_slice(&self.incarnation.0.to_bytes()),
                 term: self.term,
                 attempt: self.attempt,
                 messages: std::mem::replace(&mut messages, rest),
                 seen: self.seen,
-                life: self.life.1,
+                incarnation: self.incarnation.1,
                 version: VERSION.into(),
             };
             self.unacknowledged += 1;
-            cx.propose(self.life.0, 0, Body::Append(append.clone()));
+            cx.propose(self.incarnation.0, 0, Body::Append(append.clone()));
             records.push(Body::Append(append));
         }
         records
@@ -276,17 +282,17 @@ impl Flow {
         // What the attempt did before is proposed, as a real one would have: it goes on from there.
         let mut records = self.propose(cx);
         let failed = AttemptFailed {
-            id: Bytes::copy_from_slice(&self.life.0.to_bytes()),
+            id: Bytes::copy_from_slice(&self.incarnation.0.to_bytes()),
             accept: None,
             term: self.term,
             attempt: self.attempt,
             failure: Some(Failure::new(501, "panicked")),
             next: Some(cx.next(&self.service, self.failures + 1)),
-            life: self.life.1,
+            incarnation: self.incarnation.1,
             uncounted: cx.rng.chance(1_000),
             registered: None,
         };
-        cx.propose(self.life.0, 0, Body::AttemptFailed(failed.clone()));
+        cx.propose(self.incarnation.0, 0, Body::AttemptFailed(failed.clone()));
         records.push(Body::AttemptFailed(failed));
         records
     }

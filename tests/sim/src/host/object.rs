@@ -150,7 +150,7 @@ impl Host {
                 failure: Some(Failure::new(501, "panicked")),
                 next: Some(cx.next(&target.service, 1)),
                 accept: Some(Box::new(invoke)),
-                life: 0,
+                incarnation: 0,
                 uncounted: false,
                 registered: None,
             };
@@ -203,7 +203,7 @@ impl Host {
                     attempt: due.map_or(0, |due| due.attempt),
                     failure: Some(Failure::new(501, "panicked")),
                     next: Some(cx.next(&item.work.target.service, failures)),
-                    life: item.work.life,
+                    incarnation: item.work.incarnation,
                     uncounted: false,
                     registered: None,
                 };
@@ -214,7 +214,7 @@ impl Host {
                 return;
             }
             let end = app::turn(&item.work.target, &item.work.input, &ready.fields, cx.rng, cx.now);
-            let turn = ready.record(id, item.work.life, None, end);
+            let turn = ready.record(id, item.work.incarnation, None, end);
             cx.propose(item.work.id, 0, Body::Turn(turn));
         }
         cx.asks.push(Ask::After(1, Timer::Pump(object.clone())));
@@ -223,7 +223,7 @@ impl Host {
 
 impl Ready {
     /// The record of a turn that ran here; goes on from its state.
-    fn record(&mut self, id: Bytes, life: u64, accept: Option<Invoke>, end: app::End) -> Turn {
+    fn record(&mut self, id: Bytes, incarnation: u64, accept: Option<Invoke>, end: app::End) -> Turn {
         let base = self.version;
         if !end.changes.is_empty() {
             self.version = self.version.next(self.id);
@@ -242,7 +242,7 @@ impl Ready {
             changes: end.changes,
             sends: end.sends,
             outcome: Some(end.outcome),
-            life,
+            incarnation,
             cancels: Vec::new(),
         }
     }

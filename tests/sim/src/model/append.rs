@@ -1,6 +1,6 @@
 //! What a flow's messages mean.
 
-use abide_model::command::{Append, Holder, Invoke, Outcome, ParcelBody, Signal, Sink};
+use abide_model::command::{Append, Holder, Invoke, OutboxBody, Outcome, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId, ObjectId};
 use abide_model::limits::CALL_CHAIN_MAX;
 use abide_model::protocol::{
@@ -33,7 +33,7 @@ impl Part {
         let Some(id) = InvocationId::from_bytes(&append.id) else { return Ok(()) };
         let current = self.invocations.get(&id).is_some_and(|inv| {
             inv.attempt == append.attempt
-                && inv.life == append.life
+                && inv.incarnation == append.incarnation
                 && self.term == append.term
                 && inv.status == Status::Running
         });
@@ -145,7 +145,7 @@ impl Part {
                 let Ok(target) = signal.target_invocation_id.parse::<InvocationId>() else { return Ok(()) };
                 let target = Bytes::copy_from_slice(&target.to_bytes());
                 let (signal, result) = (signal.signal_id, signal.result);
-                self.send(ParcelBody::Signal(Signal { target, signal, result, awakeable_token: Some(Bytes::new()) }));
+                self.send(OutboxBody::Signal(Signal { target, signal, result, awakeable_token: Some(Bytes::new()) }));
             }
             (Code::COMPLETE_AWAKEABLE, _) => {
                 let completion: CompleteAwakeable = decode(raw)?;
@@ -157,16 +157,16 @@ impl Part {
                 let target = Bytes::copy_from_slice(&awakeable.invocation.to_bytes());
                 let signal = Some(SignalId::Index(awakeable.signal));
                 let awakeable_token = Some(completion.awakeable_token);
-                self.send(ParcelBody::Signal(Signal { target, signal, result, awakeable_token }));
+                self.send(OutboxBody::Signal(Signal { target, signal, result, awakeable_token }));
             }
             (Code::ATTACH_INVOCATION | Code::GET_INVOCATION_OUTPUT, _) => {
                 let command: InvocationTarget = decode(raw)?;
                 let Ok(target) = command.invocation_id.parse::<InvocationId>() else { return Ok(()) };
                 let waits = raw.code == Code::ATTACH_INVOCATION;
                 let code = if waits { Code::ATTACH_DONE } else { Code::OUTPUT_DONE };
-                let sink = Some(Sink::new(id, self.life(id), command.result_completion_id, code));
+                let sink = Some(Sink::new(id, self.incarnation(id), command.result_completion_id, code));
                 let attach = abide_model::command::Attach { target: Bytes::copy_from_slice(&target.to_bytes()), sink };
-                self.send(if waits { ParcelBody::Attach(attach) } else { ParcelBody::Peek(attach) });
+                self.send(if waits { OutboxBody::Attach(attach) } else { OutboxBody::Peek(attach) });
             }
             _ => {}
         }
@@ -186,9 +186,9 @@ impl Part {
         let told = NotificationResult::InvocationId(callee_id.to_string());
         self.write(id, Code::CALL_INVOCATION_ID, &note(id_completion, told));
         let Some(inv) = self.invocations.get(&id) else { return Ok(()) };
-        let (life, invoked_by) = (inv.life, binary(id));
+        let (incarnation, invoked_by) = (inv.incarnation, binary(id));
         let Some(completion) = result_completion else {
-            self.send(ParcelBody::Invoke(Box::new(Invoke {
+            self.send(OutboxBody::Invoke(Box::new(Invoke {
                 invoked_by,
                 one_way: true,
                 chain: Vec::new(),
@@ -203,8 +203,8 @@ impl Part {
             self.write(id, Code::CALL_DONE, &note(completion, NotificationResult::Failure(failure)));
             return Ok(());
         }
-        let sink = Some(Sink::new(id, life, completion, Code::CALL_DONE));
-        self.send(ParcelBody::Invoke(Box::new(Invoke { sink, invoked_by, chain, one_way: false, ..callee })));
+        let sink = Some(Sink::new(id, incarnation, completion, Code::CALL_DONE));
+        self.send(OutboxBody::Invoke(Box::new(Invoke { sink, invoked_by, chain, one_way: false, ..callee })));
         Ok(())
     }
 
@@ -215,8 +215,8 @@ impl Part {
         }
     }
 
-    fn life(&self, id: InvocationId) -> u64 {
-        self.invocations.get(&id).map_or(0, |inv| inv.life)
+    fn incarnation(&self, id: InvocationId) -> u64 {
+        self.invocations.get(&id).map_or(0, |inv| inv.incarnation)
     }
 
     pub(super) fn write(&mut self, id: InvocationId, code: Code, note: &Notification) {

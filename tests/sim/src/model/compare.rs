@@ -146,7 +146,7 @@ fn expected(part: &Part, id: InvocationId, inv: &Inv) -> InvocationRow {
         last_failure: inv.last_failure.clone(),
         mailbox_seq: inv.seq,
         open_sleeps: number(sleeps),
-        life: inv.life,
+        incarnation: inv.incarnation,
         chain: inv.chain.clone(),
         journal_retention_ms: inv.terms.journal,
         state_ttl_ms: inv.terms.ttl,

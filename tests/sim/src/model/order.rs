@@ -1,6 +1,6 @@
 //! Signals, orders and timers: what reaches an invocation from outside.
 
-use abide_model::command::{Control, Form, Outcome, ParcelBody, Signal, Verb};
+use abide_model::command::{Control, Form, OutboxBody, Outcome, Signal, Verb};
 use abide_model::id::InvocationId;
 use abide_model::limits::TIMERS_PER_COMMAND_MAX;
 use abide_model::protocol::{
@@ -103,7 +103,7 @@ impl Part {
         let notes = inv.journal.iter().filter(|(code, _)| *code == Code::CALL_INVOCATION_ID);
         let children: Vec<_> = notes.filter_map(|(_, bytes)| callee(bytes)).collect();
         for child in children {
-            self.send(ParcelBody::Control(Control::new(child, Verb::Kill)));
+            self.send(OutboxBody::Control(Control::new(child, Verb::Kill)));
         }
         self.complete(id, &Outcome::failure(Failure::new(409, "killed")), By::Order, started);
     }

@@ -23,7 +23,7 @@ impl Part {
     pub(super) fn promise(&mut self, id: InvocationId, raw: &RawMessage) -> Check {
         let Some(inv) = self.invocations.get(&id) else { return Ok(()) };
         let Some(workflow) = inv.target.object().filter(|_| inv.target.workflow) else { return Ok(()) };
-        let life = inv.life;
+        let incarnation = inv.incarnation;
         if raw.code == Code::COMPLETE_PROMISE {
             let command: CompletePromise = decode(raw)?;
             let promise = self.promises.entry((workflow, command.key)).or_default();
@@ -53,7 +53,7 @@ impl Part {
             Some(PromiseResult::Value(value)) => NotificationResult::Value(value),
             Some(PromiseResult::Failure(failure)) => NotificationResult::Failure(failure),
             None if waits => {
-                let sink = Sink::new(id, life, completion, Code::GET_PROMISE_DONE);
+                let sink = Sink::new(id, incarnation, completion, Code::GET_PROMISE_DONE);
                 self.promises.entry(key).or_default().waiting.push(sink);
                 return Ok(());
             }

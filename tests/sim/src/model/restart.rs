@@ -63,7 +63,7 @@ impl Part {
             last_failure: None,
             history: (Vec::new(), 0),
             seq: None,
-            life: self.lives,
+            incarnation: self.lives,
             version,
         };
         self.invocations.insert(new, inv);

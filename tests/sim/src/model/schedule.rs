@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use abide_model::command::{
-    Control, Invoke, Outcome, OutcomeKind, Overlap, ParcelBody, ScheduleAction, ScheduleDefinition, ScheduleFire,
+    Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition, ScheduleFire,
     ScheduleOrder, Sink, Verb,
 };
 use abide_model::id::{InvocationId, ScheduleId};
@@ -133,7 +133,7 @@ impl Part {
                 let others: Vec<_> = sched.active.iter().filter(|other| !stopped.contains(other)).cloned().collect();
                 stopped.clone_from(&sched.active);
                 for target in others {
-                    self.send(ParcelBody::Control(Control { target, verb: Verb::Cancel as i32, ..Control::default() }));
+                    self.send(OutboxBody::Control(Control { target, verb: Verb::Cancel as i32, ..Control::default() }));
                 }
             }
             Overlap::Skip | Overlap::Allow => {}
@@ -157,7 +157,7 @@ impl Part {
             one_way: false,
             ..invoke
         };
-        self.send(ParcelBody::Invoke(Box::new(invoke)));
+        self.send(OutboxBody::Invoke(Box::new(invoke)));
     }
 
     /// A run has ended.

@@ -1,6 +1,6 @@
 //! What turns and failed attempts mean.
 
-use abide_model::command::{AttemptFailed, Form, Invoke, Next, Outcome, ParcelBody, Target, Turn};
+use abide_model::command::{AttemptFailed, Form, Invoke, Next, OutboxBody, Outcome, Target, Turn};
 use abide_model::id::InvocationId;
 use abide_model::limits::FAILURES_KEPT;
 use abide_model::table::FailedAttempt;
@@ -22,7 +22,7 @@ impl Part {
         let Some(inv) = self.invocations.get(&id) else { return Ok(()) };
         let (target, ttl) = (inv.target.clone(), inv.terms.ttl);
         let runs = matches!(inv.status, Status::Running | Status::Queued) && target.form() == Form::Turn;
-        if !runs || inv.life != turn.life {
+        if !runs || inv.incarnation != turn.incarnation {
             return Ok(());
         }
         if let Some(object) = target.exclusive_object() {
@@ -87,7 +87,7 @@ impl Part {
             }
         }
         for send in &turn.sends {
-            self.send(ParcelBody::Invoke(Box::new(Invoke { invoked_by: binary(id), ..send.clone() })));
+            self.send(OutboxBody::Invoke(Box::new(Invoke { invoked_by: binary(id), ..send.clone() })));
         }
         Ok(())
     }
@@ -107,11 +107,11 @@ impl Part {
             Some(obj) => obj.queue.front() == Some(&id),
             None => false,
         };
-        let same_life = here || inv.life == failed.life;
+        let same_incarnation = here || inv.incarnation == failed.incarnation;
         let current = match inv.status {
             Status::Running if here => true,
-            Status::Running => same_life && inv.attempt == failed.attempt && failed.term == self.term,
-            Status::Queued => same_life && inv.target.form() == Form::Turn && first,
+            Status::Running => same_incarnation && inv.attempt == failed.attempt && failed.term == self.term,
+            Status::Queued => same_incarnation && inv.target.form() == Form::Turn && first,
             _ => false,
         };
         if !current {

@@ -176,7 +176,7 @@ impl World {
                 self.tell(node, p, HostMsg::Rejected { object, activation: activation.0 });
             }
             Effect::StateChanged { object } => self.tell(node, p, HostMsg::StateChanged { object }),
-            Effect::Rested { invocation } => {
+            Effect::AttemptStopped { invocation } => {
                 let Some(slot) = node.slots.get(&p) else { return Ok(()) };
                 let row = slot.partition.view().get::<Invocations>(&invocation);
                 let failure = row.ok().flatten().and_then(|row| row.last_failure);
@@ -285,7 +285,7 @@ fn work(id: InvocationId, row: &abide_model::table::InvocationRow, journal: &[Jo
         input: input.value.map(|value| value.content).unwrap_or_default(),
         headers: input.headers,
         failures: row.failures,
-        life: row.life,
+        incarnation: row.incarnation,
         awaited: !row.one_way,
     })
 }

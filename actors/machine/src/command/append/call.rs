@@ -1,6 +1,6 @@
 //! Invocations made by a flow. The flow receives the callee's id at once, and a call's result when the callee completes.
 
-use abide_model::command::{Holder, Invoke, ParcelBody, Sink, Target};
+use abide_model::command::{Holder, Invoke, OutboxBody, Sink, Target};
 use abide_model::error::DEADLOCK;
 use abide_model::limits;
 use abide_model::protocol::{
@@ -59,11 +59,12 @@ pub(super) fn call<V: View>(
     let invoke = Invoke {
         chain,
         one_way: !awaited,
-        sink: result_completion.map(|completion| Sink::new(attempt.id, attempt.row.life, completion, Code::CALL_DONE)),
+        sink: result_completion
+            .map(|completion| Sink::new(attempt.id, attempt.row.incarnation, completion, Code::CALL_DONE)),
         invoked_by: Bytes::copy_from_slice(&attempt.id.to_bytes()),
         ..callee
     };
-    route::send(txn, ParcelBody::Invoke(Box::new(invoke)))?;
+    route::send(txn, OutboxBody::Invoke(Box::new(invoke)))?;
     Ok(Ok(Step::Continue))
 }
 

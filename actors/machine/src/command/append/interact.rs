@@ -1,6 +1,6 @@
 //! Messages from a flow to existing invocations: signals, awakeables, attach and peek.
 
-use abide_model::command::{Attach, ParcelBody, Signal, Sink};
+use abide_model::command::{Attach, OutboxBody, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::protocol::{
     AwakeableResult, Code, CompleteAwakeable, InvocationTarget, RawMessage, SendSignal, SignalResult,
@@ -24,7 +24,7 @@ pub(super) fn send_signal<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, 
     let target = Bytes::copy_from_slice(&target.to_bytes());
     let awakeable_token = txn.has_awakeable_tokens().then(Bytes::new);
     let signal = Signal { target, signal: signal.signal_id, result: signal.result, awakeable_token };
-    route::send(txn, ParcelBody::Signal(signal))?;
+    route::send(txn, OutboxBody::Signal(signal))?;
     Ok(Ok(Step::Continue))
 }
 
@@ -45,7 +45,7 @@ pub(super) fn complete_awakeable<V: View>(txn: &mut Txn<'_, V>, attempt: &mut At
     });
     let token = if id.token.is_some() { id.token_bytes() } else { completion.awakeable_token };
     let awakeable_token = txn.has_awakeable_tokens().then_some(token);
-    route::send(txn, ParcelBody::Signal(Signal { awakeable_token, ..Signal::completing(id, result) }))?;
+    route::send(txn, OutboxBody::Signal(Signal { awakeable_token, ..Signal::completing(id, result) }))?;
     Ok(Ok(Step::Continue))
 }
 
@@ -60,9 +60,9 @@ pub(super) fn attach<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: 
     let waits = raw.code == Code::ATTACH_INVOCATION;
     attempt.append(txn, raw);
     let code = if waits { Code::ATTACH_DONE } else { Code::OUTPUT_DONE };
-    let sink = Some(Sink::new(attempt.id, attempt.row.life, command.result_completion_id, code));
+    let sink = Some(Sink::new(attempt.id, attempt.row.incarnation, command.result_completion_id, code));
     let attach = Attach { target: Bytes::copy_from_slice(&target.to_bytes()), sink };
-    route::send(txn, if waits { ParcelBody::Attach(attach) } else { ParcelBody::Peek(attach) })?;
+    route::send(txn, if waits { OutboxBody::Attach(attach) } else { OutboxBody::Peek(attach) })?;
     Ok(Ok(Step::Continue))
 }
 

@@ -30,7 +30,7 @@ pub(super) fn get<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: Raw
     };
     let mut row = txn.get::<Promises>(&key)?.unwrap_or_default();
     if row.result.is_none() {
-        let sink = Sink::new(attempt.id, attempt.row.life, completion, Code::GET_PROMISE_DONE);
+        let sink = Sink::new(attempt.id, attempt.row.incarnation, completion, Code::GET_PROMISE_DONE);
         if !promise::wait(txn, &key, &mut row, sink)? {
             let text = format!("{} invocations wait for promise `{}`, no more can", row.listeners.len(), key.1);
             return Ok(Err(Violation::new(text)));

@@ -1,6 +1,6 @@
 //! The cases of [`crate::rule::control`] and of [`crate::rule::mailbox`].
 
-use abide_model::command::{Body, Command, Control, Form, Invoke, Next, ParcelBody, Signal, Sink, Verb};
+use abide_model::command::{Body, Command, Control, Form, Invoke, Next, OutboxBody, Signal, Sink, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::protocol::{Code, NotificationResult};
 use abide_model::table::Outbox;
@@ -80,7 +80,7 @@ fn kill_takes_the_children_along() {
         assert_eq!(world.status(id(n)), "unknown");
     }
     let outbox = world.rows.all::<Outbox>();
-    let kill = ParcelBody::Control(Control::new(far(30), Verb::Kill));
+    let kill = OutboxBody::Control(Control::new(far(30), Verb::Kill));
     assert_eq!(outbox.last().unwrap().1.body, Some(kill));
     assert!(world.timers().is_empty());
 }

@@ -1,4 +1,6 @@
-use abide_model::command::{Body, Command, Control, Deliver, Invoke, Parcel, ParcelBody, Response, Signal, Sink, Verb};
+use abide_model::command::{
+    Body, Command, Control, Deliver, Invoke, OutboxBody, OutboxMessage, Response, Signal, Sink, Verb,
+};
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
 use abide_model::protocol::{Code, SignalId};
@@ -7,11 +9,11 @@ use bytes::Bytes;
 
 use crate::testing::*;
 
-fn parcel(n: u128) -> Parcel {
-    Parcel::new(ParcelBody::Invoke(Box::new(invoke(n, turn_on("k")))))
+fn parcel(n: u128) -> OutboxMessage {
+    OutboxMessage::new(OutboxBody::Invoke(Box::new(invoke(n, turn_on("k")))))
 }
 
-fn deliver(first: u64, messages: Vec<Parcel>) -> Body {
+fn deliver(first: u64, messages: Vec<OutboxMessage>) -> Body {
     Body::Deliver(Deliver { from: 1, first, messages, cut: 0 })
 }
 
@@ -62,8 +64,12 @@ fn every_kind_of_message_is_taken() {
     let flow = world.start_flow(1, plain_flow());
     let sink = Sink::new(flow, 1, 2, Code::CALL_DONE);
     let messages = vec![
-        Parcel::new(ParcelBody::Response(Response { sink: Some(sink), outcome: Some(ok("r")), callee: Bytes::new() })),
-        Parcel::new(ParcelBody::Signal(Signal {
+        OutboxMessage::new(OutboxBody::Response(Response {
+            sink: Some(sink),
+            outcome: Some(ok("r")),
+            callee: Bytes::new(),
+        })),
+        OutboxMessage::new(OutboxBody::Signal(Signal {
             target: bytes(flow),
             signal: Some(SignalId::Index(17)),
             ..Signal::default()
@@ -72,7 +78,7 @@ fn every_kind_of_message_is_taken() {
     world.apply(deliver(1, messages));
     assert_eq!(world.codes(flow), [Code::INPUT, Code::CALL_DONE, Code::SIGNAL]);
     let kill = Control::new(flow, Verb::Kill);
-    let effects = world.apply(deliver(3, vec![Parcel::new(ParcelBody::Control(kill))]));
+    let effects = world.apply(deliver(3, vec![OutboxMessage::new(OutboxBody::Control(kill))]));
     // Nobody waits for an answer to it.
     assert_eq!(effects[0], completed(flow, failure(409, "killed")));
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Answered { .. })));
@@ -85,9 +91,9 @@ fn a_message_without_meaning_is_taken_and_dropped() {
         Response { sink: Some(Sink::new(id(99), 1, 2, Code::CALL_DONE)), outcome: Some(ok("r")), callee: Bytes::new() };
     let bad = Invoke { id: Bytes::new(), ..invoke(1, plain_turn()) };
     let messages = vec![
-        Parcel::new(ParcelBody::Response(lost)),
-        Parcel::new(ParcelBody::Response(Response::default())),
-        Parcel::new(ParcelBody::Invoke(Box::new(bad))),
+        OutboxMessage::new(OutboxBody::Response(lost)),
+        OutboxMessage::new(OutboxBody::Response(Response::default())),
+        OutboxMessage::new(OutboxBody::Invoke(Box::new(bad))),
     ];
     let effects = world.apply(deliver(1, messages));
     assert_eq!((refusal(&effects), effects.last().cloned()), (Some(400), Some(acknowledge(3))));
@@ -97,7 +103,7 @@ fn a_message_without_meaning_is_taken_and_dropped() {
 #[test]
 fn what_this_build_does_not_know_stops_it() {
     let mut world = World::of(0, 2);
-    let body = Some(deliver(1, vec![Parcel::default()]));
+    let body = Some(deliver(1, vec![OutboxMessage::default()]));
     let error = world.machine.apply(&world.rows, Command { request: 0, body }).unwrap_err();
     assert!(error.0.contains("does not know"), "{error}");
     let error = world.machine.apply(&world.rows, Command::default()).unwrap_err();

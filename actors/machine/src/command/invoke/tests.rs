@@ -69,7 +69,7 @@ fn exclusive_ones_queue_in_order() {
         input: Bytes::from_static(b"in"),
         headers: Vec::new(),
         failures: 0,
-        life: 1,
+        incarnation: 1,
         awaited: true,
     };
     let effects = world.ask(5, invoked(invoke(1, turn_on("k"))));
@@ -161,8 +161,8 @@ fn ids_repeat_without_an_idempotency_key_too() {
 fn every_caller_of_a_repeated_call_gets_the_result() {
     let mut world = World::new();
     let (a, b, c) = (world.start_flow(11, plain_flow()), world.start_flow(12, plain_flow()), far(13));
-    for (life, caller) in (1..).zip([a, b, c]) {
-        let sink = Some(Sink::new(caller, life, 2, Code::CALL_DONE));
+    for (incarnation, caller) in (1..).zip([a, b, c]) {
+        let sink = Some(Sink::new(caller, incarnation, 2, Code::CALL_DONE));
         world.apply(invoked(Invoke { sink, ..keyed(1, turn_on("k")) }));
     }
     world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![])));
@@ -180,8 +180,8 @@ fn a_caller_elsewhere_is_answered_through_the_outbox() {
     let effects = world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![])));
     let outcome: Option<Outcome> = Some(ok("ok"));
     let response =
-        abide_model::command::ParcelBody::Response(Response { sink: Some(sink), outcome, callee: bytes(id(1)) });
-    let parcel = abide_model::command::Parcel::new(response);
+        abide_model::command::OutboxBody::Response(Response { sink: Some(sink), outcome, callee: bytes(id(1)) });
+    let parcel = abide_model::command::OutboxMessage::new(response);
     assert!(effects.contains(&Effect::Ship { to: abide_model::id::PartitionId(1), seq: 1, parcel }));
 }
 

@@ -210,7 +210,10 @@ fn sends_go_to_their_partitions_with_the_state() {
     assert_eq!(enqueued(&effects), [id(30)]);
     let parcel = world.rows.row::<Outbox>(&(PartitionId(1), 1)).unwrap();
     let sent = Invoke { invoked_by: bytes(id(1)), ..away };
-    assert_eq!(parcel, abide_model::command::Parcel::new(abide_model::command::ParcelBody::Invoke(Box::new(sent))));
+    assert_eq!(
+        parcel,
+        abide_model::command::OutboxMessage::new(abide_model::command::OutboxBody::Invoke(Box::new(sent)))
+    );
     assert!(effects.contains(&Effect::Ship { to: PartitionId(1), seq: 1, parcel }));
     assert_eq!((world.status(id(32)), world.row(id(30)).invoked_by), ("scheduled", bytes(id(1))));
 }

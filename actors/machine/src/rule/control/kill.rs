@@ -1,6 +1,6 @@
 //! Kills an invocation and all its callees immediately, without compensation.
 
-use abide_model::command::{Control, ParcelBody, Verb};
+use abide_model::command::{Control, OutboxBody, Verb};
 use abide_model::effect::Answer;
 use abide_model::id::InvocationId;
 use abide_model::protocol::{Code, Failure, Notification, NotificationResult};
@@ -17,7 +17,7 @@ const KILLED: u32 = 409;
 
 pub(super) fn kill<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: InvocationRow) -> Result<Answer, ReadError> {
     for child in children(txn, id, &row)? {
-        route::send(txn, ParcelBody::Control(Control::new(child, Verb::Kill)))?;
+        route::send(txn, OutboxBody::Control(Control::new(child, Verb::Kill)))?;
     }
     let outcome = complete::failed(Failure::new(KILLED, "killed"));
     complete::complete(txn, id, &row, outcome, By::Order, has_started(&row))?;

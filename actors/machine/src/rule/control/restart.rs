@@ -93,7 +93,7 @@ fn again<V: View>(
         one_way: row.one_way,
         version: resume::version(pinned, control.version.as_deref()),
         restarted_from: Bytes::copy_from_slice(&id.to_bytes()),
-        life: txn.next_life(),
+        incarnation: txn.next_incarnation(),
         ..InvocationRow::default()
     }
 }

@@ -60,7 +60,7 @@ fn kind(effect: &Effect) -> Option<&'static str> {
         Effect::Accepted { .. } => "accepted",
         Effect::Completed { .. } => "completed",
         Effect::Abort { .. } => "abort",
-        Effect::Rested { .. } => "rested",
+        Effect::AttemptStopped { .. } => "rested",
         Effect::Start { .. } => "start",
         Effect::Enqueued { .. } => "enqueued",
         Effect::Notify { .. } => "notify",

@@ -1,7 +1,7 @@
 //! The cases of [`super`].
 
 use abide_model::command::{
-    Body, CatchUp, Command, Invoke, Next, Outcome, OutcomeKind, Overlap, ParcelBody, Response, ScheduleAction,
+    Body, CatchUp, Command, Invoke, Next, OutboxBody, Outcome, OutcomeKind, Overlap, Response, ScheduleAction,
     ScheduleDefinition, ScheduleEdit, ScheduleFire, ScheduleNext, ScheduleOrder, Sink,
 };
 use abide_model::effect::{Answer, Effect};
@@ -347,7 +347,7 @@ fn a_refused_run_is_a_failure() {
     world.apply(Body::Deliver(abide_model::command::Deliver {
         from: 0,
         first: 1,
-        messages: vec![abide_model::command::Parcel::new(ParcelBody::Response(refused))],
+        messages: vec![abide_model::command::OutboxMessage::new(OutboxBody::Response(refused))],
         cut: 0,
     }));
     assert_eq!((row(&world).failed, row(&world).active.len()), (1, 0));
@@ -364,10 +364,10 @@ fn runs_go_to_other_partitions_and_come_back() {
     let run = Invoke { id: bytes(away), ..invoke(10, plain_flow()) };
     world.apply(to(ScheduleAction::Fire(ScheduleFire { due: 2000, runs: vec![run], ..ScheduleFire::default() })));
     let outbox = world.rows.all::<Outbox>();
-    let Some(ParcelBody::Invoke(sent)) = &outbox[0].1.body else { panic!("an invocation is sent: {outbox:?}") };
+    let Some(OutboxBody::Invoke(sent)) = &outbox[0].1.body else { panic!("an invocation is sent: {outbox:?}") };
     assert_eq!((sent.id.clone(), sent.schedule.as_str()), (bytes(away), NAME));
     let done = Response { sink: sent.sink.clone(), outcome: Some(ok("x")), callee: sent.id.clone() };
-    let parcel = abide_model::command::Parcel::new(ParcelBody::Response(done));
+    let parcel = abide_model::command::OutboxMessage::new(OutboxBody::Response(done));
     assert_eq!(parcel.partition_key(), Some(schedule().partition_key()));
     let deliver = abide_model::command::Deliver { from: 1 - partition, first: 1, messages: vec![parcel], cut: 0 };
     world.apply(Body::Deliver(deliver));
@@ -446,13 +446,13 @@ fn what_a_newer_build_orders_stops_this_one() {
 fn a_run_is_not_a_call() {
     let mut world = firing(Overlap::Allow);
     let flow = world.start_flow(1, plain_flow());
-    let life = world.row(flow).life;
+    let life = world.row(flow).incarnation;
     let to_flow = Sink::new(flow, life, 1, Code::SCHEDULED_RUN_DONE);
     let to_schedule = Sink::new(schedule().as_invocation(), row(&world).life, 1, Code::CALL_DONE);
     let outcome = Some(Outcome { kind: Some(OutcomeKind::Success(Bytes::new())) });
     let messages = [to_flow, to_schedule].map(|sink| {
         let response = Response { sink: Some(sink), outcome: outcome.clone(), callee: Bytes::new() };
-        abide_model::command::Parcel::new(ParcelBody::Response(response))
+        abide_model::command::OutboxMessage::new(OutboxBody::Response(response))
     });
     let before = world.rows.all::<Schedules>();
     world.apply(Body::Deliver(abide_model::command::Deliver {

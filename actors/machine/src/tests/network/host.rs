@@ -87,7 +87,7 @@ impl Host {
                         flow.busy = false;
                     }
                 }
-                Effect::Rested { invocation } => drop(self.flows.remove(invocation)),
+                Effect::AttemptStopped { invocation } => drop(self.flows.remove(invocation)),
                 Effect::Abort { invocation, object } => {
                     self.flows.remove(invocation);
                     if let Some(object) = object {
@@ -185,7 +185,7 @@ impl Activation {
             changes: changed,
             sends,
             outcome: Some(outcome),
-            life: 0,
+            incarnation: 0,
             cancels: Vec::new(),
         }
     }

@@ -46,7 +46,7 @@ pub(crate) struct WireAttempt {
     #[prost(uint32, tag = "7")]
     pub(crate) work_failures: u32,
     #[prost(uint64, tag = "8")]
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     #[prost(uint64, tag = "9")]
     pub(crate) term: u64,
     #[prost(uint32, tag = "10")]
@@ -104,7 +104,7 @@ impl WireAttempt {
         // The object is derived from the target. The idempotency key is omitted: only deployments need it, and every node reaches
         // them directly.
         let StartAttempt { partition, work, term, attempt, version, failures, journal, fields, .. } = start;
-        let Work { id, target, input, headers, failures: work_failures, life, awaited } = work;
+        let Work { id, target, input, headers, failures: work_failures, incarnation, awaited } = work;
         Self {
             lender: lender.0,
             partition: partition.0,
@@ -114,7 +114,7 @@ impl WireAttempt {
             headers,
             work_failures,
             last_failure: start.last_failure,
-            life,
+            incarnation,
             awaited,
             term,
             attempt,
@@ -127,11 +127,24 @@ impl WireAttempt {
 
     /// `None` when it is malformed.
     pub(crate) fn read(self) -> Option<StartAttempt> {
-        let Self { partition, target, input, headers, life, term, attempt, version, failures, journal, fields, .. } =
-            self;
+        let Self {
+            partition,
+            target,
+            input,
+            headers,
+            incarnation,
+            term,
+            attempt,
+            version,
+            failures,
+            journal,
+            fields,
+            ..
+        } = self;
         let (id, target) = (InvocationId::from_bytes(&self.id)?, target?);
         let object = target.object();
-        let work = Work { id, target, input, headers, failures: self.work_failures, life, awaited: self.awaited };
+        let work =
+            Work { id, target, input, headers, failures: self.work_failures, incarnation, awaited: self.awaited };
         let partition = PartitionId(partition);
         let (idempotency_key, weight) = (None, Weight::default());
         Some(StartAttempt {
@@ -176,7 +189,15 @@ mod tests {
             stored: None,
             partition: PartitionId(3),
             object: target.object(),
-            work: Work { id, target, input: "in".into(), headers: vec![header], failures: 4, life: 5, awaited: true },
+            work: Work {
+                id,
+                target,
+                input: "in".into(),
+                headers: vec![header],
+                failures: 4,
+                incarnation: 5,
+                awaited: true,
+            },
             term: 6,
             attempt: 7,
             version: Some("1".into()),

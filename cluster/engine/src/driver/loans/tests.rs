@@ -65,7 +65,7 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
             input: Bytes::new(),
             headers: Vec::new(),
             failures: 0,
-            life: 1,
+            incarnation: 1,
             awaited: false,
         },
         term: 5,

@@ -14,7 +14,7 @@ const P0: PartitionId = PartitionId(0);
 #[derive(Default)]
 struct Frames(Mutex<Vec<(NodeId, Bytes)>>);
 
-impl Post for Frames {
+impl FrameSender for Frames {
     fn send(&self, to: NodeId, frame: Bytes) {
         self.0.lock().unwrap().push((to, frame));
     }
@@ -45,7 +45,7 @@ impl Group {
                 events,
                 host: host.handle(),
                 cluster,
-                post: Some(Arc::clone(&frames) as Arc<dyn Post>),
+                post: Some(Arc::clone(&frames) as Arc<dyn FrameSender>),
                 snapshots: None,
                 lender: None,
                 unsaved: None,

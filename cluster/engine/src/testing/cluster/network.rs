@@ -27,7 +27,7 @@ use super::forwarding::{ForwardingFaults, Orphan, WireCanary};
 use super::process::ProcessTasks;
 use crate::changes::Changes;
 use crate::cluster::wire::{PeerResponse, Request};
-use crate::cluster::{AskFailed, Asker, Post};
+use crate::cluster::{AskFailed, Asker, FrameSender};
 use crate::membership::PeerService;
 use crate::transport::read_reply;
 
@@ -469,7 +469,7 @@ pub(crate) struct NetworkSender {
     pub(crate) node: NodeId,
 }
 
-impl Post for NetworkSender {
+impl FrameSender for NetworkSender {
     fn send(&self, to: NodeId, frame: Bytes) {
         self.network.send_frame(self.node, to, frame);
     }

@@ -23,7 +23,7 @@ use super::process::{ProcessTasks, follow};
 use super::{ClusterPlan, Inner, REPLICAS};
 use crate::clock::{self, NodeClocks};
 use crate::cluster::wire::{Join, NodeAddress, PeerRequest, PeerResponse, Request};
-use crate::cluster::{Asker, Cluster, Post};
+use crate::cluster::{Asker, Cluster, FrameSender};
 use crate::driver::{
     Driver, DriverHandle, DriverSettings, FOUNDER, Fatal, Sending, SnapshotSender, Surroundings, Writers,
 };
@@ -142,7 +142,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         events,
         host: host.handle(),
         cluster: cluster.clone(),
-        post: Some(Arc::clone(&way) as Arc<dyn Post>),
+        post: Some(Arc::clone(&way) as Arc<dyn FrameSender>),
         snapshots: Some(sender(&world, node, &tasks)),
         lender: Some(loan::lender(Tasks::Simulated(tasks.clone()), Arc::clone(&way) as Arc<dyn Asker>, node)),
         unsaved: None,

@@ -1,4 +1,4 @@
-use abide_model::command::{FlowMessage, Invoke, Parcel, ParcelBody, Sink};
+use abide_model::command::{FlowMessage, Invoke, OutboxBody, OutboxMessage, Sink};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::protocol::{Call, Code, Failure, Notification, NotificationId, NotificationResult, Value};
@@ -48,7 +48,7 @@ fn a_callee_elsewhere_goes_through_the_outbox() {
     let callee = Invoke { id: bytes(far(20)), ..invoke(20, flow_on("k")) };
     let effects = world.append(caller, vec![call(callee.clone(), 1)]);
     let sink = Some(Sink::new(caller, 1, 2, Code::CALL_DONE));
-    let parcel = Parcel::new(ParcelBody::Invoke(Box::new(Invoke { sink, invoked_by: bytes(caller), ..callee })));
+    let parcel = OutboxMessage::new(OutboxBody::Invoke(Box::new(Invoke { sink, invoked_by: bytes(caller), ..callee })));
     assert_eq!(world.rows.row::<Outbox>(&(PartitionId(1), 1)), Some(parcel.clone()));
     assert!(effects.contains(&Effect::Ship { to: PartitionId(1), seq: 1, parcel }));
     assert_eq!(world.status(far(20)), "unknown");

@@ -1,4 +1,4 @@
-use abide_model::command::{Attach, FlowMessage, Invoke, ParcelBody, Signal, Sink};
+use abide_model::command::{Attach, FlowMessage, Invoke, OutboxBody, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::protocol::{
     AwakeableResult, Code, CompleteAwakeable, Failure, InvocationTarget, NotificationId, NotificationResult,
@@ -47,7 +47,7 @@ fn a_signal_is_delivered_in_the_same_step() {
         result: Some(SignalResult::Void(Void {})),
         awakeable_token: Some(Bytes::new()),
     };
-    assert_eq!(world.rows.all::<Outbox>()[0].1.body, Some(ParcelBody::Signal(signal)));
+    assert_eq!(world.rows.all::<Outbox>()[0].1.body, Some(OutboxBody::Signal(signal)));
 }
 
 /// Invariant I6: a waiting flow is started by the first completion; a second one is there for those who look.
@@ -102,7 +102,7 @@ fn invocations_elsewhere_get_their_token() {
     let (mut world, flow) = waiting();
     let callee = Invoke { id: bytes(far(3)), awakeable_token: vec![1; 16].into(), ..invoke(3, plain_flow()) };
     world.append(flow, vec![one_way(callee.clone(), 1)]);
-    let Some(ParcelBody::Invoke(sent)) = world.rows.all::<Outbox>()[0].1.body.clone() else { panic!("an invocation") };
+    let Some(OutboxBody::Invoke(sent)) = world.rows.all::<Outbox>()[0].1.body.clone() else { panic!("an invocation") };
     assert_eq!(sent.awakeable_token, callee.awakeable_token);
 }
 
@@ -153,7 +153,7 @@ fn questions_to_other_partitions_go_through_the_outbox() {
     world.append(flow, vec![ask(Code::ATTACH_INVOCATION), ask(Code::GET_INVOCATION_OUTPUT)]);
     let attach = |code| Attach { target: bytes(far(9)), sink: Some(Sink::new(flow, 1, 1, code)) };
     let sent: Vec<_> = world.rows.all::<Outbox>().into_iter().map(|(_, parcel)| parcel.body.unwrap()).collect();
-    assert_eq!(sent, [ParcelBody::Attach(attach(Code::ATTACH_DONE)), ParcelBody::Peek(attach(Code::OUTPUT_DONE))]);
+    assert_eq!(sent, [OutboxBody::Attach(attach(Code::ATTACH_DONE)), OutboxBody::Peek(attach(Code::OUTPUT_DONE))]);
 }
 
 #[test]

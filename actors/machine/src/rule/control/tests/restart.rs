@@ -51,7 +51,7 @@ fn from_its_start() {
         assert_eq!((row.retention_ms, row.journal_retention_ms, row.state_ttl_ms), (5000, 5000, 9));
         assert!(row.one_way && row.sinks.is_empty() && row.chain.is_empty() && row.invoked_by.is_empty());
         assert_eq!((row.restarted_from, row.idempotency_key), (bytes(id(1)), None));
-        assert!(row.life > world.machine.lives() - 1);
+        assert!(row.incarnation > world.machine.lives() - 1);
         world.append(id(50), vec![output("again"), end()]);
         assert_eq!(world.completion(id(50)).restarted_from, bytes(id(1)));
     }
