@@ -12,12 +12,24 @@ use crate::{StorageError, files, large_rows, pins};
 /// The least that the engine accepts as bound of its journals, in bytes.
 const JOURNAL_BYTES_MIN: u64 = 64 << 20;
 
+/// File descriptors that the log store caches for its tables. It reads them rarely.
+pub(crate) const LOG_CACHED_FILES: usize = 48;
+
+/// File descriptors that the state store caches for its tables.
+pub(crate) const STATE_CACHED_FILES: usize = 192;
+
+/// File descriptors to reserve for both stores: their caches, plus an allowance for journals, locks and compactions.
+///
+/// One `EMFILE` in a fjall worker makes every later write fail, so connections must not use these.
+pub const OPEN_FILES_MAX: usize = LOG_CACHED_FILES + STATE_CACHED_FILES + 80;
+
 /// The options that differ between the stores.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     pub(crate) memtable_bytes: u64,
     pub(crate) journal_bytes_max: u64,
     pub(crate) cache_bytes: u64,
+    pub(crate) cached_files: usize,
     pub(crate) workers: usize,
     /// Whether rows are looked up one by one, so that filters and indexes have to be in memory.
     pub(crate) pinned: bool,
@@ -42,6 +54,7 @@ impl Engine {
             .worker_threads(options.workers.max(1))
             .max_journaling_size(options.journal_bytes_max.max(JOURNAL_BYTES_MIN))
             .cache_size(options.cache_bytes)
+            .max_cached_files(Some(options.cached_files))
             .open()
             .map_err(|error| place.error("open", error))?;
         let keyspace = db

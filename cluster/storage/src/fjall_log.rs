@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     GENERATIONS, HardState, LogBatch, LogEntry, LogPosition, LogStore, LogWrite, Owner, PARTITIONS_MAX, RecoveredLog,
     StorageError,
-    engine::{Engine, Options, StoreDir},
+    engine::{Engine, LOG_CACHED_FILES, Options, StoreDir},
     files,
     log::{Bounds, Page, Plan, check_distinct},
     manifest::{self, Manifest},
@@ -133,6 +133,7 @@ impl FjallLog {
             memtable_bytes: settings.memtable_bytes,
             journal_bytes_max: settings.journal_bytes_max,
             cache_bytes: settings.cache_bytes,
+            cached_files: LOG_CACHED_FILES,
             workers: settings.workers,
             pinned: false,
         };

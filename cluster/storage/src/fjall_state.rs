@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     StateSnapshot, StateStore, StateWrite, StorageError,
-    engine::{Engine, Options, StoreDir},
+    engine::{Engine, Options, STATE_CACHED_FILES, StoreDir},
     pins, preflight,
 };
 
@@ -78,6 +78,7 @@ impl FjallState {
             memtable_bytes: settings.memtable_bytes,
             journal_bytes_max: settings.journal_bytes_max,
             cache_bytes: settings.cache_bytes,
+            cached_files: STATE_CACHED_FILES,
             workers: settings.workers,
             pinned: true,
         };
