@@ -1,9 +1,9 @@
 //! The settings of a node: one struct, read once at start.
 //!
-//! Later sources win: defaults, the file (`--config FILE` or `ABIDE_CONFIG`), the environment (`ABIDE_DATA`,
-//! `ABIDE_INGRESS`, `ABIDE_ADMIN`, `ABIDE_PARTITIONS`, and `ABIDE_SECTION__KEY` for every setting), flags (`--data`,
-//! `--ingress`, `--admin`, `--partitions`, and `--section.key` for every setting). Names are the same in all of them.
-//! Unknown names are faults, and all faults are reported at once.
+//! Later sources win: defaults, the file (`--config FILE` or `ABIDE_CONFIG`), the environment (`ABIDE_SECTION__KEY`),
+//! flags (`--section.key`). All errors are reported at once.
+//!
+//! The first paragraph of a setting's doc comment becomes its text in `--help` and `ops/abide.toml`.
 
 mod fault;
 mod secret;
@@ -20,6 +20,7 @@ use abide_model::limits;
 use abide_remote::reach::Reach;
 use abide_remote::{Defaults, PROTOCOL_MAX, PROTOCOL_MIN};
 use abide_sdk::service::{Exhausted, RetryPolicy};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use fault::{ConfigError, Fault};
@@ -27,16 +28,17 @@ pub use secret::Secret;
 pub use text::{annotated_defaults, usage};
 pub use units::ByteSize;
 
-/// In lists of hosts and origins: all of them.
+/// The wildcard in lists of hosts and origins.
 pub const ANY: &str = "*";
 
-/// All settings of a node.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// The settings of a node. `--help` prints their defaults.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Folder of the node's databases; created when absent. Default `abide-data`.
+    /// Folder for the node's databases. The node creates it if necessary.
     pub data: PathBuf,
-    /// Number of partitions of a new data folder, 1 to 1023; fixed once the folder exists. Default 8.
+    /// Number of partitions, 1 to 1023. It cannot change once the data folder exists. If it is not set, an existing
+    /// folder keeps its number.
     ///
     /// Fewer partitions are faster on one node, and more spread better over a cluster. The default allows eight leaders and costs
     /// about a tenth of the flow throughput of a single partition. Idle partitions cost almost nothing.
@@ -49,9 +51,9 @@ pub struct Config {
     pub peer: Peer,
     /// The cluster that the node belongs to.
     pub cluster: ClusterOf,
-    /// Where the state of partitions is saved.
+    /// The store for backups.
     pub snapshot: Snapshot,
-    /// Bounds of the work in progress.
+    /// Limits on work in progress.
     pub limits: Limits,
     /// Threads and memory of native handlers.
     pub handlers: Handlers,
@@ -61,7 +63,7 @@ pub struct Config {
     pub retention: Retention,
     /// The default retry policy.
     pub retry: Retry,
-    /// Services that run elsewhere.
+    /// Services in other processes.
     pub deployments: Deployments,
     /// Environment variables that have the settings prefix but match no setting. They may be unrelated or misspelled, so the node
     /// warns at startup.
@@ -69,220 +71,229 @@ pub struct Config {
     pub ignored: Vec<Fault>,
 }
 
-/// The listener for client requests.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Ingress {
-    /// Address to listen on, HTTP/1.1 and h2c. Default `127.0.0.1:8080`.
+    /// Listen address for client requests, HTTP/1.1 and h2c.
     pub addr: SocketAddr,
-    /// Most open connections; further ones are answered 429 and closed. Default 10,000.
+    /// Maximum number of open connections. Further connections get 429 and are closed. One client address may use three
+    /// quarters of this limit and of `ingress.requests_max`.
     pub connections_max: u32,
-    /// Most requests in flight, those that wait for their results included; further ones are answered 429. Default 250,000.
+    /// Maximum number of requests in flight, including those that wait for a result. Further requests get 429.
     pub requests_max: u32,
-    /// Largest request body; larger ones are answered 413. Default and upper bound 32 MiB.
+    /// Maximum size of a request body, up to 32 MiB. Larger requests get 413.
     pub body_bytes_max: ByteSize,
-    /// Whether handlers may receive credential headers. `false` removes them from every request before it is stored. Default true.
+    /// Whether handlers receive authorization and cookie headers. `false` removes them before a request is stored.
     pub credentials: bool,
-    /// Origins, `scheme://host[:port]`, whose web pages may call every public handler from a visitor's browser and read the
-    /// responses. `*` allows all origins. The node's own origin needs no entry. Default empty.
+    /// Origins whose web pages may call every public handler from a visitor's browser and read the responses, for
+    /// example `["https://app.example"]`. `*` allows all origins. The node's own origin needs no entry.
     pub origins: Vec<String>,
-    /// Host names, without port, by which requests may address the node beside `localhost` and addresses; any other is refused
-    /// (DNS rebinding). While it is empty this holds only where `addr` is a loopback address. `*` is any name. Default empty.
+    /// Host names, without port, that requests may use besides `localhost` and IP addresses. Other names are refused to
+    /// prevent DNS rebinding. `*` allows all names, and so does an empty list unless `ingress.addr` is a loopback
+    /// address.
     pub hosts: Vec<String>,
 }
 
-/// The listener for operators.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Admin {
-    /// Address to listen on. Default `127.0.0.1:9070`.
+    /// Listen address for the admin API, the web UI and metrics.
     pub addr: SocketAddr,
-    /// Whether `addr` may be reachable from other machines. There is no authentication, so any client that connects controls the
-    /// node. Default false.
+    /// Whether `admin.addr` may be reachable from other machines. There is no authentication, so any client that
+    /// connects controls the node.
     pub allow_remote: bool,
-    /// Host names, without port, by which the admin API may be addressed beside loopback names and addresses.
-    /// Requests for any other host are refused (DNS rebinding). Default empty.
+    /// Host names, without port, that admin requests may use besides loopback names and addresses. Other names are
+    /// refused to prevent DNS rebinding.
     pub hosts: Vec<String>,
 }
 
-/// The listener for other nodes.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Peer {
-    /// Address to listen on. Default `127.0.0.1:5122`.
+    /// Listen address for other nodes.
     pub addr: SocketAddr,
-    /// The address by which other nodes reach this one, `host:port`; `addr` when empty. Default empty.
+    /// The `host:port` at which other nodes reach this one. If empty, the node uses `peer.addr`.
     pub advertise: String,
-    /// Whether connections between nodes are encrypted and their ends proven: `off`, `allow` or `require`. Default `off`.
+    /// Mutual TLS between nodes: `off`, `allow` (while migrating) or `require`.
     pub tls: Tls,
-    /// Folder of the certificates `ca.pem`, `node.pem` and `node-key.pem`; not read with `tls = "off"`. Default empty.
+    /// Folder that contains `ca.pem`, `node.pem` and `node-key.pem`. Unused if `peer.tls` is `off`.
     pub certs: PathBuf,
-    /// Whether `addr` may be reachable from other machines although connections without certificates are taken. Default
-    /// false.
+    /// Whether `peer.addr` may be reachable from other machines without requiring TLS.
     pub allow_plain_remote: bool,
 }
 
-/// Whether connections between nodes are encrypted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Tls {
-    /// Never.
     Off,
-    /// If the other side has a certificate. As safe as `Off`: a step on the way to `Require`.
+    /// Uses TLS if the other node has a certificate. This is no safer than `Off` and serves to migrate to `Require`.
     Allow,
-    /// Always, with certificates of the cluster's authority on both sides.
+    /// Both nodes need a certificate from the cluster's authority.
     Require,
 }
 
-/// The cluster that the node belongs to.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterOf {
-    /// Peer addresses of nodes whose cluster a new data folder joins; without any it founds a cluster of its own. When all
-    /// of them are new, the first one founds it. Default empty.
+    /// Peer addresses of the cluster that a new node joins. If all listed nodes are new, the first one founds the
+    /// cluster. With an empty list, the node founds its own.
     pub join: Vec<String>,
-    /// The node's failure domain. Replicas are spread over zones. Default empty.
+    /// The node's failure domain. Replicas are spread over zones.
     pub zone: String,
-    /// Replicas of a partition in a cluster that this node founds; changed later by `abide cluster config set`. Default 3.
+    /// Replicas per partition if this node founds the cluster. Change it later with `abide cluster config set`.
     pub replication_factor: u32,
-    /// Time a request waits for its partition to have a leader before it fails with 503. It counts from the loss of the last
-    /// leader and excludes time spent waiting for a result. Default 30 s.
+    /// Time a request waits for its partition to have a leader before it fails with 503. It counts from the loss of the
+    /// last leader and excludes time spent waiting for a result.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub leader_patience: Duration,
+    /// Distinguishes an explicit [`Config::partitions`] from the default. `Config` itself cannot gain fields, because
+    /// users destructure it.
+    #[serde(skip)]
+    pub partitions_given: bool,
 }
 
-/// Where the state of partitions is saved.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Snapshot {
-    /// `s3://bucket/prefix?region=…&endpoint=…`, or a folder; nothing is saved when empty. The same on all nodes. Default
-    /// empty.
+    /// Destination of snapshots: `s3://bucket/prefix?region=...&endpoint=...` or a folder. Use the same value on all
+    /// nodes. Empty turns snapshots off.
     pub to: String,
-    /// Key of a bucket; with an empty one it is that of the environment, a profile or the machine's role. Default empty.
+    /// Access key for the bucket. If empty, credentials come from the environment (`AWS_ACCESS_KEY_ID`), a profile or
+    /// the machine's role.
     pub access_key_id: String,
-    /// Its secret. Default empty.
+    /// Secret of the access key. Do not pass it as a flag, because other users of the machine can read flags.
     pub secret_access_key: Secret,
 }
 
-/// Limits on work in progress. When one is reached, new requests are refused with 429.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Most requests that wait until the log takes them, and as many until a handler thread does. Default 4096.
+    /// Maximum number of requests queued for the log, and likewise for a handler thread. Further requests get 429.
     pub outstanding: u32,
-    /// Most flows with a running attempt; further ones wait in the log. Default 10,000.
+    /// Maximum number of flows with a running attempt. Further flows wait in the log.
     pub flows: u32,
 }
 
-/// Most threads that run handlers.
 pub const HANDLER_THREADS_MAX: u32 = 256;
 
-/// Threads and memory of native handlers.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Handlers {
-    /// Number of threads that run handlers, up to 256; 0, the default, is one for every two processors: the others carry
-    /// requests and the log. A handler that blocks its thread stops the keys that share it.
+    /// Number of handler threads, up to 256. 0 means one per two processors. A handler that blocks its thread stalls
+    /// the keys that share it.
     pub threads: u32,
-    /// An object without work leaves memory after this time. Default 60 s.
+    /// Time after which an idle object leaves memory.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub idle: Duration,
-    /// A waiting flow leaves memory after this time. Default 30 s.
+    /// Time after which a waiting flow is suspended and leaves memory.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub suspend_after: Duration,
-    /// Most objects in memory on all threads together; beyond, idle ones leave it before their time. Default 20,000.
+    /// Number of objects in memory above which idle objects are evicted early. Busy objects stay.
     pub objects: u32,
-    /// Most bytes of state of objects in memory; as `objects`. Default 64 MiB.
+    /// Size of object state in memory above which idle objects are evicted early.
     pub object_bytes: ByteSize,
 }
 
-/// The databases.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Storage {
-    /// Applied changes of all partitions that are kept in memory before they are written in bulk. Default 16 MiB, at
-    /// least 1 MiB.
+    /// Memory for the applied changes of all partitions that await a checkpoint, at least 1 MiB.
     pub overlay_bytes: ByteSize,
-    /// Applied changes are written in bulk at least this often. Default 10 s.
+    /// Maximum time between checkpoints, which write the applied changes in bulk.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub checkpoint_interval: Duration,
-    /// Free disk space below which new invocations are refused with 507. Default 256 MiB. At most a quarter of the file system is
-    /// reserved; 0 turns the reserve off.
+    /// Free disk space below which new invocations get 507. At most a quarter of the file system is reserved. 0 turns
+    /// the reserve off.
     pub reserve_bytes: ByteSize,
 }
 
-/// How long results are kept.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Retention {
-    /// Results of invocations with an idempotency key and of sends, from their completion on. Default 24 h.
+    /// Time to keep the result of a completed send, or of an invocation with an idempotency key.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub completed: Duration,
-    /// Journals of completed invocations, from their completion on; 0 s keeps none. Default 0 s.
+    /// Time to keep the journal of a completed invocation, for inspection and restarts. Keeping journals costs about
+    /// half the throughput of flows, so prefer to set it per handler. Failed one-way invocations are kept as dead
+    /// letters regardless.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub journal: Duration,
-    /// Memory for journals of flows that have ended and whose journals are not kept: the last ones can be looked at. Default
-    /// 16 MiB.
+    /// Memory for inspecting recently completed flows whose journals are not stored, across all partitions. Flows with
+    /// failures stay longer. 0 turns this off.
     pub recent: ByteSize,
-    /// Results, state and promises of workflows, from the completion of their run on. Default 24 h.
+    /// Time to keep the result, state and promises of a workflow after its run completes.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub workflow: Duration,
 }
 
 /// Settings for services in other processes. A node that serves only its own machine may connect to any deployment. Other nodes
 /// connect only where these settings allow, because a registration could otherwise make the node call internal services.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Deployments {
-    /// Whether they may be on this machine. Default false.
+    /// Whether deployments may have loopback addresses although this node is reachable from other machines. A
+    /// registration can then make the node call local services.
     pub loopback: bool,
-    /// Whether they may have private addresses. Default false.
+    /// Whether deployments may have private addresses, as in most clusters.
     pub private: bool,
-    /// PEM file of the Ed25519 key that signs requests to them. Default empty: they are not signed.
+    /// PEM file with the key that signs requests to deployments, the same on all nodes. Empty turns signing off. Create
+    /// it with `openssl genpkey -algorithm ed25519`; `abide deployments list` shows the public key.
     pub identity: PathBuf,
-    /// How long an attempt may be silent before it is asked to put itself away, where its service does not say. Default 60 s.
+    /// Time of silence after which an attempt is asked to suspend, unless its service sets another. With 0s, an attempt
+    /// suspends at every wait.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub inactivity_timeout: Duration,
-    /// How long it may take for that before it is cut off. Default 10 min.
+    /// Time an attempt may take to suspend before it is aborted.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub abort_timeout: Duration,
-    /// How long journals of their invocations are kept from the completion on. Default 24 h.
+    /// Time to keep the journal of a completed invocation in a deployment, unless its service sets another.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub journal_retention: Duration,
-    /// The newest version of the service protocol to speak, 5 to 7. Default 7.
+    /// Highest version of the service protocol to use, 5 to 7. Lower it to avoid a bug in an SDK. Change it only while
+    /// deployments have no invocations in progress.
     pub protocol_max: u32,
 }
 
 /// The retry policy for handlers that set none. The settings of the node that runs the attempt apply.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Retry {
-    /// The first pause. Default 500 ms.
+    /// Delay after the first failed attempt, for handlers without their own retry policy.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub initial_interval: Duration,
-    /// Each pause is this many times the one before, from 1 on. Default 2.
+    /// Factor by which each further delay grows, at least 1.
     pub exponentiation_factor: f64,
-    /// The longest pause. Default 60 s.
+    /// Maximum delay between attempts.
     #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
     pub max_interval: Duration,
-    /// Attempts in all; 0 has no end. Default 70.
+    /// Maximum number of attempts, including the first. 0 means unlimited.
     pub max_attempts: u32,
-    /// The action after the last attempt fails. Default `pause`.
+    /// Action after the last attempt fails: `pause` waits for an operator, and `kill` fails the invocation.
     pub on_max_attempts: OnMaxAttempts,
 }
 
-/// The action after the last attempt fails.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OnMaxAttempts {
     /// The invocation waits for an operator.
     Pause,
-    /// The last failure is its result.
+    /// The invocation completes with the last failure.
     Kill,
 }
 
 impl Retry {
-    /// As handlers say it.
     #[must_use]
     pub fn policy(&self) -> RetryPolicy {
         RetryPolicy {
@@ -299,7 +310,13 @@ impl Retry {
 }
 
 impl Config {
-    /// Where deployments may be.
+    /// Returns the number of partitions that an existing data folder must have, or `None` if any number is accepted.
+    #[must_use]
+    pub fn required_partitions(&self) -> Option<u32> {
+        (self.cluster.partitions_given || self.partitions != PARTITIONS_DEFAULT).then_some(self.partitions)
+    }
+
+    /// Returns the address ranges in which deployments are allowed.
     #[must_use]
     pub fn reach(&self) -> Reach {
         let alone = [self.ingress.addr, self.admin.addr, self.peer.addr].iter().all(|addr| addr.ip().is_loopback());
@@ -324,7 +341,7 @@ impl Default for Config {
         Self {
             ignored: Vec::new(),
             data: PathBuf::from("abide-data"),
-            partitions: 8,
+            partitions: PARTITIONS_DEFAULT,
             ingress: Ingress::default(),
             admin: Admin::default(),
             peer: Peer::default(),
@@ -374,7 +391,13 @@ impl Default for Peer {
 
 impl Default for ClusterOf {
     fn default() -> Self {
-        Self { join: Vec::new(), zone: String::new(), replication_factor: 3, leader_patience: LEADER_PATIENCE }
+        Self {
+            join: Vec::new(),
+            zone: String::new(),
+            replication_factor: 3,
+            leader_patience: LEADER_PATIENCE,
+            partitions_given: false,
+        }
     }
 }
 
@@ -453,23 +476,22 @@ pub enum Parsed {
 }
 
 impl Config {
-    /// The settings of the environment, and of the file that `ABIDE_CONFIG` names: for programs with a node inside and flags of their
-    /// own.
+    /// Reads the environment and the file that `ABIDE_CONFIG` names. Use it in programs that parse their own flags.
     ///
     /// # Errors
-    /// As [`Config::parse`].
+    /// Fails like [`Config::parse`].
     pub fn from_env() -> Result<Self, ConfigError> {
         match Self::parse(std::iter::empty(), std::env::vars_os())? {
             Parsed::Run(config) => Ok(*config),
-            Parsed::Help | Parsed::Version => unreachable!("only flags ask for these"),
+            Parsed::Help | Parsed::Version => unreachable!("only flags request help or the version"),
         }
     }
 
-    /// Reads all sources. `args` are those behind the program's name, `env` is the whole environment (names without the
-    /// prefix `ABIDE_` are ignored). Reads the configuration file, prints nothing and never ends the process.
+    /// Reads the flags, the environment and the configuration file. It prints nothing and never exits. `args` excludes
+    /// the program's name, and `env` is the whole environment.
     ///
     /// # Errors
-    /// [`ConfigError`] with every fault of every source.
+    /// Returns the faults of all sources at once.
     pub fn parse(
         args: impl Iterator<Item = OsString>,
         env: impl Iterator<Item = (OsString, OsString)>,
@@ -477,17 +499,17 @@ impl Config {
         source::parse(args, env)
     }
 
-    /// Whether the settings can work together; for settings that are made in code. [`Config::parse`] has checked it.
+    /// Checks settings that were built in code. [`Config::parse`] includes this check.
     ///
     /// # Errors
-    /// [`ConfigError`] with every fault.
+    /// Returns all faults at once.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let faults: Vec<_> =
             self.faults().into_iter().map(|(key, message)| Fault::new("settings", Some(key), message)).collect();
         if faults.is_empty() { Ok(()) } else { Err(ConfigError { faults }) }
     }
 
-    /// The faults of values that are well formed by themselves, each with the key it is about.
+    /// Returns the key and message of each value that is out of range or conflicts with another.
     fn faults(&self) -> Vec<(&'static str, String)> {
         let mut faults = Vec::new();
         let mut check = |ok: bool, key: &'static str, message: &str| {
@@ -502,7 +524,7 @@ impl Config {
         check(
             (1..=limits::BODY_BYTES_MAX as u64).contains(&self.ingress.body_bytes_max.0),
             "ingress.body_bytes_max",
-            "must be between 1 B and 32 MiB, the largest request that the log takes",
+            "must be between 1 B and 32 MiB, the largest request that the log accepts",
         );
         check(
             self.ingress.origins.iter().all(|origin| is_origin(origin)),
@@ -517,8 +539,8 @@ impl Config {
         check(
             self.admin.allow_remote || self.admin.addr.ip().is_loopback(),
             "admin.addr",
-            "is not a loopback address, and the admin API has no authentication: whoever reaches it operates the node. \
-             Bind it to 127.0.0.1, or set `admin.allow_remote = true` when the network is trusted",
+            "is not a loopback address, and the admin API has no authentication, so any client could control the node. \
+             Bind it to 127.0.0.1, or set `admin.allow_remote = true` if the network is trusted",
         );
         check(
             self.admin.hosts.iter().all(|host| is_host_name(host)),
@@ -533,18 +555,18 @@ impl Config {
         check(
             self.peer.advertise.is_empty() || self.peer.advertise.contains(':'),
             "peer.advertise",
-            "must be `host:port`, as other nodes reach this one",
+            "must be the `host:port` at which other nodes reach this one",
         );
         check(
             self.peer.tls == Tls::Off || !self.peer.certs.as_os_str().is_empty(),
             "peer.certs",
-            "must name the folder of the certificates; `abide cluster certs create` makes some",
+            "must name the folder of the certificates; create them with `abide cluster certs create`",
         );
         check(
             self.peer.tls == Tls::Require || self.peer.allow_plain_remote || self.peer.addr.ip().is_loopback(),
             "peer.addr",
-            "is not a loopback address, and connections without certificates are taken there: whoever reaches it is part \
-             of the cluster. Set `peer.tls = \"require\"`, or `peer.allow_plain_remote = true` when the network is trusted",
+            "is not a loopback address, and TLS is not required, so any client could join the cluster. \
+             Set `peer.tls = \"require\"`, or `peer.allow_plain_remote = true` if the network is trusted",
         );
         check(
             (1..=7).contains(&self.cluster.replication_factor),
@@ -565,7 +587,7 @@ impl Config {
         check(
             self.snapshot.access_key_id.is_empty() == self.snapshot.secret_access_key.is_empty(),
             "snapshot.secret_access_key",
-            "comes together with `snapshot.access_key_id`",
+            "must be set together with `snapshot.access_key_id`",
         );
         check(
             self.retry.exponentiation_factor >= 1.0 && self.retry.exponentiation_factor.is_finite(),
@@ -594,20 +616,20 @@ impl Config {
             ("retention.workflow", self.retention.workflow),
             ("deployments.journal_retention", self.deployments.journal_retention),
         ] {
-            let message = "must be at most 36500d; what is kept are rows that would never leave the disk";
-            check(retention <= RETENTION_MAX, key, message);
+            check(retention <= RETENTION_MAX, key, "must be at most 36500d");
         }
         faults
     }
 }
 
-/// Default of [`ClusterOf::leader_patience`].
+const PARTITIONS_DEFAULT: u32 = 8;
+
 pub(crate) const LEADER_PATIENCE: Duration = Duration::from_secs(30);
 
-/// A hundred years: longer ones are mistakes, and every point in time stays printable.
+/// A hundred years, which keeps every expiry time printable.
 const RETENTION_MAX: Duration = Duration::from_secs(36_500 * 86_400);
 
-/// Whether a setting can be an origin: `scheme://host` or `scheme://host:port`, as browsers write it, or `*`.
+/// Returns whether `text` is `scheme://host`, `scheme://host:port` or `*`.
 fn is_origin(text: &str) -> bool {
     let uri = text.parse::<http::Uri>().ok().filter(|uri| uri.scheme().is_some());
     text == ANY

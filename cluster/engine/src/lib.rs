@@ -1,9 +1,9 @@
 //! The engine of a node: everything between its listeners and its disks.
 //!
-//! [`engine::Engine`] is the way in. The driver is the only thread that touches log and tables; handler threads belong to the
-//! host; other nodes are reached through [`cluster`]. Nothing here listens on a port.
+//! [`engine::Engine`] is the entry point. Only the driver accesses logs and tables, the host owns the handler threads,
+//! and [`transport`] connects to other nodes. This crate opens no ports.
 
-// The macros write paths of the facade, which the SDK offers under its own name too.
+// The macros generate paths that start with `abide`.
 #[cfg(any(test, feature = "testing"))]
 extern crate abide_sdk as abide;
 

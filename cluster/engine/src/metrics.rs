@@ -4,11 +4,12 @@
 //! Unbound services count as `unknown`. Callers create handles once and keep them, because a lookup by labels costs more than
 //! recording. `ops/metrics.md` is generated from [`INVENTORY`].
 
+mod alias;
 mod archive;
-mod door;
 mod driver;
 mod flows;
 mod inventory;
+mod listener;
 mod process;
 
 use std::sync::OnceLock;
@@ -20,19 +21,18 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use crate::activity::SECONDS_BUCKETS;
 use crate::shutdown::Stop;
 pub use archive::{ArchiveMetrics, BackupAges};
-pub use door::{HandlerMetrics, InFlight, ListenerMetrics, Rejection, Rejections, UNKNOWN};
 pub use driver::{Completions, DriverMetrics};
 pub(crate) use flows::FlowTimes;
-pub use inventory::{INVENTORY, Kind, MetricDoc, inventory_table};
-pub use process::observe_process;
+pub use inventory::{INVENTORY, MetricDoc, MetricKind, inventory_table};
+pub use listener::{HandlerMetrics, InFlight, ListenerMetrics, Rejection, Rejections, UNKNOWN};
 
 /// Bounds of the batch size histograms, in commands.
 pub const COMMANDS_BUCKETS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0, 4096.0];
 
-/// How often samples are folded into the histograms. Until then each takes memory.
+/// Interval for folding samples into the histograms. Each sample occupies memory until then.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The process's Prometheus recorder: made and described on the first call, shared by all nodes of the process.
+/// Returns the Prometheus recorder that all nodes of the process share. The first call installs it.
 ///
 /// When the embedding program has installed a recorder of its own, that one receives the metrics, and this one renders
 /// an empty page.
@@ -44,7 +44,7 @@ pub fn recorder() -> &'static PrometheusHandle {
             .and_then(|builder| {
                 builder.set_buckets_for_metric(Matcher::Suffix("_commands".to_owned()), COMMANDS_BUCKETS)
             })
-            .expect("the lists of bounds are not empty")
+            .expect("the bucket lists are not empty")
             .build_recorder();
         let handle = recorder.handle();
         if metrics::set_global_recorder(recorder).is_err() {
@@ -56,7 +56,7 @@ pub fn recorder() -> &'static PrometheusHandle {
     })
 }
 
-/// Says how long a step of the start took.
+/// Records the duration of a startup step.
 pub fn started(step: &'static str, took: Duration) {
     metrics::gauge!("abide_start_seconds", "step" => step).set(took.as_secs_f64());
 }
@@ -72,11 +72,13 @@ pub async fn upkeep(stop: Stop) {
     }
 }
 
-/// The page of `/metrics`, in the Prometheus text format.
+/// Renders `/metrics` in the Prometheus text format.
 #[must_use]
 pub fn render(handle: &PrometheusHandle) -> String {
-    observe_process();
-    handle.render()
+    process::observe();
+    let page = handle.render();
+    let aliases = alias::render(&page);
+    page + &aliases
 }
 
 fn describe() {
@@ -87,9 +89,9 @@ fn describe() {
             _ => Unit::Count,
         };
         match doc.kind {
-            Kind::Counter => describe_counter!(doc.name, unit, doc.help),
-            Kind::Gauge => describe_gauge!(doc.name, unit, doc.help),
-            Kind::Histogram => describe_histogram!(doc.name, unit, doc.help),
+            MetricKind::Counter => describe_counter!(doc.name, unit, doc.help),
+            MetricKind::Gauge => describe_gauge!(doc.name, unit, doc.help),
+            MetricKind::Histogram => describe_histogram!(doc.name, unit, doc.help),
         }
     }
 }

@@ -2,12 +2,11 @@
 
 use std::fmt;
 
-/// One thing that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Where it was said: `--partitions`, `ABIDE_PARTITIONS`, the name of the file, `defaults`.
+    /// The source of the value: a flag, a variable, a file name or `defaults`.
     pub origin: String,
-    /// The setting it is about, unless it is about the source itself.
+    /// The affected setting, or `None` if the source itself is faulty.
     pub key: Option<String>,
     /// Describes the problem and how to fix it.
     pub message: String,
@@ -28,11 +27,11 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A configuration that cannot be used; all its faults, in the order of the sources.
+/// The faults of an invalid configuration, in the order of their sources.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the configuration has {}:{}", count(.faults), list(.faults))]
 pub struct ConfigError {
-    /// At least one.
+    /// Never empty.
     pub faults: Vec<Fault>,
 }
 

@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// A text that stays where it is: printed, logged or written to a file, it is `(secret)`.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+/// A string that prints and serializes as `(secret)`.
+#[derive(Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Secret(String);
 
@@ -19,7 +20,6 @@ impl Secret {
         &self.0
     }
 
-    /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_not_seen() {
+    fn secret_printed_or_serialized_is_hidden() {
         let secret = Secret::from("geheim".to_owned());
         assert_eq!((format!("{secret:?}").as_str(), secret.expose()), ("(secret)", "geheim"));
         assert_eq!(serde_json::to_string(&secret).unwrap(), "\"(secret)\"");

@@ -11,6 +11,7 @@ use std::ffi::OsString;
 
 use abide_api::input;
 use serde::Deserialize;
+use strsim::levenshtein;
 use toml::{Table, Value};
 
 use super::fault::{ConfigError, Fault};
@@ -37,8 +38,8 @@ pub(super) fn parse(
 ) -> Result<Parsed, ConfigError> {
     let mut faults = Vec::new();
     let flags = match read_flags(args, &mut faults) {
-        Request::Settings(flags) => flags,
-        Request::Other(parsed) => return Ok(parsed),
+        CommandLine::Settings(flags) => flags,
+        CommandLine::Other(parsed) => return Ok(parsed),
     };
     let env: Vec<_> = env.collect();
     let variable = |wanted: &str| env.iter().find(|(name, value)| name == wanted && !value.is_empty())?.1.to_str();
@@ -46,7 +47,7 @@ pub(super) fn parse(
     let environment = read_environment(env.iter().cloned(), &mut faults);
     let known = known();
     let mut merged = BTreeMap::new();
-    let is_setting = |setting: &Setting| known.contains_key(&setting.key) || is_section(&setting.key, &known);
+    let is_setting = |setting: &Assignment| known.contains_key(&setting.key) || is_section(&setting.key, &known);
     let (named, others): (Vec<_>, Vec<_>) = environment.settings.into_iter().partition(is_setting);
     if let Some(file) = flags.file.as_ref().or(environment.file.as_ref()) {
         for setting in read_file(file, home, &mut faults) {
@@ -60,7 +61,8 @@ pub(super) fn parse(
     for (key, (value, _)) in &merged {
         insert(&mut table, key, value.clone());
     }
-    let mut config = Config::deserialize(table).expect("each value was tried alone and they are independent");
+    let mut config = Config::deserialize(table).expect("each value was checked on its own");
+    config.cluster.partitions_given = merged.contains_key("partitions");
     let ignored =
         others.into_iter().map(|other| Fault::new(other.origin, Some(&other.key), unknown(&other.key, &known)));
     config.ignored = ignored.collect();
@@ -82,20 +84,20 @@ pub(super) fn known() -> BTreeMap<String, Value> {
 }
 
 /// One value of one source.
-struct Setting {
+struct Assignment {
     key: String,
-    value: Raw,
+    value: RawSetting,
     origin: String,
 }
 
-enum Raw {
+enum RawSetting {
     /// From a file.
     Typed(Value),
     /// From the environment or a flag: the type is that of the default.
     Text(String),
 }
 
-impl Setting {
+impl Assignment {
     fn merge(
         self,
         known: &BTreeMap<String, Value>,
@@ -116,11 +118,13 @@ impl Setting {
     /// Returns the value in a form that [`Config`] deserializes, or the message of its fault.
     fn read(&self, default: &Value, home: Option<&str>) -> Result<Value, String> {
         let value = match &self.value {
-            Raw::Text(text) | Raw::Typed(Value::String(text)) if value::PATHS.contains(&self.key.as_str()) => {
+            RawSetting::Text(text) | RawSetting::Typed(Value::String(text))
+                if value::PATHS.contains(&self.key.as_str()) =>
+            {
                 value::path(text, home)?.into()
             }
-            Raw::Text(text) => value::convert(input::unquote(text).into(), default),
-            Raw::Typed(typed) => value::convert(typed.clone(), default),
+            RawSetting::Text(text) => value::convert(input::unquote(text).into(), default),
+            RawSetting::Typed(typed) => value::convert(typed.clone(), default),
         };
         let check = |value: &Value| {
             let mut alone = Table::new();
@@ -129,7 +133,7 @@ impl Setting {
         };
         let Err(reason) = check(&value) else { return Ok(value) };
         if self.key == SECRET {
-            return Err("is not a text; put it in double quotes".to_owned());
+            return Err("is not a string; put it in double quotes".to_owned());
         }
         // Keywords such as `Require` are accepted in any case.
         let word = value.as_str().filter(|text| text.chars().all(char::is_alphabetic));
@@ -144,20 +148,20 @@ impl Setting {
 }
 
 /// A parsed command line.
-enum Request {
-    Settings(Source),
+enum CommandLine {
+    Settings(SettingSource),
     Other(Parsed),
 }
 
 /// The settings of the environment or of the command line.
 #[derive(Default)]
-struct Source {
+struct SettingSource {
     file: Option<String>,
-    settings: Vec<Setting>,
+    settings: Vec<Assignment>,
 }
 
-fn read_flags(args: impl Iterator<Item = OsString>, faults: &mut Vec<Fault>) -> Request {
-    let mut source = Source::default();
+fn read_flags(args: impl Iterator<Item = OsString>, faults: &mut Vec<Fault>) -> CommandLine {
+    let mut source = SettingSource::default();
     let mut args = args.peekable();
     while let Some(arg) = args.next() {
         let Some(arg) = arg.to_str().map(str::to_owned) else {
@@ -170,8 +174,8 @@ fn read_flags(args: impl Iterator<Item = OsString>, faults: &mut Vec<Fault>) -> 
         };
         let Some(flag) = name.strip_prefix("--") else {
             match name {
-                "-h" => return Request::Other(Parsed::Help),
-                "-V" => return Request::Other(Parsed::Version),
+                "-h" => return CommandLine::Other(Parsed::Help),
+                "-V" => return CommandLine::Other(Parsed::Version),
                 _ if source.settings.last().is_some_and(|last| last.key == SECRET) => {
                     faults.push(Fault::new(
                         "flags",
@@ -185,13 +189,13 @@ fn read_flags(args: impl Iterator<Item = OsString>, faults: &mut Vec<Fault>) -> 
         };
         let flag = flag.replace('-', "_");
         match flag.as_str() {
-            "help" => return Request::Other(Parsed::Help),
-            "version" => return Request::Other(Parsed::Version),
+            "help" => return CommandLine::Other(Parsed::Help),
+            "version" => return CommandLine::Other(Parsed::Version),
             _ => {}
         }
         let is_value = |next: &OsString| next.to_str().is_some_and(|next| !next.starts_with("--"));
         let Some(value) = given.or_else(|| args.next_if(is_value).and_then(|value| value.into_string().ok())) else {
-            faults.push(Fault::new(name, None, "needs a value (UTF-8) behind it"));
+            faults.push(Fault::new(name, None, "needs a value in UTF-8"));
             continue;
         };
         if flag == "config" {
@@ -199,13 +203,17 @@ fn read_flags(args: impl Iterator<Item = OsString>, faults: &mut Vec<Fault>) -> 
             continue;
         }
         let key = SHORT.iter().find(|(short, _)| *short == flag).map_or(flag.as_str(), |(_, key)| key);
-        source.settings.push(Setting { key: key.to_owned(), value: Raw::Text(value), origin: name.to_owned() });
+        source.settings.push(Assignment {
+            key: key.to_owned(),
+            value: RawSetting::Text(value),
+            origin: name.to_owned(),
+        });
     }
-    Request::Settings(source)
+    CommandLine::Settings(source)
 }
 
-fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mut Vec<Fault>) -> Source {
-    let mut source = Source::default();
+fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mut Vec<Fault>) -> SettingSource {
+    let mut source = SettingSource::default();
     let mut named: Vec<_> = env
         .filter_map(|(name, value)| {
             // The byte-order mark of an environment file ends up in the name of its first variable.
@@ -213,7 +221,7 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
             (name.starts_with(PREFIX) && !is_service_link(&name)).then_some((name, value))
         })
         .collect();
-    // The environment has no order of its own; faults are listed by name.
+    // Sort by name, so faults have a stable order.
     named.sort();
     for (name, value) in named {
         let Ok(value) = value.into_string() else {
@@ -221,7 +229,7 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
             continue;
         };
         let short = name[PREFIX.len()..].to_ascii_lowercase();
-        if is_for_the_command(&short, &value) {
+        if is_for_cli(&short, &value) {
             continue;
         }
         if short == "config" {
@@ -232,14 +240,14 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
             Some((_, key)) => (*key).to_owned(),
             None => short.replace("__", "."),
         };
-        source.settings.push(Setting { key, value: Raw::Text(value), origin: name });
+        source.settings.push(Assignment { key, value: RawSetting::Text(value), origin: name });
     }
     source
 }
 
 /// Returns whether a variable is meant for the `abide` CLI, which uses the same names to locate nodes. A node started from an
 /// operator's shell ignores such values, because they are not listen addresses.
-fn is_for_the_command(short: &str, value: &str) -> bool {
+fn is_for_cli(short: &str, value: &str) -> bool {
     matches!(short, "admin" | "ingress") && (value.contains("://") || value.contains(','))
 }
 
@@ -283,14 +291,14 @@ fn syntax_fault(text: &str, error: &toml::de::Error) -> String {
     )
 }
 
-fn read_file(path: &str, home: Option<&str>, faults: &mut Vec<Fault>) -> Vec<Setting> {
+fn read_file(path: &str, home: Option<&str>, faults: &mut Vec<Fault>) -> Vec<Assignment> {
     let table = read_table(path, home).unwrap_or_else(|message| {
         faults.push(Fault::new(path.trim(), None, message));
         Table::new()
     });
     let mut settings = Vec::new();
     flatten("", table, &mut |key, value| {
-        settings.push(Setting { key, value: Raw::Typed(value), origin: path.to_owned() });
+        settings.push(Assignment { key, value: RawSetting::Typed(value), origin: path.to_owned() });
     });
     settings
 }
@@ -332,26 +340,10 @@ fn unknown(key: &str, known: &BTreeMap<String, Value>) -> String {
     }
     let short = SHORT.iter().map(|(short, _)| *short);
     let names = known.keys().map(String::as_str).chain(short);
-    let nearest = names.min_by_key(|candidate| distance(key, candidate)).expect("there are settings");
-    if distance(key, nearest) <= (key.len() / 3).max(2) {
+    let nearest = names.min_by_key(|candidate| levenshtein(key, candidate)).expect("there are settings");
+    if levenshtein(key, nearest) <= (key.len() / 3).max(2) {
         format!("is unknown; did you mean `{nearest}`?")
     } else {
         format!("is unknown; the nearest setting is `{nearest}`, --help lists all")
     }
-}
-
-/// Edit distance: how many letters have to be added, removed or replaced.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use super::source::known;
-use super::text::DOCS;
+use super::text::descriptions;
 use super::*;
 
 fn parse(args: &[&str], env: &[(&str, &str)]) -> Result<Parsed, ConfigError> {
@@ -27,7 +27,7 @@ fn faults(args: &[&str], env: &[(&str, &str)]) -> Vec<String> {
 }
 
 #[test]
-fn nothing_given_is_the_default() {
+fn parse_without_sources_returns_defaults() {
     assert_eq!(config(&[], &[("PATH", "/bin"), ("HOME", "/")]), Config::default());
     assert_eq!(Config::default().validate(), Ok(()));
 }
@@ -55,9 +55,8 @@ fn later_sources_win() {
     assert_eq!(by_environment.partitions, 2);
 }
 
-/// Where the command reaches nodes is not where this one listens.
 #[test]
-fn variables_of_the_command_are_left_to_it() {
+fn environment_with_cli_addresses_is_ignored() {
     let env = [("ABIDE_ADMIN", "http://10.0.0.1:9070"), ("ABIDE_INGRESS", "10.0.0.1:8080,10.0.0.2:8080")];
     assert_eq!(config(&[], &env), Config::default());
     assert_eq!(config(&[], &[("ABIDE_ADMIN", "127.0.0.1:1")]).admin.addr.port(), 1);
@@ -73,10 +72,10 @@ fn secrets_are_not_printed() {
     let file = folder.path().join("a.toml");
     fs::write(&file, "[snapshot]\nsecret_access_key = 12345\nto = \"s3://X\"\n").unwrap();
     let text = faults(&["--config", file.to_str().unwrap()], &[]).join("\n");
-    assert!(text.contains("`snapshot.secret_access_key` is not a text") && !text.contains("12345"), "{text}");
+    assert!(text.contains("`snapshot.secret_access_key` is not a string") && !text.contains("12345"), "{text}");
     let text = faults(&["--snapshot.to", "s3://X"], &env[..1]).join("\n");
     assert!(text.contains("`snapshot.to` cannot be used"), "{text}");
-    assert!(text.contains("`snapshot.secret_access_key` comes together"), "{text}");
+    assert!(text.contains("`snapshot.secret_access_key` must be set together"), "{text}");
 }
 
 #[test]
@@ -107,7 +106,7 @@ fn all_faults_are_listed_together() {
 }
 
 #[test]
-fn the_admin_door_opens_to_the_network_only_on_request() {
+fn admin_on_remote_address_requires_opt_in() {
     let opened = config(&["--admin", "0.0.0.0:9070", "--admin.allow-remote", "true"], &[]);
     assert!(opened.admin.allow_remote);
     assert!(faults(&["--admin", "192.168.0.1:9070"], &[])[0].contains("admin.allow_remote = true"));
@@ -121,7 +120,7 @@ fn lists_are_separated_by_commas() {
 }
 
 #[test]
-fn a_file_that_is_absent_or_not_toml_is_a_fault() {
+fn file_missing_or_malformed_is_reported() {
     assert!(faults(&["--config", "no/such/file"], &[])[0].contains("cannot be read"));
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.toml");
@@ -132,14 +131,14 @@ fn a_file_that_is_absent_or_not_toml_is_a_fault() {
 }
 
 #[test]
-fn help_and_version_are_answers() {
+fn help_and_version_flags_are_recognized() {
     assert_eq!(parse(&["--help"], &[]), Ok(Parsed::Help));
     assert_eq!(parse(&["-V"], &[]), Ok(Parsed::Version));
     assert!(usage().contains("storage.overlay_bytes = \"16 MiB\""));
 }
 
 #[test]
-fn service_links_of_kubernetes_are_no_settings() {
+fn kubernetes_service_links_are_ignored() {
     let links = [
         ("ABIDE_SERVICE_HOST", "10.0.0.1"),
         ("ABIDE_SERVICE_PORT_HTTP", "80"),
@@ -151,29 +150,41 @@ fn service_links_of_kubernetes_are_no_settings() {
 }
 
 #[test]
-fn variables_of_others_are_told_and_do_no_harm() {
+fn unknown_variables_are_reported_and_ignored() {
     let read = config(&[], &[("ABIDE_VERSION", "1.2"), ("ABIDE_PARTITION", "3"), ("ABIDE_PARTITIONS", "4")]);
-    let told: Vec<_> = read.ignored.iter().map(ToString::to_string).collect();
-    assert_eq!((read.partitions, told.len()), (4, 2));
-    assert_eq!(told[0], "ABIDE_PARTITION: `partition` is unknown; did you mean `partitions`?");
+    let warnings: Vec<_> = read.ignored.iter().map(ToString::to_string).collect();
+    assert_eq!((read.partitions, warnings.len()), (4, 2));
+    assert_eq!(warnings[0], "ABIDE_PARTITION: `partition` is unknown; did you mean `partitions`?");
 }
 
 #[test]
 fn every_setting_is_documented() {
-    let documented: BTreeSet<_> = DOCS.iter().map(|(key, _)| (*key).to_owned()).collect();
-    assert_eq!(documented.len(), DOCS.len());
+    let descriptions = descriptions();
+    assert_eq!(descriptions[0].0, "data");
+    for (key, text) in &descriptions {
+        assert!(text.ends_with('.'), "`{key}` needs a doc comment");
+    }
+    let documented: BTreeSet<_> = descriptions.into_iter().map(|(key, _)| key).collect();
     assert_eq!(documented, known().into_keys().collect());
 }
 
 #[test]
-fn the_annotated_defaults_are_the_defaults() {
+fn partitions_are_required_only_if_given() {
+    assert_eq!(config(&[], &[]).required_partitions(), None);
+    assert_eq!(config(&["--partitions", "8"], &[]).required_partitions(), Some(8));
+    assert_eq!(config(&[], &[("ABIDE_PARTITIONS", "8")]).required_partitions(), Some(8));
+    assert_eq!(Config { partitions: 3, ..Config::default() }.required_partitions(), Some(3));
+}
+
+#[test]
+fn annotated_defaults_parse_to_defaults() {
     let text = annotated_defaults();
     assert_eq!(toml::from_str::<Config>(&text).unwrap(), Config::default());
     assert!(text.lines().all(|line| line.len() <= 120));
 }
 
 #[test]
-fn the_committed_copy_is_current() {
+fn committed_defaults_file_is_current() {
     assert_committed("../../ops/abide.toml", &annotated_defaults());
 }
 
@@ -188,7 +199,7 @@ pub(crate) fn assert_committed(path: &str, generated: &str) {
 }
 
 #[test]
-fn origins_as_browsers_write_them() {
+fn origin_is_valid_only_in_browser_form() {
     for text in ["*", "https://app.example", "http://localhost:3000", "http://[::1]:3000", "capacitor://localhost"] {
         assert!(is_origin(text), "{text}");
     }

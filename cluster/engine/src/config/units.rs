@@ -1,16 +1,18 @@
-//! Values with a unit: sizes such as `32 MiB` and durations such as `1h 30m`, read and printed in one form everywhere.
+//! Parses and prints sizes such as `32 MiB` and durations such as `1h 30m`.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
 /// A number of bytes. Printed in the largest binary unit that divides it (`32 MiB`); read with or without a unit,
 /// binary (`KiB`, `MiB`, `GiB`) or decimal (`KB`, `MB`, `GB`). `K`, `M` and `G` are binary, as in Docker. Fractions
 /// such as `1.5 GB` are rounded down to whole bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
+#[schemars(with = "String")]
 pub struct ByteSize(pub u64);
 
 /// Names and factors. The first three are used for printing.
@@ -35,13 +37,12 @@ const UNITS: [(&str, u64); 17] = [
 ];
 
 impl ByteSize {
-    /// `n` mebibytes.
     #[must_use]
     pub const fn mib(n: u64) -> Self {
         Self(n << 20)
     }
 
-    /// As a length in memory; saturates where `usize` is smaller.
+    /// Saturates at `usize::MAX`.
     #[must_use]
     pub fn bytes(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
@@ -58,7 +59,6 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// A text that is not a [`ByteSize`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a size; write for example `32 MiB`, or a number of bytes")]
 pub struct ParseSizeError(String);
@@ -121,7 +121,7 @@ impl<'de> Deserialize<'de> for ByteSize {
     }
 }
 
-/// The short form of a duration: `1d`, `1h 30m`, `500ms`, `0s`. Read back by every place that reads durations.
+/// Formats a duration as `1d`, `1h 30m`, `500ms` or `0s`. All duration parsers accept this form.
 #[must_use]
 pub fn friendly(duration: Duration) -> String {
     let mut parts = Vec::new();
@@ -142,22 +142,14 @@ pub fn friendly(duration: Duration) -> String {
     if parts.is_empty() { "0s".to_owned() } else { parts.join(" ") }
 }
 
-/// Durations in files: a text such as `"1h 30m"`; a bare number is refused because its unit would be a guess.
+/// Serde adapter for durations such as `"1h 30m"`. It rejects a bare number, whose unit would be a guess.
 pub mod duration {
     use super::{Deserialize, Deserializer, Duration, Serializer, de, friendly};
 
-    /// Writes the short form.
-    ///
-    /// # Errors
-    /// Those of the serializer.
     pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&friendly(*duration))
     }
 
-    /// Reads a text with units.
-    ///
-    /// # Errors
-    /// When the text is not a duration, with what is wrong and an example.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
         let text = String::deserialize(deserializer)?;
         abide_api::input::duration(&text).map_err(de::Error::custom)
@@ -188,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_printed_shortly() {
+    fn durations_print_in_short_form() {
         for (ms, text) in
             [(0, "0s"), (500, "500ms"), (1_500, "1s 500ms"), (60_000, "1m"), (5_400_000, "1h 30m"), (86_400_000, "1d")]
         {

@@ -7,7 +7,6 @@ use abide_model::id::PartitionId;
 use abide_snapshot::Created;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-/// Handles of the archive, made once.
 pub struct ArchiveMetrics {
     made: Counter,
     failures: Counter,
@@ -55,7 +54,6 @@ fn per_group(name: &'static str, partitions: u32) -> BTreeMap<PartitionId, Gauge
 }
 
 impl ArchiveMetrics {
-    /// Handles for partitions `p0` to `p<partitions - 1>`, and for meta.
     #[must_use]
     pub fn new(partitions: u32) -> Self {
         Self {
@@ -71,7 +69,6 @@ impl ArchiveMetrics {
         }
     }
 
-    /// A snapshot was made.
     pub fn made(&self, duration: Duration, created: &Created) {
         self.made.increment(1);
         self.duration.record(duration);
@@ -80,12 +77,11 @@ impl ArchiveMetrics {
         self.reused.increment(created.reused_parts);
     }
 
-    /// One was not, or the store could not be read.
+    /// Counts a failed snapshot or a failed read of the store.
     pub fn failed(&self) {
         self.failures.increment(1);
     }
 
-    /// Old ones were removed.
     pub fn removed(&self, count: usize) {
         self.removed.increment(count as u64);
     }

@@ -10,10 +10,9 @@ use abide_partition::{Dropped, Stats};
 use abide_sdk::Registry;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-use super::UNKNOWN;
+use super::listener::UNKNOWN;
 use crate::activity::{Activity, Recent};
 
-/// Handles of the driver, made once.
 pub struct DriverMetrics {
     proposed: Counter,
     applied: Counter,
@@ -56,7 +55,6 @@ struct PartitionMetrics {
 }
 
 impl DriverMetrics {
-    /// Handles for partitions `p0` to `p<partitions - 1>`, and for meta.
     #[must_use]
     pub fn new(partitions: u32) -> Self {
         let metrics_of = |partition: PartitionId| {
@@ -109,41 +107,36 @@ impl DriverMetrics {
         }
     }
 
-    /// An entry of `commands` commands was proposed.
     pub fn entry_proposed(&self, commands: usize) {
         self.entries.increment(1);
         self.proposed.increment(commands as u64);
         self.entry_commands.record(commands as f64);
     }
 
-    /// `commands` commands were applied.
     pub fn applied(&self, commands: usize) {
         self.applied.increment(commands as u64);
     }
 
-    /// The log was forced to disk, with `commands` commands that were not on it before.
+    /// Records a log sync that made `commands` commands durable.
     pub fn synced(&self, commands: usize, elapsed: Duration) {
         self.fsync.record(elapsed.as_secs_f64());
         self.fsync_commands.record(commands as f64);
     }
 
-    /// A command was applied this long after it was proposed here.
+    /// Records the time from proposing a command to applying it.
     pub fn committed(&self, elapsed: Duration) {
         self.commit.record(elapsed.as_secs_f64());
     }
 
-    /// The overlay was written out.
     pub fn checkpointed(&self, elapsed: Duration) {
         self.checkpoints.increment(1);
         self.checkpoint.record(elapsed.as_secs_f64());
     }
 
-    /// `entries` log entries were removed behind a checkpoint.
     pub fn trimmed(&self, entries: u64) {
         self.trimmed.increment(entries);
     }
 
-    /// A timer fired this long after it was due.
     pub fn timer_fired(&self, late: Duration) {
         self.timers_fired.increment(1);
         self.timer_late.record(late.as_secs_f64());
@@ -155,19 +148,17 @@ impl DriverMetrics {
         self.disk_reserve.set(reserve as f64);
     }
 
-    /// Whether the log's disk is too slow to lead with.
     pub fn set_disk_slow(&self, slow: bool) {
         self.disk_slow.set(f64::from(u8::from(slow)));
     }
 
-    /// How far the system's clock is ahead of those of most nodes, and the logs ahead of the time of day, in ms.
+    /// Sets the system clock's offset from the majority of nodes, and the lead of log time over the time of day.
     #[expect(clippy::cast_precision_loss, reason = "years are exact to the second")]
     pub fn set_clock(&self, off_ms: i64, logs_ahead_ms: u64) {
         self.clock_off.set(off_ms as f64 / 1_000.0);
         self.logs_ahead.set(logs_ahead_ms as f64 / 1_000.0);
     }
 
-    /// How a replica is.
     pub fn set_replica(&self, partition: PartitionId, stats: &Stats) {
         self.set(partition, |metrics| &metrics.apply_lag, stats.committed.saturating_sub(stats.applied));
         self.set(partition, |metrics| &metrics.overlay_bytes, stats.overlay_bytes as u64);
@@ -179,19 +170,16 @@ impl DriverMetrics {
         self.set(partition, |metrics| &metrics.follower_lag, slowest.unwrap_or(0));
     }
 
-    /// A replica differs from others of its group.
     pub fn diverged(&self, partition: PartitionId) {
         if let Some(metrics) = self.partitions.get(&partition) {
             metrics.divergence.increment(1);
         }
     }
 
-    /// A message of another replica was not taken.
     pub fn message_dropped(&self, dropped: Dropped) {
         self.messages_dropped[dropped as usize].increment(1);
     }
 
-    /// Timers that are due and have not fired.
     pub fn set_timers_due(&self, partition: PartitionId, timers: u64) {
         self.set(partition, |metrics| &metrics.timers_due, timers);
     }
@@ -202,12 +190,10 @@ impl DriverMetrics {
         self.set(partition, |metrics| &metrics.mailboxes_full, full);
     }
 
-    /// Dead letters of the partition.
     pub fn set_letters(&self, partition: PartitionId, letters: u64) {
         self.set(partition, |metrics| &metrics.letters, letters);
     }
 
-    /// Invocations that have not ended, by status.
     pub fn set_invocations(&self, partition: PartitionId, counts: &BTreeMap<StatusKind, u64>) {
         for (place, status) in StatusKind::ALL.into_iter().enumerate() {
             let count = counts.get(&status).copied().unwrap_or_default();
@@ -215,18 +201,16 @@ impl DriverMetrics {
         }
     }
 
-    /// Another node is asked to run an attempt.
     pub fn attempt_lent(&self) {
         self.attempts_lent.increment(1);
     }
 
-    /// So many attempts run here for others.
     #[expect(clippy::cast_precision_loss, reason = "a count of tasks in memory")]
     pub fn set_attempts_borrowed(&self, count: usize) {
         self.attempts_borrowed.set(count as f64);
     }
 
-    /// A partition that this node does not know is not counted.
+    /// Ignores unknown partitions.
     fn set(&self, partition: PartitionId, gauge: impl Fn(&PartitionMetrics) -> &Gauge, value: u64) {
         if let Some(metrics) = self.partitions.get(&partition) {
             gauge(metrics).set(value as f64);
@@ -234,22 +218,15 @@ impl DriverMetrics {
     }
 }
 
-/// How an invocation ended.
-#[derive(Clone, Copy)]
-struct Outcomes<'a>(&'a str, &'a str);
-
-impl Outcomes<'_> {
-    fn counters(self) -> [Counter; 2] {
-        let Self(service, handler) = self;
-        ["success", "failure"].map(|outcome| {
-            counter!("abide_invocations_completed_total",
-                "service" => service.to_owned(), "handler" => handler.to_owned(), "outcome" => outcome)
-        })
-    }
+/// Returns the counters for success and failure.
+fn outcome_counters(service: &str, handler: &str) -> [Counter; 2] {
+    ["success", "failure"].map(|outcome| {
+        counter!("abide_invocations_completed_total",
+            "service" => service.to_owned(), "handler" => handler.to_owned(), "outcome" => outcome)
+    })
 }
 
-/// Where the ends of a handler's invocations are counted.
-type Ended = ([Counter; 2], Arc<Recent>);
+type HandlerCounters = ([Counter; 2], Arc<Recent>);
 
 /// Counts completed invocations by handler.
 pub struct Completions {
@@ -257,12 +234,12 @@ pub struct Completions {
     activity: Activity,
     /// The registry's revision when the counters were created.
     revision: u64,
-    services: HashMap<String, HashMap<String, Ended>>,
+    services: HashMap<String, HashMap<String, HandlerCounters>>,
     unknown: [Counter; 2],
 }
 
 impl Completions {
-    /// Counters of every bound handler; what they did of late is told to `activity` too.
+    /// Registers counters for every bound handler. Completions are also recorded in `activity`.
     #[must_use]
     pub(crate) fn new(registry: &Registry, activity: &Activity) -> Self {
         let mut completions = Self {
@@ -270,21 +247,21 @@ impl Completions {
             activity: activity.clone(),
             revision: registry.revision(),
             services: HashMap::new(),
-            unknown: Outcomes(UNKNOWN, UNKNOWN).counters(),
+            unknown: outcome_counters(UNKNOWN, UNKNOWN),
         };
         completions.renew();
         completions
     }
 
-    /// Services come and go with their deployments.
+    /// Rebuilds the counters after deployments have changed the registry.
     fn renew(&mut self) {
-        // Looked at first: what changes meanwhile is read again.
+        // Read the revision first, so a concurrent change causes another rebuild.
         self.revision = self.registry.revision();
         let activity = &self.activity;
         let services = self.registry.services().map(|service| {
             let service = service.descriptor();
             let handlers = service.handlers.iter().map(|handler| {
-                let counters = Outcomes(&service.name, &handler.name).counters();
+                let counters = outcome_counters(&service.name, &handler.name);
                 (handler.name.clone(), (counters, activity.of(&service.name, &handler.name)))
             });
             (service.name.clone(), handlers.collect())
@@ -292,7 +269,6 @@ impl Completions {
         self.services = services.collect();
     }
 
-    /// Counts the end of an invocation.
     pub fn count(&mut self, service: &str, handler: &str, success: bool) {
         if self.registry.revision() != self.revision {
             self.renew();

@@ -1,4 +1,4 @@
-//! Metrics of the process, read from `/proc/self` when `/metrics` is asked for. Elsewhere than on Linux they are absent.
+//! Process metrics, read from `/proc/self` at each scrape. They exist only on Linux.
 
 use std::fs;
 
@@ -7,8 +7,7 @@ use metrics::gauge;
 /// Clock ticks per second of `/proc/self/stat`: a constant of the Linux interface (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Reads resident memory, processor time and open files.
-pub fn observe_process() {
+pub(super) fn observe() {
     if let Some(bytes) = fs::read_to_string("/proc/self/status").ok().as_deref().and_then(resident_bytes) {
         gauge!("abide_process_resident_bytes").set(bytes);
     }
@@ -16,9 +15,17 @@ pub fn observe_process() {
         gauge!("abide_process_cpu_seconds").set(seconds);
     }
     if let Ok(files) = fs::read_dir("/proc/self/fd") {
-        // One of them is the listing itself.
+        // The listing itself uses one descriptor.
         gauge!("abide_process_open_files").set(files.count().saturating_sub(1) as f64);
     }
+    if let Some(limit) = fs::read_to_string("/proc/self/limits").ok().as_deref().and_then(open_files_max) {
+        gauge!("abide_process_open_files_max").set(limit);
+    }
+}
+
+fn open_files_max(limits: &str) -> Option<f64> {
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
+    line.split_whitespace().next()?.parse().ok()
 }
 
 fn resident_bytes(status: &str) -> Option<f64> {
@@ -40,7 +47,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_found() {
+    fn proc_files_are_parsed() {
+        assert_eq!(open_files_max("Max processes  7  9  processes\nMax open files  1024  4096  files\n"), Some(1024.0));
         assert_eq!(resident_bytes("VmPeak:\t 9 kB\nVmRSS:\t   2048 kB\n"), Some(2_097_152.0));
         let stat = "7 (a b) c) S 1 7 7 0 -1 4194560 1 0 0 0 150 50 0 0 20 0 3 0 100 1 1";
         assert_eq!(cpu_seconds(stat), Some(2.0));

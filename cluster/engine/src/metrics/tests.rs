@@ -12,7 +12,7 @@ use crate::config::tests::assert_committed;
 use crate::headless::Headless;
 
 #[test]
-fn the_committed_page_is_current() {
+fn committed_metrics_page_is_current() {
     assert_committed("../../ops/metrics.md", &inventory_table());
 }
 
@@ -22,9 +22,9 @@ fn names_are_unique_and_follow_the_conventions() {
     assert_eq!(names.len(), INVENTORY.len());
     for doc in INVENTORY {
         assert!(doc.name.starts_with("abide_"), "{}", doc.name);
-        assert_eq!(doc.name.ends_with("_total"), doc.kind == Kind::Counter, "{}", doc.name);
+        assert_eq!(doc.name.ends_with("_total"), doc.kind == MetricKind::Counter, "{}", doc.name);
         let has_buckets = doc.name.ends_with("_seconds") || doc.name.ends_with("_commands");
-        assert!(doc.kind != Kind::Histogram || has_buckets, "{}", doc.name);
+        assert!(doc.kind != MetricKind::Histogram || has_buckets, "{}", doc.name);
         assert!(doc.help.ends_with('.') && !doc.help.contains('|'), "{}", doc.name);
     }
 }
@@ -57,9 +57,9 @@ fn handles_and_inventory_agree() {
     driver.set_invocations(PartitionId(1), &BTreeMap::from([(StatusKind::Paused, 2)]));
     FlowTimes::default().count("S", "h", &[Spent { on: SpentOn::Code, ms: 3 }]);
     Completions::new(&Registry::builder().build(), &Activity::default()).count("No", "such", true);
-    let door = ListenerMetrics::new("ingress");
-    drop(door.enter());
-    door.connections.set(1.0);
+    let listener = ListenerMetrics::new("ingress");
+    drop(listener.enter());
+    listener.connections.set(1.0);
     Rejections::new("ingress").count(Rejection::Body);
     HandlerMetrics::new("S", "h").answered(404, Duration::from_millis(2));
 
@@ -79,20 +79,23 @@ fn handles_and_inventory_agree() {
     for doc in INVENTORY.iter().filter(|doc| !elsewhere(doc.name)) {
         assert_eq!(kinds.get(doc.name).map(String::as_str), Some(doc.kind.word()), "{}\n{page}", doc.name);
         let mut labels: Vec<String> = doc.labels.iter().map(|label| format!("{label}=\"")).collect();
-        if doc.kind == Kind::Histogram {
+        if doc.kind == MetricKind::Histogram {
             labels.push("le=\"".to_owned());
         }
         // Match the whole name, because several names share a prefix.
-        let behind = if doc.kind == Kind::Histogram {
+        let suffix = if doc.kind == MetricKind::Histogram {
             "_bucket{"
         } else if doc.labels.is_empty() {
             " "
         } else {
             "{"
         };
-        let is_its = |line: &&str| line.strip_prefix(doc.name).is_some_and(|rest| rest.starts_with(behind));
-        let line = page.lines().find(is_its).unwrap();
+        let is_sample = |line: &&str| line.strip_prefix(doc.name).is_some_and(|rest| rest.starts_with(suffix));
+        let line = page.lines().find(is_sample).unwrap();
         assert!(labels.iter().all(|label| line.contains(label)), "{line}");
+    }
+    for (alias, kind, _) in inventory::ALIASES {
+        assert_eq!(kinds.remove(*alias).as_deref(), Some(kind.word()), "{alias}");
     }
     let documented: BTreeSet<_> = INVENTORY.iter().map(|doc| doc.name).collect();
     for name in kinds.keys().filter(|name| name.starts_with("abide_")) {
@@ -102,9 +105,9 @@ fn handles_and_inventory_agree() {
     assert!(page.contains("abide_ingress_requests_total{service=\"S\",handler=\"h\",class=\"4xx\"} 1"));
 }
 
-/// An alarm on the increase of a counter sees its first step only when the counter was there before.
+/// An alert on a counter's increase misses the first increment unless the counter already exists.
 #[test]
-fn alarms_begin_at_zero() {
+fn alert_counters_start_at_zero() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&recorder, || {
         let _ = DriverMetrics::new(2);
@@ -120,7 +123,7 @@ fn alarms_begin_at_zero() {
 }
 
 #[test]
-fn every_reason_has_its_place() {
+fn reason_lists_match_enum_order() {
     for (index, reason) in abide_partition::Dropped::ALL.into_iter().enumerate() {
         assert_eq!(reason as usize, index);
     }

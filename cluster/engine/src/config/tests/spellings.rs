@@ -11,7 +11,7 @@ fn from_file(bytes: impl AsRef<[u8]>) -> Result<Parsed, String> {
 #[test]
 fn file_saved_in_other_ways_gives_the_same_settings() {
     let text = annotated_defaults().replace("partitions = 8", "partitions = 5");
-    let expected = Ok(Parsed::Run(Box::new(Config { partitions: 5, ..Config::default() })));
+    let expected = parse(&["--partitions", "5"], &[]).map_err(|error| error.to_string());
     let marked = format!("\u{feff}{text}");
     assert_eq!(from_file(&marked), expected);
     for bytes in [u16::to_le_bytes, u16::to_be_bytes] {

@@ -35,9 +35,9 @@ pub enum Rejection {
     HeadTime,
     /// Not HTTP.
     Malformed,
-    /// A host name that is not ours.
+    /// Host name not allowed.
     Host,
-    /// A page of another origin.
+    /// Origin not allowed.
     Origin,
 }
 
@@ -59,7 +59,6 @@ impl Rejection {
         Self::Origin,
     ];
 
-    /// The label.
     #[must_use]
     pub fn label(self) -> &'static str {
         match self {
@@ -84,36 +83,32 @@ impl Rejection {
 pub struct Rejections([Counter; Rejection::ALL.len()]);
 
 impl Rejections {
-    /// Counters of `door`, which is `ingress` or `admin`.
+    /// `listener` is `ingress` or `admin`.
     #[must_use]
-    pub fn new(door: &'static str) -> Self {
+    pub fn new(listener: &'static str) -> Self {
         Self(
             Rejection::ALL
-                .map(|reason| counter!("abide_door_rejections_total", "door" => door, "reason" => reason.label())),
+                .map(|reason| counter!("abide_door_rejections_total", "door" => listener, "reason" => reason.label())),
         )
     }
 
-    /// Counts one.
     pub fn count(&self, reason: Rejection) {
         self.0[reason as usize].increment(1);
     }
 }
 
-/// Gauges of a listener.
 pub struct ListenerMetrics {
-    /// Open connections.
     pub connections: Gauge,
-    /// Requests that are not answered yet.
     pub in_flight: Gauge,
 }
 
 impl ListenerMetrics {
-    /// Gauges of `door`, which is `ingress` or `admin`.
+    /// `listener` is `ingress` or `admin`.
     #[must_use]
-    pub fn new(door: &'static str) -> Self {
+    pub fn new(listener: &'static str) -> Self {
         Self {
-            connections: gauge!("abide_door_connections", "door" => door),
-            in_flight: gauge!("abide_door_requests_in_flight", "door" => door),
+            connections: gauge!("abide_door_connections", "door" => listener),
+            in_flight: gauge!("abide_door_requests_in_flight", "door" => listener),
         }
     }
 
@@ -125,7 +120,6 @@ impl ListenerMetrics {
     }
 }
 
-/// A request in flight.
 pub struct InFlight(Gauge);
 
 impl Drop for InFlight {
@@ -134,7 +128,6 @@ impl Drop for InFlight {
     }
 }
 
-/// Requests of one handler.
 pub struct HandlerMetrics {
     classes: [Counter; 4],
     seconds: Histogram,
@@ -142,7 +135,7 @@ pub struct HandlerMetrics {
 }
 
 impl HandlerMetrics {
-    /// Handles of a bound handler, or of [`UNKNOWN`].
+    /// Registers the metrics of a bound handler, or of [`UNKNOWN`].
     #[must_use]
     pub fn new(service: &str, handler: &str) -> Self {
         let class = |class: &'static str| {
@@ -157,7 +150,7 @@ impl HandlerMetrics {
         }
     }
 
-    /// Tells `recent` too how long requests take.
+    /// Also records request durations in `recent`.
     #[must_use]
     pub fn telling(self, recent: Arc<Recent>) -> Self {
         Self { recent: Some(recent), ..self }
