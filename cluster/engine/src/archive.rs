@@ -117,7 +117,7 @@ impl SnapshotLocation {
             S3Credentials::Static {
                 access_key_id: config.access_key_id.clone(),
                 secret_access_key: config.secret_access_key.expose().to_owned(),
-                session_token: None,
+                session_token: (!config.session_token.is_empty()).then(|| config.session_token.expose().to_owned()),
             }
         };
         Some(Self { location, credentials, cluster_id: cluster_id.to_owned(), partitions })

@@ -83,6 +83,16 @@ pub struct Ingress {
     pub requests_max: u32,
     /// Maximum size of a request body, up to 32 MiB. Larger requests get 413.
     pub body_bytes_max: ByteSize,
+    /// Time after which an idle connection closes, once it has sent a request. Keep it above the idle timeout of a load
+    /// balancer.
+    #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
+    pub idle_timeout: Duration,
+    /// Time for which a stopping node keeps serving while its health checks return 503, so that load balancers can
+    /// remove it.
+    #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
+    pub shutdown_delay: Duration,
     /// Whether handlers receive authorization and cookie headers. `false` removes them before a request is stored.
     pub credentials: bool,
     /// Origins whose web pages may call every public handler from a visitor's browser and read the responses, for
@@ -102,6 +112,8 @@ pub struct Admin {
     /// Whether `admin.addr` may be reachable from other machines. There is no authentication, so any client that
     /// connects controls the node.
     pub allow_remote: bool,
+    /// Log filter of this node, for example `warn,abide_peer=debug`. It replaces `RUST_LOG`, and SIGHUP reloads it.
+    pub log_filter: String,
     /// Host names, without port, that admin requests may use besides loopback names and addresses. Other names are
     /// refused to prevent DNS rebinding.
     pub hosts: Vec<String>,
@@ -164,6 +176,8 @@ pub struct Snapshot {
     pub access_key_id: String,
     /// Secret of the access key. Do not pass it as a flag, because other users of the machine can read flags.
     pub secret_access_key: Secret,
+    /// Session token of temporary credentials.
+    pub session_token: Secret,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -364,6 +378,8 @@ impl Default for Ingress {
             connections_max: 10_000,
             requests_max: 250_000,
             body_bytes_max: ByteSize(limits::BODY_BYTES_MAX as u64),
+            idle_timeout: Duration::from_mins(15),
+            shutdown_delay: Duration::ZERO,
             credentials: true,
             origins: Vec::new(),
             hosts: Vec::new(),
@@ -373,7 +389,12 @@ impl Default for Ingress {
 
 impl Default for Admin {
     fn default() -> Self {
-        Self { addr: SocketAddr::from((Ipv4Addr::LOCALHOST, 9070)), allow_remote: false, hosts: Vec::new() }
+        Self {
+            addr: SocketAddr::from((Ipv4Addr::LOCALHOST, 9070)),
+            allow_remote: false,
+            log_filter: String::new(),
+            hosts: Vec::new(),
+        }
     }
 }
 
@@ -521,6 +542,7 @@ impl Config {
         check((1..=1023).contains(&self.partitions), "partitions", "must be between 1 and 1023");
         check(self.ingress.connections_max > 0, "ingress.connections_max", "must be at least 1");
         check(self.ingress.requests_max > 0, "ingress.requests_max", "must be at least 1");
+        check(!self.ingress.idle_timeout.is_zero(), "ingress.idle_timeout", "must be longer than 0s");
         check(
             (1..=limits::BODY_BYTES_MAX as u64).contains(&self.ingress.body_bytes_max.0),
             "ingress.body_bytes_max",
@@ -588,6 +610,11 @@ impl Config {
             self.snapshot.access_key_id.is_empty() == self.snapshot.secret_access_key.is_empty(),
             "snapshot.secret_access_key",
             "must be set together with `snapshot.access_key_id`",
+        );
+        check(
+            self.snapshot.session_token.is_empty() || !self.snapshot.access_key_id.is_empty(),
+            "snapshot.session_token",
+            "needs `snapshot.access_key_id`",
         );
         check(
             self.retry.exponentiation_factor >= 1.0 && self.retry.exponentiation_factor.is_finite(),

@@ -29,8 +29,8 @@ const SHORT: [(&str, &str); 6] = [
     ("partitions", "partitions"),
 ];
 
-/// The setting whose value is never printed.
-const SECRET: &str = "snapshot.secret_access_key";
+/// Settings whose values are never printed.
+const SECRETS: [&str; 2] = ["snapshot.secret_access_key", "snapshot.session_token"];
 
 pub(super) fn parse(
     args: impl Iterator<Item = OsString>,
@@ -132,7 +132,7 @@ impl Assignment {
             Config::deserialize(alone).map(drop).map_err(|error| error.message().trim().to_owned())
         };
         let Err(reason) = check(&value) else { return Ok(value) };
-        if self.key == SECRET {
+        if SECRETS.contains(&self.key.as_str()) {
             return Err("is not a string; put it in double quotes".to_owned());
         }
         // Keywords such as `Require` are accepted in any case.
@@ -176,10 +176,10 @@ fn read_flags(args: impl Iterator<Item = OsString>, faults: &mut Vec<Fault>) -> 
             match name {
                 "-h" => return CommandLine::Other(Parsed::Help),
                 "-V" => return CommandLine::Other(Parsed::Version),
-                _ if source.settings.last().is_some_and(|last| last.key == SECRET) => {
+                _ if source.settings.last().is_some_and(|last| SECRETS.contains(&last.key.as_str())) => {
                     faults.push(Fault::new(
                         "flags",
-                        Some(SECRET),
+                        source.settings.last().map(|last| last.key.as_str()),
                         "is followed by more than one word; put it in quotes",
                     ));
                 }

@@ -39,11 +39,13 @@ pub enum Rejection {
     Host,
     /// Origin not allowed.
     Origin,
+    /// An idle connection was closed to make room.
+    Evicted,
 }
 
 impl Rejection {
     /// All reasons, in the order of the enum.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Url,
         Self::Headers,
         Self::Body,
@@ -57,6 +59,7 @@ impl Rejection {
         Self::Malformed,
         Self::Host,
         Self::Origin,
+        Self::Evicted,
     ];
 
     #[must_use]
@@ -75,6 +78,7 @@ impl Rejection {
             Self::Malformed => "malformed",
             Self::Host => "host",
             Self::Origin => "origin",
+            Self::Evicted => "evicted",
         }
     }
 }

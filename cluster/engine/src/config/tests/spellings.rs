@@ -59,7 +59,9 @@ fn secret_with_a_syntax_error_is_not_printed() {
         let (_, message) = error.split_once(": ").unwrap();
         assert!(!message.contains("777"), "{error}");
     }
-    assert!(!faults(&["--snapshot.secret_access_key", "=", "w777"], &[]).concat().contains("777"));
+    for flag in ["--snapshot.secret_access_key", "--snapshot.session_token"] {
+        assert!(!faults(&[flag, "=", "w777"], &[]).concat().contains("777"));
+    }
 }
 
 #[test]
