@@ -10,18 +10,18 @@ use std::fmt;
 
 use abide_model::id::Millis;
 use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
+use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::error::{SpecError, Token};
-use fields::Fields;
+use fields::CronFields;
 
-/// A cron expression and the time zone in which it is read.
+/// A cron expression with its time zone.
 #[derive(Clone, Debug)]
 pub struct Cron {
-    /// With single spaces.
+    /// Normalized to single spaces.
     expression: String,
-    fields: Fields,
+    fields: CronFields,
     zone: TimeZone,
     zone_name: String,
 }
@@ -39,9 +39,9 @@ impl Cron {
     pub fn new(expression: &str, zone: &str) -> Result<Self, SpecError> {
         const WHAT: &str = "cron expression";
         SpecError::check_length(WHAT, expression)?;
-        // First, because a zone that was left out makes a fault of the expression as well.
-        let zone = find_zone(zone)?;
-        let fields = Fields::parse(expression)?;
+        // Check the zone first, because a missing zone also makes the expression invalid.
+        let zone = find_zone(zone, jiff::tz::db())?;
+        let fields = CronFields::parse(expression)?;
         let start = jiff::civil::date(2000, 1, 1).at(0, 0, 0, 0);
         if fields.next(start).is_none() {
             return Err(SpecError::whole(WHAT, expression, "it never comes: no month has such a day"));
@@ -51,19 +51,18 @@ impl Cron {
         Ok(Self { expression: words.join(" "), fields, zone, zone_name })
     }
 
-    /// The expression.
     #[must_use]
     pub fn expression(&self) -> &str {
         &self.expression
     }
 
-    /// The name of the time zone.
     #[must_use]
     pub fn zone(&self) -> &str {
         &self.zone_name
     }
 
-    /// The first time after `after`; `None` when there is none before the year 10,000 or within a hundred years.
+    /// Returns the first time after `after`, if there is one within 100 years and before the year
+    /// 10,000.
     #[must_use]
     pub fn next_after(&self, after: Millis) -> Option<Millis> {
         let after = Timestamp::from_millisecond(i64::try_from(after.0).ok()?).ok()?;
@@ -71,8 +70,8 @@ impl Cron {
         u64::try_from(next.as_millisecond()).ok().map(Millis)
     }
 
-    /// Goes through the stretches of time in which the zone's offset is the same: within one, local times and instants
-    /// run in step.
+    /// Searches each interval between two offset changes, because local time is monotonic within
+    /// it.
     fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let by_elapsed_time = self.fields.is_every_hour();
         let mut offset = self.zone.to_offset(after);
@@ -102,7 +101,7 @@ impl Cron {
     /// Returns the local time of the last offset change, in the old offset. All earlier local times have already passed.
     fn local_before_last_change(&self, at: Timestamp) -> Option<DateTime> {
         let nanosecond = SignedDuration::from_nanos(1);
-        // A change at `at` itself has happened.
+        // Include a change at exactly `at`.
         let change = self.zone.preceding(at.checked_add(nanosecond).ok()?).next()?.timestamp();
         let before = self.zone.to_offset(change.checked_sub(nanosecond).ok()?);
         Some(before.to_datetime(change))
@@ -123,13 +122,17 @@ impl fmt::Display for Cron {
     }
 }
 
-fn find_zone(name: &str) -> Result<TimeZone, SpecError> {
+/// Returns the system's rules for a zone, or the bundled ones if it has none.
+///
+/// Only bundled names are valid. A name that exists on one machine alone, such as `localtime`, would stop or move the
+/// schedule when another node becomes the leader.
+fn find_zone(name: &str, system: &TimeZoneDatabase) -> Result<TimeZone, SpecError> {
     const WHAT: &str = "time zone";
     SpecError::check_length(WHAT, name)?;
     let advice = "it is not in the IANA database; name a zone such as Europe/Berlin, America/New_York or UTC";
     let unknown = || SpecError::whole(WHAT, name, advice);
-    let zone = TimeZone::get(name).map_err(|_| unknown())?;
-    if zone.is_unknown() || zone.iana_name().is_none() { Err(unknown()) } else { Ok(zone) }
+    let zone = TimeZoneDatabase::bundled().get(name).map_err(|_| unknown())?;
+    if zone.is_unknown() || zone.iana_name().is_none() { Err(unknown()) } else { Ok(system.get(name).unwrap_or(zone)) }
 }
 
 /// Splits `expression zone` at its last space.

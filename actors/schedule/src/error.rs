@@ -24,18 +24,14 @@ impl SpecError {
         Self { what, text: text.to_owned(), at, reason: reason.into() }
     }
 
-    /// Something is missing at the end of `text`.
     pub(crate) fn missing(what: &'static str, text: &str, reason: impl Into<String>) -> Self {
         Self { what, text: text.to_owned(), at: text.len()..text.len(), reason: reason.into() }
     }
 
-    /// The whole of `text` is wrong.
     pub(crate) fn whole(what: &'static str, text: &str, reason: impl Into<String>) -> Self {
         Self { what, text: text.to_owned(), at: 0..text.len(), reason: reason.into() }
     }
 
-    /// # Errors
-    /// When `text` is longer than schedules may be.
     pub(crate) fn check_length(what: &'static str, text: &str) -> Result<(), Self> {
         const MAX: usize = limits::SCHEDULE_SPEC_BYTES_MAX;
         if text.len() <= MAX {
@@ -44,7 +40,7 @@ impl SpecError {
         Err(Self { what, text: String::new(), at: 0..0, reason: format!("it is longer than {MAX} bytes") })
     }
 
-    /// The same fault as a part of a longer text, `offset` bytes into it.
+    /// Moves the error into a longer `text`, in which the parsed part starts at byte `offset`.
     pub(crate) fn within(self, what: &'static str, text: &str, offset: usize) -> Self {
         let at = self.at.start + offset..self.at.end + offset;
         Self { what, text: text.to_owned(), at, reason: self.reason }
@@ -70,7 +66,7 @@ impl fmt::Display for SpecError {
     }
 }
 
-/// A part of a text, and where it begins in it, in bytes.
+/// A slice of a text with its byte offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Token<'a> {
     pub(crate) text: &'a str,
@@ -82,7 +78,6 @@ impl<'a> Token<'a> {
         Self { text, at: 0 }
     }
 
-    /// The parts between occurrences of `separator`.
     pub(crate) fn split(self, separator: char) -> impl Iterator<Item = Token<'a>> {
         let mut at = self.at;
         self.text.split(separator).map(move |text| {
@@ -92,7 +87,6 @@ impl<'a> Token<'a> {
         })
     }
 
-    /// The words between white space.
     pub(crate) fn words(self) -> impl Iterator<Item = Token<'a>> {
         self.text.split_whitespace().map(move |text| {
             let at = self.at + (text.as_ptr() as usize - self.text.as_ptr() as usize);

@@ -7,7 +7,7 @@ const WHAT: &str = "period";
 const UNITS: [(&str, u64); 6] =
     [("w", 7 * 24 * 3_600_000), ("d", 24 * 3_600_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-/// Reads a period, in ms. A bare number is in ms.
+/// Parses a period into milliseconds. A bare number means milliseconds.
 ///
 /// # Errors
 /// [`SpecError`] that points at the part that is wrong.
@@ -43,11 +43,11 @@ pub(crate) fn parse(text: &str) -> Result<u64, SpecError> {
     Ok(total)
 }
 
-/// Writes a period of `ms` so that [`parse`] reads it again.
+/// The inverse of [`parse`].
 pub(crate) fn format(ms: u64) -> String {
     let mut rest = ms;
     let mut text = String::new();
-    // Weeks are read and not written: 10d says more than 1w3d.
+    // Skip weeks, because 10d is clearer than 1w3d.
     for (name, unit) in &UNITS[1..] {
         if rest >= *unit {
             text.push_str(&format!("{}{name}", rest / unit));
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_pointed_at() {
+    fn errors_report_their_position() {
         for (text, message) in [
             ("", "period: write a length of time such as 90s or 1h30m"),
             ("1h 5x", "period `1h 5x`, at character 4 (`5x`): the units are ms, s, m, h, d and w"),
@@ -98,12 +98,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(ms: u64) {
+        fn text_round_trips(ms: u64) {
             prop_assert_eq!(parse(&format(ms)), Ok(ms));
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in "\\PC{0,20}|[0-9 a-z]{0,12}") {
+        fn arbitrary_text_never_panics(text in "\\PC{0,20}|[0-9 a-z]{0,12}") {
             let _ = parse(&text).map_err(|error| error.to_string());
         }
     }

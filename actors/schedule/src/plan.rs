@@ -6,11 +6,11 @@ use abide_model::limits::{SCHEDULE_CATCH_UP_MAX, SCHEDULE_LATE_MS, SCHEDULE_PERI
 
 use crate::spec::Spec;
 
-/// All that can be on time is run, whatever was missed.
+/// A plan always has room for all runs that are on time.
 const _: () = assert!(SCHEDULE_LATE_MS / SCHEDULE_PERIOD_MS_MIN + 1 < SCHEDULE_CATCH_UP_MAX as u64);
-/// Missed times of cron expressions are counted up to here.
+/// Missed times of a cron expression are counted up to this limit.
 const COUNTED_MAX: usize = 10_000;
-/// Most times that are looked at in one search for the latest ones.
+/// Maximum times to enumerate in one step of the search for the latest ones.
 const WINDOW_MAX: usize = 4 * SCHEDULE_CATCH_UP_MAX;
 
 /// The runs to start and to skip for a due schedule.
@@ -21,20 +21,19 @@ pub struct Plan {
     pub runs: Vec<Millis>,
     /// The number of missed times that do not run. A lower bound if a cron expression missed more than ten thousand.
     pub skipped: u64,
-    /// When the schedule is due next, after the present; `None` is never.
+    /// The next due time after the present, if any.
     pub next: Option<Millis>,
 }
 
-/// Reckons what to do at `now` about a schedule that became due at `due`. The times from `due` to `now` that are at most
-/// [`SCHEDULE_LATE_MS`] old are on time and are run; older ones were missed, and `catch_up` decides: all are skipped, the
-/// latest is run for all of them, or as many of the latest are run as make [`SCHEDULE_CATCH_UP_MAX`] with those on time.
-/// The work is bounded however long ago
-/// `due` was. A `now` before `due` counts as `due`.
+/// Plans the runs of a schedule that became due at `due`. Times up to [`SCHEDULE_LATE_MS`] before
+/// `now` are on time and always run. `catch_up` selects among the older ones: none, the latest, or
+/// the latest up to a total of [`SCHEDULE_CATCH_UP_MAX`] runs. The work is bounded for any delay. A
+/// `now` before `due` counts as `due`.
 #[must_use]
 pub fn plan(spec: &Spec, due: Millis, now: Millis, catch_up: CatchUp) -> Plan {
     let now = now.max(due);
     let times = Times { spec, due };
-    // The first moment that is not too long ago.
+    // The earliest time that is still on time.
     let late = Millis(now.0.saturating_sub(SCHEDULE_LATE_MS));
     if due >= late {
         let on_time = std::iter::once(due).chain(spec.upcoming(due)).take_while(|time| *time <= now);
@@ -53,19 +52,19 @@ pub fn plan(spec: &Spec, due: Millis, now: Millis, catch_up: CatchUp) -> Plan {
     Plan { runs, skipped, next: spec.next_after(now) }
 }
 
-/// The times of a schedule from the one that was due on, which belongs to it even when its rule has changed since.
+/// The times of a schedule from `due` on. They include `due` even if the rule has changed.
 struct Times<'a> {
     spec: &'a Spec,
     due: Millis,
 }
 
 impl Times<'_> {
-    /// The times after `start`, which is not before the one that was due.
+    /// `start` must not precede `due`.
     fn after(&self, start: Millis) -> impl Iterator<Item = Millis> {
         self.spec.upcoming(start)
     }
 
-    /// How many there are up to `last`, which is not before the one that was due.
+    /// Counts the times up to `last`, which must not precede `due`.
     fn count(&self, last: Millis) -> u64 {
         1 + match self.spec {
             Spec::Every(every) => every.count(self.due, last),

@@ -18,15 +18,13 @@ const WHAT: &str = "schedule";
 /// ms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spec {
-    /// By the calendar and the clock of a time zone.
     Cron(Cron),
-    /// Again and again after the same length of time.
     Every(Every),
-    /// Once; in ms since the Unix epoch, in the year 9999 at the latest.
+    /// A single time, no later than the year 9999.
     At(Millis),
 }
 
-/// A period from a point in time on. The point itself is due too.
+/// A fixed period. The anchor is the first due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Every {
     period_ms: u64,
@@ -47,19 +45,17 @@ impl Every {
         Ok(Self { period_ms, anchor })
     }
 
-    /// The period, in ms.
     #[must_use]
     pub fn period_ms(&self) -> u64 {
         self.period_ms
     }
 
-    /// The period as people write it, such as `1h30m`.
+    /// Returns the period as text, such as `1h30m`.
     #[must_use]
     pub fn period(&self) -> String {
         period::format(self.period_ms)
     }
 
-    /// The first time.
     #[must_use]
     pub fn anchor(&self) -> Millis {
         self.anchor
@@ -71,7 +67,7 @@ impl Every {
         self.anchor.0.checked_add(ahead).map(Millis)
     }
 
-    /// How many times are in `after < time <= until`.
+    /// Counts the times with `after < time <= until`.
     pub(crate) fn count(&self, after: Millis, until: Millis) -> u64 {
         let up_to = |time: Millis| time.0.checked_sub(self.anchor.0).map_or(0, |elapsed| elapsed / self.period_ms + 1);
         up_to(until).saturating_sub(up_to(after))
@@ -79,7 +75,7 @@ impl Every {
 }
 
 impl Spec {
-    /// By the calendar; see [`Cron::new`].
+    /// See [`Cron::new`].
     ///
     /// # Errors
     /// [`SpecError`] that points at the part that is wrong.
@@ -105,7 +101,7 @@ impl Spec {
         timestamp(time).map(Self::At)
     }
 
-    /// The first time after `after`, and none before the year 1970 or after 9999.
+    /// Returns the first time after `after`, up to the year 9999.
     #[must_use]
     pub fn next_after(&self, after: Millis) -> Option<Millis> {
         let next = match self {
@@ -116,7 +112,7 @@ impl Spec {
         next.filter(|next| next.0 <= last_ms())
     }
 
-    /// The times after `after`, in their order.
+    /// Returns the times after `after` in ascending order.
     pub fn upcoming(&self, after: Millis) -> impl Iterator<Item = Millis> + '_ {
         std::iter::successors(self.next_after(after), |last| self.next_after(*last))
     }
@@ -138,7 +134,7 @@ impl FromStr for Spec {
     type Err = SpecError;
 
     fn from_str(text: &str) -> Result<Self, SpecError> {
-        // Room for the words around an expression of the greatest length.
+        // Leave room for the keyword and zone around the longest expression.
         if text.len() > 2 * limits::SCHEDULE_SPEC_BYTES_MAX {
             return Err(SpecError { text: String::new(), ..SpecError::whole(WHAT, "", "it is too long") });
         }
@@ -157,7 +153,11 @@ impl FromStr for Spec {
             Some(("every", from)) => {
                 let rest = rest(from);
                 let Some((period, anchor)) = rest.text.split_once(" from ") else {
-                    return Err(SpecError::missing(WHAT, text, "write from when, such as `from 2026-01-01T00:00:00Z`"));
+                    return Err(SpecError::missing(
+                        WHAT,
+                        text,
+                        "add a start time, such as `from 2026-01-01T00:00:00Z`",
+                    ));
                 };
                 let anchor_at = from + rest.text.len() - anchor.len();
                 let anchor = timestamp(anchor).map_err(|error| error.within(WHAT, text, anchor_at))?;
@@ -200,7 +200,7 @@ pub fn timestamp(text: &str) -> Result<Millis, SpecError> {
     ms.filter(|ms| *ms <= last_ms()).map(Millis).ok_or_else(|| fault("it is not between the years 1970 and 9999"))
 }
 
-/// RFC 3339 in UTC; in ms where the calendar ends.
+/// Formats RFC 3339 in UTC, or milliseconds past the end of the calendar.
 fn time_text(time: Millis) -> String {
     let timestamp = i64::try_from(time.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     timestamp.map_or_else(|| time.0.to_string(), |timestamp| timestamp.to_string())

@@ -5,15 +5,13 @@ use jiff::civil::{Date, DateTime};
 use crate::error::{SpecError, Token};
 
 const WHAT: &str = "cron expression";
-/// How far ahead a match is sought, in years. Dates and weekdays recur within forty, even over a century without leap
-/// day.
+/// The search limit. Dates and weekdays recur within 40 years, even across a skipped leap year.
 const YEARS_AHEAD_MAX: i16 = 100;
 
 const MONTHS: [&str; 12] = ["JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"];
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
-/// One kind of field.
-struct Kind {
+struct FieldKind {
     name: &'static str,
     min: u32,
     max: u32,
@@ -21,16 +19,16 @@ struct Kind {
     names: &'static [&'static str],
 }
 
-const SECOND: Kind = Kind { name: "second", min: 0, max: 59, names: &[] };
-const MINUTE: Kind = Kind { name: "minute", min: 0, max: 59, names: &[] };
-const HOUR: Kind = Kind { name: "hour", min: 0, max: 23, names: &[] };
-const DAY: Kind = Kind { name: "day of month", min: 1, max: 31, names: &[] };
-const MONTH: Kind = Kind { name: "month", min: 1, max: 12, names: &MONTHS };
-const WEEKDAY: Kind = Kind { name: "day of week", min: 0, max: 7, names: &WEEKDAYS };
+const SECOND: FieldKind = FieldKind { name: "second", min: 0, max: 59, names: &[] };
+const MINUTE: FieldKind = FieldKind { name: "minute", min: 0, max: 59, names: &[] };
+const HOUR: FieldKind = FieldKind { name: "hour", min: 0, max: 23, names: &[] };
+const DAY: FieldKind = FieldKind { name: "day of month", min: 1, max: 31, names: &[] };
+const MONTH: FieldKind = FieldKind { name: "month", min: 1, max: 12, names: &MONTHS };
+const WEEKDAY: FieldKind = FieldKind { name: "day of week", min: 0, max: 7, names: &WEEKDAYS };
 
 /// The values that each field allows, as bits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Fields {
+pub(super) struct CronFields {
     seconds: u64,
     minutes: u64,
     hours: u64,
@@ -38,7 +36,7 @@ pub(super) struct Fields {
     months: u64,
 }
 
-/// The days that both fields of days allow together.
+/// The combined day-of-month and day-of-week fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Days {
     of_month: u64,
@@ -51,7 +49,7 @@ struct Days {
     both: bool,
 }
 
-impl Fields {
+impl CronFields {
     /// Reads an expression of five or six fields, or a macro.
     pub(super) fn parse(text: &str) -> Result<Self, SpecError> {
         let expression = Token::new(text);
@@ -62,7 +60,7 @@ impl Fields {
             return Self::parse(expand(text, word)?);
         }
         let words: Vec<Token<'_>> = expression.words().collect();
-        let parser = Parser { text };
+        let parser = FieldParser { text };
         let (seconds, words) = match words.as_slice() {
             [_, _, _, _, _] => (1, words.as_slice()),
             [first, rest @ ..] if rest.len() == 5 => (parser.field(*first, &SECOND)?, rest),
@@ -93,7 +91,7 @@ impl Fields {
         self.hours.count_ones() == 24
     }
 
-    /// The first match at or after `from`, a whole second; `None` when there is none within [`YEARS_AHEAD_MAX`].
+    /// Returns the first match at or after the whole second `from`, within [`YEARS_AHEAD_MAX`].
     pub(super) fn next(&self, from: DateTime) -> Option<DateTime> {
         let mut date = from.date();
         let mut time = (from.hour(), from.minute(), from.second());
@@ -143,7 +141,6 @@ impl Days {
     }
 }
 
-/// The lowest set bit from `start` on.
 fn at_or_after(bits: u64, start: i8) -> Option<i8> {
     let rest = bits >> start << start;
     (rest != 0).then(|| i8::try_from(rest.trailing_zeros()).expect("there are 64 bits"))
@@ -163,13 +160,13 @@ fn expand(text: &str, word: Token<'_>) -> Result<&'static str, SpecError> {
     })
 }
 
-/// Reads fields and knows the text that they are part of, to point at faults.
-struct Parser<'a> {
+/// Parses fields. Errors point into `text`.
+struct FieldParser<'a> {
     text: &'a str,
 }
 
-impl Parser<'_> {
-    fn field(&self, word: Token<'_>, kind: &Kind) -> Result<u64, SpecError> {
+impl FieldParser<'_> {
+    fn field(&self, word: Token<'_>, kind: &FieldKind) -> Result<u64, SpecError> {
         let mut bits = 0;
         for item in word.split(',') {
             bits |= self.item(item, kind)?;
@@ -224,8 +221,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// `*`, a value or a range, perhaps with a step.
-    fn item(&self, item: Token<'_>, kind: &Kind) -> Result<u64, SpecError> {
+    /// Parses `*`, a value or a range, with an optional step.
+    fn item(&self, item: Token<'_>, kind: &FieldKind) -> Result<u64, SpecError> {
         let (range, step) = match item.split_once('/') {
             Some((range, step)) => (range, Some(step)),
             None => (item, None),
@@ -246,7 +243,7 @@ impl Parser<'_> {
             (first, last)
         } else {
             let value = self.value(range, kind)?;
-            // As in other crons, `5/15` is every fifteenth from five on.
+            // As in other crons, `5/15` means every 15, starting at 5.
             (value, if step.is_some() { kind.max } else { value })
         };
         let step = match step {
@@ -267,7 +264,7 @@ impl Parser<'_> {
         Ok(bits)
     }
 
-    fn value(&self, word: Token<'_>, kind: &Kind) -> Result<u32, SpecError> {
+    fn value(&self, word: Token<'_>, kind: &FieldKind) -> Result<u32, SpecError> {
         if let Some(index) = kind.names.iter().position(|name| name.eq_ignore_ascii_case(word.text)) {
             return Ok(kind.min + u32::try_from(index).expect("there are at most twelve names"));
         }

@@ -12,7 +12,7 @@ fn text(time: Millis, zone: &TimeZone) -> String {
     format!("{}{}", local.strip_suffix(":00").unwrap_or(&local), zone.to_offset(time))
 }
 
-/// The next `count` times as the clocks of the zone show them, with the offset.
+/// Returns the next `count` local times with their offsets.
 fn times(expression: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
     let cron = Cron::new(expression, zone).unwrap();
     let mut time = at(after);
@@ -24,7 +24,7 @@ fn times(expression: &str, zone: &str, after: &str, count: usize) -> Vec<String>
 }
 
 #[test]
-fn fields_and_their_words() {
+fn field_syntax_yields_expected_times() {
     for (expression, expected) in [
         ("*/20 * * * *", ["2026-01-01 00:20+00", "2026-01-01 00:40+00", "2026-01-01 01:00+00"]),
         ("0 9 * * 1-5", ["2026-01-01 09:00+00", "2026-01-02 09:00+00", "2026-01-05 09:00+00"]),
@@ -46,7 +46,7 @@ fn fields_and_their_words() {
     }
 }
 
-/// Monday, the 29th of February: over the year 2100, which has none, forty years pass.
+/// The year 2100 has no leap day.
 #[test]
 fn rare_times_are_found() {
     assert_eq!(times("0 0 29 2 *", "UTC", "2097-01-01T00:00:00Z", 1), ["2104-02-29 00:00+00"]);
@@ -57,7 +57,7 @@ fn rare_times_are_found() {
 
 /// A skipped local time runs after the clocks go forward. A repeated one runs once.
 #[test]
-fn certain_hours_over_changes_of_the_clocks() {
+fn fixed_hours_run_once_across_clock_changes() {
     for (expression, zone, after, expected) in [
         (
             "30 2 * * *",
@@ -83,21 +83,22 @@ fn certain_hours_over_changes_of_the_clocks() {
             "2026-10-31T12:00:00Z",
             ["2026-11-01 01:30-04", "2026-11-02 01:30-05", "2026-11-03 01:30-05"],
         ),
-        // Several that are skipped are one run, also with one that is due when the clocks have been put forward.
+        // Skipped times merge into one run, together with a time that is due right after the
+        // change.
         (
             "*/20 2,3 * * *",
             "Europe/Berlin",
             "2026-03-28T12:00:00Z",
             ["2026-03-29 03:00+02", "2026-03-29 03:20+02", "2026-03-29 03:40+02"],
         ),
-        // Asked within the hour that comes again.
+        // The search starts within the repeated hour.
         (
             "*/20 2 * * *",
             "Europe/Berlin",
             "2026-10-25T01:10:00Z",
             ["2026-10-26 02:00+01", "2026-10-26 02:20+01", "2026-10-26 02:40+01"],
         ),
-        // A day that Samoa left out.
+        // Samoa skipped this day.
         (
             "0 9 * * *",
             "Pacific/Apia",
@@ -128,7 +129,7 @@ fn every_hour_runs_by_elapsed_time() {
 }
 
 #[test]
-fn faults_are_pointed_at() {
+fn errors_report_their_position() {
     for (expression, message) in [
         ("", "cron expression: there are 0 fields; write five"),
         ("0 9 * *", "cron expression `0 9 * *`, at its end: there are 4 fields; write five"),
@@ -159,13 +160,13 @@ fn faults_are_pointed_at() {
 }
 
 #[test]
-fn zones_have_one_name() {
+fn zone_names_are_normalized() {
     assert_eq!(Cron::new("@daily", "europe/berlin").unwrap().to_string(), "@daily Europe/Berlin");
     assert_eq!(Cron::new(" 0  9 * * * ", "utc").unwrap().to_string(), "0 9 * * * UTC");
 }
 
 /// Finds the next run by brute force, testing every second between `after` and `until`.
-fn by_looking(cron: &Cron, after: i64, until: i64) -> Option<i64> {
+fn by_brute_force(cron: &Cron, after: i64, until: i64) -> Option<i64> {
     let local = |second: i64| cron.zone.to_datetime(Timestamp::from_second(second).unwrap());
     let matches = |local: DateTime| cron.fields.next(local) == Some(local);
     (after + 1..=until).find(|second| {
@@ -175,7 +176,6 @@ fn by_looking(cron: &Cron, after: i64, until: i64) -> Option<i64> {
             return matches(shown);
         }
         let skipped = before < shown && cron.fields.next(before).is_some_and(|next| next < shown);
-        // No change is more than a day.
         let first = cron.zone.to_ambiguous_timestamp(shown).earlier().unwrap().as_second() == *second;
         skipped || (first && matches(shown))
     })
@@ -193,9 +193,8 @@ fn item(min: u32, max: u32) -> impl Strategy<Value = String> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// Near changes of the clocks.
     #[test]
-    fn the_next_time_is_the_one_found_by_looking(
+    fn next_time_matches_brute_force(
         second in item(0, 59),
         minute in item(0, 59),
         hour in item(0, 4),
@@ -216,12 +215,27 @@ proptest! {
         let until = after + 4 * 3600;
         let next = cron.next_after(Millis(u64::try_from(after * 1000).unwrap())).unwrap();
         let next = Some(i64::try_from(next.0 / 1000).unwrap()).filter(|next| *next <= until);
-        prop_assert_eq!(next, by_looking(&cron, after, until));
+        prop_assert_eq!(next, by_brute_force(&cron, after, until));
     }
 
     #[test]
-    fn any_text_is_read_or_refused(expression in "\\PC{0,20}|[0-9*/,L#? -]{5,20}|@[a-z]{0,8}", zone in "\\PC{0,10}") {
+    fn arbitrary_text_never_panics(expression in "\\PC{0,20}|[0-9*/,L#? -]{5,20}|@[a-z]{0,8}", zone in "\\PC{0,10}") {
         let _ = Cron::new(&expression, "UTC").map_err(|error| error.to_string());
         let _ = Cron::new("@daily", &zone).map_err(|error| error.to_string());
     }
+}
+
+#[test]
+fn system_zone_data_changes_rules_but_not_the_set_of_names() {
+    // TZif version 1 (RFC 8536) without transitions: always UTC+5.
+    let counts = [0_u32, 0, 0, 0, 1, 4].map(u32::to_be_bytes).concat();
+    let tzif = [&b"TZif"[..], &[0; 16], &counts, &18_000_i32.to_be_bytes(), b"\0\0+05\0"].concat();
+    let folder = tempfile::tempdir().unwrap();
+    for name in ["Japan", "localtime"] {
+        std::fs::write(folder.path().join(name), &tzif).unwrap();
+    }
+    std::fs::write(folder.path().join("Poland"), &tzif[..30]).unwrap();
+    let system = TimeZoneDatabase::from_dir(folder.path()).unwrap();
+    let hours = |name| Some(find_zone(name, &system).ok()?.to_offset(Timestamp::UNIX_EPOCH).seconds() / 3_600);
+    assert_eq!(["japan", "Europe/Berlin", "Poland", "localtime"].map(hours), [Some(5), Some(1), Some(1), None]);
 }

@@ -14,7 +14,7 @@ fn millis(times: &[u64]) -> Vec<Millis> {
 }
 
 #[test]
-fn a_time_that_is_due_runs_and_the_next_one_follows() {
+fn due_time_runs_and_sets_the_next() {
     let spec = Spec::every("1m", Millis(0)).unwrap();
     for catch_up in [CatchUp::Skip, CatchUp::One, CatchUp::All] {
         for late in [0, 1, SCHEDULE_LATE_MS] {
@@ -26,7 +26,7 @@ fn a_time_that_is_due_runs_and_the_next_one_follows() {
 }
 
 #[test]
-fn a_clock_that_is_behind_does_not_matter() {
+fn clock_before_due_time_still_runs() {
     let spec = Spec::every("1m", Millis(0)).unwrap();
     let plan = plan(&spec, Millis(60_000), Millis(5), CatchUp::Skip);
     assert_eq!(plan, Plan { runs: millis(&[60_000]), skipped: 0, next: Some(Millis(120_000)) });
@@ -45,7 +45,7 @@ fn missed_times_follow_the_policy() {
 }
 
 #[test]
-fn a_single_time_that_was_missed() {
+fn missed_single_time_follows_the_policy() {
     let spec = Spec::At(Millis(60_000));
     let made = |catch_up| plan(&spec, Millis(60_000), Millis(DAY), catch_up);
     assert_eq!(made(CatchUp::Skip), Plan { runs: vec![], skipped: 1, next: None });
@@ -53,21 +53,20 @@ fn a_single_time_that_was_missed() {
     assert_eq!(made(CatchUp::All), Plan { runs: millis(&[60_000]), skipped: 0, next: None });
 }
 
-/// The time that was due counts although the rule does not have it (any more).
 #[test]
-fn a_time_that_the_rule_does_not_have() {
+fn due_time_outside_the_rule_runs() {
     let spec = Spec::every("1m", Millis(0)).unwrap();
     let plan = plan(&spec, Millis(61_000), Millis(200_000), CatchUp::All);
     assert_eq!(plan, Plan { runs: millis(&[61_000, 120_000, 180_000]), skipped: 0, next: Some(Millis(240_000)) });
 }
 
 #[test]
-fn a_year_of_seconds_is_little_work() {
+fn year_of_missed_seconds_yields_bounded_plan() {
     let now = 56 * YEAR;
     for (spec, exact) in [
         (Spec::every("1s", Millis(0)).unwrap(), true),
         (Spec::cron("* * * * * *", "Europe/Berlin").unwrap(), false),
-        // All of its times are at the beginning of the stretch.
+        // All matches lie at the start of the year.
         (Spec::cron("* * * 1 1 *", "Europe/Berlin").unwrap(), false),
     ] {
         let due = spec.next_after(Millis(now - YEAR)).unwrap();
@@ -86,7 +85,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn plans_keep_their_promises(
+    fn plan_matches_full_enumeration(
         spec in any_spec(),
         start in 0..4_000_000_000_000u64,
         later in prop_oneof![0..20 * SECOND, 0..3 * DAY, 0..2 * YEAR],
@@ -101,7 +100,7 @@ proptest! {
         prop_assert_eq!(made.next, spec.next_after(now));
         prop_assert!(made.runs.len() <= SCHEDULE_CATCH_UP_MAX);
 
-        // Against all times, one by one, where they are not too many.
+        // Compare with a full enumeration if that is short enough.
         let all: Vec<Millis> =
             std::iter::once(due).chain(spec.upcoming(due)).take_while(|time| *time <= now).take(5_000).collect();
         if all.len() < 5_000 {

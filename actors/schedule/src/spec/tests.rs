@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn the_text_is_persisted() {
+fn stored_text_is_canonical() {
     for (text, canonical) in [
         ("cron 0 9 * * 1-5 Europe/Berlin", "cron 0 9 * * 1-5 Europe/Berlin"),
         ("cron  */5 0 9 * *  ?  utc ", "cron */5 0 9 * * ? UTC"),
@@ -19,7 +19,7 @@ fn the_text_is_persisted() {
 }
 
 #[test]
-fn faults_are_pointed_at() {
+fn errors_report_their_position() {
     for (text, message) in [
         ("", "schedule: a schedule begins with `cron`, `every` or `at`"),
         ("daily", "schedule `daily`: a schedule begins with"),
@@ -27,7 +27,7 @@ fn faults_are_pointed_at() {
         ("cron @daily", "at its end: write an expression and a time zone"),
         ("cron 0 9 * * 1-5", "at character 14 (`1-5`): it is not in the IANA database"),
         ("cron 0 25 * * * UTC", "schedule `cron 0 25 * * * UTC`, at character 8 (`25`): the hour is"),
-        ("every 90s", "schedule `every 90s`, at its end: write from when"),
+        ("every 90s", "schedule `every 90s`, at its end: add a start time"),
         ("every 5x from 0", "at character 7 (`5x`): the units are"),
         ("every 10ms from 0", "the shortest period of a schedule is 1s"),
         ("every 1s from soon", "at character 15 (`soon`): write a date, a time and an offset"),
@@ -57,7 +57,7 @@ fn periods_count_from_their_anchor() {
 }
 
 #[test]
-fn a_single_time_is_due_once() {
+fn single_time_is_due_once() {
     let spec = Spec::at("1970-01-01T00:00:01Z").unwrap();
     assert_eq!(spec.upcoming(Millis(999)).collect::<Vec<_>>(), [Millis(1_000)]);
     assert_eq!(spec.next_after(Millis(1_000)), None);
@@ -84,12 +84,12 @@ pub(crate) fn any_spec() -> impl Strategy<Value = Spec> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(spec in any_spec()) {
+    fn text_round_trips(spec in any_spec()) {
         prop_assert_eq!(spec.to_string().parse::<Spec>(), Ok(spec));
     }
 
     #[test]
-    fn the_next_time_is_later(spec in any_spec(), after in 0..4_000_000_000_000u64) {
+    fn next_time_is_later(spec in any_spec(), after in 0..4_000_000_000_000u64) {
         let next: Vec<Millis> = spec.upcoming(Millis(after)).take(5).collect();
         prop_assert!(next.first().is_none_or(|first| first.0 > after) && next.is_sorted_by(|a, b| a < b), "{next:?}");
         if let Some(first) = next.first() {
@@ -98,7 +98,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_read_or_refused(text in "(cron|every|at|) ?\\PC{0,30}|every [0-9]{0,25}[smhdw]? from [0-9T:Z-]{0,30}") {
+    fn arbitrary_text_never_panics(text in "(cron|every|at|) ?\\PC{0,30}|every [0-9]{0,25}[smhdw]? from [0-9T:Z-]{0,30}") {
         if let Ok(spec) = text.parse::<Spec>() {
             prop_assert_eq!(spec.to_string().parse::<Spec>(), Ok(spec));
         }
