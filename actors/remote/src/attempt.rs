@@ -11,35 +11,38 @@ use abide_model::protocol::{
 use abide_model::table::{Awaiting, JournalRow};
 use abide_sdk::attempt::{Execution, Progress};
 use prost::Message as _;
-use tokio::sync::mpsc;
 
-use crate::exchange::Heard;
 use crate::frame::{self, Frame};
+use crate::inbox::{ExchangeEvent, InboxReceiver};
 use crate::message::{
-    AWAITING_ON, Ack, AwaitingOn, COMMAND_ACK, Error, Future, RUN_ACK, SuspensionOnFuture, for_protocol, with_target_id,
+    AWAITING_ON, Ack, AwaitingOn, COMMAND_ACK, ErrorMessage, FutureTree, RUN_ACK, SuspensionOnFuture, for_protocol,
+    with_target_id,
 };
-use crate::outbox::Outbox;
+use crate::outbox::RequestQueue;
 
 /// The first protocol version in which deployments report awaited results as a tree and keep their step results.
 pub(crate) const FUTURES: u32 = 7;
-/// Something that the protocol does not allow.
+/// The error code of a protocol violation.
 const VIOLATION: u32 = 571;
-/// Bytes of messages that are proposed together, about.
+/// A batch ends once its messages have this many bytes.
 const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
-/// Longest stack trace that is kept.
+/// The attempt stops reading while this many bytes of its messages wait for their commit.
+const UNCOMMITTED_BYTES_SOFT_MAX: usize = 4 << 20;
+/// Longer stack traces are truncated.
 const STACK_BYTES_MAX: usize = 8 << 10;
 
-/// An attempt that runs in a deployment. Dropping it ends it there.
+/// An attempt that runs in a deployment. Dropping it ends the request.
 pub(crate) struct RemoteAttempt {
-    outbox: Outbox,
-    heard: mpsc::Receiver<Heard>,
-    open: Open,
+    outbox: RequestQueue,
+    events: InboxReceiver,
+    open: OpenCompletions,
     acks: Acks,
-    /// The version of the protocol.
+    /// The size of each uncommitted batch in bytes, oldest first.
+    uncommitted: VecDeque<usize>,
     protocol: u32,
     /// Journal entries below this index are in the outbox.
-    told: u32,
-    rights: Rights,
+    delivered: u32,
+    rights: HandlerRights,
     /// Completion ids of steps without a result.
     steps: BTreeSet<u32>,
     /// The journal index and success of each completion, by id. Used by protocol version 7.
@@ -48,36 +51,33 @@ pub(crate) struct RemoteAttempt {
 
 /// The operations that a handler's kind permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rights {
-    /// It has a key, and state.
+pub(crate) struct HandlerRights {
     pub(crate) state: bool,
-    /// It may change the state.
     pub(crate) change: bool,
-    /// It has the promises of a workflow.
     pub(crate) promises: bool,
 }
 
-impl Rights {
-    /// Why a command may not be sent.
+impl HandlerRights {
+    /// Returns the reason if the handler may not send `code`.
     fn refusal(self, code: Code) -> Option<String> {
         let needs = match code {
             Code::SET_STATE | Code::CLEAR_STATE | Code::CLEAR_ALL_STATE if !self.change => "may not change state",
             Code::GET_LAZY_STATE | Code::GET_LAZY_STATE_KEYS if !self.state => "has no state",
             Code::GET_PROMISE | Code::PEEK_PROMISE | Code::COMPLETE_PROMISE if !self.promises => {
-                "is no handler of a workflow, which alone has promises"
+                "only workflows have promises"
             }
             _ => return None,
         };
-        Some(format!("it sent {code}, but {needs}"))
+        Some(format!("the handler sent {code}, but {needs}"))
     }
 }
 
 /// Acknowledgements that the deployment requested, to be sent once the entries are in the journal.
 #[derive(Debug, Default)]
 struct Acks {
-    /// Commands so far; the next one has this number.
+    /// The number of commands so far, which is the index of the next.
     commands: u32,
-    /// Numbers of commands, by the batches in which they were proposed.
+    /// The command indexes to acknowledge, per uncommitted batch.
     proposed: VecDeque<Vec<u32>>,
     /// Completion ids of steps whose results the deployment kept. These results are not sent back.
     steps: BTreeSet<u32>,
@@ -85,14 +85,13 @@ struct Acks {
 
 /// Completions that the deployment requested and has not received, each with the code of its command.
 #[derive(Debug, Default)]
-struct Open {
+struct OpenCompletions {
     of: BTreeMap<u32, Code>,
     /// The results that the deployment last reported it awaits.
-    said: Option<Awaiting>,
+    reported: Option<Awaiting>,
 }
 
-impl Open {
-    /// Takes an entry of the journal into account.
+impl OpenCompletions {
     fn note(&mut self, entry: &RawMessage) {
         if entry.code.is_notification() {
             if let Ok(Notification { id: Some(NotificationId::Completion(id)), .. }) = entry.decode() {
@@ -103,17 +102,18 @@ impl Open {
             && let Ok(PlainCommand { result_completion_id: id @ 1.., .. }) = entry.decode()
         {
             self.of.insert(id, entry.code);
-            self.said = None;
+            self.reported = None;
         }
     }
 
     /// Returns the results that the deployment awaits. Without a current report they are inferred. Before protocol version 7, a deployment
     /// does not report whether it is doing other work meanwhile.
     fn waiting(&self) -> Option<Awaiting> {
-        if let Some(said) = &self.said {
-            let completions: Vec<_> = said.completions.iter().copied().filter(|id| self.of.contains_key(id)).collect();
-            if !completions.is_empty() || said.completions.is_empty() {
-                return Some(Awaiting { completions, ..said.clone() });
+        if let Some(reported) = &self.reported {
+            let completions: Vec<_> =
+                reported.completions.iter().copied().filter(|id| self.of.contains_key(id)).collect();
+            if !completions.is_empty() || reported.completions.is_empty() {
+                return Some(Awaiting { completions, ..reported.clone() });
             }
         }
         let works = self.of.is_empty() || self.of.values().any(|code| *code == Code::RUN);
@@ -122,21 +122,21 @@ impl Open {
 }
 
 impl RemoteAttempt {
-    /// The attempt whose `outbox` has the journal, and whose code is `heard`.
     pub(crate) fn new(
-        outbox: Outbox,
-        heard: mpsc::Receiver<Heard>,
+        outbox: RequestQueue,
+        events: InboxReceiver,
         protocol: u32,
-        rights: Rights,
+        rights: HandlerRights,
         journal: &[JournalRow],
     ) -> Self {
         let mut attempt = Self {
             outbox,
-            heard,
-            open: Open::default(),
+            events,
+            open: OpenCompletions::default(),
             acks: Acks::default(),
+            uncommitted: VecDeque::new(),
             protocol,
-            told: 0,
+            delivered: 0,
             rights,
             steps: BTreeSet::new(),
             completions: BTreeMap::new(),
@@ -151,10 +151,9 @@ impl RemoteAttempt {
     pub(crate) fn replayed(&mut self, index: u32, entry: &RawMessage) {
         self.acks.commands += u32::from(entry.code.is_command());
         self.note(index, entry);
-        self.told = index + 1;
+        self.delivered = index + 1;
     }
 
-    /// Takes entry number `index` of the journal into account.
     fn note(&mut self, index: u32, entry: &RawMessage) {
         self.open.note(entry);
         if entry.code == Code::RUN
@@ -183,12 +182,13 @@ impl RemoteAttempt {
             let on: SuspensionOnFuture =
                 message.decode().map_err(|error| (error.to_string(), Some(Next::Pause(true))))?;
             let seen = self.outbox.seen();
-            let told = |id| self.completions.get(&id).filter(|(index, _)| *index < seen).map(|(_, success)| *success);
-            on.awaiting_on.map(|on| on.left(told)).unwrap_or_default()
+            let delivered =
+                |id| self.completions.get(&id).filter(|(index, _)| *index < seen).map(|(_, success)| *success);
+            on.awaiting_on.map(|on| on.left(delivered)).unwrap_or_default()
         };
         let Awaiting { completions, signals, names } = named;
         if completions.is_empty() && signals.is_empty() && names.is_empty() {
-            return Err(("it suspended, and waits for nothing".to_owned(), None));
+            return Err(("the handler suspended without awaiting anything".to_owned(), None));
         }
         let suspension =
             Suspension { waiting_completions: completions, waiting_signals: signals, waiting_named_signals: names };
@@ -199,25 +199,30 @@ impl RemoteAttempt {
     fn batch(&mut self, messages: Vec<RawMessage>, acks: Vec<u32>) -> Vec<RawMessage> {
         if !messages.is_empty() {
             self.acks.proposed.push_back(acks);
+            self.uncommitted.push_back(messages.iter().map(|message| message.payload.len()).sum());
         }
         messages
     }
 
-    fn tell(&self, message: &RawMessage) {
-        self.outbox.push(frame::encode(message), self.told);
+    fn send(&self, message: &RawMessage) {
+        self.outbox.push(frame::encode(message), self.delivered);
     }
 }
 
 impl Execution for RemoteAttempt {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
         let (mut messages, mut acks, mut bytes) = (Vec::new(), Vec::new(), 0);
-        while bytes < BATCH_BYTES_SOFT_MAX {
-            let Frame { message, wants_ack } = match self.heard.poll_recv(cx) {
+        // The host polls again after each batch and each commit, so neither limit needs a waker.
+        let has_room = self.uncommitted.iter().sum::<usize>() < UNCOMMITTED_BYTES_SOFT_MAX;
+        while has_room && (bytes < BATCH_BYTES_SOFT_MAX || messages.is_empty()) {
+            let Frame { message, wants_ack } = match self.events.poll_recv(cx) {
                 Poll::Pending => break,
-                Poll::Ready(Some(Heard::Message(frame))) => frame,
-                Poll::Ready(Some(Heard::Failed(failure, next))) => return Progress::Failed { messages, failure, next },
+                Poll::Ready(Some(ExchangeEvent::Message(frame))) => frame,
+                Poll::Ready(Some(ExchangeEvent::Failed(failure, next))) => {
+                    return Progress::Failed { messages, failure, next };
+                }
                 Poll::Ready(None) => {
-                    let failure = Failure::new(500, "the node stopped carrying the attempt");
+                    let failure = Failure::new(500, "the node stopped the attempt's request");
                     return Progress::Failed { messages, failure, next: None };
                 }
             };
@@ -243,7 +248,10 @@ impl Execution for RemoteAttempt {
                 Code::PROPOSE_RUN_COMPLETION => match message.decode::<ProposeRunCompletion>() {
                     Ok(proposal) if !self.steps.remove(&proposal.result_completion_id) => {
                         let id = proposal.result_completion_id;
-                        return violation(messages, format!("it sent the result of step {id}, which is not under way"));
+                        return violation(
+                            messages,
+                            format!("the handler sent the result of step {id}, which is not running"),
+                        );
                     }
                     Ok(proposal) => {
                         if wants_ack {
@@ -255,8 +263,8 @@ impl Execution for RemoteAttempt {
                     Err(error) => return violation(messages, error.to_string()),
                 },
                 AWAITING_ON => {
-                    let said = message.decode::<AwaitingOn>().ok().filter(|it| !it.executing_side_effects);
-                    self.open.said = said.and_then(|it| it.awaiting_on).map(Future::leaves);
+                    let reported = message.decode::<AwaitingOn>().ok().filter(|it| !it.executing_side_effects);
+                    self.open.reported = reported.and_then(|it| it.awaiting_on).map(FutureTree::leaves);
                 }
                 code if code.is_command() && code != Code::INPUT => {
                     if let Some(refusal) = self.rights.refusal(code) {
@@ -283,19 +291,20 @@ impl Execution for RemoteAttempt {
     fn notify(&mut self, index: u32, entry: JournalRow) {
         let message = entry.message();
         self.note(index, &message);
-        self.told = index.saturating_add(1);
+        self.delivered = index.saturating_add(1);
         if message.code == Code::RUN_DONE
             && let Ok(Notification { id: Some(NotificationId::Completion(id)), .. }) = message.decode()
             && self.acks.steps.remove(&id)
         {
-            return self.tell(&RawMessage::new(RUN_ACK, &Ack { of: id }));
+            return self.send(&RawMessage::new(RUN_ACK, &Ack { of: id }));
         }
-        self.tell(&for_protocol(message, self.protocol));
+        self.send(&for_protocol(message, self.protocol));
     }
 
     fn committed(&mut self) {
+        self.uncommitted.pop_front();
         for of in self.acks.proposed.pop_front().unwrap_or_default() {
-            self.tell(&RawMessage::new(COMMAND_ACK, &Ack { of }));
+            self.send(&RawMessage::new(COMMAND_ACK, &Ack { of }));
         }
     }
 
@@ -325,7 +334,7 @@ fn violation(messages: Vec<RawMessage>, text: String) -> Progress {
 
 /// Decodes a deployment's error and the retry decision that it requests.
 fn error(message: &RawMessage) -> (Failure, Option<Next>) {
-    let error: Error = match message.decode() {
+    let error: ErrorMessage = match message.decode() {
         Ok(error) => error,
         Err(error) => return (Failure::new(VIOLATION, error.to_string()), None),
     };
@@ -357,38 +366,40 @@ mod tests {
     use abide_model::id::Millis;
     use abide_model::protocol::RunResult;
     use bytes::Bytes;
+    use futures_util::FutureExt as _;
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
+    use crate::inbox::{self, InboxSender};
 
-    const ALL: Rights = Rights { state: true, change: true, promises: true };
+    const ALL: HandlerRights = HandlerRights { state: true, change: true, promises: true };
 
-    /// Creates an attempt with an empty journal and the events `heard`, and a sender for further events.
-    fn attempt(protocol: u32, heard: Vec<Heard>) -> (RemoteAttempt, mpsc::Sender<Heard>) {
-        let (sender, receiver) = mpsc::channel(8);
-        for heard in heard {
-            sender.try_send(heard).unwrap();
+    /// Creates an attempt with an empty journal and these events, and a sender for further ones.
+    fn attempt(protocol: u32, events: Vec<ExchangeEvent>) -> (RemoteAttempt, InboxSender) {
+        let (sender, receiver) = inbox::channel();
+        for event in events {
+            sender.send(event).now_or_never().unwrap();
         }
-        (RemoteAttempt::new(Outbox::default(), receiver, protocol, ALL, &[]), sender)
+        (RemoteAttempt::new(RequestQueue::default(), receiver, protocol, ALL, &[]), sender)
     }
 
     fn poll(attempt: &mut RemoteAttempt) -> Progress {
         attempt.poll(&mut Context::from_waker(Waker::noop()))
     }
 
-    fn polled(heard: Vec<Heard>) -> Progress {
-        poll(&mut attempt(6, heard).0)
+    fn polled(events: Vec<ExchangeEvent>) -> Progress {
+        poll(&mut attempt(6, events).0)
     }
 
-    fn message(code: Code, payload: &[u8]) -> Heard {
+    fn message(code: Code, payload: &[u8]) -> ExchangeEvent {
         let message = RawMessage { code, payload: Bytes::copy_from_slice(payload) };
-        Heard::Message(Frame { message, wants_ack: false })
+        ExchangeEvent::Message(Frame { message, wants_ack: false })
     }
 
-    fn flagged(code: Code, payload: &[u8]) -> Heard {
-        let Heard::Message(frame) = message(code, payload) else { unreachable!() };
-        Heard::Message(Frame { wants_ack: true, ..frame })
+    fn flagged(code: Code, payload: &[u8]) -> ExchangeEvent {
+        let ExchangeEvent::Message(frame) = message(code, payload) else { unreachable!() };
+        ExchangeEvent::Message(Frame { wants_ack: true, ..frame })
     }
 
     /// Returns the bytes sent to the deployment.
@@ -407,11 +418,21 @@ mod tests {
         JournalRow::new(RawMessage { code, payload: Bytes::copy_from_slice(payload) }, Millis(1))
     }
 
+    #[test]
+    fn uncommitted_bytes_stop_reading_until_a_commit() {
+        let (mut attempt, sender) = attempt(6, vec![message(Code::SET_STATE, &vec![0; UNCOMMITTED_BYTES_SOFT_MAX])]);
+        assert!(matches!(poll(&mut attempt), Progress::Pending { messages, .. } if messages.len() == 1));
+        sender.send(message(Code::END, &[])).now_or_never().unwrap();
+        assert!(matches!(poll(&mut attempt), Progress::Pending { messages, .. } if messages.is_empty()));
+        attempt.committed();
+        assert!(matches!(poll(&mut attempt), Progress::Done { .. }));
+    }
+
     /// The golden traces of version 7 in the specification.
     #[test]
-    fn in_version_7_the_code_keeps_the_results_of_its_steps() {
-        let heard = vec![flagged(Code::RUN, &[0x58, 1]), flagged(Code(5), &[8, 1, 0x72, 1, b'1'])];
-        let (mut attempt, _more) = attempt(7, heard);
+    fn version_7_acknowledges_step_results() {
+        let events = vec![flagged(Code::RUN, &[0x58, 1]), flagged(Code(5), &[8, 1, 0x72, 1, b'1'])];
+        let (mut attempt, _more) = attempt(7, events);
         let Progress::Pending { messages, .. } = poll(&mut attempt) else { panic!("it has not ended") };
         assert_eq!(messages.len(), 2);
         assert!(sent(&attempt).is_empty(), "nothing is durable yet");
@@ -426,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn in_version_7_the_code_waits_for_a_tree() {
+    fn version_7_future_tree_yields_its_leaves() {
         // Signal 1, or all of: completions 1 and 2, or the signal `s`.
         let tree = [0x12, 1, 1, 0x22, 11, 0x22, 4, 0x0a, 2, 1, 2, 0x22, 3, 0x1a, 1, b's', 0x28, 1];
         let waits = Awaiting { completions: vec![1, 2], signals: vec![1], names: vec!["s".into()] };
@@ -444,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_passed_on_as_they_are_and_results_of_steps_are_asked_for() {
+    fn commands_are_unchanged_and_step_results_requested() {
         // Unknown field 99 of a later SDK.
         let run = [0x58, 1, 0x98, 6, 1];
         let Progress::Pending { messages, waiting: None } =
@@ -460,9 +481,9 @@ mod tests {
 
     /// A protocol violation fails only the attempt, because the service may be fixed before the next one.
     #[test]
-    fn what_a_handler_may_not_send_fails_its_attempt() {
-        let shared = Rights { change: false, promises: false, ..ALL };
-        let service = Rights { state: false, ..shared };
+    fn forbidden_command_fails_the_attempt() {
+        let shared = HandlerRights { change: false, promises: false, ..ALL };
+        let service = HandlerRights { state: false, ..shared };
         let set = || message(Code::SET_STATE, &[0x0a, 1, b'k']);
         for (rights, sent) in [
             (shared, set()),
@@ -471,33 +492,33 @@ mod tests {
             (ALL, message(Code::SUSPENSION, &[])),
             (ALL, message(Code(5), &[8, 1, 0x72, 1, b'7'])),
         ] {
-            let (sender, receiver) = mpsc::channel(2);
-            sender.try_send(message(Code::SLEEP, &[0x58, 9])).unwrap();
-            sender.try_send(sent).unwrap();
-            let mut attempt = RemoteAttempt::new(Outbox::default(), receiver, 6, rights, &[]);
+            let (sender, receiver) = inbox::channel();
+            sender.send(message(Code::SLEEP, &[0x58, 9])).now_or_never().unwrap();
+            sender.send(sent).now_or_never().unwrap();
+            let mut attempt = RemoteAttempt::new(RequestQueue::default(), receiver, 6, rights, &[]);
             let Progress::Failed { messages, failure, next: None } = poll(&mut attempt) else { panic!("{rights:?}") };
             assert_eq!((messages.len(), failure.code), (1, VIOLATION), "{}", failure.message);
         }
-        let Progress::Pending { messages, .. } = polled(vec![set()]) else { panic!("it may") };
+        let Progress::Pending { messages, .. } = polled(vec![set()]) else { panic!("expected no failure") };
         assert_eq!(messages.len(), 1);
     }
 
     proptest! {
         /// Every message is accepted or fails the attempt, for any protocol version and journal.
         #[test]
-        fn any_messages_are_taken(
+        fn arbitrary_messages_never_panic(
             protocol in 5_u32..8,
-            said in vec((code(), vec(0_u8..40, 0..12), any::<bool>()), 0..12),
+            reported in vec((code(), vec(0_u8..40, 0..12), any::<bool>()), 0..12),
             journal in vec((code(), vec(0_u8..40, 0..12)), 0..6),
         ) {
-            let (sender, receiver) = mpsc::channel(16);
-            let count = said.len();
-            for (code, payload, wants_ack) in said {
+            let (sender, receiver) = inbox::channel();
+            let count = reported.len();
+            for (code, payload, wants_ack) in reported {
                 let message = RawMessage { code: Code(code), payload: payload.into() };
-                sender.try_send(Heard::Message(Frame { message, wants_ack })).unwrap();
+                sender.send(ExchangeEvent::Message(Frame { message, wants_ack })).now_or_never().unwrap();
             }
             let journal: Vec<_> = journal.iter().map(|(code, payload)| entry(Code(*code), payload)).collect();
-            let mut attempt = RemoteAttempt::new(Outbox::default(), receiver, protocol, ALL, &journal);
+            let mut attempt = RemoteAttempt::new(RequestQueue::default(), receiver, protocol, ALL, &journal);
             let (Progress::Pending { messages, .. } | Progress::Done { messages } | Progress::Failed { messages, .. }) =
                 poll(&mut attempt);
             prop_assert!(messages.len() <= count);
@@ -506,14 +527,14 @@ mod tests {
         }
     }
 
-    /// Type codes, most of which there are.
+    /// Generates mostly valid type codes.
     fn code() -> impl Strategy<Value = u16> {
         prop_oneof![4 => 0x0400_u16..0x0415, 2 => 0_u16..8, 2 => 0x8000_u16..0x8014, 1 => any::<u16>()]
     }
 
     #[test]
-    fn it_is_known_what_the_code_waits_for() {
-        let mut open = Open::default();
+    fn awaited_completions_are_inferred() {
+        let mut open = OpenCompletions::default();
         let entry = |code, payload: &[u8]| RawMessage { code, payload: Bytes::copy_from_slice(payload) };
         open.note(&entry(Code::SET_STATE, &[0x0a, 1, b'k']));
         assert_eq!(open.waiting(), None);
@@ -531,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_with_its_last_word() {
+    fn final_message_ends_the_attempt() {
         let suspension = Suspension { waiting_completions: vec![1], ..Suspension::default() }.encode_to_vec();
         for (code, payload) in [(Code::END, vec![]), (Code::SUSPENSION, suspension)] {
             let Progress::Done { messages } = polled(vec![message(Code::OUTPUT, &[]), message(code, &payload)]) else {
@@ -540,14 +561,14 @@ mod tests {
             assert_eq!(messages.iter().map(|message| message.code).collect::<Vec<_>>(), [Code::OUTPUT, code]);
         }
         let Progress::Failed { failure, .. } = polled(vec![message(Code::INPUT, &[])]) else {
-            panic!("not its to say")
+            panic!("expected a violation")
         };
         assert_eq!(failure.code, VIOLATION);
     }
 
     #[test]
-    fn errors_say_where_and_what_follows() {
-        let error = Error {
+    fn error_carries_location_and_retry_decision() {
+        let error = ErrorMessage {
             code: 500,
             message: "no money".into(),
             stacktrace: "at pay".into(),
@@ -558,7 +579,7 @@ mod tests {
             behavior: 0,
         };
         for (behavior, expected) in [(0, Next::RetryAfter(10)), (1, Next::Pause(true)), (2, Next::Fail(true))] {
-            let error = Error { behavior, ..error.clone() }.encode_to_vec();
+            let error = ErrorMessage { behavior, ..error.clone() }.encode_to_vec();
             let Progress::Failed { failure, next, .. } = polled(vec![message(Code::ERROR, &error)]) else {
                 panic!("it failed")
             };

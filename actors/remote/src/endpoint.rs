@@ -1,11 +1,10 @@
 //! The address of a deployment and the connections to it.
 //!
-//! An endpoint uses several HTTP/2 connections, because attempts on one connection share its window and fail with it. [`STREAMS_MAX`] and
-//! the next two constants follow from the limits of the SDKs' servers.
+//! Attempts share HTTP/2 connections through the [`Pool`]. With HTTP/1.1, each has its own
+//! connection.
 
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use abide_model::protocol::Header;
@@ -16,29 +15,23 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use crate::connect::connect;
 use crate::identity::Identity;
 use crate::outbox::Body;
+use crate::pool::{Negotiated, Pool, StreamPermit};
 use crate::quick_acks::QuickAcks;
 use crate::reach::Reach;
 
-/// Attempts on one connection. Servers take 100 (hypercorn 0.18) or more, and a client that asks for one more waits silently.
-const STREAMS_MAX: usize = 64;
-/// Maximum requests over a connection's lifetime. hypercorn 0.18 closes it after 1,000 without answering the open ones.
-const REQUESTS_MAX: usize = 900;
-/// A connection without attempts is left after this time: hypercorn 0.18 closes it after 5 s without a word.
-const IDLE_TIME: Duration = Duration::from_secs(4);
-/// How long it may take to connect.
+/// Time limit for the name lookup and all handshakes.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
 /// Unread bytes that a server may send on one stream.
 const STREAM_WINDOW: u32 = 2 << 20;
 /// Unread bytes that a server may send on one connection: Node.js refuses new streams while 10 MB are unread.
 const CONNECTION_WINDOW: u32 = 64 << 20;
 
-/// A text that is not the address of a deployment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{uri}` is not the address of a deployment, such as `http://localhost:9080`: {reason}")]
 pub struct InvalidUri {
@@ -46,7 +39,6 @@ pub struct InvalidUri {
     reason: String,
 }
 
-/// No connection to a deployment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot connect to {authority}: {reason}")]
 pub struct ConnectError {
@@ -57,76 +49,46 @@ pub struct ConnectError {
 /// Settings for requests to all deployments.
 #[derive(Clone)]
 pub struct Caller {
-    /// Where they may go.
     pub reach: Reach,
     /// The key that signs requests, if any.
     pub identity: Option<Arc<Identity>>,
 }
 
-/// Where a deployment is.
 pub struct Endpoint {
     scheme: Scheme,
     authority: Authority,
     host: String,
     port: u16,
-    /// In front of every path, without a slash at its end.
+    /// The prefix of every path, without a trailing slash.
     path: String,
-    /// Speaks HTTP/1.1, where HTTP/2 is expected otherwise.
+    /// Whether to use HTTP/1.1 instead of HTTP/2.
     http1: bool,
     headers: HeaderMap,
     caller: Caller,
     tls: Option<TlsConnector>,
-    pool: Mutex<Vec<Arc<Connection>>>,
+    pool: Pool,
+    /// Whether the last connection used HTTP/2. Otherwise attempts do not wait for a shared handshake.
+    expects_http2: AtomicBool,
 }
 
-/// An HTTP/2 connection.
-struct Connection {
-    sender: http2::SendRequest<Body>,
-    streams: AtomicUsize,
-    requests: AtomicUsize,
-    idle_since: Mutex<Instant>,
-}
-
-impl Connection {
-    fn is_usable(&self) -> bool {
-        let idle = || self.idle_since.lock().unwrap_or_else(PoisonError::into_inner).elapsed() > IDLE_TIME;
-        !self.sender.is_closed()
-            && self.requests.load(Ordering::Relaxed) < REQUESTS_MAX
-            && (self.streams.load(Ordering::Relaxed) > 0 || !idle())
-    }
-}
-
-/// The place of a request on its connection, until it is dropped.
-pub(crate) struct Stream(Option<Arc<Connection>>);
-
-impl Drop for Stream {
-    fn drop(&mut self) {
-        if let Some(connection) = &self.0 {
-            *connection.idle_since.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-            connection.streams.fetch_sub(1, Ordering::Relaxed);
-        }
-    }
-}
-
-/// A way for one request.
-pub(crate) struct Line {
-    sender: Sender,
-    pub(crate) stream: Stream,
-    /// Whether the connection was used before: its end may not have been heard of yet.
+/// A connection that is ready for one request.
+pub(crate) struct RequestChannel {
+    sender: HttpSender,
+    pub(crate) stream: Option<StreamPermit>,
+    /// Whether the connection was open already, so the server may have closed it unnoticed.
     pub(crate) is_reused: bool,
 }
 
-enum Sender {
+enum HttpSender {
     Http1(http1::SendRequest<Body>),
     Http2(http2::SendRequest<Body>),
 }
 
-impl Line {
-    /// Sends a request; the response as soon as it begins.
+impl RequestChannel {
     pub(crate) async fn send(&mut self, request: Request<Body>) -> Result<Response<Incoming>, hyper::Error> {
         match &mut self.sender {
-            Sender::Http1(sender) => sender.send_request(request).await,
-            Sender::Http2(sender) => sender.send_request(request).await,
+            HttpSender::Http1(sender) => sender.send_request(request).await,
+            HttpSender::Http2(sender) => sender.send_request(request).await,
         }
     }
 }
@@ -136,39 +98,51 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 impl Endpoint {
-    /// The deployment at `uri`, which is sent `headers` with every request.
+    /// Creates an endpoint that sends `headers` with every request.
     ///
     /// # Errors
     /// [`InvalidUri`] unless `uri` is an `http` or `https` URL without user, query and fragment, and the headers can be sent.
     pub fn new(uri: &str, http1: bool, headers: &[Header], caller: Caller) -> Result<Self, InvalidUri> {
         let invalid = |reason: &str| InvalidUri { uri: uri.chars().take(200).collect(), reason: reason.to_owned() };
-        let parsed: Uri = uri.parse().map_err(|_| invalid("it is no URL"))?;
+        let parsed: Uri = uri.parse().map_err(|_| invalid("it is not a URL"))?;
         let scheme = parsed.scheme().filter(|scheme| [Scheme::HTTP, Scheme::HTTPS].contains(scheme));
         let scheme = scheme.ok_or_else(|| invalid("it needs `http://` or `https://`"))?.clone();
-        let authority = parsed.authority().ok_or_else(|| invalid("it names no host"))?.clone();
+        let authority = parsed.authority().ok_or_else(|| invalid("the host is missing"))?.clone();
         if authority.as_str().contains('@') {
-            return Err(invalid("a user has no place in it; use additional headers"));
+            return Err(invalid("credentials are not allowed in the URL; use additional headers"));
         }
         if parsed.query().is_some() || uri.contains('#') {
-            return Err(invalid("it may have a path, and no query or fragment"));
+            return Err(invalid("a query or fragment is not allowed"));
         }
         let is_tls = scheme == Scheme::HTTPS;
         let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
         let mut map = HeaderMap::new();
         for Header { key, value } in headers {
-            let name = HeaderName::try_from(key).map_err(|_| invalid("a header has a name that cannot be sent"))?;
-            let mut value = HeaderValue::try_from(value).map_err(|_| invalid("a header cannot be sent"))?;
+            let name = HeaderName::try_from(key).map_err(|_| invalid("a header name is invalid"))?;
+            let mut value = HeaderValue::try_from(value).map_err(|_| invalid("a header value is invalid"))?;
             value.set_sensitive(true);
             map.append(name, value);
         }
         let tls = if is_tls { Some(tls(http1).map_err(|reason| invalid(&reason))?) } else { None };
         let path = parsed.path().trim_end_matches('/').to_owned();
-        Ok(Self { scheme, authority, host, port, path, http1, headers: map, caller, tls, pool: Mutex::default() })
+        Ok(Self {
+            scheme,
+            authority,
+            host,
+            port,
+            path,
+            http1,
+            headers: map,
+            caller,
+            tls,
+            pool: Pool::default(),
+            expects_http2: AtomicBool::new(!http1),
+        })
     }
 
-    /// A request on `line` to `path` below that of the deployment, about the object `key`.
-    pub(crate) fn request(&self, line: &Line, path: &str, key: Option<&str>) -> http::request::Builder {
+    /// Builds a signed request to `path`, which is relative to the deployment's address.
+    pub(crate) fn request(&self, channel: &RequestChannel, path: &str, key: Option<&str>) -> http::request::Builder {
         let mut builder = Request::builder();
         if let Some(headers) = builder.headers_mut() {
             headers.clone_from(&self.headers);
@@ -177,35 +151,59 @@ impl Endpoint {
             }
         }
         let path = format!("{}{path}", self.path);
-        if matches!(line.sender, Sender::Http1(_)) {
+        if matches!(channel.sender, HttpSender::Http1(_)) {
             return builder.uri(path).header(header::HOST, self.authority.as_str());
         }
         builder.uri(format!("{}://{}{path}", self.scheme, self.authority))
     }
 
-    /// A way for one more request: on a connection with room, or on a new one.
-    pub(crate) async fn line(&self, anew: bool) -> Result<Line, ConnectError> {
-        if !anew && let Some(connection) = self.pooled() {
-            let sender = Sender::Http2(connection.sender.clone());
-            return Ok(Line { sender, stream: Stream(Some(connection)), is_reused: true });
-        }
+    /// Returns a connection for one request. `fresh` excludes connections that are open already.
+    pub(crate) async fn channel(&self, fresh: bool) -> Result<RequestChannel, ConnectError> {
         let failed = |reason: String| ConnectError { authority: self.authority.to_string(), reason };
-        timeout(CONNECT_TIME, self.open()).await.map_err(|_| failed("it takes too long".to_owned()))?.map_err(failed)
+        let mut unshared = None;
+        if self.expects_http2.load(Ordering::Relaxed) {
+            let permit = self.pool.reserve(fresh);
+            let is_reused = !fresh && permit.connection().initialized();
+            let open = async {
+                match self.open().await {
+                    Ok(HttpSender::Http2(sender)) => Negotiated::Http2(sender),
+                    Ok(sender @ HttpSender::Http1(_)) => {
+                        unshared = Some(sender);
+                        Negotiated::Http1
+                    }
+                    Err(reason) => Negotiated::Failed(reason),
+                }
+            };
+            let negotiated = permit.connection().get_or_init(|| open).await;
+            match negotiated {
+                Negotiated::Http2(sender) => {
+                    return Ok(RequestChannel {
+                        sender: HttpSender::Http2(sender.clone()),
+                        stream: Some(permit),
+                        is_reused,
+                    });
+                }
+                Negotiated::Failed(reason) => return Err(failed(reason.clone())),
+                Negotiated::Http1 => {}
+            }
+        }
+        let sender = match unshared {
+            Some(sender) => sender,
+            None => self.open().await.map_err(failed)?,
+        };
+        Ok(RequestChannel { sender, stream: None, is_reused: false })
     }
 
-    /// The connection with the fewest attempts.
-    fn pooled(&self) -> Option<Arc<Connection>> {
-        let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
-        pool.retain(|connection| connection.is_usable());
-        let streams = |connection: &&Arc<Connection>| connection.streams.load(Ordering::Relaxed);
-        let found = pool.iter().min_by_key(streams).filter(|found| streams(found) < STREAMS_MAX)?;
-        found.streams.fetch_add(1, Ordering::Relaxed);
-        found.requests.fetch_add(1, Ordering::Relaxed);
-        Some(Arc::clone(found))
+    async fn open(&self) -> Result<HttpSender, String> {
+        // Boxed, so that attempts on an open connection do not carry the state of a handshake.
+        let opened = timeout(CONNECT_TIME, Box::pin(self.handshake())).await;
+        let sender = opened.map_err(|_| format!("timed out after {CONNECT_TIME:?}"))??;
+        self.expects_http2.store(matches!(sender, HttpSender::Http2(_)), Ordering::Relaxed);
+        Ok(sender)
     }
 
-    async fn open(&self) -> Result<Line, String> {
-        let tcp = QuickAcks(self.connect().await?);
+    async fn handshake(&self) -> Result<HttpSender, String> {
+        let tcp = QuickAcks(connect(&self.host, self.port, self.caller.reach).await?);
         let (io, http1): (Box<dyn Io>, bool) = match &self.tls {
             None => (Box::new(tcp), self.http1),
             Some(tls) => {
@@ -219,7 +217,7 @@ impl Endpoint {
             let (sender, connection) = http1::handshake(TokioIo::new(io)).await.map_err(|error| with_causes(&error))?;
             // Connection errors surface through the request.
             tokio::spawn(connection);
-            return Ok(Line { sender: Sender::Http1(sender), stream: Stream(None), is_reused: false });
+            return Ok(HttpSender::Http1(sender));
         }
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .initial_stream_window_size(STREAM_WINDOW)
@@ -228,35 +226,7 @@ impl Endpoint {
             .await
             .map_err(|error| with_causes(&error))?;
         tokio::spawn(connection);
-        let connection = Arc::new(Connection {
-            sender: sender.clone(),
-            streams: AtomicUsize::new(1),
-            requests: AtomicUsize::new(1),
-            idle_since: Mutex::new(Instant::now()),
-        });
-        self.pool.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&connection));
-        Ok(Line { sender: Sender::Http2(sender), stream: Stream(Some(connection)), is_reused: false })
-    }
-
-    /// Resolves the host name and connects to an allowed address.
-    async fn connect(&self) -> Result<TcpStream, String> {
-        let found =
-            tokio::net::lookup_host((self.host.as_str(), self.port)).await.map_err(|error| error.to_string())?;
-        let mut reason = "the name stands for no address".to_owned();
-        for address in found.collect::<Vec<SocketAddr>>() {
-            if let Some(refusal) = self.caller.reach.refusal(address.ip()) {
-                reason = format!("{} is not connected to: {refusal}", address.ip());
-                continue;
-            }
-            match TcpStream::connect(address).await {
-                Ok(stream) => {
-                    let _ = stream.set_nodelay(true);
-                    return Ok(stream);
-                }
-                Err(error) => reason = format!("{address}: {error}"),
-            }
-        }
-        Err(reason)
+        Ok(HttpSender::Http2(sender))
     }
 }
 

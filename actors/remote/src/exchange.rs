@@ -13,57 +13,43 @@ use abide_model::protocol::{Code, Failure};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
-use crate::endpoint::{Endpoint, Stream, with_causes};
-use crate::frame::{Decoder, Frame, TooLarge};
-use crate::manifest::Carriage;
-use crate::outbox::Outbox;
+use crate::endpoint::{Endpoint, with_causes};
+use crate::frame::{Decoder, TooLarge};
+use crate::inbox::{ExchangeEvent, InboxSender};
+use crate::manifest::AttemptSettings;
+use crate::outbox::RequestQueue;
+use crate::pool::StreamPermit;
 
-/// How long the head of a response may take while the request is open. Handlers of the TypeScript SDK 1.17 register on Node.js 20 and
-/// then never answer.
-const HEAD_TIME: Duration = Duration::from_secs(10);
-/// How long the end of a response may take once its last message is there.
+/// Time limit for the end of a response after its last message.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 
-/// An event from the deployment during an attempt.
-#[derive(Debug)]
-pub(crate) enum Heard {
-    Message(Frame),
-    /// The attempt ended without a word of its own.
-    Failed(Failure, Option<Next>),
-}
-
-/// An attempt to be carried.
 pub(crate) struct Exchange {
     pub(crate) endpoint: Arc<Endpoint>,
     /// `/invoke/SERVICE/HANDLER`.
     pub(crate) path: String,
     pub(crate) key: Option<String>,
-    /// Headers of this request.
     pub(crate) headers: HeaderMap,
     pub(crate) content_type: String,
-    pub(crate) outbox: Outbox,
-    pub(crate) heard: mpsc::Sender<Heard>,
-    pub(crate) carriage: Carriage,
+    pub(crate) outbox: RequestQueue,
+    pub(crate) events: InboxSender,
+    pub(crate) settings: AttemptSettings,
 }
 
 impl Exchange {
-    /// Carries the attempt to its end.
     pub(crate) async fn run(self) {
-        let ended = self.carry().await;
+        let ended = self.transfer().await;
         self.outbox.close();
         if let Err((failure, next)) = ended {
-            // The receiver is gone if the attempt was dropped.
-            let _ = self.heard.send(Heard::Failed(failure, next)).await;
+            self.events.send(ExchangeEvent::Failed(failure, next)).await;
         }
     }
 
-    async fn carry(&self) -> Result<(), Ended> {
+    async fn transfer(&self) -> Result<(), ExchangeFailure> {
         let (response, _stream) = tokio::select! {
             sent = self.send() => sent?,
-            () = self.heard.closed() => return Ok(()),
+            () = self.events.closed() => return Ok(()),
         };
         let status = response.status();
         if status != StatusCode::OK {
@@ -78,104 +64,110 @@ impl Exchange {
         self.outbox.answered();
         let mut body = response.into_body();
         self.listen(&mut body).await?;
-        // Some SDKs end their response only when the request has ended; and servers that see many resets close the connection of all.
+        // Some SDKs end the response only after the request. Drain it, because servers close a
+        // connection with many resets.
         self.outbox.close();
         let rest = async { while let Some(Ok(_)) = body.frame().await {} };
         let _ = timeout(DRAIN_TIME, rest).await;
         Ok(())
     }
 
-    /// Sends the request; the head of the response, and the place on the connection.
-    async fn send(&self) -> Result<(Response<Incoming>, Stream), Ended> {
-        let mut anew = false;
+    /// Sends the request and waits for the response headers.
+    async fn send(&self) -> Result<(Response<Incoming>, Option<StreamPermit>), ExchangeFailure> {
+        let mut fresh = false;
         loop {
-            let mut line = self.endpoint.line(anew).await.map_err(|error| failed(error.to_string()))?;
-            let request = self.endpoint.request(&line, &self.path, self.key.as_deref()).method(http::Method::POST);
+            let mut channel = self.endpoint.channel(fresh).await.map_err(|error| failed(error.to_string()))?;
+            let request = self.endpoint.request(&channel, &self.path, self.key.as_deref()).method(http::Method::POST);
             let mut request = request
                 .body(self.outbox.body())
-                .map_err(|error| failed(format!("the request cannot be made: {error}")))?;
+                .map_err(|error| failed(format!("cannot build the request: {error}")))?;
             request.headers_mut().extend(self.headers.clone());
-            // A deployment that answers only at the end of the request has all the time that an attempt has.
-            let patience = if self.outbox.is_closed() { self.carriage.abort } else { HEAD_TIME };
-            match timeout(patience, line.send(request)).await {
-                Ok(Ok(response)) => return Ok((response, line.stream)),
-                // It may have been closed long ago, without a word.
-                Ok(Err(_)) if line.is_reused && self.outbox.take_back() => anew = true,
-                Ok(Err(error)) => return Err(failed(format!("the connection failed: {}", with_causes(&error)))),
-                Err(_) => {
+            // The Go and Java SDKs send their headers only when the handler first awaits.
+            let sent = tokio::select! {
+                sent = channel.send(request) => sent,
+                () = self.silence() => {
+                    // The TypeScript SDK 1.17 registers on Node.js 20, and then never responds.
                     return Err(failed(format!(
-                        "the deployment did not begin to answer within {patience:?}; the TypeScript SDK needs Node.js 22"
+                        "the deployment sent no response headers within the abort timeout of {:?}: the handler may \
+                         still be running, or the TypeScript SDK needs Node.js 22",
+                        self.settings.abort
                     )));
                 }
+            };
+            match sent {
+                Ok(response) => return Ok((response, channel.stream)),
+                // The server may have closed the pooled connection unnoticed.
+                Err(_) if channel.is_reused && self.outbox.rewind() => fresh = true,
+                Err(error) => return Err(failed(format!("the connection failed: {}", with_causes(&error)))),
             }
         }
     }
 
     /// Forwards the deployment's messages until the final one, or until the receiver is dropped.
-    async fn listen(&self, body: &mut Incoming) -> Result<(), Ended> {
+    async fn listen(&self, body: &mut Incoming) -> Result<(), ExchangeFailure> {
         let mut decoder = Decoder::default();
-        let (mut deadline, mut given) = (Instant::now() + self.patience(), self.outbox.given());
         loop {
             tokio::select! {
                 frame = body.frame() => {
                     let broken = |error| failed(format!("the response broke off: {}", with_causes(&error)));
                     match frame {
-                        None if decoder.is_within() => return Err(failed("the response ended within a message")),
+                        None if decoder.is_partial() => return Err(failed("the response ended within a message")),
                         None => return Err(failed("the response ended before the handler did")),
                         Some(frame) => decoder.push(&frame.map_err(broken)?.into_data().unwrap_or_default()),
                     }
                     while let Some(frame) = decoder.next().map_err(too_large)? {
                         let is_last = matches!(frame.message.code, Code::END | Code::SUSPENSION | Code::ERROR);
-                        if self.heard.send(Heard::Message(frame)).await.is_err() || is_last {
+                        if !self.events.send(ExchangeEvent::Message(frame)).await || is_last {
                             return Ok(());
                         }
                     }
-                    deadline = Instant::now() + self.patience();
                 }
-                () = sleep_until(deadline) => {
-                    if self.outbox.is_closed() {
-                        let abort = self.carriage.abort;
-                        let text = "the handler was asked to put itself away, and did not";
-                        return Err(failed(format!("{text} for {abort:?}: it may still be running")));
-                    }
-                    let now = self.outbox.given();
-                    if std::mem::replace(&mut given, now) == now {
-                        self.outbox.close();
-                    }
-                    deadline = Instant::now() + self.patience();
+                () = self.silence() => {
+                    let abort = self.settings.abort;
+                    return Err(failed(format!("the handler did not suspend within {abort:?}: it may still be running")));
                 }
-                () = self.heard.closed() => return Ok(()),
+                () = self.events.closed() => return Ok(()),
             }
         }
     }
 
-    /// Returns how long the deployment may stay silent.
-    fn patience(&self) -> Duration {
-        if self.outbox.is_closed() { self.carriage.abort } else { self.carriage.inactivity }
+    /// Ends the request after the inactivity timeout, and completes after the abort timeout that follows.
+    ///
+    /// Sending to the deployment counts as activity. Callers drop the future when they receive anything.
+    async fn silence(&self) {
+        let AttemptSettings { inactivity, abort, .. } = self.settings;
+        if !self.outbox.is_closed() {
+            sleep(inactivity).await;
+            while let Some(sent_at) = self.outbox.sent_at().filter(|at| at.elapsed() < inactivity) {
+                sleep_until(sent_at + inactivity).await;
+            }
+            self.outbox.close();
+        }
+        sleep(abort).await;
     }
 }
 
 /// The failure of an attempt that sent no final message, and an optional override of the handler's retry policy.
-type Ended = (Failure, Option<Next>);
+type ExchangeFailure = (Failure, Option<Next>);
 
-fn failed(text: impl Into<String>) -> Ended {
+fn failed(text: impl Into<String>) -> ExchangeFailure {
     (Failure::new(500, text), None)
 }
 
 /// Fails the invocation for an oversized entry, because a retry would send it again. A garbled response fails only the attempt.
-fn too_large(error: TooLarge) -> Ended {
+fn too_large(error: TooLarge) -> ExchangeFailure {
     (Failure::coded(413, TOO_LARGE, error.to_string()), error.is_journal_entry().then_some(Next::Fail(true)))
 }
 
 /// Converts a status other than 200 into the attempt's failure (service protocol §2.1).
-fn refused(status: StatusCode, headers: &HeaderMap) -> Ended {
+fn refused(status: StatusCode, headers: &HeaderMap) -> ExchangeFailure {
     let text = match status {
         StatusCode::NOT_FOUND => "the deployment does not have the handler any more: register it again".to_owned(),
         StatusCode::UNSUPPORTED_MEDIA_TYPE => {
             "the deployment does not speak this version of the service protocol: register it again".to_owned()
         }
-        StatusCode::PAYLOAD_TOO_LARGE => "the journal and state are more than the deployment takes".to_owned(),
-        StatusCode::UNAUTHORIZED => "the deployment wants a request identity or other credentials".to_owned(),
+        StatusCode::PAYLOAD_TOO_LARGE => "the journal and state exceed the deployment's size limit".to_owned(),
+        StatusCode::UNAUTHORIZED => "the deployment requires a request identity or other credentials".to_owned(),
         status => format!("the deployment answered {status}"),
     };
     let text_of = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
@@ -186,7 +178,7 @@ fn refused(status: StatusCode, headers: &HeaderMap) -> Ended {
 
 /// Converts `Retry-After` to milliseconds. It holds either seconds or a date, which is compared with the response's `Date`.
 fn retry_after(value: &str, date: Option<&str>) -> Option<u64> {
-    /// Longer ones are not believed.
+    /// Longer delays are capped at this many seconds.
     const MAX: u64 = 24 * 60 * 60;
     let seconds = value.trim().parse::<u64>().ok().or_else(|| {
         let (until, now) = (httpdate::parse_http_date(value).ok()?, httpdate::parse_http_date(date?).ok()?);
@@ -200,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_busy_deployment_says_when() {
+    fn retry_after_accepts_seconds_and_dates() {
         let date = Some("Sun, 06 Nov 1994 08:49:37 GMT");
         assert_eq!(retry_after(" 7 ", None), Some(7_000));
         assert_eq!(retry_after("99999999", date), Some(86_400_000));

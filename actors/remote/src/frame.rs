@@ -12,7 +12,6 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = RESULT_BYTES_MAX + (256 << 10);
 /// The header flag that requests an acknowledgement once the message is in the journal.
 const REQUESTED_ACK: u16 = 0x8000;
 
-/// A message that arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) message: RawMessage,
@@ -38,7 +37,6 @@ impl TooLarge {
     }
 }
 
-/// The bytes of a message on the wire.
 pub(crate) fn encode(message: &RawMessage) -> Bytes {
     let length = u32::try_from(message.payload.len()).expect("journal entries are smaller than 4 GiB");
     let mut out = BytesMut::with_capacity(HEAD + message.payload.len());
@@ -49,7 +47,7 @@ pub(crate) fn encode(message: &RawMessage) -> Bytes {
     out.freeze()
 }
 
-/// Finds messages in bytes that arrive in any pieces.
+/// Decodes messages from a byte stream.
 #[derive(Debug, Default)]
 pub(crate) struct Decoder(BytesMut);
 
@@ -58,7 +56,6 @@ impl Decoder {
         self.0.extend_from_slice(bytes);
     }
 
-    /// The next whole message.
     pub(crate) fn next(&mut self) -> Result<Option<Frame>, TooLarge> {
         let Some(head) = self.0.first_chunk::<HEAD>() else { return Ok(None) };
         let mut head = &head[..];
@@ -75,8 +72,8 @@ impl Decoder {
         Ok(Some(Frame { message, wants_ack: flags & REQUESTED_ACK != 0 }))
     }
 
-    /// Whether a message has begun and not ended.
-    pub(crate) fn is_within(&self) -> bool {
+    /// Returns whether the buffer ends within a message.
+    pub(crate) fn is_partial(&self) -> bool {
         !self.0.is_empty()
     }
 }
@@ -88,7 +85,7 @@ mod tests {
 
     use super::*;
 
-    /// The bytes that the specification gives for the result `"hi"` and the end behind it.
+    /// The specification's encoding of the result `"hi"`, followed by End.
     const WIRE: &[u8] = &[4, 1, 0, 0, 0, 0, 0, 8, 0x72, 6, 0x0a, 4, b'"', b'h', b'i', b'"', 0, 3, 0, 0, 0, 0, 0, 0];
 
     fn messages() -> [RawMessage; 2] {
@@ -102,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_found_in_any_pieces() {
+    fn decoder_accepts_any_split() {
         for size in 1..=WIRE.len() {
             let (mut decoder, mut found) = (Decoder::default(), Vec::new());
             for piece in WIRE.chunks(size) {
@@ -113,13 +110,13 @@ mod tests {
                 }
             }
             assert_eq!(found, messages(), "pieces of {size}");
-            assert!(!decoder.is_within());
+            assert!(!decoder.is_partial());
         }
     }
 
     /// The result of a step as version 7 sends it.
     #[test]
-    fn a_flag_asks_for_an_acknowledgement() {
+    fn ack_flag_is_decoded() {
         let mut decoder = Decoder::default();
         decoder.push(&[0, 5, 0x80, 0, 0, 0, 0, 2, 8, 1]);
         let message = RawMessage { code: Code::PROPOSE_RUN_COMPLETION, payload: Bytes::from_static(&[8, 1]) };
@@ -129,7 +126,7 @@ mod tests {
     proptest! {
         /// Any input, however it is split, decodes as a message, is too large, or is incomplete.
         #[test]
-        fn any_bytes_are_taken(pieces in vec(vec(prop_oneof![3 => Just(0), 1 => any::<u8>()], 0..40), 0..20)) {
+        fn arbitrary_bytes_are_decoded_or_buffered(pieces in vec(vec(prop_oneof![3 => Just(0), 1 => any::<u8>()], 0..40), 0..20)) {
             let (mut decoder, mut taken) = (Decoder::default(), 0);
             for piece in &pieces {
                 decoder.push(piece);
@@ -143,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_large_is_refused_before_it_arrives() {
+    fn oversized_message_is_refused_at_its_header() {
         let mut decoder = Decoder::default();
         decoder.push(&[4, 1, 0, 0, 2, 4, 0, 1]);
         assert_eq!(decoder.next().unwrap_err().bytes, MESSAGE_BYTES_MAX + 1);

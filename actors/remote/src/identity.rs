@@ -14,18 +14,16 @@ use serde_json::json;
 
 const SCHEME: HeaderName = HeaderName::from_static("x-restate-signature-scheme");
 const TOKEN: HeaderName = HeaderName::from_static("x-restate-jwt-v1");
-/// How far the clocks of the two sides may be apart, in seconds: SDKs allow nothing.
+/// Tolerated clock skew in seconds. The SDKs tolerate none themselves.
 const LEEWAY: u64 = 60;
 
-/// The key with which requests are signed.
 pub struct Identity {
     key: Ed25519KeyPair,
-    /// The first part of every token.
+    /// The encoded JWT header.
     head: String,
     public: String,
 }
 
-/// A file that holds no key to sign with.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it holds no Ed25519 key in PKCS#8 ({0}); `openssl genpkey -algorithm ed25519` makes one")]
 pub struct InvalidKey(String);
@@ -37,7 +35,7 @@ impl Identity {
     /// [`InvalidKey`] when there is none, or one of another kind.
     pub fn from_pem(pem: &[u8]) -> Result<Self, InvalidKey> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(pem).map_err(|error| InvalidKey(error.to_string()))?;
-        // Keys that openssl makes do not have their public half with them.
+        // Keys from openssl do not include the public key.
         let key = Ed25519KeyPair::from_pkcs8_maybe_unchecked(der.secret_pkcs8_der())
             .map_err(|error| InvalidKey(error.to_string()))?;
         let public = format!("publickeyv1_{}", bs58::encode(key.public_key().as_ref()).into_string());
@@ -51,7 +49,7 @@ impl Identity {
         &self.public
     }
 
-    /// Signs a request to `path`, below the address of the deployment, about the object `key`.
+    /// Signs a request to `path`, which is relative to the deployment's address.
     pub(crate) fn sign(&self, path: &str, key: Option<&str>, headers: &mut HeaderMap) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let value =
@@ -60,7 +58,7 @@ impl Identity {
         headers.insert(TOKEN, value);
     }
 
-    /// At `now`, in seconds since the Unix epoch.
+    /// `now` is in seconds since the Unix epoch.
     fn token(&self, path: &str, key: Option<&str>, now: u64) -> String {
         let mut claims = json!({ "aud": path, "iat": now, "nbf": now.saturating_sub(LEEWAY), "exp": now + LEEWAY });
         if let Some(key) = key {
@@ -85,7 +83,7 @@ mod tests {
                        -----END PRIVATE KEY-----\n";
 
     #[test]
-    fn a_token_is_for_a_path_and_a_minute() {
+    fn token_covers_one_path_and_minute() {
         let identity = Identity::from_pem(PEM.as_bytes()).unwrap();
         let token = identity.token("/invoke/Cart/add", Some("b 1"), 1_000_000);
         let parts: Vec<_> = token.split('.').collect();
@@ -101,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_refused() {
+    fn invalid_key_file_is_refused() {
         let refused = Identity::from_pem(b"secret").err().unwrap().to_string();
         assert!(refused.contains("openssl genpkey") && !refused.contains("secret"), "{refused}");
     }

@@ -7,31 +7,37 @@
 //! [`Executable`](abide_sdk::service::Executable) whose attempts are HTTP exchanges. Retries, cancellation and all other behaviour are
 //! shared with native flows.
 //!
-//! | file | what it is |
+//! | file | duty |
 //! |---|---|
 //! | `manifest` | the validated list of a deployment's services |
 //! | [`discovery`] | fetches the manifest |
 //! | `service` | its services as executables |
 //! | `attempt` | one attempt, as the host polls it |
 //! | `exchange` | the request and the response of an attempt |
-//! | `outbox` | the request body |
-//! | `endpoint` | connections, and how many attempts each carries |
-//! | `identity` | request signatures |
+//! | `outbox`, `inbox` | the request body; received messages that wait for the host |
+//! | `endpoint`, `pool`, `connect` | connections, and their sharing between attempts |
+//! | `identity`, `trace` | request signatures; trace context headers |
 //! | [`reach`] | the allowed addresses |
 //! | `frame`, `message` | the wire format |
 
 mod attempt;
+mod connect;
 pub mod discovery;
 mod endpoint;
 mod exchange;
 mod frame;
 mod identity;
+mod inbox;
 mod manifest;
 mod message;
 mod outbox;
+mod pool;
 mod quick_acks;
 pub mod reach;
 mod service;
+#[cfg(test)]
+mod tests;
+mod trace;
 
 pub use endpoint::{Caller, ConnectError, Endpoint, InvalidUri};
 pub use identity::{Identity, InvalidKey};

@@ -12,28 +12,28 @@ use abide_sdk::service::{
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Oldest version of the protocol that is spoken.
+/// The oldest supported protocol version.
 pub const PROTOCOL_MIN: u32 = 5;
-/// Newest version of the protocol that is spoken.
+/// The newest supported protocol version.
 pub const PROTOCOL_MAX: u32 = 7;
 
 /// Settings for services that do not declare their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Defaults {
-    /// How long an attempt may be silent before it is asked to put itself away.
+    /// Silence after which an attempt is asked to suspend.
     pub inactivity: Duration,
-    /// How long it may take for that before it is cut off.
+    /// Further silence after which it is aborted.
     pub abort: Duration,
-    /// How long journals are kept.
+    /// Retention of journals.
     pub journal: Duration,
-    /// How long the results of workflows are kept.
+    /// Retention of workflow results.
     pub workflow: Duration,
     /// The newest protocol version to use with deployments that also support an older one.
     pub protocol_max: u32,
 }
 
 impl Default for Defaults {
-    /// As the reference has them (service protocol §1.2): 60 s, 10 min, and a day each.
+    /// The protocol's defaults (service protocol §1.2).
     fn default() -> Self {
         let day = Duration::from_secs(24 * 60 * 60);
         let (inactivity, abort) = (Duration::from_secs(60), Duration::from_secs(600));
@@ -45,11 +45,8 @@ impl Default for Defaults {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
-    /// How requests and responses overlap.
     pub protocol_mode: ProtocolMode,
-    /// Oldest version of the protocol that it speaks.
     pub min_protocol_version: u32,
-    /// Newest version of the protocol that it speaks.
     pub max_protocol_version: u32,
     pub(crate) services: Vec<Service>,
 }
@@ -85,35 +82,35 @@ enum HandlerType {
 pub(crate) struct Service {
     name: String,
     ty: ServiceType,
-    handlers: Vec<Handler>,
+    handlers: Vec<ManifestHandler>,
     #[serde(default)]
     documentation: Option<String>,
     #[serde(flatten)]
-    terms: Terms,
+    declared: ManifestOptions,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Handler {
+struct ManifestHandler {
     name: String,
     #[serde(default)]
     ty: Option<HandlerType>,
     #[serde(default)]
-    input: Option<Body>,
+    input: Option<ManifestPayload>,
     #[serde(default)]
-    output: Option<Body>,
+    output: Option<ManifestPayload>,
     #[serde(default)]
     documentation: Option<String>,
     #[serde(default)]
     workflow_completion_retention: Option<u64>,
     #[serde(flatten)]
-    terms: Terms,
+    declared: ManifestOptions,
 }
 
 /// The input or output of a handler.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Body {
+struct ManifestPayload {
     #[serde(default)]
     content_type: Option<String>,
     /// Applies to inputs only.
@@ -129,8 +126,7 @@ struct Body {
 /// The options of a service or handler. Durations are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Terms {
-    /// For tools.
+struct ManifestOptions {
     #[serde(default)]
     metadata: Option<BTreeMap<String, String>>,
     #[serde(default)]
@@ -143,7 +139,7 @@ struct Terms {
     idempotency_retention: Option<u64>,
     #[serde(default)]
     enable_lazy_state: Option<bool>,
-    /// Just these keys are sent at the start of an attempt.
+    /// The only keys to send at the start of an attempt.
     #[serde(default)]
     eager_state_keys_whitelist: Option<Vec<String>>,
     #[serde(default)]
@@ -167,15 +163,15 @@ enum OnMaxAttempts {
     Kill,
 }
 
-/// How the attempts of a handler are carried.
+/// The effective settings for the attempts of one handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Carriage {
+pub(crate) struct AttemptSettings {
     pub(crate) inactivity: Duration,
     pub(crate) abort: Duration,
     pub(crate) state: EagerState,
 }
 
-/// The state that an attempt is sent at its start. It asks for the rest.
+/// The state that an attempt receives at its start. It requests the rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EagerState {
     All,
@@ -183,40 +179,23 @@ pub(crate) enum EagerState {
     Some(Vec<String>),
 }
 
-/// Why a manifest cannot be registered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
-    /// It does not decode.
-    #[error("the deployment's description is not one: {0}")]
+    #[error("the deployment's manifest is malformed: {0}")]
     Malformed(String),
-    /// The two sides have no version of the protocol in common.
     #[error(
         "the deployment speaks versions {min} to {max} of the service protocol, and this node {PROTOCOL_MIN} to {PROTOCOL_MAX}: use \
          another version of its SDK"
     )]
-    Protocol {
-        /// Oldest version of the deployment.
-        min: u32,
-        /// Newest version of the deployment.
-        max: u32,
-    },
-    /// A service has a name that is not its own.
-    #[error("{0}: this name is kept for the platform")]
+    Protocol { min: u32, max: u32 },
+    #[error("{0}: this name is reserved for the platform")]
     Reserved(String),
-    /// The declaration of a service or handler is invalid.
     #[error("{what}: {reason}")]
-    Invalid {
-        /// The name of the invalid item.
-        what: String,
-        reason: String,
-    },
+    Invalid { what: String, reason: String },
 }
 
 impl Manifest {
-    /// Reads and checks the description of a deployment.
-    ///
-    /// # Errors
-    /// [`ManifestError`].
+    /// Parses and validates a manifest.
     pub fn parse(json: &[u8]) -> Result<Self, ManifestError> {
         let manifest: Self =
             serde_json::from_slice(json).map_err(|error| ManifestError::Malformed(error.to_string()))?;
@@ -234,17 +213,11 @@ impl Manifest {
     }
 
     /// Validates the options for a new registration. Existing deployments need not pass, because earlier builds checked less.
-    ///
-    /// # Errors
-    /// [`ManifestError::Invalid`].
     pub fn check_terms(&self) -> Result<(), ManifestError> {
         self.services.iter().try_for_each(Service::check_terms)
     }
 
-    /// The version of the protocol for its attempts.
-    ///
-    /// # Errors
-    /// [`ManifestError::Protocol`].
+    /// Returns the newest protocol version that both sides support.
     pub fn protocol(&self) -> Result<u32, ManifestError> {
         let (min, max) = (self.min_protocol_version, self.max_protocol_version);
         if min > PROTOCOL_MAX || max < PROTOCOL_MIN || min > max {
@@ -259,15 +232,15 @@ impl Manifest {
         for wish in wishes {
             let Some(service) = self.services.iter_mut().find(|service| service.name == wish.service) else { continue };
             let set = |ms: &mut Option<u64>, wanted: Option<u64>| *ms = wanted.or(*ms);
-            let terms = &mut service.terms;
-            set(&mut terms.idempotency_retention, wish.idempotency_retention);
-            set(&mut terms.journal_retention, wish.journal_retention);
-            set(&mut terms.inactivity_timeout, wish.inactivity_timeout);
-            set(&mut terms.abort_timeout, wish.abort_timeout);
-            terms.ingress_private = wish.public.map(|public| !public).or(terms.ingress_private);
+            let declared = &mut service.declared;
+            set(&mut declared.idempotency_retention, wish.idempotency_retention);
+            set(&mut declared.journal_retention, wish.journal_retention);
+            set(&mut declared.inactivity_timeout, wish.inactivity_timeout);
+            set(&mut declared.abort_timeout, wish.abort_timeout);
+            declared.ingress_private = wish.public.map(|public| !public).or(declared.ingress_private);
             for handler in &mut service.handlers {
                 if wish.public == Some(false) {
-                    handler.terms.ingress_private = None;
+                    handler.declared.ingress_private = None;
                 }
                 set(&mut handler.workflow_completion_retention, wish.workflow_completion_retention);
             }
@@ -286,25 +259,26 @@ impl Manifest {
         }
         for service in &other.services {
             let found = self.services.iter().find(|found| found.name == service.name && found.ty == service.ty);
-            let found = found.ok_or_else(|| invalid(&service.name, "it is missing there, or of another kind"))?;
+            let found = found
+                .ok_or_else(|| invalid(&service.name, "it is missing from the new deployment, or has another kind"))?;
             for handler in &service.handlers {
                 let access = service.access(handler);
                 if !found.handlers.iter().any(|it| it.name == handler.name && found.access(it) == access) {
                     let what = format!("{}/{}", service.name, handler.name);
-                    return Err(invalid(&what, "it is missing there, or of another kind"));
+                    return Err(invalid(&what, "it is missing from the new deployment, or has another kind"));
                 }
             }
         }
         Ok(())
     }
 
-    /// Its services as the platform sees them, in its order. `id` is that of the deployment.
+    /// Returns the services in manifest order. `id` is the deployment's id.
     #[must_use]
     pub fn descriptors(&self, id: &str, credentials: Option<bool>, defaults: Defaults) -> Vec<ServiceDescriptor> {
         self.services.iter().map(|service| service.descriptor(id, credentials, defaults)).collect()
     }
 
-    /// The names of its services, their kinds and handlers, in its order.
+    /// Returns the name, kind and handlers of each service, in manifest order.
     pub fn services(&self) -> impl Iterator<Item = (&str, Kind, impl Iterator<Item = &str>)> {
         self.services.iter().map(|service| {
             (service.name.as_str(), service.kind(), service.handlers.iter().map(|handler| handler.name.as_str()))
@@ -316,7 +290,7 @@ fn invalid(what: &str, reason: impl Into<String>) -> ManifestError {
     ManifestError::Invalid { what: what.chars().take(100).collect(), reason: reason.into() }
 }
 
-/// Letters, digits and `_`; within the names of services `.` and `-` as well.
+/// Allows letters, digits, `_` and, after the first character, those in `more`.
 fn is_name(name: &str, more: &str) -> bool {
     let inner = |c: char| c.is_ascii_alphanumeric() || c == '_' || more.contains(c);
     name.len() <= limits::NAME_BYTES_MAX
@@ -335,7 +309,7 @@ impl Service {
 
     fn check(&self) -> Result<(), ManifestError> {
         if !is_name(&self.name, ".-") {
-            return Err(invalid(&self.name, "this is no name for a service: letters, digits, `.`, `_` and `-`"));
+            return Err(invalid(&self.name, "invalid service name: use letters, digits, `.`, `_` and `-`"));
         }
         let lower = self.name.to_ascii_lowercase();
         if lower.starts_with("restate") || lower == "openapi" {
@@ -347,24 +321,24 @@ impl Service {
         for (number, handler) in self.handlers.iter().enumerate() {
             let what = format!("{}/{}", self.name, handler.name);
             if !is_name(&handler.name, "") {
-                return Err(invalid(&what, "this is no name for a handler: letters, digits and `_`"));
+                return Err(invalid(&what, "invalid handler name: use letters, digits and `_`"));
             }
             if self.handlers[..number].iter().any(|other| other.name == handler.name) {
                 return Err(invalid(&what, "there are two handlers of this name"));
             }
             self.access(handler).map_err(|reason| invalid(&what, reason))?;
-            if self.terms.ingress_private == Some(true) && handler.terms.ingress_private == Some(false) {
+            if self.declared.ingress_private == Some(true) && handler.declared.ingress_private == Some(false) {
                 return Err(invalid(&what, "it is public in a service that is private"));
             }
             for body in [&handler.input, &handler.output].into_iter().flatten() {
                 if let Some(content_type) = body.content_type.as_deref().filter(|it| !is_content_type(it)) {
-                    return Err(invalid(&what, format!("`{content_type}` is no content type")));
+                    return Err(invalid(&what, format!("`{content_type}` is not a content type")));
                 }
             }
         }
         let runs = self.handlers.iter().filter(|handler| self.access(handler) == Ok(Access::Workflow)).count();
         if self.ty == ServiceType::Workflow && runs != 1 {
-            return Err(invalid(&self.name, format!("a workflow has one handler that runs it, and this has {runs}")));
+            return Err(invalid(&self.name, format!("a workflow needs exactly one run handler, found {runs}")));
         }
         Ok(())
     }
@@ -374,10 +348,11 @@ impl Service {
         for handler in &self.handlers {
             let what = format!("{}/{}", self.name, handler.name);
             let runs = self.access(handler) == Ok(Access::Workflow);
-            if runs && handler.terms.idempotency_retention.is_some() {
+            if runs && handler.declared.idempotency_retention.is_some() {
                 return Err(invalid(
                     &what,
-                    "it runs a workflow: say `workflowCompletionRetention`, not `idempotencyRetention`",
+                    "it runs a workflow: use `workflowCompletionRetention`, not \
+                     `idempotencyRetention`",
                 ));
             }
             if !runs && handler.workflow_completion_retention.is_some() {
@@ -392,9 +367,9 @@ impl Service {
         Ok(())
     }
 
-    fn access(&self, handler: &Handler) -> Result<Access, &'static str> {
+    fn access(&self, handler: &ManifestHandler) -> Result<Access, &'static str> {
         match (self.ty, handler.ty) {
-            // One at a time is for keys.
+            // Exclusive access needs a key.
             (ServiceType::Service, None | Some(HandlerType::Shared)) => Ok(Access::Shared),
             (ServiceType::VirtualObject, None | Some(HandlerType::Exclusive)) => Ok(Access::Exclusive),
             (ServiceType::VirtualObject | ServiceType::Workflow, Some(HandlerType::Shared)) => Ok(Access::Shared),
@@ -405,25 +380,24 @@ impl Service {
         }
     }
 
-    /// The service as the platform sees it, with `version` for its code. `credentials` selects all credential headers, none, or the
-    /// default ones.
+    /// `credentials` selects all credential headers, none, or the default ones.
     pub(crate) fn descriptor(&self, version: &str, credentials: Option<bool>, defaults: Defaults) -> ServiceDescriptor {
         let handlers = self.handlers.iter().map(|handler| {
             let access = self.access(handler).unwrap_or(Access::Shared);
-            let mut options = handler.terms.options(&self.terms);
+            let mut options = handler.declared.options(&self.declared);
             if access == Access::Workflow {
                 let kept = handler.workflow_completion_retention.map(Duration::from_millis);
                 options.retention = Some(kept.unwrap_or(defaults.workflow));
             }
-            let private = handler.terms.ingress_private.or(self.terms.ingress_private).unwrap_or_default();
+            let private = handler.declared.ingress_private.or(self.declared.ingress_private).unwrap_or_default();
             HandlerDescriptor {
                 name: handler.name.clone(),
                 access,
                 form: Form::Flow,
                 options,
                 public: !private,
-                input: handler.input.as_ref().map_or_else(|| Payload::Media(Media::any()), Body::taken),
-                output: handler.output.as_ref().map_or(Payload::Json, Body::answered),
+                input: handler.input.as_ref().map_or_else(|| Payload::Media(Media::any()), ManifestPayload::taken),
+                output: handler.output.as_ref().map_or(Payload::Json, ManifestPayload::answered),
                 documentation: handler.documentation.clone(),
             }
         });
@@ -441,7 +415,7 @@ impl Service {
 
     /// Returns the default options of this service's handlers.
     fn options(&self, defaults: Defaults) -> Options {
-        let own = self.terms.options(&Terms::default());
+        let own = self.declared.options(&ManifestOptions::default());
         Options {
             journal_retention: own.journal_retention.or(Some(defaults.journal)),
             inactivity: own.inactivity.or(Some(defaults.inactivity)),
@@ -450,31 +424,30 @@ impl Service {
         }
     }
 
-    /// How the attempts of each handler are carried.
-    pub(crate) fn carriages(&self, defaults: Defaults) -> Vec<Carriage> {
-        let carriage = |handler: &Handler| {
-            let options = handler.terms.options(&self.terms).or(&self.options(defaults));
-            let keys = |terms: &Terms| terms.eager_state_keys_whitelist.clone();
-            Carriage {
+    pub(crate) fn attempt_settings(&self, defaults: Defaults) -> Vec<AttemptSettings> {
+        let settings = |handler: &ManifestHandler| {
+            let options = handler.declared.options(&self.declared).or(&self.options(defaults));
+            let keys = |declared: &ManifestOptions| declared.eager_state_keys_whitelist.clone();
+            AttemptSettings {
                 inactivity: options.inactivity.unwrap_or(defaults.inactivity),
                 abort: options.abort.unwrap_or(defaults.abort),
-                state: match keys(&handler.terms).or_else(|| keys(&self.terms)) {
+                state: match keys(&handler.declared).or_else(|| keys(&self.declared)) {
                     Some(keys) => EagerState::Some(keys),
                     None if options.lazy_state.unwrap_or_default() => EagerState::Some(Vec::new()),
                     None => EagerState::All,
                 },
             }
         };
-        self.handlers.iter().map(carriage).collect()
+        self.handlers.iter().map(settings).collect()
     }
 }
 
-impl Terms {
-    /// These as options. Where they are silent on a part of the retry policy, that of `wider` holds.
+impl ManifestOptions {
+    /// Unset fields of the retry policy come from `wider`.
     fn options(&self, wider: &Self) -> Options {
         let duration = |ms: Option<u64>| ms.map(Duration::from_millis);
         Options {
-            retry: self.speaks_of_retries().then(|| self.policy(wider.policy(RetryPolicy::default()))),
+            retry: self.sets_retry_policy().then(|| self.policy(wider.policy(RetryPolicy::default()))),
             retention: duration(self.idempotency_retention),
             journal_retention: duration(self.journal_retention),
             inactivity: duration(self.inactivity_timeout),
@@ -485,7 +458,7 @@ impl Terms {
         }
     }
 
-    fn speaks_of_retries(&self) -> bool {
+    fn sets_retry_policy(&self) -> bool {
         self.retry_policy_initial_interval.is_some()
             || self.retry_policy_max_interval.is_some()
             || self.retry_policy_max_attempts.is_some()
@@ -510,7 +483,7 @@ impl Terms {
     }
 }
 
-impl Body {
+impl ManifestPayload {
     fn taken(&self) -> Payload {
         self.media(self.required)
     }
@@ -537,12 +510,12 @@ fn schema_fault(schema: &Value) -> Option<String> {
                 Some(format!("refers to `{to}`, which is not a part of it"))
             }
             ("type", Value::Array(types)) if types.iter().all(is_type) => None,
-            ("type", value) if !is_type(value) => Some(format!("has the type {value}, which there is not")),
+            ("type", value) if !is_type(value) => Some(format!("has the unknown type {value}")),
             ("properties" | "patternProperties" | "$defs" | "definitions", Value::Object(parts)) => {
                 parts.values().find_map(schema_fault)
             }
             ("properties" | "patternProperties" | "$defs" | "definitions", _) => {
-                Some(format!("has `{word}` that are none"))
+                Some(format!("needs an object for `{word}`"))
             }
             ("allOf" | "anyOf" | "oneOf" | "prefixItems", Value::Array(parts)) => parts.iter().find_map(schema_fault),
             (
@@ -585,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_becomes_a_descriptor() {
+    fn service_converts_to_descriptor() {
         let manifest = parse(json!([{
             "name": "Cart", "ty": "VIRTUAL_OBJECT", "inactivityTimeout": 1000, "ingressPrivate": false,
             "retryPolicyMaxAttempts": 3, "retryPolicyOnMaxAttempts": "KILL",
@@ -611,24 +584,24 @@ mod tests {
         let retry = |handler| descriptor.options_of(handler).retry.unwrap();
         assert_eq!((retry(0).max_attempts, retry(0).exhausted), (Some(3), Exhausted::Fail));
         let first = Duration::from_millis(7);
-        assert_eq!(retry(1), RetryPolicy { initial: first, ..retry(0) }, "a handler says a part of it only");
+        assert_eq!(retry(1), RetryPolicy { initial: first, ..retry(0) }, "the handler overrides only one field");
         assert_eq!((descriptor.kind, descriptor.version.as_str()), (Kind::Object, "dp_1"));
         assert_eq!(descriptor.options.credentials, None);
         assert_eq!(
             cart.descriptor("dp_1", Some(true), Defaults::default()).options_of(0).credentials,
             Some(&CREDENTIALS[..])
         );
-        let carriages = cart.carriages(Defaults::default());
-        assert_eq!(carriages[0].inactivity, Duration::from_secs(1));
+        let attempt_settings = cart.attempt_settings(Defaults::default());
+        assert_eq!(attempt_settings[0].inactivity, Duration::from_secs(1));
         let eager = |keys: &[&str]| EagerState::Some(keys.iter().map(|key| (*key).to_owned()).collect());
         assert_eq!(
-            carriages.into_iter().map(|it| it.state).collect::<Vec<_>>(),
+            attempt_settings.into_iter().map(|it| it.state).collect::<Vec<_>>(),
             [EagerState::All, eager(&[]), eager(&["items"])]
         );
     }
 
     #[test]
-    fn operators_have_the_last_word() {
+    fn operator_overrides_apply() {
         let mut manifest = parse(json!([{
             "name": "Cart", "ty": "WORKFLOW", "journalRetention": 5,
             "handlers": [{ "name": "run", "ty": "WORKFLOW", "ingressPrivate": false, "journalRetention": 6 }],
@@ -651,37 +624,40 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_has_everything_that_was_there() {
+    fn replacement_needs_all_old_handlers() {
         let object =
             |handlers: Value| parse(json!([{ "name": "A", "ty": "VIRTUAL_OBJECT", "handlers": handlers }])).unwrap();
         let before = object(json!([{ "name": "a" }, { "name": "b", "ty": "SHARED" }]));
         let more = object(json!([{ "name": "b", "ty": "SHARED" }, { "name": "c" }, { "name": "a" }]));
         assert_eq!(more.replaces(&before), Ok(()));
-        assert_eq!(before.replaces(&more).unwrap_err().to_string(), "A/c: it is missing there, or of another kind");
+        assert_eq!(
+            before.replaces(&more).unwrap_err().to_string(),
+            "A/c: it is missing from the new deployment, or has another kind"
+        );
         assert!(object(json!([{ "name": "a" }, { "name": "b" }])).replaces(&before).is_err());
         assert!(Manifest { max_protocol_version: 6, ..more }.replaces(&before).is_err());
     }
 
     #[test]
-    fn what_cannot_be_is_refused_by_name() {
+    fn invalid_manifest_error_names_the_item() {
         let service = |name: &str, ty: &str, handlers: Value| json!([{ "name": name, "ty": ty, "handlers": handlers }]);
         let plain = || json!([{ "name": "a" }]);
         for (services, expected) in [
             (json!([]), "the deployment: it has no services"),
-            (service("restate.X", "SERVICE", plain()), "kept for the platform"),
-            (service("a/b", "SERVICE", plain()), "no name for a service"),
+            (service("restate.X", "SERVICE", plain()), "reserved for the platform"),
+            (service("a/b", "SERVICE", plain()), "invalid service name"),
             (service("A", "SERVICE", json!([])), "no handlers"),
-            (service("A", "SERVICE", json!([{ "name": "a.b" }])), "A/a.b: this is no name for a handler"),
+            (service("A", "SERVICE", json!([{ "name": "a.b" }])), "A/a.b: invalid handler name"),
             (service("A", "SERVICE", json!([{ "name": "a" }, { "name": "a" }])), "two handlers"),
             (service("A", "SERVICE", json!([{ "name": "a", "ty": "EXCLUSIVE" }])), "no handlers of that kind"),
-            (service("A", "WORKFLOW", plain()), "a workflow has one handler that runs it, and this has 0"),
+            (service("A", "WORKFLOW", plain()), "a workflow needs exactly one run handler, found 0"),
             (
                 service("A", "SERVICE", json!([{ "name": "a", "input": { "contentType": "*/json" } }])),
-                "no content type",
+                "not a content type",
             ),
             (
                 service("A", "SERVICE", json!([{ "name": "a", "input": { "jsonSchema": { "type": "text" } } }])),
-                "has the type \"text\"",
+                "has the unknown type \"text\"",
             ),
             (
                 service(
@@ -698,9 +674,9 @@ mod tests {
             ),
             (
                 service("A", "WORKFLOW", json!([{ "name": "run", "idempotencyRetention": 1 }])),
-                "say `workflowCompletionRetention`",
+                "use `workflowCompletionRetention`",
             ),
-            (service("A", "LAMBDA", plain()), "is not one"),
+            (service("A", "LAMBDA", plain()), "is malformed"),
         ] {
             let refused = parse(services).and_then(|it| it.check_terms()).unwrap_err().to_string();
             assert!(refused.contains(expected), "{refused}");

@@ -7,7 +7,7 @@ use abide_model::table::Awaiting;
 use bytes::Bytes;
 use prost::Message;
 
-/// Type code of [`Start`].
+/// Type code of [`StartMessage`].
 pub(crate) const START: Code = Code(0x0000);
 /// Type code of the [`Ack`] of a command.
 pub(crate) const COMMAND_ACK: Code = Code(0x0004);
@@ -16,13 +16,11 @@ pub(crate) const AWAITING_ON: Code = Code(0x0006);
 /// Type code of the [`Ack`] of a step.
 pub(crate) const RUN_ACK: Code = Code(0x0007);
 
-/// Begins an attempt.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Start {
+pub(crate) struct StartMessage {
     /// The invocation id, plus the token for its awakeable ids.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) id: Bytes,
-    /// The id as text.
     #[prost(string, tag = "2")]
     pub(crate) debug_id: String,
     /// The number of journal entries that follow.
@@ -58,9 +56,8 @@ pub(crate) struct StateEntry {
     pub(crate) value: Bytes,
 }
 
-/// Ends an attempt that failed.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Error {
+pub(crate) struct ErrorMessage {
     #[prost(uint32, tag = "1")]
     pub(crate) code: u32,
     #[prost(string, tag = "2")]
@@ -83,7 +80,7 @@ pub(crate) struct Error {
 
 /// The tree of results that a deployment awaits, in protocol version 7.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Future {
+pub(crate) struct FutureTree {
     #[prost(uint32, repeated, tag = "1")]
     pub(crate) waiting_completions: Vec<u32>,
     #[prost(uint32, repeated, tag = "2")]
@@ -91,8 +88,7 @@ pub(crate) struct Future {
     #[prost(string, repeated, tag = "3")]
     pub(crate) waiting_named_signals: Vec<String>,
     #[prost(message, repeated, tag = "4")]
-    pub(crate) nested_futures: Vec<Future>,
-    /// Which of its children end it.
+    pub(crate) nested_futures: Vec<FutureTree>,
     #[prost(enumeration = "Combinator", tag = "5")]
     pub(crate) combinator_type: i32,
 }
@@ -100,7 +96,6 @@ pub(crate) struct Future {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub(crate) enum Combinator {
-    /// Taken for the next one.
     Unknown = 0,
     FirstCompleted = 1,
     AllCompleted = 2,
@@ -108,7 +103,7 @@ pub(crate) enum Combinator {
     AllSucceededOrFirstFailed = 4,
 }
 
-impl Future {
+impl FutureTree {
     /// Returns the leaves. Any one ends the wait, which is safe because code that wakes too early waits again for the rest.
     pub(crate) fn leaves(self) -> Awaiting {
         let mut found = Awaiting::default();
@@ -116,20 +111,20 @@ impl Future {
         found
     }
 
-    /// Returns the leaves that can complete the tree. For a delivered completion, `told` returns whether it succeeded. Delivered
+    /// Returns the leaves that can complete the tree. For a delivered completion, `delivered` returns whether it succeeded. Delivered
     /// completions cannot wake the code, so they are omitted unless they already complete the whole tree.
-    pub(crate) fn left(self, told: impl Fn(u32) -> Option<bool>) -> Awaiting {
-        let is_over = self.outcome(&told).is_some();
+    pub(crate) fn left(self, delivered: impl Fn(u32) -> Option<bool>) -> Awaiting {
+        let is_over = self.outcome(&delivered).is_some();
         let mut found = self.leaves();
-        found.completions.retain(|id| is_over || told(*id).is_none());
+        found.completions.retain(|id| is_over || delivered(*id).is_none());
         found
     }
 
     /// Returns whether the tree succeeded, once that is certain. Signals count as pending.
-    fn outcome(&self, told: &impl Fn(u32) -> Option<bool>) -> Option<bool> {
-        let completions = self.waiting_completions.iter().map(|id| told(*id));
+    fn outcome(&self, delivered: &impl Fn(u32) -> Option<bool>) -> Option<bool> {
+        let completions = self.waiting_completions.iter().map(|id| delivered(*id));
         let signals = self.waiting_signals.len() + self.waiting_named_signals.len();
-        let nested = self.nested_futures.iter().map(|nested| nested.outcome(told));
+        let nested = self.nested_futures.iter().map(|nested| nested.outcome(delivered));
         let all: Vec<_> = completions.chain(std::iter::repeat_n(None, signals)).chain(nested).collect();
         let any = |wanted| all.contains(&Some(wanted)).then_some(wanted);
         let every = |wanted| all.iter().all(|found| *found == Some(wanted)).then_some(wanted);
@@ -153,15 +148,14 @@ impl Future {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct SuspensionOnFuture {
     #[prost(message, optional, tag = "4")]
-    pub(crate) awaiting_on: Option<Future>,
+    pub(crate) awaiting_on: Option<FutureTree>,
 }
 
 /// Reports the awaited results while the request is open. Added in protocol version 7.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct AwaitingOn {
     #[prost(message, optional, tag = "1")]
-    pub(crate) awaiting_on: Option<Future>,
-    /// Steps run meanwhile.
+    pub(crate) awaiting_on: Option<FutureTree>,
     #[prost(bool, tag = "2")]
     pub(crate) executing_side_effects: bool,
 }
@@ -259,10 +253,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_by_name_get_an_id_and_stay_what_they_are() {
+    fn named_target_gains_id_and_still_decodes() {
         let workflow = WorkflowTarget { name: "Signup".into(), key: "ann".into(), scope: String::new() };
         let named = NamedTarget { idempotent: None, workflow: Some(workflow) };
-        // As the protocol has it: one of several.
+        // The protocol declares the target as a `oneof`.
         #[derive(Clone, PartialEq, Eq, prost::Oneof)]
         enum Target {
             #[prost(string, tag = "1")]
@@ -284,14 +278,14 @@ mod tests {
         assert_eq!(with_target_id(by_id.clone()), by_id);
     }
 
-    /// Completion 1 succeeded, 2 failed, and the others are not there.
+    /// Completion 1 succeeded, 2 failed, and the others are pending.
     #[test]
-    fn what_the_code_has_does_not_wake_it() {
-        let told = |id| [None, Some(true), Some(false)].get(id as usize).copied().flatten();
-        let of = |kind: Combinator, ids: &[u32]| Future {
+    fn delivered_completions_are_not_awaited() {
+        let delivered = |id| [None, Some(true), Some(false)].get(id as usize).copied().flatten();
+        let of = |kind: Combinator, ids: &[u32]| FutureTree {
             waiting_completions: ids.to_vec(),
             combinator_type: kind as i32,
-            ..Future::default()
+            ..FutureTree::default()
         };
         let first = Combinator::FirstCompleted;
         for (kind, ids, left) in [
@@ -305,11 +299,11 @@ mod tests {
             (Combinator::AllSucceededOrFirstFailed, &[1, 3], &[3]),
             (Combinator::AllSucceededOrFirstFailed, &[2, 3], &[2, 3]),
         ] {
-            assert_eq!(of(kind, ids).left(told).completions, left, "{kind:?} {ids:?}");
+            assert_eq!(of(kind, ids).left(delivered).completions, left, "{kind:?} {ids:?}");
         }
         // The shape that SDKs send: a cancellation, or all of these completions.
         let nested = vec![of(Combinator::AllCompleted, &[1, 3])];
-        let tree = Future { waiting_signals: vec![1], nested_futures: nested, ..of(first, &[]) };
-        assert_eq!(tree.left(told), Awaiting { completions: vec![3], signals: vec![1], names: Vec::new() });
+        let tree = FutureTree { waiting_signals: vec![1], nested_futures: nested, ..of(first, &[]) };
+        assert_eq!(tree.left(delivered), Awaiting { completions: vec![3], signals: vec![1], names: Vec::new() });
     }
 }

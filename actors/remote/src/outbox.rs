@@ -11,25 +11,28 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use http_body::Frame;
+use tokio::time::Instant;
 
-/// A request with more bytes is not kept for another connection once one has all of it.
+/// A larger request is not kept for a resend once it is fully sent.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 /// Small pieces are joined into frames of up to this many bytes. HTTP/2 servers treat a flood of tiny frames as an attack.
 const JOINED_BYTES_MAX: usize = 16 << 10;
 
-/// Clones are the same one.
+/// Clones share the queue.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Outbox(Arc<Mutex<Inner>>);
+pub(crate) struct RequestQueue(Arc<Mutex<QueueState>>);
 
 #[derive(Debug, Default)]
-struct Inner {
+struct QueueState {
     /// Each piece, with the number of journal entries that the deployment has once it receives that piece.
     frames: VecDeque<(Piece, u32)>,
     /// The number of pieces dropped because they will not be resent.
     dropped: usize,
     /// The number of pieces passed to the connection.
-    given: usize,
-    /// Bodies that were begun. Only the last one is given anything: a connection that failed may ask for more a little longer.
+    sent: usize,
+    sent_at: Option<Instant>,
+    /// The number of the current body. Older ones receive nothing, because a failed connection may
+    /// still poll its body.
     bodies: usize,
     seen: u32,
     /// The total size of all pieces so far.
@@ -42,7 +45,7 @@ struct Inner {
 #[derive(Clone)]
 enum Piece {
     Loaded(Bytes),
-    /// Read from the store each time a connection asks for it.
+    /// Read from the store each time it is sent.
     Stored(Arc<dyn Fn() -> Option<Bytes> + Send + Sync>),
 }
 
@@ -55,17 +58,18 @@ impl fmt::Debug for Piece {
     }
 }
 
-impl Outbox {
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+impl RequestQueue {
+    fn inner(&self) -> MutexGuard<'_, QueueState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends bytes, with which journal entries below `seen` are known. Nothing happens when the body has ended.
+    /// Queues bytes that complete the journal up to index `seen`. Does nothing after
+    /// [`RequestQueue::close`].
     pub(crate) fn push(&self, bytes: Bytes, seen: u32) {
         self.push_piece(bytes.len(), Piece::Loaded(bytes), seen);
     }
 
-    /// As [`Outbox::push`], for about `len` bytes that `read` loads when the connection is ready for them. If `read` fails, the
+    /// As [`RequestQueue::push`], for about `len` bytes that `read` loads when the connection is ready for them. If `read` fails, the
     /// body ends early, which fails the attempt.
     pub(crate) fn push_stored(&self, len: usize, read: impl Fn() -> Option<Bytes> + Send + Sync + 'static, seen: u32) {
         self.push_piece(len, Piece::Stored(Arc::new(read)), seen);
@@ -92,33 +96,32 @@ impl Outbox {
         self.inner().closed
     }
 
-    /// There is an answer: nothing is sent a second time.
+    /// Records that the response has begun, so nothing will be resent.
     pub(crate) fn answered(&self) {
         let mut inner = self.inner();
         inner.answered = true;
         inner.forget();
     }
 
-    /// Whether there is an answer.
     pub(crate) fn is_answered(&self) -> bool {
         self.inner().answered
     }
 
-    /// Takes the request back from a connection that failed, which may ask for more a little longer and is given nothing. Whether all of
-    /// it is there still, so that it can be sent from its beginning.
-    pub(crate) fn take_back(&self) -> bool {
+    /// Detaches the request from a failed connection. Returns whether it can be resent from the
+    /// start.
+    pub(crate) fn rewind(&self) -> bool {
         let mut inner = self.inner();
         inner.bodies += 1;
         let is_whole = inner.dropped == 0;
         if is_whole {
-            (inner.given, inner.seen) = (0, 0);
+            (inner.sent, inner.seen) = (0, 0);
         }
         is_whole
     }
 
-    /// Returns the number of pieces passed to a connection.
-    pub(crate) fn given(&self) -> usize {
-        self.inner().given
+    /// Returns when a connection last took a piece.
+    pub(crate) fn sent_at(&self) -> Option<Instant> {
+        self.inner().sent_at
     }
 
     /// Journal entries below this index were sent.
@@ -126,7 +129,8 @@ impl Outbox {
         self.inner().seen
     }
 
-    /// The body of a request. A second one goes on where the first one was, or at the beginning if it was taken back.
+    /// Returns a body that continues where the previous one stopped, or at the start after
+    /// [`RequestQueue::rewind`].
     pub(crate) fn body(&self) -> Body {
         let mut inner = self.inner();
         inner.bodies += 1;
@@ -134,15 +138,15 @@ impl Outbox {
     }
 }
 
-impl Inner {
+impl QueueState {
     /// Appends the next pieces to `first` while they fit into one frame, and counts them as given.
     fn join_following(&mut self, first: Bytes) -> Bytes {
         let mut rest = BytesMut::new();
-        while let Some((Piece::Loaded(bytes), seen)) = self.frames.get(self.given - self.dropped)
+        while let Some((Piece::Loaded(bytes), seen)) = self.frames.get(self.sent - self.dropped)
             && first.len() + rest.len() + bytes.len() <= JOINED_BYTES_MAX
         {
             rest.extend_from_slice(bytes);
-            (self.given, self.seen) = (self.given + 1, *seen);
+            (self.sent, self.seen) = (self.sent + 1, *seen);
         }
         if rest.is_empty() { first } else { [&first[..], &rest[..]].concat().into() }
     }
@@ -156,19 +160,17 @@ impl Inner {
     /// Drops sent frames that are no longer needed for a resend. They are normally kept until the response arrives. A large request drops
     /// them once it is fully sent, because the response may take hours.
     fn forget(&mut self) {
-        let is_over = self.closed && self.given == self.dropped + self.frames.len() && self.bytes >= KEPT_BYTES_MAX;
+        let is_over = self.closed && self.sent == self.dropped + self.frames.len() && self.bytes >= KEPT_BYTES_MAX;
         if self.answered || is_over {
-            self.frames.drain(..self.given - self.dropped);
-            self.dropped = self.given;
+            self.frames.drain(..self.sent - self.dropped);
+            self.dropped = self.sent;
         }
     }
 }
 
-/// The body of a request.
 #[derive(Debug)]
 pub(crate) struct Body {
-    outbox: Outbox,
-    /// The how-manieth it is.
+    outbox: RequestQueue,
     number: usize,
 }
 
@@ -181,7 +183,7 @@ impl http_body::Body for Body {
         if self.number != inner.bodies {
             return Poll::Ready(None);
         }
-        let next = inner.given - inner.dropped;
+        let next = inner.sent - inner.dropped;
         if let Some((piece, seen)) = inner.frames.get(next).cloned() {
             let bytes = match piece {
                 Piece::Loaded(bytes) => Some(bytes),
@@ -191,7 +193,8 @@ impl http_body::Body for Body {
                 inner.closed = true;
                 return Poll::Ready(None);
             };
-            inner.given += 1;
+            inner.sent += 1;
+            inner.sent_at = Some(Instant::now());
             inner.seen = seen;
             let bytes = inner.join_following(bytes);
             inner.forget();
@@ -226,7 +229,7 @@ mod tests {
 
     #[test]
     fn unreadable_stored_piece_ends_the_body() {
-        let outbox = Outbox::default();
+        let outbox = RequestQueue::default();
         outbox.push_stored(5, || Some(Bytes::from_static(b"input")), 1);
         outbox.push_stored(5, || None, 2);
         outbox.push(Bytes::from_static(b"later"), 3);
@@ -234,31 +237,31 @@ mod tests {
     }
 
     #[test]
-    fn all_is_sent_again_until_there_is_an_answer() {
-        let outbox = Outbox::default();
+    fn request_can_be_resent_until_the_response() {
+        let outbox = RequestQueue::default();
         outbox.push(Bytes::from_static(b"start "), 0);
         outbox.push(Bytes::from_static(b"input "), 1);
         let mut first = outbox.body();
         assert_eq!(read(&mut first), "start input ");
-        assert!(outbox.take_back());
+        assert!(outbox.rewind());
         let mut second = outbox.body();
         assert_eq!(read(&mut first), ".", "it takes nothing from the second one");
         assert_eq!(outbox.seen(), 0, "the first one may not have arrived");
         assert_eq!(read(&mut second), "start input ");
-        assert_eq!((outbox.seen(), outbox.given()), (1, 2));
+        assert_eq!((outbox.seen(), outbox.inner().sent), (1, 2));
         outbox.answered();
         outbox.push(Bytes::from_static(b"slept"), 4);
         outbox.close();
         outbox.push(Bytes::from_static(b"too late"), 5);
         assert_eq!(outbox.seen(), 1);
         assert_eq!(read(&mut second), "slept.");
-        assert_eq!((outbox.seen(), outbox.given()), (4, 3));
+        assert_eq!((outbox.seen(), outbox.inner().sent), (4, 3));
     }
 
     #[test]
-    fn a_large_request_is_taken_back_whole_or_not_at_all() {
+    fn large_request_is_dropped_once_sent() {
         let large = || {
-            let outbox = Outbox::default();
+            let outbox = RequestQueue::default();
             outbox.push(Bytes::from(vec![b'a'; KEPT_BYTES_MAX]), 0);
             outbox.push(Bytes::from_static(b"end"), 1);
             outbox.close();
@@ -266,12 +269,12 @@ mod tests {
         };
         let outbox = large();
         let mut failed = outbox.body();
-        assert!(outbox.take_back());
-        assert_eq!(read(&mut failed), ".", "what it took now would be missing from the next one");
+        assert!(outbox.rewind());
+        assert_eq!(read(&mut failed), ".", "a detached body receives nothing");
         assert_eq!(read(&mut outbox.body()).len(), KEPT_BYTES_MAX + 4);
 
         let outbox = large();
         read(&mut outbox.body());
-        assert!(!outbox.take_back(), "it was given whole, and not kept");
+        assert!(!outbox.rewind(), "it was given whole, and not kept");
     }
 }

@@ -19,7 +19,7 @@ impl AsyncRead for QuickAcks {
         let read = Pin::new(&mut self.0).poll_read(cx, buf);
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if read.is_ready() {
-            // The system forgets it again and again. Without it everything is as right, and slower.
+            // Linux clears the flag by itself. A failure only costs latency.
             let _ = self.0.set_quickack(true);
         }
         read

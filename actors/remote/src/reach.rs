@@ -5,14 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// The addresses that a node may connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reach {
-    /// This machine.
     pub loopback: bool,
-    /// Private networks.
     pub private: bool,
 }
 
 impl Reach {
-    /// Why an address may not be connected to; `None` when it may.
+    /// Returns the reason if connections to `address` are forbidden.
     #[must_use]
     pub fn refusal(self, address: IpAddr) -> Option<&'static str> {
         match canonical(address) {
@@ -27,7 +25,8 @@ impl Reach {
     }
 
     fn loopback(self) -> Option<&'static str> {
-        const TEXT: &str = "it is this machine, and the node serves others: `deployments.loopback = true` allows it";
+        const TEXT: &str =
+            "it is a loopback address, and the node listens on the network: `deployments.loopback = true` allows it";
         (!self.loopback).then_some(TEXT)
     }
 
@@ -36,7 +35,7 @@ impl Reach {
     }
 }
 
-const SPECIAL: &str = "no service has such an address";
+const SPECIAL: &str = "it is a link-local, multicast, unspecified or metadata address";
 /// Cloud metadata endpoints outside the link-local ranges.
 const METADATA: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)), IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254))];
@@ -67,7 +66,7 @@ fn is_special6(address: Ipv6Addr) -> bool {
         || METADATA.contains(&IpAddr::V6(address))
 }
 
-/// Addresses behind a provider's translation, 100.64.0.0/10 (RFC 6598).
+/// Matches the carrier-grade NAT range, 100.64.0.0/10 (RFC 6598).
 fn is_shared(address: Ipv4Addr) -> bool {
     let [a, b, ..] = address.octets();
     a == 100 && (64..128).contains(&b)
@@ -78,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_sorted_by_where_they_lead() {
+    fn addresses_are_allowed_by_range() {
         let allowed = |address: &str| {
             let address = address.parse().unwrap();
             [(false, false), (true, false), (false, true)]

@@ -12,27 +12,25 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
 
-use crate::attempt::{FUTURES, RemoteAttempt, Rights};
+use crate::attempt::{FUTURES, HandlerRights, RemoteAttempt};
 use crate::endpoint::Endpoint;
 use crate::exchange::Exchange;
-use crate::frame;
-use crate::manifest::{Carriage, Defaults, EagerState, Manifest, PROTOCOL_MAX, ProtocolMode};
-use crate::message::{START, Start, StateEntry, for_protocol};
-use crate::outbox::Outbox;
+use crate::manifest::{AttemptSettings, Defaults, EagerState, Manifest, PROTOCOL_MAX, ProtocolMode};
+use crate::message::{START, StartMessage, StateEntry, for_protocol};
+use crate::outbox::RequestQueue;
+use crate::{frame, inbox, trace};
 
 const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-invocation-id");
 const SERVICE_KEY: HeaderName = HeaderName::from_static("x-restate-service-key");
-/// A longer key is left out of the headers, of which the Rust SDK takes 16 KiB; the start has it.
+/// A longer key is sent only in the start message, because the Rust SDK limits headers to 16 KiB.
 const KEY_HEADER_MAX: usize = 4 << 10;
 /// The characters to percent-encode in a path segment or header.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-/// Messages of the code that wait for the log.
-const UNDER_WAY_MAX: usize = 32;
 
-/// The services of deployment `id`, whose attempts are carried by `runtime`. The id is the version of their code: invocations finish on
-/// the deployment on which they started. `credentials` selects all credential headers, none, or the default ones.
+/// Returns the services of deployment `id`, whose requests run on `runtime`. The id is their code
+/// version, so invocations finish on the deployment where they started. `credentials` selects all
+/// credential headers, none, or the default ones.
 pub fn services(
     id: &str,
     manifest: &Manifest,
@@ -45,7 +43,7 @@ pub fn services(
     let executable = |service: &crate::manifest::Service| -> Arc<dyn Executable> {
         Arc::new(RemoteService {
             descriptor: service.descriptor(id, credentials, defaults),
-            carriages: service.carriages(defaults),
+            attempt_settings: service.attempt_settings(defaults),
             protocol: protocol.min(defaults.protocol_max.max(manifest.min_protocol_version)),
             is_open: manifest.protocol_mode == ProtocolMode::BidiStream,
             endpoint: Arc::clone(endpoint),
@@ -58,7 +56,7 @@ pub fn services(
 struct RemoteService {
     descriptor: ServiceDescriptor,
     /// By handler.
-    carriages: Vec<Carriage>,
+    attempt_settings: Vec<AttemptSettings>,
     protocol: u32,
     /// Whether requests stay open while the code runs.
     is_open: bool,
@@ -130,7 +128,7 @@ struct JournalEnd {
 impl RemoteService {
     /// Sends the request of an exchange whose outbox has the whole journal.
     fn launch(&self, exchange: Exchange) {
-        if !self.is_open || exchange.carriage.inactivity.is_zero() {
+        if !self.is_open || exchange.settings.inactivity.is_zero() {
             exchange.outbox.close();
         }
         self.runtime.spawn(exchange.run());
@@ -141,11 +139,12 @@ impl RemoteService {
         let input = start.journal.first().map(JournalRow::message).filter(|first| first.code == Code::INPUT);
         let input: Input = input.and_then(|input| input.decode().ok()).unwrap_or_default();
         let scope = take_scope(&mut start, &input);
-        let carriage = self.carriages[handler].clone();
-        let outbox = Outbox::default();
-        let headers = headers(&start, self.protocol);
-        write(&start, end, &input.awakeable_token, scope, self.protocol, &carriage.state, &outbox);
-        let (sender, heard) = mpsc::channel(UNDER_WAY_MAX);
+        let settings = self.attempt_settings[handler].clone();
+        let outbox = RequestQueue::default();
+        let mut headers = headers(&start, self.protocol);
+        trace::forward(&input.headers, &mut headers);
+        write(&start, end, &input.awakeable_token, scope, self.protocol, &settings.state, &outbox);
+        let (sender, events) = inbox::channel();
         let segment = |text: &str| utf8_percent_encode(text, SEGMENT).to_string();
         let exchange = Exchange {
             endpoint: Arc::clone(&self.endpoint),
@@ -158,16 +157,16 @@ impl RemoteService {
             headers,
             content_type: content_type(self.protocol),
             outbox: outbox.clone(),
-            heard: sender,
-            carriage,
+            events: sender,
+            settings,
         };
         let (kind, access) = (self.descriptor.kind, self.descriptor.handlers[handler].access);
-        let rights = Rights {
+        let rights = HandlerRights {
             state: kind.is_keyed(),
             change: kind.is_keyed() && access != Access::Shared,
             promises: kind == Kind::Workflow,
         };
-        (RemoteAttempt::new(outbox, heard, self.protocol, rights, &start.journal), exchange)
+        (RemoteAttempt::new(outbox, events, self.protocol, rights, &start.journal), exchange)
     }
 }
 
@@ -199,7 +198,7 @@ fn headers(start: &AttemptStart, protocol: u32) -> HeaderMap {
     headers
 }
 
-/// Sends the start, and the journal behind it.
+/// Queues the start message and the journal.
 fn write(
     start: &AttemptStart,
     end: JournalEnd,
@@ -207,11 +206,11 @@ fn write(
     scope: Option<String>,
     protocol: u32,
     eager: &EagerState,
-    outbox: &Outbox,
+    outbox: &RequestQueue,
 ) {
     let bytes = start.id.to_bytes();
     let state = |(key, value): (&String, &Bytes)| StateEntry { key: key.clone().into(), value: value.clone() };
-    let message = Start {
+    let message = StartMessage {
         id: [&bytes[..], token].concat().into(),
         debug_id: start.id.to_string(),
         known_entries: end.entries,
@@ -234,7 +233,8 @@ fn write(
     }
 }
 
-/// The same for all attempts of an invocation, another one for others. Without it some SDKs give all of them the same random numbers.
+/// Derives the random seed from the invocation id. Without a seed, some SDKs give all invocations
+/// the same numbers.
 fn seed(id: &[u8]) -> u64 {
     id.chunks(8).fold(0, |seed: u64, part| {
         let part = part.iter().fold(0, |number: u64, byte| number << 8 | u64::from(*byte));

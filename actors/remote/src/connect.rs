@@ -1,0 +1,81 @@
+//! Opens TCP connections. The addresses of a host race (RFC 8305), so a silent one cannot use up the time limit.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::sleep;
+
+use crate::reach::Reach;
+
+/// Time for which an address may stay silent before the next one is tried as well.
+const HEAD_START: Duration = Duration::from_millis(250);
+
+/// Resolves `host` and connects to an address that `reach` allows.
+pub(crate) async fn connect(host: &str, port: u16, reach: Reach) -> Result<TcpStream, String> {
+    let addresses = lookup_host((host, port)).await.map_err(|error| error.to_string())?;
+    let stream = race(addresses.collect(), reach, TcpStream::connect).await?;
+    let _ = stream.set_nodelay(true);
+    Ok(stream)
+}
+
+/// Returns the first connection that succeeds, or the last error.
+async fn race<T, F>(mut addresses: Vec<SocketAddr>, reach: Reach, dial: impl Fn(SocketAddr) -> F) -> Result<T, String>
+where
+    F: Future<Output = io::Result<T>>,
+{
+    let mut reason = "the host name has no address".to_owned();
+    addresses.retain(|address| {
+        let Some(refusal) = reach.refusal(address.ip()) else { return true };
+        reason = format!("{} is not allowed: {refusal}", address.ip());
+        false
+    });
+    let (mut pending, mut was_ipv6) = (FuturesUnordered::new(), None);
+    loop {
+        if !addresses.is_empty() {
+            let other_family = addresses.iter().position(|address| Some(address.is_ipv6()) != was_ipv6);
+            let address = addresses.remove(other_family.unwrap_or(0));
+            was_ipv6 = Some(address.is_ipv6());
+            let dialing = dial(address);
+            pending.push(async move { dialing.await.map_err(|error| format!("{address}: {error}")) });
+        }
+        tokio::select! {
+            result = pending.next() => match result {
+                Some(Ok(connection)) => return Ok(connection),
+                Some(Err(error)) => reason = error,
+                None => return Err(reason),
+            },
+            () = sleep(HEAD_START), if !addresses.is_empty() => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Races without sockets. Port 0 refuses, and any other port answers after that many milliseconds.
+    async fn winner(addresses: &[&str], loopback: bool) -> Result<u16, String> {
+        let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
+        let dial = |address: SocketAddr| async move {
+            sleep(Duration::from_millis(address.port().into())).await;
+            if address.port() == 0 { Err(io::Error::other("refused")) } else { Ok(address.port()) }
+        };
+        race(addresses, Reach { loopback, private: false }, dial).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_address_loses_to_the_other_family() {
+        assert_eq!(winner(&["[::1]:60000", "[::1]:1", "127.0.0.1:2"], true).await, Ok(2));
+        assert_eq!(winner(&["127.0.0.1:60000", "[::1]:1"], true).await, Ok(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn race_fails_only_when_every_address_does() {
+        assert_eq!(winner(&["[::1]:900", "127.0.0.1:0"], true).await, Ok(900));
+        assert_eq!(winner(&["[::1]:0", "127.0.0.1:0"], true).await.unwrap_err(), "127.0.0.1:0: refused");
+        assert!(winner(&["[::1]:1"], false).await.unwrap_err().contains("deployments.loopback"));
+    }
+}

@@ -1,0 +1,115 @@
+//! Shares the HTTP/2 connections to one deployment.
+//!
+//! There are several, because attempts on one connection share its window and fail with it. A connection enters the
+//! pool before its handshake, so a burst of attempts opens only one per [`STREAMS_MAX`].
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use hyper::client::conn::http2::SendRequest;
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
+
+use crate::outbox::Body;
+
+/// Maximum attempts on one connection. Servers allow 100 (hypercorn 0.18) or more, and a further stream waits silently.
+const STREAMS_MAX: usize = 64;
+/// Maximum requests over a connection's lifetime. hypercorn 0.18 closes it after 1,000 without answering the open ones.
+const REQUESTS_MAX: usize = 900;
+/// An idle connection is dropped after this time, because hypercorn 0.18 silently closes it after 5 s.
+const IDLE_TIME: Duration = Duration::from_secs(4);
+
+/// The outcome of opening a connection.
+pub(crate) enum Negotiated {
+    Http2(SendRequest<Body>),
+    /// The connection serves only the attempt that opened it.
+    Http1,
+    Failed(String),
+}
+
+struct PooledConnection {
+    negotiated: OnceCell<Negotiated>,
+    streams: AtomicUsize,
+    requests: AtomicUsize,
+    idle_since: Mutex<Instant>,
+}
+
+impl PooledConnection {
+    fn streams(&self) -> usize {
+        self.streams.load(Ordering::Relaxed)
+    }
+
+    fn is_opening(&self) -> bool {
+        !self.negotiated.initialized()
+    }
+
+    fn is_usable(&self) -> bool {
+        let is_alive = match self.negotiated.get() {
+            None => true,
+            Some(Negotiated::Http2(sender)) => !sender.is_closed(),
+            Some(Negotiated::Http1 | Negotiated::Failed(_)) => false,
+        };
+        let idle = || self.idle_since.lock().unwrap_or_else(PoisonError::into_inner).elapsed() > IDLE_TIME;
+        is_alive && self.requests.load(Ordering::Relaxed) < REQUESTS_MAX && (self.streams() > 0 || !idle())
+    }
+}
+
+/// Reserves one stream of a connection until it is dropped.
+pub(crate) struct StreamPermit(Arc<PooledConnection>);
+
+impl StreamPermit {
+    /// The first holder opens the connection, and the others wait. If it is cancelled, the next one takes over.
+    pub(crate) fn connection(&self) -> &OnceCell<Negotiated> {
+        &self.0.negotiated
+    }
+}
+
+impl Drop for StreamPermit {
+    fn drop(&mut self) {
+        *self.0.idle_since.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        self.0.streams.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Pool(Mutex<Vec<Arc<PooledConnection>>>);
+
+impl Pool {
+    /// Reserves a stream on the least busy connection. Open connections are preferred, or excluded if `fresh` is set.
+    pub(crate) fn reserve(&self, fresh: bool) -> StreamPermit {
+        let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pool.retain(|connection| connection.is_usable());
+        let free = pool.iter().filter(|it| it.streams() < STREAMS_MAX && (!fresh || it.is_opening()));
+        let found = free.min_by_key(|it| (it.is_opening(), it.streams())).cloned();
+        let connection = found.unwrap_or_else(|| {
+            let connection = Arc::new(PooledConnection {
+                negotiated: OnceCell::new(),
+                streams: AtomicUsize::new(0),
+                requests: AtomicUsize::new(0),
+                idle_since: Mutex::new(Instant::now()),
+            });
+            pool.push(Arc::clone(&connection));
+            connection
+        });
+        connection.streams.fetch_add(1, Ordering::Relaxed);
+        connection.requests.fetch_add(1, Ordering::Relaxed);
+        StreamPermit(connection)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connection_is_shared_while_opening_but_not_after_failure_or_http1() {
+        for outcome in [Negotiated::Http1, Negotiated::Failed("refused".into())] {
+            let pool = Pool::default();
+            let (first, resend) = (pool.reserve(false), pool.reserve(true));
+            assert!(first.connection().set(outcome).is_ok());
+            assert!(resend.connection().initialized());
+            assert!(!pool.reserve(false).connection().initialized());
+        }
+    }
+}

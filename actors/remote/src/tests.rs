@@ -1,0 +1,206 @@
+//! Attempts against an HTTP/2 server on loopback.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
+use std::time::Duration;
+
+use abide_model::id::{InvocationId, Millis};
+use abide_model::protocol::{Code, Header, Input, RawMessage, SetState};
+use abide_model::table::{Fields, JournalRow};
+use abide_sdk::attempt::{AttemptStart, Clock, Execution, Progress, Weight};
+use abide_sdk::service::Executable;
+use bytes::Bytes;
+use futures_util::stream;
+use http::{Request, Response};
+use http_body::Frame;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time;
+
+use crate::reach::Reach;
+use crate::{Caller, Defaults, Endpoint, Manifest, frame, services};
+
+struct EpochClock;
+
+impl Clock for EpochClock {
+    fn now(&self) -> Millis {
+        Millis(0)
+    }
+}
+
+struct OpenRequest {
+    request: Request<Incoming>,
+    response: oneshot::Sender<Response<UnsyncBoxBody<Bytes, Infallible>>>,
+}
+
+impl OpenRequest {
+    /// Responds with `messages` and End.
+    fn respond(self, messages: impl Iterator<Item = RawMessage> + Send + 'static) {
+        let end = RawMessage { code: Code::END, payload: Bytes::new() };
+        let frames = messages.chain([end]).map(|message| Ok::<_, Infallible>(Frame::data(frame::encode(&message))));
+        let response = Response::builder().header("content-type", &self.request.headers()["content-type"]);
+        let _ = self.response.send(response.body(StreamBody::new(stream::iter(frames)).boxed_unsync()).unwrap());
+        tokio::spawn(self.request.into_body().collect());
+    }
+}
+
+struct MockDeployment {
+    service: Arc<dyn Executable>,
+    requests: mpsc::UnboundedReceiver<OpenRequest>,
+    connections: Arc<AtomicUsize>,
+}
+
+impl MockDeployment {
+    async fn start(defaults: Defaults) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let uri = format!("http://{}", listener.local_addr().unwrap());
+        let (sender, requests) = mpsc::unbounded_channel();
+        let handler = hyper::service::service_fn(move |request| {
+            let (response, pending) = oneshot::channel();
+            let _ = sender.send(OpenRequest { request, response });
+            pending
+        });
+        let connections = Arc::new(AtomicUsize::new(0));
+        let accepted = Arc::clone(&connections);
+        tokio::spawn(async move {
+            while let Ok((tcp, _)) = listener.accept().await {
+                accepted.fetch_add(1, Ordering::Relaxed);
+                let server = http2::Builder::new(TokioExecutor::new());
+                tokio::spawn(server.serve_connection(TokioIo::new(tcp), handler.clone()));
+            }
+        });
+        let manifest = json!({
+            "protocolMode": "BIDI_STREAM", "minProtocolVersion": 5, "maxProtocolVersion": 6,
+            "services": [{ "name": "Cart", "ty": "VIRTUAL_OBJECT", "handlers": [{ "name": "add" }] }],
+        });
+        let manifest = Manifest::parse(manifest.to_string().as_bytes()).unwrap();
+        let caller = Caller { reach: Reach { loopback: true, private: false }, identity: None };
+        let endpoint = Arc::new(Endpoint::new(&uri, false, &[], caller).unwrap());
+        let service = services("dp_1", &manifest, None, defaults, &endpoint, &Handle::current()).remove(0);
+        Self { service, requests, connections }
+    }
+
+    fn attempt(&self, headers: &[(&str, &str)]) -> Box<dyn Execution> {
+        let headers = headers.iter().map(|&(key, value)| Header { key: key.into(), value: value.into() }).collect();
+        let input = RawMessage::new(Code::INPUT, &Input { headers, ..Input::default() });
+        let start = AttemptStart {
+            id: InvocationId::workflow("Cart", "a"),
+            key: Some("a".into()),
+            shared: false,
+            fields: Fields::new(),
+            journal: vec![JournalRow::new(input, Millis(0))],
+            failures: 0,
+            clock: Rc::new(EpochClock),
+            idempotency_key: None,
+            weight: Weight::default(),
+        };
+        self.service.remote().unwrap().begin(start, 0)
+    }
+
+    async fn request(&mut self) -> OpenRequest {
+        time::timeout(Duration::from_secs(30), self.requests.recv()).await.unwrap().unwrap()
+    }
+}
+
+/// Polls an attempt to its end. Returns the number of its messages, or its failure.
+async fn finish(mut attempt: Box<dyn Execution>) -> Result<usize, String> {
+    let mut count = 0;
+    poll_fn(|cx| {
+        loop {
+            match attempt.poll(cx) {
+                Progress::Pending { messages, .. } if messages.is_empty() => return Poll::Pending,
+                Progress::Pending { messages, .. } => {
+                    count += messages.len();
+                    attempt.committed();
+                }
+                Progress::Done { messages } => return Poll::Ready(Ok(count + messages.len())),
+                Progress::Failed { failure, .. } => return Poll::Ready(Err(failure.message)),
+            }
+        }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn response_headers_after_30_seconds_are_accepted() {
+    let mut deployment = MockDeployment::start(Defaults::default()).await;
+    let attempt = deployment.attempt(&[]);
+    let open = deployment.request().await;
+    time::pause();
+    time::sleep(Duration::from_secs(30)).await;
+    time::resume();
+    open.respond(std::iter::empty());
+    assert_eq!(finish(attempt).await, Ok(1));
+}
+
+#[tokio::test]
+async fn missing_response_headers_end_the_request_then_abort() {
+    let inactivity = Duration::from_millis(20);
+    let mut deployment = MockDeployment::start(Defaults { inactivity, ..Defaults::default() }).await;
+    let attempt = deployment.attempt(&[]);
+    let mut open = deployment.request().await;
+    open.request.body_mut().collect().await.unwrap();
+    time::pause();
+    let failure = finish(attempt).await.unwrap_err();
+    assert!(failure.contains("no response headers") && failure.contains("600s"), "{failure}");
+}
+
+#[tokio::test]
+async fn burst_opens_one_connection_per_64_attempts() {
+    let mut deployment = MockDeployment::start(Defaults::default()).await;
+    let attempts: Vec<_> = (0..400).map(|_| deployment.attempt(&[])).collect();
+    for _ in &attempts {
+        deployment.request().await.respond(std::iter::empty());
+    }
+    assert_eq!(deployment.connections.load(Ordering::Relaxed), 7);
+    for attempt in attempts {
+        assert_eq!(finish(attempt).await, Ok(1));
+    }
+}
+
+#[tokio::test]
+async fn unpolled_attempt_buffers_few_large_messages() {
+    let mut deployment = MockDeployment::start(Defaults::default()).await;
+    let attempt = deployment.attempt(&[]);
+    let large = RawMessage::new(Code::SET_STATE, &SetState { key: vec![0; 3 << 20].into(), ..SetState::default() });
+    let (sent, mut progress) = mpsc::unbounded_channel();
+    deployment.request().await.respond(std::iter::repeat_n(large, 12).inspect(move |_| sent.send(()).unwrap()));
+    let mut buffered = 0;
+    while let Ok(Some(())) = time::timeout(Duration::from_millis(300), progress.recv()).await {
+        buffered += 1;
+    }
+    // The inbox, the decoder, the stream window and the server each hold one.
+    assert!(buffered <= 5, "{buffered} messages are buffered");
+    assert_eq!(finish(attempt).await, Ok(13));
+}
+
+#[tokio::test]
+async fn trace_context_is_forwarded_when_valid() {
+    const PARENT: &str = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
+    let mut deployment = MockDeployment::start(Defaults::default()).await;
+    let long = "a".repeat(5_000);
+    for (given, expected) in [
+        (vec![("TraceParent", PARENT), ("tracestate", "a=1"), ("TRACESTATE", "b=2")], vec![PARENT, "a=1,b=2"]),
+        (vec![("traceparent", PARENT), ("cookie", "c=1")], vec![PARENT]),
+        (vec![("traceparent", PARENT), ("tracestate", long.as_str())], vec![PARENT]),
+        (vec![("traceparent", "00\r\ncookie: c=1"), ("tracestate", "a=1")], vec![]),
+        (vec![("tracestate", "a=1")], vec![]),
+    ] {
+        let _attempt = deployment.attempt(&given);
+        let open = deployment.request().await;
+        let names = ["traceparent", "tracestate", "cookie"];
+        let found = names.into_iter().flat_map(|name| open.request.headers().get_all(name));
+        assert_eq!(found.map(|value| value.to_str().unwrap()).collect::<Vec<_>>(), expected);
+    }
+}
