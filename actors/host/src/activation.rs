@@ -4,17 +4,18 @@
 //! if one turn is lost, all later turns are lost too. This state is speculative: when the machine rejects a turn, the activation reloads
 //! the applied state.
 //!
-//! | phase | direct call | what is in the mailbox |
+//! | phase | direct call | mailbox entry |
 //! |---|---|---|
-//! | away | waits, the state is loaded | the state is loaded, and the mailbox with it |
+//! | unloaded | waits, and starts a load | starts a load, which includes the mailbox |
 //! | loading | waits | ignored: the load includes it |
-//! | ready, nothing ahead | runs at once | turns run in order, until something holds the place |
-//! | ready, something ahead | takes its place in the mailbox | waits |
+//! | ready, nothing ahead | runs at once | turns run in order until an invocation holds the key |
+//! | ready, work ahead | enters the mailbox | waits |
 //!
 //! Reads run at any time on the state in memory.
 //!
-//! This module has no actors, threads or timers. The object's actor passes inputs to [`Activation::handle`] and sets a timer from
-//! [`Activation::retry_after`]. Orders go to the port immediately, because the next step depends on whether the port accepts them.
+//! This module has no actors, threads or timers. The object's actor passes inputs to
+//! [`Activation::handle`] and sets a timer from [`Activation::retry_after`]. Requests go to the
+//! port immediately, because the next step depends on whether the port accepts them.
 
 mod queue;
 mod ready;
@@ -33,36 +34,32 @@ use crate::event::{Fields, Queued, StartAttempt};
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
 use ready::Ready;
 
-/// First delay after a full queue of the partition; it doubles.
+/// First retry delay when the partition's queue is full. It doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(5);
-/// Longest delay after a full queue of the partition.
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) enum Input {
-    /// Someone waits for a turn or a read.
     Call(Box<DirectCall>),
-    /// Something took its place in the mailbox.
     Enqueued(Work),
-    /// The state was loaded.
-    Activated(Box<Snapshot>),
+    Activated(Box<LoadedObject>),
     /// A turn that failed before is due again.
     Start(Box<StartAttempt>),
-    /// Something in the mailbox ended, otherwise than by a turn of this activation.
+    /// An invocation left the mailbox without a turn of this activation.
     Ended(InvocationId),
     /// A turn of this activation was rejected.
     Rejected(ActivationId),
-    /// The state was changed by someone else.
+    /// A flow, an edit or an expiry changed the state.
     StateChanged,
-    /// The node leads the object's partition from now on, under this leadership: nothing in memory counts.
+    /// The node began this leadership of the partition, which invalidates the state in memory.
     Leading(u64),
-    /// The node does not lead the object's partition: nothing in memory counts.
+    /// The node lost the partition, which invalidates the state in memory.
     Lost,
     /// Time has passed, or the node began to shut down.
     Tick,
 }
 
 /// The result of loading an object.
-pub(crate) struct Snapshot {
+pub(crate) struct LoadedObject {
     pub(crate) activation: ActivationId,
     pub(crate) version: StateVersion,
     pub(crate) fields: Fields,
@@ -70,35 +67,31 @@ pub(crate) struct Snapshot {
     pub(crate) more: bool,
 }
 
-/// An object of this shard.
 pub(crate) struct Activation<P> {
     env: Rc<Env<P>>,
     object: ObjectId,
     partition: PartitionId,
     service: Rc<Service>,
-    /// Under which all that it does is done: it changes only when everything in memory is dropped.
+    /// Sent with every request. It changes only when the state in memory is dropped.
     leadership: u64,
-    phase: Phase,
+    phase: ActivationPhase,
     /// Direct calls that wait for the state, in order.
     waiting: VecDeque<Box<DirectCall>>,
     /// The turn in the mailbox whose next attempt is due.
-    due: Option<Due>,
+    due: Option<DueAttempt>,
     /// The delay before refused durable work is tried again; `None` when nothing was refused.
     retry: Option<Duration>,
 }
 
-enum Phase {
-    /// Nothing is loaded or asked for.
-    Away,
-    /// The state is asked for.
+enum ActivationPhase {
+    Unloaded,
     Loading { since: Instant },
-    /// The state is here.
     Ready(Ready),
 }
 
 /// An attempt of a turn, as the machine numbers it.
 #[derive(Clone, Copy, Debug)]
-struct Due {
+struct DueAttempt {
     id: InvocationId,
     term: u64,
     attempt: u32,
@@ -110,10 +103,9 @@ impl<P: Port> Activation<P> {
     pub(crate) fn new(env: Rc<Env<P>>, object: ObjectId, service: Rc<Service>, leadership: u64) -> Self {
         let partition = env.partition_of(&object.key);
         let (waiting, due, retry) = (VecDeque::new(), None, None);
-        Self { env, object, partition, service, leadership, phase: Phase::Away, waiting, due, retry }
+        Self { env, object, partition, service, leadership, phase: ActivationPhase::Unloaded, waiting, due, retry }
     }
 
-    /// Takes an input and does all that follows from it.
     pub(crate) fn handle(&mut self, input: Input, now: Instant) {
         match input {
             Input::Call(call) => self.call(call, now),
@@ -123,7 +115,7 @@ impl<P: Port> Activation<P> {
             Input::Ended(id) => self.ended(id, now),
             Input::Rejected(activation) => self.rejected(activation, now),
             Input::StateChanged => {
-                if let Phase::Ready(ready) = &mut self.phase {
+                if let ActivationPhase::Ready(ready) = &mut self.phase {
                     ready.stale = true;
                 }
             }
@@ -138,17 +130,16 @@ impl<P: Port> Activation<P> {
 
     /// Handles the loss of leadership. The next leader finds accepted work in the log, and waiting callers retry there.
     fn lost(&mut self) {
-        self.phase = Phase::Away;
+        self.phase = ActivationPhase::Unloaded;
         self.due = None;
         self.retry = None;
         self.refuse_waiting(&Refusal::NotLeader);
     }
 
-    /// Bytes of state in memory.
     pub(crate) fn bytes(&self) -> usize {
         match &self.phase {
-            Phase::Ready(ready) => ready.bytes(),
-            Phase::Away | Phase::Loading { .. } => 0,
+            ActivationPhase::Ready(ready) => ready.bytes(),
+            ActivationPhase::Unloaded | ActivationPhase::Loading { .. } => 0,
         }
     }
 
@@ -157,22 +148,21 @@ impl<P: Port> Activation<P> {
         self.retry
     }
 
-    /// Whether the object may leave memory: nothing is to be done, or everything that is to be done would bring it back.
+    /// Returns whether the object may be evicted: it has no work, or an event will reactivate it
+    /// for that work.
     pub(crate) fn is_idle(&self) -> bool {
         let quiet = match &self.phase {
-            Phase::Away => true,
-            Phase::Loading { .. } => false,
-            Phase::Ready(ready) => ready.queue.is_waiting(),
+            ActivationPhase::Unloaded => true,
+            ActivationPhase::Loading { .. } => false,
+            ActivationPhase::Ready(ready) => ready.queue.is_waiting(),
         };
         quiet && self.waiting.is_empty() && self.due.is_none() && self.retry.is_none()
     }
 
-    /// Whether the state is asked for.
     pub(crate) fn is_loading(&self) -> bool {
-        matches!(self.phase, Phase::Loading { .. })
+        matches!(self.phase, ActivationPhase::Loading { .. })
     }
 
-    /// How many direct calls wait for the state.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -182,13 +172,13 @@ impl<P: Port> Activation<P> {
             return self.refuse(*call, Refusal::ShuttingDown);
         }
         match &self.phase {
-            Phase::Ready(ready) if !ready.stale => self.call_ready(*call, now),
-            Phase::Loading { .. } if self.waiting.len() >= self.env.settings.local_queue => {
+            ActivationPhase::Ready(ready) if !ready.stale => self.call_ready(*call, now),
+            ActivationPhase::Loading { .. } if self.waiting.len() >= self.env.settings.local_queue => {
                 self.env.metrics.overloaded_object.increment(1);
                 self.refuse(*call, Refusal::Overloaded);
             }
-            Phase::Loading { .. } => self.waiting.push_back(call),
-            Phase::Ready(_) | Phase::Away => {
+            ActivationPhase::Loading { .. } => self.waiting.push_back(call),
+            ActivationPhase::Ready(_) | ActivationPhase::Unloaded => {
                 self.waiting.push_back(call);
                 self.load(now);
             }
@@ -197,9 +187,9 @@ impl<P: Port> Activation<P> {
 
     fn enqueued(&mut self, work: Work, now: Instant) {
         match &mut self.phase {
-            Phase::Away => self.load(now),
-            Phase::Loading { .. } => {}
-            Phase::Ready(ready) => {
+            ActivationPhase::Unloaded => self.load(now),
+            ActivationPhase::Loading { .. } => {}
+            ActivationPhase::Ready(ready) => {
                 if !ready.queue.enqueued(work, now, self.env.settings.mirror) {
                     self.load(now);
                 } else if self.retry.is_none() {
@@ -209,8 +199,8 @@ impl<P: Port> Activation<P> {
         }
     }
 
-    fn activated(&mut self, snapshot: Snapshot, now: Instant) {
-        if let Phase::Ready(ready) = &self.phase
+    fn activated(&mut self, snapshot: LoadedObject, now: Instant) {
+        if let ActivationPhase::Ready(ready) = &self.phase
             && ready.activation >= snapshot.activation
         {
             return;
@@ -220,7 +210,7 @@ impl<P: Port> Activation<P> {
         }
         self.retry = None;
         self.env.metrics.activated.increment(1);
-        self.phase = Phase::Ready(Ready::new(snapshot, self.env.settings.mirror));
+        self.phase = ActivationPhase::Ready(Ready::new(snapshot, self.env.settings.mirror));
         self.run_queue(now);
         for call in std::mem::take(&mut self.waiting) {
             self.call(call, now);
@@ -229,7 +219,7 @@ impl<P: Port> Activation<P> {
 
     fn start(&mut self, start: &StartAttempt, now: Instant) {
         let StartAttempt { term, attempt, failures, .. } = *start;
-        self.due = Some(Due { id: start.work.id, term, attempt, failures, incarnation: start.work.incarnation });
+        self.due = Some(DueAttempt { id: start.work.id, term, attempt, failures, incarnation: start.work.incarnation });
         // A load in progress returns newer state than this event.
         if !self.is_loading() {
             self.load(now);
@@ -240,20 +230,20 @@ impl<P: Port> Activation<P> {
     /// may have run it and built on a result that the driver discards.
     fn ended(&mut self, id: InvocationId, now: Instant) {
         self.due.take_if(|due| due.id == id);
-        if matches!(self.phase, Phase::Ready(_)) {
+        if matches!(self.phase, ActivationPhase::Ready(_)) {
             self.load(now);
         }
     }
 
     fn rejected(&mut self, activation: ActivationId, now: Instant) {
         match &self.phase {
-            Phase::Ready(ready) if ready.activation == activation => {
+            ActivationPhase::Ready(ready) if ready.activation == activation => {
                 self.env.metrics.speculation_rejected.increment(1);
                 self.load(now);
             }
-            // The requests of an activation that is gone are in the mailbox.
-            Phase::Away => self.load(now),
-            Phase::Ready(_) | Phase::Loading { .. } => {}
+            // The requests of an evicted activation are in the mailbox.
+            ActivationPhase::Unloaded => self.load(now),
+            ActivationPhase::Ready(_) | ActivationPhase::Loading { .. } => {}
         }
     }
 
@@ -263,24 +253,24 @@ impl<P: Port> Activation<P> {
             return self.refuse_waiting(&Refusal::ShuttingDown);
         }
         match &self.phase {
-            Phase::Away if self.retry.is_some() => self.load(now),
-            Phase::Loading { since } if now.duration_since(*since) >= self.env.settings.load_timeout => {
+            ActivationPhase::Unloaded if self.retry.is_some() => self.load(now),
+            ActivationPhase::Loading { since } if now.duration_since(*since) >= self.env.settings.load_timeout => {
                 // Refuse the waiting callers, but keep due and queued work. The driver may be blocked on the disk, and sends the state once
                 // it resumes.
-                self.phase = Phase::Loading { since: now };
+                self.phase = ActivationPhase::Loading { since: now };
                 self.refuse_waiting(&Refusal::Overloaded);
             }
-            Phase::Ready(_) => self.run_queue(now),
-            Phase::Away | Phase::Loading { .. } => {}
+            ActivationPhase::Ready(_) => self.run_queue(now),
+            ActivationPhase::Unloaded | ActivationPhase::Loading { .. } => {}
         }
     }
 
     /// Discards the state in memory and requests the applied state.
     fn load(&mut self, now: Instant) {
-        self.phase = Phase::Away;
+        self.phase = ActivationPhase::Unloaded;
         match self.env.submit(self.order(Job::Activate { object: self.object.clone() })) {
             Ok(()) => {
-                self.phase = Phase::Loading { since: now };
+                self.phase = ActivationPhase::Loading { since: now };
                 self.retry = None;
             }
             Err(refused) => {
@@ -294,7 +284,7 @@ impl<P: Port> Activation<P> {
         HostRequest { partition: self.partition, leadership: self.leadership, job }
     }
 
-    /// Plans to try refused durable work again.
+    /// Schedules a retry of refused durable work.
     fn back_off(&mut self, refusal: &Refusal) {
         self.retry = match refusal {
             // The next leader finds the work in the log.

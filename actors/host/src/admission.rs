@@ -10,15 +10,11 @@ use bytes::Bytes;
 /// A request to invoke a handler.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HandlerRequest {
-    /// The key of the object or workflow.
     pub key: Option<String>,
-    /// The argument.
     pub input: Bytes,
-    /// For the handler.
     pub headers: Vec<Header>,
-    /// Earliest start; 0 is at once.
+    /// The earliest start, or 0 for immediately.
     pub execute_at: Millis,
-    /// Makes repetitions one invocation.
     pub idempotency_key: Option<String>,
     /// Whether the caller may fetch the result later by the invocation's id.
     pub attachable: bool,
@@ -37,20 +33,12 @@ pub struct Retention {
     pub workflow_ms: u64,
 }
 
-/// Why a handler cannot be asked for this.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Inadmissible {
-    /// The handler does not take it.
     #[error("{0}")]
     Invalid(String),
-    /// Something is longer than a limit.
     #[error("{what} is longer than {max} bytes")]
-    TooLong {
-        /// Which part.
-        what: &'static str,
-        /// The limit.
-        max: usize,
-    },
+    TooLong { what: &'static str, max: usize },
 }
 
 impl From<Inadmissible> for Failure {
@@ -63,26 +51,23 @@ impl From<Inadmissible> for Failure {
     }
 }
 
-/// The invocation of handler number `number` of `service`, for which `options` hold. Its ids are made of `now` and the random bits
-/// that `draw` gives.
-///
-/// # Errors
-/// [`Inadmissible`]. Nothing has changed.
+/// Builds an invocation of the handler at index `number`. Fresh ids consist of `now` and random
+/// bits from `draw`.
 pub fn admit(
     service: &dyn Executable,
     number: usize,
     options: &Options,
-    wish: HandlerRequest,
+    request: HandlerRequest,
     kept: Retention,
     now: Millis,
     draw: impl Fn() -> u128,
 ) -> Result<(InvocationId, Invoke), Inadmissible> {
     let descriptor = service.descriptor();
     let (name, handler) = (&descriptor.name, &descriptor.handlers[number]);
-    let key = key(name, descriptor.kind, wish.key)?;
-    check_lengths(key.as_deref(), wish.idempotency_key.as_deref(), wish.input.len())?;
+    let key = key(name, descriptor.kind, request.key)?;
+    check_lengths(key.as_deref(), request.idempotency_key.as_deref(), request.input.len())?;
     let runs_once = handler.access == Access::Workflow;
-    let id = match (&wish.idempotency_key, &key) {
+    let id = match (&request.idempotency_key, &key) {
         (Some(_), _) if runs_once => {
             let text = format!("`{name}/{}` takes no idempotency key: a workflow runs once per key", handler.name);
             return Err(Inadmissible::Invalid(text));
@@ -92,10 +77,10 @@ pub fn admit(
         (None, Some(key)) => InvocationId::fresh(PartitionKey::of(key), now, draw()),
         (None, None) => InvocationId::fresh(PartitionKey(low_half(draw())), now, draw()),
     };
-    let wished = Priority::of_headers(&wish.headers).map_err(|error| Inadmissible::Invalid(error.to_string()))?;
-    let has_id_of_its_own = !runs_once && wish.idempotency_key.is_none();
+    let requested = Priority::of_headers(&request.headers).map_err(|error| Inadmissible::Invalid(error.to_string()))?;
+    let has_id_of_its_own = !runs_once && request.idempotency_key.is_none();
     let default_ms = if runs_once { kept.workflow_ms } else { kept.completed_ms };
-    let keeps_result = wish.attachable || !has_id_of_its_own;
+    let keeps_result = request.attachable || !has_id_of_its_own;
     let retention_ms = if keeps_result { options.retention.map_or(default_ms, Millis::of) } else { 0 };
     let journal_ms = options.journal_retention.map_or(kept.journal_ms, Millis::of);
     let invoke = Invoke {
@@ -107,17 +92,17 @@ pub fn admit(
             access: handler.access.into(),
             form: handler.form.into(),
             workflow: descriptor.kind == Kind::Workflow,
-            priority: wished.or(options.priority).unwrap_or_default().into(),
+            priority: requested.or(options.priority).unwrap_or_default().into(),
         }),
-        input: wish.input,
-        headers: wish.headers,
-        execute_at: wish.execute_at.0,
+        input: request.input,
+        headers: request.headers,
+        execute_at: request.execute_at.0,
         retention_ms,
         // A retained journal prevents the reuse of its id, so the journal of a reusable id must not outlive the result.
         journal_retention_ms: if has_id_of_its_own { journal_ms } else { journal_ms.min(retention_ms) },
         state_ttl_ms: options.state_ttl.map_or(0, Millis::of),
-        idempotency_key: wish.idempotency_key,
-        one_way: wish.one_way,
+        idempotency_key: request.idempotency_key,
+        one_way: request.one_way,
         awakeable_token: match handler.form {
             // Deployments get no token, because their users expect awakeable ids in the protocol's format.
             Form::Flow if service.remote().is_none() => Bytes::copy_from_slice(&draw().to_be_bytes()),
@@ -128,7 +113,7 @@ pub fn admit(
     Ok((id, invoke))
 }
 
-/// The key, if it fits the kind of the service.
+/// Checks that the key fits the kind of service.
 fn key(service: &str, kind: Kind, given: Option<String>) -> Result<Option<String>, Inadmissible> {
     let reason = match (kind, &given) {
         (Kind::Service, Some(_)) => format!("`{service}` is a service: it takes no key"),
@@ -142,10 +127,7 @@ fn key(service: &str, kind: Kind, given: Option<String>) -> Result<Option<String
     Err(Inadmissible::Invalid(reason))
 }
 
-/// Whether the log takes a key, an idempotency key and an argument of this length in bytes.
-///
-/// # Errors
-/// [`Inadmissible::TooLong`].
+/// Checks the lengths against the limits of the newest log format.
 pub fn check_lengths(key: Option<&str>, idempotency_key: Option<&str>, input: usize) -> Result<(), Inadmissible> {
     check_against(&SizeLimits::NEWEST, key, idempotency_key, input)
 }

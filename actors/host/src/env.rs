@@ -13,11 +13,11 @@ use abide_sdk::service::{Executable, Kind, Options, Registry, RetryPolicy};
 use bytes::Bytes;
 
 use crate::clock::NodeClock;
+use crate::fault::AttemptFault;
 use crate::metrics::{FailureKind, ServiceMetrics, ShardMetrics};
 use crate::port::{HostRequest, Port, Refusal, Refused};
 use crate::random::Random;
 use crate::settings::HostSettings;
-use crate::turn::Fault;
 
 /// Maximum attempts of a panicking turn while a caller waits for it.
 const PANICS_AWAITED_MAX: u32 = 3;
@@ -53,11 +53,9 @@ impl Service {
         self.executable.descriptor().kind.is_keyed()
     }
 
-    /// The number of the handler that `target` names.
+    /// Returns the index of the handler that `target` names.
     ///
-    /// # Errors
-    /// A failure of the attempt, when there is no such handler or it is of another kind than when the invocation was
-    /// accepted.
+    /// Fails if the handler is missing, or has changed its kind since the invocation was accepted.
     pub(crate) fn resolve(&self, target: &Target) -> Result<usize, Failure> {
         let handlers = &self.executable.descriptor().handlers;
         let found = handlers.iter().position(|handler| handler.name == target.handler);
@@ -70,7 +68,8 @@ impl Service {
                 Form::Edit => "an edit of the state".to_owned(),
             };
             let text = format!(
-                "{target} was accepted as {} but is registered as {}: bring the old handler back, or end the invocation",
+                "{target} was accepted as {} but is registered as {}: restore the old handler, or \
+                 end the invocation",
                 word(target.access(), target.form()),
                 word(handler.access, handler.form),
             );
@@ -80,18 +79,16 @@ impl Service {
     }
 }
 
-/// The failure for a target that is not bound.
 pub(crate) fn not_registered(service: &str, handler: &str) -> Failure {
     Failure::new(404, format!("{service}/{handler} is not registered"))
 }
 
-/// The surroundings of everything on one shard.
 pub(crate) struct Env<P> {
     pub(crate) settings: HostSettings,
     pub(crate) clock: Rc<dyn Clock>,
     pub(crate) random: Random,
     pub(crate) metrics: ShardMetrics,
-    /// Set once, when the node begins to shut down: nothing new starts.
+    /// Set when the node begins to shut down. No new work starts after that.
     pub(crate) draining: Cell<bool>,
     /// Bytes of state that activated objects hold.
     pub(crate) memory: Rc<Cell<usize>>,
@@ -99,22 +96,22 @@ pub(crate) struct Env<P> {
     pub(crate) flows_counted: Cell<f64>,
     shard: usize,
     registry: Registry,
-    known: RefCell<Known>,
+    known: RefCell<RegistryCache>,
     port: P,
 }
 
 /// A cached view of the registry.
 #[derive(Default)]
-struct Known {
+struct RegistryCache {
     revision: Option<u64>,
     services: HashMap<String, Rc<Service>>,
     /// Code of earlier versions, by service and version.
     kept: HashMap<(String, String), Rc<Service>>,
 }
 
-impl Known {
+impl RegistryCache {
     /// Refreshes the cache if the registry has changed. Entries that are still registered are reused.
-    fn renew(&mut self, registry: &Registry) {
+    fn refresh(&mut self, registry: &Registry) {
         let revision = Some(registry.revision());
         if self.revision == revision {
             return;
@@ -140,9 +137,9 @@ impl Known {
 
 impl<P: Port> Env<P> {
     pub(crate) fn new(registry: &Registry, port: P, settings: HostSettings, shard: usize) -> Self {
-        let mut known = Known::default();
-        // Their metrics are there from the beginning.
-        known.renew(registry);
+        let mut known = RegistryCache::default();
+        // Register the services' metrics at startup.
+        known.refresh(registry);
         Self {
             registry: registry.clone(),
             known: RefCell::new(known),
@@ -172,18 +169,15 @@ impl<P: Port> Env<P> {
 
     pub(crate) fn service(&self, name: &str) -> Option<Rc<Service>> {
         let mut known = self.known.borrow_mut();
-        known.renew(&self.registry);
+        known.refresh(&self.registry);
         known.services.get(name).cloned()
     }
 
     /// Returns the code that continues an invocation: its pinned version or the current one, see [`Registry::version`].
-    ///
-    /// # Errors
-    /// A fault when this build has no such code.
-    pub(crate) fn code(&self, name: &str, handler: &str, pinned: Option<&str>) -> Result<Rc<Service>, Fault> {
+    pub(crate) fn code(&self, name: &str, handler: &str, pinned: Option<&str>) -> Result<Rc<Service>, AttemptFault> {
         let current = self.service(name);
         let found = match pinned {
-            None => return current.ok_or_else(|| Fault::missing(not_registered(name, handler))),
+            None => return current.ok_or_else(|| AttemptFault::missing(not_registered(name, handler))),
             Some(version) => {
                 let is = |version: &str| current.clone().filter(|current| current.version() == version);
                 let kept = || self.known.borrow().kept.get(&(name.to_owned(), version.to_owned())).cloned();
@@ -191,7 +185,7 @@ impl<P: Port> Env<P> {
             }
         };
         found.ok_or_else(|| {
-            Fault::no_code(name, pinned.unwrap_or_default(), current.as_ref().map(|current| current.version()))
+            AttemptFault::no_code(name, pinned.unwrap_or_default(), current.as_ref().map(|current| current.version()))
         })
     }
 
@@ -211,7 +205,6 @@ impl<P: Port> Env<P> {
         Some(Box::new(HandlerForm { access: handler.access.into(), form: handler.form.into(), awakeable_token }))
     }
 
-    /// The partition of an object's key.
     pub(crate) fn partition_of(&self, key: &str) -> PartitionId {
         PartitionId::of(PartitionKey::of(key), self.settings.partitions)
     }
@@ -224,7 +217,7 @@ impl<P: Port> Env<P> {
     }
 
     /// Returns the retry decision after `fault`. Missing code is retried after `code_wait`; other faults follow the handler's policy.
-    pub(crate) fn next_after(&self, fault: &Fault, handler: Option<(&Service, usize)>, failures: u32) -> Next {
+    pub(crate) fn next_after(&self, fault: &AttemptFault, handler: Option<(&Service, usize)>, failures: u32) -> Next {
         if fault.is_uncounted() {
             return Next::RetryAfter(Millis::of(self.settings.code_wait));
         }
@@ -234,21 +227,26 @@ impl<P: Port> Env<P> {
     /// Returns the retry decision for a flow whose code is missing. The first delays are short, because a deployment may be about to
     /// register.
     pub(crate) fn without_code(&self, attempt: u32) -> Next {
-        let looks = RetryPolicy::forever().max_interval(self.settings.code_wait);
-        looks.after(attempt.max(1), self.random.fraction())
+        let policy = RetryPolicy::forever().max_interval(self.settings.code_wait);
+        policy.after(attempt.max(1), self.random.fraction())
     }
 
     /// Like [`Env::next_after`], for a turn. A turn that panics commits nothing, so it panics again on the same input. A waiting caller
     /// therefore gets an error after a few attempts, unless the handler or its service has its own retry policy.
-    pub(crate) fn next_for(&self, fault: &Fault, of: Option<(&Service, usize)>, failures: u32, awaited: bool) -> Next {
-        let says = of.is_some_and(|(service, handler)| service.options(handler).retry.is_some());
-        if fault.kind == FailureKind::Panic && awaited && !says && failures >= PANICS_AWAITED_MAX {
+    pub(crate) fn next_for(
+        &self,
+        fault: &AttemptFault,
+        of: Option<(&Service, usize)>,
+        failures: u32,
+        awaited: bool,
+    ) -> Next {
+        let has_policy = of.is_some_and(|(service, handler)| service.options(handler).retry.is_some());
+        if fault.kind == FailureKind::Panic && awaited && !has_policy && failures >= PANICS_AWAITED_MAX {
             return Next::Fail(true);
         }
         self.next_after(fault, of, failures)
     }
 
-    /// Hands an order over.
     pub(crate) fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
         self.port.submit(order).inspect_err(|refused| {
             if refused.refusal == Refusal::Overloaded {
@@ -257,13 +255,13 @@ impl<P: Port> Env<P> {
         })
     }
 
-    /// Submits an order that matters only to a waiting caller. If the order is refused, the caller receives the refusal.
-    pub(crate) fn submit_or_tell(&self, order: HostRequest) -> bool {
+    /// Submits a request that matters only to a waiting caller. A refusal goes to that caller.
+    pub(crate) fn submit_or_refuse(&self, order: HostRequest) -> bool {
         match self.submit(order) {
             Ok(()) => true,
             Err(refused) => {
                 self.metrics.calls_refused.increment(1);
-                refused.tell();
+                refused.reply();
                 false
             }
         }

@@ -10,96 +10,55 @@ use crate::port::DirectCall;
 
 pub use abide_model::table::Fields;
 
-/// One thing that happened.
 #[derive(Debug)]
 pub enum HostEvent {
-    /// The answer to [`crate::port::Job::Activate`]: the applied state, and the mailbox as it is at that point of the
-    /// log. An [`HostEvent::Enqueued`] for the object that was delivered before it is included in `queue`.
+    /// The reply to [`crate::port::Job::Activate`]: the applied state and mailbox. They include
+    /// every earlier [`HostEvent::Enqueued`].
     Activated {
-        /// The affected object.
         object: ObjectId,
-        /// The name of this loading.
         activation: ActivationId,
-        /// Which state it is.
         version: StateVersion,
-        /// The state.
         fields: Fields,
         /// The first invocations of the mailbox, in order.
         queue: Vec<Queued>,
         /// Whether the mailbox is longer than `queue`.
         more: bool,
     },
-    /// An exclusive invocation took its place in a mailbox, behind all of its class; committed.
-    Enqueued {
-        /// Whose mailbox.
-        object: ObjectId,
-        /// The invocation.
-        work: Work,
-    },
-    /// An attempt is due: of a flow, or of a turn that is not (or no longer) driven by a mailbox: shared and service
-    /// turns, retries of exclusive turns.
+    /// An exclusive invocation entered a mailbox, after all others of its priority.
+    Enqueued { object: ObjectId, work: Work },
+    /// An attempt is due: a flow, a shared or service turn, or the retry of an exclusive turn.
     Start(Box<StartAttempt>),
     /// The machine appended an entry to the journal of a running attempt.
-    Notify {
-        /// Whose attempt.
-        invocation: InvocationId,
-        /// Which attempt.
-        attempt: u32,
-        /// Index of the entry.
-        index: u32,
-        /// The entry.
-        entry: JournalRow,
-    },
+    Notify { invocation: InvocationId, attempt: u32, index: u32, entry: JournalRow },
     /// An attempt's proposed entries are durable. Sent once per proposal, in order.
-    Appended {
-        /// Whose attempt.
-        invocation: InvocationId,
-        /// Which attempt.
-        attempt: u32,
-    },
-    /// An invocation ended otherwise than by a turn record of the object's activation, or its attempt must stop.
+    Appended { invocation: InvocationId, attempt: u32 },
+    /// An invocation ended without a turn of the object's activation, or its attempt must stop.
     Abort {
-        /// Which invocation.
         invocation: InvocationId,
-        /// The object in whose mailbox it was, for exclusive invocations.
+        /// Set for exclusive invocations.
         object: Option<ObjectId>,
     },
-    /// A turn of this activation met another state than it ran on: the activation is void. Its requests are in the
-    /// mailbox.
-    Rejected {
-        /// The affected object.
-        object: ObjectId,
-        /// The void activation.
-        activation: ActivationId,
-    },
+    /// A turn ran on an outdated state, which invalidates its activation. The activation's requests
+    /// are now in the mailbox.
+    Rejected { object: ObjectId, activation: ActivationId },
     /// An object's state was changed by something other than a turn of its activation.
-    StateChanged {
-        /// The affected object.
-        object: ObjectId,
-    },
-    /// Run a request: another node passed it on, or its [`crate::port::Job::Answer`] could not be given, as its activation is void.
+    StateChanged { object: ObjectId },
+    /// A request to run. Another node forwarded it, or its [`crate::port::Job::Answer`] came from
+    /// an invalid activation.
     Call(Box<DirectCall>),
     /// A read of a replica's applied state, which this node may not lead.
-    Read {
-        /// The request.
-        call: Box<DirectCall>,
-        /// The state.
-        fields: Fields,
-    },
+    Read { call: Box<DirectCall>, fields: Fields },
     /// The node now leads this partition, which invalidates its objects' state in memory. This event precedes all others for the partition
     /// under this leadership.
     Leading {
         partition: PartitionId,
-        /// Names the leadership; at least 1, never given twice. Every [`crate::port::HostRequest`] hands it back.
+        /// A unique number, at least 1. Every [`crate::port::HostRequest`] repeats it.
         leadership: u64,
     },
     /// The node does not lead this partition, so its state in memory is invalid. The next leader has all accepted work.
     Lost { partition: PartitionId },
     /// The answer to [`crate::port::Job::Activate`] when the node does not lead the object's partition.
-    NotLeading {
-        /// Which object.
-        object: ObjectId,
-    },
+    NotLeading { object: ObjectId },
     /// Stop starting new work: the node is shutting down.
     Drain,
 }
@@ -107,24 +66,18 @@ pub enum HostEvent {
 /// An invocation in a mailbox.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Queued {
-    /// The invocation.
     pub work: Work,
-    /// Whether it is backing off, paused, or a flow: nothing behind it runs until a Start or an Abort speaks of it.
+    /// Whether it is backing off, paused or a flow. Later entries wait for its `Start` or `Abort`.
     pub held: bool,
 }
 
-/// An attempt that is due.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StartAttempt {
-    /// Where the invocation lives.
     pub partition: PartitionId,
-    /// The invocation.
     pub work: Work,
-    /// Its object, for keyed targets.
     pub object: Option<ObjectId>,
-    /// Term of the leader that starts the attempt; names its leadership, as [`HostEvent::Leading`] does.
+    /// The leader's term. It identifies the leadership, as in [`HostEvent::Leading`].
     pub term: u64,
-    /// Number of the attempt.
     pub attempt: u32,
     /// The version of the code that the invocation is pinned to; absent before its first entry.
     pub version: Option<String>,

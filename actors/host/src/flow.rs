@@ -23,50 +23,48 @@ use abide_sdk::attempt::{Attempt, AttemptStart, Execution};
 
 use crate::env::Env;
 use crate::event::StartAttempt;
+use crate::fault::AttemptFault;
 use crate::guard::{Guarded, catch};
 use crate::port::{HostRequest, Port, Refusal};
-use crate::turn::Fault;
-use drive::Driver;
+use drive::AttemptTask;
 use lease::LeaseGuard;
 pub(crate) use pool::{CHECK_INTERVAL, FlowPool};
 
-/// First delay after a full queue of the partition; it doubles.
+/// First retry delay when the partition's queue is full. It doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(5);
-/// Longest delay after a full queue of the partition.
 const RETRY_MAX: Duration = Duration::from_millis(250);
 
 /// The attempts of one thread.
 pub(crate) struct Flows<P> {
     env: Rc<Env<P>>,
-    running: Rc<Running>,
+    running: Rc<RunningAttempts>,
 }
 
-/// Attempts in memory, at most one of an invocation.
-type Running = RefCell<HashMap<InvocationId, Rc<Slot>>>;
+/// At most one attempt per invocation.
+type RunningAttempts = RefCell<HashMap<InvocationId, Rc<AttemptSlot>>>;
 
 /// State shared by the shard and the task of an attempt.
-struct Slot {
+struct AttemptSlot {
     number: u32,
     /// Present on a worker thread.
     lease: Option<LeaseGuard>,
     /// Absent once the attempt is over.
     attempt: RefCell<Option<Guarded<Box<dyn Execution>>>>,
-    /// Not passed on yet, in the order of the journal.
-    told: RefCell<VecDeque<Told>>,
-    /// Wakes the task.
+    /// Undelivered events, in journal order.
+    events: RefCell<VecDeque<JournalEvent>>,
     waker: RefCell<Option<Waker>>,
-    /// Journal entries below this index are known to the attempt, or on their way to it.
+    /// Journal entries below this index are delivered or queued.
     seen: Cell<u32>,
-    /// How many commands of each flush of the attempt are not durable yet.
-    undurable: RefCell<VecDeque<usize>>,
+    /// The number of uncommitted commands in each flush.
+    uncommitted: RefCell<VecDeque<usize>>,
 }
 
-enum Told {
+enum JournalEvent {
     Notified { index: u32, entry: JournalRow },
     Appended,
 }
 
-impl Slot {
+impl AttemptSlot {
     /// Journal entries below this index are known to the code.
     fn seen(&self) -> u32 {
         let own = self.attempt.borrow().as_ref().and_then(|attempt| attempt.seen());
@@ -77,8 +75,8 @@ impl Slot {
         self.attempt.borrow().is_some()
     }
 
-    fn tell(&self, told: Told) {
-        self.told.borrow_mut().push_back(told);
+    fn push(&self, events: JournalEvent) {
+        self.events.borrow_mut().push_back(events);
         self.wake();
     }
 
@@ -89,14 +87,14 @@ impl Slot {
         }
     }
 
-    /// One more command is durable. Whether it was the last one of its flush.
+    /// Counts a committed command. Returns whether it completes its flush.
     fn is_flushed(&self) -> bool {
-        let mut undurable = self.undurable.borrow_mut();
-        let Some(first) = undurable.front_mut() else { return false };
+        let mut uncommitted = self.uncommitted.borrow_mut();
+        let Some(first) = uncommitted.front_mut() else { return false };
         *first = first.saturating_sub(1);
         let done = *first == 0;
         if done {
-            undurable.pop_front();
+            uncommitted.pop_front();
         }
         done
     }
@@ -114,53 +112,51 @@ impl<P: Port> Flows<P> {
         Self { env, running: Rc::default() }
     }
 
-    /// Starts an attempt; an older one of the same invocation ends.
+    /// Starts an attempt, and ends an older one of the same invocation.
     fn start(&self, start: StartAttempt, lease: Option<LeaseGuard>) {
         let id = start.work.id;
         self.abort(id);
         self.env.metrics.flow_attempts.increment(1);
-        let driver = Driver::new(Rc::clone(&self.env), &start);
+        let task = AttemptTask::new(Rc::clone(&self.env), &start);
         let seen = Cell::new(start.journal_len());
         let number = start.attempt;
         let attempt = match begin(&self.env, start) {
             Ok(attempt) => attempt,
             Err(fault) => {
-                actix::spawn(driver.fail_at_start(fault));
+                actix::spawn(task.fail_at_start(fault));
                 return;
             }
         };
-        let slot = Rc::new(Slot {
+        let slot = Rc::new(AttemptSlot {
             number,
             lease,
             attempt: RefCell::new(Some(attempt)),
-            told: RefCell::default(),
+            events: RefCell::default(),
             waker: RefCell::default(),
             seen,
-            undurable: RefCell::default(),
+            uncommitted: RefCell::default(),
         });
         self.running.borrow_mut().insert(id, Rc::clone(&slot));
         self.count();
         let (running, env) = (Rc::clone(&self.running), Rc::clone(&self.env));
         actix::spawn(async move {
-            driver.run(&slot).await;
+            task.run(&slot).await;
             slot.end();
             forget(&running, id, &slot);
             set_active(&env, &running);
         });
     }
 
-    /// Passes a journal entry on.
     pub(crate) fn notify(&self, id: InvocationId, attempt: u32, index: u32, entry: JournalRow) {
         if let Some(slot) = self.current(id, attempt) {
             slot.seen.set(slot.seen.get().max(index.saturating_add(1)));
-            slot.tell(Told::Notified { index, entry });
+            slot.push(JournalEvent::Notified { index, entry });
         }
     }
 
-    /// Passes on that a proposal is durable.
     pub(crate) fn appended(&self, id: InvocationId, attempt: u32) {
         if let Some(slot) = self.current(id, attempt) {
-            slot.tell(Told::Appended);
+            slot.push(JournalEvent::Appended);
         }
     }
 
@@ -171,7 +167,6 @@ impl<P: Port> Flows<P> {
         attempt.as_ref()?.waiting()
     }
 
-    /// Drops the attempt of `id`, if there is one.
     pub(crate) fn abort(&self, id: InvocationId) {
         let slot = self.running.borrow_mut().remove(&id);
         if let Some(slot) = slot {
@@ -188,7 +183,7 @@ impl<P: Port> Flows<P> {
     /// Drops the attempts of matching invocations. Their progress is in the journal.
     pub(crate) fn abort_where(&self, of: impl Fn(InvocationId) -> bool) {
         let mut slots: Vec<_> = self.running.borrow_mut().extract_if(|id, _| of(*id)).collect();
-        // Equal runs are equal in a simulation, which a map's order is not.
+        // Sort to keep simulations deterministic.
         slots.sort_unstable_by_key(|(id, _)| *id);
         for (_, slot) in slots {
             slot.end();
@@ -196,7 +191,7 @@ impl<P: Port> Flows<P> {
         self.count();
     }
 
-    fn current(&self, id: InvocationId, attempt: u32) -> Option<Rc<Slot>> {
+    fn current(&self, id: InvocationId, attempt: u32) -> Option<Rc<AttemptSlot>> {
         self.running.borrow().get(&id).filter(|slot| slot.number == attempt).map(Rc::clone)
     }
 
@@ -205,28 +200,28 @@ impl<P: Port> Flows<P> {
     }
 }
 
-/// Removes the slot, unless a newer attempt has taken its place.
-fn forget(running: &Running, id: InvocationId, slot: &Rc<Slot>) {
+/// Removes the slot, unless a newer attempt has replaced it.
+fn forget(running: &RunningAttempts, id: InvocationId, slot: &Rc<AttemptSlot>) {
     let mut running = running.borrow_mut();
     if running.get(&id).is_some_and(|known| Rc::ptr_eq(known, slot)) {
         running.remove(&id);
     }
 }
 
-fn set_active<P: Port>(env: &Env<P>, running: &Running) {
+fn set_active<P: Port>(env: &Env<P>, running: &RunningAttempts) {
     #[expect(clippy::cast_precision_loss, reason = "a count of tasks in memory")]
     let active = running.borrow().len() as f64;
     // The threads of a shard share one gauge.
     env.metrics.flows_active.increment(active - env.flows_counted.replace(active));
 }
 
-fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn Execution>>, Fault> {
+fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn Execution>>, AttemptFault> {
     let StartAttempt {
         work, failures, last_failure, journal, stored, fields, version, idempotency_key, weight, ..
     } = start;
     let target = work.target;
     let service = env.code(&target.service, &target.handler, version.as_deref())?;
-    let handler = service.resolve(&target).map_err(Fault::missing)?;
+    let handler = service.resolve(&target).map_err(AttemptFault::missing)?;
     let shared = target.access() == Access::Shared;
     let clock = Rc::clone(&env.clock);
     let (id, key) = (work.id, target.key);
@@ -236,20 +231,20 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
             Some(stored) => remote.begin_stored(start, stored, handler),
             None => Ok(remote.begin(start, handler)),
         };
-        return attempt.map(Guarded::new).map_err(|reason| Fault::error(Failure::new(500, reason)));
+        return attempt.map(Guarded::new).map_err(|reason| AttemptFault::error(Failure::new(500, reason)));
     }
     match catch(|| Attempt::start_stored(start, stored, &service.executable, handler)) {
         Ok(Ok(attempt)) => Ok(Guarded::new(Box::new(attempt.retrying(last_failure.as_ref())))),
         Ok(Err(error)) => {
             let failure = error.failure();
             let failure = Failure { message: format!("AB{:04}: {}", failure.code, failure.message), ..failure };
-            Err(Fault::mismatch(failure))
+            Err(AttemptFault::mismatch(failure))
         }
-        Err(panic) => Err(Fault::panic(&panic)),
+        Err(panic) => Err(AttemptFault::panic(&panic)),
     }
 }
 
-/// Submits an order that must not be lost while this node leads, and retries it in the background.
+/// Submits a request that must not be lost while this node leads, and retries it in the background.
 pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, order: HostRequest) {
     if let Err(refused) = env.submit(order) {
         if refused.refusal == Refusal::ShuttingDown {
@@ -258,13 +253,14 @@ pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, order: HostRequest
         let env = Rc::clone(env);
         actix::spawn(async move {
             tokio::time::sleep(RETRY_MIN).await;
-            submit_patiently(&env, refused.order, || true).await;
+            submit_with_retries(&env, refused.order, || true).await;
         });
     }
 }
 
-/// Submits an order, retrying while the partition's queue is full and `wanted` holds. Returns whether it was submitted.
-async fn submit_patiently<P: Port>(env: &Env<P>, mut order: HostRequest, wanted: impl Fn() -> bool) -> bool {
+/// Submits a request, retrying while the partition's queue is full and `wanted` holds. Returns
+/// whether it was submitted.
+async fn submit_with_retries<P: Port>(env: &Env<P>, mut order: HostRequest, wanted: impl Fn() -> bool) -> bool {
     let mut delay = RETRY_MIN;
     loop {
         match env.submit(order) {

@@ -7,7 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::panic::{self, AssertUnwindSafe, Location, catch_unwind};
 use std::sync::{Mutex, PoisonError};
 
-/// Places in user code whose panics are printed once.
+/// Maximum source locations to remember. Panics at further ones are always printed.
 const PLACES_MAX: usize = 1_000;
 
 thread_local! {
@@ -50,7 +50,7 @@ fn message(payload: &(dyn Any + Send)) -> String {
     }
 }
 
-/// A value of user code whose panics while it is dropped end here.
+/// Catches panics in the destructor of a user's value.
 pub(crate) struct Guarded<T>(Option<T>);
 
 impl<T> Guarded<T> {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panicking_drop_ends_at_the_guard() {
+    fn panicking_drop_ends_at_the_guard() {
         struct Bomb;
         impl Drop for Bomb {
             fn drop(&mut self) {

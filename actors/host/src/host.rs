@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc as blocking;
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -16,6 +16,7 @@ use metrics::Counter;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
+use crate::backlog::{ShardBacklog, calls_in};
 use crate::env::Env;
 use crate::event::HostEvent;
 use crate::format::LogFormat;
@@ -24,7 +25,7 @@ use crate::port::{DirectCall, Port, Refusal};
 use crate::settings::HostSettings;
 use crate::shard::{Inbound, Shard};
 
-/// Runs native handlers on threads of its own. Dropping it lets the threads end without waiting for them.
+/// Owns the handler threads. Dropping it stops them without waiting.
 pub struct Host {
     handle: HostHandle,
     threads: Vec<Thread>,
@@ -37,32 +38,19 @@ struct Thread {
     ended: blocking::Receiver<()>,
 }
 
-/// Why a host cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A setting is out of range.
     #[error("host settings: {0}")]
     Settings(&'static str),
-    /// The operating system gives no thread.
     #[error("handler thread {shard} cannot be started: {source}")]
-    Thread {
-        /// Number of the thread.
-        shard: usize,
-        source: std::io::Error,
-    },
-    /// A thread ended while it was starting: it has no event loop.
+    Thread { shard: usize, source: std::io::Error },
+    /// The thread could not create its event loop.
     #[error("handler thread {shard} ended while it was starting")]
-    Ended {
-        /// Number of the thread.
-        shard: usize,
-    },
+    Ended { shard: usize },
 }
 
 impl Host {
-    /// Starts the threads. The metrics recorder of the process has to be installed before.
-    ///
-    /// # Errors
-    /// [`StartError`] when a setting is out of range or the operating system gives no thread.
+    /// Starts the threads. Install the process's metrics recorder first.
     pub fn start<P: Port>(registry: Registry, port: P, settings: HostSettings) -> Result<Self, StartError> {
         if let Some(fault) = settings.fault() {
             return Err(StartError::Settings(fault));
@@ -70,7 +58,7 @@ impl Host {
         let mut threads = Vec::with_capacity(settings.threads);
         let mut shards = Vec::with_capacity(settings.threads);
         for shard in 0..settings.threads {
-            let (way, inputs, counter) = ShardSender::new();
+            let (channel, inputs, counter) = ShardSender::new();
             let (registry, port, settings) = (registry.clone(), port.clone(), settings.clone());
             let (ready, started) = blocking::channel();
             let (alive, ended) = blocking::channel::<()>();
@@ -90,16 +78,13 @@ impl Host {
             let join = thread.map_err(|source| StartError::Thread { shard, source })?;
             started.recv().map_err(|_| StartError::Ended { shard })?;
             threads.push(Thread { join, ended });
-            shards.push(way);
+            shards.push(channel);
         }
         Ok(Self { handle: HostHandle::new(shards, &settings), threads, settings })
     }
 
     /// Starts the shards as tasks of the current [`tokio::task::LocalSet`] instead of as threads. They run while the set runs and end when
     /// it is dropped.
-    ///
-    /// # Errors
-    /// [`StartError::Settings`] when a setting is out of range.
     ///
     /// # Panics
     /// Outside a `LocalSet`.
@@ -108,18 +93,17 @@ impl Host {
             return Err(StartError::Settings(fault));
         }
         let shards = (0..settings.threads).map(|shard| {
-            let (way, inputs, counter) = ShardSender::new();
+            let (channel, inputs, counter) = ShardSender::new();
             let env = Env::new(registry, port.clone(), settings.clone(), shard);
             // The shard is dropped with the task set, so nothing awaits its stop.
             let (running, _) = oneshot::channel();
             Shard::new(env, inputs, counter, running).start();
-            way
+            channel
         });
         let shards = shards.collect();
         Ok(Self { handle: HostHandle::new(shards, &settings), threads: Vec::new(), settings })
     }
 
-    /// The way to the threads.
     #[must_use]
     pub fn handle(&self) -> HostHandle {
         self.handle.clone()
@@ -133,7 +117,7 @@ impl Host {
         for (shard, Thread { join, ended }) in std::mem::take(&mut self.threads).into_iter().enumerate() {
             let left = deadline.saturating_duration_since(Instant::now());
             if ended.recv_timeout(left) == Err(blocking::RecvTimeoutError::Timeout) {
-                tracing::warn!(shard, "a handler does not end; its thread is left behind");
+                tracing::warn!(shard, "a handler is still running; detaching its thread");
             } else if join.join().is_err() {
                 tracing::error!(shard, "a handler thread ended with a panic");
             }
@@ -141,9 +125,9 @@ impl Host {
     }
 
     fn order_stop(&self) {
-        for way in &self.handle.0.shards {
+        for channel in &self.handle.0.shards {
             // A closed channel means that the thread has ended already.
-            let _ = way.sender.send(Inbound::Stop);
+            let _ = channel.sender.send(Inbound::Stop);
         }
     }
 }
@@ -154,11 +138,11 @@ impl Drop for Host {
     }
 }
 
-/// The way to the handler threads. Cheap to clone.
+/// Sends calls and events to the handler threads. Cheap to clone.
 #[derive(Clone)]
-pub struct HostHandle(Arc<Inner>);
+pub struct HostHandle(Arc<HostChannels>);
 
-struct Inner {
+struct HostChannels {
     shards: Vec<ShardSender>,
     mailbox: usize,
     partitions: u32,
@@ -168,36 +152,21 @@ struct Inner {
 
 struct ShardSender {
     sender: UnboundedSender<Inbound>,
-    queued: Arc<Queued>,
-}
-
-/// Counts of the inputs in a thread's channel.
-#[derive(Debug, Default)]
-pub(crate) struct Queued {
-    /// Direct calls, those in events included.
-    pub(crate) calls: AtomicUsize,
-    /// Events.
-    pub(crate) events: AtomicUsize,
+    queued: Arc<ShardBacklog>,
 }
 
 impl ShardSender {
-    /// A way, and for the shard at its end: the inputs, and how many they are.
-    fn new() -> (Self, UnboundedReceiver<Inbound>, Arc<Queued>) {
+    fn new() -> (Self, UnboundedReceiver<Inbound>, Arc<ShardBacklog>) {
         let (sender, inputs) = unbounded_channel();
-        let queued = Arc::new(Queued::default());
+        let queued = Arc::new(ShardBacklog::default());
         (Self { sender, queued: Arc::clone(&queued) }, inputs, queued)
     }
-}
-
-/// Direct calls among events.
-pub(crate) fn calls_in(events: &[HostEvent]) -> usize {
-    events.iter().filter(|event| matches!(event, HostEvent::Call(_))).count()
 }
 
 impl HostHandle {
     fn new(shards: Vec<ShardSender>, settings: &HostSettings) -> Self {
         let (mailbox, partitions) = (settings.mailbox, settings.partitions);
-        Self(Arc::new(Inner {
+        Self(Arc::new(HostChannels {
             shards,
             mailbox,
             partitions,
@@ -212,44 +181,41 @@ impl HostHandle {
         &self.0.format
     }
 
-    /// Hands a direct call to the thread of its target, without waiting.
+    /// Queues a direct call on the thread of its target.
     ///
-    /// # Errors
-    /// The call itself: [`Refusal::Overloaded`] when the thread has [`HostSettings::mailbox`] calls waiting,
-    /// [`Refusal::ShuttingDown`] when it has ended, [`Refusal::Invalid`] when the call names another partition than its
-    /// id belongs to.
+    /// Returns the call if [`HostSettings::mailbox`] calls are waiting, the thread has ended, or
+    /// the id belongs to another partition.
     pub fn call(&self, call: DirectCall) -> Result<(), Box<(DirectCall, Refusal)>> {
         let id = call.invoke.id().filter(|id| PartitionId::of(id.partition_key, self.0.partitions) == call.partition);
         let Some(id) = id else {
             let text = format!("the invocation's id does not belong to partition {}", call.partition);
             return Err(Box::new((call, Refusal::Invalid(Failure::new(400, text)))));
         };
-        let way = &self.0.shards[self.shard_of(id.partition_key)];
-        if way.queued.calls.fetch_add(1, Ordering::Relaxed) >= self.0.mailbox {
-            way.queued.calls.fetch_sub(1, Ordering::Relaxed);
+        let channel = &self.0.shards[self.shard_of(id.partition_key)];
+        if channel.queued.calls.fetch_add(1, Ordering::Relaxed) >= self.0.mailbox {
+            channel.queued.calls.fetch_sub(1, Ordering::Relaxed);
             self.0.overloaded.increment(1);
             return Err(Box::new((call, Refusal::Overloaded)));
         }
-        match way.sender.send(Inbound::Call(Box::new(call))) {
+        match channel.sender.send(Inbound::Call(Box::new(call))) {
             Ok(()) => Ok(()),
             Err(returned) => {
-                way.queued.calls.fetch_sub(1, Ordering::Relaxed);
+                channel.queued.calls.fetch_sub(1, Ordering::Relaxed);
                 match returned.0 {
                     Inbound::Call(call) => Err(Box::new((*call, Refusal::ShuttingDown))),
                     Inbound::Events(_) | Inbound::Waiting(..) | Inbound::Stop => {
-                        unreachable!("a channel gives back what was sent")
+                        unreachable!("a failed send returns its message")
                     }
                 }
             }
         }
     }
 
-    /// Whether the thread of this partition key has room for a further call, which then comes as an event. The bound is that of
-    /// [`HostHandle::call`].
+    /// Applies the limit of [`HostHandle::call`] to a call that will arrive as an event.
     #[must_use]
     pub fn has_room(&self, partition_key: PartitionKey) -> bool {
-        let way = &self.0.shards[self.shard_of(partition_key)];
-        let has_room = way.queued.calls.load(Ordering::Relaxed) < self.0.mailbox;
+        let channel = &self.0.shards[self.shard_of(partition_key)];
+        let has_room = channel.queued.calls.load(Ordering::Relaxed) < self.0.mailbox;
         if !has_room {
             self.0.overloaded.increment(1);
         }
@@ -263,10 +229,10 @@ impl HostHandle {
         if events.is_empty() {
             return;
         }
-        let way = &self.0.shards[shard];
-        way.queued.events.fetch_add(events.len(), Ordering::Relaxed);
-        way.queued.calls.fetch_add(calls_in(&events), Ordering::Relaxed);
-        if way.sender.send(Inbound::Events(events)).is_err() {
+        let channel = &self.0.shards[shard];
+        channel.queued.events.fetch_add(events.len(), Ordering::Relaxed);
+        channel.queued.calls.fetch_add(calls_in(&events), Ordering::Relaxed);
+        if channel.sender.send(Inbound::Events(events)).is_err() {
             tracing::debug!(shard, "events for a handler thread that has ended");
         }
     }
@@ -274,19 +240,19 @@ impl HostHandle {
     /// Returns the smallest backlog of events among the threads, so that one blocked thread does not make all appear behind.
     #[must_use]
     pub fn behind(&self) -> usize {
-        self.0.shards.iter().map(|way| way.queued.events.load(Ordering::Relaxed)).min().unwrap_or(0)
+        self.0.shards.iter().map(|channel| channel.queued.events.load(Ordering::Relaxed)).min().unwrap_or(0)
     }
 
     /// Returns the results that a flow awaits, or `None` if it is running or has no attempt on this node. The reply waits for the thread's
     /// current work.
     pub async fn waiting(&self, id: InvocationId) -> Option<Awaiting> {
         let (responder, receiver) = oneshot::channel();
-        let way = &self.0.shards[self.shard_of(id.partition_key)];
-        way.sender.send(Inbound::Waiting(id, responder)).ok()?;
+        let channel = &self.0.shards[self.shard_of(id.partition_key)];
+        channel.sender.send(Inbound::Waiting(id, responder)).ok()?;
         receiver.await.ok().flatten()
     }
 
-    /// The thread that everything with this partition key belongs to, below [`HostHandle::shards`].
+    /// Returns the index of the thread for this partition key.
     #[must_use]
     pub fn shard_of(&self, partition_key: PartitionKey) -> usize {
         // The high bits choose the partition; the low ones spread each partition over all threads.
@@ -294,7 +260,6 @@ impl HostHandle {
         usize::try_from(partition_key.0 % shards).expect("below the number of threads, a usize")
     }
 
-    /// Number of threads.
     #[must_use]
     pub fn shards(&self) -> usize {
         self.0.shards.len()

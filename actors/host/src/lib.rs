@@ -3,7 +3,7 @@
 //! The host makes no durable decisions. It runs handlers on speculative state and proposes the results. The partition's machine accepts or
 //! rejects them once they are committed.
 //!
-//! | file | what it is |
+//! | file | duty |
 //! |---|---|
 //! | [`port`] | requests to the consensus side |
 //! | [`event`] | events from the consensus side |
@@ -22,9 +22,11 @@
 
 mod activation;
 pub mod admission;
+mod backlog;
 mod clock;
 mod env;
 pub mod event;
+mod fault;
 mod flow;
 pub mod format;
 mod guard;

@@ -11,11 +11,9 @@ use abide_sdk::service::ServiceDescriptor;
 /// A metric as people find it in the documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MetricDoc {
-    /// Full name.
     pub name: &'static str,
     /// `counter`, `gauge` or `histogram`.
     pub kind: &'static str,
-    /// Names of its labels.
     pub labels: &'static [&'static str],
     /// Empty for plain numbers.
     pub unit: &'static str,
@@ -37,7 +35,6 @@ const ATTEMPT_FAILURES: &str = "abide_host_attempt_failures_total";
 const SPECULATION_REJECTED: &str = "abide_host_speculation_rejected_total";
 const OVERLOADED: &str = "abide_host_overload_rejections_total";
 
-/// All metrics of this crate.
 pub const INVENTORY: &[MetricDoc] = &[
     doc(ACTIVATIONS, "gauge", &["shard"], "objects", "Objects in memory."),
     doc(ACTIVATED, "counter", &[], "objects", "Objects that were brought into memory."),
@@ -163,7 +160,7 @@ impl ShardMetrics {
     }
 }
 
-/// The counter of direct calls that find a thread's mailbox full.
+/// Counts direct calls that a full thread refuses.
 pub(crate) fn overloaded_mailbox() -> Counter {
     counter!(OVERLOADED, "bound" => "mailbox")
 }
@@ -173,26 +170,27 @@ pub(crate) struct ServiceMetrics {
     turns: Vec<Histogram>,
     names: Vec<String>,
     /// The time of the last warning about a long turn.
-    told: Cell<Option<Instant>>,
+    warned_at: Cell<Option<Instant>>,
 }
 
-/// A turn that takes longer keeps all others of its thread waiting noticeably.
+/// A longer turn causes a warning, because it delays the other objects of its thread.
 const TURN_LONG: Duration = Duration::from_millis(100);
 /// Minimum interval between warnings about long turns of one service.
-const TURN_LONG_TOLD: Duration = Duration::from_secs(10);
+const TURN_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 impl ServiceMetrics {
     pub(crate) fn new(service: &ServiceDescriptor) -> Self {
         let histogram = |handler: &str| histogram!(TURN_SECONDS, "service" => service.name.clone(), "handler" => handler.to_owned());
         let names = service.handlers.iter().map(|handler| format!("{}/{}", service.name, handler.name)).collect();
         let turns = service.handlers.iter().map(|handler| histogram(&handler.name)).collect();
-        Self { turns, names, told: Cell::new(None) }
+        Self { turns, names, warned_at: Cell::new(None) }
     }
 
     pub(crate) fn turn(&self, handler: usize, took: Duration) {
         self.turns[handler].record(took.as_secs_f64());
-        if took > TURN_LONG && self.told.get().is_none_or(|told| told.elapsed() > TURN_LONG_TOLD) {
-            self.told.set(Some(Instant::now()));
+        if took > TURN_LONG && self.warned_at.get().is_none_or(|warned_at| warned_at.elapsed() > TURN_WARNING_INTERVAL)
+        {
+            self.warned_at.set(Some(Instant::now()));
             let handler = self.names[handler].as_str();
             tracing::warn!(
                 handler,

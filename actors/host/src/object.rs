@@ -1,6 +1,6 @@
 //! The actor of an activated object: a thin shell around [`Activation`].
 //!
-//! The shard queues inputs in the object's [`Inbox`] and wakes the actor once per batch. A busy object therefore needs fewer messages than
+//! The shard queues inputs in the object's [`ObjectInbox`] and wakes the actor once per batch. A busy object therefore needs fewer messages than
 //! inputs, and the actor's own mailbox holds at most one.
 
 use std::cell::{Cell, RefCell};
@@ -14,23 +14,23 @@ use crate::activation::{Activation, Input};
 use crate::port::Port;
 
 /// State shared by the shard and an object's actor, which run on the same thread.
-pub(crate) struct Inbox {
+pub(crate) struct ObjectInbox {
     inputs: RefCell<VecDeque<Input>>,
-    /// Direct calls among them.
+    /// The number of direct calls in `inputs`.
     calls: Cell<usize>,
-    /// Whether a wake-up is on its way.
+    /// Whether a [`Wake`] is queued.
     waking: Cell<bool>,
     used_at: Cell<Instant>,
-    /// The last value that the activation reported.
+    /// The last values that the activation reported.
     is_idle: Cell<bool>,
     is_loading: Cell<bool>,
     waiting: Cell<usize>,
-    /// Bytes of state in memory, and those of all objects of the shard.
+    /// The size of this object's state. `memory` is the total of the shard.
     bytes: Cell<usize>,
     memory: Rc<Cell<usize>>,
 }
 
-impl Inbox {
+impl ObjectInbox {
     pub(crate) fn new(now: Instant, memory: Rc<Cell<usize>>) -> Self {
         Self {
             bytes: Cell::new(0),
@@ -45,7 +45,7 @@ impl Inbox {
         }
     }
 
-    /// Adds an input. `true` when the actor has to be woken for it.
+    /// Adds an input. Returns whether the actor needs a [`Wake`].
     #[must_use]
     pub(crate) fn push(&self, input: Input) -> bool {
         if matches!(input, Input::Call(_)) {
@@ -65,12 +65,11 @@ impl Inbox {
         self.waiting.get()
     }
 
-    /// Whether the state is asked for, so that the time it takes has to be watched.
     pub(crate) fn is_loading(&self) -> bool {
         self.is_loading.get()
     }
 
-    /// Since when the object may leave memory; `None` when it may not.
+    /// Returns the time of last use, if the object may be evicted.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         (self.is_idle.get() && self.inputs.borrow().is_empty()).then(|| self.used_at.get())
     }
@@ -88,15 +87,15 @@ impl Inbox {
     }
 }
 
-/// The actor. It stops when the shard drops its address.
+/// Stops when the shard drops its address.
 pub(crate) struct ObjectActor<P> {
     activation: Activation<P>,
-    inbox: Rc<Inbox>,
+    inbox: Rc<ObjectInbox>,
     retry: Option<SpawnHandle>,
 }
 
 impl<P: Port> ObjectActor<P> {
-    pub(crate) fn new(activation: Activation<P>, inbox: Rc<Inbox>) -> Self {
+    pub(crate) fn new(activation: Activation<P>, inbox: Rc<ObjectInbox>) -> Self {
         Self { activation, inbox, retry: None }
     }
 
@@ -121,7 +120,6 @@ impl<P: Port> Actor for ObjectActor<P> {
     type Context = Context<Self>;
 }
 
-/// Something is in the inbox.
 #[derive(Clone, Copy)]
 pub(crate) struct Wake;
 

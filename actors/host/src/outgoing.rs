@@ -36,13 +36,9 @@ struct SendScope {
     scope: Option<String>,
 }
 
-/// The invocation that a turn sends.
-///
-/// # Errors
-/// The failure of the turn, when the callee is not registered or the wish is malformed.
 pub(crate) fn send<P: Port>(env: &Env<P>, caller: InvocationId, send: OutgoingSend) -> Result<Invoke, Failure> {
     let callee = Callee { service: &send.service, handler: &send.handler, scope: None };
-    let wish = HandlerRequest {
+    let request = HandlerRequest {
         key: send.key,
         input: send.input,
         headers: send.headers,
@@ -51,13 +47,12 @@ pub(crate) fn send<P: Port>(env: &Env<P>, caller: InvocationId, send: OutgoingSe
         attachable: false,
         one_way: true,
     };
-    resolve(env, caller, callee, wish)
+    resolve(env, caller, callee, request)
 }
 
-/// A message of a flow with its callee, if it is a call.
+/// Attaches the callee's invocation to a call or send of a flow.
 ///
-/// # Errors
-/// The failure of the attempt, when the callee is not registered or the message is malformed or too large.
+/// Fails if the callee is not registered, or the message is malformed or too large.
 pub(crate) fn message<P: Port>(
     env: &Env<P>,
     caller: InvocationId,
@@ -70,7 +65,7 @@ pub(crate) fn message<P: Port>(
             let call: Call = message.decode().map_err(malformed)?;
             let CallScope { scope } = message.decode().map_err(malformed)?;
             let callee = Callee { service: &call.service_name, handler: &call.handler_name, scope: scope.as_deref() };
-            let wish = HandlerRequest {
+            let request = HandlerRequest {
                 key: Some(call.key),
                 input: call.parameter,
                 headers: call.headers,
@@ -79,13 +74,13 @@ pub(crate) fn message<P: Port>(
                 attachable: false,
                 one_way: false,
             };
-            Some(resolve(env, caller, callee, wish)?)
+            Some(resolve(env, caller, callee, request)?)
         }
         Code::ONE_WAY_CALL => {
             let call: OneWayCall = message.decode().map_err(malformed)?;
             let SendScope { scope } = message.decode().map_err(malformed)?;
             let callee = Callee { service: &call.service_name, handler: &call.handler_name, scope: scope.as_deref() };
-            let wish = HandlerRequest {
+            let request = HandlerRequest {
                 key: Some(call.key),
                 input: call.parameter,
                 headers: call.headers,
@@ -94,7 +89,7 @@ pub(crate) fn message<P: Port>(
                 attachable: true,
                 one_way: true,
             };
-            Some(resolve(env, caller, callee, wish)?)
+            Some(resolve(env, caller, callee, request)?)
         }
         _ => None,
     };
@@ -108,27 +103,27 @@ fn resolve<P: Port>(
     env: &Env<P>,
     caller: InvocationId,
     callee: Callee<'_>,
-    wish: HandlerRequest,
+    request: HandlerRequest,
 ) -> Result<Invoke, Failure> {
     let unknown = || not_registered(callee.service, callee.handler);
     let service = env.service(callee.service).ok_or_else(unknown)?;
     let descriptor = service.executable.descriptor();
     let number = descriptor.handlers.iter().position(|known| known.name == callee.handler).ok_or_else(unknown)?;
-    if wish.idempotency_key.as_ref().is_some_and(String::is_empty) {
+    if request.idempotency_key.as_ref().is_some_and(String::is_empty) {
         return Err(Failure::new(400, "an idempotency key may not be empty"));
     }
-    // The protocol has an empty one where there is none.
-    let key = wish.key.filter(|key| !key.is_empty() || descriptor.kind != Kind::Service);
-    let mut wish = HandlerRequest { key, ..wish };
+    // The protocol encodes a missing key as an empty one.
+    let key = request.key.filter(|key| !key.is_empty() || descriptor.kind != Kind::Service);
+    let mut request = HandlerRequest { key, ..request };
     // A handler that forwards its own headers does not pass on its scope.
-    wish.headers.retain(|header| header.key != scope::HEADER);
+    request.headers.retain(|header| header.key != scope::HEADER);
     if let Some(name) = callee.scope.filter(|name| !name.is_empty()) {
         let scope = Scope::new(name).map_err(|error| Failure::new(400, error.to_string()))?;
-        scope.qualify_request(wish.key.as_mut(), wish.idempotency_key.as_mut());
-        wish.headers.push(scope.header());
+        scope.qualify_request(request.key.as_mut(), request.idempotency_key.as_mut());
+        request.headers.push(scope.header());
     }
     let (options, kept) = (service.options(number), env.settings.retention);
-    let admitted = admit(&*service.executable, number, options, wish, kept, env.now(), || env.random.u128());
+    let admitted = admit(&*service.executable, number, options, request, kept, env.now(), || env.random.u128());
     let admitted = admitted.and_then(|(_, invoke)| env.settings.format.check(&invoke).map(|()| invoke));
     let invoke = admitted.map_err(|error| {
         let mut failure = Failure::from(error);

@@ -10,8 +10,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 pub(crate) struct Random(RefCell<ChaCha8Rng>);
 
 impl Random {
-    /// The source of shard number `shard`. Equal seeds and shards give equal numbers; without a seed it is one from the
-    /// operating system.
+    /// Without a `seed`, the operating system provides one.
     pub(crate) fn new(seed: Option<u64>, shard: usize) -> Self {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&(shard as u64).to_le_bytes());
@@ -30,7 +29,7 @@ impl Random {
         (u128::from(self.u64()) << 64) | u128::from(self.u64())
     }
 
-    /// Evenly in `0.0..1.0`.
+    /// Returns a uniform value in `0.0..1.0`.
     pub(crate) fn fraction(&self) -> f64 {
         /// 2^53, up to which an f64 represents integers exactly.
         const STEPS: f64 = 9_007_199_254_740_992.0;
@@ -45,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_decide_and_shards_differ() {
+    fn numbers_depend_on_seed_and_shard() {
         assert_eq!(Random::new(Some(1), 0).u128(), Random::new(Some(1), 0).u128());
         assert_ne!(Random::new(Some(1), 0).u128(), Random::new(Some(1), 1).u128());
         assert_ne!(Random::new(None, 0).u128(), Random::new(None, 0).u128());

@@ -9,9 +9,10 @@ use bytes::Bytes;
 
 use crate::env::{Env, Service, not_registered};
 use crate::event::{Fields, StartAttempt};
+use crate::fault::AttemptFault;
 use crate::flow;
 use crate::port::{Completion, DirectCall, HostRequest, Job, Port, Refusal, Waiter};
-use crate::turn::{self, Fault, Messages, Request, Stop};
+use crate::turn::{self, Messages, TurnError, TurnRequest};
 
 /// Runs a direct call of an un-keyed service under `leadership`.
 pub(crate) fn call<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, call: DirectCall, leadership: u64) {
@@ -19,7 +20,7 @@ pub(crate) fn call<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, c
         Ok(handler) => handler,
         Err(refusal) => return unresolved(env, service, call, leadership, refusal),
     };
-    let ended = run(env, service, handler, &Fields::new(), &Request::of_invoke(id, &call.invoke));
+    let ended = run(env, service, handler, &Fields::new(), &TurnRequest::of_invoke(id, &call.invoke));
     let keyed = call.invoke.idempotency_key.is_some();
     match ended {
         Ok(end) if keyed || !end.messages.is_empty() => {
@@ -27,13 +28,13 @@ pub(crate) fn call<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, c
             let DirectCall { partition, invoke, responder, .. } = call;
             let body = Body::Turn(end.record(id, 0, Some(invoke)));
             let job = Job::Propose { body, waiter: Some(Waiter { id, responder }) };
-            env.submit_or_tell(HostRequest { partition, leadership, job });
+            env.submit_or_refuse(HostRequest { partition, leadership, job });
         }
-        Ok(End { outcome, .. }) => {
+        Ok(ServiceTurnEnd { outcome, .. }) => {
             env.metrics.calls_turn.increment(1);
             let partition = call.partition;
             let job = Job::Answer { activation: ActivationId(0), outcome, call: Box::new(call) };
-            env.submit_or_tell(HostRequest { partition, leadership, job });
+            env.submit_or_refuse(HostRequest { partition, leadership, job });
         }
         Err(fault) => {
             fail_call(env, service, handler, call, leadership, fault);
@@ -41,15 +42,15 @@ pub(crate) fn call<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, c
     }
 }
 
-/// Runs a shared turn on the applied state of a replica. Nothing is recorded; one that fails is for the leader, whose
-/// retries are.
+/// Runs a shared turn on a replica's applied state, without a record. A failed attempt goes to the
+/// leader, which records retries.
 pub(crate) fn read<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, call: DirectCall, fields: &Fields) {
     let handler = match resolve(service, &call.invoke) {
         Ok(handler) => handler,
         Err(refusal) => return call.refuse(refusal),
     };
-    match run(env, service, handler, fields, &Request::of_invoke(id, &call.invoke)) {
-        Ok(End { outcome, messages }) if messages.is_empty() => {
+    match run(env, service, handler, fields, &TurnRequest::of_invoke(id, &call.invoke)) {
+        Ok(ServiceTurnEnd { outcome, messages }) if messages.is_empty() => {
             env.metrics.calls_turn.increment(1);
             // The caller may have disconnected.
             let _ = call.responder.send(Ok(Completion { invocation: id, outcome, expires_at: None }));
@@ -58,7 +59,6 @@ pub(crate) fn read<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, c
     }
 }
 
-/// The handler that a direct call names.
 pub(crate) fn resolve(service: &Service, invoke: &Invoke) -> Result<usize, Refusal> {
     let target = invoke.target.as_ref().ok_or(Refusal::NotFound)?;
     service.resolve(target).map_err(|failure| match failure.code {
@@ -86,7 +86,7 @@ pub(crate) fn unresolved<P: Port>(
         env.metrics.calls_queued.increment(1);
         let job =
             Job::Propose { body: Body::Invoke(call.invoke), waiter: Some(Waiter { id, responder: call.responder }) };
-        env.submit_or_tell(HostRequest { partition: call.partition, leadership, job });
+        env.submit_or_refuse(HostRequest { partition: call.partition, leadership, job });
     } else {
         env.metrics.calls_refused.increment(1);
         call.refuse(refusal);
@@ -100,7 +100,7 @@ pub(crate) fn fail_call<P: Port>(
     handler: usize,
     call: DirectCall,
     leadership: u64,
-    fault: Fault,
+    fault: AttemptFault,
 ) -> Option<Next> {
     env.metrics.calls_failed.increment(1);
     env.metrics.attempt_failed(fault.kind);
@@ -119,7 +119,7 @@ pub(crate) fn fail_call<P: Port>(
         registered: None,
     });
     let job = Job::Propose { body, waiter: Some(Waiter { id, responder }) };
-    env.submit_or_tell(HostRequest { partition, leadership, job }).then_some(next)
+    env.submit_or_refuse(HostRequest { partition, leadership, job }).then_some(next)
 }
 
 /// Runs an attempt of a durable turn that is not exclusive.
@@ -131,8 +131,8 @@ pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
         None => Err(not_registered(&work.target.service, &work.target.handler)),
     };
     let ended = match &resolved {
-        Ok((service, handler)) => run(env, service, *handler, &fields, &Request::of_work(&work)),
-        Err(failure) => Err(Fault::missing(failure.clone())),
+        Ok((service, handler)) => run(env, service, *handler, &fields, &TurnRequest::of_work(&work)),
+        Err(failure) => Err(AttemptFault::missing(failure.clone())),
     };
     let body = match ended {
         Ok(end) => Body::Turn(end.record(work.id, work.incarnation, None)),
@@ -158,12 +158,12 @@ pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
     );
 }
 
-struct End {
+struct ServiceTurnEnd {
     outcome: Outcome,
     messages: Messages,
 }
 
-impl End {
+impl ServiceTurnEnd {
     fn record(self, id: InvocationId, incarnation: u64, accept: Option<Box<Invoke>>) -> Turn {
         Turn {
             id: Bytes::copy_from_slice(&id.to_bytes()),
@@ -184,18 +184,19 @@ fn run<P: Port>(
     service: &Service,
     handler: usize,
     fields: &Fields,
-    request: &Request<'_>,
-) -> Result<End, Fault> {
+    request: &TurnRequest<'_>,
+) -> Result<ServiceTurnEnd, AttemptFault> {
     let mut instance = turn::instantiate(service, fields)?;
     let ended = if service.is_keyed() {
         turn::read(env, service, &instance, handler, request).map(|value| (value, Messages::default()))
     } else {
         turn::run(env, service, &mut instance, fields, handler, request).map(|done| (done.value, done.messages))
     };
-    let failed = |failure: Failure| End { outcome: Outcome::failure(failure), messages: Messages::default() };
+    let failed =
+        |failure: Failure| ServiceTurnEnd { outcome: Outcome::failure(failure), messages: Messages::default() };
     match ended {
-        Ok((value, messages)) => Ok(End { outcome: Outcome::success(value), messages }),
-        Err(Stop::Failed(failure)) => Ok(failed(failure)),
-        Err(Stop::Broken(fault)) => Err(fault),
+        Ok((value, messages)) => Ok(ServiceTurnEnd { outcome: Outcome::success(value), messages }),
+        Err(TurnError::Failed(failure)) => Ok(failed(failure)),
+        Err(TurnError::Broken(fault)) => Err(fault),
     }
 }

@@ -12,46 +12,41 @@ use crate::format::LogFormat;
 /// Settings for running handlers. Limits apply per thread or per object, so memory use grows with `threads`.
 #[derive(Clone, Debug)]
 pub struct HostSettings {
-    /// Number of partitions of the cluster; has to be the node's. Default 8.
+    /// Must equal the cluster's number of partitions.
     pub partitions: u32,
-    /// Number of handler threads, at least 1. Default 1.
+    /// The number of handler threads.
     pub threads: usize,
-    /// Most direct calls that wait for one thread; further ones are refused as overloaded. Default 4096.
+    /// Maximum direct calls that wait for one thread. Further ones are refused as overloaded.
     pub mailbox: usize,
-    /// Most direct calls that wait for one object, for its thread's next round and while its state is loaded; further
-    /// ones are refused as overloaded. Default 1024.
+    /// Maximum direct calls that wait for one object. Further ones are refused as overloaded.
     pub local_queue: usize,
-    /// An object that was not used for this long leaves memory. Default 60 s.
+    /// Idle time after which an object is evicted.
     pub idle: Duration,
-    /// Idle time after which a flow is suspended until an awaited result arrives. Default 30 s.
+    /// Idle time after which a flow is suspended.
     pub suspend_after: Duration,
-    /// Most queued invocations of one object that are kept in memory; further ones are loaded again when it is their
-    /// turn. At least 1. Default 256.
+    /// Maximum mailbox entries of one object in memory. Further ones are loaded when needed.
     pub mirror: usize,
-    /// After this long without an answer to the loading of an object's state, the calls that wait for it
-    /// are refused: the driver waits for the disk, or does not lead any more. Default 10 s.
+    /// Calls that wait this long for an object's state are refused. The driver is then blocked on
+    /// the disk or no longer leads.
     pub load_timeout: Duration,
-    /// Longest wait for a thread to end when the host is stopped; one whose handler blocks longer is left behind.
-    /// Default 5 s.
+    /// Time to wait for the threads at shutdown. A thread that blocks longer is detached.
     pub stop_timeout: Duration,
     /// The default retry policy of handlers.
     pub retry: RetryPolicy,
-    /// Retention of completed invocations. By default results are kept for 24 h and journals are not kept.
     pub retention: Retention,
-    /// Maximum delay before retrying a flow whose code is missing from this build. Default 60 s.
+    /// Maximum delay before retrying a flow whose code is missing from this build.
     pub code_wait: Duration,
-    /// Most objects in memory; beyond, idle ones leave it before their time, those that were used longest ago first.
-    /// Objects that have something to do do not. Default 20,000.
+    /// Maximum objects in memory. At the limit, the least recently used idle ones are evicted.
     pub objects: usize,
-    /// Most bytes of state that objects in memory hold; as `objects`. Default 64 MiB.
+    /// Like `objects`, for the total size of their state.
     pub object_bytes: usize,
     /// Maximum total bytes of a turn's input, changes, messages and result. [`TURN_BYTES_MAX`] is the default and the upper limit.
     pub turn_bytes: usize,
     /// The cluster's log format, which decides the size limits.
     pub format: LogFormat,
-    /// The clock by which sleeps and delays are reckoned; has to be the node's. Default: the operating system's.
+    /// The clock for sleeps and delays. It must be the node's clock.
     pub clock: fn() -> Millis,
-    /// Makes fresh ids and jitter repeatable, for tests. Default: from the operating system.
+    /// Makes ids and jitter repeatable in tests.
     pub seed: Option<u64>,
 }
 
@@ -85,7 +80,6 @@ impl Default for HostSettings {
 }
 
 impl HostSettings {
-    /// The first setting that cannot be, as text.
     pub(crate) fn fault(&self) -> Option<&'static str> {
         [
             (self.partitions == 0, "partitions must be at least 1"),
@@ -94,7 +88,7 @@ impl HostSettings {
             (self.local_queue == 0, "local_queue must be at least 1"),
             (self.objects == 0, "objects must be at least 1"),
             (self.object_bytes == 0, "object_bytes must be at least 1"),
-            (self.turn_bytes > TURN_BYTES_MAX, "turn_bytes is more than the log takes"),
+            (self.turn_bytes > TURN_BYTES_MAX, "turn_bytes exceeds the log's limit"),
             (self.mirror == 0, "mirror must be at least 1"),
             (self.idle.is_zero(), "idle must be more than 0"),
             (self.load_timeout.is_zero(), "load_timeout must be more than 0"),
@@ -109,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_are_named() {
+    fn invalid_setting_is_named() {
         assert_eq!(HostSettings::default().fault(), None);
         let none = HostSettings { threads: 0, ..HostSettings::default() };
         assert_eq!(none.fault(), Some("threads must be at least 1"));

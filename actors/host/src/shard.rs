@@ -21,20 +21,20 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::activation::{Activation, Input, Snapshot};
+use crate::activation::{Activation, Input, LoadedObject};
+use crate::backlog::{ShardBacklog, calls_in};
 use crate::env::{Env, Service, not_registered};
 use crate::event::{Fields, HostEvent, StartAttempt};
+use crate::fault::AttemptFault;
 use crate::flow::{CHECK_INTERVAL, FlowPool, submit_in_background};
-use crate::host::{Queued, calls_in};
-use crate::object::{Inbox, ObjectActor, Wake};
+use crate::object::{ObjectActor, ObjectInbox, Wake};
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
 use crate::service;
-use crate::turn::Fault;
 
-/// Most inputs that are taken before objects and flows get their turn.
+/// Maximum inputs to handle before yielding to objects and flows.
 const BATCH: usize = 256;
 
-/// How long no object is asked to go after nearly all of them had something to do.
+/// Pause between eviction scans while nearly all objects are busy.
 const CROWDED_TIME: Duration = Duration::from_millis(100);
 
 /// A message to a handler thread.
@@ -43,43 +43,41 @@ pub(crate) enum Inbound {
     Events(Vec<HostEvent>),
     /// Queries the results that this invocation awaits.
     Waiting(InvocationId, oneshot::Sender<Option<Awaiting>>),
-    /// Drop everything and end.
     Stop,
 }
 
-/// The actor.
 pub(crate) struct Shard<P: Port> {
     env: Rc<Env<P>>,
     inputs: Option<UnboundedReceiver<Inbound>>,
     /// Counts of queued inputs, which senders use to admit or refuse calls.
-    queued: Arc<Queued>,
+    queued: Arc<ShardBacklog>,
     /// By service, then by key.
-    objects: HashMap<String, HashMap<String, Object<P>>>,
+    objects: HashMap<String, HashMap<String, ActiveObject<P>>>,
     live: usize,
     /// Searching for objects to evict is pointless before this time.
     crowded_until: Option<Instant>,
-    /// Whether the next sweep is planned: only while an object is in memory, so that an idle shard sleeps.
+    /// Whether a sweep is scheduled. A shard without objects schedules none.
     sweeping: bool,
     flows: FlowPool<P>,
     /// Whether the next check for blocked steps is planned.
     checking: bool,
-    /// Under which leadership this node has each partition, or had it last.
+    /// This node's latest leadership of each partition.
     leaderships: HashMap<PartitionId, u64>,
     /// Closed when the shard has stopped.
     _running: tokio::sync::oneshot::Sender<()>,
 }
 
 /// An object in memory. Dropping it releases its resources.
-struct Object<P: Port> {
+struct ActiveObject<P: Port> {
     addr: Addr<ObjectActor<P>>,
-    inbox: Rc<Inbox>,
+    inbox: Rc<ObjectInbox>,
 }
 
 impl<P: Port> Shard<P> {
     pub(crate) fn new(
         env: Env<P>,
         inputs: UnboundedReceiver<Inbound>,
-        queued: Arc<Queued>,
+        queued: Arc<ShardBacklog>,
         running: tokio::sync::oneshot::Sender<()>,
     ) -> Self {
         let env = Rc::new(env);
@@ -132,7 +130,7 @@ impl<P: Port> Shard<P> {
                 self.env.metrics.overloaded_object.increment(1);
                 return self.refuse(*call, Refusal::Overloaded);
             }
-            if object.tell(Input::Call(call)) {
+            if object.send(Input::Call(call)) {
                 return;
             }
             tracing::error!("an object's actor is gone; its calls are dropped");
@@ -142,7 +140,7 @@ impl<P: Port> Shard<P> {
         self.activate(object, &service, Input::Call(call));
     }
 
-    /// The leadership under which work for a partition begins now; 0 when this node never led it.
+    /// Returns 0 if this node never led the partition.
     fn leadership(&self, partition: PartitionId) -> u64 {
         self.leaderships.get(&partition).copied().unwrap_or_default()
     }
@@ -155,8 +153,8 @@ impl<P: Port> Shard<P> {
     fn event(&mut self, event: HostEvent) {
         match event {
             HostEvent::Activated { object, activation, version, fields, queue, more } => {
-                let snapshot = Snapshot { activation, version, fields, queue, more };
-                self.tell_active(&object, Input::Activated(Box::new(snapshot)));
+                let snapshot = LoadedObject { activation, version, fields, queue, more };
+                self.send_active(&object, Input::Activated(Box::new(snapshot)));
             }
             HostEvent::Enqueued { object, work } => self.enqueued(object, work),
             HostEvent::Start(start) => self.start(start),
@@ -167,27 +165,27 @@ impl<P: Port> Shard<P> {
             HostEvent::Abort { invocation, object } => {
                 self.flows.abort(invocation);
                 if let Some(object) = object {
-                    self.tell_active(&object, Input::Ended(invocation));
+                    self.send_active(&object, Input::Ended(invocation));
                 }
             }
             HostEvent::Rejected { object, activation } => {
                 if let Some(service) = self.env.service(&object.service) {
-                    self.tell(object, &service, Input::Rejected(activation));
+                    self.send(object, &service, Input::Rejected(activation));
                 }
             }
-            HostEvent::StateChanged { object } => self.tell_active(&object, Input::StateChanged),
+            HostEvent::StateChanged { object } => self.send_active(&object, Input::StateChanged),
             HostEvent::Call(call) => self.call(call),
             HostEvent::Read { call, fields } => self.read(*call, &fields),
             HostEvent::Leading { partition, leadership } => {
                 self.leaderships.insert(partition, leadership);
-                self.tell_all(partition, || Input::Leading(leadership));
+                self.send_all(partition, || Input::Leading(leadership));
             }
             HostEvent::Lost { partition } => self.lost(partition),
-            HostEvent::NotLeading { object } => self.tell_active(&object, Input::Lost),
+            HostEvent::NotLeading { object } => self.send_active(&object, Input::Lost),
             HostEvent::Drain => {
                 self.env.draining.set(true);
                 for object in self.objects.values().flat_map(HashMap::values) {
-                    object.tell(Input::Tick);
+                    object.send(Input::Tick);
                 }
             }
         }
@@ -202,20 +200,20 @@ impl<P: Port> Shard<P> {
         }
     }
 
-    /// Another node leads the partition: nothing of it in memory counts.
+    /// Drops the attempts and state of a partition that this node no longer leads.
     fn lost(&mut self, partition: PartitionId) {
         self.flows.abort_where(|id| PartitionId::of(id.partition_key, self.env.settings.partitions) == partition);
-        self.tell_all(partition, || Input::Lost);
+        self.send_all(partition, || Input::Lost);
     }
 
     /// Sends an input to all active objects of a partition. They are sorted by name to keep simulations deterministic.
-    fn tell_all(&self, partition: PartitionId, input: impl Fn() -> Input) {
+    fn send_all(&self, partition: PartitionId, input: impl Fn() -> Input) {
         let all =
             self.objects.iter().flat_map(|(service, objects)| objects.iter().map(move |(key, it)| (key, service, it)));
-        let mut told: Vec<_> = all.filter(|(key, ..)| self.env.partition_of(key) == partition).collect();
-        told.sort_unstable_by_key(|(key, service, _)| (*key, *service));
-        for (_, _, object) in told {
-            object.tell(input());
+        let mut objects: Vec<_> = all.filter(|(key, ..)| self.env.partition_of(key) == partition).collect();
+        objects.sort_unstable_by_key(|(key, service, _)| (*key, *service));
+        for (_, _, object) in objects {
+            object.send(input());
         }
     }
 
@@ -228,10 +226,10 @@ impl<P: Port> Shard<P> {
             return;
         };
         if work.target.form() == Form::Flow {
-            // It runs without the object; only an object that is in memory has to know that the place is taken.
-            self.tell_active(&object, Input::Enqueued(work));
+            // A flow needs no activation, but an existing one must stop running turns.
+            self.send_active(&object, Input::Enqueued(work));
         } else {
-            self.tell(object, &service, Input::Enqueued(work));
+            self.send(object, &service, Input::Enqueued(work));
         }
     }
 
@@ -243,18 +241,18 @@ impl<P: Port> Shard<P> {
         match (target.form(), target.access(), &start.object) {
             (Form::Flow, _, _) => self.flows.start(start),
             (Form::Turn, Access::Exclusive, Some(object)) => match self.env.service(&object.service) {
-                Some(service) => self.tell(object.clone(), &service, Input::Start(start)),
+                Some(service) => self.send(object.clone(), &service, Input::Start(start)),
                 None => self.fail_unregistered(&start.work, Some(&start)),
             },
             (Form::Turn, _, _) => service::start(&self.env, *start),
-            // The machine carries edits out itself.
+            // The machine applies edits itself.
             (Form::Edit, _, _) => tracing::error!(invocation = %start.work.id, "an edit of a state was started"),
         }
     }
 
     /// Reports an attempt of a turn whose object is not bound on this node.
     fn fail_unregistered(&self, work: &Work, start: Option<&StartAttempt>) {
-        let fault = Fault::missing(not_registered(&work.target.service, &work.target.handler));
+        let fault = AttemptFault::missing(not_registered(&work.target.service, &work.target.handler));
         self.env.metrics.attempt_failed(fault.kind);
         let failures = start.map_or(work.failures, |start| start.failures) + 1;
         let body = Body::AttemptFailed(AttemptFailed {
@@ -275,42 +273,42 @@ impl<P: Port> Shard<P> {
         submit_in_background(&self.env, HostRequest { partition, leadership, job });
     }
 
-    fn find(&self, service: &str, key: &str) -> Option<&Object<P>> {
+    fn find(&self, service: &str, key: &str) -> Option<&ActiveObject<P>> {
         self.objects.get(service)?.get(key)
     }
 
     /// Sends an input to an object if it is active.
-    fn tell_active(&self, object: &ObjectId, input: Input) {
+    fn send_active(&self, object: &ObjectId, input: Input) {
         if let Some(found) = self.find(&object.service, &object.key) {
-            found.tell(input);
+            found.send(input);
         }
     }
 
     /// Sends an input to an object, activating it if needed.
-    fn tell(&mut self, object: ObjectId, service: &Rc<Service>, input: Input) {
+    fn send(&mut self, object: ObjectId, service: &Rc<Service>, input: Input) {
         match self.find(&object.service, &object.key) {
             Some(found) => {
-                found.tell(input);
+                found.send(input);
             }
             None => self.activate(object, service, input),
         }
     }
 
     fn activate(&mut self, id: ObjectId, service: &Rc<Service>, input: Input) {
-        self.make_room();
-        let inbox = Rc::new(Inbox::new(Instant::now(), Rc::clone(&self.env.memory)));
+        self.evict();
+        let inbox = Rc::new(ObjectInbox::new(Instant::now(), Rc::clone(&self.env.memory)));
         let leadership = self.leadership(self.env.partition_of(&id.key));
         let activation = Activation::new(Rc::clone(&self.env), id.clone(), Rc::clone(service), leadership);
         let addr = ObjectActor::new(activation, Rc::clone(&inbox)).start();
-        let object = Object { addr, inbox };
-        object.tell(input);
+        let object = ActiveObject { addr, inbox };
+        object.send(input);
         self.objects.entry(id.service).or_default().insert(id.key, object);
         self.live += 1;
     }
 
-    /// Lets objects go before their time when there are as many, or as large ones, as there may be: a quarter of the
-    /// idle ones at once, so that looking for them costs each new object little.
-    fn make_room(&mut self) {
+    /// Evicts idle objects at the memory limits. It removes a quarter of them at once to amortize
+    /// the scan.
+    fn evict(&mut self) {
         let settings = &self.env.settings;
         if self.live < settings.objects && self.env.memory.get() < settings.object_bytes {
             return;
@@ -322,7 +320,6 @@ impl<P: Port> Shard<P> {
         let all = self.objects.values().flat_map(HashMap::values);
         let mut idle: Vec<_> = all.filter_map(|object| object.inbox.idle_since()).collect();
         if idle.len() < self.live / 8 {
-            // Nearly all have something to do: looking again at once would find no more.
             self.crowded_until = Some(now + CROWDED_TIME);
         }
         if idle.is_empty() {
@@ -349,7 +346,6 @@ impl<P: Port> Shard<P> {
         }
     }
 
-    /// Plans the next sweep, if one is needed.
     fn plan_sweep(&mut self, cx: &mut Context<Self>) {
         if self.live == 0 || self.sweeping {
             return;
@@ -363,7 +359,7 @@ impl<P: Port> Shard<P> {
         });
     }
 
-    /// Lets idle objects go, and wakes those that may wait in vain.
+    /// Evicts idle objects, and lets loading ones check their timeout.
     fn sweep(&mut self) {
         let now = Instant::now();
         let idle = self.env.settings.idle;
@@ -373,7 +369,7 @@ impl<P: Port> Shard<P> {
             objects.retain(|_, object| {
                 if object.inbox.is_loading() {
                     waiting += object.inbox.waiting();
-                    object.tell(Input::Tick);
+                    object.send(Input::Tick);
                 }
                 let stays = object.inbox.idle_since().is_none_or(|since| now.duration_since(since) < idle);
                 gone += usize::from(!stays);
@@ -396,17 +392,16 @@ impl<P: Port> Shard<P> {
     }
 }
 
-impl<P: Port> Object<P> {
-    /// Puts an input into the object's inbox. `false` when its actor is gone, which only a panic of the host itself can
-    /// bring about.
-    fn tell(&self, input: Input) -> bool {
+impl<P: Port> ActiveObject<P> {
+    /// Returns `false` if the actor has stopped, which only a panic in the host can cause.
+    fn send(&self, input: Input) -> bool {
         !self.inbox.push(input) || self.addr.try_send(Wake).is_ok()
     }
 }
 
-impl<P: Port> Drop for Object<P> {
+impl<P: Port> Drop for ActiveObject<P> {
     fn drop(&mut self) {
-        // Its actor ends a moment later, and has nothing to do any more.
+        // Release the memory charge now, although the actor stops later.
         self.inbox.weigh(0);
     }
 }

@@ -3,7 +3,7 @@
 mod services;
 mod world;
 
-pub(crate) use services::{COUNTER, GREETER, plant, registry, runs};
+pub(crate) use services::{COUNTER, GREETER, inject_panics, registry, runs};
 pub(crate) use world::{Status, WorldPort};
 
 use abide_model::command::{Access, Form, Invoke, OutcomeKind, Target};
@@ -20,7 +20,7 @@ pub(crate) fn object(key: &str) -> ObjectId {
     ObjectId { service: COUNTER.into(), key: key.into() }
 }
 
-/// Fresh ids that count, so that failures are readable.
+/// Creates a numbered id, so that failures are readable.
 pub(crate) fn id(key: &str, number: u64) -> InvocationId {
     InvocationId::fresh(PartitionKey::of(key), Millis(number), u128::from(number))
 }
@@ -53,7 +53,7 @@ pub(crate) struct Caller(oneshot::Receiver<Result<Completion, Refusal>>);
 
 /// The reply that a caller has received so far.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Heard {
+pub(crate) enum Reply {
     Nothing,
     Value(String),
     Failure(u32, String),
@@ -63,30 +63,30 @@ pub(crate) enum Heard {
 }
 
 impl Caller {
-    pub(crate) fn hear(&mut self) -> Heard {
+    pub(crate) fn try_reply(&mut self) -> Reply {
         match self.0.try_recv() {
-            Ok(result) => heard(result),
-            Err(oneshot::error::TryRecvError::Empty) => Heard::Nothing,
-            Err(oneshot::error::TryRecvError::Closed) => Heard::Gone,
+            Ok(result) => reply(result),
+            Err(oneshot::error::TryRecvError::Empty) => Reply::Nothing,
+            Err(oneshot::error::TryRecvError::Closed) => Reply::Gone,
         }
     }
 
-    pub(crate) fn wait(self) -> Heard {
-        self.0.blocking_recv().map_or(Heard::Gone, heard)
+    pub(crate) fn wait(self) -> Reply {
+        self.0.blocking_recv().map_or(Reply::Gone, reply)
     }
 }
 
-fn heard(result: Result<Completion, Refusal>) -> Heard {
+fn reply(result: Result<Completion, Refusal>) -> Reply {
     match result.map(|completion| completion.outcome.kind) {
-        Ok(Some(OutcomeKind::Success(value))) => Heard::Value(String::from_utf8(value.into()).expect("text")),
-        Ok(Some(OutcomeKind::Failure(Failure { code, message, .. }))) => Heard::Failure(code, message),
+        Ok(Some(OutcomeKind::Success(value))) => Reply::Value(String::from_utf8(value.into()).expect("text")),
+        Ok(Some(OutcomeKind::Failure(Failure { code, message, .. }))) => Reply::Failure(code, message),
         Ok(None) => panic!("an outcome says success or failure"),
-        Err(refusal) => Heard::Refused(refusal),
+        Err(refusal) => Reply::Refused(refusal),
     }
 }
 
-pub(crate) fn value(text: &str) -> Heard {
-    Heard::Value(text.into())
+pub(crate) fn value(text: &str) -> Reply {
+    Reply::Value(text.into())
 }
 
 /// Creates a direct call and its caller.

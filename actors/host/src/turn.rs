@@ -4,31 +4,31 @@ use std::time::Instant;
 
 use abide_model::command::{FieldChange, Invoke};
 use abide_model::effect::Work;
-use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH, TOO_LARGE};
+use abide_model::error::TOO_LARGE;
 use abide_model::id::InvocationId;
 use abide_model::limits;
 use abide_model::protocol::{Failure, Header};
 use abide_sdk::__private::fields_after_turn;
-use abide_sdk::service::{Fields, Instance, StateError};
+use abide_sdk::service::{Fields, Instance};
 use abide_sdk::turn::{Read, Turn, TurnStart};
 use bytes::Bytes;
 use prost::Message as _;
 
 use crate::env::{Env, Service};
+use crate::fault::AttemptFault;
 use crate::guard::{Guarded, catch};
-use crate::metrics::FailureKind;
 use crate::outgoing;
 use crate::port::Port;
 
 /// A request as user code sees it.
-pub(crate) struct Request<'a> {
+pub(crate) struct TurnRequest<'a> {
     pub(crate) id: InvocationId,
     pub(crate) key: Option<&'a str>,
     pub(crate) input: &'a Bytes,
     pub(crate) headers: &'a [Header],
 }
 
-impl<'a> Request<'a> {
+impl<'a> TurnRequest<'a> {
     pub(crate) fn of_work(work: &'a Work) -> Self {
         Self { id: work.id, key: work.target.key.as_deref(), input: &work.input, headers: &work.headers }
     }
@@ -40,11 +40,10 @@ impl<'a> Request<'a> {
 }
 
 /// The result and effects of a successful turn.
-pub(crate) struct Done {
+pub(crate) struct TurnOutput {
     pub(crate) value: Bytes,
-    /// The state after it.
+    /// The state after the turn.
     pub(crate) fields: Fields,
-    /// How that differs from the state before it.
     pub(crate) changes: Vec<FieldChange>,
     pub(crate) messages: Messages,
 }
@@ -53,7 +52,7 @@ pub(crate) struct Done {
 #[derive(Default)]
 pub(crate) struct Messages {
     pub(crate) sends: Vec<Invoke>,
-    /// Binary ids of invocations that it takes back.
+    /// Binary ids of the invocations to cancel.
     pub(crate) cancels: Vec<Bytes>,
 }
 
@@ -63,105 +62,33 @@ impl Messages {
     }
 }
 
-/// Why a turn has no value.
-pub(crate) enum Stop {
-    /// Its own failure, or a broken rule: the caller's answer.
+pub(crate) enum TurnError {
+    /// The handler returned an error or exceeded a limit. The caller receives this failure.
     Failed(Failure),
-    /// It did not end: the attempt failed.
-    Broken(Fault),
-}
-
-/// Why an attempt did not end.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Fault {
-    pub(crate) kind: FailureKind,
-    pub(crate) failure: Failure,
-}
-
-impl Fault {
-    pub(crate) fn panic(message: &str) -> Self {
-        let failure = coded(HANDLER_PANIC, format!("handler panicked: {message}"));
-        Self { kind: FailureKind::Panic, failure }
-    }
-
-    pub(crate) fn state(error: &StateError) -> Self {
-        Self { kind: FailureKind::Mismatch, failure: coded(STATE_MISMATCH, format!("{STATE_MISMATCH}: {error}")) }
-    }
-
-    /// The code that an invocation is pinned to is not in this build.
-    pub(crate) fn no_code(service: &str, version: &str, current: Option<&str>) -> Self {
-        let there = current.map_or_else(
-            || format!("{service} is not registered"),
-            |current| format!("the current one is `{current}`"),
-        );
-        let text = format!(
-            "{NO_CODE}: no code of version `{version}` of {service} in this build, {there}: keep the old handlers \
-             beside the new ones, or move the invocation with `resume` to another version"
-        );
-        Self { kind: FailureKind::NoCode, failure: coded(NO_CODE, text) }
-    }
-
-    /// Creates the fault for a handler that this build does not bind, or whose kind changed since the invocation was accepted.
-    pub(crate) fn missing(failure: Failure) -> Self {
-        Self { kind: FailureKind::NoCode, failure }
-    }
-
-    /// Returns whether no code ran, in which case the attempt does not count as a failure of the handler.
-    pub(crate) fn is_uncounted(&self) -> bool {
-        self.kind == FailureKind::NoCode
-    }
-
-    pub(crate) fn mismatch(failure: Failure) -> Self {
-        Self { kind: FailureKind::Mismatch, failure: kept(failure) }
-    }
-
-    pub(crate) fn error(failure: Failure) -> Self {
-        Self { kind: FailureKind::Error, failure: kept(failure) }
-    }
-}
-
-fn coded(code: abide_model::error::ErrorCode, message: String) -> Failure {
-    Failure::coded(500, code, truncated(message))
-}
-
-/// The failure as it is kept for display.
-fn kept(failure: Failure) -> Failure {
-    Failure { message: truncated(failure.message), ..failure }
-}
-
-fn truncated(mut text: String) -> String {
-    let mut end = limits::FAILURE_MESSAGE_BYTES_MAX.min(text.len());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text.truncate(end);
-    text
+    /// The attempt failed without a result.
+    Broken(AttemptFault),
 }
 
 /// An object or service in memory.
 pub(crate) type Loaded = Guarded<Box<dyn Instance>>;
 
-/// Brings `fields` into memory.
-///
-/// # Errors
-/// A fault when they do not fit the type, or its code panics.
-pub(crate) fn instantiate(service: &Service, fields: &Fields) -> Result<Loaded, Fault> {
+pub(crate) fn instantiate(service: &Service, fields: &Fields) -> Result<Loaded, AttemptFault> {
     match catch(|| service.executable.instantiate(fields)) {
         Ok(Ok(instance)) => Ok(Guarded::new(instance)),
-        Ok(Err(error)) => Err(Fault::state(&error)),
-        Err(panic) => Err(Fault::panic(&panic)),
+        Ok(Err(error)) => Err(AttemptFault::state(&error)),
+        Err(panic) => Err(AttemptFault::panic(&panic)),
     }
 }
 
-/// Runs an exclusive turn, or a turn of a service. Unless it is done, the instance must not be used again.
+/// Runs an exclusive turn or a service's turn. After an error, the instance must be dropped.
 pub(crate) fn run<P: Port>(
     env: &Env<P>,
     service: &Service,
     instance: &mut Loaded,
     before: &Fields,
     handler: usize,
-    request: &Request<'_>,
-) -> Result<Done, Stop> {
+    request: &TurnRequest<'_>,
+) -> Result<TurnOutput, TurnError> {
     let begun = Instant::now();
     let ran = catch(|| {
         let mut cx = Turn::new(start(env, request));
@@ -170,18 +97,17 @@ pub(crate) fn run<P: Port>(
         let failed = |failure| failed(failure, env.settings.format.sizes().result);
         let value = result.map_err(failed)?;
         let fields = fields_after_turn(service.executable.as_ref(), instance.as_ref(), before);
-        let fields = fields.map_err(|error| Stop::Broken(Fault::state(&error)))?.map_err(failed)?;
+        let fields = fields.map_err(|error| TurnError::Broken(AttemptFault::state(&error)))?.map_err(failed)?;
         Ok((value, fields, cx.into_sends(), cancels))
     });
     service.metrics.turn(handler, begun.elapsed());
     let (value, fields, sends, cancels) = match ran {
         Ok(done) => done?,
-        Err(panic) => return Err(Stop::Broken(Fault::panic(&panic))),
+        Err(panic) => return Err(TurnError::Broken(AttemptFault::panic(&panic))),
     };
     let count = sends.len() + cancels.len();
     if count > limits::SENDS_PER_TURN_MAX {
-        let text =
-            format!("a turn may send and take back at most {} messages, not {count}", limits::SENDS_PER_TURN_MAX);
+        let text = format!("a turn may send and cancel at most {} messages, not {count}", limits::SENDS_PER_TURN_MAX);
         return Err(too_large(text));
     }
     let changes = changes(before, &fields);
@@ -191,15 +117,15 @@ pub(crate) fn run<P: Port>(
         return Err(too_large(format!("field `{field}` has {size} bytes, more than {}", sizes.state_value)));
     }
     let sends = sends.into_iter().map(|send| outgoing::send(env, request.id, send));
-    let sends = sends.collect::<Result<_, _>>().map_err(Stop::Failed)?;
+    let sends = sends.collect::<Result<_, _>>().map_err(TurnError::Failed)?;
     let cancels = cancels.iter().map(|id| Bytes::copy_from_slice(&id.to_bytes())).collect();
-    let done = Done { value, fields, changes, messages: Messages { sends, cancels } };
+    let done = TurnOutput { value, fields, changes, messages: Messages { sends, cancels } };
     check_whole(request, &done, env.settings.turn_bytes.min(sizes.turn))?;
     Ok(done)
 }
 
-/// All that a turn does enters the log at once.
-fn check_whole(request: &Request<'_>, done: &Done, most: usize) -> Result<(), Stop> {
+/// Checks the total size, because a turn is one log command.
+fn check_whole(request: &TurnRequest<'_>, done: &TurnOutput, most: usize) -> Result<(), TurnError> {
     let (input, result) = (request.input.len(), done.value.len());
     let changes: usize = done.changes.iter().map(FieldChange::encoded_len).sum();
     let messages: usize = done.messages.sends.iter().map(Invoke::encoded_len).sum();
@@ -208,23 +134,22 @@ fn check_whole(request: &Request<'_>, done: &Done, most: usize) -> Result<(), St
         return Ok(());
     }
     Err(too_large(format!(
-        "a turn may take, change, send and answer at most {most} bytes together, not {bytes}: input {input}, changed fields \
+        "the turn has {bytes} bytes, more than the limit of {most}: input {input}, changed fields \
          {changes}, messages {messages}, result {result}"
     )))
 }
 
-fn too_large(text: String) -> Stop {
-    Stop::Failed(Failure::coded(413, TOO_LARGE, text))
+fn too_large(text: String) -> TurnError {
+    TurnError::Failed(Failure::coded(413, TOO_LARGE, text))
 }
 
-/// Runs a read.
 pub(crate) fn read<P: Port>(
     env: &Env<P>,
     service: &Service,
     instance: &Loaded,
     handler: usize,
-    request: &Request<'_>,
-) -> Result<Bytes, Stop> {
+    request: &TurnRequest<'_>,
+) -> Result<Bytes, TurnError> {
     let begun = Instant::now();
     let ran = catch(|| instance.read(handler, &Read::new(start(env, request)), request.input.clone()));
     service.metrics.turn(handler, begun.elapsed());
@@ -234,19 +159,19 @@ pub(crate) fn read<P: Port>(
             Err(too_large(format!("the result has {} bytes, more than {max}", value.len())))
         }
         Ok(result) => result.map_err(|failure| failed(failure, max)),
-        Err(panic) => Err(Stop::Broken(Fault::panic(&panic))),
+        Err(panic) => Err(TurnError::Broken(AttemptFault::panic(&panic))),
     }
 }
 
-/// The handler's own failure, unless that is too large itself.
-fn failed(failure: Failure, max: usize) -> Stop {
+/// Returns the handler's failure, or a 413 if that is too large.
+fn failed(failure: Failure, max: usize) -> TurnError {
     match failure.encoded_len() {
         bytes if bytes > max => too_large(format!("the error has {bytes} bytes, more than {max}")),
-        _ => Stop::Failed(failure),
+        _ => TurnError::Failed(failure),
     }
 }
 
-fn start<P: Port>(env: &Env<P>, request: &Request<'_>) -> TurnStart {
+fn start<P: Port>(env: &Env<P>, request: &TurnRequest<'_>) -> TurnStart {
     TurnStart {
         id: request.id,
         key: request.key.map(str::to_owned),
@@ -281,21 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn changes_name_what_differs() {
+    fn changes_list_only_differing_fields() {
         let before = fields(&[("a", "1"), ("b", "2"), ("c", "3")]);
         let after = fields(&[("a", "1"), ("b", "9"), ("d", "4")]);
         let named: Vec<_> = changes(&before, &after).into_iter().map(|change| (change.field, change.value)).collect();
         let text = |text: &'static str| Some(Bytes::from_static(text.as_bytes()));
         assert_eq!(named, [("b".into(), text("9")), ("c".into(), None), ("d".into(), text("4"))]);
         assert!(changes(&before, &before).is_empty());
-    }
-
-    #[test]
-    fn long_panics_are_cut_between_characters() {
-        let fault = Fault::panic(&"ä".repeat(limits::FAILURE_MESSAGE_BYTES_MAX));
-        assert!(fault.failure.message.len() <= limits::FAILURE_MESSAGE_BYTES_MAX);
-        let long = Failure::new(500, "x".repeat(limits::FAILURE_MESSAGE_BYTES_MAX + 1));
-        assert_eq!(Fault::error(long).failure.message.len(), limits::FAILURE_MESSAGE_BYTES_MAX);
-        assert_eq!(fault.failure.metadata[0].value, "AB0501");
     }
 }

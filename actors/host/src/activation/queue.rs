@@ -10,42 +10,42 @@ use tokio::time::Instant;
 
 use crate::event::Queued;
 
-/// Once the arguments of the items have this many bytes, further ones are left where they are.
+/// Once the items' arguments have this many bytes, further items stay on disk.
 const BYTES_SOFT_MAX: usize = 1 << 20;
-/// How long a proposed request may take to appear in the mailbox. After that it is no longer waited for: it was refused.
+/// A proposed request that has not appeared in the mailbox after this time counts as refused.
 const PLACING_MAX: Duration = Duration::from_secs(1);
 
 /// Committed invocations that were not run yet, in mailbox order.
-pub(crate) struct Queue {
-    items: VecDeque<Item>,
+pub(crate) struct MailboxMirror {
+    items: VecDeque<MirrorEntry>,
     /// Whether the first item is known to hold the key, so that nothing can come before it.
     first_holds: bool,
-    /// Whether the mailbox goes on behind the items.
+    /// Whether the mailbox continues after `items`.
     more: bool,
-    /// Own requests on their way into the mailbox, the last of them since when.
+    /// Requests that this activation proposed and that have not appeared in the mailbox yet.
     placing: Vec<InvocationId>,
     placed_at: Option<Instant>,
 }
 
-pub(crate) struct Item {
+pub(crate) struct MirrorEntry {
     pub(crate) work: Work,
     pub(crate) hold: Hold,
 }
 
-/// Whether an item may be run when it is the first.
+/// Whether an item may run once it is first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold {
     /// A turn that may run.
     Free,
     /// A turn that failed and waits for its next attempt.
     Held,
-    /// As `Held`, but its place in the mailbox is not committed yet.
+    /// Like `Held`, but its mailbox entry is not committed yet.
     Unconfirmed,
-    /// A flow: it runs elsewhere, and holds the place until it ends.
+    /// A flow, which runs outside the activation and holds the key until it ends.
     Flow,
 }
 
-impl Queue {
+impl MailboxMirror {
     pub(crate) fn new(queued: Vec<Queued>, more: bool, mirror: usize) -> Self {
         let more = more || queued.len() > mirror;
         let first_holds = !queued.is_empty();
@@ -55,14 +55,14 @@ impl Queue {
                 Form::Turn if held => Hold::Held,
                 Form::Turn => Hold::Free,
             };
-            Item { work, hold }
+            MirrorEntry { work, hold }
         });
         Self { items: items.collect(), first_holds, more, placing: Vec::new(), placed_at: None }
     }
 
-    /// A request was accepted into the mailbox. `false` when the order of the mailbox is not known any more.
+    /// Adds a committed mailbox entry. Returns `false` if the order is now unknown.
     ///
-    /// It may also come before items that were run already. That needs no care: their records are rejected then.
+    /// The entry may precede items that already ran. The machine then rejects their turns.
     pub(crate) fn enqueued(&mut self, work: Work, now: Instant, mirror: usize) -> bool {
         self.placing.retain(|id| *id != work.id);
         self.forget_lost(now);
@@ -82,7 +82,7 @@ impl Queue {
             return true;
         }
         let hold = if work.target.form() == Form::Turn { Hold::Free } else { Hold::Flow };
-        self.items.insert(at, Item { work, hold });
+        self.items.insert(at, MirrorEntry { work, hold });
         if self.items.len() > mirror {
             self.items.pop_back();
             self.more = true;
@@ -97,7 +97,7 @@ impl Queue {
     /// Returns the position for a new item: after the key's holder and all items of the same or a higher class. Returns `None` if it is
     /// unknown whether the item precedes the first one.
     fn place_of(&self, class: Priority) -> Option<usize> {
-        let is_before = |item: &Item| item.work.target.class().rank() <= class.rank();
+        let is_before = |item: &MirrorEntry| item.work.target.class().rank() <= class.rank();
         if self.items.back().is_none_or(is_before) {
             return Some(self.items.len());
         }
@@ -105,13 +105,13 @@ impl Queue {
         (self.first_holds || self.items.front().is_some_and(is_before)).then_some(1 + behind)
     }
 
-    /// An own request is on its way into the mailbox.
+    /// Records a request that was proposed for the mailbox.
     pub(crate) fn placing(&mut self, id: InvocationId, now: Instant) {
         self.placing.push(id);
         self.placed_at = Some(now);
     }
 
-    /// Whether a direct call would overtake nothing.
+    /// Returns whether a direct call may run without overtaking anything.
     pub(crate) fn is_clear(&mut self, now: Instant) -> bool {
         if !self.placing.is_empty() {
             self.forget_lost(now);
@@ -131,7 +131,7 @@ impl Queue {
         self.items.is_empty() && self.more
     }
 
-    /// Whether nothing can be run before an event comes, and the event brings the object back into memory by itself.
+    /// Returns whether nothing can run before the next event, which reactivates the object.
     pub(crate) fn is_waiting(&self) -> bool {
         match self.items.front() {
             Some(head) => head.hold != Hold::Free,
@@ -139,22 +139,21 @@ impl Queue {
         }
     }
 
-    pub(crate) fn head(&self) -> Option<&Item> {
+    pub(crate) fn head(&self) -> Option<&MirrorEntry> {
         self.items.front()
     }
 
-    pub(crate) fn pop(&mut self) -> Option<Item> {
+    pub(crate) fn pop(&mut self) -> Option<MirrorEntry> {
         self.first_holds = false;
         self.items.pop_front()
     }
 
-    /// Puts the first item back.
-    pub(crate) fn restore(&mut self, item: Item) {
+    pub(crate) fn restore(&mut self, item: MirrorEntry) {
         self.items.push_front(item);
     }
 
-    /// A direct call failed and is on its way into the mailbox, to be tried again.
+    /// Records a failed direct call that was proposed for a retry from the mailbox.
     pub(crate) fn push_unconfirmed(&mut self, work: Work) {
-        self.items.push_back(Item { work, hold: Hold::Unconfirmed });
+        self.items.push_back(MirrorEntry { work, hold: Hold::Unconfirmed });
     }
 }

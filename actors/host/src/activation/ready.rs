@@ -9,32 +9,33 @@ use abide_model::protocol::Failure;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::queue::{Hold, Item, Queue};
-use super::{Activation, Due, Phase, Snapshot};
+use super::queue::{Hold, MailboxMirror, MirrorEntry};
+use super::{Activation, ActivationPhase, DueAttempt, LoadedObject};
 use crate::env::{Env, Service};
 use crate::event::Fields;
+use crate::fault::AttemptFault;
 use crate::metrics::FailureKind;
 use crate::port::{DirectCall, Job, Port, Refusal, Refused, Waiter};
 use crate::service;
-use crate::turn::{self, Done, Fault, Loaded, Messages, Request, Stop};
+use crate::turn::{self, Loaded, Messages, TurnError, TurnOutput, TurnRequest};
 
-/// The state as this activation believes it to be.
+/// The speculative state of an object.
 pub(super) struct Ready {
     pub(super) activation: ActivationId,
-    /// Which state it is, with all turns that were proposed.
+    /// The version after all proposed turns.
     version: StateVersion,
-    /// Which state was loaded.
+    /// The version at the load.
     loaded: StateVersion,
     fields: Fields,
-    /// The same in memory; absent until it is needed, and after a turn that does not count.
+    /// The decoded `fields`. Created on demand, and dropped after a failed or refused turn.
     instance: Option<Loaded>,
-    pub(super) queue: Queue,
-    /// Whether someone else changed the state.
+    pub(super) queue: MailboxMirror,
+    /// Whether the stored state changed outside this activation.
     pub(super) stale: bool,
 }
 
 /// The outcome and effects of a turn, to be recorded in the log.
-struct End {
+struct TurnEnd {
     outcome: Outcome,
     changes: Vec<FieldChange>,
     messages: Messages,
@@ -42,9 +43,9 @@ struct End {
     fields: Fields,
 }
 
-impl End {
-    fn done(done: Done) -> Self {
-        let Done { value, fields, changes, messages } = done;
+impl TurnEnd {
+    fn done(done: TurnOutput) -> Self {
+        let TurnOutput { value, fields, changes, messages } = done;
         Self { outcome: Outcome::success(value), changes, messages, fields }
     }
 
@@ -64,34 +65,34 @@ impl Ready {
         self.fields.iter().map(|(field, value)| field.len() + value.len()).sum()
     }
 
-    pub(super) fn new(snapshot: Snapshot, mirror: usize) -> Self {
+    pub(super) fn new(snapshot: LoadedObject, mirror: usize) -> Self {
         Self {
             activation: snapshot.activation,
             version: snapshot.version,
             loaded: snapshot.version,
             fields: snapshot.fields,
             instance: None,
-            queue: Queue::new(snapshot.queue, snapshot.more, mirror),
+            queue: MailboxMirror::new(snapshot.queue, snapshot.more, mirror),
             stale: false,
         }
     }
 
-    /// Runs an exclusive turn. The instance stays only when the turn is done.
+    /// Runs an exclusive turn. Drops the instance unless the turn succeeds.
     fn run<P: Port>(
         &mut self,
         env: &Env<P>,
         service: &Service,
         handler: usize,
-        request: &Request<'_>,
-    ) -> Result<End, Fault> {
+        request: &TurnRequest<'_>,
+    ) -> Result<TurnEnd, AttemptFault> {
         let mut instance = self.take_instance(service)?;
         match turn::run(env, service, &mut instance, &self.fields, handler, request) {
             Ok(done) => {
                 self.instance = Some(instance);
-                Ok(End::done(done))
+                Ok(TurnEnd::done(done))
             }
-            Err(Stop::Failed(failure)) => Ok(End::failed(failure)),
-            Err(Stop::Broken(fault)) => Err(fault),
+            Err(TurnError::Failed(failure)) => Ok(TurnEnd::failed(failure)),
+            Err(TurnError::Broken(fault)) => Err(fault),
         }
     }
 
@@ -100,19 +101,19 @@ impl Ready {
         env: &Env<P>,
         service: &Service,
         handler: usize,
-        request: &Request<'_>,
-    ) -> Result<Outcome, Fault> {
+        request: &TurnRequest<'_>,
+    ) -> Result<Outcome, AttemptFault> {
         let instance = self.take_instance(service)?;
         let outcome = match turn::read(env, service, &instance, handler, request) {
             Ok(value) => Outcome::success(value),
-            Err(Stop::Failed(failure)) => Outcome::failure(failure),
-            Err(Stop::Broken(fault)) => return Err(fault),
+            Err(TurnError::Failed(failure)) => Outcome::failure(failure),
+            Err(TurnError::Broken(fault)) => return Err(fault),
         };
         self.instance = Some(instance);
         Ok(outcome)
     }
 
-    fn take_instance(&mut self, service: &Service) -> Result<Loaded, Fault> {
+    fn take_instance(&mut self, service: &Service) -> Result<Loaded, AttemptFault> {
         match self.instance.take() {
             Some(instance) => Ok(instance),
             None => turn::instantiate(service, &self.fields),
@@ -121,7 +122,7 @@ impl Ready {
 }
 
 impl<P: Port> Activation<P> {
-    /// Carries out a direct call on the state in memory, which is not stale.
+    /// Runs a direct call. The state must not be stale.
     pub(super) fn call_ready(&mut self, call: DirectCall, now: Instant) {
         let handler = match service::resolve(&self.service, &call.invoke) {
             Ok(handler) => handler,
@@ -130,14 +131,15 @@ impl<P: Port> Activation<P> {
         let Some(id) = call.invoke.id() else {
             return self.refuse(call, Refusal::Invalid(Failure::new(400, "the invocation id is malformed")));
         };
-        let Phase::Ready(ready) = &mut self.phase else { return };
+        let ActivationPhase::Ready(ready) = &mut self.phase else { return };
         let target = call.invoke.target.as_ref();
         let (access, form) = target.map_or((Access::Exclusive, Form::Flow), |target| (target.access(), target.form()));
         let keyed = call.invoke.idempotency_key.is_some();
         if form == Form::Flow || call.invoke.execute_at > 0 {
             self.place(id, call);
         } else if access == Access::Shared {
-            // Its record would outlive turns that are not committed yet, so it has to see committed ones only.
+            // A recorded read may see only committed turns, because its record would outlive
+            // rejected ones.
             if keyed && ready.version != ready.loaded {
                 self.place(id, call);
             } else {
@@ -146,25 +148,25 @@ impl<P: Port> Activation<P> {
         } else if ready.queue.is_clear(now) {
             self.turn(handler, id, call);
         } else if self.place(id, call) && !keyed {
-            // A repeated request would not appear in the mailbox, so only unique ones are waited for.
-            if let Phase::Ready(ready) = &mut self.phase {
+            // A duplicate never appears in the mailbox, so wait only for unique requests.
+            if let ActivationPhase::Ready(ready) = &mut self.phase {
                 ready.queue.placing(id, now);
             }
         }
     }
 
-    /// Proposes the request itself: it takes its place in the mailbox, or its attempt is started from the log.
+    /// Proposes the request without running it.
     fn place(&mut self, id: InvocationId, call: DirectCall) -> bool {
         self.env.metrics.calls_queued.increment(1);
         let DirectCall { invoke, responder, .. } = call;
         let waiter = Some(Waiter { id, responder });
-        self.env.submit_or_tell(self.order(Job::Propose { body: Body::Invoke(invoke), waiter }))
+        self.env.submit_or_refuse(self.order(Job::Propose { body: Body::Invoke(invoke), waiter }))
     }
 
     fn turn(&mut self, handler: usize, id: InvocationId, call: DirectCall) {
-        let Phase::Ready(ready) = &mut self.phase else { return };
+        let ActivationPhase::Ready(ready) = &mut self.phase else { return };
         let keyed = call.invoke.idempotency_key.is_some();
-        let ended = ready.run(&self.env, &self.service, handler, &Request::of_invoke(id, &call.invoke));
+        let ended = ready.run(&self.env, &self.service, handler, &TurnRequest::of_invoke(id, &call.invoke));
         match ended {
             Ok(end) if keyed || end.has_effects() => {
                 self.env.metrics.calls_turn.increment(1);
@@ -172,7 +174,7 @@ impl<P: Port> Activation<P> {
                 let waiter = Some(Waiter { id, responder });
                 if let Err(refused) = self.propose(invoke.id.clone(), 0, Some(invoke), end, waiter) {
                     self.env.metrics.calls_refused.increment(1);
-                    refused.tell();
+                    refused.reply();
                 }
             }
             Ok(end) => {
@@ -182,7 +184,7 @@ impl<P: Port> Activation<P> {
             Err(fault) if fault.kind == FailureKind::Panic => {
                 let work = work_of(id, &call.invoke);
                 let next = service::fail_call(&self.env, &self.service, handler, call, self.leadership, fault);
-                if let (Some(Next::RetryAfter(_) | Next::Pause(_)), Some(work), Phase::Ready(ready)) =
+                if let (Some(Next::RetryAfter(_) | Next::Pause(_)), Some(work), ActivationPhase::Ready(ready)) =
                     (next, work, &mut self.phase)
                 {
                     ready.queue.push_unconfirmed(work);
@@ -193,9 +195,9 @@ impl<P: Port> Activation<P> {
     }
 
     fn read(&mut self, handler: usize, id: InvocationId, call: DirectCall) {
-        let Phase::Ready(ready) = &mut self.phase else { return };
+        let ActivationPhase::Ready(ready) = &mut self.phase else { return };
         let keyed = call.invoke.idempotency_key.is_some();
-        match ready.read(&self.env, &self.service, handler, &Request::of_invoke(id, &call.invoke)) {
+        match ready.read(&self.env, &self.service, handler, &TurnRequest::of_invoke(id, &call.invoke)) {
             Ok(outcome) if keyed => {
                 self.env.metrics.calls_read.increment(1);
                 let DirectCall { invoke, responder, .. } = call;
@@ -211,7 +213,7 @@ impl<P: Port> Activation<P> {
                     cancels: Vec::new(),
                 });
                 let waiter = Some(Waiter { id, responder });
-                self.env.submit_or_tell(self.order(Job::Propose { body, waiter }));
+                self.env.submit_or_refuse(self.order(Job::Propose { body, waiter }));
             }
             Ok(outcome) => {
                 self.env.metrics.calls_read.increment(1);
@@ -224,29 +226,28 @@ impl<P: Port> Activation<P> {
         }
     }
 
-    fn answer_fault(&mut self, fault: Fault, call: DirectCall) {
+    fn answer_fault(&mut self, fault: AttemptFault, call: DirectCall) {
         self.env.metrics.calls_failed.increment(1);
         self.env.metrics.attempt_failed(fault.kind);
         self.answer(Outcome::failure(fault.failure), call);
     }
 
     fn answer(&mut self, outcome: Outcome, call: DirectCall) {
-        let Phase::Ready(ready) = &self.phase else { return };
+        let ActivationPhase::Ready(ready) = &self.phase else { return };
         let activation = ready.activation;
-        self.env.submit_or_tell(self.order(Job::Answer { activation, outcome, call: Box::new(call) }));
+        self.env.submit_or_refuse(self.order(Job::Answer { activation, outcome, call: Box::new(call) }));
     }
 
-    /// Proposes the record of a turn that ran on the state in memory, and goes on from it. When it is refused, the
-    /// state is as it was before the turn.
+    /// Proposes a turn and continues from its state. A refusal restores the previous state.
     fn propose(
         &mut self,
         id: Bytes,
         incarnation: u64,
         accept: Option<Box<Invoke>>,
-        end: End,
+        end: TurnEnd,
         waiter: Option<Waiter>,
     ) -> Result<(), Box<Refused>> {
-        let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
+        let ActivationPhase::Ready(ready) = &mut self.phase else { return Ok(()) };
         let changed = !end.changes.is_empty();
         let body = Body::Turn(Turn {
             id,
@@ -260,7 +261,7 @@ impl<P: Port> Activation<P> {
             cancels: end.messages.cancels,
         });
         let submitted = self.env.submit(self.order(Job::Propose { body, waiter }));
-        let Phase::Ready(ready) = &mut self.phase else { return submitted };
+        let ActivationPhase::Ready(ready) = &mut self.phase else { return submitted };
         match &submitted {
             Ok(()) if changed => {
                 ready.version = ready.version.next(ready.activation);
@@ -275,7 +276,7 @@ impl<P: Port> Activation<P> {
     /// Runs the turns in the mailbox until an invocation holds the key.
     pub(super) fn run_queue(&mut self, now: Instant) {
         while !self.env.draining.get() {
-            let Phase::Ready(ready) = &mut self.phase else { return };
+            let ActivationPhase::Ready(ready) = &mut self.phase else { return };
             let Some(head) = ready.queue.head() else {
                 if ready.queue.is_spent() {
                     self.load(now);
@@ -299,13 +300,14 @@ impl<P: Port> Activation<P> {
         }
     }
 
-    /// Runs the head of the mailbox. `false` when the partition's queue is full: it is still the head.
-    fn run_item(&mut self, mut item: Item, due: Option<Due>) -> bool {
-        let Phase::Ready(ready) = &mut self.phase else { return false };
+    /// Runs the head of the mailbox. Returns `false` and keeps the item if the partition's queue is
+    /// full.
+    fn run_item(&mut self, mut item: MirrorEntry, due: Option<DueAttempt>) -> bool {
+        let ActivationPhase::Ready(ready) = &mut self.phase else { return false };
         let resolved = self.service.resolve(&item.work.target);
         let ended = match &resolved {
-            Ok(handler) => ready.run(&self.env, &self.service, *handler, &Request::of_work(&item.work)),
-            Err(failure) => Err(Fault::missing(failure.clone())),
+            Ok(handler) => ready.run(&self.env, &self.service, *handler, &TurnRequest::of_work(&item.work)),
+            Err(failure) => Err(AttemptFault::missing(failure.clone())),
         };
         let id = Bytes::copy_from_slice(&item.work.id.to_bytes());
         let incarnation = due.map_or(item.work.incarnation, |due| due.incarnation);
@@ -331,7 +333,7 @@ impl<P: Port> Activation<P> {
                 self.env.submit(self.order(Job::Propose { body, waiter: None })).map(|()| Some(next))
             }
         };
-        let Phase::Ready(ready) = &mut self.phase else { return false };
+        let ActivationPhase::Ready(ready) = &mut self.phase else { return false };
         match submitted {
             Ok(None | Some(Next::Fail(_))) => {}
             Ok(Some(Next::RetryAfter(_) | Next::Pause(_))) => {

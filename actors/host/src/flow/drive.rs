@@ -19,14 +19,14 @@ use bytes::Bytes;
 use tokio::time::{Instant, Sleep};
 
 use super::parts::parts;
-use super::{Slot, Told, submit_patiently};
+use super::{AttemptSlot, JournalEvent, submit_with_retries};
 use crate::env::Env;
 use crate::event::StartAttempt;
+use crate::fault::AttemptFault;
 use crate::guard::catch;
 use crate::metrics::FailureKind;
 use crate::outgoing;
 use crate::port::{HostRequest, Job, Port};
-use crate::turn::Fault;
 
 /// Size of a journal at which the log warns, in bytes: half of the default limit.
 const JOURNAL_BYTES_WARNED: u64 = Quotas::IMPLIED.journal_bytes / 2;
@@ -38,7 +38,7 @@ const MISMATCHES_MAX: u32 = 5;
 const CONTENTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Drives one attempt and identifies it in every proposal.
-pub(super) struct Driver<P> {
+pub(super) struct AttemptTask<P> {
     env: Rc<Env<P>>,
     id: InvocationId,
     partition: PartitionId,
@@ -51,7 +51,7 @@ pub(super) struct Driver<P> {
     handler: String,
     /// The version of the code that runs.
     version: String,
-    /// Whether the log knows that the invocation goes on with it.
+    /// Whether the log has pinned the invocation to `version`.
     is_pinned: bool,
     /// Whether the code runs in a deployment, where an invalid message leads to a retry.
     is_remote: bool,
@@ -64,11 +64,11 @@ pub(super) struct Driver<P> {
 }
 
 /// The result of polling the attempt.
-enum Step {
-    /// It was aborted.
+enum PollOutcome {
+    /// The attempt was aborted.
     Gone,
     Pending(Vec<RawMessage>),
-    /// It has only waited for some time.
+    /// The attempt has waited long enough to be suspended.
     Idle(Awaiting),
     Done(Vec<RawMessage>),
     Failed {
@@ -83,7 +83,7 @@ enum Step {
     },
 }
 
-impl<P: Port> Driver<P> {
+impl<P: Port> AttemptTask<P> {
     pub(super) fn new(env: Rc<Env<P>>, start: &StartAttempt) -> Self {
         let target = &start.work.target;
         let code = env.code(&target.service, &target.handler, start.version.as_deref()).ok();
@@ -115,41 +115,43 @@ impl<P: Port> Driver<P> {
     }
 
     /// Reports an attempt that could not begin.
-    pub(super) async fn fail_at_start(self, fault: Fault) {
+    pub(super) async fn fail_at_start(self, fault: AttemptFault) {
         self.fail(fault, None, || true).await;
     }
 
     /// Polls the attempt to its end.
-    pub(super) async fn run(mut self, slot: &Slot) {
-        let mut patience =
-            Patience::new(self.env.settings.suspend_after, self.weight.as_ref().and_then(Weight::contention));
+    pub(super) async fn run(mut self, slot: &AttemptSlot) {
+        let mut idle_timer =
+            IdleTimer::new(self.env.settings.suspend_after, self.weight.as_ref().and_then(Weight::contention));
         loop {
             let alive = || slot.is_alive();
-            match poll_fn(|cx| poll(slot, &mut patience, cx)).await {
-                Step::Gone => return,
-                Step::Pending(messages) => match self.append(slot, messages).await {
+            match poll_fn(|cx| poll(slot, &mut idle_timer, cx)).await {
+                PollOutcome::Gone => return,
+                PollOutcome::Pending(messages) => match self.append(slot, messages).await {
                     Appended::Yes => {}
                     Appended::GivenUp => return,
-                    Appended::Failed(failure, next) => return self.fail(Fault::error(failure), next, alive).await,
+                    Appended::Failed(failure, next) => {
+                        return self.fail(AttemptFault::error(failure), next, alive).await;
+                    }
                 },
-                Step::Done(messages) => {
+                PollOutcome::Done(messages) => {
                     if let Appended::Failed(failure, next) = self.append(slot, messages).await {
-                        self.fail(Fault::error(failure), next, alive).await;
+                        self.fail(AttemptFault::error(failure), next, alive).await;
                     }
                     return;
                 }
-                Step::Idle(awaiting) => {
+                PollOutcome::Idle(awaiting) => {
                     if self.suspend(slot, awaiting) {
                         return;
                     }
-                    patience.restart();
+                    idle_timer.restart();
                 }
-                Step::Failed { messages, failure, next } => {
+                PollOutcome::Failed { messages, failure, next } => {
                     let next = match self.append(slot, messages).await {
                         Appended::Yes => next,
                         Appended::GivenUp => return,
                         Appended::Failed(failure, next) => {
-                            return self.fail(Fault::error(failure), next, alive).await;
+                            return self.fail(AttemptFault::error(failure), next, alive).await;
                         }
                     };
                     if !self.pin(slot).await {
@@ -160,16 +162,16 @@ impl<P: Port> Driver<P> {
                         self.failures = count.saturating_sub(1);
                     }
                     let fault = match failure.code == u32::from(JOURNAL_MISMATCH.0) {
-                        true => Fault::mismatch(failure),
-                        false => Fault::error(failure),
+                        true => AttemptFault::mismatch(failure),
+                        false => AttemptFault::error(failure),
                     };
                     return self.fail(fault, next, alive).await;
                 }
-                Step::Panicked { messages, panic } => {
+                PollOutcome::Panicked { messages, panic } => {
                     let (fault, next) = match self.append(slot, messages).await {
-                        Appended::Yes => (Fault::panic(&panic), None),
+                        Appended::Yes => (AttemptFault::panic(&panic), None),
                         Appended::GivenUp => return,
-                        Appended::Failed(failure, next) => (Fault::error(failure), next),
+                        Appended::Failed(failure, next) => (AttemptFault::error(failure), next),
                     };
                     return self.fail(fault, next, alive).await;
                 }
@@ -177,8 +179,8 @@ impl<P: Port> Driver<P> {
         }
     }
 
-    /// Proposes messages, up to the first call of something that is not registered, in as many commands as it takes.
-    async fn append(&mut self, slot: &Slot, messages: Vec<RawMessage>) -> Appended {
+    /// Proposes the messages before the first invalid one, split into commands that fit the log.
+    async fn append(&mut self, slot: &AttemptSlot, messages: Vec<RawMessage>) -> Appended {
         let mut resolved = Vec::with_capacity(messages.len());
         let mut unresolved = None;
         for message in messages {
@@ -208,10 +210,10 @@ impl<P: Port> Driver<P> {
             Ok(parts) => parts,
             Err(failure) => return Appended::Failed(failure, Some(Next::Fail(true))),
         };
-        slot.undurable.borrow_mut().push_back(parts.len());
+        slot.uncommitted.borrow_mut().push_back(parts.len());
         for part in parts {
             let order = self.order(slot, part);
-            if !submit_patiently(&self.env, order, || slot.is_alive()).await {
+            if !submit_with_retries(&self.env, order, || slot.is_alive()).await {
                 return Appended::GivenUp;
             }
         }
@@ -223,16 +225,16 @@ impl<P: Port> Driver<P> {
     }
 
     /// Pins the invocation to the code that began it, even if that code journaled nothing. Returns `false` if the attempt was dropped.
-    async fn pin(&mut self, slot: &Slot) -> bool {
+    async fn pin(&mut self, slot: &AttemptSlot) -> bool {
         let has_begun = slot.attempt.borrow().as_ref().is_some_and(|attempt| attempt.has_begun());
-        // One that was removed meanwhile does not go on with anything.
-        let is_there = self.env.code(&self.service, &self.handler, Some(&self.version)).is_ok();
-        if self.is_pinned || !has_begun || !is_there {
+        // Never pin to a deployment that was removed meanwhile.
+        let is_registered = self.env.code(&self.service, &self.handler, Some(&self.version)).is_ok();
+        if self.is_pinned || !has_begun || !is_registered {
             return true;
         }
         self.is_pinned = true;
-        slot.undurable.borrow_mut().push_back(1);
-        submit_patiently(&self.env, self.order(slot, Vec::new()), || slot.is_alive()).await
+        slot.uncommitted.borrow_mut().push_back(1);
+        submit_with_retries(&self.env, self.order(slot, Vec::new()), || slot.is_alive()).await
     }
 
     /// Warns once when the journal grows towards its limit.
@@ -251,7 +253,7 @@ impl<P: Port> Driver<P> {
     }
 
     /// Proposes a suspension. A refused one is not retried, because a result may arrive meanwhile.
-    fn suspend(&self, slot: &Slot, awaiting: Awaiting) -> bool {
+    fn suspend(&self, slot: &AttemptSlot, awaiting: Awaiting) -> bool {
         let suspension = Suspension {
             waiting_completions: awaiting.completions,
             waiting_signals: awaiting.signals,
@@ -265,7 +267,7 @@ impl<P: Port> Driver<P> {
         taken
     }
 
-    fn order(&self, slot: &Slot, messages: Vec<FlowMessage>) -> HostRequest {
+    fn order(&self, slot: &AttemptSlot, messages: Vec<FlowMessage>) -> HostRequest {
         self.propose(Body::Append(Append {
             id: Bytes::copy_from_slice(&self.id.to_bytes()),
             term: self.term,
@@ -282,7 +284,7 @@ impl<P: Port> Driver<P> {
     }
 
     /// Proposes that the attempt failed. `next` is the decision of a step's own policy.
-    async fn fail(&self, fault: Fault, next: Option<Next>, wanted: impl Fn() -> bool) {
+    async fn fail(&self, fault: AttemptFault, next: Option<Next>, wanted: impl Fn() -> bool) {
         self.env.metrics.attempt_failed(fault.kind);
         let uncounted = fault.is_uncounted();
         let next = match next {
@@ -298,13 +300,13 @@ impl<P: Port> Driver<P> {
         };
         let mut failure = fault.failure;
         if matches!(next, Next::Fail(_)) {
-            // It becomes the result, which callers see.
+            // Callers see this failure, so remove the debugging details.
             failure
                 .metadata
                 .retain(|fact| ![PLACE_METADATA, STACK_METADATA, STEP_FAILURES_METADATA].contains(&fact.key.as_str()));
         }
         if self.registered.is_none() {
-            self.tell(&failure, next);
+            self.log_failure(&failure, next);
         }
         let body = Body::AttemptFailed(AttemptFailed {
             id: Bytes::copy_from_slice(&self.id.to_bytes()),
@@ -317,15 +319,15 @@ impl<P: Port> Driver<P> {
             uncounted,
             registered: self.registered.clone(),
         });
-        submit_patiently(&self.env, self.propose(body), wanted).await;
+        submit_with_retries(&self.env, self.propose(body), wanted).await;
     }
 
-    /// Logs a failed attempt. The first one is a warning, and of those that follow the 10th, the 100th and so on.
-    fn tell(&self, failure: &Failure, next: Next) {
+    /// Logs a failed attempt. The 1st, 10th, 100th and so on are warnings.
+    fn log_failure(&self, failure: &Failure, next: Next) {
         let failures = self.failures + 1;
         let next = match next {
             Next::RetryAfter(ms) => format!("again in {:?}", Duration::from_millis(ms)),
-            Next::Pause(_) => "paused until somebody resumes it".to_owned(),
+            Next::Pause(_) => "paused until an operator resumes it".to_owned(),
             Next::Fail(_) => "it fails".to_owned(),
         };
         let (id, target) = (self.id, format_args!("{}/{}", self.service, self.handler));
@@ -366,25 +368,25 @@ enum Appended {
 }
 
 /// Delivers pending events to the attempt and polls user code.
-fn poll(slot: &Slot, patience: &mut Patience, cx: &mut Context<'_>) -> Poll<Step> {
+fn poll(slot: &AttemptSlot, idle_timer: &mut IdleTimer, cx: &mut Context<'_>) -> Poll<PollOutcome> {
     if !slot.waker.borrow().as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
         *slot.waker.borrow_mut() = Some(cx.waker().clone());
     }
     let mut attempt = slot.attempt.borrow_mut();
-    let Some(attempt) = attempt.as_mut() else { return Poll::Ready(Step::Gone) };
-    let told = std::mem::take(&mut *slot.told.borrow_mut());
-    if slot.lease.as_ref().is_some_and(|lease| !lease.enter(told.len())) {
-        return Poll::Ready(Step::Gone);
+    let Some(attempt) = attempt.as_mut() else { return Poll::Ready(PollOutcome::Gone) };
+    let events = std::mem::take(&mut *slot.events.borrow_mut());
+    if slot.lease.as_ref().is_some_and(|lease| !lease.enter(events.len())) {
+        return Poll::Ready(PollOutcome::Gone);
     }
-    if !told.is_empty() {
-        patience.restart();
+    if !events.is_empty() {
+        idle_timer.restart();
     }
     let progress = catch(|| {
-        for told in told {
-            match told {
-                Told::Notified { index, entry } => attempt.notify(index, entry),
-                Told::Appended if slot.is_flushed() => attempt.committed(),
-                Told::Appended => {}
+        for events in events {
+            match events {
+                JournalEvent::Notified { index, entry } => attempt.notify(index, entry),
+                JournalEvent::Appended if slot.is_flushed() => attempt.committed(),
+                JournalEvent::Appended => {}
             }
         }
         attempt.poll(cx)
@@ -396,21 +398,23 @@ fn poll(slot: &Slot, patience: &mut Patience, cx: &mut Context<'_>) -> Poll<Step
         lease.rest();
     }
     match progress {
-        Err(panic) => Poll::Ready(Step::Panicked { messages: attempt.salvage(), panic }),
+        Err(panic) => Poll::Ready(PollOutcome::Panicked { messages: attempt.salvage(), panic }),
         Ok(Progress::Pending { messages, waiting: Some(awaiting) }) if messages.is_empty() => {
-            patience.poll(cx).map(|()| Step::Idle(awaiting))
+            idle_timer.poll(cx).map(|()| PollOutcome::Idle(awaiting))
         }
         Ok(Progress::Pending { messages, .. }) => {
-            patience.restart();
-            if messages.is_empty() { Poll::Pending } else { Poll::Ready(Step::Pending(messages)) }
+            idle_timer.restart();
+            if messages.is_empty() { Poll::Pending } else { Poll::Ready(PollOutcome::Pending(messages)) }
         }
-        Ok(Progress::Done { messages }) => Poll::Ready(Step::Done(messages)),
-        Ok(Progress::Failed { messages, failure, next }) => Poll::Ready(Step::Failed { messages, failure, next }),
+        Ok(Progress::Done { messages }) => Poll::Ready(PollOutcome::Done(messages)),
+        Ok(Progress::Failed { messages, failure, next }) => {
+            Poll::Ready(PollOutcome::Failed { messages, failure, next })
+        }
     }
 }
 
-/// How long an attempt may only wait.
-struct Patience {
+/// Decides when a waiting attempt is suspended.
+struct IdleTimer {
     limit: Duration,
     timer: Option<Pin<Box<Sleep>>>,
     running: bool,
@@ -420,7 +424,7 @@ struct Patience {
     check: Option<Pin<Box<Sleep>>>,
 }
 
-impl Patience {
+impl IdleTimer {
     fn new(limit: Duration, contended: Option<Arc<AtomicBool>>) -> Self {
         Self { limit, timer: None, running: false, contended, check: None }
     }

@@ -39,7 +39,7 @@ pub(super) fn parts(messages: Vec<FlowMessage>, sizes: &SizeLimits) -> Result<Ve
     Ok(parts)
 }
 
-/// Messages that have to take effect at once.
+/// Groups the messages that must apply atomically.
 fn groups(messages: Vec<FlowMessage>) -> Vec<Vec<FlowMessage>> {
     let mut groups = vec![Vec::new()];
     for message in messages {
@@ -92,14 +92,14 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_is_one_part() {
+    fn small_batch_is_one_part() {
         let messages = [(Code::SET_STATE, 4), (Code::ONE_WAY_CALL, 8), (Code::OUTPUT, 3), (Code::END, 0)];
         assert_eq!(cut(&messages), Ok(vec![messages.to_vec()]));
         assert_eq!(cut(&[]), Ok(vec![]));
     }
 
     #[test]
-    fn what_belongs_together_is_not_cut() {
+    fn atomic_group_is_not_split() {
         let messages = [(Code::ONE_WAY_CALL, 8), (Code::SET_STATE, 4), (Code::SET_STATE, 3), (Code::SLEEP, 2)];
         assert_eq!(cut(&messages), Ok(vec![messages[..1].to_vec(), messages[1..].to_vec()]));
         let steps =
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_cut_fails_the_flow() {
+    fn oversized_group_fails_the_flow() {
         assert_eq!(cut(&[(Code::SET_STATE, 4); 9]), Err(413));
     }
 }

@@ -20,11 +20,11 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::lease::{Lease, LeaseGuard};
-use super::worker::{FlowEvent, Worker};
+use super::worker::{FlowEvent, FlowWorker};
 use super::{Flows, submit_in_background};
+use crate::backlog::ShardBacklog;
 use crate::env::Env;
 use crate::event::StartAttempt;
-use crate::host::Queued;
 use crate::port::{HostRequest, Job, Port};
 
 /// Time between two calls of [`FlowPool::check`].
@@ -43,11 +43,11 @@ pub(crate) struct FlowPool<P> {
     env: Rc<Env<P>>,
     local: Flows<P>,
     /// The shard's backlog, to which workers add theirs. `None` if no threads may be started.
-    queued: Option<Arc<Queued>>,
-    workers: Vec<Worker>,
+    queued: Option<Arc<ShardBacklog>>,
+    workers: Vec<FlowWorker>,
     /// Index of the worker for handlers that are not known to block.
     shared: Option<usize>,
-    placed: HashMap<InvocationId, Placement>,
+    placed: HashMap<InvocationId, WorkerAssignment>,
     /// Handlers with a step that blocked, and the time of the last warning.
     blocking: HashMap<String, Instant>,
     report_end: mpsc::Sender<(InvocationId, Arc<Lease>)>,
@@ -55,7 +55,7 @@ pub(crate) struct FlowPool<P> {
 }
 
 /// An attempt on a worker.
-struct Placement {
+struct WorkerAssignment {
     worker: usize,
     lease: Arc<Lease>,
     /// `Service/handler`.
@@ -69,7 +69,7 @@ struct Placement {
 }
 
 impl<P: Port> FlowPool<P> {
-    pub(crate) fn new(env: Rc<Env<P>>, queued: Option<Arc<Queued>>) -> Self {
+    pub(crate) fn new(env: Rc<Env<P>>, queued: Option<Arc<ShardBacklog>>) -> Self {
         let (report_end, ended) = mpsc::channel();
         let local = Flows::new(Rc::clone(&env));
         let (placed, blocking) = (HashMap::new(), HashMap::new());
@@ -96,7 +96,7 @@ impl<P: Port> FlowPool<P> {
         let previous = Failure { metadata, ..Failure::default() };
         self.placed.insert(
             id,
-            Placement {
+            WorkerAssignment {
                 worker,
                 lease,
                 handler,
@@ -136,7 +136,7 @@ impl<P: Port> FlowPool<P> {
         if free.is_some() || self.workers.len() >= limit {
             return free;
         }
-        let spawned = Worker::spawn(&self.env, self.queued.as_ref()?);
+        let spawned = FlowWorker::spawn(&self.env, self.queued.as_ref()?);
         self.workers.push(spawned.inspect_err(|error| tracing::warn!(%error, "cannot start a thread for flows")).ok()?);
         Some(self.workers.len() - 1)
     }
@@ -184,7 +184,7 @@ impl<P: Port> FlowPool<P> {
         self.local.abort_where(of);
     }
 
-    fn remove(&mut self, id: InvocationId) -> Option<Placement> {
+    fn remove(&mut self, id: InvocationId) -> Option<WorkerAssignment> {
         self.placed.remove(&id).inspect(|placed| self.workers[placed.worker].attempts -= 1)
     }
 
@@ -199,16 +199,16 @@ impl<P: Port> FlowPool<P> {
 
     /// Sends the gathered events to the workers. Returns whether [`FlowPool::check`] has anything to watch.
     pub(crate) fn flush(&mut self) -> bool {
-        self.workers.iter_mut().for_each(Worker::flush);
-        !self.placed.is_empty() || self.workers.iter().any(Worker::is_blocked)
+        self.workers.iter_mut().for_each(FlowWorker::flush);
+        !self.placed.is_empty() || self.workers.iter().any(FlowWorker::is_blocked)
     }
 
     /// Detects blocked workers and moves the attempts that they stall.
     pub(crate) fn check(&mut self) {
         self.reap();
         self.blocking.retain(|_, warned| warned.elapsed() < ISOLATION_TIME);
-        for (id, step) in self.workers.iter_mut().filter_map(Worker::check) {
-            if let Some(Placement { handler, .. }) = self.placed.get(&id)
+        for (id, step) in self.workers.iter_mut().filter_map(FlowWorker::check) {
+            if let Some(WorkerAssignment { handler, .. }) = self.placed.get(&id)
                 && self.blocking.get(handler).is_none_or(|warned| warned.elapsed() >= WARNING_INTERVAL)
             {
                 self.blocking.insert(handler.clone(), Instant::now());
@@ -218,7 +218,7 @@ impl<P: Port> FlowPool<P> {
                 );
             }
         }
-        if self.workers.iter().any(Worker::is_blocked) && !self.env.draining.get() {
+        if self.workers.iter().any(FlowWorker::is_blocked) && !self.env.draining.get() {
             self.move_stalled();
         }
     }
@@ -245,7 +245,7 @@ impl<P: Port> FlowPool<P> {
     pub(crate) fn stop(&mut self) {
         self.abort_where(|_| true);
         (self.queued, self.shared) = (None, None);
-        let threads: Vec<_> = self.workers.drain(..).map(Worker::stop).collect();
+        let threads: Vec<_> = self.workers.drain(..).map(FlowWorker::stop).collect();
         for thread in threads {
             if thread.join().is_err() {
                 tracing::error!("a thread for flows ended with a panic");
@@ -259,8 +259,9 @@ fn least_loaded(workers: impl Iterator<Item = (usize, bool, usize)>) -> Option<u
     workers.min_by_key(|&(_, is_blocked, attempts)| (is_blocked, attempts)).map(|(index, ..)| index)
 }
 
-impl Placement {
-    /// Returns the order that starts the next attempt at once. It does not count for the retry policy.
+impl WorkerAssignment {
+    /// Returns the request that starts the next attempt at once. It does not count for the retry
+    /// policy.
     fn restart(&self, id: InvocationId) -> HostRequest {
         let message = "moved to another thread, because a step of another flow blocks this one".to_owned();
         let body = Body::AttemptFailed(AttemptFailed {

@@ -14,9 +14,9 @@ use tokio::sync::oneshot;
 
 use super::Flows;
 use super::lease::LeaseGuard;
+use crate::backlog::ShardBacklog;
 use crate::env::Env;
 use crate::event::StartAttempt;
-use crate::host::Queued;
 use crate::port::Port;
 
 /// Checks in a row that find a thread in the same call of a step before it counts as blocked.
@@ -44,21 +44,21 @@ impl FlowEvent {
 }
 
 /// The shard's handle of a worker. The thread lives as long as the shard, because steps may have spawned tasks on it.
-pub(super) struct Worker {
+pub(super) struct FlowWorker {
     /// Bounded like the shard's channel: by the work that the node admits.
     sender: UnboundedSender<Vec<FlowEvent>>,
     thread: JoinHandle<()>,
-    queued: Arc<Queued>,
+    queued: Arc<ShardBacklog>,
     probe: StepProbe,
     /// The call of a step that the last check found, and how many checks in a row found it.
     seen: (u64, u32),
-    /// Events for the next [`Worker::flush`].
+    /// Events for the next [`FlowWorker::flush`].
     pub(super) batch: Vec<FlowEvent>,
     pub(super) attempts: usize,
 }
 
-impl Worker {
-    pub(super) fn spawn<P: Port>(env: &Env<P>, queued: &Arc<Queued>) -> io::Result<Self> {
+impl FlowWorker {
+    pub(super) fn spawn<P: Port>(env: &Env<P>, queued: &Arc<ShardBacklog>) -> io::Result<Self> {
         let (sender, mut batches) = unbounded_channel::<Vec<FlowEvent>>();
         let probe = StepProbe::default();
         let (make_env, attached, counter) = (env.for_worker(), probe.clone(), Arc::clone(queued));

@@ -13,8 +13,8 @@ use crate::host::Host;
 use crate::port::{DirectCall, Refusal};
 use crate::settings::HostSettings;
 use crate::testing::{
-    COUNTER, Caller, GREETER, Heard, PARTITIONS, Status, WorldPort, direct, id, invoke, object, plant, registry, runs,
-    value,
+    COUNTER, Caller, GREETER, PARTITIONS, Reply, Status, WorldPort, direct, id, inject_panics, invoke, object,
+    registry, runs, value,
 };
 
 struct Bench {
@@ -40,7 +40,7 @@ impl Bench {
         caller
     }
 
-    fn add(&self, key: &str, number: u64) -> Heard {
+    fn add(&self, key: &str, number: u64) -> Reply {
         self.call(id(key, number), COUNTER, Some(key), "add", "1").wait()
     }
 
@@ -79,7 +79,7 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Completion id of the sleep in `steps` and `trip`: one operation comes before it, or none.
+/// The completion ids of the sleeps in `steps` and `trip`.
 const SLEEP_IN_STEPS: u32 = 2;
 const SLEEP_IN_TRIP: u32 = 1;
 
@@ -91,7 +91,7 @@ fn objects_of_all_threads_count_exactly() {
         (0..20).map(|number| bench.call(id(key, number), COUNTER, Some(key), "add", "1")).collect::<Vec<_>>()
     });
     let callers: Vec<_> = calls.collect();
-    assert!(callers.into_iter().all(|caller| matches!(caller.wait(), Heard::Value(_))));
+    assert!(callers.into_iter().all(|caller| matches!(caller.wait(), Reply::Value(_))));
     for key in &keys {
         assert_eq!(bench.call(id(key, 99), COUNTER, Some(key), "get", "").wait(), value("20"));
     }
@@ -99,14 +99,14 @@ fn objects_of_all_threads_count_exactly() {
 }
 
 #[test]
-fn idle_objects_leave_memory_and_come_back() {
+fn idle_objects_are_evicted_and_reloaded() {
     let bench = Bench::new(HostSettings { idle: Duration::from_millis(500), ..HostSettings::default() });
     assert_eq!(bench.add("a", 1), value("1"));
     assert_eq!(bench.applied("activate"), 1);
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(bench.add("a", 2), value("2"));
     assert_eq!(bench.applied("activate"), 2);
-    // Used all the time, it stays.
+    // An object in constant use stays in memory.
     for number in 3..23 {
         std::thread::sleep(Duration::from_millis(5));
         assert_eq!(bench.add("a", number), value(&number.to_string()));
@@ -115,13 +115,13 @@ fn idle_objects_leave_memory_and_come_back() {
 }
 
 #[test]
-fn objects_beyond_the_bound_make_room() {
+fn object_limit_evicts_the_oldest() {
     let bench = Bench::new(HostSettings { objects: 8, ..HostSettings::default() });
     for number in 1..=40 {
         assert_eq!(bench.add(&format!("k{number}"), 1), value("1"));
     }
     assert_eq!(bench.applied("activate"), 40);
-    // The newest is in memory, the first is not; neither has lost anything.
+    // The first object was evicted and the newest was not. Both keep their state.
     assert_eq!(bench.add("k40", 2), value("2"));
     assert_eq!(bench.applied("activate"), 40);
     assert_eq!(bench.add("k1", 2), value("2"));
@@ -129,7 +129,7 @@ fn objects_beyond_the_bound_make_room() {
 }
 
 #[test]
-fn large_objects_make_room_as_well() {
+fn byte_limit_evicts_objects() {
     let bench = Bench::new(HostSettings { object_bytes: 16, ..HostSettings::default() });
     for number in 1..=40 {
         assert_eq!(bench.add(&format!("k{number}"), 1), value("1"));
@@ -139,7 +139,7 @@ fn large_objects_make_room_as_well() {
 }
 
 #[test]
-fn a_flow_goes_on_with_the_code_it_is_pinned_to() {
+fn pinned_flow_runs_its_old_code() {
     let bench = Bench::new(HostSettings::default());
     let flow = id("s", 1);
     bench.port.act(|world| world.pin(flow, "1"));
@@ -148,20 +148,20 @@ fn a_flow_goes_on_with_the_code_it_is_pinned_to() {
 }
 
 #[test]
-fn a_flow_without_its_code_waits_and_its_failures_do_not_count() {
+fn flow_without_its_code_waits_and_its_failures_do_not_count() {
     let bench = Bench::new(HostSettings { retry: RetryPolicy::attempts(1), ..HostSettings::default() });
     let flow = id("s", 1);
     bench.port.act(|world| world.pin(flow, "7"));
     bench.start(flow, GREETER, None, "steps", "x");
     eventually("it waits", || bench.status(flow) == Some(Status::Resting));
-    let failure = bench.port.world().invocations[&flow].failure.clone().expect("said why");
+    let failure = bench.port.world().invocations[&flow].failure.clone().expect("a recorded failure");
     assert!(failure.message.starts_with("AB0572: no code of version `7` of Greeter"), "{}", failure.message);
     assert_eq!(bench.port.world().invocations[&flow].work.failures, 0);
 }
 
-/// A build without the code says nothing about the handler, so its attempts do not count.
+/// Missing code is not a failure of the handler.
 #[test]
-fn what_is_not_bound_is_waited_for() {
+fn unbound_service_is_retried_without_counting() {
     let bench = Bench::new(HostSettings { retry: RetryPolicy::attempts(1), ..HostSettings::default() });
     for (number, service, key, handler) in
         [(1, COUNTER, Some("a"), "add"), (2, GREETER, None, "hello"), (3, GREETER, None, "steps")]
@@ -176,7 +176,7 @@ fn what_is_not_bound_is_waited_for() {
 }
 
 #[test]
-fn a_service_turn_is_recorded_only_when_it_sends() {
+fn service_turn_is_recorded_only_when_it_sends() {
     let bench = Bench::new(HostSettings::default());
     assert_eq!(bench.call(id("s", 1), GREETER, None, "hello", "you").wait(), value("hello you"));
     assert_eq!(bench.applied("turn"), 0);
@@ -187,10 +187,10 @@ fn a_service_turn_is_recorded_only_when_it_sends() {
 }
 
 #[test]
-fn a_panicking_service_turn_is_tried_again_from_the_log() {
+fn panicking_service_turn_is_retried_from_the_log() {
     let bench = Bench::new(HostSettings::default());
     let bad = id("panicking-service", 1);
-    plant(bad, 1);
+    inject_panics(bad, 1);
     let caller = bench.call(bad, GREETER, None, "announce", "y");
     eventually("it rests or is done", || bench.status(bad) == Some(Status::Resting) || bench.outcome(bad).is_some());
     if bench.status(bad) == Some(Status::Resting) {
@@ -200,7 +200,7 @@ fn a_panicking_service_turn_is_tried_again_from_the_log() {
 }
 
 #[test]
-fn a_durable_read_runs_on_the_applied_state() {
+fn durable_read_runs_on_the_applied_state() {
     let bench = Bench::new(HostSettings::default());
     assert_eq!(bench.add("a", 1), value("1"));
     let read = id("a", 1000);
@@ -209,7 +209,7 @@ fn a_durable_read_runs_on_the_applied_state() {
 }
 
 #[test]
-fn a_flow_sleeps_is_put_away_and_comes_back() {
+fn sleeping_flow_suspends_and_resumes() {
     let bench = Bench::new(HostSettings { suspend_after: Duration::from_millis(20), ..HostSettings::default() });
     let flow = id("steps-suspended", 1);
     bench.start(flow, GREETER, None, "steps", "");
@@ -221,7 +221,7 @@ fn a_flow_sleeps_is_put_away_and_comes_back() {
 }
 
 #[test]
-fn a_suspension_says_what_its_attempt_has_seen() {
+fn suspension_reports_delivered_entries() {
     let bench = Bench::new(HostSettings { suspend_after: Duration::from_millis(150), ..HostSettings::default() });
     let flow = id("steps-seen", 1);
     bench.start(flow, GREETER, None, "steps", "");
@@ -233,7 +233,7 @@ fn a_suspension_says_what_its_attempt_has_seen() {
 }
 
 #[test]
-fn a_flow_in_memory_is_told() {
+fn running_flow_receives_notifications() {
     let bench = Bench::new(HostSettings::default());
     let flow = id("steps-told", 1);
     bench.start(flow, GREETER, None, "steps", "");
@@ -244,7 +244,7 @@ fn a_flow_in_memory_is_told() {
 }
 
 #[test]
-fn a_flow_survives_a_full_log() {
+fn flow_survives_a_full_log() {
     let bench = Bench::new(HostSettings::default());
     let flow = id("steps-full", 1);
     bench.port.world().refuse = 3;
@@ -257,7 +257,7 @@ fn a_flow_survives_a_full_log() {
 }
 
 #[test]
-fn a_flow_calls_an_object() {
+fn flow_calls_an_object() {
     let bench = Bench::new(HostSettings::default());
     assert_eq!(bench.add("asked", 1), value("1"));
     let flow = id("asks", 1);
@@ -266,7 +266,7 @@ fn a_flow_calls_an_object() {
 }
 
 #[test]
-fn a_call_of_what_is_not_bound_fails_the_attempt_and_keeps_its_steps() {
+fn call_to_unbound_service_fails_attempt_and_keeps_steps() {
     let bench = Bench::new(HostSettings::default());
     let flow = id("lost", 1);
     bench.start(flow, GREETER, None, "lost", "");
@@ -278,10 +278,10 @@ fn a_call_of_what_is_not_bound_fails_the_attempt_and_keeps_its_steps() {
 }
 
 #[test]
-fn a_panicking_flow_is_tried_again_from_its_journal() {
+fn panicking_flow_is_retried_from_its_journal() {
     let bench = Bench::new(HostSettings::default());
     let flow = id("steps-panics", 1);
-    plant(flow, 1);
+    inject_panics(flow, 1);
     bench.start(flow, GREETER, None, "steps", "");
     eventually("it sleeps", || bench.journal(flow).contains(&Code::SLEEP));
     bench.port.act(|world| world.wake(flow, SLEEP_IN_STEPS));
@@ -292,21 +292,21 @@ fn a_panicking_flow_is_tried_again_from_its_journal() {
 }
 
 #[test]
-fn a_policy_that_gives_up_ends_the_invocation() {
+fn exhausted_policy_fails_the_invocation() {
     let retry = RetryPolicy::attempts(1);
     let bench = Bench::new(HostSettings { retry, ..HostSettings::default() });
     let flow = id("gives-up", 1);
     bench.start(flow, GREETER, None, "lost", "");
     eventually("it fails", || bench.outcome(flow).is_some());
     let bad = id("gives-up", 2);
-    plant(bad, 1);
-    let heard = bench.call(bad, COUNTER, Some("gives-up"), "add", "1").wait();
-    assert_eq!(heard, Heard::Failure(500, "handler panicked: boom".into()));
+    inject_panics(bad, 1);
+    let reply = bench.call(bad, COUNTER, Some("gives-up"), "add", "1").wait();
+    assert_eq!(reply, Reply::Failure(500, "handler panicked: boom".into()));
     assert_eq!(bench.add("gives-up", 3), value("1"));
 }
 
 #[test]
-fn an_exclusive_flow_and_turns_take_their_turns() {
+fn turn_waits_for_exclusive_flow() {
     let bench = Bench::new(HostSettings::default());
     assert_eq!(bench.add("t", 1), value("1"));
     let flow = id("t", 2);
@@ -319,7 +319,7 @@ fn an_exclusive_flow_and_turns_take_their_turns() {
 }
 
 #[test]
-fn a_killed_flow_is_dropped_and_frees_its_object() {
+fn killed_flow_is_dropped_and_frees_its_object() {
     let bench = Bench::new(HostSettings::default());
     let flow = id("k", 1);
     bench.start(flow, COUNTER, Some("k"), "trip", "");
@@ -327,61 +327,61 @@ fn a_killed_flow_is_dropped_and_frees_its_object() {
     eventually("it sleeps", || bench.journal(flow).contains(&Code::SLEEP));
     let appended = bench.applied("append");
     bench.port.act(|world| world.kill(flow));
-    assert!(matches!(behind.wait(), Heard::Value(_)));
+    assert!(matches!(behind.wait(), Reply::Value(_)));
     bench.port.act(|world| world.wake(flow, SLEEP_IN_TRIP));
     assert_eq!(bench.applied("append"), appended);
 }
 
 #[test]
-fn a_full_thread_refuses_calls() {
+fn full_thread_refuses_calls() {
     let bench = Bench::new(HostSettings { mailbox: 2, ..HostSettings::default() });
     let blocking = id("full", 1);
     let blocked = bench.call(blocking, GREETER, None, "block", "200");
     eventually("it blocks", || runs(blocking, "blocked") == 1);
     let callers: Vec<_> = (2..5).map(|number| bench.call(id("full", number), GREETER, None, "hello", "you")).collect();
-    let heard: Vec<_> = callers.into_iter().map(Caller::wait).collect();
-    assert_eq!(heard, [value("hello you"), value("hello you"), Heard::Refused(Refusal::Overloaded)]);
+    let reply: Vec<_> = callers.into_iter().map(Caller::wait).collect();
+    assert_eq!(reply, [value("hello you"), value("hello you"), Reply::Refused(Refusal::Overloaded)]);
     assert_eq!(blocked.wait(), value("hello 200"));
 }
 
 /// This holds even if leadership changes several times before the work ends.
 #[test]
-fn orders_name_the_leadership_in_which_their_work_began() {
+fn requests_carry_their_original_leadership() {
     let bench = Bench::new(HostSettings::default());
-    let tell = |event: fn(PartitionId) -> HostEvent| {
+    let send = |event: fn(PartitionId) -> HostEvent| {
         bench.host.handle().deliver(0, (0..PARTITIONS).map(PartitionId).map(event).collect());
     };
     let named = || std::mem::take(&mut bench.port.world().leaderships);
-    tell(|partition| HostEvent::Leading { partition, leadership: 7 });
+    send(|partition| HostEvent::Leading { partition, leadership: 7 });
     assert_eq!(bench.add("led", 1), value("1"));
-    assert_eq!(named(), [7, 7], "the state is asked for, and changed");
+    assert_eq!(named(), [7, 7], "one load and one turn");
     let blocking = id("led", 2);
     let blocked = bench.call(blocking, GREETER, None, "block", "200");
     eventually("it blocks", || runs(blocking, "blocked") == 1);
     let behind = bench.call(id("led", 3), COUNTER, Some("led"), "add", "1");
-    tell(|partition| HostEvent::Lost { partition });
-    tell(|partition| HostEvent::Leading { partition, leadership: 9 });
+    send(|partition| HostEvent::Lost { partition });
+    send(|partition| HostEvent::Leading { partition, leadership: 9 });
     assert_eq!((blocked.wait(), behind.wait()), (value("hello 200"), value("2")));
     assert_eq!(named(), [7, 7]);
     assert_eq!(bench.add("led", 4), value("3"));
-    assert_eq!(named(), [9, 9], "the state in memory is of the leadership before");
+    assert_eq!(named(), [9, 9], "a new leadership reloads the state");
 }
 
 /// A call that was found to be the only copy under an earlier leadership may have been executed elsewhere since.
 #[test]
-fn a_call_of_another_leadership_is_refused() {
+fn call_of_another_leadership_is_refused() {
     let bench = Bench::new(HostSettings::default());
     let (first, _) = direct(invoke(id("led", 1), COUNTER, Some("led"), "add", "1"));
     bench.host.handle().deliver(0, vec![HostEvent::Leading { partition: first.partition, leadership: 9 }]);
-    for (number, leadership, heard) in [(2, 7, Heard::Refused(Refusal::NotLeader)), (3, 9, value("1"))] {
+    for (number, leadership, reply) in [(2, 7, Reply::Refused(Refusal::NotLeader)), (3, 9, value("1"))] {
         let (call, caller) = direct(invoke(id("led", number), COUNTER, Some("led"), "add", "1"));
         bench.host.handle().call(DirectCall { leadership: Some(leadership), ..call }).expect("below the bound");
-        assert_eq!(caller.wait(), heard);
+        assert_eq!(caller.wait(), reply);
     }
 }
 
 #[test]
-fn a_call_for_the_wrong_partition_is_refused() {
+fn call_for_the_wrong_partition_is_refused() {
     let bench = Bench::new(HostSettings::default());
     let (mut call, _caller) = direct(invoke(id("a", 1), COUNTER, Some("a"), "add", "1"));
     call.partition.0 = (call.partition.0 + 1) % PARTITIONS;
@@ -390,23 +390,23 @@ fn a_call_for_the_wrong_partition_is_refused() {
 }
 
 #[test]
-fn a_draining_host_starts_nothing_and_stops() {
+fn draining_host_starts_nothing_and_stops() {
     let bench = Bench::new(HostSettings::default());
     assert_eq!(bench.add("d", 1), value("1"));
     let handle = bench.host.handle();
     handle.deliver(handle.shard_of(PartitionKey::of("d")), vec![HostEvent::Drain]);
-    assert_eq!(bench.add("d", 2), Heard::Refused(Refusal::ShuttingDown));
+    assert_eq!(bench.add("d", 2), Reply::Refused(Refusal::ShuttingDown));
     bench.start(id("d", 3), GREETER, None, "steps", "");
     let Bench { host, .. } = bench;
     host.stop();
     let (call, caller) = direct(invoke(id("d", 4), COUNTER, Some("d"), "add", "1"));
     let (call, refusal) = *handle.call(call).expect_err("stopped");
     call.refuse(refusal);
-    assert_eq!(caller.wait(), Heard::Refused(Refusal::ShuttingDown));
+    assert_eq!(caller.wait(), Reply::Refused(Refusal::ShuttingDown));
 }
 
 #[test]
-fn a_blocked_handler_does_not_hold_up_the_stop() {
+fn blocked_handler_does_not_hold_up_the_stop() {
     let bench = Bench::new(HostSettings { stop_timeout: Duration::from_millis(50), ..HostSettings::default() });
     let blocking = id("stuck", 1);
     let _blocked = bench.call(blocking, GREETER, None, "block", "30000");
@@ -438,14 +438,14 @@ fn throughput() {
         bench.host.handle().call(call).expect("below the bound");
         waiting.push_back(caller);
         if waiting.len() == IN_FLIGHT {
-            // In halves, as a batch of commits would answer them.
+            // Wait for half of the calls, like a batch of commits.
             for caller in waiting.drain(..IN_FLIGHT / 2) {
-                assert!(matches!(caller.wait(), Heard::Value(_)));
+                assert!(matches!(caller.wait(), Reply::Value(_)));
             }
         }
     }
     for caller in waiting {
-        assert!(matches!(caller.wait(), Heard::Value(_)));
+        assert!(matches!(caller.wait(), Reply::Value(_)));
     }
     let elapsed = begun.elapsed();
     let rate = u128::from(CALLS) * 1_000_000 / elapsed.as_micros();

@@ -28,7 +28,7 @@ pub(crate) fn registry() -> Registry {
     REGISTRY.clone()
 }
 
-/// The flow `steps` of the greeter as it was in version 1: it ends at once.
+/// Version 1 of the greeter, whose `steps` returns at once.
 struct OldGreeter(ServiceDescriptor);
 
 impl OldGreeter {
@@ -74,19 +74,19 @@ impl Instance for OldInstance {
     }
 }
 
-static BOMBS: LazyLock<Mutex<HashMap<InvocationId, u32>>> = LazyLock::new(Mutex::default);
+static PANICS: LazyLock<Mutex<HashMap<InvocationId, u32>>> = LazyLock::new(Mutex::default);
 static RUNS: LazyLock<Mutex<HashMap<(InvocationId, &'static str), u32>>> = LazyLock::new(Mutex::default);
 
 /// Makes the next `count` executions of `id` panic.
-pub(crate) fn plant(id: InvocationId, count: u32) {
-    BOMBS.lock().expect("never held while panicking").insert(id, count);
+pub(crate) fn inject_panics(id: InvocationId, count: u32) {
+    PANICS.lock().expect("never held while panicking").insert(id, count);
 }
 
-fn explode_if_planted(id: InvocationId) {
-    let mut bombs = BOMBS.lock().expect("never held while panicking");
-    if let Some(left) = bombs.get_mut(&id).filter(|left| **left > 0) {
+fn panic_if_injected(id: InvocationId) {
+    let mut panics = PANICS.lock().expect("never held while panicking");
+    if let Some(left) = panics.get_mut(&id).filter(|left| **left > 0) {
         *left -= 1;
-        drop(bombs);
+        drop(panics);
         panic!("boom");
     }
 }
@@ -95,7 +95,6 @@ fn ran(id: InvocationId, step: &'static str) {
     *RUNS.lock().expect("never held while panicking").entry((id, step)).or_default() += 1;
 }
 
-/// How often a step of an invocation ran.
 pub(crate) fn runs(id: InvocationId, step: &'static str) -> u32 {
     RUNS.lock().expect("never held while panicking").get(&(id, step)).copied().unwrap_or_default()
 }
@@ -190,7 +189,7 @@ impl Handlers for Counter {
             }
             0 => {
                 self.n += input.parse::<i64>().expect("a number");
-                explode_if_planted(cx.id());
+                panic_if_injected(cx.id());
                 text(self.n)
             }
             _ if input == "nowhere" => {
@@ -206,7 +205,7 @@ impl Handlers for Counter {
     }
 
     fn read(&self, _handler: usize, cx: &Read, _input: Bytes) -> HandlerResult {
-        explode_if_planted(cx.id());
+        panic_if_injected(cx.id());
         text(self.n)
     }
 
@@ -260,7 +259,7 @@ impl Handlers for Greeter {
     /// `hello` greets, `announce` also sends an `add`, `block` holds the thread up for its argument in ms.
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {
         let input = argument(&input);
-        explode_if_planted(cx.id());
+        panic_if_injected(cx.id());
         if handler == 1 {
             cx.object::<Counter>(input.clone()).add(1).send();
         }
@@ -271,8 +270,8 @@ impl Handlers for Greeter {
         text(format!("hello {input}"))
     }
 
-    /// `steps` runs two steps, the second of them on the runtime's timer, sleeps in between, and may explode at its end.
-    /// `ask` adds to the object its argument names and returns the sum. `lost` runs a step and calls what is not bound.
+    /// `steps` runs two steps around a sleep, and may panic at the end. `ask` adds to the object
+    /// named by its argument. `lost` runs a step and calls an unbound service.
     fn flow<'a>(
         &'a mut self,
         handler: usize,
@@ -302,7 +301,7 @@ impl Handlers for Greeter {
                 Ok::<_, StepError>(2)
             });
             let two = two.await.map_err(|error| failed(&error))?;
-            explode_if_planted(id);
+            panic_if_injected(id);
             text(one + two)
         })
     }

@@ -1,5 +1,5 @@
-//! A model of the consensus side: one log, applied when the test says so or at once, with the rules of the machine for
-//! turns, mailboxes and attempts.
+//! A model of the consensus side: one log with the machine's rules for turns, mailboxes and
+//! attempts.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -22,21 +22,19 @@ use crate::event::{Fields, HostEvent, Queued, StartAttempt};
 use crate::host::HostHandle;
 use crate::port::{Completion, HostRequest, Job, Port, Refusal, Refused, Responder, Waiter};
 
-/// The current leader's term.
 const TERM: u64 = 3;
 
-/// The model. Tests look at it directly.
 #[derive(Default)]
 pub(crate) struct World {
-    /// Orders that were taken and not carried out.
+    /// Requests that are not applied yet.
     pub(crate) log: VecDeque<HostRequest>,
-    /// The leadership that each order named.
+    /// The leadership of each request.
     pub(crate) leaderships: Vec<u64>,
-    /// How many of the next orders are refused as overloaded.
+    /// The number of upcoming requests to refuse as overloaded.
     pub(crate) refuse: usize,
     pub(crate) objects: HashMap<ObjectId, Object>,
     pub(crate) invocations: HashMap<InvocationId, Row>,
-    /// Results, also of ids without retention: tests look at them.
+    /// All results, regardless of retention.
     pub(crate) completed: HashMap<InvocationId, Outcome>,
     /// Ids with an idempotency key that are known.
     pub(crate) known: HashSet<InvocationId>,
@@ -46,7 +44,6 @@ pub(crate) struct World {
     pub(crate) applied: BTreeMap<&'static str, usize>,
     /// Versions that invocations are pinned to.
     pinned: HashMap<InvocationId, String>,
-    /// Not delivered yet.
     events: Vec<HostEvent>,
     activations: u64,
     host: Option<HostHandle>,
@@ -66,7 +63,6 @@ pub(crate) struct Row {
     pub(crate) status: Status,
     pub(crate) attempt: u32,
     pub(crate) journal: Vec<JournalRow>,
-    /// Why the last attempt failed.
     pub(crate) failure: Option<Failure>,
     responders: Vec<Responder>,
     sink: Option<(InvocationId, u32)>,
@@ -92,12 +88,12 @@ impl WorldPort {
         self.0.lock().expect("no test panics with the lock")
     }
 
-    /// From now on orders are carried out as they are submitted, and the events go to `host`.
+    /// Applies further requests immediately, and sends their events to `host`.
     pub(crate) fn connect(&self, host: HostHandle) {
         self.world().host = Some(host);
     }
 
-    /// Does something to the world and delivers what follows.
+    /// Changes the world and delivers the resulting events.
     pub(crate) fn act(&self, act: impl FnOnce(&mut World)) {
         let mut world = self.world();
         act(&mut world);
@@ -131,12 +127,10 @@ impl World {
         }
     }
 
-    /// Applies all submitted orders.
     pub(crate) fn apply_all(&mut self) {
         while self.apply_one() {}
     }
 
-    /// Carries out the oldest order.
     pub(crate) fn apply_one(&mut self) -> bool {
         let Some(order) = self.log.pop_front() else { return false };
         match order.job {
@@ -164,7 +158,6 @@ impl World {
         std::mem::take(&mut self.events)
     }
 
-    /// An invocation from elsewhere.
     pub(crate) fn accept_from_elsewhere(&mut self, invoke: Invoke) {
         self.accept(invoke, None);
     }
@@ -177,8 +170,7 @@ impl World {
         self.events.push(HostEvent::StateChanged { object: object.clone() });
     }
 
-    /// The retry timer of a resting invocation fires.
-    /// Lets an invocation that is not accepted yet be one that started on this version of its code.
+    /// Pins an invocation to `version` before it is accepted.
     pub(crate) fn pin(&mut self, id: InvocationId, version: &str) {
         self.pinned.insert(id, version.to_owned());
     }
