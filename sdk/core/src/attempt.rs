@@ -11,8 +11,8 @@
 //! the next result and repeats until none is left.
 
 mod compare;
-pub(crate) mod engine;
 pub(crate) mod probe;
+pub(crate) mod replay;
 pub(crate) mod scope;
 mod stored;
 mod weight;
@@ -43,7 +43,7 @@ use crate::Flow;
 use crate::service::{Executable, Fields, FlowFuture, HandlerResult, Instance};
 use crate::state::StateError;
 use crate::state::capture::capture;
-use engine::Engine;
+use replay::Replay;
 
 /// Name of the metadata in which the failure of an attempt carries the failure counts of its steps.
 #[doc(hidden)]
@@ -69,7 +69,7 @@ pub struct AttemptStart {
     pub journal: Vec<JournalRow>,
     /// Failed attempts since the last stored entry.
     pub failures: u32,
-    /// Time.
+    /// The source of the current time.
     pub clock: Rc<dyn Clock>,
     /// The idempotency key of the request that made the invocation.
     pub idempotency_key: Option<String>,
@@ -81,19 +81,19 @@ pub struct AttemptStart {
 pub enum Progress {
     /// Not finished.
     Pending {
-        /// To be proposed now, in order; may be empty.
+        /// The messages to propose, in order. May be empty.
         messages: Vec<RawMessage>,
-        /// Present when nothing but these notifications can wake it: it may be suspended.
+        /// Set if only these notifications can wake the attempt, so it may be suspended.
         waiting: Option<Awaiting>,
     },
     /// Finished.
     Done {
-        /// To be proposed now; they end with Output and End.
+        /// The messages to propose. They end with Output and End.
         messages: Vec<RawMessage>,
     },
     /// The attempt failed.
     Failed {
-        /// Durable progress made before it failed, to be proposed now.
+        /// The messages produced before the failure, which must still be proposed.
         messages: Vec<RawMessage>,
         /// The cause. Code 570 is a journal mismatch.
         failure: Failure,
@@ -102,13 +102,13 @@ pub enum Progress {
     },
 }
 
-/// An attempt that cannot be started.
+/// The error for an attempt that cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum AttemptError {
     /// The stored state does not fit the struct.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The journal is not one of a flow.
+    /// The journal is malformed.
     #[error("journal of {id}: {reason}")]
     Journal {
         /// The invocation.
@@ -143,7 +143,7 @@ pub trait Execution {
     /// ([`abide_model::protocol::ProposeRunCompletion::told`]).
     fn notify(&mut self, index: u32, entry: JournalRow);
 
-    /// The oldest uncommitted flush is durable; to be called once per non-empty `messages` returned.
+    /// Reports that the oldest flush is durable. Call it once per non-empty `messages`.
     fn committed(&mut self);
 
     /// Returns the results that the code awaits, if nothing else can wake it.
@@ -154,7 +154,7 @@ pub trait Execution {
         true
     }
 
-    /// Whether code has taken the invocation on: it goes on with the same version of it.
+    /// Returns whether code has started the invocation, which pins it to that version.
     fn has_begun(&self) -> bool {
         false
     }
@@ -172,13 +172,14 @@ pub trait Execution {
 
 /// One attempt of a flow. Not `Send`: it lives on the thread that polls it, and may be dropped at any time.
 pub struct Attempt {
-    engine: Rc<RefCell<Engine>>,
+    replay: Rc<RefCell<Replay>>,
     /// `None` once finished or failed.
     future: Option<FlowFuture>,
 }
 
 impl Attempt {
-    /// Prepares handler number `handler` of `service` to be polled. Runs no user code but the struct's `Deserialize`.
+    /// Prepares the handler at index `handler`. The only user code that runs is the struct's
+    /// `Deserialize`.
     ///
     /// # Errors
     /// [`AttemptError`] when state or journal cannot be read.
@@ -186,7 +187,7 @@ impl Attempt {
         Self::start_stored(start, None, service, handler)
     }
 
-    /// As [`Attempt::start`]. The entries after those in `start` are read from `stored`.
+    /// Like [`Attempt::start`]. The entries after those in `start` are read from `stored`.
     ///
     /// # Errors
     /// [`AttemptError`] when state or journal cannot be read.
@@ -197,14 +198,14 @@ impl Attempt {
         service: &Arc<dyn Executable>,
         handler: usize,
     ) -> Result<Self, AttemptError> {
-        let (mut engine, input) = Engine::new(start, stored, service.descriptor().kind)?;
-        let instance = service.instantiate(engine.initial_state())?;
-        if engine.is_exclusive() {
-            engine.saw_state(instance.as_ref())?;
+        let (mut replay, input) = Replay::new(start, stored, service.descriptor().kind)?;
+        let instance = service.instantiate(replay.initial_state())?;
+        if replay.is_exclusive() {
+            replay.saw_state(instance.as_ref())?;
         }
-        let engine = Rc::new(RefCell::new(engine));
-        let future = instance.flow(handler, Flow::new(Rc::clone(&engine)), input);
-        Ok(Self { engine, future: Some(future) })
+        let replay = Rc::new(RefCell::new(replay));
+        let future = instance.flow(handler, Flow::new(Rc::clone(&replay)), input);
+        Ok(Self { replay, future: Some(future) })
     }
 
     /// Continues the failure counts of steps from `previous`, the failure of the last attempt.
@@ -212,7 +213,7 @@ impl Attempt {
     #[must_use]
     pub fn retrying(self, previous: Option<&Failure>) -> Self {
         if let Some(previous) = previous {
-            self.engine.borrow_mut().restore_failures(previous);
+            self.replay.borrow_mut().restore_failures(previous);
         }
         self
     }
@@ -222,9 +223,9 @@ impl Attempt {
     #[doc(hidden)]
     #[must_use]
     pub fn check_awakeable(self, signal: u32, body: &[u8]) -> Option<Result<(), String>> {
-        let engine = Rc::clone(&self.engine);
+        let replay = Rc::clone(&self.replay);
         self.rehearse().ok()?;
-        let check = *engine.borrow().awakeables.get(&signal)?;
+        let check = *replay.borrow().awakeables.get(&signal)?;
         Some(check(body))
     }
 
@@ -233,7 +234,7 @@ impl Attempt {
     /// # Errors
     /// Returns the journal mismatch, or any other failure of the attempt.
     pub fn rehearse(mut self) -> Result<(), Failure> {
-        self.engine.borrow_mut().rehearse();
+        self.replay.borrow_mut().rehearse();
         match self.poll(&mut Context::from_waker(std::task::Waker::noop())) {
             Progress::Failed { failure, .. } => Err(failure),
             Progress::Pending { .. } | Progress::Done { .. } => Ok(()),
@@ -266,44 +267,44 @@ impl Attempt {
 
 impl Execution for Attempt {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
-        let Some(mut future) = self.future.take_if(|_| !self.engine.borrow().is_held()) else {
+        let Some(mut future) = self.future.take_if(|_| !self.replay.borrow().is_held()) else {
             return Progress::Pending { messages: Vec::new(), waiting: None };
         };
-        self.engine.borrow_mut().polled_by(cx.waker());
+        self.replay.borrow_mut().polled_by(cx.waker());
         loop {
             let polled = {
-                let _scope = scope::enter(&self.engine);
+                let _scope = scope::enter(&self.replay);
                 future.as_mut().poll(cx)
             };
-            let mut engine = self.engine.borrow_mut();
+            let mut replay = self.replay.borrow_mut();
             if polled.is_pending() {
-                engine.settle();
+                replay.settle();
             }
-            if let Some((failure, next)) = engine.take_failure() {
-                let messages = engine.flush();
-                drop(engine);
+            if let Some((failure, next)) = replay.take_failure() {
+                let messages = replay.flush();
+                drop(replay);
                 drop(future);
                 return Progress::Failed { messages, failure, next };
             }
             match polled {
-                Poll::Ready((instance, result)) => return finish(&mut engine, instance.as_ref(), result),
-                Poll::Pending if engine.reveal_next() => {}
-                Poll::Pending if engine.hold_for_cancellation() => {
+                Poll::Ready((instance, result)) => return finish(&mut replay, instance.as_ref(), result),
+                Poll::Pending if replay.reveal_next() => {}
+                Poll::Pending if replay.hold_for_cancellation() => {
                     self.future = Some(future);
                     return Progress::Pending { messages: Vec::new(), waiting: None };
                 }
-                Poll::Pending if engine.start_steps() || engine.probe_running_steps() => {}
+                Poll::Pending if replay.start_steps() || replay.probe_running_steps() => {}
                 Poll::Pending => {
-                    let stuck = engine.stuck_in_replay().map(|failure| (failure, None));
-                    if let Some((failure, next)) = stuck.or_else(|| engine.step_failure()) {
-                        let messages = engine.flush();
-                        drop(engine);
+                    let stuck = replay.stuck_in_replay().map(|failure| (failure, None));
+                    if let Some((failure, next)) = stuck.or_else(|| replay.step_failure()) {
+                        let messages = replay.flush();
+                        drop(replay);
                         drop(future);
                         return Progress::Failed { messages, failure, next };
                     }
-                    let messages = engine.flush();
-                    let waiting = engine.waiting();
-                    drop(engine);
+                    let messages = replay.flush();
+                    let waiting = replay.waiting();
+                    drop(replay);
                     self.future = Some(future);
                     return Progress::Pending { messages, waiting };
                 }
@@ -312,51 +313,51 @@ impl Execution for Attempt {
     }
 
     fn runs_step(&self) -> bool {
-        self.engine.borrow().runs_step()
+        self.replay.borrow().runs_step()
     }
 
     fn salvage(&mut self) -> Vec<RawMessage> {
-        self.engine.borrow_mut().flush()
+        self.replay.borrow_mut().flush()
     }
 
     fn notify(&mut self, index: u32, entry: JournalRow) {
-        self.engine.borrow_mut().notify(index, &entry);
+        self.replay.borrow_mut().notify(index, &entry);
     }
 
     fn waiting(&self) -> Option<Awaiting> {
-        self.engine.borrow().waiting()
+        self.replay.borrow().waiting()
     }
 
     fn step_failures(&self) -> Option<u32> {
-        self.engine.borrow().reported_failures()
+        self.replay.borrow().reported_failures()
     }
 
     fn committed(&mut self) {
-        self.engine.borrow_mut().committed();
+        self.replay.borrow_mut().committed();
     }
 }
 
 /// Ends the journal with the final state, Output and End. An error undoes the changes since the last operation; earlier changes became
 /// durable with that operation.
-fn finish(engine: &mut Engine, instance: &dyn Instance, result: HandlerResult) -> Progress {
+fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -> Progress {
     let result = bounded(format_args!("the result"), result);
-    if engine.is_exclusive() && (result.is_ok() || engine.missed_some()) {
-        engine.stage_state(capture(engine.is_replaying(), || instance.fields()));
-    } else if engine.is_exclusive() {
-        engine.report_dropped(instance);
+    if replay.is_exclusive() && (result.is_ok() || replay.missed_some()) {
+        replay.stage_state(capture(replay.is_replaying(), || instance.fields()));
+    } else if replay.is_exclusive() {
+        replay.report_dropped(instance);
     }
-    if !engine.has_failed() {
-        engine.end(result);
+    if !replay.has_failed() {
+        replay.end(result);
     }
-    let failed = engine.take_failure();
-    let messages = engine.flush();
+    let failed = replay.take_failure();
+    let messages = replay.flush();
     match failed {
         Some((failure, next)) => Progress::Failed { messages, failure, next },
         None => Progress::Done { messages },
     }
 }
 
-/// A result that the journal takes, or the failure in its place: code 413.
+/// Replaces a result that is too large for the journal with a failure of code 413.
 pub(crate) fn bounded(what: Arguments<'_>, result: Result<Bytes, Failure>) -> Result<Bytes, Failure> {
     let bytes = match &result {
         Ok(value) => value.len(),
@@ -367,8 +368,9 @@ pub(crate) fn bounded(what: Arguments<'_>, result: Result<Bytes, Failure>) -> Re
     if bytes <= RESULT_BYTES_MAX {
         return result;
     }
-    let text =
-        format!("{what} has {bytes} bytes, and {RESULT_BYTES_MAX} is the most: keep it elsewhere and give its place");
+    let text = format!(
+        "{what} has {bytes} bytes, more than the limit of {RESULT_BYTES_MAX}: store it elsewhere and return a reference"
+    );
     Err(Failure::coded(413, TOO_LARGE, text))
 }
 
@@ -377,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_no_journal_takes_is_a_failure() {
+    fn oversized_result_becomes_413() {
         let value = |bytes: usize| Ok(Bytes::from(vec![0; bytes]));
         assert_eq!(bounded(format_args!("it"), value(RESULT_BYTES_MAX)), value(RESULT_BYTES_MAX));
         let refused = bounded(format_args!("the result of step `a`"), value(RESULT_BYTES_MAX + 1)).unwrap_err();

@@ -28,11 +28,11 @@ pub trait Callable: Entity {
     /// The client: a method per handler.
     type Client<C: Caller>;
 
-    /// The client of the instance with this key; services have none.
+    /// Creates a client for `key`, which is `None` for services.
     fn client<C: Caller>(caller: C, key: Option<String>) -> Self::Client<C>;
 }
 
-/// Calls from a turn: sends that start when the turn commits.
+/// The caller inside a turn. Its sends start when the turn commits.
 #[derive(Clone, Copy)]
 pub struct TurnCaller<'a> {
     pub(crate) turn: &'a Turn,

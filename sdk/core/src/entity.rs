@@ -22,12 +22,12 @@ pub trait Entity: Sized + 'static {
     const NAME: &'static str;
     /// Whether it has keys.
     const KIND: Kind;
-    /// For people, in Markdown.
+    /// The documentation, in Markdown.
     const DOCUMENTATION: Option<&'static str>;
     /// Version of its code ([`crate::service::ServiceDescriptor::version`]).
     const VERSION: &'static str = "";
 
-    /// Whether clients outside of the cluster reach its handlers, as far as those are public themselves.
+    /// Whether external clients may call the handlers that are not marked private.
     const PUBLIC: bool = true;
 
     /// Returns the default options of this entity's handlers.
@@ -35,13 +35,13 @@ pub trait Entity: Sized + 'static {
         Options::default()
     }
 
-    /// An instance with the stored state.
+    /// Creates an instance from stored state.
     ///
     /// # Errors
     /// [`StateError`] when the stored fields do not fit.
     fn load(fields: &Fields) -> Result<Self, StateError>;
 
-    /// The state to store.
+    /// Encodes the state for storage.
     ///
     /// # Errors
     /// [`StateError`] when a field does not serialize.
@@ -67,8 +67,8 @@ pub trait Object: Entity {}
 )]
 pub trait Service: Entity {}
 
-/// An [`Entity`] with keys, state per key, and a handler `run` that is executed once per key. Its other handlers run
-/// beside it and after it: they read the state and complete promises ([`Flow::promise`]).
+/// An [`Entity`] with state per key and a `run` handler that executes once per key. Its other
+/// handlers read the state and complete promises ([`Flow::promise`]), during and after `run`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a workflow",
     label = "not a workflow",
@@ -77,7 +77,7 @@ pub trait Service: Entity {}
 )]
 pub trait Workflow: Entity {}
 
-/// An [`Object`] or a [`Workflow`]: there is a key, and state to read.
+/// An [`Object`] or a [`Workflow`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no state",
     label = "neither an object nor a workflow",
@@ -86,8 +86,8 @@ pub trait Workflow: Entity {}
 )]
 pub trait Keyed: Entity {}
 
-/// Code of an earlier version of an [`Entity`]: the same name and state, another [`Entity::VERSION`], and the flows as
-/// they were. `#[handlers(version = …)]` makes a type that implements it.
+/// The flows of an earlier [`Entity::VERSION`], with the entity's name and state.
+/// `#[handlers(version = …)]` generates an implementing type.
 ///
 /// ```
 /// # extern crate abide_sdk as abide;
@@ -130,7 +130,7 @@ pub trait KeptHandlers: Handlers {}
 /// `handler` is an index into [`Handlers::handlers`]; the platform calls the method that fits the handler's form and
 /// access, so only the ones in use need an implementation.
 ///
-/// By hand, an object with one turn and one flow, and its client:
+/// This example implements an object and its client without macros:
 ///
 /// ```
 /// use std::pin::Pin;
@@ -278,13 +278,13 @@ pub struct Executor<T> {
 }
 
 impl<T: Handlers> Executor<T> {
-    /// Instances come from [`Entity::load`].
+    /// Creates an executor that gets instances from [`Entity::load`].
     #[must_use]
     pub fn new() -> Self {
         Self::with(T::load)
     }
 
-    /// Instances come from `make`.
+    /// Creates an executor that gets instances from `make`.
     #[must_use]
     pub fn with(make: impl Fn(&Fields) -> Result<T, StateError> + Send + Sync + 'static) -> Self {
         let descriptor = ServiceDescriptor {

@@ -11,7 +11,7 @@ use abide_model::protocol::{Failure, Metadata};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Name of the metadata under which a handler's own error travels, as JSON.
+/// The metadata key for the JSON of a handler's own error.
 pub const ERROR_METADATA: &str = "abide-error";
 
 /// A final failure, which is returned to the caller and not retried.
@@ -20,7 +20,7 @@ pub const ERROR_METADATA: &str = "abide-error";
 pub struct Terminal {
     /// HTTP-like code.
     pub code: u16,
-    /// For people.
+    /// A human-readable description.
     pub message: String,
 }
 
@@ -28,7 +28,7 @@ impl Terminal {
     /// Code of a cancelled invocation.
     pub const CANCELLED: u16 = 409;
 
-    /// A failure with this code.
+    /// Creates a failure.
     #[must_use]
     pub fn new(code: u16, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
@@ -40,10 +40,11 @@ impl Terminal {
         Self::new(Self::CANCELLED, "cancelled")
     }
 
-    /// Whether this invocation, or the one it waited for, was cancelled. Other conflicts have the same code.
+    /// Returns whether this invocation, or the one it awaited, was cancelled. The code alone also
+    /// matches other conflicts.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
-        // The second is the platform's word for an invocation that had not begun.
+        // The platform uses the second spelling for an invocation that had not started.
         self.code == Self::CANCELLED && matches!(self.message.as_str(), "cancelled" | "canceled")
     }
 
@@ -68,22 +69,19 @@ enum StepErrorKind {
 }
 
 impl StepError {
-    /// A failure after which the step is tried again.
+    /// Creates an error after which the step is retried.
     #[must_use]
     pub fn retryable(message: impl fmt::Display) -> Self {
         Self { kind: StepErrorKind::Retryable(message.to_string().into()) }
     }
 
-    /// A failure that is the step's result.
+    /// Creates an error that becomes the step's result.
     #[must_use]
     pub fn terminal(code: u16, message: impl fmt::Display) -> Self {
         Self { kind: StepErrorKind::Terminal(Terminal::new(code, message.to_string())) }
     }
 
     /// The final failure, or the retryable error.
-    ///
-    /// # Errors
-    /// The error, when the step may be tried again.
     pub(crate) fn into_terminal(self) -> Result<Terminal, Box<dyn std::error::Error>> {
         match self.kind {
             StepErrorKind::Terminal(terminal) => Ok(terminal),
@@ -116,7 +114,7 @@ impl fmt::Debug for StepError {
     }
 }
 
-/// A handler's own error: an outcome like any other, which typed callers get back as [`CallError::Domain`].
+/// A handler's own error. It is not retried, and typed callers receive it as [`CallError::Domain`].
 ///
 /// ```
 /// # use abide_sdk as abide;
@@ -161,15 +159,15 @@ impl HandlerError for Terminal {
     }
 }
 
-/// The error of a handler whose type the caller does not know: of one that is called by names, and of an invocation that is known
-/// by its id. [`CallError::typed`] makes it the handler's own.
+/// A handler's error of unknown type, from an untyped call or an attach. [`CallError::typed`]
+/// converts it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AnyError {
-    /// Its [`HandlerError::code`].
+    /// The value of [`HandlerError::code`].
     pub code: u16,
-    /// Its text.
+    /// The error's `Display` text.
     pub message: String,
-    /// Itself, as JSON.
+    /// The error as JSON.
     pub value: serde_json::Value,
 }
 
@@ -223,17 +221,16 @@ impl HandlerError for NoError {}
 #[diagnostic::do_not_recommend]
 impl HandlerError for serde_json::Value {}
 
-/// The failure that carries `error` to the caller.
 pub(crate) fn encode_error<E: HandlerError>(error: &E) -> Failure {
     let json = serde_json::to_string(error);
     let metadata = json.map(|value| Metadata { key: ERROR_METADATA.to_owned(), value });
     Failure { code: u32::from(error.code()), message: error.to_string(), metadata: metadata.into_iter().collect() }
 }
 
-/// How the machine begins the text that names the cycle.
+/// The prefix of the machine's deadlock message.
 const DEADLOCK_INTRODUCTION: &str = "the call would wait for itself: ";
 
-/// The code printed as `AB0508`.
+/// Parses a code such as `AB0508`.
 fn platform_code(text: &str) -> Option<ErrorCode> {
     text.strip_prefix("AB")?.parse().ok().map(ErrorCode)
 }
@@ -242,29 +239,29 @@ fn metadata<'a>(failure: &'a Failure, key: &str) -> Option<&'a str> {
     failure.metadata.iter().find(|fact| fact.key == key).map(|fact| fact.value.as_str())
 }
 
-/// Why a call has no value. `E` is the callee's own error.
+/// The error of a call. `E` is the callee's own error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallError<E> {
-    /// The handler returned this.
+    /// The handler returned this error.
     Domain(E),
-    /// The invocation ended with a failure that is not the handler's own error: it was cancelled or killed, or belongs
-    /// to a service of another kind.
+    /// The invocation failed without an error of type `E`, for example because it was cancelled or
+    /// killed.
     Terminal {
         /// HTTP-like code.
         code: u16,
-        /// For people.
+        /// A human-readable description.
         message: String,
     },
-    /// Not accepted: the request is wrong. Nothing was executed.
+    /// The request is invalid. Nothing was executed.
     Rejected {
         /// HTTP-like code.
         code: u16,
-        /// For people.
+        /// A human-readable description.
         message: String,
     },
-    /// Not accepted: a bound is reached. Nothing was executed; try again later.
+    /// A limit is reached. Nothing was executed; retry later.
     Overloaded {
-        /// For people.
+        /// A human-readable description.
         message: String,
         /// When to try again, if known.
         retry_after: Option<Duration>,
@@ -279,13 +276,13 @@ pub enum CallError<E> {
         /// A description of the missing item.
         message: String,
     },
-    /// The answer was lost: the invocation may or may not have been executed. Ask again with the same idempotency key, or
-    /// attach to the invocation.
+    /// The response was lost, so the invocation may have run. Retry with the same idempotency key,
+    /// or attach to the invocation.
     OutcomeUnknown(Option<InvocationId>),
 }
 
 impl<E: HandlerError> CallError<E> {
-    /// The typed form of the failure `failure` of an invocation.
+    /// Converts the failure of an invocation.
     #[must_use]
     pub fn from_failure(failure: &Failure) -> Self {
         let Terminal { code, message } = Terminal::of(failure);
@@ -308,7 +305,7 @@ impl<E: HandlerError> CallError<E> {
         }
     }
 
-    /// The handler's own error, if it is one.
+    /// Returns the handler's own error, if this is one.
     pub fn domain(self) -> Option<E> {
         match self {
             Self::Domain(error) => Some(error),
@@ -330,8 +327,9 @@ impl<E: HandlerError> CallError<E> {
 }
 
 impl CallError<AnyError> {
-    /// The same, when the handler's own error is an `E`: `invocation.attach::<Receipt>().await.map_err(CallError::typed::<BankError>)`.
-    /// One that is not becomes a [`CallError::Terminal`] with its code and text.
+    /// Decodes the handler's error as `E`:
+    /// `invocation.attach::<Receipt>().await.map_err(CallError::typed::<BankError>)`. An error of
+    /// another type becomes [`CallError::Terminal`].
     #[must_use]
     pub fn typed<E: HandlerError>(self) -> CallError<E> {
         match self {
@@ -393,7 +391,7 @@ impl<E: HandlerError> IntoTerminal for CallError<E> {
 /// Turns the result of a call into one whose error is a [`Terminal`], for handlers whose error has
 /// `#[from] Terminal`: `cx.object::<Ledger>("main").record(1).await.or_terminal()?`.
 pub trait OrTerminal<T> {
-    /// The same result, the error as a [`Terminal`].
+    /// Converts the error into a [`Terminal`].
     ///
     /// # Errors
     /// The call's error.
@@ -449,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_an_unknown_type_has_its_code_and_text() {
+    fn error_of_an_unknown_type_has_its_code_and_text() {
         let failure = encode_error(&BankError::Overdrawn { by: 5 });
         let any = CallError::<AnyError>::from_failure(&failure);
         assert_eq!((any.code(), any.to_string()), (422, "overdrawn by 5".into()));
@@ -460,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn own_errors_are_told_from_others() {
+    fn or_domain_separates_handler_errors() {
         let overdrawn = || BankError::Overdrawn { by: 1 };
         let own: Result<(), _> = Err(CallError::Domain(overdrawn()));
         assert_eq!(own.or_domain(), Ok(Err(overdrawn())));

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::attempt::engine::{Engine, OpId};
+use crate::attempt::replay::{OpId, Replay};
 use crate::client::{Callable, Request};
 use crate::error::{AnyError, StepError, Terminal};
 use crate::{Object, Service, Workflow, wire};
@@ -55,19 +55,19 @@ pub use step::Step;
 /// When the invocation is cancelled, every awaited operation returns a [`Terminal`] with code 409. The handler may clean up with further
 /// operations before it returns.
 pub struct Flow {
-    engine: Rc<RefCell<Engine>>,
+    replay: Rc<RefCell<Replay>>,
     key: OnceCell<String>,
 }
 
 impl Flow {
-    pub(crate) fn new(engine: Rc<RefCell<Engine>>) -> Self {
-        Self { engine, key: OnceCell::new() }
+    pub(crate) fn new(replay: Rc<RefCell<Replay>>) -> Self {
+        Self { replay, key: OnceCell::new() }
     }
 
-    /// Key of this object; empty for services.
+    /// Returns the key of this object; empty for services.
     #[must_use]
     pub fn key(&self) -> String {
-        self.engine.borrow().key.clone().unwrap_or_default()
+        self.replay.borrow().key.clone().unwrap_or_default()
     }
 
     /// Returns the key as `&str`. Unlike `key`, this method has the same type in every context.
@@ -76,51 +76,51 @@ impl Flow {
         self.key.get_or_init(|| self.key())
     }
 
-    /// This invocation.
+    /// Returns the id of this invocation.
     #[must_use]
     pub fn id(&self) -> InvocationId {
-        self.engine.borrow().id
+        self.replay.borrow().id
     }
 
-    /// As [`crate::Turn::headers`].
+    /// Like [`crate::Turn::headers`].
     #[must_use]
     pub fn headers(&self) -> Vec<Header> {
-        self.engine.borrow().headers.clone()
+        self.replay.borrow().headers.clone()
     }
 
-    /// The current time, journaled.
+    /// Returns the current time and journals it.
     #[must_use]
     pub fn now(&self) -> Millis {
-        let mut engine = self.engine.borrow_mut();
-        let recorded = engine.instant_step("now", |engine| engine.now().0.to_string().into());
+        let mut replay = self.replay.borrow_mut();
+        let recorded = replay.instant_step("now", |replay| replay.now().0.to_string().into());
         match serde_json::from_slice(&recorded) {
             Ok(now) => Millis(now),
             Err(error) => {
-                engine.fail(crate::attempt::other_type("`cx.now`", &error.to_string()), None);
-                engine.now()
+                replay.fail(crate::attempt::other_type("`cx.now`", &error.to_string()), None);
+                replay.now()
             }
         }
     }
 
-    /// A random number, the same on every execution of this invocation. It follows from the invocation's id: draw secrets in
-    /// [`Flow::run`], from the operating system.
+    /// Returns a random number that is the same in every attempt. It derives from the invocation
+    /// id, so generate secrets inside [`Flow::run`] instead.
     #[must_use]
     pub fn random(&self) -> u64 {
-        self.engine.borrow_mut().random.u64()
+        self.replay.borrow_mut().random.u64()
     }
 
-    /// As [`Flow::random`], large enough for a unique id.
+    /// Like [`Flow::random`], large enough for a unique id.
     #[must_use]
     pub fn random_u128(&self) -> u128 {
-        self.engine.borrow_mut().random.u128()
+        self.replay.borrow_mut().random.u128()
     }
 
     /// A durable step: runs `action` once everything before it is durable, and journals its value.
     ///
-    /// `action` runs again only if the process dies before its value is durable, or if it fails. An error of `action`
-    /// fails the attempt and the step is tried again, by the handler's retry policy or the step's own ([`Step::retry`]).
-    /// A [`Terminal`] is not retried: it is the step's result. So is one with code 413 in place of a value of more than 32 MiB
-    /// ([`abide_model::limits::RESULT_BYTES_MAX`]).
+    /// `action` runs again only if it fails, or if the process dies before its value is durable.
+    /// Errors are retried by the handler's policy or the step's own ([`Step::retry`]). A
+    /// [`Terminal`] is not retried and becomes the step's result. A value over 32 MiB
+    /// ([`abide_model::limits::RESULT_BYTES_MAX`]) becomes a [`Terminal`] with code 413.
     ///
     /// `?` accepts `std` errors, boxed errors, `anyhow::Error` and strings. When one of several joined steps fails, the running ones
     /// finish and are journaled before the retry, and no new one starts. Each step counts its own failures.
@@ -158,7 +158,7 @@ impl Flow {
         Fut: Future<Output = Result<T, StepError>>,
         T: Serialize + DeserializeOwned + 'static,
     {
-        Step::new(Rc::clone(&self.engine), name, action)
+        Step::new(Rc::clone(&self.replay), name, action)
     }
 
     /// Makes the changes of the object durable, so that returning an error does not drop them. The journal shows a step `save`.
@@ -190,28 +190,28 @@ impl Flow {
         self.run("save", || std::future::ready(Ok(())))
     }
 
-    /// Waits for `duration`, durably: also when the process dies meanwhile.
+    /// Waits for `duration`. The timer survives restarts.
     pub fn sleep(&self, duration: Duration) -> Slept {
         self.sleep_until(self.after(duration))
     }
 
     fn after(&self, duration: Duration) -> Millis {
-        self.engine.borrow().now().plus(wire::millis(duration))
+        self.replay.borrow().now().plus(wire::millis(duration))
     }
 
-    /// Waits until `time`, durably.
+    /// Waits until `time`. The timer survives restarts.
     pub fn sleep_until(&self, time: Millis) -> Slept {
-        self.begin_sleep(time, Engine::begin_completion)
+        self.begin_sleep(time, Replay::begin_completion)
     }
 
-    fn begin_sleep(&self, time: Millis, begin: fn(&mut Engine, u32) -> OpId) -> Slept {
-        let mut engine = self.engine.borrow_mut();
-        let completion = engine.allocate_completion();
+    fn begin_sleep(&self, time: Millis, begin: fn(&mut Replay, u32) -> OpId) -> Slept {
+        let mut replay = self.replay.borrow_mut();
+        let completion = replay.allocate_completion();
         let sleep = SleepCommand { wake_up_time: time.0, result_completion_id: completion, name: String::new() };
-        engine.stage(RawMessage::new(Code::SLEEP, &sleep));
-        let op = begin(&mut engine, completion);
-        drop(engine);
-        Operation::new(&self.engine, op)
+        replay.stage(RawMessage::new(Code::SLEEP, &sleep));
+        let op = begin(&mut replay, completion);
+        drop(replay);
+        Operation::new(&self.replay, op)
     }
 
     /// Creates a value that another system supplies later, such as a webhook. Returns its id and its future.
@@ -228,12 +228,12 @@ impl Flow {
     /// The id cannot be guessed and is the only credential that these requests need, so treat it as a secret.
     #[must_use = "hand out the id and await the future"]
     pub fn awakeable<T: DeserializeOwned + 'static>(&self) -> (AwakeableId, Awaited<T>) {
-        let mut engine = self.engine.borrow_mut();
-        let signal = engine.allocate_signal(|body| wire::decode::<T>(body).map(drop));
-        let id = AwakeableId { invocation: engine.id, token: engine.awakeable_token, signal };
-        let op = engine.begin_signal(SignalId::Index(signal));
-        drop(engine);
-        (id, Operation::new(&self.engine, op))
+        let mut replay = self.replay.borrow_mut();
+        let signal = replay.allocate_signal(|body| wire::decode::<T>(body).map(drop));
+        let id = AwakeableId { invocation: replay.id, token: replay.awakeable_token, signal };
+        let op = replay.begin_signal(SignalId::Index(signal));
+        drop(replay);
+        (id, Operation::new(&self.replay, op))
     }
 
     /// Completes an awakeable with a value.
@@ -241,7 +241,7 @@ impl Flow {
     /// # Errors
     /// [`Terminal`] when `value` does not encode.
     pub fn resolve_awakeable(&self, id: AwakeableId, value: &impl Serialize) -> Result<(), Terminal> {
-        let content = encode(&self.engine, value)?;
+        let content = encode(&self.replay, value)?;
         self.complete_awakeable(id, AwakeableResult::Value(Value { content }));
         Ok(())
     }
@@ -258,23 +258,23 @@ impl Flow {
             name: String::new(),
             awakeable_token: id.token_bytes(),
         };
-        self.engine.borrow_mut().stage(RawMessage::new(Code::COMPLETE_AWAKEABLE, &command));
+        self.replay.borrow_mut().stage(RawMessage::new(Code::COMPLETE_AWAKEABLE, &command));
     }
 
     /// Waits for the next signal of this name.
     pub fn signal<T: DeserializeOwned + 'static>(&self, name: impl Into<String>) -> Awaited<T> {
-        let op = self.engine.borrow_mut().begin_signal(SignalId::Name(name.into()));
-        Operation::new(&self.engine, op)
+        let op = self.replay.borrow_mut().begin_signal(SignalId::Name(name.into()));
+        Operation::new(&self.replay, op)
     }
 
     /// Returns a handle to another invocation. Get its id from a send ([`Sent::invocation_id`]) or from an idempotency key
     /// ([`Request::invocation_id`], [`InvocationId::idempotent`]).
     #[must_use]
     pub fn invocation(&self, id: InvocationId) -> InvocationHandle {
-        InvocationHandle::new(Rc::clone(&self.engine), id)
+        InvocationHandle::new(Rc::clone(&self.replay), id)
     }
 
-    /// The `run` of the workflow `T` with this key, begun or not.
+    /// Returns a handle to the `run` of workflow `T` with this key, even if it has not started.
     #[must_use]
     pub fn workflow_handle<T: Workflow>(&self, key: impl AsRef<str>) -> InvocationHandle {
         self.invocation(InvocationId::workflow(T::NAME, key.as_ref()))
@@ -293,7 +293,7 @@ impl Flow {
         self.invocation(invocation).signal(name, value)
     }
 
-    /// Asks another invocation to stop.
+    /// Cancels another invocation.
     pub fn cancel(&self, invocation: InvocationId) {
         self.invocation(invocation).cancel();
     }
@@ -308,8 +308,8 @@ impl Flow {
         self.invocation(invocation).output()
     }
 
-    /// The promise of this name of this workflow: a place for one value, which any of the workflow's handlers may await
-    /// and any may complete, once. Only workflows have promises; elsewhere its operations fail with code 422.
+    /// Returns a named promise of this workflow. Any of its handlers may await the promise or
+    /// complete it once. Outside a workflow, its operations fail with code 422.
     ///
     /// ```
     /// # extern crate abide_sdk as abide;
@@ -334,29 +334,29 @@ impl Flow {
     /// # fn main() {}
     /// ```
     pub fn promise<T>(&self, name: impl Into<String>) -> Promise<T> {
-        Promise::new(Rc::clone(&self.engine), name.into())
+        Promise::new(Rc::clone(&self.replay), name.into())
     }
 
-    /// Client of the object `T` with this key.
+    /// Returns a client for the object `T` with this key.
     #[must_use]
     pub fn object<T: Object + Callable>(&self, key: impl Into<String>) -> T::Client<FlowCaller> {
         T::client(self.caller(), Some(key.into()))
     }
 
-    /// Client of the service `T`.
+    /// Returns a client for the service `T`.
     #[must_use]
     pub fn service<T: Service + Callable>(&self) -> T::Client<FlowCaller> {
         T::client(self.caller(), None)
     }
 
-    /// Client of the workflow `T` with this key. A second call of its `run` fails with code 409; a second send changes
+    /// Returns a client for the workflow `T` with this key. A second call of its `run` fails with code 409; a second send changes
     /// nothing.
     #[must_use]
     pub fn workflow<T: Workflow + Callable>(&self, key: impl Into<String>) -> T::Client<FlowCaller> {
         T::client(self.caller(), Some(key.into()))
     }
 
-    /// A request by names, for services that are not known at compile time.
+    /// Builds an untyped request, for a service that is not known at compile time.
     pub fn call_raw(
         &self,
         service: &str,
@@ -368,7 +368,7 @@ impl Flow {
     }
 
     fn caller(&self) -> FlowCaller {
-        FlowCaller { engine: Rc::clone(&self.engine) }
+        FlowCaller { replay: Rc::clone(&self.replay) }
     }
 
     /// Runs two operations concurrently and waits for both.
@@ -381,13 +381,14 @@ impl Flow {
         JoinAll::new(all.into_iter().map(IntoFuture::into_future))
     }
 
-    /// Waits for the first of two; the other is dropped. The winner is the one whose result came first into the journal,
-    /// so it is the same on every execution.
+    /// Waits for the first of two futures and drops the other. The order of the journal decides, so
+    /// every attempt has the same winner.
     pub fn race<A: IntoFuture, B: IntoFuture>(&self, a: A, b: B) -> Race<A::IntoFuture, B::IntoFuture> {
         Race::new(a.into_future(), b.into_future())
     }
 
-    /// As [`Flow::race`] of any number: the place and the result of the first. Never ready when there are none.
+    /// Like [`Flow::race`] for any number of futures. Returns the winner's index and result. Never
+    /// completes if there are none.
     pub fn select_all<A: IntoFuture>(&self, all: impl IntoIterator<Item = A>) -> SelectAll<A::IntoFuture> {
         SelectAll::new(all.into_iter().map(IntoFuture::into_future))
     }
@@ -395,12 +396,12 @@ impl Flow {
     /// Waits for `future`, but no longer than `duration`; then `future` is dropped. A cancellation interrupts `future`, which may
     /// clean up within the same time.
     pub fn timeout<A: IntoFuture>(&self, duration: Duration, future: A) -> Timeout<A::IntoFuture> {
-        Timeout::new(future.into_future(), self.begin_sleep(self.after(duration), Engine::begin_timeout))
+        Timeout::new(future.into_future(), self.begin_sleep(self.after(duration), Replay::begin_timeout))
     }
 }
 
 /// Encodes the value of a signal, awakeable or promise.
-fn encode(engine: &RefCell<Engine>, value: &impl Serialize) -> Result<Bytes, Terminal> {
-    let admitted = wire::Encoded::new(value).and_then(|value| engine.borrow_mut().admit(value));
+fn encode(replay: &RefCell<Replay>, value: &impl Serialize) -> Result<Bytes, Terminal> {
+    let admitted = wire::Encoded::new(value).and_then(|value| replay.borrow_mut().admit(value));
     admitted.map_err(|reason| Terminal::new(500, format!("the value does not encode: {reason}")))
 }

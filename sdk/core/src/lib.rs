@@ -19,7 +19,7 @@
 //!         self.balance
 //!     }
 //!
-//!     /// Shared: the compiler sees to it that nothing changes.
+//!     /// Shared: the compiler ensures that nothing changes.
 //!     fn balance(&self, _cx: &Read) -> i64 {
 //!         self.balance
 //!     }

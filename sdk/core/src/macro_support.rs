@@ -16,7 +16,7 @@ pub use crate::entity::{Entity, Handlers, KeptHandlers, Keyed, Object, Service, 
 use crate::error::HandlerError;
 pub use crate::error::NoError;
 pub use crate::flow::Flow;
-pub use crate::payload::{Payload, PayloadOf, Told, Untold};
+pub use crate::payload::{Payload, PayloadOf, WithSchema, WithoutSchema};
 pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::service::{Fields, HandlerDescriptor, HandlerResult, Kind, Options, Rate};
 use crate::state::State;
@@ -49,14 +49,14 @@ pub struct IsResult<T>(std::marker::PhantomData<T>);
 
 /// The fallback for types other than `Result`.
 pub trait NoResult {
-    /// Whether it is one.
+    /// Whether the type is a `Result`.
     const YES: bool = false;
 }
 
 impl<T> NoResult for IsResult<T> {}
 
 impl<T, E> IsResult<Result<T, E>> {
-    /// Whether it is one.
+    /// Whether the type is a `Result`.
     pub const YES: bool = true;
 }
 
@@ -83,7 +83,7 @@ impl<T: HandlerContext> IsContext<T> {
     pub const YES: bool = true;
 }
 
-/// The state of an object, read.
+/// Decodes an object's state.
 ///
 /// # Errors
 /// [`StateError`] when the stored fields do not fit.
@@ -91,7 +91,7 @@ pub fn load<T: Entity + State>(fields: &Fields) -> Result<T, StateError> {
     crate::state::decode_fields(fields).map_err(|error| error.of(T::NAME))
 }
 
-/// The state of an object, to be stored.
+/// Encodes an object's state.
 ///
 /// # Errors
 /// [`StateError`] when a field does not serialize.
@@ -99,7 +99,7 @@ pub fn save<T: Entity + State>(entity: &T) -> Result<Fields, StateError> {
     crate::state::encode_fields(entity).map_err(|error| error.of(T::NAME))
 }
 
-/// The answer of a service that was bound without the function it needs.
+/// Reports a service that was bound without its constructor.
 ///
 /// # Errors
 /// Always.
@@ -126,7 +126,7 @@ pub const fn access_of_run(kind: Kind) -> Access {
     }
 }
 
-/// Whether two texts are equal, for constants.
+/// Compares two strings in a constant.
 #[must_use]
 pub const fn same_text(one: &str, other: &str) -> bool {
     let (one, other) = (one.as_bytes(), other.as_bytes());
@@ -158,7 +158,7 @@ pub fn with_argument<A: Serialize + DeserializeOwned, C, T, E>(
     request
 }
 
-/// The argument in `input`.
+/// Decodes a handler's argument.
 ///
 /// # Errors
 /// A 400 that names the handler.
@@ -179,7 +179,7 @@ pub fn no_argument(handler: &str, input: &Bytes) -> Result<(), Failure> {
     nothing.then_some(()).ok_or_else(refused)
 }
 
-/// The answer of a handler that cannot fail.
+/// Encodes the result of an infallible handler.
 ///
 /// # Errors
 /// A 500 when the value does not encode.
@@ -187,7 +187,7 @@ pub fn answer<T: Serialize + 'static>(handler: &str, value: T) -> HandlerResult 
     wire::encode_result(&value).map_err(|reason| Failure::new(500, format!("result of `{handler}`: {reason}")))
 }
 
-/// The answer of a handler that can fail; `failure` is [`failure_of`].
+/// Encodes the result of a fallible handler. `failure` is [`failure_of`].
 ///
 /// # Errors
 /// The handler's own failure; a 500 when the value does not encode.
@@ -199,12 +199,12 @@ pub fn answer_result<T: Serialize + 'static, E>(
     answer(handler, result.map_err(failure)?)
 }
 
-/// The failure by which a handler's own error travels.
+/// Encodes a handler's own error.
 pub fn failure_of<E: HandlerError>(error: E) -> Failure {
     crate::error::encode_error(&error)
 }
 
-/// The answer to a handler number that does not fit.
+/// Reports a handler index that does not match the called method.
 ///
 /// # Errors
 /// Always.

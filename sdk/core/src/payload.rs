@@ -33,13 +33,13 @@ pub struct Media {
 }
 
 impl Media {
-    /// Anything at all.
+    /// Accepts any content type.
     #[must_use]
     pub fn any() -> Self {
         Self { content_type: Some("*/*".to_owned()), ..Self::default() }
     }
 
-    /// Whether a request is taken whose head names the type `given` and whose body `is_empty` (service protocol §1.2).
+    /// Returns whether a request with the content type `given` is accepted (service protocol §1.2).
     ///
     /// ```
     /// # use abide_sdk::service::Media;
@@ -67,7 +67,7 @@ impl Media {
 }
 
 impl Payload {
-    /// The schema, where there is one.
+    /// Returns the schema, if any.
     #[must_use]
     pub fn schema(&self) -> Option<&Value> {
         match self {
@@ -78,7 +78,7 @@ impl Payload {
     }
 }
 
-/// Stands for a type in [`Told`] and [`Untold`].
+/// Stands for a type in [`WithSchema`] and [`WithoutSchema`].
 ///
 /// Method resolution at the macro's call site detects whether `T` implements [`JsonSchema`]. The compiler first tries the methods of
 /// `PayloadOf<T>`, which require a schema, and then those of a reference to it.
@@ -99,14 +99,14 @@ impl<T> Default for PayloadOf<T> {
 }
 
 /// Describes types that have a schema.
-pub trait Told {
+pub trait WithSchema {
     /// The payload as a handler reads it.
     fn taken(&self) -> Payload;
     /// The payload as a handler writes it.
     fn answered(&self) -> Payload;
 }
 
-impl<T: JsonSchema + 'static> Told for PayloadOf<T> {
+impl<T: JsonSchema + 'static> WithSchema for PayloadOf<T> {
     fn taken(&self) -> Payload {
         describe::<T>(SchemaSettings::draft2020_12().for_deserialize())
     }
@@ -117,19 +117,19 @@ impl<T: JsonSchema + 'static> Told for PayloadOf<T> {
 }
 
 /// All other types.
-pub trait Untold {
-    /// As [`Told::taken`].
+pub trait WithoutSchema {
+    /// Like [`WithSchema::taken`].
     fn taken(&self) -> Payload {
         Payload::Json
     }
 
-    /// As [`Told::answered`].
+    /// Like [`WithSchema::answered`].
     fn answered(&self) -> Payload {
         Payload::Json
     }
 }
 
-impl<T> Untold for &PayloadOf<T> {}
+impl<T> WithoutSchema for &PayloadOf<T> {}
 
 fn describe<T: JsonSchema + 'static>(settings: SchemaSettings) -> Payload {
     if TypeId::of::<T>() == TypeId::of::<()>() {
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn handlers_of_deployments_say_what_they_take() {
+    fn media_accepts_matching_content_types() {
         let media = |content_type: Option<&str>, always, schema: Option<Value>| Media {
             content_type: content_type.map(Into::into),
             always,
@@ -182,7 +182,7 @@ mod tests {
     struct Plain;
 
     #[test]
-    fn the_compiler_finds_out_which_types_tell() {
+    fn schema_is_detected_per_type() {
         assert_eq!((&PayloadOf::<Plain>::new()).taken(), Payload::Json);
         assert_eq!(PayloadOf::<()>::new().answered(), Payload::Nothing);
         let Payload::Described(schema) = PayloadOf::<Vec<bool>>::new().taken() else { panic!() };

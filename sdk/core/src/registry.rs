@@ -10,19 +10,18 @@ use crate::service::Executable;
 
 /// All services that this process can run, native or deployed, by name. Clones share the same services.
 #[derive(Clone, Default)]
-pub struct Registry(Arc<Inner>);
+pub struct Registry(Arc<RegistryState>);
 
 #[derive(Default)]
-struct Inner {
+struct RegistryState {
     /// The services bound by the program. They never change.
     bound: Catalog,
-    /// All there is now.
+    /// The bound and the deployed services.
     current: RwLock<Arc<Catalog>>,
     revision: AtomicU64,
     conflict: Option<String>,
 }
 
-/// Services as of one moment.
 #[derive(Clone, Default)]
 struct Catalog {
     services: BTreeMap<String, Arc<dyn Executable>>,
@@ -36,7 +35,7 @@ pub enum UnknownTarget {
     /// No service of this name.
     #[error("service `{name}` is not bound; bind it when building the server, or check the spelling")]
     Service {
-        /// The name that was asked for.
+        /// The requested name.
         name: String,
     },
     /// The service has no handler of this name.
@@ -44,13 +43,13 @@ pub enum UnknownTarget {
     Handler {
         /// The service, which exists.
         service: String,
-        /// The name that was asked for.
+        /// The requested name.
         name: String,
     },
 }
 
 impl Registry {
-    /// A registry to be filled.
+    /// Creates an empty builder.
     #[must_use]
     pub fn builder() -> RegistryBuilder {
         RegistryBuilder::default()
@@ -62,7 +61,7 @@ impl Registry {
         self.0.conflict.as_deref()
     }
 
-    /// The service of this name.
+    /// Returns the current code of a service.
     #[must_use]
     pub fn get(&self, service: &str) -> Option<Arc<dyn Executable>> {
         self.catalog().services.get(service).cloned()
@@ -95,7 +94,7 @@ impl Registry {
         Ok((found, index))
     }
 
-    /// All services, by name.
+    /// Returns all services, ordered by name.
     pub fn services(&self) -> impl Iterator<Item = Arc<dyn Executable>> {
         self.catalog().services.values().cloned().collect::<Vec<_>>().into_iter()
     }
@@ -105,7 +104,7 @@ impl Registry {
         self.0.bound.services.values()
     }
 
-    /// Code of earlier versions that the program itself has.
+    /// Returns the earlier versions that the program itself keeps.
     pub fn bound_kept(&self) -> impl Iterator<Item = &Arc<dyn Executable>> {
         self.0.bound.kept.values()
     }
@@ -181,8 +180,8 @@ impl RegistryBuilder {
         self.reserve_name::<T>(None).with(Arc::new(Executor::with(move |_| Ok(make()))))
     }
 
-    /// Adds the object or workflow `T`, whose handlers use something that is not state: `prepare` puts it into fields with
-    /// `#[serde(skip)]` whenever an instance comes into memory.
+    /// Adds the object or workflow `T` with dependencies that are not state. `prepare` runs after
+    /// each load and stores them in fields with `#[serde(skip)]`.
     ///
     /// ```
     /// # extern crate abide_sdk as abide;
@@ -241,13 +240,13 @@ impl RegistryBuilder {
         self
     }
 
-    /// Keeps `T`, code of an earlier version, beside the current one: only flows that started on that version run it.
+    /// Keeps the earlier version `T` for the flows that started on it.
     #[must_use]
     pub fn keep<T: KeptHandlers>(self) -> Self {
         self.reserve_name::<T>(Some(T::VERSION)).keep_with(Arc::new(Executor::<T>::new()))
     }
 
-    /// As [`RegistryBuilder::keep`], erased: only flows that started on it run it.
+    /// Like [`RegistryBuilder::keep`], for a type-erased service.
     #[must_use]
     pub fn keep_with(mut self, service: Arc<dyn Executable>) -> Self {
         let descriptor = service.descriptor();
@@ -255,11 +254,11 @@ impl RegistryBuilder {
         self
     }
 
-    /// The registry.
+    /// Builds the registry.
     #[must_use]
     pub fn build(self) -> Registry {
         let bound = Catalog { services: self.services, kept: self.kept };
-        Registry(Arc::new(Inner {
+        Registry(Arc::new(RegistryState {
             current: RwLock::new(Arc::new(bound.clone())),
             bound,
             revision: AtomicU64::new(0),

@@ -15,7 +15,7 @@ pub struct RetryPolicy {
     pub factor: f64,
     /// Longest delay.
     pub max_interval: Duration,
-    /// Most attempts, counting the first; `None` never gives up.
+    /// Maximum attempts, including the first. `None` means no limit.
     pub max_attempts: Option<u32>,
     /// The action after the last attempt fails.
     pub exhausted: Exhausted,
@@ -43,40 +43,40 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Most by which jitter lengthens a delay, as a part of it.
+    /// The largest fraction by which jitter lengthens a delay.
     const JITTER: f64 = 0.25;
 
-    /// At most `attempts` attempts, counting the first; then the last failure is the result.
+    /// Creates a policy that fails after `attempts` attempts, including the first.
     #[must_use]
     pub fn attempts(attempts: u32) -> Self {
         Self { max_attempts: Some(attempts), exhausted: Exhausted::Fail, ..Self::default() }
     }
 
-    /// The default delays without end.
+    /// Creates a policy with the default delays and no attempt limit.
     #[must_use]
     pub fn forever() -> Self {
         Self { max_attempts: None, ..Self::default() }
     }
 
-    /// This policy with another delay after the first failure.
+    /// Sets the delay after the first failure.
     #[must_use]
     pub fn initial(self, initial: Duration) -> Self {
         Self { initial, ..self }
     }
 
-    /// This policy with another growth of the delay.
+    /// Sets the factor by which the delay grows.
     #[must_use]
     pub fn factor(self, factor: f64) -> Self {
         Self { factor, ..self }
     }
 
-    /// This policy with another longest delay.
+    /// Sets the longest delay.
     #[must_use]
     pub fn max_interval(self, max_interval: Duration) -> Self {
         Self { max_interval, ..self }
     }
 
-    /// This policy with another end.
+    /// Sets the action after the last attempt.
     #[must_use]
     pub fn exhausted(self, exhausted: Exhausted) -> Self {
         Self { exhausted, ..self }

@@ -24,14 +24,14 @@ pub type HandlerResult = Result<Bytes, Failure>;
 /// The future returned by [`Instance::flow`]. It yields the updated instance and the handler's result.
 pub type FlowFuture = Pin<Box<dyn Future<Output = (Box<dyn Instance>, HandlerResult)>>>;
 
-/// Whether a service has keys, and what they mean.
+/// The kind of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Stateless handlers without a key.
     Service,
     /// Handlers with a key, and state per key.
     Object,
-    /// As an object, but its `run` handler is executed once per key, and the others run beside it.
+    /// An object whose `run` handler executes once per key, concurrently with its other handlers.
     Workflow,
 }
 
@@ -46,9 +46,9 @@ impl Kind {
 /// At most `count` in any `per`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
-    /// How many, at least 1.
+    /// The number of requests, at least 1.
     pub count: u32,
-    /// In which time.
+    /// The length of the interval.
     pub per: Duration,
 }
 
@@ -66,7 +66,7 @@ pub struct Options {
     pub journal_retention: Option<Duration>,
     /// The time after its last change at which an object's state expires. It cannot be set per handler.
     pub state_ttl: Option<Duration>,
-    /// The class of exclusive invocations in the mailbox of their object, unless the request names another. Normal by
+    /// The mailbox priority of exclusive invocations, unless the request sets one. Normal by
     /// default.
     pub priority: Option<Priority>,
     /// Whether external requests may set their priority with the `x-abide-priority` header. Off by default, because any client could skip
@@ -75,9 +75,9 @@ pub struct Options {
     /// The [`CREDENTIALS`] that the handler receives from HTTP requests, in lower case. The default is `authorization` and `cookie`.
     /// They are stored with the request, so use an empty list for handlers that do not read them.
     pub credentials: Option<&'static [&'static str]>,
-    /// Most attempts of flows at a time on one node; further ones wait.
+    /// Maximum concurrent flow attempts per node. Further ones wait.
     pub concurrency: Option<u32>,
-    /// Most requests that one node accepts; further ones are refused with 429.
+    /// Maximum request rate per node. Further requests get 429.
     pub rate: Option<Rate>,
     /// As `rate`, for each key.
     pub key_rate: Option<Rate>,
@@ -92,7 +92,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// These options, and where they are silent, those of `wider`.
+    /// Returns these options, with unset ones taken from `wider`.
     #[must_use]
     pub fn or(&self, wider: &Self) -> Self {
         Self {
@@ -114,7 +114,7 @@ impl Options {
     }
 }
 
-/// A handler as the platform sees it.
+/// The description of a handler.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HandlerDescriptor {
     /// Its name in paths and journals; unique in its service.
@@ -131,11 +131,11 @@ pub struct HandlerDescriptor {
     pub input: Payload,
     /// Its result, when it succeeds.
     pub output: Payload,
-    /// For people, in Markdown.
+    /// The documentation, in Markdown.
     pub documentation: Option<String>,
 }
 
-/// A service as the platform sees it. The index of a handler in `handlers` is its number in [`Instance`].
+/// The description of a service. [`Instance`] identifies handlers by their index in `handlers`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceDescriptor {
     /// Its name in paths and journals; unique in a registry.
@@ -148,7 +148,7 @@ pub struct ServiceDescriptor {
     pub options: Options,
     /// Its handlers.
     pub handlers: Vec<HandlerDescriptor>,
-    /// For people, in Markdown.
+    /// The documentation, in Markdown.
     pub documentation: Option<String>,
 }
 
@@ -160,12 +160,12 @@ impl ServiceDescriptor {
     }
 }
 
-/// A bound service, erased. Shared by all threads; its instances are not.
+/// A type-erased service. All threads share it, but not its instances.
 pub trait Executable: Send + Sync + 'static {
     /// Returns the description of the service and its handlers.
     fn descriptor(&self) -> &ServiceDescriptor;
 
-    /// An instance holding the state `fields`.
+    /// Creates an instance with the state `fields`.
     ///
     /// # Errors
     /// [`StateError`] when the stored fields do not fit the type.
@@ -182,7 +182,7 @@ pub trait Remote {
     /// Begins an attempt of handler number `handler`.
     fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution>;
 
-    /// As [`Remote::begin`]. The entries after those in `start` are read from `stored`; by default all at once.
+    /// Like [`Remote::begin`]. The entries after those in `start` are read from `stored`; by default all at once.
     ///
     /// # Errors
     /// Fails when an entry cannot be read.

@@ -20,13 +20,13 @@ pub trait State: Serialize + DeserializeOwned + Default {}
 
 impl<T: Serialize + DeserializeOwned + Default> State for T {}
 
-/// Stored fields that do not fit their struct, or a struct that does not become fields.
+/// An error from encoding or decoding an object's state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("state of `{object}`{}: {reason}{}", in_field(.field), found_text(.found))]
 pub struct StateError {
     /// Name of the object type.
     pub object: String,
-    /// The field, if one is to blame.
+    /// The field that caused the error, if known.
     pub field: Option<String>,
     /// The stored value, truncated.
     pub found: Option<String>,
@@ -43,7 +43,7 @@ fn found_text(found: &Option<String>) -> String {
 }
 
 impl StateError {
-    /// This error about the object type `name`.
+    /// Sets the name of the object type.
     #[must_use]
     pub fn of(self, name: &str) -> Self {
         Self { object: name.to_owned(), ..self }
@@ -56,7 +56,7 @@ impl StateError {
     }
 }
 
-/// Fields of `state`: those serde serializes, so `rename`, `skip` and the like count. A unit struct has none.
+/// Encodes each field of `state` as JSON. Serde attributes such as `rename` and `skip` apply.
 ///
 /// # Errors
 /// [`StateError`] when `state` is not a struct with named fields, or a field does not serialize to JSON. That includes NaN and
@@ -65,7 +65,7 @@ pub fn encode_fields<S: Serialize>(state: &S) -> Result<Fields, StateError> {
     state.serialize(encode::FieldsSerializer).map_err(StateError::new::<S>)
 }
 
-/// The struct whose fields are `fields`; unknown fields are ignored, missing ones follow serde's `default`.
+/// Decodes a struct. Unknown fields are ignored, and missing ones follow serde's `default`.
 ///
 /// # Errors
 /// [`StateError`] naming the field that does not fit.
@@ -73,7 +73,6 @@ pub fn decode_fields<S: DeserializeOwned>(fields: &Fields) -> Result<S, StateErr
     S::deserialize(decode::FieldsDeserializer { fields }).map_err(StateError::new::<S>)
 }
 
-/// Error of the two serde implementations below.
 #[derive(Debug)]
 struct FieldError {
     field: Option<String>,
@@ -116,7 +115,7 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-    struct Inner {
+    struct Address {
         city: String,
         zip: u32,
     }
@@ -131,7 +130,7 @@ mod tests {
         cache: u32,
         #[serde(skip_serializing_if = "Option::is_none")]
         note: Option<String>,
-        home: Inner,
+        home: Address,
     }
 
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -176,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_field_and_what_was_found() {
+    fn errors_name_the_field_and_value() {
         let error = decode_fields::<Account>(&fields(&[("balance", "\"much\"")])).unwrap_err();
         assert_eq!(error.field.as_deref(), Some("balance"));
         let text = error.to_string();

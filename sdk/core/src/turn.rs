@@ -28,17 +28,17 @@ pub struct TurnStart {
 /// An invocation that a turn sends; it starts if and when the turn commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutgoingSend {
-    /// Callee.
+    /// The target service.
     pub service: String,
-    /// Callee.
+    /// The target handler.
     pub handler: String,
     /// Key of the callee; `None` for services.
     pub key: Option<String>,
     /// Encoded argument.
     pub input: Bytes,
-    /// Earliest start; `None` is at once.
+    /// The earliest start, or `None` for immediately.
     pub execute_at: Option<Millis>,
-    /// Makes repetitions one invocation.
+    /// Deduplicates requests with the same key.
     pub idempotency_key: Option<String>,
     /// Request headers for the callee.
     pub headers: Vec<Header>,
@@ -46,9 +46,9 @@ pub struct OutgoingSend {
 
 /// Context of a handler `fn (&mut self, cx: &mut Turn, …)`, and of a service's `fn (&self, cx: &mut Turn, …)`.
 ///
-/// State, messages and the reply of a turn commit together. When the handler returns an error, its changes and its
-/// messages are dropped. With its argument they have at most 33 MiB ([`abide_model::limits::TURN_BYTES_MAX`]); a turn that did
-/// more did nothing, and fails with code 413.
+/// A turn's state, messages and reply commit together. An error drops its changes and messages. A
+/// turn that exceeds 33 MiB including its argument ([`abide_model::limits::TURN_BYTES_MAX`]) has no
+/// effect and fails with code 413.
 pub struct Turn {
     start: TurnStart,
     random: RefCell<Random>,
@@ -58,7 +58,7 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// A context for one execution.
+    /// Creates a context for one execution.
     #[must_use]
     pub fn new(start: TurnStart) -> Self {
         let random = RefCell::new(Random::new(start.seed));
@@ -77,13 +77,13 @@ impl Turn {
         self.cancels.borrow().clone()
     }
 
-    /// Key of this object; empty for services.
+    /// Returns the key of this object; empty for services.
     #[must_use]
     pub fn key(&self) -> &str {
         self.start.key.as_deref().unwrap_or_default()
     }
 
-    /// This invocation.
+    /// Returns the id of this invocation.
     #[must_use]
     pub fn id(&self) -> InvocationId {
         self.start.id
@@ -101,13 +101,13 @@ impl Turn {
         self.start.now
     }
 
-    /// A random number, fixed for this invocation and place. It follows from the invocation's id: it is no secret.
+    /// Returns a random number. It derives from the invocation id, so do not use it as a secret.
     #[must_use]
     pub fn random(&self) -> u64 {
         self.random.borrow_mut().u64()
     }
 
-    /// As [`Turn::random`], large enough for a unique id.
+    /// Like [`Turn::random`], large enough for a unique id.
     #[must_use]
     pub fn random_u128(&self) -> u128 {
         self.random.borrow_mut().u128()
@@ -120,19 +120,19 @@ impl Turn {
         &self.start.headers
     }
 
-    /// Client of the object `T` with this key. Turns can send, not wait: use a flow to wait for an answer.
+    /// Returns a client for the object `T` with this key. A turn can only send; use a flow to await results.
     #[must_use]
     pub fn object<T: Object + Callable>(&self, key: impl Into<String>) -> T::Client<TurnCaller<'_>> {
         T::client(TurnCaller { turn: self }, Some(key.into()))
     }
 
-    /// Client of the service `T`. Turns can send, not wait: use a flow to wait for an answer.
+    /// Returns a client for the service `T`. A turn can only send; use a flow to await results.
     #[must_use]
     pub fn service<T: Service + Callable>(&self) -> T::Client<TurnCaller<'_>> {
         T::client(TurnCaller { turn: self }, None)
     }
 
-    /// Client of the workflow `T` with this key. Turns can send, not wait: use a flow to wait for an answer.
+    /// Returns a client for the workflow `T` with this key. A turn can only send; use a flow to await results.
     #[must_use]
     pub fn workflow<T: Workflow + Callable>(&self, key: impl Into<String>) -> T::Client<TurnCaller<'_>> {
         T::client(TurnCaller { turn: self }, Some(key.into()))
@@ -195,19 +195,19 @@ pub struct Read {
 }
 
 impl Read {
-    /// A context for one execution.
+    /// Creates a context for one execution.
     #[must_use]
     pub fn new(start: TurnStart) -> Self {
         Self { start }
     }
 
-    /// Key of this object.
+    /// Returns the key of this object.
     #[must_use]
     pub fn key(&self) -> &str {
         self.start.key.as_deref().unwrap_or_default()
     }
 
-    /// This invocation.
+    /// Returns the id of this invocation.
     #[must_use]
     pub fn id(&self) -> InvocationId {
         self.start.id
@@ -225,7 +225,7 @@ impl Read {
         self.start.now
     }
 
-    /// As [`Turn::headers`].
+    /// Like [`Turn::headers`].
     #[must_use]
     pub fn headers(&self) -> &[Header] {
         &self.start.headers

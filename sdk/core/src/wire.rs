@@ -1,4 +1,4 @@
-//! Arguments and results on the wire: JSON, with an empty body for nothing.
+//! Encodes arguments and results as JSON. `()` is an empty body.
 
 use std::any::TypeId;
 use std::time::Duration;
@@ -79,7 +79,7 @@ pub(crate) fn decode<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, S
     serde_json::from_slice(if nothing { b"null" } else { bytes }).map_err(|error| error.to_string())
 }
 
-/// Whole milliseconds, rounded up: nothing happens too early.
+/// Rounds up to milliseconds, so that no timer fires early.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_an_empty_body() {
+    fn unit_is_an_empty_body() {
         assert_eq!(encode_result(&()), Ok(Bytes::new()));
         assert_eq!(encode_result(&None::<u8>), Ok(Bytes::from_static(b"null")));
         assert_eq!(decode::<()>(b""), Ok(()));

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use machine::{World, json};
 
 thread_local! {
-    /// Seed of how long steps take.
+    /// The state of the random generator.
     static CHANCE: Cell<u64> = const { Cell::new(1) };
 }
 
@@ -33,7 +33,7 @@ fn chance(bound: u64) -> u64 {
     (x >> 11) % bound
 }
 
-/// A step that takes a while, or not.
+/// A step that takes a random number of polls.
 async fn work(value: u32) -> Result<u32, StepError> {
     poll_fn(|_| if chance(3) == 0 { Poll::Ready(()) } else { Poll::Pending }).await;
     Ok(value)
@@ -84,7 +84,7 @@ impl Storm {
     }
 }
 
-/// A storm beside promises, on state that was stored by other code.
+/// Adds promises and outdated state to [`storm`].
 #[workflow]
 struct Gale {
     #[serde(alias = "first")]
@@ -206,7 +206,7 @@ fn random_orders_never_contradict_the_journal() {
 }
 
 #[test]
-fn promises_and_outdated_state_do_not_either() {
+fn promises_and_outdated_state_replay_in_random_orders() {
     let stored = |name: &str, json: &'static str| (name.to_owned(), Bytes::from_static(json.as_bytes()));
     survives::<Gale>("run", &[stored("first", r#"["calm"]"#), stored("gone", "1")].into());
 }

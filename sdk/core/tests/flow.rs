@@ -359,7 +359,7 @@ fn three_steps_are_four_rounds() {
 }
 
 #[test]
-fn a_step_waits_until_everything_before_it_is_durable() {
+fn step_waits_until_everything_before_it_is_durable() {
     let mut world = World::new::<Order>("three", Bytes::new());
     let mut attempt = world.start();
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
@@ -397,7 +397,7 @@ fn survives_every_crash(make: impl Fn() -> World) {
         assert_eq!(world.state, reference.state);
         assert_eq!(world.entries(), reference.entries());
         let lost = before.len() + after.len() - once.len();
-        assert!(lost <= 1, "more than the step under way ran again: {before:?} {after:?}");
+        assert!(lost <= 1, "more than the running step ran again: {before:?} {after:?}");
         crash += 1;
     }
     assert!(crash >= 2);
@@ -420,7 +420,7 @@ fn crash_at_every_flush_and_replay() {
 }
 
 #[test]
-fn everything_gives_what_it_should() {
+fn mixed_operations_yield_expected_state() {
     let mut world = answering("everything", json("tea"));
     world.state.insert("total".to_owned(), json(100));
     assert_eq!(world.run(), Ended::Done);
@@ -448,9 +448,9 @@ fn state_changes_are_journaled_before_the_operation_they_precede() {
     assert!(matches!(error, CallError::Domain(OrderError::Empty)));
 }
 
-/// A message that went out and the change beside it stand or fall together, wherever the code is written.
+/// A sent message and the change before it commit together, also inside a helper.
 #[test]
-fn an_error_keeps_what_operations_followed() {
+fn error_keeps_changes_before_an_operation() {
     for (handler, total) in [("fails_in_a_helper", "4"), ("fails_after_a_message", "5"), ("fails_after_a_step", "1")] {
         let mut world = World::new::<Order>(handler, Bytes::new());
         assert_eq!(world.run(), Ended::Done);
@@ -462,9 +462,9 @@ fn an_error_keeps_what_operations_followed() {
     assert_eq!((world.run(), world.field("total")), (Ended::Done, Some("1")));
 }
 
-/// A refusal changed the state when the handler had asked for the time before.
+/// Reading the time does not count as an await.
 #[test]
-fn an_error_undoes_what_followed_the_last_wait() {
+fn error_drops_changes_after_the_last_await() {
     let mut world = World::new::<Order>("fails_after_the_time", Bytes::new());
     assert_eq!((world.run(), world.field("total")), (Ended::Done, None));
     assert!(world.outcome.as_ref().unwrap().is_err());
@@ -472,7 +472,7 @@ fn an_error_undoes_what_followed_the_last_wait() {
 }
 
 #[test]
-fn replay_sees_the_state_it_saw_first() {
+fn replay_starts_from_the_initial_state() {
     let mut world = World::new::<Order>("helper_with_self", Bytes::new());
     world.state.insert("total".to_owned(), json(9));
     assert_eq!(world.run_crashing(1), Ended::Crashed);
@@ -482,7 +482,7 @@ fn replay_sees_the_state_it_saw_first() {
 }
 
 #[test]
-fn a_shared_flow_keeps_what_it_read() {
+fn shared_flow_replays_its_initial_state() {
     let mut world = World::new::<Order>("shared_look", Bytes::new());
     world.state.insert("total".to_owned(), json(5));
     assert_eq!(world.run_crashing(1), Ended::Crashed);
@@ -494,7 +494,7 @@ fn a_shared_flow_keeps_what_it_read() {
 }
 
 #[test]
-fn a_race_is_won_by_what_came_first_also_on_replay() {
+fn race_winner_is_stable_on_replay() {
     let mut world = World::new::<Order>("racing", Bytes::new());
     let mut attempt = world.start();
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
@@ -519,7 +519,7 @@ fn a_race_is_won_by_what_came_first_also_on_replay() {
 }
 
 #[test]
-fn a_step_that_lost_its_race_leaves_nothing_in_the_journal() {
+fn step_that_lost_its_race_leaves_nothing_in_the_journal() {
     take_ran();
     let mut world = World::new::<Order>("race_then_step", Bytes::new());
     let mut attempt = world.start();
@@ -570,7 +570,7 @@ fn branches_replay_whatever_the_order_of_their_results() {
 }
 
 #[test]
-fn cancellation_interrupts_is_passed_on_and_lets_the_handler_clean_up() {
+fn cancellation_reaches_callees_and_allows_cleanup() {
     take_ran();
     let mut world = World::new::<Order>("cancellable", Bytes::new());
     let mut attempt = world.start();
@@ -583,7 +583,6 @@ fn cancellation_interrupts_is_passed_on_and_lets_the_handler_clean_up() {
     let callee = abide::prelude::InvocationId { partition_key: abide_model::id::PartitionKey(1), unique: 0 };
     assert_eq!(world.signals[0].target_invocation_id, callee.to_string());
     assert_eq!(world.field("note"), Some("null"));
-    // The whole of it replays.
     let journal = world.journal.clone();
     for length in 1..journal.len() {
         let mut again = World::new::<Order>("cancellable", Bytes::new());
@@ -596,7 +595,7 @@ fn cancellation_interrupts_is_passed_on_and_lets_the_handler_clean_up() {
 
 /// The cancellation enters the journal before the result of a step that had ended already.
 #[test]
-fn a_cancellation_that_overtakes_a_step_replays() {
+fn cancellation_that_overtakes_a_step_replays() {
     take_ran();
     let mut world = World::new::<Order>("cancellable", Bytes::new());
     let mut attempt = world.start();
@@ -612,12 +611,12 @@ fn a_cancellation_that_overtakes_a_step_replays() {
     assert_eq!(world.outcome, Some(Ok(r#""undone: cancelled""#.to_owned())));
     assert_eq!(world.entries()[..4], ["Input", "Signal", "Run", "RunCompletion"]);
     assert_eq!(take_ran(), ["first", "undo"]);
-    // The call was just being made. Its callee ran on.
+    // The cancellation arrived while the call was in flight.
     assert_eq!(world.signals.len(), world.calls.len(), "the callee is not cancelled");
     world.journal.pop();
     world.outcome = None;
     assert_eq!(world.run(), Ended::Done);
-    // Journals of builds that did not cancel it go on.
+    // Journals of builds that did not cancel the callee still replay.
     let passed_on = world.entries().iter().position(|entry| *entry == "SendSignal").unwrap();
     world.journal.remove(passed_on);
     world.journal.pop();
@@ -626,9 +625,8 @@ fn a_cancellation_that_overtakes_a_step_replays() {
     assert!(take_ran().is_empty());
 }
 
-/// After a cancellation the time of a wait never came to its end.
 #[test]
-fn a_cancelled_wait_still_ends_in_time() {
+fn timeout_still_fires_after_cancellation() {
     let mut world = World::new::<Order>("cleans_up_in_time", Bytes::new());
     let mut attempt = world.start();
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
@@ -644,7 +642,7 @@ fn a_cancelled_wait_still_ends_in_time() {
 }
 
 #[test]
-fn a_changed_flow_is_refused_with_an_explanation() {
+fn changed_flow_is_refused_with_an_explanation() {
     let mut world = World::new::<Order>("three", Bytes::new());
     assert_eq!(world.run_crashing(1), Ended::Crashed);
     let mut other = World::new::<Order>("fails_late", Bytes::new());
@@ -695,7 +693,7 @@ fn steps_retry_by_their_own_policy() {
 }
 
 #[test]
-fn a_terminal_step_failure_is_the_steps_result() {
+fn terminal_step_failure_is_the_steps_result() {
     let mut world = World::new::<Order>("terminal_step", Bytes::new());
     assert_eq!(world.run(), Ended::Done);
     let failure = world.outcome.unwrap().unwrap_err();
@@ -718,7 +716,7 @@ fn awakeables_and_named_signals() {
     assert_eq!(take_ran(), [format!("mail {awakeable}")]);
 }
 
-/// The same in each attempt: the token is that of the journal, and a journal without one stays so.
+/// The token comes from the journal, so it is the same in every attempt.
 #[test]
 fn awakeables_carry_the_token_of_the_invocation() {
     let token = [9; 16];
@@ -734,7 +732,7 @@ fn awakeables_carry_the_token_of_the_invocation() {
 }
 
 #[test]
-fn a_timeout_ends_the_wait() {
+fn timeout_ends_the_wait() {
     let mut world = World::new::<Order>("in_time", Bytes::new());
     assert_eq!(world.run(), Ended::Done);
     assert_eq!(world.outcome, Some(Ok(r#""timed out""#.to_owned())));
@@ -763,13 +761,13 @@ fn failures_of_calls_are_typed() {
 }
 
 #[test]
-fn a_cancellation_is_told_from_other_conflicts() {
+fn is_cancelled_ignores_other_conflicts() {
     assert!(Terminal::cancelled().is_cancelled() && Terminal::new(409, "canceled").is_cancelled());
     assert!(!Terminal::new(409, "promise was already completed").is_cancelled());
 }
 
 #[test]
-fn a_wrong_argument_is_the_callers_failure() {
+fn wrong_argument_is_the_callers_failure() {
     let mut world = World::new::<Order>("everything", json(5));
     assert_eq!(world.run(), Ended::Done);
     let failure = world.outcome.unwrap().unwrap_err();
@@ -779,7 +777,7 @@ fn a_wrong_argument_is_the_callers_failure() {
 }
 
 #[test]
-fn a_panic_does_not_lose_the_step_before_it() {
+fn panic_does_not_lose_the_step_before_it() {
     let mut world = World::new::<Order>("panics_after_a_step", Bytes::new());
     let mut attempt = world.start();
     let caught = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
@@ -793,7 +791,7 @@ fn a_panic_does_not_lose_the_step_before_it() {
 }
 
 #[test]
-fn a_panic_leaves_the_thread_usable() {
+fn panic_leaves_the_thread_usable() {
     let mut world = World::new::<Order>("panics", Bytes::new());
     let mut attempt = world.start();
     let caught = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
@@ -801,7 +799,7 @@ fn a_panic_leaves_the_thread_usable() {
     }));
     assert!(caught.is_err());
     drop(attempt);
-    // Outside of an attempt the hook finds none.
+    // The hook does nothing outside an attempt.
     abide::macro_support::at_await(&Order::default());
     three_steps_are_four_rounds();
 }

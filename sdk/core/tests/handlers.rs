@@ -91,7 +91,6 @@ impl Mailer {
     }
 }
 
-/// Says all that can be said.
 #[object(
     version = "2026-11",
     retention = "7d",
@@ -174,7 +173,7 @@ fn start() -> TurnStart {
 }
 
 #[test]
-fn descriptors_say_what_the_signatures_say() {
+fn descriptors_match_signatures() {
     let registry = registry();
     let account = registry.get("bank.Account").unwrap().descriptor().clone();
     assert_eq!((account.kind, account.documentation.as_deref()), (Kind::Object, Some("Somebody's money.")));
@@ -200,7 +199,7 @@ fn descriptors_say_what_the_signatures_say() {
 }
 
 #[test]
-fn options_are_what_the_attributes_say() {
+fn options_match_attributes() {
     let registry = Registry::builder().bind::<Session>().bind::<Mailer>().build();
     let session = registry.get("Session").unwrap().descriptor().clone();
     assert_eq!(session.version, "2026-11");
@@ -241,14 +240,14 @@ fn options_are_what_the_attributes_say() {
 }
 
 #[test]
-fn unknown_targets_name_what_is_missing() {
+fn unknown_target_error_names_the_target() {
     let missing = |service, handler| registry().handler(service, handler).err().unwrap();
     assert_eq!(missing("Nope", "x"), UnknownTarget::Service { name: "Nope".to_owned() });
     assert_eq!(missing("Mailer", "x").to_string(), "service `Mailer` has no handler `x`");
 }
 
 #[test]
-fn a_turn_changes_state_and_sends() {
+fn turn_changes_state_and_sends() {
     let (service, handler) = registry().handler("bank.Account", "withdraw").unwrap();
     let stored: Fields = [("balance".to_owned(), Bytes::from_static(b"100"))].into();
     let mut instance = service.instantiate(&stored).unwrap();
@@ -296,7 +295,7 @@ fn services_are_made_by_default_or_by_a_function() {
     assert_eq!(run("Database", b""), Ok(Bytes::from_static(br#""main""#)));
 }
 
-/// Answers everything with one answer and remembers what it was asked.
+/// Records requests and returns a fixed response.
 struct Canned {
     answer: Result<Bytes, TransportError>,
     asked: Mutex<Vec<OutgoingRequest>>,
@@ -376,7 +375,7 @@ fn clients_are_typed() {
 }
 
 #[test]
-fn sends_say_when_they_start() {
+fn sends_carry_their_start_time() {
     let (client, transport) = client(Ok(Bytes::new()));
     let start_of = || transport.asked.lock().unwrap().pop().unwrap().start;
     now(client.object::<Account>("a").close().send()).unwrap();
@@ -428,7 +427,7 @@ fn invocations_are_signalled_and_stopped() {
 }
 
 #[test]
-fn a_request_with_an_idempotency_key_knows_its_invocation() {
+fn idempotency_key_determines_invocation_id() {
     let (client, _) = client(Ok(Bytes::new()));
     let request = client.object::<Account>("alice").withdraw(30);
     assert_eq!(request.invocation_id(), None);

@@ -39,18 +39,18 @@ impl Account {
     }
 }
 
-/// Answers one request; gives back what was asked.
+/// Serves one request. The thread returns its text.
 fn server(answer: &'static str) -> (Client, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());
     let served = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        let mut asked = Vec::new();
+        let mut received = Vec::new();
         let mut chunk = [0; 4096];
         loop {
             let read = stream.read(&mut chunk).unwrap();
-            asked.extend_from_slice(&chunk[..read]);
-            let text = String::from_utf8_lossy(&asked).into_owned();
+            received.extend_from_slice(&chunk[..read]);
+            let text = String::from_utf8_lossy(&received).into_owned();
             let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
             if read == 0 || text.contains("\r\n\r\n") && body.len() >= length {
@@ -67,21 +67,21 @@ fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 #[test]
-fn a_call_names_service_key_and_handler() {
+fn call_names_service_key_and_handler() {
     let (client, served) = server("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n58");
     let request = client.object::<Account>("al/ice").withdraw(42).idempotency_key("tx-1").header("X-Trace", "t");
     let request = request.priority(Priority::Low).priority(Priority::High);
     assert_eq!(block_on(request.into_future()), Ok(58));
-    let asked = served.join().unwrap();
-    assert!(asked.starts_with("POST /Account/al%2Fice/withdraw HTTP/1.1\r\n"), "{asked}");
-    assert!(asked.contains("idempotency-key: tx-1\r\n") && asked.contains("x-trace: t\r\n"), "{asked}");
-    assert_eq!(asked.matches("x-abide-priority").count(), 1, "{asked}");
-    assert!(asked.contains("x-abide-priority: high\r\n"), "{asked}");
-    assert!(asked.ends_with("\r\n\r\n42"), "{asked}");
+    let received = served.join().unwrap();
+    assert!(received.starts_with("POST /Account/al%2Fice/withdraw HTTP/1.1\r\n"), "{received}");
+    assert!(received.contains("idempotency-key: tx-1\r\n") && received.contains("x-trace: t\r\n"), "{received}");
+    assert_eq!(received.matches("x-abide-priority").count(), 1, "{received}");
+    assert!(received.contains("x-abide-priority: high\r\n"), "{received}");
+    assert!(received.ends_with("\r\n\r\n42"), "{received}");
 }
 
 #[test]
-fn the_handlers_own_error_comes_back_typed() {
+fn handlers_own_error_comes_back_typed() {
     let (client, _served) = server(
         "HTTP/1.1 500 Internal Server Error\r\nx-restate-error-source: invocation\r\nconnection: close\r\n\r\n\
          {\"code\":500,\"message\":\"overdrawn by 3\",\"source\":\"invocation\",\"metadata\":{\"abide-error\":\"{\\\"Overdrawn\\\":3}\"}}",
@@ -91,7 +91,7 @@ fn the_handlers_own_error_comes_back_typed() {
 }
 
 #[test]
-fn sends_tell_the_invocation() {
+fn send_returns_invocation_id() {
     let (client, served) = server(
         "HTTP/1.1 202 Accepted\r\ncontent-length: 87\r\n\r\n\
          {\"invocationId\":\"inv_1foAirY4KKzi66hZ0W3CZSmjggN04feGoK\",\"status\":\"PreviouslyAccepted\"}",
@@ -109,22 +109,22 @@ fn signals_and_awakeables_have_paths_of_their_own() {
     let awakeable = AwakeableId { invocation: id, token: Some([1; 16]), signal: 17 };
     let (client, served) = server(ACCEPTED);
     block_on(client.awakeable(awakeable).resolve(&"paid")).unwrap();
-    let asked = served.join().unwrap();
-    assert!(asked.starts_with(&format!("POST /restate/awakeables/{awakeable}/resolve HTTP")), "{asked}");
-    assert!(asked.ends_with("\r\n\r\n\"paid\""), "{asked}");
+    let received = served.join().unwrap();
+    assert!(received.starts_with(&format!("POST /restate/awakeables/{awakeable}/resolve HTTP")), "{received}");
+    assert!(received.ends_with("\r\n\r\n\"paid\""), "{received}");
     let (client, served) = server(ACCEPTED);
     block_on(client.awakeable(awakeable).reject("no money")).unwrap();
-    let asked = served.join().unwrap();
-    assert!(asked.starts_with(&format!("POST /restate/awakeables/{awakeable}/reject HTTP")), "{asked}");
-    assert!(asked.ends_with("\r\n\r\nno money") && !asked.contains("application/json"), "{asked}");
+    let received = served.join().unwrap();
+    assert!(received.starts_with(&format!("POST /restate/awakeables/{awakeable}/reject HTTP")), "{received}");
+    assert!(received.ends_with("\r\n\r\nno money") && !received.contains("application/json"), "{received}");
     let (client, served) = server(ACCEPTED);
     block_on(client.invocation(id).signal("hurry up", &1)).unwrap();
-    let asked = served.join().unwrap();
-    assert!(asked.starts_with(&format!("POST /restate/invocation/{id}/signal/hurry%20up HTTP")), "{asked}");
+    let received = served.join().unwrap();
+    assert!(received.starts_with(&format!("POST /restate/invocation/{id}/signal/hurry%20up HTTP")), "{received}");
 }
 
 #[test]
-fn stopping_is_for_the_admin_api() {
+fn cancel_over_http_is_unsupported() {
     let client = Client::new(Arc::new(HttpTransport::new("http://127.0.0.1:1").unwrap()));
     let id = InvocationId::idempotent("Account", Some("a"), "withdraw", "k");
     let Err(CallError::Rejected { code: 501, message }) = block_on(client.invocation(id).cancel()) else { panic!() };
@@ -132,7 +132,7 @@ fn stopping_is_for_the_admin_api() {
 }
 
 #[test]
-fn a_start_at_a_time_is_a_delay_until_then() {
+fn send_at_becomes_a_delay() {
     let answer = "HTTP/1.1 202 Accepted\r\ncontent-length: 79\r\n\r\n\
          {\"invocationId\":\"inv_1foAirY4KKzi66hZ0W3CZSmjggN04feGoK\",\"status\":\"Accepted\"}  ";
     let (client, served) = server(answer);
@@ -142,13 +142,13 @@ fn a_start_at_a_time_is_a_delay_until_then() {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let in_a_minute = Millis(u64::try_from(now.as_millis()).unwrap() + 60_000);
     block_on(client.object::<Account>("a").withdraw(1).send_at(in_a_minute)).unwrap();
-    let asked = served.join().unwrap();
-    let delay = asked.strip_prefix("POST /Account/a/withdraw/send?delay=").unwrap().split_once("ms ").unwrap().0;
+    let received = served.join().unwrap();
+    let delay = received.strip_prefix("POST /Account/a/withdraw/send?delay=").unwrap().split_once("ms ").unwrap().0;
     assert!((50_000..=60_000).contains(&delay.parse::<u64>().unwrap()), "{delay}");
 }
 
 #[test]
-fn refusals_and_lost_answers_are_told_apart() {
+fn refusals_differ_from_lost_responses() {
     let call = |client: Client| block_on(client.object::<Account>("a").withdraw(1).idempotency_key("k").into_future());
     let (client, _served) = server("HTTP/1.1 429 Too Many\r\nretry-after: 2\r\ncontent-length: 0\r\n\r\n");
     let Err(CallError::Overloaded { retry_after, .. }) = call(client) else { panic!() };
@@ -166,23 +166,23 @@ fn refusals_and_lost_answers_are_told_apart() {
 }
 
 #[test]
-fn a_base_has_to_be_a_url() {
+fn base_has_to_be_a_url() {
     assert!(HttpTransport::new("localhost:8080").is_err());
     assert!(HttpTransport::new("http://localhost:8080/base/").is_ok());
 }
 
 #[tokio::test]
-async fn a_token_goes_with_every_request() {
+async fn token_is_sent_as_bearer() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let transport = HttpTransport::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
     assert!(transport.clone().token("two\nlines").is_err());
     let client = Client::new(Arc::new(transport.token("secret").unwrap()));
     let served = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        let mut asked = [0; 4096];
-        let read = stream.read(&mut asked).unwrap();
+        let mut received = [0; 4096];
+        let read = stream.read(&mut received).unwrap();
         stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n5").unwrap();
-        String::from_utf8_lossy(&asked[..read]).into_owned()
+        String::from_utf8_lossy(&received[..read]).into_owned()
     });
     assert_eq!(client.object::<Account>("a").withdraw(1).await, Ok(5));
     assert!(served.join().unwrap().contains("authorization: Bearer secret\r\n"));

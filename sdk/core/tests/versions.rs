@@ -1,4 +1,4 @@
-//! Versions: code of flows kept beside the current one, and state that outlives the struct it was stored by.
+//! Kept versions of flows, and state written by earlier structs.
 
 #![allow(clippy::unwrap_used)]
 
@@ -138,7 +138,7 @@ fn turn(instance: &mut dyn Instance, handler: usize, input: Bytes) -> Result<Byt
 }
 
 #[test]
-fn code_without_a_version_stands_in_for_every_one() {
+fn unversioned_code_serves_every_version() {
     let registry = Registry::builder().bind::<Account>().bind::<Unversioned>().build();
     assert_eq!(registry.version("Unversioned", "0.9.1").unwrap().descriptor().version, "");
     assert!(registry.version("Account", "0.9.1").is_none());
@@ -167,7 +167,7 @@ impl Account {
 }
 
 #[test]
-fn a_flow_finishes_on_the_code_it_started_on() {
+fn flow_finishes_on_the_code_it_started_on() {
     let mut world = World::new::<first::Account>("pay_out", json(30));
     world.state = stored();
     assert_eq!(world.run_crashing(1), Ended::Crashed);
@@ -184,7 +184,7 @@ fn a_flow_finishes_on_the_code_it_started_on() {
 }
 
 #[test]
-fn a_turn_brings_state_up_to_date() {
+fn turn_migrates_state() {
     let registry = Registry::builder().bind::<first::Account>().build();
     let mut old = registry.get("Account").unwrap().instantiate(&Fields::new()).unwrap();
     assert_eq!(turn(old.as_mut(), 0, json("alice")), Ok(Bytes::new()));
@@ -200,7 +200,7 @@ fn a_turn_brings_state_up_to_date() {
 }
 
 #[test]
-fn a_flow_brings_state_up_to_date_with_its_first_change() {
+fn flow_migrates_state_with_its_first_change() {
     for crash in 0..8 {
         let mut world = World::new::<Account>("pay_out", json(30));
         world.state = stored();
@@ -221,7 +221,7 @@ fn a_flow_brings_state_up_to_date_with_its_first_change() {
 }
 
 #[test]
-fn a_flow_that_began_on_the_former_struct_goes_on_with_the_new_one() {
+fn flow_continues_after_struct_change() {
     for (before, after) in (1..6).flat_map(|before| (0..6).map(move |after| (before, after))) {
         let mut world = World::new::<first::Account>("sell", Bytes::new());
         world.state = stored();
@@ -234,14 +234,14 @@ fn a_flow_that_began_on_the_former_struct_goes_on_with_the_new_one() {
         }
         assert_eq!(world.outcome, Some(Ok(String::new())), "crashes at {before} and {after}");
         assert_eq!(world.field("owner"), Some("\"bob\""));
-        // Brought up to date, unless there was nothing left to change.
+        // The state is migrated unless the flow had no change left.
         let renewed = world.field("total").is_none();
         assert_eq!(renewed, world.field("balance") == Some("100"), "crashes at {before} and {after}");
     }
 }
 
 #[test]
-fn a_flow_that_changes_nothing_leaves_stored_state_alone() {
+fn flow_that_changes_nothing_leaves_stored_state_alone() {
     let mut world = World::new::<Account>("wait", Bytes::new());
     world.state = stored();
     assert_eq!(world.run(), Ended::Done);
@@ -249,7 +249,7 @@ fn a_flow_that_changes_nothing_leaves_stored_state_alone() {
 }
 
 #[test]
-fn new_fields_alone_are_no_reason_to_write() {
+fn new_fields_cause_no_write() {
     let mut world = World::new::<Account>("rename", json("bob"));
     assert_eq!(world.run(), Ended::Done);
     assert_eq!(world.state, fields(&[("owner", "\"bob\"")]));

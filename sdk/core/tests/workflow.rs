@@ -1,4 +1,4 @@
-//! Workflows: what their handlers are, and promises against a small machine.
+//! Workflow handlers and promises.
 
 #![allow(clippy::unwrap_used)]
 
@@ -55,7 +55,7 @@ struct Plain {
 
 #[handlers]
 impl Plain {
-    /// Of an object, `run` is a handler like any other.
+    /// In an object, `run` is an ordinary handler.
     async fn run(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
         cx.promise::<u32>("clicked").peek().await?;
         cx.promise("clicked").await
@@ -111,7 +111,7 @@ fn run_waits_for_a_promise_and_changes_state() {
 }
 
 #[test]
-fn a_crash_at_any_flush_changes_nothing() {
+fn crash_at_any_flush_changes_nothing() {
     for crash in 0..12 {
         let mut world = World::new::<Signup>("run", json("a@b.c"));
         world.suspend = crash % 2 == 0;
@@ -124,7 +124,7 @@ fn a_crash_at_any_flush_changes_nothing() {
 }
 
 #[test]
-fn the_first_completion_counts() {
+fn first_completion_counts() {
     let mut world = shared("click", json(1));
     assert_eq!(world.run(), Ended::Done);
     assert_eq!(
@@ -140,7 +140,7 @@ fn the_first_completion_counts() {
 }
 
 #[test]
-fn a_rejected_promise_fails_who_waits_for_it() {
+fn rejected_promise_fails_its_waiters() {
     let mut world = shared("give_up", json(0));
     assert_eq!(world.run(), Ended::Done);
     let mut run = World::new::<Signup>("run", json("x"));
@@ -151,7 +151,7 @@ fn a_rejected_promise_fails_who_waits_for_it() {
 }
 
 #[test]
-fn a_peek_tells_nothing_from_a_value_that_is_nothing() {
+fn peek_returns_value_only_when_completed() {
     let mut world = shared("look", json(0));
     assert_eq!(world.run(), Ended::Done);
     assert_eq!(world.outcome, Some(Ok("[null,null]".to_owned())));
@@ -174,7 +174,7 @@ fn only_workflows_have_promises() {
 }
 
 #[test]
-fn another_promise_than_the_journals_is_a_mismatch() {
+fn changed_promise_command_is_a_mismatch() {
     let mut world = shared("click", json(1));
     assert_eq!(world.run_crashing(1), Ended::Crashed);
     world.deploy::<Signup>("give_up");
@@ -195,7 +195,7 @@ fn flows_submit_and_attach_to_workflows() {
     assert_eq!(sends, [("run", 0), ("click", 9_000)]);
     let run = InvocationId::workflow("Signup", "a").to_string();
     let targets: Vec<_> = world.signals.iter().map(|signal| signal.target_invocation_id == run).collect();
-    // The cancellation goes to what was sent later, the signal to the run.
+    // The cancellation targets the delayed send, and the signal targets `run`.
     assert_eq!(targets, [false, true]);
     assert_eq!(world.entries().last(), Some(&"AttachInvocation"));
 }

@@ -1,9 +1,8 @@
 //! Journaling of state at every `.await` of an exclusive flow.
 //!
-//! `operand.await` becomes: evaluate the operand, hand `&*self` to the attempt, await. The changes made up to here,
-//! including those made by the operand's own expression, are then journaled together with the operation.
-//! An operand that borrows the whole of `self` (`self.helper(cx).await`) leaves nothing to hand over afterwards; there
-//! the state is handed over before the operand is evaluated.
+//! `operand.await` evaluates the operand, passes `&*self` to the attempt, and then awaits. All
+//! changes so far are thus journaled with the operation. If the operand borrows `self`
+//! (`self.helper(cx).await`), the state is passed before the operand is evaluated.
 //!
 //! If the operand cannot have changed `self`, the generated code marks the state as seen after the `.await`. When the handler fails, this
 //! mark determines whether later changes can be undone.
@@ -51,7 +50,7 @@ impl VisitMut for Rewriter {
 
     fn visit_item_mut(&mut self, _: &mut Item) {}
 
-    /// The arguments of a macro are code too, where they are expressions: `println!("{}", operation.await)`.
+    /// Also rewrites macro arguments that are expressions: `println!("{}", operation.await)`.
     fn visit_macro_mut(&mut self, called: &mut Macro) {
         let Ok(mut arguments) = called.parse_body_with(Punctuated::<Expr, Token![,]>::parse_terminated) else { return };
         let mut search = AwaitSearch { found: false };
@@ -63,7 +62,6 @@ impl VisitMut for Rewriter {
     }
 }
 
-/// Looks for `.await`.
 struct AwaitSearch {
     found: bool,
 }

@@ -1,10 +1,10 @@
-//! The typed client beside an object or service.
+//! Generates the typed client of an entity.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 use syn::spanned::Spanned as _;
 
-use crate::handlers::Handler;
+use crate::dispatch::Handler;
 use crate::signature::{Returns, Shape};
 
 pub(crate) fn expand(entity: &Ident, handlers: &[Handler]) -> TokenStream {

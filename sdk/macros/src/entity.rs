@@ -15,7 +15,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// With its article, for messages.
+    /// Returns the role with its article, for messages.
     fn what(self) -> &'static str {
         match self {
             Self::Object => "an object",
@@ -84,12 +84,12 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
             const PUBLIC: bool = false;
         )
     });
-    let said = (!options.run.is_empty()).then(|| {
-        let said = options.run.expression();
+    let run_options = (!options.run.is_empty()).then(|| {
+        let run_options = options.run.expression();
         quote! {
             #[allow(clippy::needless_update)]
             fn options() -> #support::Options {
-                #said
+                #run_options
             }
         }
     });
@@ -104,7 +104,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
             const VERSION: &'static str = #version;
             #private
 
-            #said
+            #run_options
 
             fn load(fields: &#support::Fields) -> ::core::result::Result<Self, #support::StateError> {
                 #load
@@ -127,7 +127,8 @@ fn check_defaults(fields: &Fields) -> Result<()> {
         None => Ok(()),
         Some(field) => Err(Error::new(
             field.ty.span(),
-            "a service gets what it uses when it is bound: write `#[service(bound_with)]`, and \
+            "a service receives its dependencies when it is bound: write \
+             `#[service(bound_with)]`, and \
              `.bind_with(move || Name { … })` where the server is built",
         )),
     }
@@ -156,7 +157,7 @@ fn unkeyed(derives: &Derives, bound_with: bool) -> (TokenStream, TokenStream, To
     (quote!(#default), load, quote!(::core::result::Result::Ok(::core::default::Default::default())))
 }
 
-/// The derives that stored state needs and does not have.
+/// Adds the derives that stored state needs.
 fn state_attributes(item: &ItemStruct, derives: &Derives) -> TokenStream {
     let span = item.ident.span();
     let mut missing = Vec::new();
@@ -238,7 +239,9 @@ impl Options {
             } else if meta.path.is_ident("state_ttl") && role == Role::Object {
                 options.run.read_state_ttl(&meta)
             } else if meta.path.is_ident("state_ttl") && role == Role::Workflow {
-                Err(meta.error("the state of a workflow goes with its result: write `retention = \"…\"`"))
+                Err(meta.error("a workflow's state expires with its result: write `retention = \"…\"`"))
+            } else if meta.path.is_ident("state_ttl") {
+                Err(meta.error("a service has no state: remove `state_ttl`, or use `#[object]`"))
             } else if options.run.read(&meta)? {
                 Ok(())
             } else {
@@ -247,9 +250,10 @@ impl Options {
                     Role::Workflow => "`migrate = …`, ",
                     Role::Service => "`bound_with`, ",
                 };
-                let known = RunOptions::KNOWN;
-                Err(meta
-                    .error(format!("unknown option; there are `name = \"…\"`, `version = 2`, `private`, {own}{known}")))
+                let known = RunOptions::examples();
+                Err(meta.error(format!(
+                    "unknown option; the options are `name = \"…\"`, `version = 2`, `private`, {own}{known}"
+                )))
             }
         });
         syn::parse::Parser::parse2(parser, tokens)?;

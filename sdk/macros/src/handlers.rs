@@ -1,32 +1,18 @@
 //! `#[handlers]`.
 
 use proc_macro2::{Ident, TokenStream};
-use quote::{quote, quote_spanned};
-use syn::ext::IdentExt as _;
+use quote::quote;
 use syn::spanned::Spanned as _;
 use syn::{Error, ImplItem, ImplItemFn, ItemImpl, LitStr, PathArguments, Result, Type, parse_quote};
 
+use crate::dispatch::{Handler, check_run, implementation};
 use crate::namesakes::Namesakes;
-use crate::options::{self, Options, documentation};
-use crate::signature::{self, Argument, Returns, Shape, Signature};
-use crate::{awaits, client, kept};
-
-/// A method that is a handler.
-pub(crate) struct Handler {
-    pub(crate) entity: Ident,
-    pub(crate) ident: Ident,
-    pub(crate) name: LitStr,
-    pub(crate) docs: String,
-    pub(crate) options: Options,
-    pub(crate) signature: Signature,
-    /// The predicates of its `#[cfg]` attributes.
-    pub(crate) conditions: Vec<TokenStream>,
-}
+use crate::{client, kept, options};
 
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let version = version(options)?;
     let mut item: ItemImpl = syn::parse2(item)
-        .map_err(|error| Error::new(error.span(), "`#[handlers]` stands above an `impl Type { … }` block"))?;
+        .map_err(|error| Error::new(error.span(), "`#[handlers]` belongs on an `impl Type { … }` block"))?;
     let entity = entity(&item)?;
     let mut handlers: Vec<Handler> = Vec::new();
     let mut faults = Faults(None);
@@ -89,7 +75,8 @@ fn version(options: TokenStream) -> Result<Option<LitStr>> {
             return Ok(());
         }
         Err(meta.error(
-            "unknown option; there is `version = 1` for code of an earlier version; handlers have options of \
+            "unknown option; use `version = 1` for code of an earlier version; handlers have \
+             options of \
                         their own: `#[handler(…)]`",
         ))
     });
@@ -104,7 +91,6 @@ fn method(item: &mut ImplItem) -> Option<&mut ImplItemFn> {
     }
 }
 
-/// The type that the block is for.
 fn entity(item: &ItemImpl) -> Result<Ident> {
     if let Some((_, path, _)) = &item.trait_ {
         let message = "handlers are inherent methods: write `impl Type { … }` without a trait";
@@ -137,268 +123,4 @@ fn distinct(handler: Option<Handler>, others: &[Handler], assertions: &mut Token
         assertions.extend(quote!(#(#[cfg(#conditions)])* #error));
     }
     Ok(Some(handler))
-}
-
-impl Handler {
-    /// The handler that `method` is, if it is one; its body is rewritten where that is needed.
-    fn read(entity: &Ident, method: &mut ImplItemFn) -> Result<Option<Self>> {
-        let options = Options::take(&mut method.attrs)?;
-        let Some(signature) = signature::read(method, options.is_some())? else { return Ok(None) };
-        if signature.shape == Shape::ExclusiveFlow {
-            awaits::rewrite(&mut method.block);
-        }
-        if signature.is_flow() {
-            // A flow is `async` by definition, also when it does not wait.
-            method.attrs.push(parse_quote!(#[allow(clippy::unused_async)]));
-        }
-        let options = options.unwrap_or_default();
-        if let (Some(span), false) = (options.run.concurrency, signature.is_flow()) {
-            let message = "`concurrency` bounds attempts of flows, and this is a turn, which runs to its end at once";
-            return Err(Error::new(span, message));
-        }
-        let ident = method.sig.ident.clone();
-        let name = options.name.clone().unwrap_or_else(|| LitStr::new(&ident.unraw().to_string(), ident.span()));
-        let docs = documentation(&method.attrs);
-        let conditions = options::conditions(&method.attrs);
-        Ok(Some(Self { entity: entity.clone(), ident, name, docs, options, signature, conditions }))
-    }
-
-    /// Returns the names under which the handler is registered. Earlier releases registered `fn r#type` as `r#type`, and stored
-    /// invocations may still use that name.
-    fn names(&self) -> impl Iterator<Item = LitStr> {
-        let spelled = self.ident.to_string();
-        let is_raw = self.options.name.is_none() && spelled != self.name.value();
-        std::iter::once(self.name.clone()).chain(is_raw.then(|| LitStr::new(&spelled, self.ident.span())))
-    }
-
-    fn descriptor(&self, name: &LitStr) -> TokenStream {
-        let support = quote!(::abide::__private::macro_support);
-        let (access, form) = match self.signature.shape {
-            Shape::ExclusiveTurn => (quote!(Exclusive), quote!(Turn)),
-            Shape::SharedTurn | Shape::ServiceTurn => (quote!(Shared), quote!(Turn)),
-            Shape::ExclusiveFlow => (quote!(Exclusive), quote!(Flow)),
-            Shape::SharedFlow => (quote!(Shared), quote!(Flow)),
-        };
-        let entity = &self.entity;
-        let access = if self.is_run() {
-            quote!(#support::access_of_run(<#entity as #support::Entity>::KIND))
-        } else {
-            quote!(#support::Access::#access)
-        };
-        let (conditions, docs) = (&self.conditions, &self.docs);
-        let public = if self.options.private { quote!(false) } else { quote!(<#entity as #support::Entity>::PUBLIC) };
-        let options = self.options.run.expression();
-        let (input, output) = self.payloads();
-        quote! {
-            #(#[cfg(#conditions)])*
-            #support::HandlerDescriptor {
-                name: #name.into(),
-                access: #access,
-                form: #support::Form::#form,
-                options: #options,
-                public: #public,
-                input: #input,
-                output: #output,
-                documentation: #support::documentation(#docs),
-            }
-        }
-    }
-
-    /// Generates the input and output payloads. The reference lets method resolution detect whether a type has a schema.
-    fn payloads(&self) -> (TokenStream, TokenStream) {
-        let support = quote!(::abide::__private::macro_support);
-        let nothing = quote!(#support::Payload::Nothing);
-        let input = match &self.signature.argument {
-            None => nothing.clone(),
-            Some(Argument { ty, .. }) => quote!((&#support::PayloadOf::<#ty>::new()).taken()),
-        };
-        let output = match &self.signature.returns {
-            Returns::Plain(None) => nothing,
-            Returns::Plain(Some(ty)) => quote!((&#support::PayloadOf::<#ty>::new()).answered()),
-            Returns::Fallible { parts: Some(parts), .. } => {
-                let value = &parts.0;
-                quote!((&#support::PayloadOf::<#value>::new()).answered())
-            }
-            Returns::Fallible { whole, parts: None } => {
-                quote!((&#support::PayloadOf::<<#whole as #support::Fallible>::Value>::new()).answered())
-            }
-        };
-        (input, output)
-    }
-
-    /// Returns whether the handler has the name and signature of a workflow's `run`. In an object, such a handler is ordinary.
-    fn is_run(&self) -> bool {
-        self.signature.shape == Shape::ExclusiveFlow && self.name.value() == RUN
-    }
-
-    /// A bound that explains itself when the shape does not fit the type.
-    fn requirement(&self) -> TokenStream {
-        let entity = Ident::new(&self.entity.to_string(), self.signature.context);
-        let span = self.signature.context;
-        match self.signature.shape {
-            Shape::ExclusiveFlow if self.is_run() => {
-                quote_spanned!(span=> ::abide::__private::macro_support::requires_keyed::<#entity>();)
-            }
-            Shape::SharedTurn => {
-                quote_spanned!(span=> ::abide::__private::macro_support::requires_keyed::<#entity>();)
-            }
-            Shape::ExclusiveTurn | Shape::ExclusiveFlow => {
-                quote_spanned!(span=> ::abide::__private::macro_support::requires_object::<#entity>();)
-            }
-            Shape::ServiceTurn => {
-                quote_spanned!(span=> ::abide::__private::macro_support::requires_service::<#entity>();)
-            }
-            Shape::SharedFlow => quote!(),
-        }
-    }
-
-    /// Generates a check that a plain return type is not an alias of `Result`. Its errors would count as successes and keep their changes.
-    fn plain_answer(&self) -> TokenStream {
-        let Returns::Plain(Some(ty)) = &self.signature.returns else { return quote!() };
-        let name = quote!(#ty).to_string().replace(' ', "");
-        let message = format!(
-            "`{name}` is a `Result`: write `Result<T, E>` here, or give the alias a name that ends with `Result`"
-        );
-        let check = quote! {
-            #[allow(unused_imports)]
-            use ::abide::__private::macro_support::NoResult as _;
-            ::core::assert!(!::abide::__private::macro_support::IsResult::<#ty>::YES, #message);
-        };
-        // `cargo check` evaluates only constant items, but only an inline constant can use `Self`.
-        if name.contains("Self") {
-            return quote_spanned!(ty.span()=> const { #check });
-        }
-        quote_spanned!(ty.span()=> const _: () = { #check };)
-    }
-
-    /// The arm of the dispatching `match`; `receiver` is what the method is called on.
-    fn arm(&self, pattern: &TokenStream, receiver: &TokenStream) -> TokenStream {
-        let support = quote!(::abide::__private::macro_support);
-        let Self { entity, ident, name, conditions, .. } = self;
-        let (read, pass) = match &self.signature.argument {
-            Some(argument) => {
-                let ty = &argument.ty;
-                // A local must not take the span of `ty`, which may come from the caller of a `macro_rules`.
-                let input = quote!(input);
-                let read = quote_spanned!(ty.span()=> #support::argument::<#ty>(#name, &#input)?);
-                (quote!(let argument = #read;), quote!(, argument))
-            }
-            None => (quote!(#support::no_argument(#name, &input)?;), quote!()),
-        };
-        let wait = self.signature.is_flow().then(|| quote!(.await));
-        let mutable = matches!(self.signature.shape, Shape::ExclusiveTurn | Shape::ExclusiveFlow).then(|| quote!(mut));
-        // A method call could resolve to a trait method, such as `Handlers::turn` or `Into::into`.
-        let called = quote!(#entity::#ident(&#mutable #receiver, cx #pass)#wait);
-        let answered = match &self.signature.returns {
-            Returns::Plain(None) => quote!(#support::answer(#name, #called)),
-            Returns::Plain(Some(ty)) => quote_spanned!(ty.span()=> #support::answer(#name, #called)),
-            Returns::Fallible { parts: Some(parts), .. } => {
-                let (value, error) = &**parts;
-                let check = quote_spanned!(error.span()=> #support::failure_of::<#error>);
-                quote_spanned!(value.span()=> #support::answer_result(#name, #called, #check))
-            }
-            Returns::Fallible { whole, parts: None } => {
-                let check =
-                    quote_spanned!(whole.span()=> #support::failure_of::<<#whole as #support::Fallible>::Error>);
-                quote_spanned!(whole.span()=> #support::answer_result(#name, #called, #check))
-            }
-        };
-        quote!(#(#[cfg(#conditions)])* #pattern => { #read #answered })
-    }
-}
-
-/// Name of the handler that a workflow executes once per key.
-const RUN: &str = "run";
-
-/// Generates a check that fails to compile for a workflow without a valid `run`. This macro cannot see the struct's attribute, so the check
-/// reads `Entity::KIND` in a constant.
-fn check_run(entity: &Ident, handlers: &[Handler]) -> TokenStream {
-    if handlers.iter().any(Handler::is_run) {
-        return quote!();
-    }
-    let support = quote!(::abide::__private::macro_support);
-    let misshaped = handlers.iter().find(|handler| handler.name.value() == RUN);
-    let span = misshaped.map_or(entity.span(), |handler| handler.ident.span());
-    let what = if misshaped.is_some() { "`run` has another shape" } else { "there is no `run`" };
-    let message = format!(
-        "`{entity}` is a workflow, and {what}: what it does once per key is \
-         `async fn run(&mut self, cx: &mut Flow, …)`"
-    );
-    let entity = Ident::new(&entity.to_string(), span);
-    quote_spanned! {span=>
-        const _: () = ::core::assert!(
-            !::core::matches!(<#entity as #support::Entity>::KIND, #support::Kind::Workflow),
-            #message
-        );
-    }
-}
-
-/// The implementation of `Handlers` for `entity`, whose methods are called on `receiver`.
-pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &[Handler]) -> TokenStream {
-    let support = quote!(::abide::__private::macro_support);
-    let named: Vec<_> = handlers.iter().flat_map(|handler| handler.names().map(move |name| (handler, name))).collect();
-    let descriptors = named.iter().map(|(handler, name)| handler.descriptor(name));
-    let requirements = handlers.iter().map(|handler| {
-        let (conditions, requirement, answer) = (&handler.conditions, handler.requirement(), handler.plain_answer());
-        quote!(#(#[cfg(#conditions)])* { #requirement #answer })
-    });
-    let arms = |shapes: &[Shape]| -> Vec<TokenStream> {
-        let numbered = named.iter().enumerate().filter(|(_, (handler, _))| shapes.contains(&handler.signature.shape));
-        numbered.map(|(index, (handler, _))| handler.arm(&number_pattern(&named[..index]), receiver)).collect()
-    };
-    let turns = arms(&[Shape::ExclusiveTurn, Shape::ServiceTurn]);
-    let reads = arms(&[Shape::SharedTurn]);
-    let flows = arms(&[Shape::ExclusiveFlow, Shape::SharedFlow]);
-    let turn = (!turns.is_empty()).then(|| {
-        quote! {
-            fn turn(&mut self, handler: usize, cx: &mut #support::Turn, input: #support::Bytes) -> #support::HandlerResult {
-                match handler { #(#turns)* _ => #support::misdirected::<Self>(handler) }
-            }
-        }
-    });
-    let read = (!reads.is_empty()).then(|| {
-        quote! {
-            fn read(&self, handler: usize, cx: &#support::Read, input: #support::Bytes) -> #support::HandlerResult {
-                match handler { #(#reads)* _ => #support::misdirected::<Self>(handler) }
-            }
-        }
-    });
-    let flow = (!flows.is_empty()).then(|| {
-        quote! {
-            fn flow<'a>(
-                &'a mut self,
-                handler: usize,
-                cx: &'a mut #support::Flow,
-                input: #support::Bytes,
-            ) -> #support::LocalFuture<'a> {
-                ::std::boxed::Box::pin(async move {
-                    match handler { #(#flows)* _ => #support::misdirected::<Self>(handler) }
-                })
-            }
-        }
-    });
-    quote! {
-        #[allow(clippy::needless_update, clippy::needless_borrow, clippy::borrow_deref_ref)]
-        impl #support::Handlers for #entity {
-            fn handlers() -> ::std::vec::Vec<#support::HandlerDescriptor> {
-                #[allow(unused_imports)]
-                use #support::{Told as _, Untold as _};
-                #(#requirements)*
-                ::std::vec![#(#descriptors),*]
-            }
-
-            #turn
-            #read
-            #flow
-        }
-    }
-}
-
-/// Returns the pattern for the number of the handler after `earlier`. Handlers that `#[cfg]` removes have no number.
-fn number_pattern(earlier: &[(&Handler, LitStr)]) -> TokenStream {
-    let index = earlier.len();
-    let conditional =
-        earlier.iter().map(|(handler, _)| &handler.conditions).filter(|conditions| !conditions.is_empty());
-    let removed: Vec<_> = conditional.map(|all| quote!(usize::from(!::core::cfg!(all(#(#all),*))))).collect();
-    if removed.is_empty() { quote!(#index) } else { quote!(number if number == #index #(- #removed)*) }
 }

@@ -6,11 +6,11 @@ use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 use syn::{Error, LitStr, Result};
 
-use crate::handlers::{Handler, implementation};
+use crate::dispatch::{Handler, implementation};
 
 pub(crate) fn expand(entity: &Ident, version: &LitStr, handlers: &[Handler]) -> Result<TokenStream> {
     if let Some(turn) = handlers.iter().find(|handler| !handler.signature.is_flow()) {
-        let message = "a turn is over at once, so no earlier version of it is ever needed: keep `async fn`s only";
+        let message = "turns always run the current version: keep `async fn`s only";
         return Err(Error::new(turn.signature.context, message));
     }
     let support = quote!(::abide::__private::macro_support);
@@ -21,7 +21,8 @@ pub(crate) fn expand(entity: &Ident, version: &LitStr, handlers: &[Handler]) -> 
         "Code of version {version} of [`{entity}`], for flows that started on it: bind it with `keep::<{kept}>()`.",
         version = version.value()
     );
-    let message = format!("version {} of `{entity}` is the current one: an earlier one is kept", version.value());
+    let message =
+        format!("version {} of `{entity}` is the current one: only earlier versions can be kept", version.value());
     let current = quote_spanned! {version.span()=>
         const _: () = ::core::assert!(
             !#support::same_text(<#entity as #support::Entity>::VERSION, #version),

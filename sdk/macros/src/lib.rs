@@ -10,6 +10,7 @@
 
 mod awaits;
 mod client;
+mod dispatch;
 mod entity;
 mod handlers;
 mod kept;
@@ -88,7 +89,7 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 
 /// Makes the methods of an `impl` block handlers, and writes a typed client named after the struct.
 ///
-/// | on | signature | what it is |
+/// | on | signature | kind |
 /// |---|---|---|
 /// | objects | `fn h(&mut self, cx: &mut Turn, …)` | exclusive turn: one atomic commit |
 /// | objects, workflows | `fn h(&self, cx: &Read, …)` | shared turn: reads only |
@@ -103,9 +104,9 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// Your own types may be named `Turn`, `Read` or `Flow`; write the context as `abide::Turn` then. A helper that borrows such a type
 /// exactly as a handler borrows its context belongs in another `impl` block.
 ///
-/// `#[handler(…)]` sets the options of one method. `name = "…"` renames it, and `private` allows calls only from other handlers. It also
-/// accepts these options of [`macro@object`]: `retry(…)`, `retention`, `journal_retention`, `priority`, `request_priority`, `credentials`,
-/// `concurrency`, `rate`, `key_rate`.
+/// `#[handler(…)]` sets the options of one method. `name = "…"` renames it, and `private` allows
+/// calls only from other handlers. It also accepts the options of [`macro@object`], except
+/// `version`, `own_default`, `migrate` and `state_ttl`.
 ///
 /// # Earlier versions
 /// Flows finish on the code that they started on. Put the old `async fn`s in another `impl` block under `#[handlers(version = 1)]`, and

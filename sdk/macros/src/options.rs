@@ -6,6 +6,21 @@ use syn::meta::ParseNestedMeta;
 use syn::spanned::Spanned as _;
 use syn::{Attribute, Error, Expr, ExprArray, ExprLit, Lit, LitBool, LitFloat, LitInt, LitStr, Meta, Result};
 
+type ValueParser = fn(&ParseNestedMeta<'_>) -> Result<TokenStream>;
+
+/// The options of [`RunOptions`]: the field of `abide::service::Options`, an example value, and its parser.
+const RUN_OPTIONS: &[(&str, &str, ValueParser)] = &[
+    ("retry", "(max_attempts = 5)", retry),
+    ("retention", r#" = "7d""#, duration_of),
+    ("journal_retention", r#" = "1d""#, duration_of),
+    ("priority", r#" = "high""#, |meta| priority(&meta.value()?.parse()?)),
+    ("request_priority", " = true", |meta| Ok(meta.value()?.parse::<LitBool>()?.into_token_stream())),
+    ("credentials", r#" = ["authorization"]"#, |meta| credentials(&meta.value()?.parse()?)),
+    ("concurrency", " = 10", |meta| concurrency(&meta.value()?.parse()?)),
+    ("rate", r#" = "100/s""#, |meta| rate(&meta.value()?.parse()?)),
+    ("key_rate", r#" = "5/s""#, |meta| rate(&meta.value()?.parse()?)),
+];
+
 /// The arguments of `#[handler(…)]`.
 #[derive(Default)]
 pub(crate) struct Options {
@@ -43,7 +58,10 @@ impl Options {
         } else if self.run.read(meta)? {
             Ok(())
         } else {
-            Err(meta.error(format!("unknown option; there are `name = \"…\"`, `private`, {}", RunOptions::KNOWN)))
+            Err(meta.error(format!(
+                "unknown option; the options are `name = \"…\"`, `private`, {}",
+                RunOptions::examples()
+            )))
         }
     }
 }
@@ -57,40 +75,20 @@ pub(crate) struct RunOptions {
 }
 
 impl RunOptions {
-    /// For messages about unknown options.
-    pub(crate) const KNOWN: &'static str = "`retry(…)`, `retention = \"7d\"`, `journal_retention = \"1d\"`, \
-                                            `priority = \"high\"`, `request_priority = true`, \
-                                            `credentials = [\"authorization\"]`, `concurrency = 10`, \
-                                            `rate = \"100/s\"` and `key_rate = \"5/s\"`";
+    /// Lists the options for an error message.
+    pub(crate) fn examples() -> String {
+        RUN_OPTIONS.iter().map(|(name, example, _)| format!("`{name}{example}`")).collect::<Vec<_>>().join(", ")
+    }
 
-    /// Reads the option at `meta`; `false` when it is not one of these.
+    /// Parses the option at `meta`. Returns `false` if it is unknown.
     pub(crate) fn read(&mut self, meta: &ParseNestedMeta<'_>) -> Result<bool> {
-        const DURATIONS: [&str; 2] = ["retention", "journal_retention"];
-        const RATES: [&str; 2] = ["rate", "key_rate"];
-        let (field, value) = if let Some(name) = DURATIONS.into_iter().find(|name| meta.path.is_ident(name)) {
-            (name, duration_of(meta)?)
-        } else if let Some(name) = RATES.into_iter().find(|name| meta.path.is_ident(name)) {
-            (name, rate(&meta.value()?.parse()?)?)
-        } else if meta.path.is_ident("concurrency") {
-            let count = meta.value()?.parse::<LitInt>()?;
-            if count.base10_parse::<u32>()? == 0 {
-                return Err(Error::new(count.span(), "with 0 nothing would ever run: write at least 1"));
-            }
-            self.concurrency = Some(meta.path.span());
-            ("concurrency", quote!(#count))
-        } else if meta.path.is_ident("priority") {
-            ("priority", priority(&meta.value()?.parse()?)?)
-        } else if meta.path.is_ident("request_priority") {
-            let allowed = meta.value()?.parse::<LitBool>()?;
-            ("request_priority", quote!(#allowed))
-        } else if meta.path.is_ident("credentials") {
-            ("credentials", credentials(&meta.value()?.parse()?)?)
-        } else if meta.path.is_ident("retry") {
-            ("retry", retry(meta)?)
-        } else {
+        let Some(&(field, _, parse)) = RUN_OPTIONS.iter().find(|(name, ..)| meta.path.is_ident(name)) else {
             return Ok(false);
         };
-        self.set(meta, field, value)?;
+        if field == "concurrency" {
+            self.concurrency = Some(meta.path.span());
+        }
+        self.set(meta, field, parse(meta)?)?;
         Ok(true)
     }
 
@@ -129,7 +127,7 @@ pub(crate) fn version(meta: &ParseNestedMeta<'_>) -> Result<LitStr> {
     let text = match &literal {
         Lit::Int(number) => number.base10_parse::<u64>()?.to_string(),
         Lit::Str(text) => text.value(),
-        other => return Err(Error::new(other.span(), "a version is a number or a text: `version = 2`")),
+        other => return Err(Error::new(other.span(), "a version is a number or a string: `version = 2`")),
     };
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '+');
     if text.is_empty() || text.len() > VERSION_MAX || !text.chars().all(fits) {
@@ -139,7 +137,7 @@ pub(crate) fn version(meta: &ParseNestedMeta<'_>) -> Result<LitStr> {
     Ok(LitStr::new(&text, literal.span()))
 }
 
-/// Most characters of a version: it is stored with every flow.
+/// Maximum length of a version, which is stored with every flow.
 const VERSION_MAX: usize = 64;
 
 fn retry(meta: &ParseNestedMeta<'_>) -> Result<TokenStream> {
@@ -169,7 +167,8 @@ fn retry(meta: &ParseNestedMeta<'_>) -> Result<TokenStream> {
             fields.push(quote!(exhausted: #support::Exhausted::#end));
         } else {
             return Err(meta.error(
-                "unknown option; there are `initial`, `factor`, `max_interval`, `max_attempts` and `exhausted`",
+                "unknown option; the options are `initial`, `factor`, `max_interval`, \
+                 `max_attempts` and `exhausted`",
             ));
         }
         Ok(())
@@ -177,7 +176,13 @@ fn retry(meta: &ParseNestedMeta<'_>) -> Result<TokenStream> {
     Ok(quote!(#support::RetryPolicy { #(#fields,)* ..::core::default::Default::default() }))
 }
 
-/// The expression of a `Priority`.
+fn concurrency(count: &LitInt) -> Result<TokenStream> {
+    if count.base10_parse::<u32>()? == 0 {
+        return Err(Error::new(count.span(), "with 0 nothing would ever run: write at least 1"));
+    }
+    Ok(quote!(#count))
+}
+
 fn priority(word: &LitStr) -> Result<TokenStream> {
     let support = quote!(::abide::__private::macro_support);
     let class = match word.value().as_str() {
@@ -189,7 +194,6 @@ fn priority(word: &LitStr) -> Result<TokenStream> {
     Ok(quote!(#support::Priority::#class))
 }
 
-/// The expression of a slice of names of headers.
 fn credentials(list: &ExprArray) -> Result<TokenStream> {
     let names = list.elems.iter().map(|name| match name {
         Expr::Lit(ExprLit { lit: Lit::Str(name), .. }) if CREDENTIALS.contains(&name.value().as_str()) => Ok(name),
@@ -205,7 +209,6 @@ fn credentials(list: &ExprArray) -> Result<TokenStream> {
 /// As `abide::service::CREDENTIALS`.
 const CREDENTIALS: [&str; 3] = ["authorization", "proxy-authorization", "cookie"];
 
-/// The expression of the `Duration` at `meta`.
 fn duration_of(meta: &ParseNestedMeta<'_>) -> Result<TokenStream> {
     let text: LitStr = meta.value()?.parse()?;
     let millis = millis(&text.value()).ok_or_else(|| {
@@ -263,4 +266,24 @@ pub(crate) fn documentation(attributes: &[Attribute]) -> String {
 pub(crate) fn conditions(attributes: &[Attribute]) -> Vec<TokenStream> {
     let lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());
     lists.filter(|list| list.path.is_ident("cfg")).map(|list| list.tokens.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use syn::parse_quote;
+
+    use super::*;
+
+    #[test]
+    fn every_option_is_suggested_documented_and_parses() {
+        let unknown = Options::take(&mut vec![parse_quote!(#[handler(retries = 3)])]).err().unwrap().to_string();
+        for (name, example, _) in RUN_OPTIONS {
+            let option = format!("{name}{example}");
+            assert!(unknown.starts_with("unknown option") && unknown.contains(&option), "{unknown}");
+            assert!(include_str!("lib.rs").contains(&format!("`{name}{}", &example[..1])), "`{name}` is undocumented");
+            let tokens: TokenStream = option.parse().unwrap();
+            let parsed = Options::take(&mut vec![parse_quote!(#[handler(#tokens)])]).unwrap().unwrap();
+            assert_eq!(parsed.run.fields[0].0, *name);
+        }
+    }
 }

@@ -20,7 +20,6 @@ pub(crate) enum Shape {
     SharedFlow,
 }
 
-/// A checked signature.
 pub(crate) struct Signature {
     pub(crate) shape: Shape,
     /// Where to point when the shape does not fit the type.
@@ -55,7 +54,7 @@ pub(crate) enum Context {
     Flow,
 }
 
-/// The signature of a handler; `None` for a method that is none.
+/// Returns `None` if the method is not a handler.
 pub(crate) fn read(method: &ImplItemFn, marked: bool) -> Result<Option<Signature>> {
     let signature = &method.sig;
     let typed: Vec<&PatType> = signature.inputs.iter().filter_map(typed).collect();

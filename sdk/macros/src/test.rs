@@ -15,7 +15,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
         return Err(Error::new(signature.fn_token.span, "a test in a world is async: `async fn name(world: World)`"));
     }
     if signature.inputs.len() != 1 || !signature.generics.params.is_empty() {
-        let message = "a test in a world takes the world alone: `async fn name(world: World)`";
+        let message = "a test in a world takes only the world: `async fn name(world: World)`";
         return Err(Error::new(signature.inputs.span(), message));
     }
     let (attributes, visibility, name) = (&function.attrs, &function.vis, &signature.ident);
@@ -76,7 +76,7 @@ impl Parse for Options {
                 _ => {
                     let known = "`bind(Type, …)`, `world = builder`, `seed = n`, `partitions = n`, \
                                  `crash_at_every_commit` and `cancel_at_every_await`";
-                    return Err(Error::new(name.span(), format!("unknown option; known are {known}")));
+                    return Err(Error::new(name.span(), format!("unknown option; the options are {known}")));
                 }
             }
             if !input.is_empty() {
@@ -120,7 +120,7 @@ mod tests {
         let test = quote!(
             async fn pays(world: World) {}
         );
-        assert!(refused(quote!(binds(Account)), test).contains("known are `bind(Type, …)`"));
+        assert!(refused(quote!(binds(Account)), test).contains("the options are `bind(Type, …)`"));
         assert!(
             refused(
                 quote!(),
@@ -137,7 +137,7 @@ mod tests {
                     async fn pays() {}
                 )
             )
-            .contains("takes the world alone")
+            .contains("takes only the world")
         );
     }
 }

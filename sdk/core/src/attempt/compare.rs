@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::json::{Sets, equivalent};
 
-const ADVICE: &str = "the code of a flow must do the same on every execution: keep outside effects, time and chance in \
+const ADVICE: &str = "the code of a flow must do the same on every execution: keep side effects, time and randomness in \
                       `cx.run`, `cx.now` and `cx.random`, give changed code another `version`, and keep the previous \
                       code beside it with `#[handlers(version = …)]`; deploy the previous code again to let this \
                       invocation finish";
@@ -25,23 +25,19 @@ pub(super) fn difference(index: u32, recorded: &RawMessage, issued: &RawMessage,
     Some(mismatch(index, &journal, &format!("the code did {code}{detail}")))
 }
 
-/// The code came to its end before entry `index`.
 pub(super) fn ended_early(index: u32, recorded: &RawMessage) -> Failure {
     mismatch(index, &describe(recorded), "the code ended")
 }
 
-/// The code waits and does not come to entry `index`.
 pub(super) fn waits_instead(index: u32, recorded: &RawMessage) -> Failure {
     mismatch(index, &describe(recorded), "the code waits for something that the journal does not have")
 }
 
-/// The recorded value of a step does not fit its type any more.
 pub(crate) fn other_type(what: &str, reason: &str) -> Failure {
     let text = format!("journal mismatch: the recorded result of {what} does not fit its type: {reason}; {ADVICE}");
     Failure::new(u32::from(JOURNAL_MISMATCH.0), text)
 }
 
-/// A notification that cannot be decoded.
 pub(super) fn unreadable(index: u32, reason: &str) -> Failure {
     Failure::new(u32::from(JOURNAL_MISMATCH.0), format!("journal entry {index} cannot be read: {reason}"))
 }
@@ -137,7 +133,6 @@ pub(super) fn completion_ids(message: &RawMessage) -> Vec<u32> {
     ids.unwrap_or_default()
 }
 
-/// One line for people.
 fn describe(message: &RawMessage) -> String {
     let known = match message.code {
         Code::RUN => PlainCommand::read(message).map(|run| match run.name.as_str() {
@@ -211,7 +206,6 @@ fn shortened(text: &str) -> String {
     format!("`{shown}`")
 }
 
-/// A message type that a raw message can be read as.
 trait DecodedMessage: PartialEq + Sized {
     fn read(message: &RawMessage) -> Option<Self>;
 }
@@ -251,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_moment_of_a_sleep_may_differ_but_not_its_completion() {
+    fn sleep_matches_by_completion_but_not_time() {
         assert_eq!(difference(1, &sleep(5, 1), &sleep(9, 1), &Sets::default()), None);
         let failure = difference(1, &sleep(5, 1), &sleep(5, 2), &Sets::default()).unwrap();
         assert_eq!(failure.code, 570);

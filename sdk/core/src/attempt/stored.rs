@@ -116,7 +116,7 @@ impl UnloadedEntries {
         }
     }
 
-    /// As [`compare::difference`], for a command that may be unloaded.
+    /// Like [`compare::difference`], for a command that may be unloaded.
     pub(super) fn difference(
         &self,
         index: u32,

@@ -23,13 +23,13 @@ impl Drop for Counted {
 }
 
 impl Weight {
-    /// Adds `bytes` to `sum` for as long as it lasts.
+    /// Adds `bytes` to `sum` until the weight is dropped.
     #[must_use]
     pub fn new(sum: &Arc<AtomicUsize>, bytes: usize) -> Self {
         Self::with_contention(sum, bytes, None)
     }
 
-    /// As [`Weight::new`]. The owner of `sum` sets `contended` while other attempts wait for memory.
+    /// Like [`Weight::new`]. The owner of `sum` sets `contended` while other attempts wait for memory.
     #[doc(hidden)]
     #[must_use]
     pub fn with_contention(sum: &Arc<AtomicUsize>, bytes: usize, contended: Option<Arc<AtomicBool>>) -> Self {
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_counts_until_the_last_piece_is_gone() {
+    fn weight_is_charged_until_the_last_buffer_drops() {
         let sum = Arc::new(AtomicUsize::new(1));
         let weight = Weight::new(&sum, 10);
         let (piece, copy) = (weight.hold(Bytes::from_static(b"ab")), weight.clone());

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::error::{CallError, HandlerError, Terminal};
 
-/// As a node's ingress answers errors: `{"code": 422, "message": "overdrawn by 5"}`.
+/// The error format of the ingress: `{"code": 422, "message": "overdrawn by 5"}`.
 #[derive(Serialize)]
 struct Body<'a> {
     code: u32,
@@ -21,7 +21,7 @@ fn respond(Failure { code, message, .. }: &Failure) -> Response {
     (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
-/// Its code is the status, when it is one of a failure; otherwise that is 500.
+/// Codes from 400 to 599 become the status. Any other code becomes 500.
 impl<E: HandlerError> IntoResponse for CallError<E> {
     fn into_response(self) -> Response {
         let mut response = respond(&Failure::new(u32::from(self.code()), self.to_string()));
@@ -32,7 +32,7 @@ impl<E: HandlerError> IntoResponse for CallError<E> {
     }
 }
 
-/// Its code is the status, when it is one of a failure; otherwise that is 500.
+/// Codes from 400 to 599 become the status. Any other code becomes 500.
 impl IntoResponse for Terminal {
     fn into_response(self) -> Response {
         respond(&self.failure())
@@ -47,7 +47,7 @@ mod tests {
     use crate::error::{AnyError, NoError};
 
     #[test]
-    fn errors_of_calls_are_answers() {
+    fn call_errors_convert_to_responses() {
         let own = AnyError { code: 422, message: "overdrawn".into(), value: 5.into() };
         let busy =
             CallError::<NoError>::Overloaded { message: "busy".into(), retry_after: Some(Duration::from_secs(3)) };

@@ -22,7 +22,7 @@ use crate::wire;
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The header that distinguishes failures of the invocation from errors on the way to it.
 const ERROR_SOURCE: &str = "x-restate-error-source";
-/// Status of an output that is not there yet.
+/// The status for an invocation that has not finished.
 const NOT_READY: u16 = 470;
 
 #[cfg(feature = "https")]
@@ -50,7 +50,7 @@ pub struct HttpTransport {
     authorization: Option<HeaderValue>,
 }
 
-/// A text that is not the address of an ingress.
+/// The error for an invalid ingress URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{base}` is not an address such as `http://127.0.0.1:8080`: {reason}")]
 pub struct InvalidBase {
@@ -58,9 +58,9 @@ pub struct InvalidBase {
     reason: String,
 }
 
-/// A token that no header can carry. It is not repeated here, as it may be a secret.
+/// The error for a token that is not a valid header value. It omits the token, which is a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the token has characters that a header cannot have: is there a line break at its end?")]
+#[error("the token is not a valid header value: check for a trailing line break")]
 pub struct InvalidToken;
 
 /// Creates a connector, which uses TLS if `tls` is set.
@@ -95,7 +95,7 @@ fn tcp() -> HttpConnector {
 }
 
 impl HttpTransport {
-    /// A transport to the ingress at `base`, which may have a path.
+    /// Creates a transport to the ingress at `base`, which may include a path.
     ///
     /// # Errors
     /// [`InvalidBase`] unless `base` is an `http` URL; with the feature `https`, also an `https` one.
@@ -113,7 +113,7 @@ impl HttpTransport {
     /// Sends `Authorization: Bearer TOKEN` with every request.
     ///
     /// # Errors
-    /// [`InvalidToken`] when it has characters that no header can have.
+    /// [`InvalidToken`] if the token is not a valid header value.
     pub fn token(mut self, token: &str) -> Result<Self, InvalidToken> {
         let mut value = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| InvalidToken)?;
         value.set_sensitive(true);
@@ -121,12 +121,11 @@ impl HttpTransport {
         Ok(self)
     }
 
-    /// Sends; the answer with its whole body.
     async fn exchange(
         &self,
         request: Result<Request<Full<Bytes>>, TransportError>,
         id: Option<InvocationId>,
-    ) -> Result<Answer, TransportError> {
+    ) -> Result<IngressResponse, TransportError> {
         let unknown = |message: String| TransportError::OutcomeUnknown { id, message };
         let mut request = request?;
         if let Some(authorization) = &self.authorization {
@@ -143,7 +142,7 @@ impl HttpTransport {
         })?;
         let (parts, body) = response.into_parts();
         let body = body.collect().await.map_err(|error| unknown(with_causes(&error)))?.to_bytes();
-        Ok(Answer { status: parts.status, headers: parts.headers, body })
+        Ok(IngressResponse { status: parts.status, headers: parts.headers, body })
     }
 
     fn invoke(&self, request: &OutgoingRequest, suffix: &str) -> Result<Request<Full<Bytes>>, TransportError> {
@@ -166,7 +165,7 @@ impl HttpTransport {
     }
 
     /// Builds a POST request to `/restate/{path}` that notifies an invocation.
-    fn telling(&self, path: &str, body: Bytes, json: bool) -> Result<Request<Full<Bytes>>, TransportError> {
+    fn post(&self, path: &str, body: Bytes, json: bool) -> Result<Request<Full<Bytes>>, TransportError> {
         let mut builder = Request::builder().method(Method::POST).uri(format!("{}/restate/{path}", self.base));
         if json && !body.is_empty() {
             builder = builder.header(CONTENT_TYPE, "application/json");
@@ -222,11 +221,11 @@ impl Transport for HttpTransport {
     ) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(async move {
             if matches!(result, SignalResult::Failure(_)) {
-                let (what, instead) = ("a named signal that is a failure", "signal a value that says so");
+                let (what, instead) = ("a named signal that is a failure", "send a value that describes the failure");
                 return Err(TransportError::Unsupported { what, instead });
             }
             let path = format!("invocation/{target}/signal/{}", segment(&name));
-            let request = self.telling(&path, content(result), true);
+            let request = self.post(&path, content(result), true);
             self.exchange(request, Some(target)).await?.into_body(Some(target)).map(drop)
         })
     }
@@ -235,9 +234,9 @@ impl Transport for HttpTransport {
         Box::pin(async move {
             let request = match result {
                 SignalResult::Failure(failure) => {
-                    self.telling(&format!("awakeables/{awakeable}/reject"), failure.message.into(), false)
+                    self.post(&format!("awakeables/{awakeable}/reject"), failure.message.into(), false)
                 }
-                result => self.telling(&format!("awakeables/{awakeable}/resolve"), content(result), true),
+                result => self.post(&format!("awakeables/{awakeable}/resolve"), content(result), true),
             };
             let target = Some(awakeable.invocation);
             self.exchange(request, target).await?.into_body(target).map(drop)
@@ -254,19 +253,19 @@ impl Transport for HttpTransport {
     }
 }
 
-/// How far away `time` is by this machine's clock, in ms: the ingress takes delays only.
+/// Converts `time` to a delay in milliseconds by the local clock, because the ingress accepts only
+/// delays.
 fn until(time: Millis) -> u64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     time.0.saturating_sub(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// With an idempotency key the invocation's id is known before anybody answers.
+/// Derives the invocation id from the idempotency key, if there is one.
 fn known_id(request: &OutgoingRequest) -> Option<InvocationId> {
     let key = request.idempotency_key.as_ref()?;
     Some(InvocationId::idempotent(&request.service, request.key.as_deref(), &request.handler, key))
 }
 
-/// The bytes of a signal that is no failure.
 fn content(result: SignalResult) -> Bytes {
     match result {
         SignalResult::Value(value) => value.content,
@@ -306,14 +305,12 @@ fn accepted(body: &[u8]) -> Result<Accepted, String> {
     Ok(Accepted { id, status })
 }
 
-/// A response.
-struct Answer {
+struct IngressResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
 }
 
-/// The body of an error.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ErrorBody {
@@ -322,7 +319,7 @@ struct ErrorBody {
     metadata: BTreeMap<String, String>,
 }
 
-impl Answer {
+impl IngressResponse {
     fn into_body(self, id: Option<InvocationId>) -> Result<Bytes, TransportError> {
         // Earlier builds use a failure's own code as the status, even if it is a success code.
         let failed = self.header(ERROR_SOURCE).is_some();

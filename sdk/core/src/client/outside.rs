@@ -16,13 +16,13 @@ use crate::error::{AnyError, CallError, HandlerError, NoError};
 use crate::wire;
 use crate::{Object, Service, Workflow};
 
-/// A client for everything behind one [`Transport`]. Cloning is cheap.
+/// Calls handlers through a [`Transport`]. Cloning is cheap.
 #[derive(Clone)]
 pub struct Client {
     transport: Arc<dyn Transport>,
 }
 
-/// Calls from outside.
+/// The caller of a [`Client`].
 #[derive(Clone)]
 pub struct OutsideCaller {
     transport: Arc<dyn Transport>,
@@ -31,44 +31,44 @@ pub struct OutsideCaller {
 impl Caller for OutsideCaller {}
 
 impl Client {
-    /// A client that uses this transport.
+    /// Creates a client that uses `transport`.
     #[must_use]
     pub fn new(transport: Arc<dyn Transport>) -> Self {
         Self { transport }
     }
 
-    /// Client of the object `T` with this key.
+    /// Returns a client for the object `T` with this key.
     #[must_use]
     pub fn object<T: Object + Callable>(&self, key: impl Into<String>) -> T::Client<OutsideCaller> {
         T::client(self.caller(), Some(key.into()))
     }
 
-    /// Client of the service `T`.
+    /// Returns a client for the service `T`.
     #[must_use]
     pub fn service<T: Service + Callable>(&self) -> T::Client<OutsideCaller> {
         T::client(self.caller(), None)
     }
 
-    /// Client of the workflow `T` with this key. Submit its `run` with `send`: a second one changes nothing, while a second
-    /// call fails with code 409. [`Client::workflow_handle`] has the result.
+    /// Returns a client for the workflow `T` with this key. A second send of `run` changes nothing,
+    /// and a second call fails with 409. Use [`Client::workflow_handle`] to get the result.
     #[must_use]
     pub fn workflow<T: Workflow + Callable>(&self, key: impl Into<String>) -> T::Client<OutsideCaller> {
         T::client(self.caller(), Some(key.into()))
     }
 
-    /// The `run` of the workflow `T` with this key, begun or not.
+    /// Returns a handle to the `run` of workflow `T` with this key, even if it has not started.
     #[must_use]
     pub fn workflow_handle<T: Workflow>(&self, key: impl AsRef<str>) -> InvocationClient {
         self.invocation(InvocationId::workflow(T::NAME, key.as_ref()))
     }
 
-    /// An awakeable by its id: [`crate::Flow::awakeable`].
+    /// Returns a client for an awakeable; see [`crate::Flow::awakeable`].
     #[must_use]
     pub fn awakeable(&self, id: AwakeableId) -> AwakeableClient {
         AwakeableClient { id, transport: Arc::clone(&self.transport) }
     }
 
-    /// A request by names, for services that are not known at compile time.
+    /// Builds an untyped request, for a service that is not known at compile time.
     pub fn call_raw(
         &self,
         service: &str,
@@ -79,7 +79,7 @@ impl Client {
         Request::new(self.caller(), service, key.map(str::to_owned), handler, Some(argument))
     }
 
-    /// An invocation by its id.
+    /// Returns a client for an invocation.
     #[must_use]
     pub fn invocation(&self, id: InvocationId) -> InvocationClient {
         InvocationClient { id, transport: Arc::clone(&self.transport) }
@@ -104,7 +104,7 @@ where
     /// Waits for the result; the same as awaiting the request.
     ///
     /// # Errors
-    /// The handler's own error, or why there is none.
+    /// Returns the handler's error, or the reason why the call failed.
     pub async fn call(self) -> Result<T, CallError<E>> {
         self.await
     }
@@ -112,23 +112,23 @@ where
     /// Sends the request; returns as soon as it is durable.
     ///
     /// # Errors
-    /// Why it was not accepted.
+    /// Fails if the request was refused or its outcome is unknown.
     pub async fn send(self) -> Result<Accepted, CallError<E>> {
         self.send_starting(Start::Now).await
     }
 
-    /// As [`Request::send`], to start after `delay`.
+    /// Like [`Request::send`], to start after `delay`.
     ///
     /// # Errors
-    /// Why it was not accepted.
+    /// Fails if the request was refused or its outcome is unknown.
     pub async fn send_after(self, delay: Duration) -> Result<Accepted, CallError<E>> {
         self.send_starting(Start::After(delay)).await
     }
 
-    /// As [`Request::send`], to start at `time`, or at once if that is past.
+    /// Like [`Request::send`], to start at `time`, or at once if that is past.
     ///
     /// # Errors
-    /// Why it was not accepted.
+    /// Fails if the request was refused or its outcome is unknown.
     pub async fn send_at(self, time: Millis) -> Result<Accepted, CallError<E>> {
         self.send_starting(Start::At(time)).await
     }
@@ -173,7 +173,7 @@ where
     }
 }
 
-/// An invocation, from outside.
+/// Reads the result of an invocation, signals it or stops it.
 #[derive(Clone)]
 pub struct InvocationClient {
     id: InvocationId,
@@ -184,7 +184,7 @@ impl InvocationClient {
     /// Waits for the result.
     ///
     /// # Errors
-    /// The failure the invocation ended with, or why there is none. [`CallError::typed`] makes a handler's own error of it.
+    /// Returns the invocation's failure, or the reason why its result is unavailable. See [`CallError::typed`].
     pub async fn attach<T>(&self) -> Result<T, CallError<AnyError>>
     where
         T: DeserializeOwned + 'static,
@@ -207,7 +207,7 @@ impl InvocationClient {
 }
 
 impl InvocationClient {
-    /// Its id.
+    /// Returns the invocation's id.
     #[must_use]
     pub fn id(&self) -> InvocationId {
         self.id
@@ -224,24 +224,24 @@ impl InvocationClient {
         sent.await.map_err(TransportError::into_call_error)
     }
 
-    /// Asks it to stop; its compensation runs. One that has ended is left as it is.
+    /// Cancels the invocation, which may then compensate. Has no effect if it has finished.
     ///
     /// # Errors
-    /// Why the order is not recorded. The HTTP transport does not carry it: that is for the admin API.
+    /// Fails if the request could not be recorded. The HTTP transport does not support it; use the admin API.
     pub async fn cancel(&self) -> Result<(), CallError<NoError>> {
         self.transport.stop(self.id, Stop::Cancel).await.map_err(TransportError::into_call_error)
     }
 
-    /// Ends it now, with all that it called; its compensation does not run. One that has ended is left as it is.
+    /// Ends the invocation and its callees without compensation. Has no effect if it has finished.
     ///
     /// # Errors
-    /// As [`InvocationClient::cancel`].
+    /// Like [`InvocationClient::cancel`].
     pub async fn kill(&self) -> Result<(), CallError<NoError>> {
         self.transport.stop(self.id, Stop::Kill).await.map_err(TransportError::into_call_error)
     }
 }
 
-/// An awakeable, from outside. The first completion counts.
+/// Completes an awakeable. The first completion wins.
 #[derive(Clone)]
 pub struct AwakeableClient {
     id: AwakeableId,
@@ -249,19 +249,19 @@ pub struct AwakeableClient {
 }
 
 impl AwakeableClient {
-    /// Completes it with a value.
+    /// Completes the awakeable with a value.
     ///
     /// # Errors
-    /// Why the completion is not recorded.
+    /// Fails if the completion could not be recorded.
     pub async fn resolve(&self, value: &impl Serialize) -> Result<(), CallError<NoError>> {
         let content = encoded(value);
         self.complete(SignalResult::Value(Value { content: content.map_err(rejected)? })).await
     }
 
-    /// Completes it with a failure, code 500.
+    /// Completes the awakeable with a failure of code 500.
     ///
     /// # Errors
-    /// Why the completion is not recorded.
+    /// Fails if the completion could not be recorded.
     pub async fn reject(&self, message: impl Into<String>) -> Result<(), CallError<NoError>> {
         let failure = Failure::new(500, message);
         self.complete(SignalResult::Failure(failure)).await

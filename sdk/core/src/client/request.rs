@@ -15,7 +15,7 @@ use crate::wire::{self, Encoded};
 /// The calling context, which determines the methods available on a [`Request`].
 pub trait Caller: Clone {}
 
-/// Calls from handlers: they reach private handlers, too.
+/// A caller inside a handler, which may also call private handlers.
 #[diagnostic::on_unimplemented(
     message = "this handler is private",
     label = "only other handlers can call it",
@@ -47,7 +47,7 @@ pub(crate) struct RequestTarget {
 }
 
 impl<C: Caller, T, E> Request<C, T, E> {
-    /// A request to `service` with this argument; `None` is an empty body.
+    /// Creates a request. An `argument` of `None` is an empty body.
     pub fn new<A: Serialize>(
         caller: C,
         service: impl Into<String>,
@@ -60,13 +60,13 @@ impl<C: Caller, T, E> Request<C, T, E> {
         Self { caller, target, input, idempotency_key: None, headers: Vec::new(), result: PhantomData }
     }
 
-    /// Makes repetitions of this request one invocation, as long as its result is kept.
+    /// Deduplicates requests with this key for as long as the result is retained.
     pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
         self.idempotency_key = Some(key.into());
         self
     }
 
-    /// The invocation that this request is, known beforehand when it has an idempotency key: the way to attach to it later.
+    /// Returns the invocation's id if the request has an idempotency key. Use it to attach later.
     #[must_use]
     pub fn invocation_id(&self) -> Option<InvocationId> {
         let RequestTarget { service, key, handler } = &self.target;

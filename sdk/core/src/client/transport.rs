@@ -16,15 +16,15 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// A request that leaves the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutgoingRequest {
-    /// Callee.
+    /// The target service.
     pub service: String,
     /// Key of the callee; `None` for services.
     pub key: Option<String>,
-    /// Callee.
+    /// The target handler.
     pub handler: String,
     /// Encoded argument.
     pub input: Bytes,
-    /// Makes repetitions one invocation.
+    /// Deduplicates requests with the same key.
     pub idempotency_key: Option<String>,
     /// Request headers.
     pub headers: Vec<Header>,
@@ -35,7 +35,7 @@ pub struct OutgoingRequest {
 /// When a sent invocation starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// As soon as it can.
+    /// Immediately.
     #[default]
     Now,
     /// After this delay, measured from acceptance.
@@ -47,9 +47,9 @@ pub enum Start {
 /// How an invocation is ended from outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// It is asked to stop; its compensation runs.
+    /// Cancels the invocation, which may then compensate.
     Cancel,
-    /// It ends now, with all that it called; its compensation does not run.
+    /// Ends the invocation and its callees without compensation.
     Kill,
 }
 
@@ -65,30 +65,30 @@ pub struct Accepted {
 /// Whether a sent invocation is new.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcceptedStatus {
-    /// It is.
+    /// This request created the invocation.
     Accepted,
-    /// An earlier request with the same idempotency key began it.
+    /// An earlier request with the same idempotency key created it.
     PreviouslyAccepted,
 }
 
-/// Why there is no result.
+/// The error of a [`Transport`].
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TransportError {
     /// The invocation ended with this failure.
     #[error("{} [{}]", .0.message, .0.code)]
     Failure(Failure),
-    /// Not accepted: the request is wrong.
+    /// The request is invalid and was not accepted.
     #[error("rejected: {message} [{code}]")]
     Rejected {
         /// HTTP-like code.
         code: u16,
-        /// For people.
+        /// A human-readable description.
         message: String,
     },
-    /// Not accepted: a bound is reached, or the node is stopping.
+    /// The node is overloaded or stopping, and did not accept the request.
     #[error("overloaded: {message}")]
     Overloaded {
-        /// For people.
+        /// A human-readable description.
         message: String,
         /// When to try again, if known.
         retry_after: Option<Duration>,
@@ -99,7 +99,7 @@ pub enum TransportError {
         /// A description of the missing item.
         message: String,
     },
-    /// This transport cannot do it.
+    /// This transport does not support the operation.
     #[error("not supported by this transport: {what}; {instead}")]
     Unsupported {
         /// The unsupported operation.
@@ -134,7 +134,7 @@ impl TransportError {
     }
 }
 
-/// A way to the platform: in process, or over HTTP.
+/// Carries requests to a node, in the same process or over HTTP.
 pub trait Transport: Send + Sync + 'static {
     /// Invokes and waits for the result.
     fn call(&self, request: OutgoingRequest) -> BoxFuture<'_, Result<Bytes, TransportError>>;
@@ -148,7 +148,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the result of an invocation, or `None` if it has not finished.
     fn output(&self, id: InvocationId) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>>;
 
-    /// Gives an invocation the signal of this name.
+    /// Sends a named signal to an invocation.
     fn signal(
         &self,
         target: InvocationId,
@@ -159,6 +159,6 @@ pub trait Transport: Send + Sync + 'static {
     /// Completes an awakeable.
     fn complete(&self, awakeable: AwakeableId, result: SignalResult) -> BoxFuture<'_, Result<(), TransportError>>;
 
-    /// Ends an invocation. One that has ended already is left as it is.
+    /// Cancels or kills an invocation. Has no effect if it has finished.
     fn stop(&self, target: InvocationId, how: Stop) -> BoxFuture<'_, Result<(), TransportError>>;
 }

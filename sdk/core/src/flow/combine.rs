@@ -12,16 +12,16 @@ use super::Slept;
 use crate::attempt::scope;
 use crate::error::{IntoTerminal, Terminal};
 
-/// The result of the first or of the second.
+/// The result of [`crate::Flow::race`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Either<A, B> {
-    /// The first came first.
+    /// The first future won.
     Left(A),
-    /// The second came first.
+    /// The second future won.
     Right(B),
 }
 
-/// A future, or its result with its place in the order of reveals.
+/// A future, or its result with its position in the order of reveals.
 enum Branch<F: Future> {
     Pending(Pin<Box<F>>),
     Ready(u64, F::Output),
@@ -36,7 +36,7 @@ impl<F: Future> Branch<F> {
         Self::Pending(Box::pin(future))
     }
 
-    /// Polls if pending; the place of the result, if there is one now.
+    /// Polls the future if it is pending. Returns the position of its result, if any.
     fn advance(&mut self, cx: &mut Context<'_>) -> Option<u64> {
         if let Self::Pending(future) = self
             && let Poll::Ready(output) = future.as_mut().poll(cx)
@@ -169,7 +169,7 @@ impl<F: Future> Future for SelectAll<F> {
     }
 }
 
-/// The time of a [`crate::Flow::timeout`] is over.
+/// The error of an expired [`crate::Flow::timeout`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("timed out")]
 pub struct Elapsed;

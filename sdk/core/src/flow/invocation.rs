@@ -10,22 +10,22 @@ use serde::de::DeserializeOwned;
 
 use super::encode;
 use super::operation::{Awaited, Operation};
-use crate::attempt::engine::{self, Engine};
+use crate::attempt::replay::{self, Replay};
 use crate::error::Terminal;
 
 /// Another invocation, see [`crate::Flow::invocation`].
 #[derive(Clone)]
 pub struct InvocationHandle {
-    engine: Rc<RefCell<Engine>>,
+    replay: Rc<RefCell<Replay>>,
     id: InvocationId,
 }
 
 impl InvocationHandle {
-    pub(super) fn new(engine: Rc<RefCell<Engine>>, id: InvocationId) -> Self {
-        Self { engine, id }
+    pub(super) fn new(replay: Rc<RefCell<Replay>>, id: InvocationId) -> Self {
+        Self { replay, id }
     }
 
-    /// Its id.
+    /// Returns the invocation's id.
     #[must_use]
     pub fn id(&self) -> InvocationId {
         self.id
@@ -42,17 +42,17 @@ impl InvocationHandle {
     }
 
     fn target<T: DeserializeOwned + 'static>(&self, code: Code) -> Operation<T> {
-        let mut engine = self.engine.borrow_mut();
-        let completion = engine.allocate_completion();
+        let mut replay = self.replay.borrow_mut();
+        let completion = replay.allocate_completion();
         let target = InvocationTarget {
             invocation_id: self.id.to_string(),
             result_completion_id: completion,
             name: String::new(),
         };
-        engine.stage(RawMessage::new(code, &target));
-        let op = engine.begin_completion(completion);
-        drop(engine);
-        Operation::new(&self.engine, op)
+        replay.stage(RawMessage::new(code, &target));
+        let op = replay.begin_completion(completion);
+        drop(replay);
+        Operation::new(&self.replay, op)
     }
 
     /// Sends a signal. An invocation that has ended or not yet started does not receive it.
@@ -60,19 +60,19 @@ impl InvocationHandle {
     /// # Errors
     /// [`Terminal`] when `value` does not encode.
     pub fn signal(&self, name: impl Into<String>, value: &impl Serialize) -> Result<(), Terminal> {
-        let content = encode(&self.engine, value)?;
+        let content = encode(&self.replay, value)?;
         let signal = SendSignal {
             target_invocation_id: self.id.to_string(),
             signal_id: Some(SignalId::Name(name.into())),
             result: Some(SignalResult::Value(Value { content })),
             entry_name: String::new(),
         };
-        self.engine.borrow_mut().stage(RawMessage::new(Code::SEND_SIGNAL, &signal));
+        self.replay.borrow_mut().stage(RawMessage::new(Code::SEND_SIGNAL, &signal));
         Ok(())
     }
 
-    /// Asks it to stop.
+    /// Cancels the invocation.
     pub fn cancel(&self) {
-        self.engine.borrow_mut().stage(engine::cancel_message(self.id.to_string()));
+        self.replay.borrow_mut().stage(replay::cancel_message(self.id.to_string()));
     }
 }

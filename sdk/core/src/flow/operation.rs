@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use abide_model::protocol::NotificationResult;
 use serde::de::DeserializeOwned;
 
-use crate::attempt::engine::{Engine, OpId, OpResult};
+use crate::attempt::replay::{OpId, OpResult, Replay};
 use crate::attempt::scope;
 use crate::error::Terminal;
 use crate::wire;
@@ -17,35 +17,34 @@ use crate::wire;
 /// A pending sleep.
 pub type Slept = Operation<()>;
 
-/// A value on its way from elsewhere.
+/// A pending value, such as a signal or a promise.
 pub type Awaited<T> = Operation<T>;
 
 /// A pending operation. Dropping it stops the wait but does not undo the operation.
 #[must_use = "an operation's result has to be awaited"]
 pub struct Operation<T> {
-    state: State,
+    state: OperationState,
     decode: fn(NotificationResult) -> Result<T, String>,
 }
 
-enum State {
+enum OperationState {
     Begun(Watch),
     /// The operation never started. `None` once the error has been returned.
     Refused(Option<Terminal>),
 }
 
 impl<T: DeserializeOwned + 'static> Operation<T> {
-    pub(super) fn new(engine: &Rc<RefCell<Engine>>, op: OpId) -> Self {
-        Self { state: State::Begun(Watch::new(engine, op)), decode: |result| wire::decode(&content(result)) }
+    pub(super) fn new(replay: &Rc<RefCell<Replay>>, op: OpId) -> Self {
+        Self { state: OperationState::Begun(Watch::new(replay, op)), decode: |result| wire::decode(&content(result)) }
     }
 }
 
 impl<T> Operation<T> {
-    /// An operation that cannot be begun.
     pub(super) fn refused(failure: Terminal) -> Self {
-        Self { state: State::Refused(Some(failure)), decode: |_| Err("nothing was begun".to_owned()) }
+        Self { state: OperationState::Refused(Some(failure)), decode: |_| Err("nothing was begun".to_owned()) }
     }
 
-    /// The same operation, whose result may be void: there is no value yet. A value may well be `null`.
+    /// Maps a void result to `None`. A JSON `null` is still a value.
     pub(super) fn optional<V: DeserializeOwned + 'static>(self) -> Operation<Option<V>> {
         let decode = |result| match result {
             NotificationResult::Void(_) => Ok(None),
@@ -61,8 +60,8 @@ impl<T> Future for Operation<T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let decode = self.decode;
         let watch = match &mut self.state {
-            State::Begun(watch) => watch,
-            State::Refused(failure) => {
+            OperationState::Begun(watch) => watch,
+            OperationState::Refused(failure) => {
                 return failure.take().map_or(Poll::Pending, |failure| Poll::Ready(Err(failure)));
             }
         };
@@ -74,7 +73,6 @@ impl<T> Future for Operation<T> {
     }
 }
 
-/// The bytes of a result; nothing for void.
 pub(super) fn content(result: NotificationResult) -> bytes::Bytes {
     match result {
         NotificationResult::Value(value) => value.content,
@@ -85,21 +83,21 @@ pub(super) fn content(result: NotificationResult) -> bytes::Bytes {
     }
 }
 
-/// Interest in the result of an operation; given up when dropped.
+/// Waits for an operation's result, and abandons it when dropped.
 pub(super) struct Watch {
-    engine: Rc<RefCell<Engine>>,
+    replay: Rc<RefCell<Replay>>,
     /// `None` once the result was taken.
     op: Option<OpId>,
 }
 
 impl Watch {
-    pub(super) fn new(engine: &Rc<RefCell<Engine>>, op: OpId) -> Self {
-        Self { engine: Rc::clone(engine), op: Some(op) }
+    pub(super) fn new(replay: &Rc<RefCell<Replay>>, op: OpId) -> Self {
+        Self { replay: Rc::clone(replay), op: Some(op) }
     }
 
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<OpResult> {
         let Some(op) = self.op else { return Poll::Pending };
-        match self.engine.borrow_mut().poll_op(op, cx.waker()) {
+        match self.replay.borrow_mut().poll_op(op, cx.waker()) {
             Some((order, result)) => {
                 self.op = None;
                 scope::took(order);
@@ -113,7 +111,7 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         if let Some(op) = self.op.take() {
-            self.engine.borrow_mut().abandon(op);
+            self.replay.borrow_mut().abandon(op);
         }
     }
 }

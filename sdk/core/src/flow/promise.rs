@@ -12,42 +12,41 @@ use serde::de::DeserializeOwned;
 
 use super::encode;
 use super::operation::{Awaited, Operation};
-use crate::attempt::engine::Engine;
+use crate::attempt::replay::Replay;
 use crate::error::Terminal;
 
 /// A promise of this workflow, see [`crate::Flow::promise`]. Awaiting it waits until it is completed.
-#[must_use = "a promise does nothing until it is awaited, looked at or completed"]
+#[must_use = "a promise does nothing until it is awaited, peeked or completed"]
 pub struct Promise<T> {
-    engine: Rc<RefCell<Engine>>,
+    replay: Rc<RefCell<Replay>>,
     name: String,
     value: PhantomData<fn() -> T>,
 }
 
 impl<T> Promise<T> {
-    pub(super) fn new(engine: Rc<RefCell<Engine>>, name: String) -> Self {
-        Self { engine, name, value: PhantomData }
+    pub(super) fn new(replay: Rc<RefCell<Replay>>, name: String) -> Self {
+        Self { replay, name, value: PhantomData }
     }
 
-    /// Issues a command about the promise; its answer is the operation's result.
     fn begin<R>(&self, command: impl FnOnce(u32) -> RawMessage) -> Result<Operation<R>, Terminal>
     where
         R: DeserializeOwned + 'static,
     {
-        let mut engine = self.engine.borrow_mut();
-        if !engine.workflow {
+        let mut replay = self.replay.borrow_mut();
+        if !replay.workflow {
             let text = format!("promise `{}`: only workflows have promises; objects have awakeables", self.name);
             return Err(Terminal::new(UNSUPPORTED.0, text));
         }
-        let completion = engine.allocate_completion();
-        engine.stage(command(completion));
-        let op = engine.begin_completion(completion);
-        drop(engine);
-        Ok(Operation::new(&self.engine, op))
+        let completion = replay.allocate_completion();
+        replay.stage(command(completion));
+        let op = replay.begin_completion(completion);
+        drop(replay);
+        Ok(Operation::new(&self.replay, op))
     }
 }
 
 impl<T: DeserializeOwned + 'static> Promise<T> {
-    /// The value, if the promise is completed.
+    /// Returns the value if the promise is completed, without waiting for that.
     pub fn peek(&self) -> Awaited<Option<T>> {
         let begun = self.begin::<()>(|completion| self.command(Code::PEEK_PROMISE, completion));
         begun.map_or_else(Operation::refused, Operation::optional)
@@ -59,10 +58,10 @@ impl<T: DeserializeOwned + 'static> Promise<T> {
 }
 
 impl<T: Serialize> Promise<T> {
-    /// Completes the promise with a value. Await the answer to know whether this was the first completion: later ones
-    /// change nothing and fail with code 409.
+    /// Completes the promise with a value. If it was completed before, nothing changes and the
+    /// returned future fails with code 409.
     pub fn resolve(&self, value: &T) -> Awaited<()> {
-        match encode(&self.engine, value) {
+        match encode(&self.replay, value) {
             Ok(content) => self.complete(PromiseResult::Value(Value { content })),
             Err(failure) => Operation::refused(failure),
         }

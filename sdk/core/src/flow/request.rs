@@ -14,15 +14,15 @@ use abide_model::protocol::{Call, Code, Failure, NotificationResult, OneWayCall,
 use serde::de::DeserializeOwned;
 
 use super::operation::{Watch, content};
-use crate::attempt::engine::{self, Engine, OpId, OpResult};
+use crate::attempt::replay::{self, OpId, OpResult, Replay};
 use crate::client::{Caller, InsideCaller, Request};
 use crate::error::{CallError, HandlerError, Terminal};
 use crate::wire;
 
-/// Calls from a flow.
+/// The caller inside a flow.
 #[derive(Clone)]
 pub struct FlowCaller {
-    pub(super) engine: Rc<RefCell<Engine>>,
+    pub(super) replay: Rc<RefCell<Replay>>,
 }
 
 impl Caller for FlowCaller {}
@@ -34,7 +34,7 @@ where
     T: DeserializeOwned + 'static,
     E: HandlerError,
 {
-    /// Begins the call now; awaiting the request begins it, too.
+    /// Starts the call now. Awaiting the request also starts it.
     pub fn call(self) -> CallFuture<T, E> {
         self.into_future()
     }
@@ -44,29 +44,29 @@ where
         self.begin_send(None)
     }
 
-    /// As [`Request::send`], to start after `delay`.
+    /// Like [`Request::send`], to start after `delay`.
     pub fn send_after(self, delay: Duration) -> Sent {
-        let at = self.caller.engine.borrow().now().plus(wire::millis(delay));
+        let at = self.caller.replay.borrow().now().plus(wire::millis(delay));
         self.begin_send(Some(at))
     }
 
-    /// As [`Request::send`], to start at `time`, or at once if that is past.
+    /// Like [`Request::send`], to start at `time`, or at once if that is past.
     pub fn send_at(self, time: Millis) -> Sent {
         self.begin_send(Some(time))
     }
 
     fn begin_send(self, at: Option<Millis>) -> Sent {
-        let shared = self.caller.engine;
-        let mut engine = shared.borrow_mut();
+        let shared = self.caller.replay;
+        let mut replay = shared.borrow_mut();
         // A new build can repair a type that does not serialize. A refused value would be the same in every attempt.
         let next = self.input.is_ok().then_some(Next::Fail(true));
-        let input = self.input.and_then(|input| engine.admit(input));
-        let completion = engine.allocate_completion();
+        let input = self.input.and_then(|input| replay.admit(input));
+        let completion = replay.allocate_completion();
         let command = OneWayCall {
             service_name: self.target.service,
             handler_name: self.target.handler,
             parameter: input.unwrap_or_else(|reason| {
-                engine.fail(Failure::new(500, format!("the argument of a send does not encode: {reason}")), next);
+                replay.fail(Failure::new(500, format!("the argument of a send does not encode: {reason}")), next);
                 bytes::Bytes::new()
             }),
             invoke_time: at.map(|at| at.0).unwrap_or_default(),
@@ -76,10 +76,10 @@ where
             invocation_id_notification_idx: completion,
             name: String::new(),
         };
-        engine.stage(RawMessage::new(Code::ONE_WAY_CALL, &command));
-        let op = engine.begin_invocation_id(completion);
-        drop(engine);
-        Sent { engine: shared, op }
+        replay.stage(RawMessage::new(Code::ONE_WAY_CALL, &command));
+        let op = replay.begin_invocation_id(completion);
+        drop(replay);
+        Sent { replay: shared, op }
     }
 }
 
@@ -92,9 +92,9 @@ where
     type IntoFuture = CallFuture<T, E>;
 
     fn into_future(self) -> CallFuture<T, E> {
-        let shared = self.caller.engine;
-        let mut engine = shared.borrow_mut();
-        let parameter = match self.input.and_then(|input| engine.admit(input)) {
+        let shared = self.caller.replay;
+        let mut replay = shared.borrow_mut();
+        let parameter = match self.input.and_then(|input| replay.admit(input)) {
             Ok(parameter) => parameter,
             Err(reason) => {
                 let message = format!("the argument does not encode: {reason}");
@@ -106,7 +106,7 @@ where
             let message = format!("`{}` was called with an empty key", self.target.service);
             return CallFuture { state: CallState::Rejected(Some(message)), result: PhantomData };
         }
-        let (id_completion, completion) = (engine.allocate_completion(), engine.allocate_completion());
+        let (id_completion, completion) = (replay.allocate_completion(), replay.allocate_completion());
         let command = Call {
             service_name: self.target.service,
             handler_name: self.target.handler,
@@ -118,12 +118,12 @@ where
             result_completion_id: completion,
             name: String::new(),
         };
-        engine.stage(RawMessage::new(Code::CALL, &command));
-        let id_op = engine.begin_invocation_id(id_completion);
-        let op = engine.begin_completion(completion);
-        engine.add_child(id_op, completion);
-        drop(engine);
-        let id = Sent { engine: Rc::clone(&shared), op: id_op };
+        replay.stage(RawMessage::new(Code::CALL, &command));
+        let id_op = replay.begin_invocation_id(id_completion);
+        let op = replay.begin_completion(completion);
+        replay.add_child(id_op, completion);
+        drop(replay);
+        let id = Sent { replay: Rc::clone(&shared), op: id_op };
         CallFuture { state: CallState::Begun { watch: Watch::new(&shared, op), id }, result: PhantomData }
     }
 }
@@ -140,12 +140,12 @@ enum CallState {
         watch: Watch,
         id: Sent,
     },
-    /// The argument does not encode; nothing was begun.
+    /// The call is invalid and never started.
     Rejected(Option<String>),
 }
 
 impl<T, E> CallFuture<T, E> {
-    /// The callee's invocation; `None` when the call was not begun because its argument does not encode.
+    /// Returns the callee's invocation, or `None` if the call was invalid and never started.
     #[must_use]
     pub fn invocation(&self) -> Option<&Sent> {
         match &self.state {
@@ -184,17 +184,17 @@ fn decoded<T: DeserializeOwned + 'static, E: HandlerError>(result: OpResult) -> 
 /// An invocation that this flow created.
 #[derive(Clone)]
 pub struct Sent {
-    engine: Rc<RefCell<Engine>>,
+    replay: Rc<RefCell<Replay>>,
     op: OpId,
 }
 
 impl Sent {
-    /// Its id, once it is accepted.
+    /// Waits until the invocation is accepted and returns its id.
     ///
     /// # Errors
     /// [`Terminal`] when this invocation is cancelled meanwhile.
     pub async fn invocation_id(&self) -> Result<InvocationId, Terminal> {
-        let mut watch = Watch::new(&self.engine, self.op);
+        let mut watch = Watch::new(&self.replay, self.op);
         match std::future::poll_fn(|cx| watch.poll(cx)).await {
             Ok(NotificationResult::InvocationId(id)) => {
                 id.parse().map_err(|error| Terminal::new(500, format!("invocation id: {error}")))
@@ -204,13 +204,13 @@ impl Sent {
         }
     }
 
-    /// Asks it to stop, once it is accepted. Dropping it does not.
+    /// Cancels the invocation once it is accepted. Dropping a `Sent` does not cancel it.
     ///
     /// # Errors
     /// [`Terminal`] when this invocation is cancelled meanwhile.
     pub async fn cancel(&self) -> Result<(), Terminal> {
         let id = self.invocation_id().await?;
-        self.engine.borrow_mut().stage(engine::cancel_message(id.to_string()));
+        self.replay.borrow_mut().stage(replay::cancel_message(id.to_string()));
         Ok(())
     }
 }

@@ -15,8 +15,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::operation::{Watch, content};
-use crate::attempt::engine::{Engine, OpId, OpResult};
 use crate::attempt::probe::observe;
+use crate::attempt::replay::{OpId, OpResult, Replay};
 use crate::attempt::{bounded, other_type};
 use crate::error::{StepError, Terminal};
 use crate::retry::RetryPolicy;
@@ -25,17 +25,17 @@ use crate::wire::{self, Encoded};
 /// A step, see [`crate::Flow::run`]. It begins when it is first polled.
 #[must_use = "a step does nothing until it is awaited"]
 pub struct Step<F, Fut, T> {
-    engine: Rc<RefCell<Engine>>,
+    replay: Rc<RefCell<Replay>>,
     name: String,
     retry: Option<RetryPolicy>,
-    state: State<F, Fut>,
+    state: StepState<F, Fut>,
     value: PhantomData<fn() -> T>,
 }
 
-enum State<F, Fut> {
+enum StepState<F, Fut> {
     /// Not polled yet.
     New(F),
-    /// Begun; its action has not started, or will not because its result is in the journal.
+    /// The action has not started. It never does if its result is in the journal.
     Waiting {
         begun: Begun,
         action: F,
@@ -63,12 +63,12 @@ struct Begun {
 
 /// Counts as a running step until dropped.
 struct Running {
-    engine: Rc<RefCell<Engine>>,
+    replay: Rc<RefCell<Replay>>,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.engine.borrow_mut().step_stopped();
+        self.replay.borrow_mut().step_stopped();
     }
 }
 
@@ -81,8 +81,8 @@ where
     Fut: Future<Output = Result<T, StepError>>,
     T: Serialize + DeserializeOwned + 'static,
 {
-    pub(super) fn new(engine: Rc<RefCell<Engine>>, name: &str, action: F) -> Self {
-        Self { engine, name: name.to_owned(), retry: None, state: State::New(action), value: PhantomData }
+    pub(super) fn new(replay: Rc<RefCell<Replay>>, name: &str, action: F) -> Self {
+        Self { replay, name: name.to_owned(), retry: None, state: StepState::New(action), value: PhantomData }
     }
 
     /// The step's own retry policy instead of the handler's. When it is exhausted, the step's result is the last failure
@@ -107,20 +107,20 @@ where
             },
         };
         let result = bounded(format_args!("the result of step `{}`", self.name), result);
-        self.engine.borrow_mut().complete_step(begun.op, begun.completion, &self.name, since, result);
+        self.replay.borrow_mut().complete_step(begun.op, begun.completion, &self.name, since, result);
     }
 
-    /// Fails the attempt, or gives the step's failure when its own policy is exhausted.
+    /// Fails the attempt, or returns the step's failure if its own policy is exhausted.
     fn retryable(&self, completion: u32, error: &str) -> Option<Failure> {
-        let mut engine = self.engine.borrow_mut();
-        let failures = engine.count_failure(completion);
-        let jitter = engine.jitter(failures);
+        let mut replay = self.replay.borrow_mut();
+        let failures = replay.count_failure(completion);
+        let jitter = replay.jitter(failures);
         let next = self.retry.map(|policy| policy.after(failures, jitter));
         let failure = Failure::new(500, format!("step `{}`: {error}", self.name));
         if matches!(next, Some(Next::Fail(_))) {
             return Some(failure);
         }
-        engine.fail_step(completion, failure, next);
+        replay.fail_step(completion, failure, next);
         None
     }
 
@@ -135,7 +135,7 @@ where
         match wire::decode(value) {
             Ok(value) => Poll::Ready(Ok(value)),
             Err(reason) => {
-                self.engine.borrow_mut().fail(other_type(&format!("step `{}`", self.name), &reason), None);
+                self.replay.borrow_mut().fail(other_type(&format!("step `{}`", self.name), &reason), None);
                 Poll::Pending
             }
         }
@@ -163,53 +163,53 @@ where
     type Output = Result<T, Terminal>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let invocation = self.engine.borrow().id;
+        let invocation = self.replay.borrow().id;
         loop {
-            match std::mem::replace(&mut self.state, State::Done) {
-                State::New(action) => {
-                    let (completion, op) = self.engine.borrow_mut().begin_step(&self.name);
-                    let begun = Begun { completion, op, watch: Watch::new(&self.engine, op) };
-                    self.state = State::Waiting { begun, action };
+            match std::mem::replace(&mut self.state, StepState::Done) {
+                StepState::New(action) => {
+                    let (completion, op) = self.replay.borrow_mut().begin_step(&self.name);
+                    let begun = Begun { completion, op, watch: Watch::new(&self.replay, op) };
+                    self.state = StepState::Waiting { begun, action };
                 }
-                State::Waiting { mut begun, action } => {
+                StepState::Waiting { mut begun, action } => {
                     if let Poll::Ready(result) = begun.watch.poll(cx) {
                         return self.finish(result);
                     }
-                    if !self.engine.borrow_mut().may_run(begun.op) {
-                        self.state = State::Waiting { begun, action };
+                    if !self.replay.borrow_mut().may_run(begun.op) {
+                        self.state = StepState::Waiting { begun, action };
                         return Poll::Pending;
                     }
-                    let since = self.engine.borrow().now();
-                    let running = Running { engine: Rc::clone(&self.engine) };
-                    self.state = State::Running {
+                    let since = self.replay.borrow().now();
+                    let running = Running { replay: Rc::clone(&self.replay) };
+                    self.state = StepState::Running {
                         begun,
                         since,
                         action: Box::pin(observe(invocation, &self.name, action)),
                         _running: running,
                     };
                 }
-                State::Running { mut begun, since, mut action, _running } => {
+                StepState::Running { mut begun, since, mut action, _running } => {
                     // Cancelled: dropping the action stops it.
                     if let Poll::Ready(result) = begun.watch.poll(cx) {
                         return self.finish(result);
                     }
                     let Poll::Ready(result) = observe(invocation, &self.name, || action.as_mut().poll(cx)) else {
-                        self.engine.borrow_mut().set_polled_running();
-                        self.state = State::Running { begun, since, action, _running };
+                        self.replay.borrow_mut().set_polled_running();
+                        self.state = StepState::Running { begun, since, action, _running };
                         return Poll::Pending;
                     };
                     self.journal(&begun, since, result);
-                    self.state = State::Ended { begun };
+                    self.state = StepState::Ended { begun };
                     return Poll::Pending;
                 }
-                State::Ended { mut begun } => {
+                StepState::Ended { mut begun } => {
                     let Poll::Ready(result) = begun.watch.poll(cx) else {
-                        self.state = State::Ended { begun };
+                        self.state = StepState::Ended { begun };
                         return Poll::Pending;
                     };
                     return self.finish(result);
                 }
-                State::Done => return Poll::Pending,
+                StepState::Done => return Poll::Pending,
             }
         }
     }

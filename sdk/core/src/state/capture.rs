@@ -16,12 +16,12 @@ use crate::service::{Executable, Fields, Instance};
 use crate::{Entity, observer};
 
 thread_local! {
-    static REPORT: RefCell<Option<Report>> = const { RefCell::new(None) };
+    static REPORT: RefCell<Option<StateReport>> = const { RefCell::new(None) };
 }
 
 /// The findings in the state of one object.
 #[derive(Default)]
-pub(crate) struct Report {
+pub(crate) struct StateReport {
     scans: BTreeMap<String, Scan>,
     /// The hash sets, if requested.
     pub(crate) sets: Option<Sets>,
@@ -29,7 +29,7 @@ pub(crate) struct Report {
     unreadable: Option<String>,
 }
 
-impl Report {
+impl StateReport {
     /// Returns the number of NaNs and infinities in `field`.
     pub(crate) fn non_finite(&self, field: &str) -> usize {
         self.scans.get(field).map_or(0, |scan| scan.non_finite.count)
@@ -48,7 +48,7 @@ impl Report {
 }
 
 /// Restores the outer report, also when user code panics.
-struct ReportGuard(Option<Report>);
+struct ReportGuard(Option<StateReport>);
 
 impl Drop for ReportGuard {
     fn drop(&mut self) {
@@ -60,8 +60,8 @@ impl Drop for ReportGuard {
 pub(crate) fn capture(
     with_sets: bool,
     save: impl FnOnce() -> Result<Fields, StateError>,
-) -> Result<(Fields, Report), StateError> {
-    let report = Report { sets: with_sets.then(Sets::default), ..Report::default() };
+) -> Result<(Fields, StateReport), StateError> {
+    let report = StateReport { sets: with_sets.then(Sets::default), ..StateReport::default() };
     let _outer = ReportGuard(REPORT.replace(Some(report)));
     Ok((save()?, REPORT.take().unwrap_or_default()))
 }
@@ -95,7 +95,7 @@ pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
     Ok(fields)
 }
 
-fn round_trip<T: Entity>(fields: &Fields, report: &Report) -> Option<String> {
+fn round_trip<T: Entity>(fields: &Fields, report: &StateReport) -> Option<String> {
     let (again, kept) = match capture(false, || T::load(fields)?.save()) {
         Ok(decoded) => decoded,
         Err(error) => return Some(format!("it cannot be read back: {error}")),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::StateError;
-use super::capture::{Report, capture};
+use super::capture::{StateReport, capture};
 use crate::json::{Sets, equivalent};
 use crate::service::{Executable, Fields};
 
@@ -55,7 +55,7 @@ pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -
 }
 
 /// Decodes `fields` and encodes them again.
-fn reload(service: &dyn Executable, fields: &Fields) -> Result<(Fields, Report), StateError> {
+fn reload(service: &dyn Executable, fields: &Fields) -> Result<(Fields, StateReport), StateError> {
     catch_unwind(AssertUnwindSafe(|| capture(false, || service.instantiate(fields)?.fields()))).unwrap_or_else(|_| {
         let reason = "the code that reads it panicked".to_owned();
         Err(StateError { object: service.descriptor().name.clone(), field: None, found: None, reason })

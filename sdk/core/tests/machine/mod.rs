@@ -60,7 +60,7 @@ pub enum Ended {
     Done,
     Crashed,
     Failed(Failure, Option<Next>),
-    /// Waits for something that the test has to bring about.
+    /// Waits for a notification from the test.
     Waiting(Awaiting),
     /// Waits for a waker.
     Busy,
@@ -104,7 +104,7 @@ impl World {
         }
     }
 
-    /// Another build: from now on attempts run this code.
+    /// Replaces the code for later attempts.
     pub fn deploy<T: Handlers>(&mut self, handler: &str) {
         let registry = Registry::builder().bind::<T>().build();
         (self.service, self.handler) = registry.handler(T::NAME, handler).unwrap();
@@ -126,12 +126,12 @@ impl World {
         Attempt::start(start, &self.service, self.handler).unwrap()
     }
 
-    /// Runs until done, or until nothing moves.
+    /// Runs until the flow ends or blocks.
     pub fn run(&mut self) -> Ended {
         self.run_crashing(u32::MAX)
     }
 
-    /// As [`World::run`]; the process dies instead of the flush number `crash` (from 0).
+    /// Like [`World::run`]; the process dies instead of the flush number `crash` (from 0).
     pub fn run_crashing(&mut self, crash: u32) -> Ended {
         let mut attempt = self.start();
         self.drive(&mut attempt, crash)
@@ -211,7 +211,7 @@ impl World {
 
     /// Applies a flush and returns the notifications to deliver.
     pub fn apply(&mut self, messages: Vec<RawMessage>) -> Vec<(u32, JournalRow)> {
-        let mut told = vec![];
+        let mut notifications = vec![];
         for message in messages {
             match message.code {
                 Code::PROPOSE_RUN_COMPLETION => {
@@ -251,20 +251,20 @@ impl World {
                 Code::CALL => {
                     let call: Call = message.decode().unwrap();
                     let callee = InvocationId { partition_key: PartitionKey(1), unique: self.calls.len() as u128 };
-                    told.push(self.notify(
+                    notifications.push(self.notify(
                         Code::CALL_INVOCATION_ID,
                         NotificationId::Completion(call.invocation_id_notification_idx),
                         NotificationResult::InvocationId(callee.to_string()),
                     ));
                     if let Some(result) = (self.answer)(&call) {
-                        told.push(self.answer_call(call.result_completion_id, result));
+                        notifications.push(self.answer_call(call.result_completion_id, result));
                     }
                     self.calls.push(call);
                 }
                 Code::ONE_WAY_CALL => {
                     let send: OneWayCall = message.decode().unwrap();
                     let callee = InvocationId { partition_key: PartitionKey(2), unique: self.sends.len() as u128 };
-                    told.push(self.notify(
+                    notifications.push(self.notify(
                         Code::CALL_INVOCATION_ID,
                         NotificationId::Completion(send.invocation_id_notification_idx),
                         NotificationResult::InvocationId(callee.to_string()),
@@ -275,14 +275,14 @@ impl World {
                 Code::GET_PROMISE => {
                     let get: PromiseCommand = message.decode().unwrap();
                     self.listeners.push((get.key, get.result_completion_id));
-                    told.extend(self.tell_promises());
+                    notifications.extend(self.notify_listeners());
                 }
                 Code::PEEK_PROMISE => {
                     let peek: PromiseCommand = message.decode().unwrap();
                     let result = self.promises.get(&peek.key).cloned().map(promised);
                     let on = NotificationId::Completion(peek.result_completion_id);
                     let result = result.unwrap_or(NotificationResult::Void(Void {}));
-                    told.push(self.notify(Code::PEEK_PROMISE_DONE, on, result));
+                    notifications.push(self.notify(Code::PEEK_PROMISE_DONE, on, result));
                 }
                 Code::COMPLETE_PROMISE => {
                     let complete: CompletePromise = message.decode().unwrap();
@@ -297,34 +297,34 @@ impl World {
                     } else {
                         NotificationResult::Failure(Failure::new(409, "promise was already completed"))
                     };
-                    told.push(self.notify(Code::COMPLETE_PROMISE_DONE, on, answer));
+                    notifications.push(self.notify(Code::COMPLETE_PROMISE_DONE, on, answer));
                     self.promises.entry(complete.key).or_insert(result);
-                    told.extend(self.tell_promises());
+                    notifications.extend(self.notify_listeners());
                 }
                 _ => {}
             }
         }
-        told
+        notifications
     }
 
     /// Completes a promise as another invocation of the workflow would, and returns the notifications to deliver.
     pub fn complete_promise(&mut self, name: &str, result: Result<Bytes, Failure>) -> Vec<(u32, JournalRow)> {
         self.promises.insert(name.to_owned(), result.map(|content| Value { content }));
-        self.tell_promises()
+        self.notify_listeners()
     }
 
-    fn tell_promises(&mut self) -> Vec<(u32, JournalRow)> {
-        let mut told = vec![];
+    fn notify_listeners(&mut self) -> Vec<(u32, JournalRow)> {
+        let mut notifications = vec![];
         for (name, completion) in std::mem::take(&mut self.listeners) {
             match self.promises.get(&name).cloned() {
                 Some(result) => {
                     let on = NotificationId::Completion(completion);
-                    told.push(self.notify(Code::GET_PROMISE_DONE, on, promised(result)));
+                    notifications.push(self.notify(Code::GET_PROMISE_DONE, on, promised(result)));
                 }
                 None => self.listeners.push((name, completion)),
             }
         }
-        told
+        notifications
     }
 
     /// Names of the journal's entries.

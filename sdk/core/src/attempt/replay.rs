@@ -24,7 +24,7 @@ use crate::json::Sets;
 use crate::observer::{self, Observer};
 use crate::random::Random;
 use crate::service::{Fields, HandlerResult, Kind};
-use crate::state::capture::Report;
+use crate::state::capture::StateReport;
 use failures::StepFailures;
 
 /// Number of an operation, in the order in which the code began them.
@@ -36,15 +36,15 @@ pub(crate) type OpResult = Result<NotificationResult, Failure>;
 /// Checks that a body decodes as the type that an awakeable expects.
 pub(crate) type BodyCheck = fn(&[u8]) -> Result<(), String>;
 
-/// Something that user code may wait for.
 struct Op {
     on: NotificationId,
     kind: OpKind,
-    /// Place of its command among everything staged; 0 for signals, which no command of this flow brings about.
+    /// The position of its command in staging order. Zero for signals, which have no command.
     staged_at: u64,
-    /// Its result and the place of that in the order of reveals.
+    /// The result and its position in the order of reveals.
     result: Option<(u64, OpResult)>,
-    /// Polled, and not ready then: cancellation interrupts it.
+    /// Whether the code polled it while it was pending. Cancellation interrupts only such
+    /// operations.
     awaited: bool,
     waker: Option<Waker>,
 }
@@ -52,39 +52,39 @@ struct Op {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OpKind {
     Step,
-    /// Id of an invocation; kept for the whole attempt, as anybody may ask for it.
+    /// Kept for the whole attempt, because the code may read it repeatedly.
     InvocationId,
-    /// The end of a wait for something else: a cancellation interrupts that, and not the time that it may take.
+    /// The sleep of a timeout. Cancellation interrupts the guarded future but not this sleep.
     Timeout,
     Other,
 }
 
 /// A result to be revealed, in journal order.
-struct Event {
+struct ResultEvent {
     on: NotificationId,
     code: Code,
     result: OpResult,
-    /// The index of its entry, if the result was left in the store. See [`Engine::take_event`].
+    /// The index of its entry, if the result was left in the store. See [`Replay::take_event`].
     unloaded: Option<u32>,
 }
 
-/// A step that this attempt ran, its result not revealed yet.
+/// A step that this attempt ran and whose result is not revealed yet.
 struct LocalStep {
     op: OpId,
     staged_at: u64,
     /// Number of the flush that carries it.
     flush: Option<u64>,
-    event: Event,
+    event: ResultEvent,
 }
 
-pub(crate) struct Engine {
+pub(crate) struct Replay {
     pub(crate) id: InvocationId,
     pub(crate) key: Option<String>,
     pub(crate) headers: Vec<Header>,
     /// The token embedded in this invocation's awakeable ids.
     pub(crate) awakeable_token: Option<AwakeableToken>,
     pub(crate) random: Random,
-    /// The handler is a workflow's: there are promises.
+    /// Whether promises are available.
     pub(crate) workflow: bool,
     shared: bool,
     clock: Rc<dyn Clock>,
@@ -102,16 +102,17 @@ pub(crate) struct Engine {
     initial: Fields,
     seen: Fields,
     /// The findings in `seen`.
-    seen_report: Report,
-    /// There are stored fields that the struct has not, or not in this form.
+    seen_report: StateReport,
+    /// Whether stored fields are missing from the struct or have another form there.
     outdated: bool,
-    /// Fields whose first value is in the journal; for shared flows everything is, once `introduced`.
+    /// Fields whose initial value is in the journal. A shared flow records all of them at once and
+    /// sets `introduced`.
     recorded: BTreeSet<String>,
     introduced: bool,
 
     /// Commands of the journal that the code has not issued yet.
-    replay: VecDeque<(u32, RawMessage)>,
-    events: VecDeque<Event>,
+    remaining: VecDeque<(u32, RawMessage)>,
+    events: VecDeque<ResultEvent>,
     unloaded: UnloadedEntries,
     local: VecDeque<LocalStep>,
     ops: BTreeMap<OpId, Op>,
@@ -125,11 +126,11 @@ pub(crate) struct Engine {
     next_completion: u32,
     next_signal: u32,
     reveals: u64,
-    /// A step waits for its start.
+    /// Whether a step is waiting to start.
     step_blocked: bool,
-    /// Steps may start in this poll.
+    /// Whether steps may start in this poll.
     starting: bool,
-    /// No step starts at all.
+    /// Whether this is a rehearsal, in which no step starts.
     rehearsing: bool,
     steps_running: usize,
 
@@ -144,8 +145,8 @@ pub(crate) struct Engine {
     top: Option<Waker>,
 }
 
-impl Engine {
-    /// The engine of a handler of this kind of service, and the handler's input.
+impl Replay {
+    /// Also returns the handler's input.
     pub(super) fn new(
         start: AttemptStart,
         stored: Option<StoredJournal>,
@@ -158,16 +159,16 @@ impl Engine {
             return Err(malformed(format!("entry 0 is {}, not Input", first.code)));
         }
         let input: Input = first.decode().map_err(|error| malformed(error.to_string()))?;
-        let mut replay = VecDeque::new();
+        let mut remaining = VecDeque::new();
         let mut events = VecDeque::new();
         for (message, index) in rows {
             if message.code.is_notification() {
-                events.push_back(Event::decode(&message).map_err(malformed)?);
+                events.push_back(ResultEvent::decode(&message).map_err(malformed)?);
             } else {
-                replay.push_back((index, message));
+                remaining.push_back((index, message));
             }
         }
-        let mut engine = Self {
+        let mut replay = Self {
             id: start.id,
             key: start.key,
             headers: input.headers,
@@ -184,11 +185,11 @@ impl Engine {
             awakeables: BTreeMap::new(),
             initial: start.fields,
             seen: Fields::new(),
-            seen_report: Report::default(),
+            seen_report: StateReport::default(),
             outdated: false,
             recorded: BTreeSet::new(),
             introduced: false,
-            replay,
+            remaining,
             events,
             unloaded: UnloadedEntries::default(),
             local: VecDeque::new(),
@@ -215,10 +216,10 @@ impl Engine {
         };
         if let Some(stored) = stored {
             let from = u32::try_from(start.journal.len()).unwrap_or(u32::MAX);
-            engine.scan_stored(stored, from).map_err(|reason| AttemptError::Journal { id: engine.id, reason })?;
+            replay.scan_stored(stored, from).map_err(|reason| AttemptError::Journal { id: replay.id, reason })?;
         }
-        engine.restore_state().map_err(|reason| AttemptError::Journal { id: engine.id, reason })?;
-        Ok((engine, input.value.map(|value| value.content).unwrap_or_default()))
+        replay.restore_state().map_err(|reason| AttemptError::Journal { id: replay.id, reason })?;
+        Ok((replay, input.value.map(|value| value.content).unwrap_or_default()))
     }
 
     /// Queues the entries of a stored journal from index `from` on, without their large payloads.
@@ -228,10 +229,10 @@ impl Engine {
         for index in from..entries {
             let message = self.unloaded.read(index)?;
             if !message.code.is_notification() {
-                self.replay.push_back((index, self.unloaded.unload(index, message)));
+                self.remaining.push_back((index, self.unloaded.unload(index, message)));
                 continue;
             }
-            let mut event = Event::decode(&message)?;
+            let mut event = ResultEvent::decode(&message)?;
             if message.payload.len() > StoredJournal::KEPT_BYTES_MAX {
                 (event.result, event.unloaded) = (Ok(NotificationResult::Void(Void {})), Some(index));
             }
@@ -241,14 +242,13 @@ impl Engine {
     }
 
     /// Removes an event and loads its result. Fails the attempt if the result cannot be read.
-    fn take_event(&mut self, place: usize) -> Option<Event> {
+    fn take_event(&mut self, place: usize) -> Option<ResultEvent> {
         let event = self.events.remove(place)?;
         let Some(index) = event.unloaded else { return Some(event) };
-        let loaded = self.unloaded.read(index).and_then(|message| Event::decode(&message));
+        let loaded = self.unloaded.read(index).and_then(|message| ResultEvent::decode(&message));
         loaded.inspect_err(|reason| self.fail(compare::unreadable(index, reason), None)).ok()
     }
 
-    /// From now on no step starts.
     pub(super) fn rehearse(&mut self) {
         self.rehearsing = true;
         self.observer = None;
@@ -256,14 +256,13 @@ impl Engine {
 
     /// Returns whether the journal has commands that the code has not issued yet.
     pub(super) fn is_replaying(&self) -> bool {
-        !self.replay.is_empty()
+        !self.remaining.is_empty()
     }
 
     pub(crate) fn now(&self) -> Millis {
         self.clock.now()
     }
 
-    /// The next completion id.
     pub(crate) fn allocate_completion(&mut self) -> u32 {
         let id = self.next_completion;
         self.next_completion += 1;
@@ -280,7 +279,7 @@ impl Engine {
         index
     }
 
-    /// Issues a command: it is compared or emitted at the next [`Engine::settle`].
+    /// Issues a command: it is compared or emitted at the next [`Replay::settle`].
     pub(crate) fn stage(&mut self, message: RawMessage) {
         self.staged_count += 1;
         self.staged.push(message);
@@ -292,7 +291,7 @@ impl Engine {
             if self.failure.is_some() {
                 return;
             }
-            let Some((index, recorded)) = self.replay.pop_front() else {
+            let Some((index, recorded)) = self.remaining.pop_front() else {
                 if message.code != Code::OUTPUT {
                     self.introduce();
                 }
@@ -317,13 +316,13 @@ impl Engine {
         messages
     }
 
-    /// The oldest uncommitted flush is durable: results of its steps now have their place among the events.
+    /// Marks the oldest flush as durable, and inserts the results of its steps into `events`.
     pub(super) fn committed(&mut self) {
         self.committed = (self.committed + 1).min(self.flushed);
         self.failures.progressed();
         while self.local.front().is_some_and(|step| step.flush.is_some_and(|flush| flush <= self.committed)) {
             let Some(step) = self.local.pop_front() else { return };
-            let later = |event: &Event| self.staged_at(&event.on).is_some_and(|at| at > step.staged_at);
+            let later = |event: &ResultEvent| self.staged_at(&event.on).is_some_and(|at| at > step.staged_at);
             let place = self.events.iter().position(later).unwrap_or(self.events.len());
             self.events.insert(place, step.event);
         }
@@ -340,7 +339,7 @@ impl Engine {
         if self.failure.is_some() {
             return;
         }
-        if let Some((index, recorded)) = self.replay.front()
+        if let Some((index, recorded)) = self.remaining.front()
             && let Some(failure) =
                 self.unloaded.check(*index, recorded, |whole| Some(compare::ended_early(*index, whole)))
         {
@@ -350,7 +349,7 @@ impl Engine {
         self.out.push(RawMessage::new(Code::END, &End {}));
     }
 
-    /// Ends the attempt after the current poll; the first failure counts.
+    /// Ends the attempt after the current poll. The first failure wins.
     pub(crate) fn fail(&mut self, failure: Failure, next: Option<Next>) {
         self.failure.get_or_insert((failure, next));
     }
@@ -363,15 +362,15 @@ impl Engine {
         self.failure.take()
     }
 
-    /// Spreads the retries of different invocations; the same for the same invocation and count.
+    /// Returns a jitter that depends only on the invocation and `failures`.
     pub(crate) fn jitter(&self, failures: u32) -> f64 {
         Random::new(self.id.seed() ^ u64::from(failures)).fraction()
     }
 
-    /// The journal shows that the code once went on from where it waits now.
+    /// Returns a mismatch if the code waits at a point where the journal continues.
     pub(super) fn stuck_in_replay(&self) -> Option<Failure> {
         let awaits = self.ops.values().any(|op| op.awaited && op.result.is_none());
-        let (index, recorded) = self.replay.front().filter(|_| awaits)?;
+        let (index, recorded) = self.remaining.front().filter(|_| awaits)?;
         self.unloaded.check(*index, recorded, |whole| Some(compare::waits_instead(*index, whole)))
     }
 
@@ -397,12 +396,11 @@ impl Engine {
         self.begin(NotificationId::Completion(completion), OpKind::Other)
     }
 
-    /// As [`Engine::begin_completion`], of the sleep that ends a wait.
+    /// Like [`Replay::begin_completion`], for the sleep of a timeout.
     pub(crate) fn begin_timeout(&mut self, completion: u32) -> OpId {
         self.begin(NotificationId::Completion(completion), OpKind::Timeout)
     }
 
-    /// Begins to wait for a signal.
     pub(crate) fn begin_signal(&mut self, signal: SignalId) -> OpId {
         let on = match signal {
             SignalId::Index(index) => NotificationId::SignalIndex(index),
@@ -421,7 +419,7 @@ impl Engine {
         self.children.insert(result, id_op);
     }
 
-    /// The result of an operation, once, with its place in the order of reveals; or registers to be woken.
+    /// Takes an operation's result and its position in the order of reveals, or registers `waker`.
     pub(crate) fn poll_op(&mut self, id: OpId, waker: &Waker) -> Option<(u64, OpResult)> {
         let op = self.ops.get_mut(&id)?;
         if op.result.is_some() && op.kind == OpKind::InvocationId {
@@ -436,7 +434,7 @@ impl Engine {
         None
     }
 
-    /// The code will never ask for this result.
+    /// Forgets an operation whose future was dropped.
     pub(crate) fn abandon(&mut self, id: OpId) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         if op.kind == OpKind::InvocationId {
@@ -484,7 +482,7 @@ impl Engine {
     }
 }
 
-impl Event {
+impl ResultEvent {
     fn decode(message: &RawMessage) -> Result<Self, String> {
         let Notification { id, result } = message.decode().map_err(|error| error.to_string())?;
         let on = id.ok_or_else(|| format!("{} without an id", message.code))?;
@@ -501,7 +499,6 @@ impl Event {
     }
 }
 
-/// The message that cancels an invocation.
 pub(crate) fn cancel_message(target_invocation_id: String) -> RawMessage {
     let signal = SendSignal {
         target_invocation_id,

@@ -10,13 +10,13 @@ use abide_model::protocol::{
 };
 use bytes::Bytes;
 
-use super::Engine;
+use super::Replay;
 use crate::json::{Sets, equivalent};
 use crate::service::{Fields, Instance, StateError};
-use crate::state::capture::{Report, capture};
+use crate::state::capture::{StateReport, capture};
 
-impl Engine {
-    /// The state that the flow saw when it first began.
+impl Replay {
+    /// Returns the state at the start of the first attempt.
     pub(in crate::attempt) fn initial_state(&self) -> &Fields {
         &self.initial
     }
@@ -43,13 +43,13 @@ impl Engine {
     }
 
     pub(super) fn restore_state(&mut self) -> Result<(), String> {
-        let introduction = self.replay.front().is_some_and(|(_, first)| first.code == Code::GET_EAGER_STATE_KEYS);
+        let introduction = self.remaining.front().is_some_and(|(_, first)| first.code == Code::GET_EAGER_STATE_KEYS);
         if self.shared && introduction {
             self.initial.clear();
             self.introduced = true;
-            self.replay.pop_front();
+            self.remaining.pop_front();
         }
-        for (_, message) in &self.replay {
+        for (_, message) in &self.remaining {
             if message.code != Code::GET_EAGER_STATE {
                 continue;
             }
@@ -61,13 +61,13 @@ impl Engine {
             };
         }
         if self.introduced {
-            self.replay.retain(|(_, message)| message.code != Code::GET_EAGER_STATE);
+            self.remaining.retain(|(_, message)| message.code != Code::GET_EAGER_STATE);
         }
         Ok(())
     }
 
     /// Stages the changes since the state was last seen, before everything else that is staged.
-    pub(in crate::attempt) fn stage_state(&mut self, state: Result<(Fields, Report), StateError>) {
+    pub(in crate::attempt) fn stage_state(&mut self, state: Result<(Fields, StateReport), StateError>) {
         let (fields, mut report) = match state {
             Ok(state) => state,
             Err(error) => return self.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
@@ -81,10 +81,10 @@ impl Engine {
             return self.fail(failure, Some(Next::Fail(true)));
         }
         self.seen_report = report;
-        let changes = match self.renewal(&fields, replaying) {
-            Some(renewal) => {
+        let changes = match self.migration(&fields, replaying) {
+            Some(migration) => {
                 self.outdated = false;
-                renewal
+                migration
             }
             None => self.changes(&self.seen, &fields, replaying),
         };
@@ -106,10 +106,10 @@ impl Engine {
     fn skip_redundant_writes(&mut self, fields: &Fields) {
         let (mut place, mut changed) = (0, BTreeSet::new());
         loop {
-            let is_first = self.replay.get(place).is_some_and(|(_, read)| read.code == Code::GET_EAGER_STATE);
+            let is_first = self.remaining.get(place).is_some_and(|(_, read)| read.code == Code::GET_EAGER_STATE);
             let last = place + usize::from(is_first);
             // An entry that cannot be read fails the comparison that follows.
-            let next = self.replay.get(last).and_then(|(index, message)| self.unloaded.whole(*index, message).ok());
+            let next = self.remaining.get(last).and_then(|(index, message)| self.unloaded.whole(*index, message).ok());
             let Some((field, value)) = next.as_ref().and_then(written) else { return };
             if changed.contains(&field) {
                 // A second write belongs to a later await.
@@ -117,7 +117,7 @@ impl Engine {
             }
             let current = fields.get(&field);
             if self.same_value(self.seen.get(&field), current) && self.same_value(value.as_ref(), current) {
-                self.replay.drain(place..=last);
+                self.remaining.drain(place..=last);
                 self.recorded.insert(field);
             } else {
                 changed.insert(field);
@@ -136,7 +136,7 @@ impl Engine {
         }
     }
 
-    /// The state is known as it was at the last operation.
+    /// Records that `seen` is the state as of the latest operation.
     pub(in crate::attempt) fn saw_all(&mut self) {
         self.seen_at = (self.staged_count, self.next_op);
     }
@@ -146,11 +146,11 @@ impl Engine {
         self.seen_at != (self.staged_count, self.next_op)
     }
 
-    /// The changes that also bring state up to date that was stored by code with other fields: as a whole and together
-    /// with the first change, as a turn does it. Otherwise a renamed field would be stored under both names. `None` when
-    /// there is nothing of it to be done, or the journal shows that it was not done here: that was code with other fields.
-    fn renewal(&self, fields: &Fields, replaying: bool) -> Option<Changes> {
-        if !self.outdated || self.replay.is_empty() && *fields == self.seen {
+    /// Returns changes that also migrate outdated fields. Like a turn, a flow migrates them all
+    /// with its first change, or a renamed field would be stored under both names. Returns `None`
+    /// if nothing is outdated, or if the journal has no migration here.
+    fn migration(&self, fields: &Fields, replaying: bool) -> Option<StateChanges> {
+        if !self.outdated || self.remaining.is_empty() && *fields == self.seen {
             return None;
         }
         let mut stored = self.initial.clone();
@@ -162,15 +162,15 @@ impl Engine {
         }
         let changes = self.changes(&stored, fields, replaying);
         let mut issued = changes.messages.iter();
-        let mut told = self.replay.iter().zip(&mut issued);
-        let as_recorded = told.all(|((index, recorded), issued)| {
+        let mut pairs = self.remaining.iter().zip(&mut issued);
+        let as_recorded = pairs.all(|((index, recorded), issued)| {
             self.unloaded.difference(*index, recorded, issued, &self.sets).is_none()
         });
-        (self.replay.is_empty() || as_recorded && issued.next().is_none()).then_some(changes)
+        (self.remaining.is_empty() || as_recorded && issued.next().is_none()).then_some(changes)
     }
 
     /// Returns the commands that turn `before` into `after`.
-    fn changes(&self, before: &Fields, after: &Fields, replaying: bool) -> Changes {
+    fn changes(&self, before: &Fields, after: &Fields, replaying: bool) -> StateChanges {
         let touched = changed_fields(before, after, replaying.then_some(&self.sets));
         let mut messages = Vec::new();
         for field in &touched {
@@ -186,10 +186,10 @@ impl Engine {
                 None => RawMessage::new(Code::CLEAR_STATE, &StateKeyCommand { key, ..StateKeyCommand::default() }),
             });
         }
-        Changes { touched, messages }
+        StateChanges { touched, messages }
     }
 
-    /// A shared flow that journals anything first journals all it may read.
+    /// Journals the whole state before the first command of a shared flow.
     pub(super) fn introduce(&mut self) {
         if self.introduced || !self.shared || self.key.is_none() {
             return;
@@ -203,9 +203,7 @@ impl Engine {
     }
 }
 
-/// Changes of state, as they are journaled.
-struct Changes {
-    /// Names of the changed fields.
+struct StateChanges {
     touched: BTreeSet<String>,
     messages: Vec<RawMessage>,
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use abide_model::command::Next;
 use abide_model::protocol::{Failure, Metadata, NotificationId};
 
-use super::Engine;
+use super::Replay;
 use crate::attempt::STEP_FAILURES_METADATA;
 
 /// Most steps whose counts are passed on. Later steps are counted once earlier ones have ended.
@@ -46,7 +46,7 @@ impl StepFailures {
     }
 }
 
-impl Engine {
+impl Replay {
     /// Continues the counts in `previous`, the failure of the last attempt.
     pub(in crate::attempt) fn restore_failures(&mut self, previous: &Failure) {
         let found = previous.metadata.iter().find(|fact| fact.key == STEP_FAILURES_METADATA);

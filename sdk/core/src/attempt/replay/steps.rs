@@ -6,41 +6,43 @@ use abide_model::protocol::{
 };
 use bytes::Bytes;
 
-use super::{Engine, Event, LocalStep, OpId, OpKind};
+use super::{LocalStep, OpId, OpKind, Replay, ResultEvent};
 use crate::wire::Encoded;
 
 /// Name of the step that records that a value was refused.
 const REFUSAL: &str = "refused value";
 
-impl Engine {
-    /// Begins a step; its id in the journal, and the operation.
+impl Replay {
+    /// Returns the step's completion id and operation.
     pub(crate) fn begin_step(&mut self, name: &str) -> (u32, OpId) {
         let completion = self.allocate_completion();
         self.claim_step(completion, name);
         (completion, self.begin(NotificationId::Completion(completion), OpKind::Step))
     }
 
-    /// Matches a step with its Run in the journal. Runs are journaled when they end, so they match by id, not by place.
+    /// Matches a step with its Run entry. Steps are journaled when they end, so they match by id
+    /// instead of position.
     fn claim_step(&mut self, completion: u32, name: &str) {
         let issued = run_message(completion, name);
         let claims = |(index, recorded): &(u32, RawMessage)| self.unloaded.uses(*index, recorded, completion);
-        let Some(place) = self.replay.iter().position(claims) else { return };
-        if self.replay[place].1.code != Code::RUN {
+        let Some(place) = self.remaining.iter().position(claims) else { return };
+        if self.remaining[place].1.code != Code::RUN {
             // Compare with the journal entry at the step's position in the queue.
-            let (index, recorded) = &self.replay[place];
+            let (index, recorded) = &self.remaining[place];
             if let Some(failure) = self.unloaded.difference(*index, recorded, &issued, &self.sets) {
                 self.fail(failure, None);
             }
             return;
         }
-        let Some((index, recorded)) = self.replay.remove(place) else { return };
+        let Some((index, recorded)) = self.remaining.remove(place) else { return };
         if let Some(failure) = self.unloaded.difference(index, &recorded, &issued, &self.sets) {
             self.fail(failure, None);
         }
     }
 
-    /// Whether the closure of step `op` may run: everything before it is durable, its result is not in the journal, and
-    /// the code can do nothing else. The last keeps a step from starting that is about to lose a race.
+    /// Returns whether step `op` may start: earlier commands are durable, its result is not
+    /// journaled, and the code is otherwise blocked. The last condition stops a step that is about
+    /// to lose a race.
     pub(crate) fn may_run(&mut self, op: OpId) -> bool {
         if self.failure.is_some() || self.has_known_result(op) {
             return false;
@@ -51,7 +53,6 @@ impl Engine {
         may
     }
 
-    /// A step that ran is not running any more, with or without a result.
     pub(crate) fn step_stopped(&mut self) {
         self.steps_running -= 1;
     }
@@ -61,7 +62,7 @@ impl Engine {
     }
 
     fn is_quiet(&self) -> bool {
-        self.replay.is_empty()
+        self.remaining.is_empty()
             && self.staged.is_empty()
             && self.out.is_empty()
             && self.flushed == self.committed
@@ -86,7 +87,7 @@ impl Engine {
         }
     }
 
-    /// A step that began at `since` ran to its end: journals it, and reveals its result in time.
+    /// Journals the result of a step that began at `since`, and queues it for revealing.
     pub(crate) fn complete_step(
         &mut self,
         op: OpId,
@@ -100,11 +101,11 @@ impl Engine {
         self.stage(proposal(completion, took_ms, result.clone()));
         let on = NotificationId::Completion(completion);
         let result = result.map(|content| NotificationResult::Value(Value { content }));
-        let event = Event { on, code: Code::RUN_DONE, result, unloaded: None };
+        let event = ResultEvent { on, code: Code::RUN_DONE, result, unloaded: None };
         self.local.push_back(LocalStep { op, staged_at: self.staged_count, flush: None, event });
     }
 
-    /// A step whose result is there at once: journaled without waiting for anything.
+    /// Journals a value that is available immediately, or returns the recorded one.
     pub(crate) fn instant_step(&mut self, name: &str, value: impl FnOnce(&Self) -> Bytes) -> Bytes {
         let completion = self.allocate_completion();
         let on = NotificationId::Completion(completion);
@@ -133,7 +134,7 @@ impl Engine {
         self.sets.extend(value.sets);
         let Some(loss) = value.loss else { return Ok(value.bytes) };
         let refusal = run_message(self.next_completion, REFUSAL);
-        if self.is_replaying() && self.replay.iter().all(|(_, recorded)| *recorded != refusal) {
+        if self.is_replaying() && self.remaining.iter().all(|(_, recorded)| *recorded != refusal) {
             return Ok(value.bytes);
         }
         let recorded = self.instant_step(REFUSAL, |_| serde_json::Value::from(loss.as_str()).to_string().into());

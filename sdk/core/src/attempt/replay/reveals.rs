@@ -3,19 +3,18 @@
 use abide_model::protocol::{Code, NotificationId, NotificationResult, SIGNAL_CANCEL};
 use abide_model::table::{Awaiting, JournalRow};
 
-use super::Event;
-use super::{Engine, OpId, OpKind, cancel_message};
+use super::ResultEvent;
+use super::{OpId, OpKind, Replay, cancel_message};
 use crate::attempt::compare;
 use crate::observer::AwaitPoint;
 
-impl Engine {
-    /// A notification was appended to the journal.
+impl Replay {
     pub(in crate::attempt) fn notify(&mut self, index: u32, entry: &JournalRow) {
         let message = entry.message();
         if !message.code.is_notification() || message.code == Code::RUN_DONE {
             return;
         }
-        match Event::decode(&message) {
+        match ResultEvent::decode(&message) {
             Ok(event) => {
                 self.held &= !event.is_cancel();
                 self.events.push_back(event);
@@ -42,7 +41,7 @@ impl Engine {
         None
     }
 
-    /// Reveals one result to the code; `false` when there is none that can be.
+    /// Reveals one result to the code. Returns `false` if none is available.
     pub(in crate::attempt) fn reveal_next(&mut self) -> bool {
         self.reveals += 1;
         self.starting = false;
@@ -70,10 +69,11 @@ impl Engine {
         true
     }
 
-    /// A step that has a result was not interrupted by the cancellation: otherwise it would have none.
+    /// Reveals a finished step before a cancellation. Its result proves that the cancellation did
+    /// not interrupt it.
     fn reveal_finished_step(&mut self) -> bool {
-        let awaited = |engine: &Self, on: &NotificationId| {
-            let op = engine.op_for(on).and_then(|id| engine.ops.get(&id));
+        let awaited = |replay: &Self, on: &NotificationId| {
+            let op = replay.op_for(on).and_then(|id| replay.ops.get(&id));
             op.is_some_and(|op| op.kind == OpKind::Step && op.awaited)
         };
         if let Some(place) = self.events.iter().position(|event| awaited(self, &event.on)) {
@@ -84,8 +84,8 @@ impl Engine {
         place.is_some_and(|place| self.reveal_local(place))
     }
 
-    /// Cancels, unless a call is just being made: then its callee's id is revealed first, which comes as soon as the call is in
-    /// the log. Without it the callee would run on, and hold its key. `false` while the id is on its way.
+    /// Applies a cancellation once the ids of all callees are known. Otherwise a callee would keep
+    /// running and hold its key. Returns `false` while an id is in flight.
     fn cancel_at(&mut self, place: usize) -> bool {
         let unknown = self.children.values().filter_map(|id| self.ops.get(id)).find(|op| op.result.is_none());
         let Some(op) = unknown else {
@@ -93,21 +93,21 @@ impl Engine {
             self.cancel();
             return true;
         };
-        let told = self.events.iter().position(|event| event.on == op.on);
-        told.inspect(|place| self.reveal_event(*place)).is_some()
+        let arrived = self.events.iter().position(|event| event.on == op.on);
+        arrived.inspect(|place| self.reveal_event(*place)).is_some()
     }
 
-    /// Passes the cancellation on to callees whose result is outstanding, and interrupts everything that is awaited.
+    /// Cancels unfinished callees and interrupts all awaited operations.
     fn cancel(&mut self) {
         self.cancelled = true;
         let ids: Vec<String> = self.children.values().filter_map(|id| self.callee(*id)).collect();
         for target_invocation_id in ids {
             let message = cancel_message(target_invocation_id);
-            // Earlier builds did not pass it on to a callee whose id came after the cancellation.
+            // Earlier builds did not cancel a callee whose id arrived after the cancellation.
             let differs = |(index, recorded): &(u32, _)| {
                 self.unloaded.difference(*index, recorded, &message, &self.sets).is_some()
             };
-            if !self.replay.front().is_some_and(differs) {
+            if !self.remaining.front().is_some_and(differs) {
                 self.stage(message);
                 self.settle();
             }
@@ -129,7 +129,7 @@ impl Engine {
     /// Reports the current await to the test world. Returns whether the flow has to stand still until it is cancelled.
     pub(in crate::attempt) fn hold_for_cancellation(&mut self) -> bool {
         let Some(observer) = &self.observer else { return false };
-        if self.cancelled || self.is_replaying() || self.events.iter().any(Event::is_cancel) {
+        if self.cancelled || self.is_replaying() || self.events.iter().any(ResultEvent::is_cancel) {
             return false;
         }
         let mut awaited = self.ops.iter().filter(|(_, op)| op.awaited && op.kind != OpKind::Timeout);
