@@ -48,7 +48,7 @@ async fn a_room_says_too_much_at_once_and_others_go_on() {
         }
         let refused = too_much.await.unwrap();
         assert_eq!(refused.status, 413, "{}", refused.text());
-        assert!(refused.text().contains("at most 34603008 bytes together"), "{}", refused.text());
+        assert!(refused.text().contains("the limit of 34603008"), "{}", refused.text());
     }
     latencies.sort_unstable();
     let (count, median, slowest) = (latencies.len(), latencies[latencies.len() / 2], latencies[latencies.len() - 1]);

@@ -213,7 +213,7 @@ async fn what_goes_wrong_elsewhere_is_told_in_words() {
     let faults: [Fault; 9] = [
         (|attempt| attempt.refuse(404, &[]), "does not have the handler any more"),
         (|attempt| attempt.refuse(415, &[]), "does not speak this version"),
-        (|attempt| attempt.refuse(413, &[]), "more than the deployment takes"),
+        (|attempt| attempt.refuse(413, &[]), "the deployment's size limit"),
         (|attempt| attempt.refuse(401, &[]), "request identity"),
         (|attempt| attempt.refuse(200, &[("content-type", "text/html")]), "content type `text/html`"),
         (|mut attempt| attempt.accept(), "ended before the handler did"),
