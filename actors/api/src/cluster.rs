@@ -43,7 +43,6 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// Creates the document.
     #[must_use]
     pub fn new(saving_nodes: Vec<String>, consistent_at: Option<Time>) -> Self {
         Self { saving_nodes, consistent_at }
@@ -91,7 +90,6 @@ pub enum NodeState {
 }
 
 impl NodeState {
-    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -126,13 +124,13 @@ pub struct Node {
     pub stopping: bool,
     /// The disk's sync latency, if it is too high for a leader.
     pub slow_disk_ms: Option<u64>,
-    /// How far its clock is ahead of those of most nodes.
+    /// The offset of the node's clock from the majority of nodes, in ms. Positive means ahead.
     pub clock_off_ms: Option<i64>,
-    /// How far the logs that it leads are ahead of the time of day.
+    /// The lead of the log time over the wall clock in the partitions that the node leads, in ms.
     pub logs_ahead_ms: Option<u64>,
     /// The build that it runs.
     pub build: Option<String>,
-    /// Features of that build.
+    /// The feature level of that build.
     pub features: Option<u32>,
     /// The sequence number of the node's current start.
     pub boot: Option<u64>,
@@ -308,7 +306,7 @@ pub struct Settings {
     pub settings: Vec<Setting>,
 }
 
-/// A value for a setting: a text or a number.
+/// A new value for a setting: a string or a number.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SettingBody {
@@ -324,7 +322,7 @@ pub enum Verdict {
     Equal,
     /// At least one replica differs.
     Different,
-    /// Some members, or all, have no point in common with the others yet.
+    /// Some replicas share no hashed log index with the others yet.
     #[default]
     Waiting,
     /// There is one member only.
@@ -335,7 +333,6 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {

@@ -5,13 +5,10 @@ use crate::{Finish, Invocation, InvokedBy, Time};
 /// The value of a column.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Fact<'a> {
-    /// A word or a name.
     Text(&'a str),
-    /// Another invocation.
+    /// The id of another invocation.
     Invocation(&'a str),
-    /// A number.
     Number(u32),
-    /// A point in time.
     Time(Time),
 }
 
@@ -33,7 +30,7 @@ impl Fact<'_> {
 /// use abide_api::{Column, Fact, Invocation};
 ///
 /// let invocation = Invocation { schedule: Some("nightly".into()), ..Invocation::default() };
-/// let column = Column::find("schedule").expect("there is one");
+/// let column = Column::find("schedule").expect("the column exists");
 /// assert_eq!(column.of(&invocation), Some(Fact::Text("nightly")));
 /// ```
 #[derive(Clone, Copy, Debug)]
@@ -69,12 +66,12 @@ const fn time(name: &'static str, title: &'static str, get: fn(&Invocation) -> O
 impl Column {
     /// All columns, most used first.
     pub const ALL: &[Self] = &[
-        column("target", "What it runs", |it| Some(Fact::Text(&it.target))),
+        column("target", "Target", |it| Some(Fact::Text(&it.target))),
         column("service", "Service", |it| Some(Fact::Text(&it.target_service_name))),
         column("handler", "Handler", |it| Some(Fact::Text(&it.target_handler_name))),
         column("key", "Key", |it| text(&it.target_service_key)),
         time("accepted", "Accepted", |it| Some(Fact::Time(it.created_at))),
-        time("started", "Began", |it| it.started_at.map(Fact::Time)),
+        time("started", "Started", |it| it.started_at.map(Fact::Time)),
         time("changed", "Last change", |it| Some(Fact::Time(it.modified_at))),
         time("ended", "Ended", |it| it.completed_at.map(Fact::Time)),
         time("due", "Due", |it| it.scheduled_start_at.or(it.next_retry_at).map(Fact::Time)),
@@ -82,23 +79,22 @@ impl Column {
         column("attempts", "Attempts", |it| number(it.attempt)),
         Self {
             words: &["ingress", "service", "schedule", "restart_as_new"],
-            ..column("invoked-by", "Made by", |it| {
+            ..column("invoked-by", "Source", |it| {
                 Some(it.invoked_by).filter(|by| *by != InvokedBy::Unknown).map(|by| Fact::Text(by.word()))
             })
         },
-        column("caller", "Invoked by", |it| it.invoked_by_id.as_deref().map(Fact::Invocation)),
+        column("caller", "Called by", |it| it.invoked_by_id.as_deref().map(Fact::Invocation)),
         column("schedule", "Schedule", |it| text(&it.schedule)),
-        column("repeats", "Repeats", |it| it.restarted_from.as_deref().map(Fact::Invocation)),
-        column("version", "Version of its code", |it| text(&it.version)),
+        column("repeats", "Restarted from", |it| it.restarted_from.as_deref().map(Fact::Invocation)),
+        column("version", "Code version", |it| text(&it.version)),
         column("deployment", "Deployment", |it| Some(Fact::Text(&it.deployment_id))),
         column("idempotency-key", "Idempotency key", |it| text(&it.idempotency_key)),
         Self { words: &["high", "low"], ..column("priority", "Priority", |it| text(&it.priority)) },
         column("journal", "Journal entries", |it| number(it.journal_size)),
-        time("expires", "Result forgotten", |it| it.expires_at.map(Fact::Time)),
-        time("journal-expires", "Journal forgotten", |it| it.journal_expires_at.map(Fact::Time)),
+        time("expires", "Result expires", |it| it.expires_at.map(Fact::Time)),
+        time("journal-expires", "Journal expires", |it| it.journal_expires_at.map(Fact::Time)),
     ];
 
-    /// Returns the column with this name.
     #[must_use]
     pub fn find(name: &str) -> Option<&'static Self> {
         Self::ALL.iter().find(|column| column.name == name)
@@ -133,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_unique_and_times_are_no_filters() {
+    fn columns_have_unique_names_and_times_do_not_filter() {
         let names: BTreeSet<_> = Column::ALL.iter().map(|column| column.name).collect();
         assert_eq!(names.len(), Column::ALL.len());
         let now = Some(Time::default());
@@ -151,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_asked_for_as_numbers() {
+    fn number_column_matches_its_decimal_text() {
         assert!(Fact::Number(3).is("3") && !Fact::Number(3).is("4") && !Fact::Time(Time::default()).is(""));
     }
 }

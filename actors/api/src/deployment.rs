@@ -90,9 +90,9 @@ pub struct Deployment {
     /// The time of the first registration. Absent in a dry run for a new deployment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<Time>,
-    /// Oldest version of the service protocol that it speaks.
+    /// The oldest supported version of the service protocol.
     pub min_protocol_version: u32,
-    /// Newest version of the service protocol that it speaks.
+    /// The newest supported version of the service protocol.
     pub max_protocol_version: u32,
     /// The SDK version, if the deployment reports it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -114,7 +114,7 @@ pub struct DeployedService {
     /// The service as this deployment defines it. Lists of deployments omit the JSON Schemas.
     #[serde(flatten)]
     pub service: Service,
-    /// Where its new invocations run: this deployment, a later one, or none yet.
+    /// The deployment that receives new invocations of the service, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<String>,
 }

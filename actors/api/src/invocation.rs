@@ -18,18 +18,18 @@ use crate::{JournalEntry, Signal, Spent, Time, Why, is_default, understood};
 pub enum Status {
     /// The invocation waits for its start time.
     Scheduled,
-    /// In the mailbox of its key, after others.
+    /// The invocation is queued in the mailbox of its key.
     #[default]
     Pending,
     /// An attempt is due or running.
     Running,
     /// Its attempt failed; a timer starts the next one.
     BackingOff,
-    /// It waits, without an attempt.
+    /// The invocation waits for an event, and no attempt is running.
     Suspended,
-    /// It waits for an operator.
+    /// The invocation waits for an operator.
     Paused,
-    /// It has ended.
+    /// The invocation has ended.
     Completed,
     /// A status of a later build.
     #[serde(other)]
@@ -111,7 +111,6 @@ pub enum InvokedBy {
 }
 
 impl InvokedBy {
-    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -152,7 +151,7 @@ pub struct Invocation {
     pub completed_at: Option<Time>,
     /// The source of an invocation.
     pub invoked_by: InvokedBy,
-    /// The invocation that invoked it.
+    /// The id of the calling invocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invoked_by_id: Option<String>,
     /// Attempts that were started.
@@ -186,7 +185,7 @@ pub struct Invocation {
     /// The schedule that created the invocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// The invocation that it repeats.
+    /// The invocation that this one is a restart of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarted_from: Option<String>,
     /// Its priority, when that is not the normal one.
@@ -523,7 +522,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_of_later_builds_are_read() {
+    fn unknown_enum_values_deserialize_as_unknown() {
         let word = |status: Status| serde_json::to_value(status).unwrap();
         for status in Status::ALL {
             assert_eq!(word(status), status.word());
@@ -534,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_later_builds_know_is_left_out_of_a_document() {
+    fn unknown_optional_values_deserialize_as_absent() {
         let mut document = serde_json::to_value(InvocationDetails::default()).unwrap();
         let attempt = |next: serde_json::Value| json!({ "attempt": 1, "failed_at": "2026-05-01T12:00:00Z", "failure": null, "journal_size": 2, "next": next });
         document["completion_result"] = "half".into();
@@ -546,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_an_attempt_is_a_word_or_a_time() {
+    fn next_action_round_trips_through_json() {
         for (next, document) in [
             (Next::RetryAfterMs(500), json!({ "retry_after_ms": 500 })),
             (Next::Pause, json!("pause")),
@@ -558,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn details_hold_what_lists_show() {
+    fn details_flatten_the_summary() {
         let details = InvocationDetails {
             summary: Invocation { id: "inv_1a".into(), attempt: 2, ..Invocation::default() },
             outcome: Some(Outcome::Success {

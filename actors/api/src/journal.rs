@@ -22,7 +22,7 @@ pub struct JournalEntry {
     pub took_ms: Option<u32>,
     /// The stored size, in bytes.
     pub bytes: usize,
-    /// The name that the code gave it: of a step, for example.
+    /// The name from user code, for example the name of a step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// The number of request headers.
@@ -96,7 +96,7 @@ pub enum Signal {
 pub struct Journal {
     /// The invocation id.
     pub id: String,
-    /// How many entries there are in all.
+    /// The total number of entries.
     pub journal_size: u32,
     /// The entries of this page.
     pub journal: Vec<JournalEntry>,

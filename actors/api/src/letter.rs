@@ -45,7 +45,7 @@ pub struct Letter {
     pub failed_at: Time,
     /// Attempts that were started.
     pub attempt: u32,
-    /// The invocation that invoked it.
+    /// The id of the calling invocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invoked_by_id: Option<String>,
     /// Length of the input.

@@ -58,7 +58,7 @@ pub use state::*;
 pub use time::{Time, span};
 pub use why::*;
 
-/// The answer to a request that was refused, or could not be carried out.
+/// An error response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Refused {

@@ -28,11 +28,11 @@ pub struct VersionFeatures {
     pub protocol_v7: bool,
 }
 
-/// `GET /health` of a node that serves.
+/// The response to `GET /health` from a ready node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
-    /// How far its clock is ahead of those of most nodes, in ms.
+    /// The offset of the node's clock from the majority of nodes, in ms. Positive means ahead.
     pub clock_off_ms: i64,
-    /// How far the logs that it leads are ahead of the time of day, in ms.
+    /// The lead of the log time over the wall clock in the partitions that the node leads, in ms.
     pub logs_ahead_ms: u64,
 }

@@ -66,7 +66,7 @@ pub struct Trouble {
     pub why: Why,
     /// How many invocations have this cause.
     pub count: u64,
-    /// How many wait for its key.
+    /// The number of invocations that wait for its key.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waiting: u64,
     /// The time of the last change.
@@ -75,7 +75,7 @@ pub struct Trouble {
     pub filter: String,
 }
 
-/// Kinds of trouble, the worst first.
+/// The kind of a problem, most severe first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TroubleKind {
@@ -85,7 +85,7 @@ pub enum TroubleKind {
     Version,
     /// Attempts fail, and are tried again.
     Failing,
-    /// It waits for something and holds a key that others wait for.
+    /// A waiting invocation holds a key that other invocations need.
     #[default]
     #[serde(other)]
     Held,
@@ -110,7 +110,7 @@ pub struct HandlerNow {
 pub struct Activity {
     /// How long a slot is, in ms.
     pub slot_ms: u64,
-    /// Invocations that ended in each slot; the last one is not over.
+    /// The number of invocations that ended in each slot. The last slot is still open.
     pub ended: Vec<u32>,
     /// How many of them failed.
     pub failed: Vec<u32>,

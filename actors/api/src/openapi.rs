@@ -7,7 +7,7 @@ use crate::{ROUTES, Refused, Route, Service};
 
 const COMPONENTS: &str = "/components/schemas";
 
-/// The description of the admin API of a node of this version.
+/// Describes the admin API.
 #[must_use]
 pub fn admin(version: &str) -> Value {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
@@ -34,7 +34,7 @@ pub fn admin(version: &str) -> Value {
         }
         paths.entry(route.path).or_insert_with(|| json!({}))[route.method] = operation;
     }
-    let about = "Errors have a message and a stable code. Every path also exists under /v2, /v3 and /v4.";
+    let about = "Errors have a message and a stable code. Every path also exists under /v2 to /v5.";
     document("Abide admin API", about, version, paths, schemas.take_definitions(true))
 }
 
@@ -70,7 +70,7 @@ pub fn service(service: &Service, ingress: &str) -> Value {
             (embed(&handler.input_json_schema, "input"), embed(&handler.output_json_schema, "output"));
         let mut parameters = vec![json!({
             "name": "idempotency-key", "in": "header", "schema": { "type": "string" },
-            "description": "Repetitions with the same key are carried out once, and get the same answer",
+            "description": "Requests with the same key run once and get the same response",
         })];
         if service.kind.is_keyed() {
             parameters.push(json!({ "name": "key", "in": "path", "required": true, "schema": { "type": "string" } }));
@@ -79,7 +79,7 @@ pub fn service(service: &Service, ingress: &str) -> Value {
             "operationId": name,
             "summary": handler.documentation.clone().unwrap_or_default(),
             "parameters": parameters,
-            "responses": { "200": { "description": "Its result" }, "default": { "description": "It failed, or was refused" } },
+            "responses": { "200": { "description": "The handler's result" }, "default": { "description": "The handler failed, or the request was refused" } },
         });
         if let Some(input) = input {
             call["requestBody"] = json!({ "required": true, "content": input });
@@ -87,9 +87,9 @@ pub fn service(service: &Service, ingress: &str) -> Value {
         let mut send = call.clone();
         send["operationId"] = format!("{name}_send").into();
         send["responses"] = json!({
-            "202": { "description": "Accepted: the answer has its `invocationId`" }, "default": { "description": "It was refused" },
+            "202": { "description": "Accepted: the response contains the `invocationId`" }, "default": { "description": "The request was refused" },
         });
-        let delay = json!({ "name": "delay", "in": "query", "schema": { "type": "string" }, "description": "After how long it starts: 10s" });
+        let delay = json!({ "name": "delay", "in": "query", "schema": { "type": "string" }, "description": "The delay before the start, such as `10s`" });
         if let Some(parameters) = send["parameters"].as_array_mut() {
             parameters.push(delay);
         }
@@ -162,7 +162,7 @@ mod tests {
         match part {
             Value::Object(fields) => {
                 if let Some(Value::String(to)) = fields.get("$ref") {
-                    assert!(document.pointer(&to[1..]).is_some(), "{to} leads nowhere");
+                    assert!(document.pointer(&to[1..]).is_some(), "{to} does not resolve");
                 }
                 fields.values().for_each(|part| check(document, part));
             }
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_description_in_the_repository_is_the_current_one() {
+    fn checked_in_description_is_current() {
         let document = admin(env!("CARGO_PKG_VERSION"));
         check(&document, &document);
         let text = serde_json::to_string_pretty(&document).unwrap() + "\n";
@@ -181,17 +181,17 @@ mod tests {
             std::fs::write(path, &text).unwrap();
         }
         let known = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(known == text, "ops/openapi.json is not what the types say: run this test with BLESS=1");
+        assert!(known == text, "ops/openapi.json is out of date: run this test with BLESS=1");
     }
 
     #[test]
-    fn routes_have_names_of_their_own() {
+    fn operation_ids_are_unique() {
         let names: std::collections::BTreeSet<_> = ROUTES.iter().map(name).collect();
         assert_eq!(names.len(), ROUTES.len());
     }
 
     #[test]
-    fn types_that_contain_themselves_are_found() {
+    fn recursive_schema_references_resolve() {
         let tree = json!({
             "$ref": "#/$defs/Tree",
             "$defs": { "Tree": { "type": "object", "properties": { "left": { "$ref": "#/$defs/Tree" } } } },

@@ -1,4 +1,4 @@
-//! The routes of the admin API, from which its OpenAPI description is made.
+//! The route table of the admin API. It generates the OpenAPI description and lists the known query parameters.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
@@ -11,10 +11,9 @@ use crate::{
     Version,
 };
 
-/// A request that the admin API takes.
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
-    /// Its method, in lower case.
+    /// The method, in lower case.
     pub method: &'static str,
     /// The path, with parameters in braces.
     pub path: &'static str,
@@ -28,134 +27,134 @@ pub struct Route {
     pub answer: Option<Document>,
 }
 
-/// Gives the schema of a document.
+/// Generates the schema of a body.
 pub type Document = fn(&mut SchemaGenerator) -> Schema;
 
-const LIMIT: (&str, &str) = ("limit", "how many, 1 to 1,000");
-const AFTER: (&str, &str) = ("after", "`next` of the page before");
-const FILTER: (&str, &str) = ("filter", "conditions that must all hold: `status=paused service=Account older=1h`");
+const LIMIT: (&str, &str) = ("limit", "The page size, 1 to 1,000");
+const AFTER: (&str, &str) = ("after", "The `next` cursor of the previous page");
+const FILTER: (&str, &str) =
+    ("filter", "Conditions that must all match, such as `status=paused service=Account older=1h`");
 
 /// All routes, by topic.
 pub const ROUTES: &[Route] = &[
-    get("/health", "Whether the node serves").answers(of::<Health>),
-    get("/version", "The build, and the versions of this API that it serves").answers(of::<Version>),
-    get("/metrics", "Metrics for Prometheus, as text"),
-    get("/openapi", "This description"),
-    get("/now", "What needs somebody, and what is under way").answers(of::<Now>),
+    get("/health", "Check that the node is ready").answers(of::<Health>),
+    get("/version", "Get the build version and the supported API versions").answers(of::<Version>),
+    get("/metrics", "Get metrics in the Prometheus text format"),
+    get("/openapi", "Get this OpenAPI description"),
+    get("/now", "Get current problems and activity").answers(of::<Now>),
     // Services.
-    get("/services", "What is bound").answers(of::<Services>),
-    get("/services/{name}", "One service").answers(of::<Service>),
-    patch("/services/{name}", "Has a service of a deployment run otherwise, until it is registered again")
+    get("/services", "List services").answers(of::<Services>),
+    get("/services/{name}", "Get a service").answers(of::<Service>),
+    patch("/services/{name}", "Override the options of a deployed service until its next registration")
         .takes(of::<ServiceChange>)
         .answers(of::<Service>),
-    get("/services/{name}/openapi", "How a service is called, as OpenAPI"),
-    get("/services/{name}/handlers", "Handlers of a service").answers(of::<Handlers>),
-    get("/services/{name}/handlers/{handler}", "One handler").answers(of::<Handler>),
-    post(
-        "/services/{name}/handlers/{handler}/invoke",
-        "Invokes a handler, private ones too; answered once it is accepted",
-    )
-    .takes(of::<InvokeBody>)
-    .answers(of::<Invoked>),
+    get("/services/{name}/openapi", "Get the OpenAPI description of a service"),
+    get("/services/{name}/handlers", "List the handlers of a service").answers(of::<Handlers>),
+    get("/services/{name}/handlers/{handler}", "Get a handler").answers(of::<Handler>),
+    post("/services/{name}/handlers/{handler}/invoke", "Invoke a public or private handler without waiting")
+        .takes(of::<InvokeBody>)
+        .answers(of::<Invoked>),
     // Deployments.
-    get("/deployments", "Services that run elsewhere, the latest first").answers(of::<Deployments>),
-    post("/deployments", "Registers a deployment, and uses its services")
+    get("/deployments", "List deployments, newest first").answers(of::<Deployments>),
+    post("/deployments", "Register a deployment and route new invocations to it")
         .takes(of::<DeploymentBody>)
         .answers(of::<Deployment>),
-    get("/deployments/{id}", "One deployment").answers(of::<Deployment>),
-    patch("/deployments/{id}", "Changes where it is and what it is sent; it keeps its place among the others")
+    get("/deployments/{id}", "Get a deployment").answers(of::<Deployment>),
+    patch("/deployments/{id}", "Change the address or request options of a deployment")
         .takes(of::<DeploymentChange>)
         .answers(of::<Deployment>),
-    delete("/deployments/{id}", "Forgets one").query(&[("force", "true: even if invocations need it")]),
-    post("/query", "Counts a deployment's unfinished invocations for Restate's command; other SQL is refused"),
+    delete("/deployments/{id}", "Remove a deployment")
+        .query(&[("force", "`true` removes it even if invocations need it")]),
+    post("/query", "Count a deployment's unfinished invocations for Restate's CLI; other SQL is refused"),
     get("/subscriptions", "An empty list for Restate's tools: Abide has no Kafka subscriptions"),
     get("/kafka-clusters", "An empty list for Restate's tools: Abide connects to no Kafka cluster"),
     // Invocations.
-    get("/invocations", "Those that match").query(&[FILTER, LIMIT, AFTER]).answers(of::<Invocations>),
-    get("/invocations/{id}", "All that is known of one").answers(of::<InvocationDetails>),
-    delete("/invocations/{id}", "Ends one").query(&[("mode", "cancel, kill or purge")]),
-    get("/invocations/{id}/journal", "A part of its journal")
-        .query(&[("from", "index of the first entry"), LIMIT])
+    get("/invocations", "List matching invocations").query(&[FILTER, LIMIT, AFTER]).answers(of::<Invocations>),
+    get("/invocations/{id}", "Get an invocation").answers(of::<InvocationDetails>),
+    delete("/invocations/{id}", "Cancel, kill or purge an invocation")
+        .query(&[("mode", "`cancel` (default), `kill` or `purge`")]),
+    get("/invocations/{id}/journal", "Get a page of an invocation's journal")
+        .query(&[("from", "The index of the first entry"), LIMIT])
         .answers(of::<Journal>),
-    get("/invocations/{id}/recording", "A flow under way, to be replayed against other code in a test")
-        .answers(of::<Recording>),
-    patch(
-        "/invocations/{id}/{order}",
-        "Cancel, kill, pause, resume, reschedule, restart-as-new, purge or purge-journal",
-    )
-    .query(&[
-        ("deployment", "of resume and restart-as-new: keep, latest, or a version of the code"),
-        ("from", "of restart-as-new: the last journal entry that is taken over"),
-        ("at", "of reschedule: when it is to start"),
-        ("delay", "of reschedule: after how long it is to start"),
-    ])
-    .answers(of::<Renewed>),
-    post("/invocations/{id}/awakeables/{number}", "Completes an awakeable in the place of who owes it")
-        .takes(of::<AnswerBody>),
-    post("/invocations/{id}/signals/{name}", "Gives it a signal").takes(of::<AnswerBody>),
-    post("/internal/invocations_batch_operations/{order}", "One order for many")
+    get("/invocations/{id}/recording", "Export an unfinished flow for replay in a test").answers(of::<Recording>),
+    patch("/invocations/{id}/{order}", "Send an order to an invocation")
+        .query(&[
+            ("deployment", "For `resume` and `restart-as-new`: `keep`, `latest`, or a code version"),
+            ("from", "For `restart-as-new`: the last journal entry to copy"),
+            ("at", "For `reschedule`: the new start time"),
+            ("delay", "For `reschedule`: the delay before the start"),
+        ])
+        .answers(of::<Renewed>),
+    post("/invocations/{id}/awakeables/{number}", "Complete an awakeable").takes(of::<AnswerBody>),
+    post("/invocations/{id}/signals/{name}", "Send a signal to an invocation").takes(of::<AnswerBody>),
+    post("/internal/invocations_batch_operations/{order}", "Send an order to many invocations")
         .takes(of::<Batch>)
         .answers(of::<BatchDone>),
     // State.
-    get("/services/{name}/keys", "Keys that have state")
-        .query(&[("prefix", "how they begin"), LIMIT, AFTER])
+    get("/services/{name}/keys", "List the keys that have state")
+        .query(&[("prefix", "List only keys with this prefix"), LIMIT, AFTER])
         .answers(of::<Keys>),
-    get("/services/{name}/state/{key}", "The state of an object").answers(of::<State>),
-    patch("/services/{name}/state/{key}", "Changes some fields").takes(of::<StateChange>).answers(of::<Edited>),
-    delete("/services/{name}/state/{key}", "Removes all fields")
-        .query(&[("version", "the state that was read: another one is not removed")])
+    get("/services/{name}/state/{key}", "Get the state of an object").answers(of::<State>),
+    patch("/services/{name}/state/{key}", "Set or clear state fields").takes(of::<StateChange>).answers(of::<Edited>),
+    delete("/services/{name}/state/{key}", "Clear the state of an object")
+        .query(&[("version", "Fail unless the state still has this version")])
         .answers(of::<Edited>),
-    post("/services/{name}/state", "Replaces a whole state").takes(of::<StateReplacement>).answers(of::<Edited>),
+    post("/services/{name}/state", "Replace the state of an object")
+        .takes(of::<StateReplacement>)
+        .answers(of::<Edited>),
     // Dead letters.
-    get("/deadletters", "One-way invocations that failed")
-        .query(&[("service", "of this one only"), LIMIT, AFTER])
+    get("/deadletters", "List failed one-way invocations")
+        .query(&[("service", "List only this service's dead letters"), LIMIT, AFTER])
         .answers(of::<Letters>),
-    post("/deadletters/{service}/redrive", "Invokes them again").query(&[LIMIT]).answers(of::<Redriven>),
-    get("/deadletters/{service}/{partition}/{seq}", "One, with its input").answers(of::<LetterDetails>),
-    delete("/deadletters/{service}/{partition}/{seq}", "Forgets one"),
-    post("/deadletters/{service}/{partition}/{seq}/redrive", "Invokes it again").answers(of::<Renewed>),
+    post("/deadletters/{service}/redrive", "Send a service's dead letters again")
+        .query(&[LIMIT])
+        .answers(of::<Redriven>),
+    get("/deadletters/{service}/{partition}/{seq}", "Get a dead letter with its input").answers(of::<LetterDetails>),
+    delete("/deadletters/{service}/{partition}/{seq}", "Delete a dead letter"),
+    post("/deadletters/{service}/{partition}/{seq}/redrive", "Send a dead letter again").answers(of::<Renewed>),
     // Schedules.
-    get("/schedules", "By name").query(&[LIMIT, AFTER]).answers(of::<Schedules>),
-    get("/schedules/{name}", "One, with its runs and what is due next").answers(of::<ScheduleDetails>),
-    put("/schedules/{name}", "Makes one, or replaces it")
-        .query(&[("create_only", "true: one that is there is not replaced")])
+    get("/schedules", "List schedules").query(&[("limit", "The page size, 1 to 100"), AFTER]).answers(of::<Schedules>),
+    get("/schedules/{name}", "Get a schedule with its active and upcoming runs").answers(of::<ScheduleDetails>),
+    put("/schedules/{name}", "Create or replace a schedule")
+        .query(&[("create_only", "`true` fails if the schedule exists")])
         .takes(of::<ScheduleBody>)
         .answers(of::<ScheduleDetails>),
-    patch("/schedules/{name}", "Changes one").takes(of::<ScheduleBody>).answers(of::<ScheduleDetails>),
-    patch("/schedules/{name}/{order}", "Pause, resume or trigger").answers(of::<ScheduleDetails>),
-    delete("/schedules/{name}", "Removes one; runs under way go on"),
+    patch("/schedules/{name}", "Change a schedule").takes(of::<ScheduleBody>).answers(of::<ScheduleDetails>),
+    patch("/schedules/{name}/{order}", "Pause, resume or trigger a schedule").answers(of::<ScheduleDetails>),
+    delete("/schedules/{name}", "Delete a schedule; active runs continue"),
     // The cluster.
-    get("/cluster", "Nodes, partitions, settings, and what is wrong").answers(of::<Cluster>),
-    get("/cluster/nodes", "Its nodes").answers(of::<Nodes>),
-    get("/cluster/nodes/{id}", "One node").answers(of::<NodeDetails>),
-    post("/cluster/nodes/{id}/drain", "Has leaders and replicas leave a node").answers(of::<NodeDetails>),
-    post("/cluster/nodes/{id}/activate", "Takes a drain back").answers(of::<NodeDetails>),
-    post("/cluster/nodes/{id}/remove", "Removes a node for ever")
-        .query(&[("force", "true: replicas of a dead node are given up")])
+    get("/cluster", "Get nodes, partitions, settings and problems").answers(of::<Cluster>),
+    get("/cluster/nodes", "List nodes").answers(of::<Nodes>),
+    get("/cluster/nodes/{id}", "Get a node").answers(of::<NodeDetails>),
+    post("/cluster/nodes/{id}/drain", "Move leaders and replicas off a node").answers(of::<NodeDetails>),
+    post("/cluster/nodes/{id}/activate", "Stop draining a node").answers(of::<NodeDetails>),
+    post("/cluster/nodes/{id}/remove", "Remove a node permanently")
+        .query(&[("force", "`true` abandons the replicas of a dead node")])
         .answers(of::<NodeDetails>),
-    post("/cluster/nodes/{id}/replace", "Has others take over from a dead node, and removes it")
+    post("/cluster/nodes/{id}/replace", "Rebuild a dead node's replicas on other nodes, then remove it")
         .answers(of::<NodeDetails>),
-    get("/cluster/partitions", "Its partitions").answers(of::<Partitions>),
-    post("/cluster/partitions/{id}/leader", "Has another node lead")
+    get("/cluster/partitions", "List partitions").answers(of::<Partitions>),
+    post("/cluster/partitions/{id}/leader", "Transfer leadership to another node")
         .takes(of::<NodeBody>)
         .answers(of::<PartitionMoved>),
-    put("/cluster/partitions/{id}/pin", "Has a node lead whenever it can")
-        .takes(of::<NodeBody>)
-        .answers(of::<Partition>),
-    delete("/cluster/partitions/{id}/pin", "Takes a pin away").answers(of::<Partition>),
-    post("/cluster/leaders/balance", "Spreads leaders at once").answers(of::<Transfers>),
-    get("/cluster/settings", "Settings that hold on all nodes").answers(of::<Settings>),
-    get("/cluster/settings/{name}", "One setting").answers(of::<Setting>),
-    put("/cluster/settings/{name}", "Sets it").takes(of::<SettingBody>).answers(of::<Setting>),
-    delete("/cluster/settings/{name}", "Back to its default").answers(of::<Setting>),
-    get("/cluster/hashes", "Whether replicas have the same state").answers(of::<Hashes>),
-    post("/cluster/hashes/check", "The same; waits a moment for what is not comparable yet").answers(of::<Hashes>),
+    put("/cluster/partitions/{id}/pin", "Pin the leader to a node").takes(of::<NodeBody>).answers(of::<Partition>),
+    delete("/cluster/partitions/{id}/pin", "Unpin the leader").answers(of::<Partition>),
+    post("/cluster/leaders/balance", "Balance leaders across the nodes now").answers(of::<Transfers>),
+    get("/cluster/settings", "List cluster settings").answers(of::<Settings>),
+    get("/cluster/settings/{name}", "Get a cluster setting").answers(of::<Setting>),
+    put("/cluster/settings/{name}", "Change a cluster setting").takes(of::<SettingBody>).answers(of::<Setting>),
+    delete("/cluster/settings/{name}", "Reset a cluster setting to its default").answers(of::<Setting>),
+    get("/cluster/hashes", "Compare the state hashes of replicas").answers(of::<Hashes>),
+    post("/cluster/hashes/check", "Compare the state hashes, waiting briefly for lagging replicas")
+        .answers(of::<Hashes>),
     // Snapshots.
-    get("/cluster/snapshots", "What is saved outside of the nodes")
-        .query(&[("partition", "of this one only"), ("limit", "how many of each partition")])
+    get("/cluster/snapshots", "List stored snapshots")
+        .query(&[("partition", "List only this partition's snapshots"), ("limit", "The maximum number per partition")])
         .answers(of::<Snapshots>),
-    post("/cluster/snapshots", "Saves a partition, or all").takes(of::<SnapshotBody>).answers(of::<SnapshotsMade>),
-    post("/cluster/snapshots/verify", "Checks a snapshot").takes(of::<VerifyBody>).answers(of::<Verified>),
+    post("/cluster/snapshots", "Create snapshots of one or all partitions")
+        .takes(of::<SnapshotBody>)
+        .answers(of::<SnapshotsMade>),
+    post("/cluster/snapshots/verify", "Verify a snapshot").takes(of::<VerifyBody>).answers(of::<Verified>),
 ];
 
 fn of<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {

@@ -25,7 +25,6 @@ pub enum ScheduleStatus {
 }
 
 impl ScheduleStatus {
-    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -51,7 +50,6 @@ pub enum CatchUp {
 }
 
 impl CatchUp {
-    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -76,7 +74,6 @@ pub enum Overlap {
 }
 
 impl Overlap {
-    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {

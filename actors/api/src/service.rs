@@ -27,7 +27,6 @@ pub enum ServiceKind {
 }
 
 impl ServiceKind {
-    /// The word that the SDK and texts use.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -60,7 +59,6 @@ pub enum HandlerKind {
 }
 
 impl HandlerKind {
-    /// Returns the display name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {

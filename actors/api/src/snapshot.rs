@@ -1,4 +1,4 @@
-//! Snapshots of partitions outside of the nodes.
+//! Partition snapshots in the external store.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,11 +41,11 @@ pub struct SnapshotMade {
     pub parts: u64,
     /// The stored size, in bytes.
     pub bytes: u64,
-    /// Parts that were new.
+    /// The number of uploaded parts.
     pub uploaded_parts: u64,
     /// The size of the uploaded parts, in bytes.
     pub uploaded_bytes: u64,
-    /// Parts that were there already.
+    /// The number of parts that the store already had.
     pub reused_parts: u64,
 }
 

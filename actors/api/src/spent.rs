@@ -32,17 +32,16 @@ pub enum SpentOn {
     Retries,
     /// It was paused.
     Paused,
-    /// Something that only later builds know.
+    /// A category of a later build.
     #[serde(other)]
     Unknown,
 }
 
 impl SpentOn {
-    /// Returns the display label.
     #[must_use]
     pub const fn words(self) -> &'static str {
         match self {
-            Self::Start => "before it began",
+            Self::Start => "waiting to start",
             Self::Code => "own code",
             Self::Steps => "steps",
             Self::Calls => "calls",
@@ -50,7 +49,7 @@ impl SpentOn {
             Self::Signals => "signals and promises",
             Self::Retries => "failed attempts",
             Self::Paused => "paused",
-            Self::Unknown => "other things",
+            Self::Unknown => "other",
         }
     }
 }

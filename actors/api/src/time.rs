@@ -1,4 +1,4 @@
-//! Points in time as people and clients read them.
+//! Times and durations as text.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,12 +10,11 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A point in time: in documents as [`Millis`] are written, `2026-05-01T12:00:00Z`.
+/// A point in time, serialized as RFC 3339: `2026-05-01T12:00:00Z`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time(pub Millis);
 
 impl Time {
-    /// Returns the current system time.
     #[must_use]
     pub fn now() -> Self {
         Self(SystemTime::now().into())
@@ -80,7 +79,7 @@ impl<'de> Deserialize<'de> for Time {
     }
 }
 
-/// A duration in its largest unit, and the next one below while that says something: `1h 30m`, `12d`, `350ms`.
+/// Formats a duration as `350ms`, `1h 30m` or `12d`. The second unit appears only while the first is below 10.
 #[must_use]
 pub fn span(time: Duration) -> String {
     let seconds = time.as_secs();

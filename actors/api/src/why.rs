@@ -1,4 +1,4 @@
-//! Why an invocation is not done.
+//! The reasons why an invocation is waiting.
 
 use std::fmt::Write as _;
 
@@ -49,7 +49,7 @@ pub struct WhyLink {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "cause", rename_all = "kebab-case")]
 pub enum Cause {
-    /// Its time to start.
+    /// The start time.
     Start {
         /// The start time.
         at: Time,
@@ -62,14 +62,14 @@ pub enum Cause {
         /// The number of invocations ahead of this one, including the holder.
         ahead: u64,
     },
-    /// Its own code, which runs.
+    /// The handler is running.
     Code {
-        /// When something last happened.
+        /// The time of the last progress.
         since: Time,
     },
-    /// A step of its own code, which runs.
+    /// A step is running.
     Step {
-        /// The name that the code gave it.
+        /// The name of the step.
         #[serde(skip_serializing_if = "Option::is_none")]
         name: Option<String>,
         /// When it began.
@@ -133,7 +133,7 @@ pub enum Cause {
         /// The name of the partition.
         partition: String,
     },
-    /// Something that cannot be named: it is too far back in the journal, or of a later build.
+    /// The cause is too far back in the journal, or only later builds know it.
     #[default]
     #[serde(other)]
     Unknown,
@@ -151,7 +151,6 @@ impl Cause {
 }
 
 impl Why {
-    /// The chain with its sentence.
     #[must_use]
     pub fn new(links: Vec<WhyLink>) -> Self {
         let mut why = Self { text: String::new(), links };
@@ -159,7 +158,7 @@ impl Why {
         why
     }
 
-    /// The sentence with times as `due` writes them: `at 18:02` or `in 4s`. Empty when there is no link.
+    /// Describes the chain, or returns an empty string if it has no links. `due` formats times, as in `at 18:02` or `in 4s`.
     #[must_use]
     pub fn sentence(&self, due: impl Fn(Time) -> String) -> String {
         let mut out = String::new();
@@ -177,7 +176,7 @@ impl Why {
             out.push_str(&joint);
             link.clause(&mut out, &due);
             joint = match (&link.cause, self.links.get(place + 1)) {
-                (Cause::Key { .. }, _) => ", which holds its key: it ".to_owned(),
+                (Cause::Key { .. }, _) => ", which holds its key and ".to_owned(),
                 (_, Some(next)) if link.others > 0 => format!("; {} ", next.target),
                 _ => ", which ".to_owned(),
             };
@@ -185,7 +184,6 @@ impl Why {
         out
     }
 
-    /// Returns the last link of the chain.
     #[must_use]
     pub fn last(&self) -> Option<&WhyLink> {
         self.links.last()
@@ -207,7 +205,7 @@ impl WhyLink {
         let _ = match &self.cause {
             Cause::Start { at } => write!(out, "starts {}", due(*at)),
             Cause::Key { holder: Some(holder), ahead } if *ahead > 1 => {
-                write!(out, "waits for {} before it, the first of them {holder}", others(*ahead))
+                write!(out, "has {ahead} calls ahead of it, starting with {holder}")
             }
             Cause::Key { holder: Some(holder), .. } => write!(out, "waits for {holder}"),
             Cause::Key { holder: None, .. } => write!(out, "waits for its key"),
@@ -216,19 +214,19 @@ impl WhyLink {
             Cause::Sleep { until } => write!(out, "is asleep and wakes up {}", due(*until)),
             Cause::Result { callee, .. } => write!(out, "waits for {callee}"),
             Cause::Promise { name } => write!(out, "waits for promise `{name}`"),
-            Cause::Awakeable { .. } => write!(out, "waits for an awakeable, which somebody outside is to complete"),
+            Cause::Awakeable { .. } => write!(out, "waits for an awakeable to be completed from outside"),
             Cause::Signal { name } => write!(out, "waits for signal `{name}`"),
             Cause::Retry { at, failures, failure } => {
-                write!(out, "failed{}, and tries again {}", told(*failures, failure.as_ref()), due(*at))
+                write!(out, "failed{}, and retries {}", told(*failures, failure.as_ref()), due(*at))
             }
-            Cause::Operator { failures: 0, failure: None } => write!(out, "is paused until somebody resumes it"),
+            Cause::Operator { failures: 0, failure: None } => write!(out, "is paused until an operator resumes it"),
             Cause::Operator { failures, failure } => {
-                write!(out, "is paused until somebody resumes it: it failed{}", told(*failures, failure.as_ref()))
+                write!(out, "is paused after it failed{}", told(*failures, failure.as_ref()))
             }
             Cause::Version { version } => write!(out, "waits for a node that has version `{version}` of its code"),
-            Cause::Cycle => write!(out, "waits for one that waits for it: none of them can go on"),
+            Cause::Cycle => write!(out, "is deadlocked in a cycle of waits"),
             Cause::Silence { partition } => write!(out, "is in partition {partition}, which does not answer"),
-            Cause::Unknown => write!(out, "waits for something"),
+            Cause::Unknown => write!(out, "waits for an unknown event"),
         };
         if self.others > 0 {
             let _ = write!(out, " and {}", others(self.others as u64));
@@ -240,7 +238,7 @@ fn others(count: u64) -> String {
     if count == 1 { "1 other".to_owned() } else { format!("{count} others") }
 }
 
-/// ` 3 times, last with “…”`.
+/// Formats failures as ` 3 times, last with “…” [500]`.
 fn told(failures: u32, failure: Option<&Failure>) -> String {
     let times = match failures {
         0 | 1 => String::new(),
@@ -271,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_is_one_sentence() {
+    fn chain_reads_as_one_sentence() {
         let noon = Time(Millis(43_200_000));
         let failure = Failure { code: 500, message: "no route".into(), ..Failure::default() };
         let holder = |ahead| Cause::Key { holder: Some("Order/o3/audit".into()), ahead };
@@ -280,25 +278,21 @@ mod tests {
         for (links, text) in [
             (
                 vec![link("Order/o3/buy", holder(1)), sleeps.clone()],
-                "waits for Order/o3/audit, which holds its key: it is asleep and wakes up at 1970-01-01T12:00:00Z",
+                "waits for Order/o3/audit, which holds its key and is asleep and wakes up at 1970-01-01T12:00:00Z",
             ),
             (
                 vec![link("Order/o3/buy", holder(3)), sleeps],
-                "waits for 3 others before it, the first of them Order/o3/audit, which holds its key: it is asleep and wakes \
-                 up at 1970-01-01T12:00:00Z",
+                "has 3 calls ahead of it, starting with Order/o3/audit, which holds its key and is asleep and wakes up at 1970-01-01T12:00:00Z",
             ),
             (
                 vec![link("A", Cause::Retry { at: noon, failures: 67, failure: Some(failure.clone()) })],
-                "failed 67 times, last with “no route” [500], and tries again at 1970-01-01T12:00:00Z",
+                "failed 67 times, last with “no route” [500], and retries at 1970-01-01T12:00:00Z",
             ),
             (
                 vec![link("A", Cause::Operator { failures: 1, failure: Some(failure) })],
-                "is paused until somebody resumes it: it failed with “no route” [500]",
+                "is paused after it failed with “no route” [500]",
             ),
-            (
-                vec![fan, link("B", Cause::Cycle)],
-                "waits for B and 11 others; B waits for one that waits for it: none of them can go on",
-            ),
+            (vec![fan, link("B", Cause::Cycle)], "waits for B and 11 others; B is deadlocked in a cycle of waits"),
             (
                 vec![
                     link("A", calls("B")),
@@ -316,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_is_a_word_with_its_facts() {
+    fn cause_serializes_as_a_tag_with_fields() {
         let sleeps = link("A/h", Cause::Sleep { until: Time(Millis(1_000)) });
         let document = serde_json::to_value(&sleeps).unwrap();
         let until = "1970-01-01T00:00:01Z";

@@ -163,13 +163,13 @@ mod tests {
             wait(3, result(6), &[6]),
             wait(4, paused, &[]),
         ]);
-        assert_eq!(why.unwrap().text, "waits for S/4, which is paused until somebody resumes it");
+        assert_eq!(why.unwrap().text, "waits for S/4, which is paused until an operator resumes it");
     }
 
     #[test]
     fn circles_and_silence_end_it() {
         let circle = walk([wait(1, result(2), &[2]), wait(2, result(3), &[3]), wait(3, result(2), &[2])]);
-        let text = "waits for S/2, which waits for S/3, which waits for one that waits for it: none of them can go on";
+        let text = "waits for S/2, which waits for S/3, which is deadlocked in a cycle of waits";
         assert_eq!(circle.unwrap().text, text);
         let silent = walk([wait(1, result(404), &[404])]).unwrap();
         assert_eq!(silent.text, "waits for S/404, which is in partition p3, which does not answer");

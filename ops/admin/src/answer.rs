@@ -16,14 +16,12 @@ use abide_engine::engine::DeploymentError;
 use abide_engine::health::Phase;
 use abide_engine::request::EngineError;
 
-/// A JSON document with status 200.
 pub(super) fn json(body: &impl Serialize) -> Response {
     json_with(StatusCode::OK, body)
 }
 
-/// A JSON document with another status.
 pub(super) fn json_with(status: StatusCode, body: &impl Serialize) -> Response {
-    let body = serde_json::to_string(body).expect("names in documents are texts");
+    let body = serde_json::to_string(body).expect("API types serialize to JSON");
     (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
@@ -40,7 +38,7 @@ pub struct AdminError {
 }
 
 impl AdminError {
-    /// An error with a stable code. 429 and 503 say that repeating the request may succeed.
+    /// Creates an error. Responses with status 429 or 503 get a `retry-after` header.
     pub fn new(status: StatusCode, code: ErrorCode, message: impl Into<String>) -> Self {
         let again = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
         Self { status, code, message: message.into(), restate_code: None, retry_after: again.then_some(1) }
@@ -62,7 +60,6 @@ impl AdminError {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, error::INVALID_REQUEST, "method not allowed")
     }
 
-    /// A request that is not for this node to answer.
     pub fn forbidden(message: impl Display) -> Self {
         Self::new(StatusCode::FORBIDDEN, error::FORBIDDEN, message.to_string())
     }
@@ -96,7 +93,7 @@ impl AdminError {
             572 => (409, error::NO_CODE),
             _ => (409, error::CONFLICT),
         };
-        let status = StatusCode::from_u16(status).expect("a literal above");
+        let status = StatusCode::from_u16(status).expect("the status is valid");
         // Refused cluster orders carry their stable code in the metadata.
         let said = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).map(|fact| fact.value.as_str());
         let known = error::CODES.iter().map(|(code, _)| *code).find(|code| said == Some(code.to_string().as_str()));
@@ -149,7 +146,7 @@ impl From<DeploymentError> for AdminError {
             DeploymentError::Kind { .. } => (409, error::CONFLICT, Some("META0006")),
             DeploymentError::Incomplete(_) => (409, error::CONFLICT, Some("META0016")),
         };
-        let status = StatusCode::from_u16(status).expect("a literal above");
+        let status = StatusCode::from_u16(status).expect("the status is valid");
         Self { restate_code, ..Self::new(status, code, text) }
     }
 }

@@ -18,7 +18,7 @@ use super::{AdminState, Shared, request};
 use crate::backend::Backend;
 use abide_engine::engine::Order;
 
-/// Most invocations of one request.
+/// The maximum number of invocations per request.
 pub(super) const BATCH_MAX: usize = 1_000;
 /// The maximum number of matches that a dry run counts.
 const COUNT_MAX: usize = 1_000_000;
@@ -55,8 +55,7 @@ pub(super) async fn run<E: Backend>(
         (None, Some(text)) => {
             let filter = request::filter(&text)?;
             if filter.is_empty() {
-                let reason =
-                    "an empty filter means every invocation; name at least one condition, such as `status=paused`";
+                let reason = "an empty filter matches every invocation; add a condition, such as `status=paused`";
                 return Err(AdminError::invalid(reason));
             }
             let filter = filter.ordered(order.is_for_completed());
@@ -83,7 +82,7 @@ pub(super) async fn run<E: Backend>(
                 ..BatchDone::default()
             }))
         }
-        _ => Err(AdminError::invalid("name the invocations with either `invocation_ids` or `filter`")),
+        _ => Err(AdminError::invalid("select invocations with either `invocation_ids` or `filter`")),
     }
 }
 

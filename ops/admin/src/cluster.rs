@@ -39,13 +39,12 @@ use abide_engine::transport::Transport;
 pub(super) trait ClusterControl: Clone + Send + Sync + 'static {
     /// Returns this node's view of the cluster.
     fn cluster(&self) -> &Cluster;
-    /// Gives an order to the meta group.
+    /// Sends an order to the meta group.
     fn order(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send;
     /// Sends a group change to a leader. The message may be lost.
     fn wish(&self, leader: NodeId, wish: GroupChange);
 }
 
-/// The control of a running node.
 #[derive(Clone)]
 pub(super) struct NodeControl {
     pub(super) engine: Engine,

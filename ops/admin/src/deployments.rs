@@ -1,4 +1,4 @@
-//! Deployments as resources: `/deployments`, `/deployments/{id}`.
+//! The `/deployments` routes.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,6 @@ use super::services::{self, Defaults, Reader};
 const CREDENTIALS_NOTICE: &str = "Handlers receive the `authorization` and `cookie` headers, which are stored with each request. \
                                   `abide deployments update ID --credentials false` removes them.";
 
-/// The shared state of the deployment routes.
 #[derive(Clone)]
 struct Registrar {
     engine: Engine,
@@ -89,7 +88,10 @@ async fn register(
     let is_forced = new.force;
     let Registered { id, row, known } = admin.engine.register(new).await?;
     if is_v2 && known && !is_forced {
-        return Err(AdminError::conflict(format!("{} is registered as {id} already: say `force`", row.uri)));
+        return Err(AdminError::conflict(format!(
+            "{} is already registered as {id}; set `force` to register it again",
+            row.uri
+        )));
     }
     let mut document = admin.document(&id, &row, reader);
     if document.credentials {
@@ -157,14 +159,14 @@ async fn remove(
         let names: Vec<_> = current.filter(|it| it.current.as_deref() == Some(&id)).map(|it| it.service.name).collect();
         if !names.is_empty() {
             let text = format!(
-                "new invocations of {} run there: register a deployment that takes its place, or say `force=true`",
+                "this deployment receives new invocations of {}: register a replacement, or pass `force=true`",
                 names.join(", ")
             );
             return Err(AdminError::conflict(text));
         }
         let started = request::filter(&format!("version={id}"))?.ordered(false);
         if let Some(found) = engine.list(started, 1, None).await?.items.first() {
-            let text = format!("{} started there and has not ended: wait, or say `force=true`", found.id);
+            let text = format!("{} started on this deployment and has not ended: wait, or pass `force=true`", found.id);
             return Err(AdminError::conflict(text));
         }
     }

@@ -53,6 +53,6 @@ pub(super) async fn record<E: Backend>(
     let id = request::id(&id)?;
     match admin.engine.recording(id).await? {
         Some(recording) => Ok(answer::json(&recording)),
-        None => Err(AdminError::not_found(format!("there is no flow under way with the id '{id}'"))),
+        None => Err(AdminError::not_found(format!("there is no unfinished flow with the id '{id}'"))),
     }
 }

@@ -18,7 +18,7 @@ use super::{Shared, request};
 use crate::backend::Backend;
 use abide_engine::request::InvokeRequest;
 
-/// Sends a request to a handler, private ones included. Answered when it is accepted.
+/// Invokes a public or private handler, and responds once the invocation is accepted.
 pub(super) async fn invoke<E: Backend>(
     State(admin): Shared<E>,
     Path((service, handler)): Path<(String, String)>,
@@ -45,18 +45,17 @@ pub(super) async fn complete<E: Backend>(
 ) -> Result<Response, AdminError> {
     let number = number.parse().ok().filter(|number| *number >= AwakeableId::FIRST_SIGNAL);
     let number = number
-        .ok_or_else(|| AdminError::invalid(format!("awakeables are numbered from {} on", AwakeableId::FIRST_SIGNAL)))?;
+        .ok_or_else(|| AdminError::invalid(format!("awakeable numbers start at {}", AwakeableId::FIRST_SIGNAL)))?;
     signal(State(admin), &id, SignalId::Index(number), &body).await
 }
 
-/// Gives an invocation the signal of this name.
 pub(super) async fn send<E: Backend>(
     State(admin): Shared<E>,
     Path((id, name)): Path<(String, String)>,
     body: Body,
 ) -> Result<Response, AdminError> {
     if name.len() > limits::NAME_BYTES_MAX {
-        return Err(AdminError::invalid(format!("the name of a signal has at most {} bytes", limits::NAME_BYTES_MAX)));
+        return Err(AdminError::invalid(format!("a signal name must not exceed {} bytes", limits::NAME_BYTES_MAX)));
     }
     signal(State(admin), &id, SignalId::Name(name), &body).await
 }
@@ -73,7 +72,7 @@ async fn signal<E: Backend>(
         (None, None) => SignalResult::Void(Void {}),
         (Some(value), None) => SignalResult::Value(Value { content: bytes(value) }),
         (None, Some(reason)) => SignalResult::Failure(Failure::new(500, reason)),
-        (Some(_), Some(_)) => return Err(AdminError::invalid("an answer is either a `value` or a `failure`")),
+        (Some(_), Some(_)) => return Err(AdminError::invalid("pass either `value` or `failure`, not both")),
     };
     match admin.engine.answer(id, signal, result).await? {
         Verdict::Done | Verdict::Appended | Verdict::Created(_) | Verdict::Node(_) => {

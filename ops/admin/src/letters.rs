@@ -1,4 +1,4 @@
-//! Dead letters: one-way invocations that failed. Not in the reference.
+//! Dead letters: one-way invocations that failed. Restate's admin API has no such routes.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::request::Parameters;
 use super::{AdminState, Shared};
 use crate::backend::Backend;
 
-/// Letters that are redriven at the same time.
+/// The maximum number of redrives in flight.
 const CONCURRENT: usize = 64;
 
 pub(super) async fn list<E: Backend>(
@@ -58,7 +58,7 @@ pub(super) async fn drop<E: Backend>(
     Ok(StatusCode::OK.into_response())
 }
 
-/// Redrives up to `limit` letters of a service; `more` says whether there are others.
+/// Redrives up to `limit` dead letters of a service.
 pub(super) async fn redrive_all<E: Backend>(
     State(admin): Shared<E>,
     Path(service): Path<String>,

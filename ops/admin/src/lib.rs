@@ -168,7 +168,7 @@ fn routes<E: Backend>(admin: Arc<AdminState<E>>, beside: Router) -> Router {
         .nest("/v4", api.clone())
         .nest("/v5", api)
         .route("/v1/{*rest}", axum::routing::any(removed))
-        .fallback(|| async { AdminError::not_found("there is nothing under this path") })
+        .fallback(|| async { AdminError::not_found("there is no such route; `GET /openapi` lists them") })
         .method_not_allowed_fallback(|| async { AdminError::method() })
         .layer(middleware::from_fn(log_orders))
         .with_state(admin)

@@ -1,4 +1,4 @@
-//! Orders for single invocations (service protocol §5.3; `reschedule` is not in the reference).
+//! Orders for single invocations (service protocol §5.3). `reschedule` is specific to Abide.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -25,7 +25,6 @@ pub(super) struct Details<'a> {
     pub(super) delay: Option<Cow<'a, str>>,
 }
 
-/// The order of this name.
 pub(super) fn order(name: &str, details: &Details<'_>, now: Millis) -> Result<Order, AdminError> {
     let deployment = |default| deployment(details.deployment.as_deref(), default);
     Ok(match name {
@@ -56,7 +55,7 @@ fn deployment(text: Option<&str>, default: Deployment) -> Result<Deployment, Adm
         Some("latest" | "dp_native" | NATIVE_DEPLOYMENT) => Ok(Deployment::Latest),
         // The id of a deployment is the version of its code.
         Some(version) if !version.is_empty() => Ok(Deployment::Version(version.to_owned())),
-        Some(_) => Err(AdminError::invalid("write keep, latest, a deployment, or a version of the code")),
+        Some(_) => Err(AdminError::invalid("`deployment` must be `keep`, `latest`, a deployment id or a code version")),
     }
 }
 
@@ -80,7 +79,7 @@ pub(super) async fn control<E: Backend>(
     }
 }
 
-/// The old spelling of cancel, kill and purge: 202 whenever there is such an invocation.
+/// The older route for cancel, kill and purge. It also responds with 202 for an invocation that has already completed.
 pub(super) async fn end<E: Backend>(
     State(admin): Shared<E>,
     Path(id): Path<String>,
@@ -93,7 +92,7 @@ pub(super) async fn end<E: Backend>(
         "kill" => Order::Kill,
         "purge" => Order::Purge,
         mode => {
-            let text = format!("The mode '{mode}' is not known; there are cancel, kill and purge");
+            let text = format!("unknown mode '{mode}'; expected cancel, kill or purge");
             return Err(AdminError::invalid(text));
         }
     };

@@ -14,12 +14,9 @@ use serde_json::error::Category;
 use super::answer::AdminError;
 use abide_engine::delay;
 
-/// The default page size.
 const LIMIT_DEFAULT: usize = 100;
-/// The maximum page size.
 pub(super) const LIMIT_MAX: usize = 1_000;
 
-/// The query parameters.
 pub(super) struct Parameters(pub(super) Option<String>);
 
 impl Parameters {
@@ -28,7 +25,6 @@ impl Parameters {
         delay::parameter(self.0.as_deref()?, name)
     }
 
-    /// How many items a page has.
     pub(super) fn limit(&self) -> Result<usize, AdminError> {
         self.get("limit").map_or(Ok(LIMIT_DEFAULT), |text| {
             let limit = text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
@@ -61,19 +57,16 @@ pub(super) fn check_spelling(request: Request) -> Result<Request, AdminError> {
     Ok(request)
 }
 
-/// The invocation that a path names.
 pub(super) fn id(text: &str) -> Result<InvocationId, AdminError> {
     text.parse().map_err(|error| {
         AdminError::invalid(format!("The request field 'invocation_id' is invalid. Reason: bad format: {error}"))
     })
 }
 
-/// The filter in a text.
 pub(super) fn filter(text: &str) -> Result<Filter, AdminError> {
     Filter::parse(text).map_err(|error: FilterError| AdminError::invalid(error.to_string()))
 }
 
-/// Where a page of invocations begins.
 pub(super) fn cursor(text: &str) -> Result<Cursor, AdminError> {
     text.parse().map_err(|error| AdminError::invalid(format!("{error}")))
 }
@@ -84,16 +77,16 @@ pub(super) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
             Category::Data => StatusCode::UNPROCESSABLE_ENTITY,
             Category::Syntax | Category::Eof | Category::Io => StatusCode::BAD_REQUEST,
         };
-        AdminError::new(status, error::INVALID_REQUEST, format!("the body is not as expected: {fault}"))
+        AdminError::new(status, error::INVALID_REQUEST, format!("invalid request body: {fault}"))
     })
 }
 
-/// The point in time that exactly one of `at` and `delay` names.
+/// Parses a start time from exactly one of `at` and `delay`.
 pub(super) fn time(at: Option<&str>, delay: Option<&str>, now: Millis) -> Result<Millis, AdminError> {
     let time = match (at, delay) {
         (Some(at), None) => delay::parse_time(at, now),
         (None, Some(delay)) => delay::parse(delay).map(|delay| now.plus(delay::ms(delay))),
-        _ => Err("name the new time with either `at` or `delay`".to_owned()),
+        _ => Err("pass exactly one of `at` and `delay`".to_owned()),
     };
     time.map_err(AdminError::invalid)
 }

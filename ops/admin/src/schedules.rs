@@ -1,4 +1,4 @@
-//! Schedules as resources: `/schedules`, `/schedules/{name}`.
+//! The `/schedules` routes.
 
 mod body;
 mod render;
@@ -26,7 +26,6 @@ use abide_engine::engine::{Engine, SCHEDULES_PER_PAGE_MAX};
 use abide_engine::request::EngineError;
 use abide_engine::schedule::{ScheduleDetails, ScheduleWrite};
 
-/// The default page size.
 const PER_PAGE_DEFAULT: usize = 100;
 /// Largest body: the input, headers, and room for the rest with its escapes.
 const BODY_BYTES_MAX: usize = 2 * (limits::SCHEDULE_INPUT_BYTES_MAX + limits::HEADER_BYTES_MAX);
@@ -111,7 +110,7 @@ async fn list<S: Schedules>(State(schedules): Shared<S>, RawQuery(query): RawQue
         None => PER_PAGE_DEFAULT,
         Some(text) => {
             let known = text.parse().ok().filter(|limit| (1..=SCHEDULES_PER_PAGE_MAX).contains(limit));
-            let reason = format!("`limit` is a number from 1 to {SCHEDULES_PER_PAGE_MAX}, not '{text}'");
+            let reason = format!("`limit` must be between 1 and {SCHEDULES_PER_PAGE_MAX}, not '{text}'");
             known.ok_or_else(|| AdminError::invalid(reason))?
         }
     };
@@ -137,7 +136,7 @@ async fn put<S: Schedules>(
     let create_only = match Parameters(query).get("create_only").as_deref() {
         None | Some("false") => false,
         Some("true") => true,
-        Some(other) => return Err(AdminError::invalid(format!("`create_only` is true or false, not '{other}'"))),
+        Some(other) => return Err(AdminError::invalid(format!("`create_only` must be true or false, not '{other}'"))),
     };
     let mut body = body::read(&read(body).await?)?;
     let (paused, version) = (body.paused, body.version.take());
@@ -191,7 +190,7 @@ async fn order<S: Schedules>(
         }
         _ => {
             return Err(AdminError::not_found(format!(
-                "'{verb}' is not an order for schedules; there are pause, resume and trigger"
+                "unknown schedule order '{verb}'; expected pause, resume or trigger"
             )));
         }
     }

@@ -57,7 +57,7 @@ impl<S: Sync> FromRequestParts<S> for Reader {
     }
 }
 
-/// Describes a service. `revision` knows deployments.
+/// Describes a service. `revision` returns the revision of a deployment.
 pub(super) fn metadata(
     service: &ServiceDescriptor,
     defaults: &Defaults,
@@ -96,7 +96,6 @@ pub(super) fn metadata(
     }
 }
 
-/// Describes the handler with this number.
 pub(super) fn handler(service: &ServiceDescriptor, number: usize, defaults: &Defaults, reader: Reader) -> Handler {
     let handler = &service.handlers[number];
     let (options, own, runs) = (service.options_of(number), &handler.options, handler.access == Access::Workflow);

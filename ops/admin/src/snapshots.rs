@@ -1,4 +1,4 @@
-//! Snapshots of partitions outside of the nodes: `/cluster/snapshots`.
+//! The `/cluster/snapshots` routes.
 
 use abide_api::{
     Snapshot, SnapshotBody, SnapshotFailed, SnapshotFault, SnapshotMade, SnapshotManifest, Snapshots, SnapshotsMade,
@@ -85,12 +85,12 @@ async fn verify(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
 
 fn archive(engine: &Engine) -> Result<&Archive, AdminError> {
     engine.archive().ok_or_else(|| {
-        let message = "`snapshot.to` is not set on this node: nothing is saved, and nothing is known of what was";
+        let message = "`snapshot.to` is not set on this node, so it cannot create or read snapshots";
         AdminError::new(StatusCode::CONFLICT, error::CONFLICT, message)
     })
 }
 
-/// The partition that is named, or all.
+/// Returns the named partition, or all partitions.
 fn chosen(archive: &Archive, named: Option<&str>) -> Result<Vec<PartitionId>, AdminError> {
     let Some(named) = named else { return Ok(archive.groups().collect()) };
     let id = named.parse().ok().filter(|id| archive.groups().any(|known| known == *id));

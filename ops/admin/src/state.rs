@@ -1,4 +1,4 @@
-//! State of objects: read as it is applied, changed by edits that queue like exclusive invocations.
+//! Reads and edits object state. Edits queue like exclusive invocations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -145,7 +145,7 @@ fn check(edit: &StateEdit) -> Result<(), AdminError> {
     for change in &edit.changes {
         let field = &change.field;
         if field.is_empty() || field.len() > limits::NAME_BYTES_MAX {
-            return Err(AdminError::invalid(format!("a field's name has 1 to {} bytes", limits::NAME_BYTES_MAX)));
+            return Err(AdminError::invalid(format!("a field name must have 1 to {} bytes", limits::NAME_BYTES_MAX)));
         }
         if change.value.as_ref().is_some_and(|value| value.len() > limits::STATE_VALUE_BYTES_MAX) {
             return Err(too_large(format!("`{field}` is larger than {} bytes", limits::STATE_VALUE_BYTES_MAX)));
@@ -165,7 +165,7 @@ fn object<E: Backend>(admin: &Arc<AdminState<E>>, service: String, key: String) 
     Ok(ObjectId { service, key })
 }
 
-/// `<changes>.<writer>`, both in decimal.
+/// Formats a version as `<changes>.<writer>`, both in decimal.
 fn version_text(version: StateVersion) -> String {
     format!("{}.{}", version.version, version.writer)
 }
@@ -177,7 +177,7 @@ fn expected(text: Option<&str>) -> Result<Option<StateVersion>, AdminError> {
     };
     text.map(|text| {
         parse(text).ok_or_else(|| {
-            AdminError::invalid("`version` is not a version of a state; pass the one that was read, such as `4.3`")
+            AdminError::invalid("invalid `version`; pass the version that was read with the state, such as `4.3`")
         })
     })
     .transpose()

@@ -16,7 +16,7 @@ use ureq::http::{Method, Request};
 
 use crate::error::CliError;
 
-/// Largest answer that is read, in bytes.
+/// The maximum response size, in bytes.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
 const CONNECT_TIME: Duration = Duration::from_secs(5);
@@ -131,14 +131,14 @@ impl Client {
         path: &Path,
         body: &impl Serialize,
     ) -> Result<Told<T>, CliError> {
-        let body = serde_json::to_string(body).expect("names in documents are texts");
+        let body = serde_json::to_string(body).expect("API types serialize to JSON");
         self.read(path, &self.send_body(method, path, Some(&body))?.success()?)
     }
 
     fn read<T: DeserializeOwned>(&self, path: &Path, answer: &Answer) -> Result<Told<T>, CliError> {
         serde_json::from_str(&answer.body).map_err(|error| {
             CliError::Local(format!(
-                "{} at {} answered {} with something that is not understood ({error}); is it an Abide node?",
+                "{} at {} sent an invalid response to {} ({error}); is it an Abide node?",
                 self.door.what(),
                 self.base(),
                 path.0
@@ -239,7 +239,7 @@ impl Answer {
         serde_json::from_str::<Renewed>(&self.body).ok().map(|renewed| renewed.new_invocation_id)
     }
 
-    /// The body as an error: a [`Refused`], or plain text.
+    /// Converts the body, a [`Refused`] or plain text, to an error.
     pub(crate) fn error(&self) -> CliError {
         let refused: Refused = serde_json::from_str(&self.body).unwrap_or_default();
         let message = if !refused.message.is_empty() {
@@ -290,7 +290,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Told<T> {
     }
 }
 
-/// `http://host:port` without a slash at the end.
+/// Normalizes an address to `http://host:port`.
 fn base(door: Door, address: &str) -> Result<String, CliError> {
     let bad = |reason: &str| {
         CliError::Usage(format!(
@@ -302,11 +302,11 @@ fn base(door: Door, address: &str) -> Result<String, CliError> {
     };
     let address = address.trim().trim_matches(['"', '\'']).trim_end_matches('/');
     if address.starts_with("https://") {
-        return Err(bad("nodes do not serve TLS on this door"));
+        return Err(bad("this listener does not support TLS"));
     }
     let host = address.strip_prefix("http://").unwrap_or(address);
     if host.is_empty() || host.contains("://") || host.contains(char::is_whitespace) {
-        return Err(bad("no HTTP address"));
+        return Err(bad("it is not an HTTP address"));
     }
     if let Ok(port @ 1..) = host.strip_prefix(':').unwrap_or(host).parse::<u16>() {
         return Ok(format!("http://127.0.0.1:{port}"));
@@ -323,7 +323,7 @@ fn base(door: Door, address: &str) -> Result<String, CliError> {
 pub(crate) struct Path(String);
 
 impl Path {
-    /// `/a/b`, each segment escaped.
+    /// Escapes and joins the segments.
     pub(crate) fn of<'a>(segments: impl IntoIterator<Item = &'a str>) -> Self {
         let mut path = String::new();
         for segment in segments {
@@ -333,7 +333,7 @@ impl Path {
         Self(path)
     }
 
-    /// With a query parameter, unless `value` is absent.
+    /// Appends a query parameter, unless `value` is absent.
     pub(crate) fn with(mut self, name: &str, value: Option<impl ToString>) -> Self {
         if let Some(value) = value {
             self.0.push(if self.0.contains('?') { '&' } else { '?' });
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_need_no_scheme_and_lose_their_slash() {
+    fn addresses_are_normalized() {
         for address in ["http://localhost:9070", "http://localhost:9070/", "localhost:9070", " localhost:9070 "] {
             assert_eq!(base(Door::Admin, address).unwrap(), "http://localhost:9070");
         }
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_keeps_what_is_not_known() {
+    fn response_keeps_unknown_fields() {
         let text = r#"{"keys":["a"],"next":null,"colour":"red"}"#;
         let told: Told<abide_api::Keys> = serde_json::from_str(text).unwrap();
         assert_eq!((told.keys.len(), serde_json::to_string(&told).unwrap().as_str()), (1, text));

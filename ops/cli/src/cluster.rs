@@ -17,7 +17,6 @@ use crate::output::Output;
 use crate::text::{Style, clean};
 use crate::{Context, Watch, restore, snapshots};
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Show nodes, leaders and problems on one screen.
@@ -63,10 +62,6 @@ pub(crate) enum Command {
     Restore(restore::Args),
 }
 
-/// Runs a subcommand.
-///
-/// # Errors
-/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::Status { watch } => {
@@ -104,7 +99,6 @@ pub(crate) fn certs(output: &Output, command: &certs::Command) -> Result<(), Cli
     certs::run(output, command)
 }
 
-/// Names on one line.
 fn names(names: &[String]) -> String {
     clean(&names.join(" "))
 }

@@ -11,7 +11,6 @@ use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, failure};
 use crate::{Context, Page, rest};
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// List dead letters, oldest first.
@@ -44,7 +43,6 @@ pub(crate) enum Command {
     },
 }
 
-/// The selected dead letters.
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct Chosen {
@@ -56,7 +54,6 @@ pub(crate) struct Chosen {
     service: Option<String>,
 }
 
-/// The address of a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     service: String,
@@ -90,10 +87,6 @@ fn address(text: &str) -> Result<Address, String> {
     }
 }
 
-/// Runs a subcommand.
-///
-/// # Errors
-/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::List { service, page } => {
@@ -115,7 +108,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
                 context.output.note(&format!("{}: {}", place(&letter.place), clean(&letter.error)));
             }
             if answer.more {
-                context.output.note("There are more; run the same command again for the next ones.");
+                context.output.note("More dead letters remain; repeat the command to send them.");
             }
             if failed > 0 { Err(CliError::Partly { failed, total: failed + sent }) } else { Ok(()) }
         }
@@ -124,8 +117,8 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
         }),
         Command::Drop { letters } => {
             let question = match letters.as_slice() {
-                [letter] => format!("Forget the dead letter {}?", letter.shown()),
-                letters => format!("Forget {} dead letters?", letters.len()),
+                [letter] => format!("Delete the dead letter {}?", letter.shown()),
+                letters => format!("Delete {} dead letters?", letters.len()),
             };
             context.output.confirm(&question)?;
             each(context, &letters, |letter| {
@@ -136,7 +129,6 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     }
 }
 
-/// Formats the address of a dead letter.
 fn place(place: &LetterPlace) -> String {
     clean(&format!("{}/{}/{}", place.service, place.partition, place.seq))
 }
@@ -247,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_shows_addresses_to_copy() {
+    fn list_shows_parseable_addresses() {
         assert_eq!(
             list(&Letters { deadletters: vec![letter()], next: None }, &style()),
             "DEAD LETTER  TARGET     WHEN    TRIES  FAILURE                INVOCATION\n\
@@ -258,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_description_has_the_input() {
+    fn description_includes_the_input() {
         let details = LetterDetails {
             letter: letter(),
             input: Some("{\"to\":\"x\"}".into()),

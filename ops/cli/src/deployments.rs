@@ -15,7 +15,6 @@ use crate::{Context, Watch};
 /// The polling interval while a deployment drains.
 const DRAIN_LOOK: Duration = Duration::from_secs(1);
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Register a deployment. Shows the changes and asks for confirmation.
@@ -84,7 +83,7 @@ pub(crate) struct Update {
     /// Whether to use HTTP/1.1 instead of HTTP/2.
     #[arg(long)]
     use_http_11: Option<bool>,
-    /// Whether its handlers are given the headers `authorization`, `proxy-authorization` and `cookie` of requests.
+    /// Whether to pass the headers `authorization`, `proxy-authorization` and `cookie` to its handlers.
     #[arg(long)]
     credentials: Option<bool>,
     /// Allow the deployment to drop services and handlers. Invocations that need them fail until they return.
@@ -97,10 +96,6 @@ fn pair(text: &str) -> Result<(String, String), String> {
     pair.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or_else(|| "expected NAME=VALUE".to_owned())
 }
 
-/// Runs a subcommand.
-///
-/// # Errors
-/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::Register(register) => {
@@ -117,11 +112,12 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
             };
             let found = context.admin.ask_with::<Deployment>(&Method::POST, &path, &body)?;
             if found.created_at.is_some() {
-                let text = format!("registered already as {}; --force asks it what it offers now\n", clean(&found.id));
+                let text =
+                    format!("already registered as {}; use --force to discover its services again\n", clean(&found.id));
                 return context.output.result(&found, |_| text);
             }
             context.output.note(preview(&found, &context.output.style()).trim_end());
-            context.output.confirm("Use these services?")?;
+            context.output.confirm("Register these services?")?;
             let body = DeploymentBody { dry_run: false, ..body };
             let made = context.admin.ask_with::<Deployment>(&Method::POST, &path, &body)?;
             context.output.result(&made, |_| format!("registered as {}\n", clean(&made.id)))
@@ -140,13 +136,13 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
             let body = DeploymentChange { uri, additional_headers, use_http_11, credentials, overwrite, dry_run: true };
             let found = context.admin.ask_with::<Deployment>(&Method::PATCH, &path, &body)?;
             context.output.note(preview(&found, &context.output.style()).trim_end());
-            context.output.confirm("Change it so?")?;
+            context.output.confirm("Apply this change?")?;
             let body = DeploymentChange { dry_run: false, ..body };
             let made = context.admin.ask_with::<Deployment>(&Method::PATCH, &path, &body)?;
             context.output.result(&made, |_| format!("changed {}\n", clean(&made.id)))
         }
         Command::Remove { id, force, wait } => {
-            context.output.confirm(&format!("Forget the deployment {}?", clean(&id)))?;
+            context.output.confirm(&format!("Remove the deployment {}?", clean(&id)))?;
             if wait {
                 drain(context, &id)?;
             }
@@ -166,7 +162,7 @@ fn drain(context: &Context, id: &str) -> Result<(), CliError> {
     loop {
         let left = context.admin.get::<Invocations>(&path)?;
         let Some(first) = left.invocations.first() else { return Ok(()) };
-        let now = format!("waiting for invocations that started there, such as {}", clean(&first.id));
+        let now = format!("waiting for invocations that started on this deployment, such as {}", clean(&first.id));
         if now != told {
             context.output.note(&now);
             told = now;
@@ -179,8 +175,8 @@ fn drain(context: &Context, id: &str) -> Result<(), CliError> {
 fn preview(found: &Deployment, style: &Style) -> String {
     let change = |service: &DeployedService| match service.current.as_deref() {
         None => "new".to_owned(),
-        Some(current) if current == found.id => "renewed".to_owned(),
-        Some(current) => format!("takes the place of {}", clean(current)),
+        Some(current) if current == found.id => "updated".to_owned(),
+        Some(current) => format!("replaces {}", clean(current)),
     };
     let mut out = format!("{}\n", style.paint(Tone::Strong, &clean(&found.uri)));
     for service in &found.services {
@@ -203,7 +199,7 @@ const LIST: &[Column] = &[
 ];
 
 fn list(found: &Deployments, style: &Style) -> String {
-    let identity = found.identity.as_deref().map(|key| format!("Requests to them are signed: {}\n", clean(key)));
+    let identity = found.identity.as_deref().map(|key| format!("Requests to deployments are signed: {}\n", clean(key)));
     let identity = identity.unwrap_or_default();
     if found.deployments.is_empty() {
         return format!("No deployments are registered.\n{identity}");
@@ -272,23 +268,22 @@ mod tests {
     }
 
     #[test]
-    fn it_says_what_changes_before_it_asks() {
-        for (current, expected) in [(None, "new"), (Some("dp_2"), "renewed"), (Some("dp_1"), "takes the place of dp_1")]
-        {
+    fn preview_shows_the_effect_on_each_service() {
+        for (current, expected) in [(None, "new"), (Some("dp_2"), "updated"), (Some("dp_1"), "replaces dp_1")] {
             let expected = format!("http://cart:9080\n  object Cart: {expected} (add, show)\n");
             assert_eq!(preview(&cart(current), &PLAIN), expected);
         }
     }
 
     #[test]
-    fn a_list_shows_which_code_is_current() {
+    fn list_marks_superseded_services() {
         let deployments = vec![cart(Some("dp_2")), Deployment { id: "dp_1".into(), ..cart(Some("dp_2")) }];
         assert_eq!(
             list(&Deployments { deployments, identity: Some("publickeyv1_x".into()) }, &PLAIN),
             "ID    URI               SERVICES\n\
              dp_2  http://cart:9080  Cart\n\
              dp_1  http://cart:9080  (Cart)\n\
-             Requests to them are signed: publickeyv1_x\n"
+             Requests to deployments are signed: publickeyv1_x\n"
         );
     }
 }

@@ -32,7 +32,7 @@ impl Edited {
 /// # Errors
 /// Fails if the editor is missing or fails. Also fails if the text is not a JSON object, and keeps the file in that case.
 pub(crate) fn edit(name: &str, document: &Document) -> Result<Edited, CliError> {
-    let failed = |error: std::io::Error| CliError::Local(format!("cannot make a file to edit: {error}"));
+    let failed = |error: std::io::Error| CliError::Local(format!("cannot create a temporary file: {error}"));
     let mut file =
         tempfile::Builder::new().prefix(&format!("abide-{name}-")).suffix(".json").tempfile().map_err(failed)?;
     file.write_all(json(document, true).as_bytes()).and_then(|()| file.flush()).map_err(failed)?;
@@ -48,7 +48,7 @@ pub(crate) fn edit(name: &str, document: &Document) -> Result<Edited, CliError> 
     if !status.success() {
         return Err(CliError::Local(format!("the editor `{editor}` ended with {status}; nothing was changed")));
     }
-    // Editors may have put another file in its place.
+    // Read by path, because editors may replace the file.
     let bytes = std::fs::read(file.path())
         .map_err(|error| CliError::Local(format!("cannot read {} back: {error}", file.path().display())))?;
     let text = match input::decode(&bytes) {
@@ -58,9 +58,12 @@ pub(crate) fn edit(name: &str, document: &Document) -> Result<Edited, CliError> 
     match serde_json::from_str(&text) {
         Ok(document) => Ok(Edited { document, file }),
         Err(error) if error.is_data() => {
-            Err(CliError::Usage(format!("not a JSON object any more; nothing was changed. {}", kept(file))))
+            Err(CliError::Usage(format!("the edited text is not a JSON object; nothing was changed. {}", kept(file))))
         }
-        Err(error) => Err(CliError::Usage(format!("not JSON any more: {error}; nothing was changed. {}", kept(file)))),
+        Err(error) => Err(CliError::Usage(format!(
+            "the edited text is not valid JSON: {error}; nothing was changed. {}",
+            kept(file)
+        ))),
     }
 }
 

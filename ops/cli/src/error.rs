@@ -23,15 +23,13 @@ pub(crate) enum Exit {
 /// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
-    /// The command line is wrong in a way that its parser cannot see.
+    /// A usage error that clap cannot detect.
     #[error("{0}")]
     Usage(String),
-    /// No answer from the server.
     #[error(
         "cannot reach {what} at {address}: {cause}\nIs the node running there? Set another address with `{flag} URL` or the variable {variable}."
     )]
     Unreachable { what: &'static str, address: String, cause: String, flag: &'static str, variable: &'static str },
-    /// The server answered with an error.
     #[error("{message}{}", code_note(.code))]
     Answered { status: u16, message: String, code: Option<String> },
     /// Direct access to snapshots or a data folder failed.
@@ -46,13 +44,11 @@ pub(crate) enum CliError {
     /// The printed result reports a problem.
     #[error("{message}")]
     Shown { message: String, exit: Exit },
-    /// An invocation ended with a failure.
     #[error("the invocation failed with code {code}: {message}")]
     InvocationFailed { code: u64, message: String },
     /// The operator declined the confirmation.
     #[error("aborted; nothing was changed")]
     Aborted,
-    /// A file, the editor or the terminal.
     #[error("{0}")]
     Local(String),
 }

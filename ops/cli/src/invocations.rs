@@ -18,7 +18,6 @@ use crate::api::Path;
 use crate::error::{CliError, Exit};
 use crate::{Context, Page};
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// List matching invocations, oldest first within each partition.
@@ -99,7 +98,6 @@ pub(crate) enum Command {
     },
 }
 
-/// A new time.
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct When {
@@ -111,10 +109,6 @@ pub(crate) struct When {
     delay: Option<String>,
 }
 
-/// Runs a subcommand.
-///
-/// # Errors
-/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::List { selection, columns, page } => list(context, &selection, &columns, &page),

@@ -35,16 +35,15 @@ use crate::output::Output;
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0    done
-  1    the operation failed, or some of several did
-  2    wrong usage: the command line, or a value the server refuses (400)
-  3    there is no such thing (404)
-  4    its state does not allow it (409, 410, 422, 425), or there is no result yet
+  0    success
+  1    the operation failed completely or in part
+  2    invalid command line or value (400)
+  3    not found (404)
+  4    conflict with the current state (409, 410, 422, 425), or there is no result yet
   5    the server cannot be reached
-  130  aborted at the question";
+  130  confirmation declined";
 
-/// Heading of the options that every command has.
-const EVERYWHERE: &str = "Options of every command";
+const EVERYWHERE: &str = "Global options";
 
 /// Inspect and control an Abide node or cluster.
 #[derive(Parser)]
@@ -64,7 +63,7 @@ struct Global {
     /// Address of the ingress, or several. Only `attach` and `output` use it.
     #[arg(long, global = true, help_heading = EVERYWHERE, env = "ABIDE_INGRESS", hide_env_values = true, default_value = "http://127.0.0.1:8080", value_name = "URL", value_delimiter = ',')]
     ingress: Vec<String>,
-    /// How long to wait for an answer.
+    /// The timeout of each request.
     #[arg(long, global = true, help_heading = EVERYWHERE, default_value = "30s", value_name = "TIME", value_parser = abide_api::input::duration)]
     request_timeout: Duration,
     /// Print one JSON document instead of text (with --watch, one line each time).
@@ -106,7 +105,7 @@ enum Command {
     /// Create, list, verify and restore snapshots, with or without a running node.
     #[command(subcommand)]
     Snapshot(snapshots::Command),
-    /// Run a node without handlers of its own, for services of deployments.
+    /// Run a node that gets all its services from deployments.
     #[command(disable_help_flag = true)]
     Serve {
         /// Settings of the node; `--help` explains them.
@@ -129,7 +128,6 @@ struct Context {
 }
 
 impl Context {
-    /// A client of the ingress that waits at most `patience` for an answer.
     fn ingress(&self, patience: Option<Duration>) -> Result<Client, CliError> {
         Client::new(Door::Ingress, &self.ingress, patience)
     }
@@ -205,7 +203,6 @@ struct Page {
     watch: Watch,
 }
 
-/// Whether a list is repeated.
 #[derive(Args, Clone)]
 struct Watch {
     /// Refresh at this interval. A bare number means seconds.
@@ -223,7 +220,6 @@ fn interval(text: &str) -> Result<Duration, String> {
 }
 
 impl Page {
-    /// `path` with the page's parameters.
     fn of(&self, path: api::Path) -> api::Path {
         path.with("limit", Some(self.limit)).with("after", self.after.as_deref())
     }
@@ -232,7 +228,7 @@ impl Page {
 /// Returns a hint on how to fetch the next page, if there is one.
 fn rest(next: Option<&str>, style: &text::Style) -> String {
     next.map_or_else(String::new, |next| {
-        let how = format!("There are more: --after {}", text::clean(next));
+        let how = format!("Next page: --after {}", text::clean(next));
         format!("{}\n", style.paint(text::Tone::Faint, &how))
     })
 }
@@ -242,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 }

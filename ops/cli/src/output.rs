@@ -16,7 +16,6 @@ const BEGIN: &str = "\u{1b}[2J\u{1b}[?25l";
 /// Shows the cursor again.
 const END: &str = "\u{1b}[?25h\n";
 
-/// Where results go, and how.
 pub(crate) struct Output {
     json: bool,
     yes: bool,
@@ -33,7 +32,6 @@ impl Output {
         self.json
     }
 
-    /// How text is laid out now.
     pub(crate) fn style(&self) -> Style {
         let terminal = io::stdout().is_terminal();
         let quiet = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
@@ -43,7 +41,7 @@ impl Output {
         Style { width, colors: terminal && !quiet && !dumb, absolute: self.absolute, now: SystemTime::now() }
     }
 
-    /// The result: `document` with `--json`, otherwise the text that `render` makes of it.
+    /// Prints `document` with `--json`, and the text from `render` otherwise.
     ///
     /// # Errors
     /// Standard output cannot be written. A closed pipe ends the process quietly.
@@ -96,7 +94,7 @@ impl Output {
         }
     }
 
-    /// One document on one line, with and without `--json`.
+    /// Prints a document on one line, with or without `--json`.
     ///
     /// # Errors
     /// As [`Self::result`].
@@ -137,7 +135,7 @@ impl Output {
 
 /// Serializes a document with a final newline. `many` selects indented output.
 pub(crate) fn json(document: &impl Serialize, many: bool) -> String {
-    lay_out(&serde_json::to_string(document).expect("names in documents are texts"), many) + "\n"
+    lay_out(&serde_json::to_string(document).expect("API types serialize to JSON"), many) + "\n"
 }
 
 /// Reformats JSON without parsing it, so that numbers keep all their digits.
@@ -172,7 +170,7 @@ pub(crate) fn lay_out(json: &str, many: bool) -> String {
     out
 }
 
-/// The terminal while something is drawn on it in place.
+/// A guard that restores the terminal after drawing in place.
 struct Screen {
     in_place: bool,
 }
@@ -216,11 +214,11 @@ fn over(text: &str) -> String {
 fn ask(question: &str, terminal: bool, answers: &mut impl BufRead, prompt: &mut impl Write) -> Result<(), CliError> {
     if !terminal {
         return Err(CliError::Usage(format!(
-            "{question}\nStandard input is not a terminal, so nobody can be asked; add --yes to go ahead. Nothing was \
-             changed."
+            "{question}\nCannot ask for confirmation because standard input is not a terminal; add --yes to proceed. \
+             Nothing was changed."
         )));
     }
-    let lost = |error: io::Error| CliError::Local(format!("cannot ask on this terminal: {error}"));
+    let lost = |error: io::Error| CliError::Local(format!("cannot prompt on this terminal: {error}"));
     write!(prompt, "{question} [y/N] ").and_then(|()| prompt.flush()).map_err(lost)?;
     let mut answer = String::new();
     answers.read_line(&mut answer).map_err(lost)?;
@@ -236,12 +234,12 @@ mod tests {
     use crate::error::Exit;
 
     #[test]
-    fn a_screen_is_drawn_over_the_one_before() {
+    fn redraw_overwrites_the_previous_screen() {
         assert_eq!(over("a\nbc\n"), "\u{1b}[Ha\u{1b}[K\nbc\u{1b}[K\n\u{1b}[J");
     }
 
     #[test]
-    fn documents_are_laid_out_and_not_changed() {
+    fn layout_preserves_json_values() {
         let text = r#"{ "a" : [1.50, 123456789012345678901234567890, {}, [ ]],"b\"{,:":{"c":"x, y: \\"},"d":null}"#;
         let one = r#"{"a":[1.50,123456789012345678901234567890,{},[]],"b\"{,:":{"c":"x, y: \\"},"d":null}"#;
         assert_eq!(lay_out(text, false), one);
@@ -258,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn only_yes_is_yes() {
+    fn confirmation_accepts_only_yes() {
         for yes in ["y\n", "Y\n", " yes \n", "YES"] {
             assert!(answered(true, yes).0.is_ok(), "{yes:?}");
         }
@@ -270,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_terminal_nobody_is_asked() {
+    fn confirmation_without_a_terminal_is_a_usage_error() {
         let (result, prompt) = answered(false, "y\n");
         let error = result.unwrap_err();
         assert_eq!((error.exit(), prompt.as_str()), (Exit::Usage, ""));

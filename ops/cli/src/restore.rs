@@ -25,7 +25,7 @@ pub(crate) struct Args {
     /// The snapshot store: a folder, or s3://bucket/prefix?region=…
     #[arg(long, value_name = "URL", value_parser = location)]
     from: Location,
-    /// The folder of the new node; empty or missing.
+    /// The data folder of the new node. It must be empty or missing.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// The cluster id, if the store holds several clusters.
@@ -62,7 +62,7 @@ fn time(text: &str) -> Result<Millis, String> {
 /// Fails if the store returns an error or the folder is not empty.
 pub(crate) fn run(context: &Context, args: &Args) -> Result<(), CliError> {
     if args.keep_cluster_id {
-        context.output.confirm("Keep the id of the cluster? No node of the old one may ever start again.")?;
+        context.output.confirm("Keep the cluster id? No node of the old cluster may ever start again.")?;
     }
     let report = wait_for(async {
         let repository = open_cluster(open(&args.from).await?, args.cluster.as_deref()).await?;
@@ -84,7 +84,7 @@ pub(crate) fn run(context: &Context, args: &Args) -> Result<(), CliError> {
 
 fn random() -> Result<u128, CliError> {
     let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|error| CliError::Local(format!("no random numbers: {error}")))?;
+    getrandom::fill(&mut bytes).map_err(|error| CliError::Local(format!("cannot generate a random id: {error}")))?;
     Ok(u128::from_le_bytes(bytes))
 }
 
@@ -155,50 +155,48 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     let mut line = |text: String| out.push_str(&format!("{text}\n"));
     line(String::new());
     let (first, last) = report.span();
-    line(format!("Lost is what came after {} ({} ago).", date(Time(first)), age(first)));
+    line(format!("Changes after {} ({} ago) are lost.", date(Time(first)), age(first)));
     for partition in &report.left_out {
         let text = format!("{partition} starts empty: its objects, invocations and schedules are lost.");
         line(style.paint(Tone::Bad, &text));
     }
     let apart = Duration::from_millis(last.0 - first.0);
     if report.cut.is_some() {
-        line("All restored partitions are of one moment.".into());
+        line("All partitions are restored to the same point in time.".into());
     } else if apart > APART {
         let text = format!(
-            "The partitions are of different moments: the newest is of {} ({} later).",
+            "The snapshots were taken at different times: the newest is from {} ({} later).",
             date(Time(last)),
             span(apart)
         );
         line(style.paint(Tone::Warning, &text));
     }
     if report.gaps.is_empty() {
-        line(
-            "Messages between partitions fit: none is lost, and none has arrived that its sender does not know of."
-                .into(),
-        );
+        line("No messages between partitions are lost or duplicated.".into());
     }
     for gap in &report.gaps {
         let Gap { from, to, .. } = gap;
         if gap.lost > 0 {
             let text = format!(
-                "{} messages from {from} to {to} are lost: they were sent, and {to} is from before they arrived.",
+                "{} messages from {from} to {to} are lost: the snapshot of {to} was taken before they arrived.",
                 gap.lost
             );
             line(style.paint(Tone::Warning, &text));
         }
         if gap.unknown > 0 {
             let text = format!(
-                "{} messages from {from} to {to} took effect, but {from} is from before it sent them, and may send them again.",
+                "{} messages from {from} to {to} took effect and may be sent again: the snapshot of {from} was taken \
+                 before it sent them.",
                 gap.unknown
             );
             line(style.paint(Tone::Warning, &text));
         }
     }
     for passed in report.partitions.iter().flat_map(|restored| &restored.passed).chain(&report.passed) {
-        let text = format!("Passed over {}: {} [{}]", passed.id, passed.reason, passed.code);
+        let text = format!("Skipped {}: {} [{}]", passed.id, passed.reason, passed.code);
         line(style.paint(Tone::Warning, &text));
     }
-    line(format!("{} settings of the cluster were carried over.", report.settings));
+    line(format!("{} cluster settings were restored.", report.settings));
     let (old, new) = (&report.from, &report.cluster_id);
     line(format!("The cluster {old} is restored as {new} in {}.", args.data.display()));
     line(format!(
@@ -242,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_is_said() {
+    fn report_describes_the_data_loss() {
         let style = Style { width: None, colors: false, absolute: false, now: SystemTime::UNIX_EPOCH };
         let args = Args {
             from: "x".parse().unwrap(),
@@ -257,10 +255,10 @@ mod tests {
         let (report, now) = (report(vec![gap]), Millis(1_700_000_120_000));
         let text = describe(&report, &args, now, &style);
         for part in [
-            "Lost is what came after 2023-11-14T22:13:20.000Z (2m ago).",
-            "different moments: the newest is of 2023-11-14T22:14:20.000Z (1m later).",
+            "Changes after 2023-11-14T22:13:20.000Z (2m ago) are lost.",
+            "different times: the newest is from 2023-11-14T22:14:20.000Z (1m later).",
             "2 messages from p0 to p1 are lost",
-            "2 settings of the cluster were carried over.",
+            "2 cluster settings were restored.",
             "p2 starts empty",
             "--data d --partitions 3; others join",
         ] {
@@ -268,11 +266,13 @@ mod tests {
         }
         let document = render(&report, now);
         assert_eq!((&document["loss_window_ms"], &document["messages"]["lost"]), (&json!(120_000), &json!(2)));
-        assert!(describe(&self::report(vec![]), &args, now, &style).contains("Messages between partitions fit"));
+        assert!(
+            describe(&self::report(vec![]), &args, now, &style).contains("No messages between partitions are lost")
+        );
     }
 
     #[test]
-    fn times_are_dates_or_how_long_ago() {
+    fn as_of_accepts_dates_and_ages() {
         assert_eq!(time("2023-11-14T22:13:20Z"), Ok(Millis(1_700_000_000_000)));
         let ago = time("2h").unwrap();
         assert!(now().0 - ago.0 >= 7_200_000);

@@ -16,10 +16,9 @@ use crate::target::{self, Target};
 use crate::text::clean;
 use crate::{Context, Page};
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// List schedules by name.
+    /// List schedules.
     List {
         #[command(flatten)]
         page: Page,
@@ -161,10 +160,6 @@ impl From<Overlap> for abide_api::Overlap {
     }
 }
 
-/// Runs a subcommand.
-///
-/// # Errors
-/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::List { page } => {
@@ -174,7 +169,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
         Command::Describe { name } => show(context, &context.admin.get(&path(&name))?),
         Command::Create { name, target, rule, options, paused, replace } => {
             if rule.cron.is_none() && rule.every.is_none() && rule.at.is_none() {
-                return Err(CliError::Usage("when is it due? Give one of --cron, --every and --at".to_owned()));
+                return Err(CliError::Usage("a schedule needs one of --cron, --every and --at".to_owned()));
             }
             let body = ScheduleBody { paused: paused.then_some(true), ..body(Some(target), rule, options)? };
             let path = path(&name).with("create_only", (!replace).then_some("true"));
@@ -224,7 +219,7 @@ fn change(context: &Context, name: &str, body: &ScheduleBody) -> Result<(), CliE
 fn body(target: Option<Target>, rule: Rule, options: Options) -> Result<ScheduleBody, CliError> {
     let input = options.input.map(|input| {
         serde_json::from_str(&input)
-            .map_err(|error| CliError::Usage(format!("--input is not JSON: {error}; quote texts: '\"text\"'")))
+            .map_err(|error| CliError::Usage(format!("--input is not JSON: {error}; strings need quotes: '\"text\"'")))
     });
     let headers = options.headers.iter().map(|header| {
         let (name, value) = header
@@ -258,7 +253,7 @@ fn edit_in_editor(context: &Context, name: &str, if_version: Option<String>) -> 
     let edited = edit("schedule", &before)?;
     let (set, gone) = difference(&before, &edited.document);
     if set.is_empty() && gone.is_empty() {
-        return context.output.result(&schedule, |_| format!("{name} is as it was\n"));
+        return context.output.result(&schedule, |_| format!("{name} is unchanged\n"));
     }
     let version = if_version.or_else(|| schedule.version.clone());
     let sent =
@@ -297,12 +292,12 @@ fn changed(before: &Document, after: &Document) -> Result<ScheduleBody, CliError
             "headers" => drop(set.insert(name, to_raw_value(&json!({})).expect("values serialize"))),
             // A new timing rule replaces the old one with all its fields.
             "cron" | "zone" | "every" | "from" | "at" => {}
-            _ => return Err(CliError::Usage(format!("a schedule cannot be without `{name}`"))),
+            _ => return Err(CliError::Usage(format!("`{name}` cannot be removed from a schedule"))),
         }
     }
     serde_json::to_string(&set)
         .and_then(|text| serde_json::from_str(&text))
-        .map_err(|error| CliError::Usage(format!("this is not what a schedule can be changed to: {error}")))
+        .map_err(|error| CliError::Usage(format!("invalid schedule change: {error}")))
 }
 
 #[cfg(test)]
@@ -312,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn edits_are_changes() {
+    fn edited_document_becomes_a_patch() {
         let object = |value: Value| serde_json::from_value::<Document>(value).unwrap();
         let before =
             object(json!({"cron": "* * * * *", "zone": "UTC", "service": "A", "key": "k", "headers": {"a": "b"}}));
@@ -328,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_changed_is_shown() {
+    fn editor_shows_only_editable_fields() {
         let schedule = abide_api::Schedule {
             cron: Some("* * * * *".into()),
             catch_up: Some(abide_api::CatchUp::One),

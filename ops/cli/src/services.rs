@@ -10,7 +10,6 @@ use crate::table::{Column, Field, render};
 use crate::text::{Style, Tone, clean, count, yes_no};
 use crate::{Context, Watch};
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// List services with their kinds and handlers.
@@ -52,10 +51,6 @@ pub(crate) struct Configure {
     abort_timeout: Option<String>,
 }
 
-/// Runs a subcommand.
-///
-/// # Errors
-/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::List { watch } => {
@@ -101,7 +96,7 @@ const LIST: &[Column] = &[
 
 fn list(services: &Services, style: &Style) -> String {
     if services.services.is_empty() {
-        return "No services are bound.\n".to_owned();
+        return "No services yet.\n".to_owned();
     }
     let rows: Vec<_> = services.services.iter().map(row).collect();
     render(LIST, &rows, style)
@@ -175,7 +170,7 @@ fn about(documentation: Option<&str>) -> Option<String> {
     Some(clean(&documentation?.split_whitespace().collect::<Vec<_>>().join(" ")))
 }
 
-/// `500ms × 2 up to 1m, 70 attempts, then pause`.
+/// Formats a policy as `500ms × 2 up to 1m, 70 attempts, then pause`.
 fn policy(policy: &RetryPolicy) -> Option<String> {
     let mut out = policy.initial_interval.clone()?;
     if let Some(factor) = policy.exponentiation_factor {
@@ -189,7 +184,7 @@ fn policy(policy: &RetryPolicy) -> Option<String> {
             let then = policy.on_max_attempts.as_deref().unwrap_or_default().to_lowercase();
             out.push_str(&format!(", {attempts} attempts, then {then}"));
         }
-        None => out.push_str(", without end"),
+        None => out.push_str(", unlimited attempts"),
     }
     Some(clean(&out))
 }
@@ -236,17 +231,17 @@ mod tests {
     }
 
     #[test]
-    fn a_list_names_the_handlers() {
+    fn list_names_the_handlers() {
         assert_eq!(
             list(&Services { services: vec![account()] }, &PLAIN),
             "NAME     KIND    PUBLIC  REVISION  DEPLOYMENT  HANDLERS\n\
              Account  object  yes            1  dp_native   deposit, balance\n"
         );
-        assert_eq!(list(&Services::default(), &PLAIN), "No services are bound.\n");
+        assert_eq!(list(&Services::default(), &PLAIN), "No services yet.\n");
     }
 
     #[test]
-    fn a_description_reads_top_down() {
+    fn description_shows_options_and_handlers() {
         assert_eq!(
             describe(&account(), &PLAIN),
             "object Account\n  \

@@ -186,7 +186,7 @@ fn create_offline(context: &Context, to: &Location, order: &CopyOrder) -> Result
     let snapshots = copied.iter().map(|copied| made(&copied.created)).collect();
     let copies = Copies { made: SnapshotsMade { snapshots, failed: Vec::new() }, missing_entries };
     if missing_entries > 0 {
-        context.output.note(&format!("{missing_entries} entries of the logs are not in the copy"));
+        context.output.note(&format!("{missing_entries} log entries are not in the copy"));
     }
     created(context, &copies, &copies.made)
 }
@@ -290,7 +290,7 @@ fn fault(error: &SnapshotError) -> SnapshotFault {
 const MADE: &[Column] = &[
     Column::new("PARTITION"),
     Column::new("SNAPSHOT"),
-    Column::new("MADE"),
+    Column::new("CREATED"),
     Column::new("NODE").optional(3),
     Column::new("ROWS").optional(1).right(),
     Column::new("PARTS").optional(4).right(),
@@ -320,7 +320,7 @@ fn list_made(made: &SnapshotsMade, style: &Style) -> String {
 const COLUMNS: &[Column] = &[
     Column::new("PARTITION"),
     Column::new("SNAPSHOT"),
-    Column::new("MADE"),
+    Column::new("CREATED"),
     Column::new("NODE").optional(3),
     Column::new("ROWS").optional(2).right(),
     Column::new("PARTS").optional(4).right(),
@@ -356,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_shows_what_is_damaged() {
+    fn list_shows_damaged_snapshots() {
         let style = Style {
             width: None,
             colors: false,
@@ -388,13 +388,13 @@ mod tests {
         assert_eq!(
             lines(&listed),
             [
-                "PARTITION SNAPSHOT MADE NODE ROWS PARTS SIZE FAULT".to_owned(),
+                "PARTITION SNAPSHOT CREATED NODE ROWS PARTS SIZE FAULT".to_owned(),
                 format!("p0 {sound} 10m ago n1 7 1 2.0 KiB"),
                 format!("p0 {damaged} it is damaged"),
             ]
         );
         listed.snapshots.pop();
-        assert_eq!(lines(&listed)[0], "PARTITION SNAPSHOT MADE NODE ROWS PARTS SIZE");
+        assert_eq!(lines(&listed)[0], "PARTITION SNAPSHOT CREATED NODE ROWS PARTS SIZE");
         assert_eq!(list(&Snapshots::default(), &style), "There are no snapshots.\n");
     }
 }

@@ -15,7 +15,6 @@ use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, count};
 use crate::{Context, Page, rest};
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// List the keys of a service that have state.
@@ -87,10 +86,6 @@ impl Object {
     }
 }
 
-/// Runs a subcommand.
-///
-/// # Errors
-/// Returns the server's error.
 pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     match command {
         Command::Keys { service, prefix, page } => {
@@ -105,20 +100,20 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
         Command::Set { object, fields, from, if_version } => {
             let set = members(&fields, from.as_deref())?;
             if set.is_empty() {
-                return Err(CliError::Usage("set what? Give FIELD=JSON, or --from FILE".to_owned()));
+                return Err(CliError::Usage("nothing to set: pass FIELD=JSON or --from FILE".to_owned()));
             }
             let told = format!("{} set", count(set.len() as u64, "field"));
             patch(context, &object, &StateChange { version: if_version, set, clear: Vec::new() }, &told)
         }
         Command::Clear { object, all: true, if_version, .. } => {
-            context.output.confirm(&format!("Forget the whole state of {}?", object.shown()))?;
+            context.output.confirm(&format!("Delete the whole state of {}?", object.shown()))?;
             let path = object.path().with("version", if_version);
             let answer = context.admin.ask(&Method::DELETE, &path)?;
             done(context, &object, &answer, "cleared")
         }
         Command::Clear { object, fields, if_version, .. } => {
             let names = fields.iter().map(|name| clean(name)).collect::<Vec<_>>().join(", ");
-            context.output.confirm(&format!("Forget {names} of {}?", object.shown()))?;
+            context.output.confirm(&format!("Delete {names} of {}?", object.shown()))?;
             let told = format!("{} cleared", count(fields.len() as u64, "field"));
             patch(context, &object, &StateChange { version: if_version, set: BTreeMap::new(), clear: fields }, &told)
         }
@@ -131,7 +126,7 @@ fn edit_object(context: &Context, object: &Object) -> Result<(), CliError> {
     let edited = edit("state", &state.fields)?;
     let (set, clear) = difference(&state.fields, &edited.document);
     if set.is_empty() && clear.is_empty() {
-        return context.output.result(&state, |_| format!("{} is as it was\n", object.shown()));
+        return context.output.result(&state, |_| format!("{} is unchanged\n", object.shown()));
     }
     let told = format!("{} set, {} cleared", set.len(), clear.len());
     let body = StateChange { version: Some(state.version.clone()), set, clear };
@@ -149,7 +144,7 @@ fn done(context: &Context, object: &Object, answer: &Told<Edited>, told: &str) -
             return format!("{}: {told}\n", object.shown());
         }
         let id = clean(&answer.invocation_id);
-        format!("{}: accepted as {id}; it waits for the handlers before it\n", object.shown())
+        format!("{}: accepted as {id}; it is queued after earlier invocations\n", object.shown())
     })
 }
 
@@ -164,7 +159,9 @@ fn members(fields: &[String], from: Option<&str>) -> Result<BTreeMap<String, Box
         let (name, value) =
             word.split_once('=').ok_or_else(|| CliError::Usage(format!("`{word}`: expected FIELD=JSON")))?;
         let value = serde_json::from_str(value).map_err(|error| {
-            CliError::Usage(format!("the value of `{name}` is not JSON: {error}; quote texts: '{name}=\"{value}\"'"))
+            CliError::Usage(format!(
+                "the value of `{name}` is not JSON: {error}; strings need quotes: '{name}=\"{value}\"'"
+            ))
         })?;
         members.insert(name.to_owned(), value);
     }
@@ -227,7 +224,6 @@ mod tests {
 
     const PLAIN: Style = Style { width: None, colors: false, absolute: false, now: SystemTime::UNIX_EPOCH };
 
-    /// The state with these members beside those that all have.
     fn state(fields: &Value, binary: &Value) -> State {
         let document = json!({
             "service": "A", "key": "k", "version": "1.2", "queued": 3, "fields": fields, "binary": binary,
@@ -247,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_a_table_of_fields() {
+    fn state_renders_as_a_table() {
         assert_eq!(
             describe("A/k", &state(&json!({"balance": 5, "owner": "a\u{1b}b"}), &json!({})), &PLAIN),
             "A/k\n  version  1.2\n  queued   3\n\nFIELD    VALUE\nbalance  5\nowner    \"a\\u001bb\"\n"
@@ -256,14 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_a_list() {
+    fn keys_render_with_a_paging_hint() {
         let page = Keys { keys: vec!["a".into(), "b\u{7}".into()], next: Some("n".into()) };
-        assert_eq!(keys(&page, &PLAIN), "KEY\na\nb\\u{7}\nThere are more: --after n\n");
+        assert_eq!(keys(&page, &PLAIN), "KEY\na\nb\\u{7}\nNext page: --after n\n");
         assert_eq!(keys(&Keys::default(), &PLAIN), "No keys have state.\n");
     }
 
     #[test]
-    fn what_is_not_json_is_shown_too() {
+    fn binary_fields_render_as_base64() {
         let text = describe("A/k", &state(&json!({}), &json!({"raw": "AAE="})), &PLAIN);
         assert!(text.ends_with("\n\nFIELD  VALUE\nraw    base64 AAE=\n"), "{text}");
     }

@@ -113,7 +113,7 @@ fn render(known: &Known, style: &Style) -> String {
 /// `12 running, 1 paused`.
 fn under_way(counts: &BTreeMap<Status, u64>, style: &Style) -> String {
     if counts.is_empty() {
-        return "none under way".to_owned();
+        return "none unfinished".to_owned();
     }
     let one = |(status, number): (&Status, &u64)| style.paint(tone(*status), &format!("{number} {status}"));
     counts.iter().map(one).collect::<Vec<_>>().join(", ")
@@ -123,10 +123,10 @@ fn troubles(now: &Now, style: &Style) -> String {
     let mut out = "\n".to_owned();
     if !now.silent.is_empty() {
         let silent = clean(&now.silent.join(", "));
-        let text = format!("Not everything is known: {silent} did not answer.");
+        let text = format!("Incomplete data: {silent} did not answer.");
         out.push_str(&format!("{}\n", style.paint(Tone::Bad, &text)));
     } else if now.troubles.is_empty() && now.mailboxes.is_empty() {
-        out.push_str(&format!("{}\n", style.paint(Tone::Good, "Nothing needs you.")));
+        out.push_str(&format!("{}\n", style.paint(Tone::Good, "No problems right now.")));
     }
     for mailbox in &now.mailboxes {
         let tone = if mailbox.is_full() { Tone::Bad } else { Tone::Warning };
@@ -147,7 +147,7 @@ fn told(trouble: &Trouble, now: &Now, style: &Style) -> String {
     let (tone, holds) = match trouble.kind {
         TroubleKind::Paused | TroubleKind::Version => (Tone::Bad, ""),
         TroubleKind::Failing => (Tone::Warning, ""),
-        TroubleKind::Held => (Tone::Warning, "holds its key: it "),
+        TroubleKind::Held => (Tone::Warning, "holds its key and "),
     };
     let sentence = format!("{} {holds}{}", clean(&trouble.target), style.why(&trouble.why));
     let lasts = Duration::from_millis(now.at.0.0.saturating_sub(trouble.since.0.0));
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_and_troubles_are_told() {
+    fn status_shows_counts_and_problems() {
         let handler =
             |counts: &[(Status, u64)]| HandlerNow { counts: counts.iter().copied().collect(), ..HandlerNow::default() };
         let now = Now {
@@ -214,18 +214,18 @@ mod tests {
             "x is healthy\n  version      0.1.0\n  ingress      http://127.0.0.1:8080/\n  services     3\n  \
              invocations  201 running, 3 paused\n\
              \n\
-             Not everything is known: p1 did not answer.\n\
+             Incomplete data: p1 did not answer.\n\
              ! The mailbox of A/k is filling up: 6 of 10 invocations.\n\
-             ! Mail/send is paused until somebody resumes it\n  \
+             ! Mail/send is paused until an operator resumes it\n  \
                inv_1a, for 1m 30s; 2 others like it: abide inv list -f 'status=paused error=\"it'\\''s\"'\n\
-             ! Mail/send holds its key: it waits for signal `go`\n  \
+             ! Mail/send holds its key and waits for signal `go`\n  \
                inv_1a, for 1m 30s; 1 other waits for its key\n"
         );
     }
 
     #[test]
-    fn only_the_worst_are_told() {
-        assert!(shown(Now::default()).ends_with("  invocations  none under way\n\nNothing needs you.\n"));
+    fn status_limits_the_number_of_problems() {
+        assert!(shown(Now::default()).ends_with("  invocations  none unfinished\n\nNo problems right now.\n"));
         let many = Now { troubles: vec![trouble(TroubleKind::Paused, 1, 0); 12], ..Now::default() };
         let text = shown(many);
         assert!(text.matches("\n! ").count() == 10 && text.ends_with("\n… and 2 more\n"), "{text}");

@@ -36,7 +36,7 @@ pub(crate) async fn open(location: &Location) -> Result<Arc<dyn ObjectStore>, Cl
 /// Fails if `work` fails or the runtime cannot start.
 pub(crate) fn wait_for<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| CliError::Local(format!("cannot start: {error}")))?.block_on(work)
+    runtime.map_err(|error| CliError::Local(format!("cannot start the async runtime: {error}")))?.block_on(work)
 }
 
 pub(crate) fn now() -> Millis {

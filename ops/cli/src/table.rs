@@ -20,17 +20,17 @@ pub(crate) struct Column<'a> {
 }
 
 impl<'a> Column<'a> {
-    /// A column that is always shown, whole.
+    /// Creates a column that is always shown in full.
     pub(crate) const fn new(title: &'a str) -> Self {
         Self { title, rank: 0, least: None, right: false }
     }
 
-    /// May be left out; the highest `rank` goes first.
+    /// Lets a narrow table drop the column. The highest `rank` is dropped first.
     pub(crate) const fn optional(self, rank: u8) -> Self {
         Self { rank, ..self }
     }
 
-    /// May be shortened to `least` columns of the terminal.
+    /// Lets a narrow table shorten the column to `least` cells.
     pub(crate) const fn shrinks(self, least: usize) -> Self {
         Self { least: Some(least), ..self }
     }
@@ -49,12 +49,10 @@ pub(crate) struct Field {
 }
 
 impl Field {
-    /// A text with an emphasis.
     pub(crate) fn toned(text: impl Into<String>, tone: Tone) -> Self {
         Self { text: text.into(), tone: Some(tone) }
     }
 
-    /// A number, when it is known.
     pub(crate) fn number(number: Option<impl ToString>) -> Self {
         number.map(|number| number.to_string()).into()
     }
@@ -78,8 +76,8 @@ impl From<Option<String>> for Field {
     }
 }
 
-/// The table, every line with its end; the rows have as many fields as there are `columns`. Columns that are empty in all
-/// rows are left out.
+/// Renders a table. Each row must have one field per column. Optional columns that are empty in all
+/// rows are omitted.
 pub(crate) fn render(columns: &[Column<'_>], rows: &[Vec<Field>], style: &Style) -> String {
     let shown = fit(columns, rows, style.width);
     let mut table = Table::new();
@@ -129,7 +127,7 @@ fn toned(cell: Cell, tone: Tone) -> Cell {
     }
 }
 
-/// The columns to show, each with its width.
+/// Returns the index and width of each column to show.
 fn fit(columns: &[Column<'_>], rows: &[Vec<Field>], width: Option<usize>) -> Vec<(usize, usize)> {
     let mut shown: Vec<(usize, usize)> = Vec::new();
     for (index, column) in columns.iter().enumerate() {
@@ -186,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_without_a_terminal() {
+    fn table_without_a_width_is_complete() {
         assert_eq!(
             at(None),
             "ID         N  TARGET         AGE  DETAIL\n\
@@ -196,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_shortened_then_columns_go() {
+    fn narrow_table_shortens_and_drops_columns() {
         assert_eq!(
             at(Some(44)),
             "ID         N  TARGET        AGE  DETAIL\n\
@@ -213,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn colours_only_when_asked_for() {
+    fn colours_follow_the_style() {
         let style = Style { width: None, colors: true, absolute: false, now: SystemTime::UNIX_EPOCH };
         let rows = vec![vec![Field::toned("paused", Tone::Bad)]];
         assert!(render(&[Column::new("S")], &rows, &style).contains("\u{1b}["));

@@ -15,7 +15,7 @@ pub(crate) struct Target {
 /// Reads a target. Names have no slash, so everything between the first and the last one is the key.
 ///
 /// # Errors
-/// When there is no slash, or a name is empty.
+/// Fails if there is no slash or a name is empty.
 pub(crate) fn parse(text: &str) -> Result<Target, String> {
     let split = text.split_once('/').map(|(service, rest)| match rest.rsplit_once('/') {
         Some((key, handler)) => (service, Some(key), handler),
@@ -29,7 +29,6 @@ pub(crate) fn parse(text: &str) -> Result<Target, String> {
     }
 }
 
-/// Formats a target.
 pub(crate) fn show(service: &str, key: Option<&str>, handler: &str) -> String {
     clean(&key.map_or_else(|| format!("{service}/{handler}"), |key| format!("{service}/{key}/{handler}")))
 }
@@ -51,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_is_one_word() {
+    fn displayed_target_escapes_control_characters() {
         assert_eq!(show("A", Some("k\n"), "h"), "A/k\\n/h");
         assert_eq!(show("S", None, "h"), "S/h");
     }

@@ -5,38 +5,33 @@ use std::time::SystemTime;
 use abide_api::{Failure, Time, Why, WhyLink, span};
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-/// How text is laid out.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Style {
-    /// Columns of the terminal; absent when the output goes elsewhere: then nothing is shortened or left out.
+    /// The terminal width. Without it, nothing is shortened or omitted.
     pub(crate) width: Option<usize>,
     /// Whether escape sequences for colours are written.
     pub(crate) colors: bool,
-    /// Whether times are dates instead of distances from `now`.
+    /// Whether times are shown as dates instead of relative to `now`.
     pub(crate) absolute: bool,
-    /// The time that distances are measured from.
     pub(crate) now: SystemTime,
 }
 
 /// Emphasis of a word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tone {
-    /// As it should be.
     Good,
     /// Waiting, with no action needed.
     Calm,
-    /// Something went wrong and is tried again.
+    /// A failure that is being retried.
     Warning,
     /// An operator has to act.
     Bad,
     /// Secondary information.
     Faint,
-    /// A heading.
     Strong,
 }
 
 impl Style {
-    /// `text` in colour, when there are colours.
     pub(crate) fn paint(&self, tone: Tone, text: &str) -> String {
         if !self.colors {
             return text.to_owned();
@@ -52,7 +47,7 @@ impl Style {
         format!("\u{1b}[{code}m{text}\u{1b}[0m")
     }
 
-    /// A time: `3m ago`, `in 5s`, or the date.
+    /// Formats a time as `3m ago`, `in 5s` or a date.
     pub(crate) fn time(&self, at: Time) -> String {
         if self.absolute {
             return date(at);
@@ -63,18 +58,17 @@ impl Style {
         }
     }
 
-    /// A time at which something is to happen: as [`Self::time`], and `now` once it has come.
+    /// Formats a due time as [`Self::time`] does, but as `now` once it has passed.
     pub(crate) fn due(&self, at: Time) -> String {
         if !self.absolute && SystemTime::from(at) <= self.now { "now".to_owned() } else { self.time(at) }
     }
 
-    /// How long ago a time is, for a narrow column: `3m32s`, or the date.
+    /// Formats an age for a narrow column, as `3m32s` or a date.
     pub(crate) fn age(&self, at: Time) -> String {
         let shown = self.time(at);
         shown.strip_suffix(" ago").map_or_else(|| shown.clone(), |age| age.replace(' ', ""))
     }
 
-    /// Why an invocation is not done, in a sentence.
     pub(crate) fn why(&self, why: &Why) -> String {
         clean(&why.sentence(|at| self.moment(at)))
     }
@@ -104,7 +98,7 @@ pub(crate) fn size(bytes: u64) -> String {
     }
 }
 
-/// `text` on one line, its control characters and direction marks shown as escapes.
+/// Escapes control characters and direction marks, so `text` is safe to print on one line.
 pub(crate) fn clean(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for char in text.chars() {
@@ -170,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_distances_or_dates() {
+    fn times_are_relative_or_absolute() {
         for (time, shown) in [
             ("2026-05-01T11:59:58.500Z", "1s ago"),
             ("2026-05-01T11:59:59.900Z", "100ms ago"),
@@ -185,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_are_narrow_and_what_is_due_is_now() {
+    fn ages_are_compact_and_past_due_times_are_now() {
         let (before, then) = (at("2026-05-01T11:56:28Z"), at("2026-05-01T12:00:04Z"));
         assert_eq!(style(false).age(before), "3m32s");
         assert_eq!(style(true).age(before), "2026-05-01T11:56:28.000Z");
@@ -195,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_have_times_like_all_the_rest() {
+    fn wait_reasons_follow_the_time_style() {
         let link = |cause| WhyLink { cause, ..WhyLink::default() };
         let why = Why::new(vec![link(Cause::Sleep { until: at("2026-05-01T12:00:04Z") })]);
         assert_eq!(style(false).why(&why), "is asleep and wakes up in 4s");
@@ -204,12 +198,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_steers_the_terminal() {
+    fn clean_escapes_terminal_controls() {
         assert_eq!(clean("a\u{1b}[2Jb\nc\r\u{202e}d\u{9b}"), "a\\u{1b}[2Jb\\nc\\r\\u{202e}d\\u{9b}");
     }
 
     #[test]
-    fn shortened_by_columns() {
+    fn shorten_counts_display_width() {
         assert_eq!(shorten("abcdef", 6), "abcdef");
         assert_eq!(shorten("abcdefg", 6), "abcde…");
         assert_eq!(shorten("日本語日本語", 6), "日本…");

@@ -114,7 +114,7 @@ async fn carry_out(api: &Api, form: &Form) -> Result<Done, Fault> {
             Ok(Done::Back)
         }
         "field" => edit(api, form).await,
-        _ => Err(wrong("the form does not say what to do; go back and load the page again")),
+        _ => Err(wrong("the form is invalid; go back and reload the page")),
     }
 }
 
@@ -128,7 +128,7 @@ async fn batch(api: &Api, form: &Form, order: &str) -> Result<Done, Fault> {
             )
         })?;
         let number = api.jobs().begin(api, selection);
-        let number = number.ok_or_else(|| wrong("many such orders are under way; wait until one of them is done"))?;
+        let number = number.ok_or_else(|| wrong("too many batch orders are running; wait for one to finish"))?;
         return Ok(Done::To(PageAddress::Job { number }));
     }
     let path = format!("/internal/invocations_batch_operations/{}", escaped(order));
@@ -144,7 +144,7 @@ async fn batch(api: &Api, form: &Form, order: &str) -> Result<Done, Fault> {
     let body = html! {
         h1 { "Do you want to " (order) " " (many) "?" }
         p { code { (filter) } }
-        p { "The same as a command: " code { "abide invocations " (quote(order)) " --filter " (quote(&filter)) } }
+        p { "As a command: " code { "abide invocations " (quote(order)) " --filter " (quote(&filter)) } }
         @if matched > selected {
             p { (matched) " match, but one order takes at most " (SELECTED_MAX) ". Repeat it for the rest." }
         }
@@ -193,7 +193,6 @@ pub(crate) fn hidden(fields: &[(&str, &str)]) -> Markup {
     html! { @for (name, value) in fields { input type="hidden" name=(name) value=(value); } }
 }
 
-/// A button that gives an order.
 pub(crate) fn button(word: &str, fields: &[(&str, &str)]) -> Markup {
     html! { form method="post" action="/ui/do" class="act" { (hidden(fields)) button { (word) } } }
 }

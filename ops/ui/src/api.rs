@@ -16,7 +16,6 @@ use crate::selection::Selections;
 /// The characters to escape in a path segment: all but the unreserved ones of RFC 3986.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~').remove(b'.');
 
-/// `text` as part of an address.
 pub(crate) fn escaped(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).to_string()
 }
@@ -98,6 +97,6 @@ impl Api {
 }
 
 fn unreadable(path: &str, error: &serde_json::Error) -> Fault {
-    let message = format!("the answer to `{path}` is not understood: {error}");
+    let message = format!("invalid response from `{path}`: {error}");
     Fault { status: StatusCode::INTERNAL_SERVER_ERROR, refused: Refused { message, ..Refused::default() } }
 }

@@ -10,18 +10,16 @@ use serde_json::value::RawValue;
 /// Name of the whole argument in a form; its fields are `value.NAME`.
 const WHOLE: &str = "value";
 
-/// A field of a form.
 struct Field<'a> {
     /// Its name in the form.
     name: String,
     label: &'a str,
     about: Option<&'a str>,
     kind: Kind<'a>,
-    /// Whether it may be left out.
     optional: bool,
 }
 
-/// How a value is written.
+/// The input control for a value.
 #[derive(Clone, Debug, PartialEq)]
 enum Kind<'a> {
     Text,
@@ -51,7 +49,7 @@ impl<'a> Field<'a> {
             Kind::Number if serde_json::from_str::<Value>(trimmed).is_ok_and(|value| value.is_number()) => {
                 trimmed.to_owned()
             }
-            Kind::Number => return Err(format!("`{text}` is not a number: {label} is one")),
+            Kind::Number => return Err(format!("`{text}` is not a number, which {label} requires")),
             Kind::Truth | Kind::Json => trimmed.to_owned(),
         };
         Ok(Some(json))
@@ -59,7 +57,7 @@ impl<'a> Field<'a> {
 }
 
 impl<'a> Kind<'a> {
-    /// How a value of this schema is written, and whether it may be null.
+    /// Returns the input control for a schema, and whether the value may be null.
     fn of(schema: &'a Value) -> (Self, bool) {
         let is_null = |schema: &Value| schema["type"] == "null";
         let texts = |all: &'a [Value], of: fn(&'a Value) -> &'a Value| {
@@ -95,7 +93,7 @@ impl<'a> Kind<'a> {
     }
 }
 
-/// The fields of an argument: those of an object, or one for all of it.
+/// Returns one field per property of an object, or a single field for any other argument.
 fn fields(schema: &Value) -> Vec<Field<'_>> {
     let Some(properties) = schema["properties"].as_object().filter(|all| !all.is_empty()) else {
         return vec![Field::new(WHOLE.to_owned(), "Argument", schema, true)];
@@ -111,7 +109,7 @@ fn fields(schema: &Value) -> Vec<Field<'_>> {
         .collect()
 }
 
-/// The part of a form that asks for an argument.
+/// Renders the input fields for an argument.
 pub(crate) fn ask(schema: &Value) -> Markup {
     html! {
         @for field in fields(schema) {
@@ -166,7 +164,7 @@ pub(crate) fn read(schema: &Value, form: impl Fn(&str) -> String) -> Result<Opti
 /// Returns a message for the user if the JSON is invalid.
 pub(crate) fn parse(text: &str) -> Result<Box<RawValue>, String> {
     RawValue::from_string(text.to_owned())
-        .map_err(|error| format!("`{text}` is not JSON: {error}. Texts stand in quotes: \"yes\""))
+        .map_err(|error| format!("`{text}` is not JSON: {error}. Strings need quotes: \"yes\""))
 }
 
 #[cfg(test)]
@@ -196,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_becomes_json_of_its_type() {
+    fn form_values_convert_to_their_schema_types() {
         let filled = [
             ("value.item", "5 \"lamps\""),
             ("value.count", " 2"),
@@ -218,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_is_asked_for() {
+    fn form_has_one_field_per_property() {
         let form = ask(&order()).into_string();
         for part in [
             "name=\"value.item\"",

@@ -28,7 +28,7 @@ pub(crate) async fn whole(api: &Api, place: Option<&PageAddress>, page: Page) ->
                         @for (name, to) in pages() {
                             a href=(to.address()) aria-current=[place.is_some_and(|place| is_under(&to, place)).then_some("page")] {
                                 (name)
-                                @if alarm && to == PageAddress::Cluster { span class="alarm" title="something is wrong" { "!" } }
+                                @if alarm && to == PageAddress::Cluster { span class="alarm" title="the cluster has problems" { "!" } }
                             }
                         }
                     }
@@ -55,7 +55,7 @@ pub(crate) fn nothing(path: &str) -> Markup {
         (DOCTYPE)
         html lang="en" {
             (head("Not found", ""))
-            body { main { h1 { "Nothing is here" } p { "There is no page " code { (path) } "." } a href="/ui" { "Go to Now" } } }
+            body { main { h1 { "Page not found" } p { "There is no page " code { (path) } "." } a href="/ui" { "Go to Now" } } }
         }
     }
 }
@@ -85,7 +85,7 @@ fn pages() -> [(&'static str, PageAddress); 6] {
     ]
 }
 
-/// Whether `place` belongs to the part of the UI that begins with `top`.
+/// Returns whether `place` belongs to the navigation entry `top`.
 fn is_under(top: &PageAddress, place: &PageAddress) -> bool {
     matches!(
         (top, place),

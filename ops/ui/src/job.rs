@@ -14,9 +14,9 @@ use crate::selection::Selection;
 
 /// The number of invocations per batch request.
 const STEP: usize = 500;
-/// Jobs that are remembered.
+/// The maximum number of jobs kept in memory.
 const KEPT_MAX: usize = 50;
-/// Jobs that run at the same time.
+/// The maximum number of concurrent jobs.
 const RUNNING_MAX: usize = 8;
 /// The maximum number of refusals that a job lists.
 const FAILED_MAX: usize = 20;
@@ -30,7 +30,7 @@ pub(crate) struct Jobs(Arc<Mutex<BTreeMap<u64, Job>>>);
 pub(crate) struct Job {
     pub(crate) order: String,
     pub(crate) filter: String,
-    /// How many matched when it was given.
+    /// The number of selected invocations.
     pub(crate) wanted: usize,
     pub(crate) succeeded: usize,
     /// The number of refusals, and the first few of them.
@@ -43,7 +43,7 @@ pub(crate) enum State {
     #[default]
     Running,
     Done,
-    /// It could not go on.
+    /// A request failed, and the remaining invocations were skipped.
     Stopped(Fault),
 }
 

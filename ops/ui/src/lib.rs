@@ -52,9 +52,6 @@ const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; i
 /// Returns the router of the UI, for `/` and `/ui`.
 ///
 /// `admin` is this node's admin API router without its access checks. The caller must apply those checks to both routers.
-///
-/// # Errors
-/// Never fails. Pages display the errors of the API.
 pub fn router(admin: Router) -> Router {
     Router::new()
         .route("/", get(|| async { Redirect::temporary("/ui") }))

@@ -116,7 +116,7 @@ function listen() {
   source = new EventSource(main.dataset.live);
   source.onopen = () => say("live", false);
   source.onmessage = (event) => { waiting = JSON.parse(event.data); settle(); };
-  source.onerror = () => say("this node does not answer; trying again", true);
+  source.onerror = () => say("Lost the connection, reconnecting…", true);
 }
 
 function say(text, stale) {

@@ -18,7 +18,7 @@ use crate::place::PageAddress;
 /// The interval between checks for changes.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// The changes of a page, until its reader goes away or the node stops.
+/// Streams the updates of a page until the client disconnects or the node stops.
 pub(crate) fn changes(api: Api, place: PageAddress) -> Response {
     let begin = (api, place, String::new(), Instant::now());
     let changes = stream::unfold(begin, |(api, place, last, due)| async move {

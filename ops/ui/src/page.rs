@@ -50,7 +50,7 @@ pub(crate) async fn render(api: &Api, place: &PageAddress) -> Page {
 
 /// Renders an error page, with a link back if there is one.
 pub(crate) fn refused(fault: &Fault, back: Option<&str>) -> Page {
-    let title = if fault.status == StatusCode::NOT_FOUND { "Not found" } else { "That did not work" };
+    let title = if fault.status == StatusCode::NOT_FOUND { "Not found" } else { "Request failed" };
     let body = html! {
         h1 { (title) }
         (said(fault))
@@ -59,7 +59,6 @@ pub(crate) fn refused(fault: &Fault, back: Option<&str>) -> Page {
     Page { status: fault.status, title: title.to_owned(), body }
 }
 
-/// A fault in a line.
 fn said(fault: &Fault) -> Markup {
     html! {
         p class="fault" role="alert" {

@@ -12,27 +12,40 @@ pub(crate) enum PageAddress {
     /// Problems and current activity.
     Now,
     /// Invocations that match a filter.
-    Invocations { filter: String, after: Option<String> },
-    /// One invocation.
-    Invocation { id: String },
+    Invocations {
+        filter: String,
+        after: Option<String>,
+    },
+    Invocation {
+        id: String,
+    },
     /// An order for many invocations.
-    Job { number: u64 },
+    Job {
+        number: u64,
+    },
     /// Keys with state.
-    Objects { service: Option<String>, prefix: String, after: Option<String> },
+    Objects {
+        service: Option<String>,
+        prefix: String,
+        after: Option<String>,
+    },
     /// The state of one key.
-    Object { service: String, key: String },
+    Object {
+        service: String,
+        key: String,
+    },
     /// Schedules and scheduled invocations.
     Schedules,
-    /// All services.
     Services,
-    /// One service.
-    Service { name: String },
+    Service {
+        name: String,
+    },
     /// Nodes and partitions.
     Cluster,
 }
 
 impl PageAddress {
-    /// The page with this path and query; `None` when there is none.
+    /// Parses a page URL. Returns `None` for an unknown page.
     pub(crate) fn read(path: &str, query: &str) -> Option<Self> {
         let path = path.strip_prefix("/ui")?;
         let segments: Vec<String> = path.split('/').filter(|segment| !segment.is_empty()).map(decoded).collect();
@@ -77,7 +90,6 @@ impl PageAddress {
         }
     }
 
-    /// The list of invocations that match.
     pub(crate) fn list(filter: impl Into<String>) -> Self {
         Self::Invocations { filter: filter.into(), after: None }
     }
@@ -95,7 +107,7 @@ impl PageAddress {
     }
 }
 
-/// A value as filters take it.
+/// Quotes a filter value if needed.
 pub(crate) fn quoted(value: &str) -> String {
     let plain = |char: char| char.is_alphanumeric() || matches!(char, '-' | '_' | '.' | ':' | '@');
     if !value.is_empty() && value.chars().all(plain) {
@@ -127,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_leads_back_to_its_page() {
+    fn page_address_round_trips() {
         let text = |text: &str| text.to_owned();
         for place in [
             PageAddress::Now,
@@ -152,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_typed_finds_something() {
+    fn search_text_maps_to_id_filter_or_key() {
         assert_eq!(PageAddress::find(" inv_1abc "), PageAddress::Invocation { id: "inv_1abc".into() });
         assert_eq!(PageAddress::find("status=paused"), PageAddress::list("status=paused"));
         assert_eq!(PageAddress::find("o3"), PageAddress::list("key=o3"));

@@ -18,7 +18,7 @@ fn json(document: &impl Serialize) -> String {
     serde_json::to_string(document).unwrap()
 }
 
-/// An API that knows one invocation, whose name tries to be a script, and that refuses everything about the cluster.
+/// Returns a UI whose API has one invocation with a script in its key, and refuses cluster requests.
 fn ui() -> (Router, Asked) {
     let asked = Asked::default();
     let invocation = || Invocation {
@@ -59,7 +59,7 @@ async fn page(ui: &Router, path: &str) -> (StatusCode, HeaderMap, String) {
 }
 
 #[tokio::test]
-async fn what_users_wrote_cannot_run() {
+async fn user_text_is_escaped_and_inline_scripts_are_forbidden() {
     let (status, headers, page) = page(&ui().0, "/ui/invocations").await;
     assert_eq!(status, StatusCode::OK);
     assert!(
@@ -72,15 +72,15 @@ async fn what_users_wrote_cannot_run() {
 }
 
 #[tokio::test]
-async fn a_part_that_cannot_be_read_says_why_and_the_rest_is_there() {
+async fn failed_section_shows_its_error_beside_the_others() {
     let (status, _, page) = page(&ui().0, "/ui").await;
     assert_eq!(status, StatusCode::OK);
-    assert!(page.contains("the cluster is not known yet") && page.contains("No invocation is under way"), "{page}");
-    assert!(!page.contains("Nothing needs you"));
+    assert!(page.contains("the cluster is not known yet") && page.contains("No unfinished invocations"), "{page}");
+    assert!(!page.contains("No problems right now"));
 }
 
 #[tokio::test]
-async fn forms_order_and_lead_back_to_our_own_pages_only() {
+async fn forms_send_orders_and_redirect_only_within_the_ui() {
     let (ui, asked) = ui();
     let send = |form: &str| {
         let request = Request::post("/ui/do").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
@@ -101,7 +101,7 @@ async fn forms_order_and_lead_back_to_our_own_pages_only() {
 }
 
 #[tokio::test]
-async fn an_open_page_is_told_what_it_shows_now() {
+async fn event_stream_sends_the_current_page() {
     let request = Request::get("/ui").header(header::ACCEPT, "text/event-stream").body(Body::empty()).unwrap();
     let response = ui().0.oneshot(request).await.unwrap();
     assert_eq!(response.headers()[header::CONTENT_TYPE], "text/event-stream");
@@ -112,7 +112,7 @@ async fn an_open_page_is_told_what_it_shows_now() {
 }
 
 #[tokio::test]
-async fn the_first_load_is_small() {
+async fn first_load_is_small() {
     let ui = ui().0;
     let mut bytes = 0;
     for path in ["/ui", "/ui/style.css", "/ui/live.js", "/ui/icon.svg"] {

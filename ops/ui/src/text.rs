@@ -1,11 +1,11 @@
-//! Words, times and values as all pages write them.
+//! Formats times, statuses and values for all pages.
 
 use abide_api::{Content, Failure, Millis, Status, Time, Why};
 use maud::{Markup, html};
 
 use crate::place::PageAddress;
 
-/// Characters of a value that stand in a line; the rest is behind a click.
+/// The maximum number of characters of a collapsed value.
 const LINE_MAX: usize = 80;
 /// The delimiters that mark times in the plain text of [`Why::sentence`].
 const MARKS: [char; 2] = ['\u{1}', '\u{2}'];
@@ -21,7 +21,7 @@ pub(crate) enum As {
     Clock,
 }
 
-/// A point in time. Without the script it is in UTC, so that a page is the same as long as nothing happens.
+/// Renders a time in UTC. An absolute time keeps the page unchanged between live updates.
 pub(crate) fn time(time: Time, form: As) -> Markup {
     let text = time.to_string();
     let (date, clock) = (text.get(..10).unwrap_or_default(), text.get(11..19).unwrap_or_default());
@@ -33,7 +33,7 @@ pub(crate) fn time(time: Time, form: As) -> Markup {
     html! { time datetime=(text) data-as=(form) title=(text) { (shown) } }
 }
 
-/// Why something waits, with times that stay right.
+/// Renders the reason for waiting, with times that the script updates.
 pub(crate) fn why(why: &Why) -> Markup {
     let [begin, end] = MARKS;
     let text = why.sentence(|time| format!("{begin}{}{end}", time.0.0));
@@ -52,7 +52,6 @@ pub(crate) fn why(why: &Why) -> Markup {
     }
 }
 
-/// A status: a mark and the word.
 pub(crate) fn status(status: Status, failed: bool) -> Markup {
     let (class, word) = match status {
         Status::Completed if failed => ("bad", "failed"),
@@ -65,7 +64,7 @@ pub(crate) fn status(status: Status, failed: bool) -> Markup {
     html! { span class={ "status " (class) } { (word) } }
 }
 
-/// A value in a line; a longer one opens.
+/// Renders a value on one line. A longer value is collapsed.
 pub(crate) fn value(text: &str) -> Markup {
     if text.chars().count() <= LINE_MAX && !text.contains('\n') {
         return html! { code { (text) } };
@@ -80,7 +79,6 @@ pub(crate) fn operands(words: &[&str]) -> String {
     separator.into_iter().chain(words).map(|word| abide_api::input::quote(word)).collect::<Vec<_>>().join(" ")
 }
 
-/// A value of user code.
 pub(crate) fn content(content: &Content) -> Markup {
     html! {
         @if let Some(text) = &content.value { (value(text)) }
@@ -89,7 +87,6 @@ pub(crate) fn content(content: &Content) -> Markup {
     }
 }
 
-/// A failure in a line.
 pub(crate) fn failure(failure: &Failure) -> Markup {
     html! { span class="failure" { (value(&failure.message)) " " span class="faint" { "[" (failure.code) "]" } } }
 }
@@ -117,13 +114,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_users_wrote_is_text() {
+    fn value_escapes_html() {
         let shown = value("<script>alert(1)</script>").into_string();
         assert_eq!(shown, "<code>&lt;script&gt;alert(1)&lt;/script&gt;</code>");
     }
 
     #[test]
-    fn a_sentence_has_times_that_can_be_read_by_machines() {
+    fn wait_reason_has_machine_readable_times() {
         let sleeps = Cause::Sleep { until: Time(Millis(1_000)) };
         let link = |target: &str, cause| WhyLink { target: target.into(), cause, ..WhyLink::default() };
         let odd = Cause::Result { callee: "A/\u{1}5/h".into(), callee_id: None };
@@ -132,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_have_groups() {
+    fn count_groups_thousands() {
         assert_eq!(count(1, "call"), "1 call");
         assert_eq!(count(1_234_567, "call"), "1,234,567 calls");
         assert_eq!(count(100, "call"), "100 calls");

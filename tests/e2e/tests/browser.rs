@@ -39,7 +39,7 @@ async fn a_held_key_is_explained_and_freed() {
     let Some((_program, process, browser)) = trouble().await else { return };
     let begun = Instant::now();
     browser.open(&ui(&process, "")).await;
-    browser.sees("Order/o3/audit holds its key: it is asleep and wakes up at").await;
+    browser.sees("Order/o3/audit holds its key and is asleep and wakes up at").await;
     browser.sees("5 others wait for its key").await;
     done(&browser, "why is Order/o3 stuck, by whom, until when", begun, 0);
     let begun = Instant::now();
@@ -55,7 +55,7 @@ async fn a_held_key_is_explained_and_freed() {
 async fn what_fails_is_shown_and_tried_again() {
     let Some((_program, process, browser)) = trouble().await else { return };
     browser.open(&ui(&process, "")).await;
-    browser.sees("Mail/newsletter is paused until somebody resumes it: it failed 4 times").await;
+    browser.sees("Mail/newsletter is paused after it failed 4 times").await;
     let begun = Instant::now();
     browser.click("", "Mail/newsletter").await;
     browser.sees("4 failed attempts").await;
@@ -97,8 +97,8 @@ async fn a_delayed_call_is_moved() {
     browser.open(&ui(&process, "")).await;
     browser.click("", "Schedules").await;
     browser.write("Order/o4/add", "delay", "1s").await;
-    browser.click("Order/o4/add", "Move").await;
-    browser.sees("None waits for its time").await;
+    browser.click("Order/o4/add", "Reschedule").await;
+    browser.sees("No delayed calls").await;
     done(&browser, "move a delayed call", begun, 3);
 }
 
@@ -120,7 +120,7 @@ async fn a_field_is_changed_unless_somebody_was_faster() {
     browser.click("items", "Edit").await;
     assert_eq!(audit("rug").ok::<usize>().await, 2);
     browser.click("items", "Save").await;
-    browser.sees("That did not work").await;
+    browser.sees("Request failed").await;
     browser.click("", "Go back").await;
     browser.sees("[\"chair\",\"rug\"]").await;
 }
@@ -225,7 +225,7 @@ async fn every_node_tells_the_same_and_who_is_dead() {
     browser.sees("Order/o3/audit holds its key").await;
     let begun = Instant::now();
     cluster.kill(2);
-    browser.sees("has not been heard of").await;
+    browser.sees("has been unreachable").await;
     browser.sees("9 of 9 partitions have a leader").await;
     done(&browser, "who is dead", begun, 0);
 }

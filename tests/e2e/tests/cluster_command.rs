@@ -110,7 +110,7 @@ async fn a_cluster_is_operated_by_the_command() {
 
     // Of three nodes none can be emptied, and that is said.
     let stuck = first.ok("cluster nodes drain n3");
-    assert!(stuck["note"].as_str().unwrap().contains("another node join"), "{stuck}");
+    assert!(stuck["note"].as_str().unwrap().contains("Add a node"), "{stuck}");
     let waited = first.run("cluster nodes drain n3 --wait --timeout 1s");
     assert_eq!(waited.code, 4, "{waited:?}");
     assert_eq!(first.run("cluster nodes remove n3 --yes").code, 4);

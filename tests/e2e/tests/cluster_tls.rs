@@ -32,7 +32,7 @@ fn certificates() -> TempDir {
     assert!(folder.path().join("n3/node-key.pem").is_file());
     // Nothing is replaced unasked.
     let again = cli.run(&order);
-    assert!(again.code == 1 && again.stderr.contains("is there already [PE011]"), "{again:?}");
+    assert!(again.code == 1 && again.stderr.contains("already exists [PE011]"), "{again:?}");
     folder
 }
 

@@ -146,10 +146,7 @@ async fn what_is_described_is_served() {
             let method: Method = method.to_uppercase().parse().unwrap();
             let answer = process.admin.request(method.clone(), &path).expect().await;
             let text = answer.text();
-            assert!(
-                answer.status != 405 && !text.contains("there is nothing under this path"),
-                "{method} {path}: {text}"
-            );
+            assert!(answer.status != 405 && !text.contains("there is no such route"), "{method} {path}: {text}");
         }
     }
     let counter: Value = process.admin.get("/services/Counter/openapi").ok().await;

@@ -16,16 +16,14 @@ use super::super::answer;
 use super::picture::Picture;
 use super::{ClusterControl, Shared, orders};
 
-/// How long a check waits for points in common.
+/// The maximum wait for replicas to report a common point.
 const CHECK_TIME: Duration = Duration::from_secs(2);
 
-/// The comparison of a partition's replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Comparison {
     pub(super) verdict: Verdict,
     /// The last log index at which several replicas were compared.
     pub(super) index: Option<u64>,
-    /// The replicas that were compared.
     pub(super) compared: BTreeSet<ReplicaId>,
     /// The replicas that differ from the majority, or all of them if there is no majority.
     pub(super) different: BTreeSet<ReplicaId>,

@@ -44,8 +44,7 @@ pub(super) async fn transfer<H: ClusterControl>(
     }
     if !done {
         return Err(conflict(format!(
-            "{from} was asked to hand {partition} over to {to}, and has not within {TRANSFER_TIME:?}; look again, then ask \
-             again"
+            "{from} did not transfer {partition} to {to} within {TRANSFER_TIME:?}; check the leader and retry"
         )));
     }
     let partition = render::partition(&Picture::of(control.cluster()), partition);
@@ -58,23 +57,23 @@ fn heir(picture: &Picture, partition: PartitionId, to: NodeId) -> Result<(NodeId
     let state = picture.row(to)?.state();
     let refuse = |why: &str| Err(conflict(format!("{to} cannot lead {partition}: {why}")));
     if state != NodeState::Active {
-        return refuse(&format!("it is {}, and leaders leave such nodes at once", state.word()));
+        return refuse(&format!("it is {}, and only active nodes can lead", state.word()));
     }
     if let Some(pinned) = placement.pinned_node().filter(|pinned| *pinned != to) {
-        return refuse(&format!("its leader is pinned to {pinned} and would go back there; unpin it first"));
+        return refuse(&format!("the leader is pinned to {pinned}; unpin it first"));
     }
     let Some((group, leader)) = picture.group(partition).and_then(|group| Some((group, group.leader?))) else {
-        return refuse("nobody leads it who could hand over; an election may be under way, or a majority is missing");
+        return refuse("the partition has no leader; an election is in progress, or a majority is unreachable");
     };
     let Some(replica) = group.voters.iter().copied().find(|voter| voter.node == to) else {
         let follows = group.learners.iter().any(|learner| learner.node == to);
-        return refuse(if follows { "its replica there has no vote yet" } else { "it has no replica there" });
+        return refuse(if follows { "its replica has no vote yet" } else { "it has no replica of this partition" });
     };
     if !picture.is_alive(to) {
-        return refuse("that node does not answer");
+        return refuse("it is unreachable");
     }
     if !picture.can_lead(group, replica) {
-        return refuse("its replica there has not caught up");
+        return refuse("its replica has not caught up");
     }
     Ok((leader.node, replica))
 }
@@ -110,7 +109,7 @@ async fn set_pin<H: ClusterControl>(
     Ok(answer::json(&render::partition(&Picture::of(control.cluster()), partition)))
 }
 
-/// Spreads leaders at once, which otherwise happens little by little.
+/// Balances all leaders now. The controller otherwise moves them gradually.
 pub(super) async fn balance<H: ClusterControl>(State(control): Shared<H>) -> Response {
     let picture = Picture::of(control.cluster());
     let limits = Limits { settle_ms: 0, transfers_max: usize::MAX, ..Limits::default() };

@@ -21,7 +21,6 @@ use abide_engine::request::EngineError;
 const SHOWN_TIME: Duration = Duration::from_secs(2);
 /// The maximum number of attempts while an order's outcome is unknown. All orders are idempotent.
 const ATTEMPTS: usize = 3;
-/// Largest body.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// Sends an order and waits until this node's tables reflect it, so that the next read sees the change.
@@ -66,12 +65,10 @@ pub(super) async fn shown(cluster: &Cluster, is: impl Fn(&Cluster) -> bool, pati
     true
 }
 
-/// The node that a path or a body names.
 pub(super) fn node(text: &str) -> Result<NodeId, AdminError> {
     text.parse().map_err(|error| AdminError::invalid(format!("{error}: nodes are named n1, n2 and so on")))
 }
 
-/// The partition that a path names.
 pub(super) fn partition(text: &str) -> Result<PartitionId, AdminError> {
     text.parse()
         .map_err(|error| AdminError::invalid(format!("{error}: partitions are named p0, p1 and so on, or meta")))

@@ -52,7 +52,6 @@ impl Picture {
         picture
     }
 
-    /// Returns all known nodes.
     pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
         self.wanted.nodes.keys().chain(self.told.keys()).copied().chain([self.asked]).collect()
     }
@@ -108,7 +107,7 @@ impl Picture {
         clock::majority(alive.filter_map(|(_, told)| told.clock).collect())
     }
 
-    /// How far the time of the logs that a node leads is ahead of the time of day, in ms.
+    /// Returns how far the logs that a node leads are ahead of the wall clock, in ms.
     pub(super) fn logs_ahead_ms(&self, node: NodeId) -> Option<u64> {
         Some(self.told.get(&node).filter(|_| self.is_alive(node))?.status.logs_ahead_ms)
     }
@@ -196,7 +195,7 @@ impl Picture {
         group.voters.contains(&replica) && self.is_alive(replica.node) && active && near
     }
 
-    /// How many replicas a partition is to have.
+    /// Returns the replication factor.
     pub(super) fn factor(&self) -> usize {
         usize::try_from(self.wanted.number(&REPLICATION_FACTOR)).unwrap_or(usize::MAX).max(1)
     }
@@ -212,14 +211,14 @@ impl Picture {
         (odd(others) < votes).then(|| {
             let nodes = if others == 1 { "1 other node is".to_owned() } else { format!("{others} other nodes are") };
             format!(
-                "{node} keeps its replicas: their groups have {votes} votes, and {nodes} active and alive. Let another \
-                 node join, or lower `replication_factor`"
+                "{node} keeps its replicas: their groups have {votes} votes, and {nodes} active and alive. Add a \
+                 node, or lower `replication_factor`"
             )
         })
     }
 }
 
-/// The largest odd number that is not above `number`; 0 of 0.
+/// Rounds down to an odd number. Returns 0 for 0.
 fn odd(number: usize) -> usize {
     number - usize::from(number.is_multiple_of(2) && number > 0)
 }

@@ -30,7 +30,7 @@ pub fn serious(cluster: &Cluster) -> Vec<String> {
 
 pub(super) fn find(picture: &Picture) -> Vec<Problem> {
     if picture.wanted.cluster.cluster_id.is_empty() {
-        let text = format!("{} does not know the cluster yet: its replica of meta has not begun", picture.asked);
+        let text = format!("{} does not know the cluster yet: its meta replica has not started", picture.asked);
         return vec![Problem { severity: Severity::Bad, about: vec![picture.asked.to_string()], text }];
     }
     let mut found = Vec::from_iter(claimed(picture));
@@ -54,14 +54,15 @@ fn claimed(picture: &Picture) -> Option<Problem> {
     let Claim { cluster_id, by, meant, address, .. } = claim;
     let at = address.as_deref().unwrap_or("ADDR");
     let text = format!(
-        "{by} of cluster {cluster_id} takes {} for {meant} of that cluster: was its folder emptied or replaced? Then this is a \
-         second cluster without the objects of the first: stop {}, and start it with an empty folder and `--join {at}`",
+        "{by} of cluster {cluster_id} expects {} to be {meant} of that cluster. If its data folder was emptied or \
+         replaced, this is a second cluster without the data of the first: stop {}, and start it with an empty folder \
+         and `--join {at}`",
         picture.asked, picture.asked
     );
     Some(Problem { severity: Severity::Bad, about: vec![picture.asked.to_string()], text })
 }
 
-/// Why a node that is not alive cannot be reached, as far as it is known and of interest.
+/// Returns the reason why a node is unreachable, unless it is simply down.
 fn unreached(picture: &Picture, node: NodeId) -> Option<String> {
     let row = picture.wanted.nodes.get(&node)?;
     let Unreached { refusal, reason } = picture.unreached.get(&node)?;
@@ -73,7 +74,7 @@ fn unreached(picture: &Picture, node: NodeId) -> Option<String> {
         )),
         Some(Refusal::WrongNode) => Some(format!("another node answers at {address}")),
         _ if picture.silent(node).is_some_and(|silent| silent < SILENCE_MAX) => {
-            Some(format!("{node} is heard, but cannot be reached at {address}: {reason}"))
+            Some(format!("{node} sends reports, but cannot be reached at {address}: {reason}"))
         }
         _ => None,
     }
@@ -89,23 +90,23 @@ fn of_node(picture: &Picture, node: NodeId) -> Option<Problem> {
         let since = picture.silent(node).map_or_else(String::new, |silent| format!(" for {}", span(silent)));
         let next = match state {
             NodeState::Draining if picture.is_empty(node) => "it is empty: remove it".to_owned(),
-            NodeState::Draining => picture
-                .stuck(node)
-                .unwrap_or_else(|| format!("others take over: {} left", named(&picture.left_on(node)))),
+            NodeState::Draining => picture.stuck(node).unwrap_or_else(|| {
+                format!("its replicas are moving to other nodes: {} left", named(&picture.left_on(node)))
+            }),
             _ => format!(
-                "its replicas are made anew on others {} after it fell silent, if there are others; `abide cluster nodes \
-                 replace {node}` does it now",
+                "its replicas are rebuilt on other nodes after {} of downtime, if nodes are available; `abide \
+                 cluster nodes replace {node}` does it now",
                 span(Duration::from_millis(picture.wanted.number(&REPLACE_AFTER)))
             ),
         };
         let text = match unreached(picture, node) {
             Some(why) => format!("{why}; {next}"),
-            None => format!("{node} has not been heard of{since}; {next}"),
+            None => format!("{node} has been unreachable{since}; {next}"),
         };
         return Some(Problem { severity: Severity::Bad, about, text });
     }
     if picture.is_stopping(node) {
-        let text = format!("{node} is stopping and gives its leaderships away");
+        let text = format!("{node} is stopping and transfers its leaderships");
         return Some(Problem { severity: Severity::Note, about, text });
     }
     if picture.is_disk_low(node) {
@@ -118,10 +119,10 @@ fn of_node(picture: &Picture, node: NodeId) -> Option<Problem> {
     if let Some(delay) = picture.disk_delay_ms(node) {
         let led = picture.led_by(node).count();
         let next = match led {
-            0 => "others lead instead until it has been well for a while".to_owned(),
+            0 => "other nodes lead until it recovers".to_owned(),
             _ => format!("it still leads {led} of the partitions, and their requests wait for it"),
         };
-        let text = format!("the disk of {node} is slow ({} a sync): {next}", friendly(Duration::from_millis(delay)));
+        let text = format!("the disk of {node} is slow ({} per sync): {next}", friendly(Duration::from_millis(delay)));
         return Some(Problem { severity: Severity::Warning, about, text });
     }
     if state == NodeState::Draining {
@@ -130,7 +131,7 @@ fn of_node(picture: &Picture, node: NodeId) -> Option<Problem> {
         let text = if picture.is_empty(node) {
             format!("{node} is empty and can be stopped and removed")
         } else {
-            stuck.unwrap_or_else(|| format!("{node} is being emptied: {} left", named(&picture.left_on(node))))
+            stuck.unwrap_or_else(|| format!("{node} is draining: {} left", named(&picture.left_on(node))))
         };
         return Some(Problem { severity, about, text });
     }
@@ -143,20 +144,20 @@ fn wrong_clock(picture: &Picture, node: NodeId) -> Option<Problem> {
     let by = span(Duration::from_millis(off.unsigned_abs() + 500));
     let way = if off > 0 { "ahead" } else { "behind" };
     let text = if picture.majority_of_clocks().is_some() {
-        format!("the clock of {node} is {by} {way}; it goes by those of the other nodes until it is corrected")
+        format!("the clock of {node} is {by} {way}; the node follows the other clocks until it is corrected")
     } else {
-        format!("the clock of {node} is {by} {way} of that of {}; correct the one that is wrong", picture.asked)
+        format!("the clock of {node} is {by} {way} compared to {}; correct the one that is wrong", picture.asked)
     };
     Some(Problem { severity: Severity::Warning, about: vec![node.to_string()], text })
 }
 
-/// Logs that were written by a clock that was ahead.
+/// Reports log times that a fast clock has advanced.
 fn logs_ahead(picture: &Picture, node: NodeId) -> Option<Problem> {
     let ahead = picture.logs_ahead_ms(node).filter(|ahead| *ahead > clock::TOLERANCE_MS)?;
     let ahead = Duration::from_millis(ahead);
     let text = format!(
-        "the logs that {node} leads are {} ahead of the time of day, since a clock was; what is to start at a given time starts that \
-         much early. It is over in {}",
+        "the logs that {node} leads are {} ahead of the time of day because a clock was wrong; invocations with a \
+         fixed start time start that much early. The gap closes in {}",
         span(ahead),
         span(ahead * 2)
     );
@@ -169,19 +170,19 @@ fn full(from: NodeId, to: NodeId, bound: Bound) -> Problem {
         Bound::Frames => (
             Severity::Warning,
             format!(
-                "{from} has more to tell {to} than the connection carries: replicas on {to} fall behind; look at the network \
-                 between them, and at the load of {to}"
+                "the send queue from {from} to {to} is full, so replicas on {to} fall behind; check the network \
+                 between them and the load on {to}"
             ),
         ),
         Bound::Requests(lasts) => {
             let what = match lasts {
                 Lasts::Moment => "requests",
                 Lasts::Work => "calls",
-                Lasts::Long => "calls and attaches for results that take long",
+                Lasts::Long => "long-running calls and attaches",
             };
             let text = format!(
-                "as many {what} of clients of {from} wait for {to} as may; further ones are refused with 429 (AB0429). Let clients \
-                 ask other nodes as well, or wait for less at once"
+                "{from} has reached its limit of {what} forwarded to {to}, and refuses more with 429 (AB0429); \
+                 spread clients over more nodes, or reduce their concurrency"
             );
             (Severity::Bad, text)
         }
@@ -198,15 +199,14 @@ fn few_nodes(picture: &Picture) -> Option<Problem> {
     }
     let nodes = if active == 1 { "1 node is".to_owned() } else { format!("{active} nodes are") };
     let votes = picture.seen.groups.values().map(|group| group.voters.len()).min();
-    let alone =
-        if votes == Some(1) { "; who has the only vote of a partition is waited for when it is away" } else { "" };
+    let alone = if votes == Some(1) { "; a partition with a single voter stops while that node is down" } else { "" };
     // A single-node cluster is assumed to be intentional.
     let severity = if picture.wanted.nodes.len() == 1 { Severity::Note } else { Severity::Warning };
-    let text = format!("{nodes} active of the {factor} that `replication_factor` asks for{alone}");
+    let text = format!("{nodes} active of the {factor} that `replication_factor` requires{alone}");
     Some(Problem { severity, about: Vec::new(), text })
 }
 
-/// Nodes whose builds have different features.
+/// Reports nodes that hold back the feature level.
 fn builds(picture: &Picture) -> Option<Problem> {
     let nodes = picture.wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
     let levels: BTreeMap<NodeId, u32> = nodes.map(|(node, row)| (*node, row.features())).collect();
@@ -216,7 +216,7 @@ fn builds(picture: &Picture) -> Option<Problem> {
     (lowest < highest).then(|| Problem {
         severity: Severity::Note,
         text: format!(
-            "features of level {highest} wait for newer builds on {}; level {} is in force",
+            "feature level {highest} needs newer builds on {}; the cluster runs at level {}",
             behind.join(", "),
             picture.wanted.cluster.features
         ),
@@ -247,7 +247,7 @@ fn of_partition(picture: &Picture, partition: PartitionId) -> Vec<(Severity, Str
     let comparison = compare(picture, partition);
     if comparison.verdict == Verdict::Different {
         let odd = comparison.different.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        found.push((Severity::Bad, format!("the state of {odd} differs from that of the others")));
+        found.push((Severity::Bad, format!("the state of {odd} differs from the other replicas")));
     }
     if group.joint {
         found.push((Severity::Note, "its members are changing".to_owned()));
@@ -260,14 +260,14 @@ fn of_partition(picture: &Picture, partition: PartitionId) -> Vec<(Severity, Str
         .map(ToString::to_string)
         .collect();
     if !coming.is_empty() {
-        found.push((Severity::Note, format!("{} is to join", coming.join(", "))));
+        found.push((Severity::Note, format!("waiting for {} to join", coming.join(", "))));
     }
     let away: Vec<_> = group.voters.iter().filter(|voter| !picture.is_alive(voter.node)).collect();
     if !away.is_empty() {
         let (votes, left) = (group.voters.len(), group.voters.len() - away.len());
-        let text = format!("{left} of {votes} voters answer");
+        let text = format!("{left} of {votes} voters are reachable");
         let spare = left > votes / 2 + 1;
-        let text = if spare { text } else { format!("{text}; with one less it stands still") };
+        let text = if spare { text } else { format!("{text}; another failure stops requests") };
         found.push((Severity::Warning, text));
     }
     for replica in group.members().filter(|replica| picture.is_alive(replica.node)) {
@@ -277,7 +277,8 @@ fn of_partition(picture: &Picture, partition: PartitionId) -> Vec<(Severity, Str
         if behind > 0 && still >= STILL_MAX {
             let (still, node) = (span(still), replica.node);
             let text = format!(
-                "{replica} has not moved for {still} and lacks {behind} entries; the logs of {node} and {} say why",
+                "{replica} has made no progress for {still} and is {behind} entries behind; check the logs of {node} \
+                 and {}",
                 leader.node
             );
             found.push((Severity::Warning, text));
@@ -294,9 +295,9 @@ fn leaderless(picture: &Picture, partition: PartitionId) -> String {
     let nodes: Vec<NodeId> = wanted.map(|row| row.wanted().map(|of| of.node).collect()).unwrap_or_default();
     let away: Vec<_> = nodes.iter().filter(|node| !picture.is_alive(**node)).map(ToString::to_string).collect();
     if away.is_empty() {
-        "no leader; an election may be under way".to_owned()
+        "no leader; an election may be in progress".to_owned()
     } else {
-        format!("no leader, and {} away", away.join(", "))
+        format!("no leader; unreachable: {}", away.join(", "))
     }
 }
 
@@ -312,9 +313,9 @@ fn not_where_pinned(
     }
     let can = group.voters.iter().any(|voter| voter.node == pinned && picture.can_lead(group, *voter));
     let why = match picture.state(pinned) {
-        Some(NodeState::Active) if can => "it is on its way",
-        Some(NodeState::Draining) => "that node is being emptied",
-        _ => "there is no replica that can lead there now",
+        Some(NodeState::Active) if can => "a transfer is pending",
+        Some(NodeState::Draining) => "that node is draining",
+        _ => "that node has no replica that can lead",
     };
     Some((Severity::Note, format!("pinned to {pinned}, led by {}: {why}", leader.node)))
 }
@@ -325,7 +326,7 @@ fn short(names: &[String]) -> String {
     if names.len() > NAMED_MAX { format!("{shown} and {} more", names.len() - NAMED_MAX) } else { shown }
 }
 
-/// A time as people read it, to the second.
+/// Formats a duration in whole seconds.
 pub(super) fn span(time: Duration) -> String {
     friendly(Duration::from_secs(time.as_secs()))
 }

@@ -26,7 +26,7 @@ use super::{ClusterControl, Shared, orders};
 
 /// The maximum number of attempts to remove a dead node from the placements. The meta leader may change them concurrently.
 const ATTEMPTS: usize = 5;
-/// Partitions that a text names at most.
+/// The maximum number of partitions named in a message.
 const NAMED_MAX: usize = 8;
 
 pub(super) async fn remove<H: ClusterControl>(
@@ -38,7 +38,7 @@ pub(super) async fn remove<H: ClusterControl>(
     let force = match Parameters(query).get("force").as_deref() {
         None | Some("false") => false,
         Some("true") => true,
-        Some(other) => return Err(AdminError::invalid(format!("`force` is true or false, not '{other}'"))),
+        Some(other) => return Err(AdminError::invalid(format!("`force` must be true or false, not '{other}'"))),
     };
     let picture = Picture::of(control.cluster());
     let gone = picture.row(node)?.state() == NodeState::Removed;
@@ -60,8 +60,7 @@ pub(super) async fn replace<H: ClusterControl>(
     let state = picture.row(node)?.state();
     if state != NodeState::Removed && picture.is_alive(node) {
         return Err(conflict(format!(
-            "{node} is alive; only a dead node is replaced. To take it out of service, drain it, and remove it when it is \
-             empty"
+            "{node} is alive, and only a dead node can be replaced; drain it, then remove it"
         )));
     }
     let empty = state != NodeState::Removed && picture.is_empty(node);
@@ -77,7 +76,7 @@ pub(super) async fn replace<H: ClusterControl>(
     Ok(answer::json_with(status, &ordered(&picture, node)))
 }
 
-/// Whether a node that is not empty may be removed, or why not.
+/// Checks that a node that still has replicas may be removed.
 fn may_be_forced(picture: &Picture, node: NodeId, force: bool) -> Result<(), AdminError> {
     let left = picture.left_on(node);
     if picture.is_alive(node) {
@@ -91,23 +90,23 @@ fn may_be_forced(picture: &Picture, node: NodeId, force: bool) -> Result<(), Adm
     }
     if !force {
         return Err(conflict(format!(
-            "{node} is dead and had {}. Start it again; or `replace` it, which has others take over first; or repeat with \
-             `force=true`: its replicas are given up, and their groups go on with those they have left",
+            "{node} is dead and had {}. Restart it, or `replace` it to rebuild its replicas first. `force=true` \
+             abandons them, and the partitions continue with their remaining replicas",
             named(&left)
         )));
     }
     let leaderless: Vec<_> = left.iter().copied().filter(|partition| picture.group(*partition).is_none()).collect();
     if !leaderless.is_empty() {
         return Err(conflict(format!(
-            "{node} cannot be removed: {} without a leader. What only {node} knows would be lost; start it again, or \
-             restore the cluster from a snapshot",
+            "{node} cannot be removed: {} without a leader. Data that only {node} holds would be lost; restart it, \
+             or restore the cluster from a snapshot",
             named(&leaderless)
         )));
     }
     Ok(())
 }
 
-/// Takes a dead node out of all placements.
+/// Removes a dead node from all placements.
 async fn abandon<H: ClusterControl>(control: &H, node: NodeId) -> Result<(), AdminError> {
     let mut refused = None;
     for _ in 0..ATTEMPTS {
@@ -138,10 +137,10 @@ async fn abandon<H: ClusterControl>(control: &H, node: NodeId) -> Result<(), Adm
             }
         }
     }
-    Err(refused.unwrap_or_else(|| conflict(format!("replicas come back to {node}; ask again"))))
+    Err(refused.unwrap_or_else(|| conflict(format!("replicas were placed on {node} again; retry"))))
 }
 
-/// `p0, p1 and 3 more partitions`.
+/// Formats partitions as `2 partitions (p0, p1)`.
 pub(super) fn named(partitions: &[PartitionId]) -> String {
     let names: Vec<_> = partitions.iter().take(NAMED_MAX).map(ToString::to_string).collect();
     match partitions.len() {

@@ -9,7 +9,6 @@ use abide_model::table::{self, PlacementRow};
 use super::picture::Picture;
 use abide_engine::cluster::wire::{ReplicaStatus, SavedStatus};
 
-/// All nodes, those that are gone included.
 pub(super) fn nodes(picture: &Picture) -> Vec<Node> {
     picture.nodes().into_iter().map(|node| self::node(picture, node)).collect()
 }
@@ -49,7 +48,6 @@ pub(super) fn node(picture: &Picture, node: NodeId) -> Node {
     }
 }
 
-/// Returns all known partitions, with meta last.
 pub(super) fn partitions(picture: &Picture) -> Vec<Partition> {
     picture.partitions().into_iter().map(|partition| self::partition(picture, partition)).collect()
 }
@@ -126,7 +124,7 @@ fn replicas(picture: &Picture, partition: PartitionId) -> Vec<Replica> {
     all.iter().map(replica).collect()
 }
 
-/// How many committed entries a replica has not applied.
+/// Returns the number of committed entries that a replica has not applied.
 pub(super) fn lag(committed: Option<u64>, status: Option<&ReplicaStatus>) -> Option<u64> {
     Some(committed?.saturating_sub(status?.applied))
 }

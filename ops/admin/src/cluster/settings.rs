@@ -40,7 +40,7 @@ pub(super) async fn set<H: ClusterControl>(
     let value = match orders::body::<SettingBody>(body).await?.value {
         Value::String(text) => text,
         Value::Number(number) => number.to_string(),
-        other => return Err(AdminError::invalid(format!("`value` is {}, not {other}", setting.expected()))),
+        other => return Err(AdminError::invalid(format!("`value` must be {}, not {other}", setting.expected()))),
     };
     change(&*control, setting, Some(stored_form(setting, value).map_err(AdminError::invalid)?)).await
 }
@@ -75,7 +75,7 @@ fn named(name: &str) -> Result<&'static Setting, AdminError> {
     Setting::named(name).ok_or_else(|| {
         let names: Vec<_> = SETTINGS.iter().map(|setting| setting.name).collect();
         let shown: String = name.chars().take(64).collect();
-        AdminError::not_found(format!("there is no setting `{shown}`, only {}", names.join(", ")))
+        AdminError::not_found(format!("there is no setting `{shown}`; expected one of {}", names.join(", ")))
     })
 }
 

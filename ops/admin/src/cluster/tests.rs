@@ -122,7 +122,7 @@ fn node_row(node: u32) -> NodeRow {
     NodeRow { info: Some(info), joined_at: 1_795_416_432_191, ..NodeRow::default() }
 }
 
-/// Three nodes with three partitions, each led by another one, and meta by the first.
+/// Returns three nodes that each lead one partition. The first also leads meta.
 fn three() -> Fake {
     let cluster = Cluster::new(NodeId(1));
     let partitions = || (0..3).map(PartitionId).chain([PartitionId::META]);
@@ -175,7 +175,7 @@ impl Fake {
         self.cluster.set_wanted(wanted);
     }
 
-    /// A node dies, and those that are left elect another leader for what it led.
+    /// Kills a node and elects new leaders for its partitions.
     fn die(&self, node: u32) {
         self.cluster.silent(NodeId(node));
         for other in (1..=3).filter(|other| *other != node) {

@@ -10,10 +10,9 @@ use abide_engine::schedule::{Schedule, ScheduleChange, When};
 
 pub(super) fn read(bytes: &[u8]) -> Result<ScheduleBody, AdminError> {
     serde_json::from_slice(input::json_body(bytes).map_err(AdminError::invalid)?)
-        .map_err(|error| AdminError::invalid(format!("the schedule is not as expected: {error}")))
+        .map_err(|error| AdminError::invalid(format!("invalid schedule: {error}")))
 }
 
-/// A whole schedule.
 pub(super) fn schedule(mut body: ScheduleBody, name: String) -> Result<Schedule, AdminError> {
     let missing = |what: &str| AdminError::invalid(format!("{what} is missing in the schedule"));
     let paused = body.paused.take().unwrap_or_default();
@@ -31,7 +30,6 @@ pub(super) fn schedule(mut body: ScheduleBody, name: String) -> Result<Schedule,
     Ok(schedule)
 }
 
-/// A change of a schedule that exists.
 pub(super) fn change(body: ScheduleBody) -> Result<ScheduleChange, AdminError> {
     // The engine would take bare numbers for milliseconds.
     if let Some(Err(error)) = body.every.as_deref().map(input::duration) {

@@ -12,7 +12,6 @@ use abide_engine::schedule::ScheduleDetails;
 /// The number of upcoming run times reported.
 const UPCOMING: usize = 5;
 
-/// Describes a schedule for a list.
 pub(super) fn summary(details: &ScheduleDetails, now: Millis) -> Schedule {
     let definition = details.definition();
     let row = &details.row;
@@ -62,7 +61,6 @@ pub(super) fn summary(details: &ScheduleDetails, now: Millis) -> Schedule {
     out
 }
 
-/// Describes a schedule in full.
 pub(super) fn details(details: &ScheduleDetails, now: Millis) -> abide_api::ScheduleDetails {
     let definition = details.definition();
     // Only programs can store an argument that is not JSON.

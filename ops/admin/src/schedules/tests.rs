@@ -110,7 +110,7 @@ fn nightly() -> Value {
 }
 
 #[tokio::test]
-async fn a_schedule_from_its_creation_to_its_end() {
+async fn schedule_is_created_paused_triggered_and_deleted() {
     let fake = Fake::default();
     let (status, created) = fake.ask(Method::PUT, "/schedules/nightly", nightly()).await;
     assert_eq!(status, 200, "{created}");
@@ -172,7 +172,7 @@ async fn a_schedule_from_its_creation_to_its_end() {
 }
 
 #[tokio::test]
-async fn a_change_leaves_the_rest_as_it_is() {
+async fn patch_keeps_absent_fields() {
     let fake = Fake::default();
     fake.ask(Method::PUT, "/schedules/s", nightly()).await;
     for (change, field, value) in [
@@ -195,7 +195,7 @@ async fn a_change_leaves_the_rest_as_it_is() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_pointed_at() {
+async fn invalid_schedule_error_names_the_cause() {
     let fake = Fake::default();
     for (changes, message) in [
         (json!({ "cron": "0 25 * * *" }), "cron expression `0 25 * * *`, at character 3 (`25`): the hour is a number"),
@@ -249,7 +249,7 @@ async fn what_is_wrong_is_pointed_at() {
 }
 
 #[tokio::test]
-async fn pages_follow_one_another() {
+async fn list_continues_from_the_cursor() {
     let fake = Fake::default();
     for name in ["a", "b b", "c"] {
         fake.ask(Method::PUT, &format!("/schedules/{}", name.replace(' ', "%20")), nightly()).await;
@@ -259,14 +259,14 @@ async fn pages_follow_one_another() {
         page["schedules"].as_array().unwrap().iter().map(|one| one["name"].as_str().unwrap().to_owned()).collect()
     };
     assert_eq!((names(&first), &first["next"]), (vec!["a".into(), "b b".into()], &json!("b b")));
-    assert!(first["schedules"][0].get("input").is_none(), "inputs are told one by one");
+    assert!(first["schedules"][0].get("input").is_none(), "lists omit inputs");
     let (_, second) = fake.ask(Method::GET, "/schedules?limit=2&after=b%20b", Value::Null).await;
     assert_eq!((names(&second), &second["next"]), (vec!["c".into()], &Value::Null));
 }
 
 /// A rule of a newer build, or a damaged one.
 #[tokio::test]
-async fn a_rule_that_cannot_be_read_is_shown() {
+async fn unreadable_rule_is_reported() {
     let fake = Fake::default();
     fake.ask(Method::PUT, "/schedules/s", nightly()).await;
     fake.change("s", |row| row.definition.as_mut().unwrap().spec = "moon full".into()).unwrap();
@@ -278,7 +278,7 @@ async fn a_rule_that_cannot_be_read_is_shown() {
 }
 
 #[test]
-fn words_of_the_program_are_those_of_the_model() {
+fn body_policies_convert_to_the_model() {
     let body = body::read(br#"{"catch_up":"all","overlap":"allow","input":null}"#).unwrap();
     let change = body::change(body).unwrap();
     assert_eq!((change.catch_up, change.overlap), (Some(CatchUp::All), Some(Overlap::Allow)));

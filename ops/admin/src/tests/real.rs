@@ -69,7 +69,7 @@ async fn waiting_flows_are_found_signalled_and_killed() {
 }
 
 #[tokio::test]
-async fn a_paused_flow_is_seen_and_resumed() {
+async fn paused_flow_is_listed_and_resumed() {
     let world = Headless::default();
     let engine = &world.engine;
     let id = engine.send(Headless::request("a", "stumble", "", None)).await.unwrap().invocation;
@@ -120,7 +120,7 @@ async fn state_and_its_keys_are_read() {
 }
 
 #[tokio::test]
-async fn scheduled_ones_come_in_their_order() {
+async fn scheduled_invocations_are_listed_by_start_time() {
     let world = Headless::default();
     let engine = &world.engine;
     let mut ids = Vec::new();
@@ -208,7 +208,7 @@ async fn letters(engine: &Engine, count: usize) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn failed_sends_are_dead_letters_until_they_are_driven_again() {
+async fn failed_sends_are_dead_letters_until_redriven() {
     let world = Headless::default();
     let engine = &world.engine;
     for key in ["a", "b", "c"] {
@@ -226,7 +226,7 @@ async fn failed_sends_are_dead_letters_until_they_are_driven_again() {
     assert_eq!(status, 200, "{again}");
     let new: InvocationId = again["new_invocation_id"].as_str().unwrap().parse().unwrap();
     assert_ne!(again["new_invocation_id"], one["invocation_id"]);
-    // It fails again, and leaves a letter again, of the new invocation.
+    // The new invocation fails too, and leaves its own dead letter.
     engine.attach(new).await.ok();
     let found = letters(engine, 3).await;
     assert!(found.iter().any(|letter| letter["invocation_id"] == new.to_string()), "{found:?}");
@@ -241,7 +241,7 @@ async fn failed_sends_are_dead_letters_until_they_are_driven_again() {
 }
 
 #[tokio::test]
-async fn a_completed_flow_is_repeated_and_forgotten() {
+async fn completed_flow_is_restarted_and_purged() {
     let world = Headless::default();
     let engine = &world.engine;
     let order = |id: &str, order: &str| format!("/invocations/{id}/{order}");
@@ -271,7 +271,7 @@ async fn a_completed_flow_is_repeated_and_forgotten() {
 }
 
 #[tokio::test]
-async fn waiting_flows_are_paused_and_scheduled_ones_moved() {
+async fn running_flow_is_paused_and_scheduled_call_is_moved() {
     let world = Headless::default();
     let engine = &world.engine;
     let id = engine.send(Headless::request("a", "wait", "", None)).await.unwrap().invocation;
@@ -299,7 +299,7 @@ async fn waiting_flows_are_paused_and_scheduled_ones_moved() {
 }
 
 #[tokio::test]
-async fn a_workflow_runs_once() {
+async fn workflow_runs_once_until_purged() {
     let world = Headless::default();
     let engine = &world.engine;
     let run = || abide_engine::request::InvokeRequest {

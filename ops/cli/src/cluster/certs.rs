@@ -12,7 +12,6 @@ use crate::error::CliError;
 use crate::output::Output;
 use crate::text::{Style, Tone, clean};
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Create node certificates, and a certificate authority if the folder has none.
@@ -46,7 +45,6 @@ struct Made {
     nodes: Vec<Certificate>,
 }
 
-/// The authority that signed.
 #[derive(Serialize)]
 struct Authority {
     certificate: String,
@@ -55,10 +53,9 @@ struct Authority {
     created: bool,
 }
 
-/// Files of a node.
 #[derive(Serialize)]
 struct Certificate {
-    /// The only node that can use it; any can when absent.
+    /// The only node that can use the certificate, if it is restricted.
     node: Option<String>,
     dir: String,
     authority: String,
@@ -66,7 +63,7 @@ struct Certificate {
     key: String,
 }
 
-/// `n2`, or its number.
+/// Parses `n2` or `2`.
 fn node(text: &str) -> Result<u32, String> {
     let number = text.strip_prefix('n').unwrap_or(text).parse().ok().filter(|number| *number > 0);
     number.ok_or_else(|| "expected a node such as n2".to_owned())
@@ -109,7 +106,7 @@ fn told(error: PeerError) -> CliError {
     let code = error.code();
     match error {
         PeerError::Exists { path } => CliError::Local(format!(
-            "`{}` is there already [{code}]; --force replaces certificates of nodes, and nothing else does",
+            "`{}` already exists [{code}]; use --force to replace node certificates",
             path.display()
         )),
         error => CliError::Local(format!("{error} [{code}]")),
@@ -134,14 +131,14 @@ fn render(made: &Made, style: &Style) -> String {
     let Authority { certificate, key, created } = &made.authority;
     let (certificate, key) = (clean(certificate), clean(key));
     let mut out = if *created {
-        let warning = style.paint(Tone::Warning, "its key makes nodes, and belongs on none of them");
-        format!("authority made: {certificate}\n  key {key}: {warning}\n")
+        let warning = style.paint(Tone::Warning, "it can sign node certificates, so do not copy it to any node");
+        format!("authority created: {certificate}\n  key {key}: {warning}\n")
     } else {
         format!("authority used: {certificate}\n")
     };
     for Certificate { node, dir, .. } in &made.nodes {
         let who = node.as_deref().unwrap_or("any node");
-        out.push_str(&format!("certificate of {who} made in {}\n", clean(dir)));
+        out.push_str(&format!("certificate for {who} created in {}\n", clean(dir)));
     }
     let how = "On each machine: copy the node's folder there, and set `peer.tls = \"require\"` and `peer.certs` to it.";
     out.push_str(&format!("{}\n", style.paint(Tone::Faint, how)));

@@ -10,7 +10,6 @@ use crate::error::CliError;
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean};
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Show all settings, or one.
@@ -32,10 +31,6 @@ pub(crate) enum Command {
     },
 }
 
-/// Runs a subcommand.
-///
-/// # Errors
-/// Returns the server's error.
 pub(super) fn run(context: &Context, command: Command) -> Result<(), CliError> {
     let path = |name: &str| Path::of(["cluster", "settings", name]);
     match command {
@@ -61,7 +56,7 @@ pub(super) fn run(context: &Context, command: Command) -> Result<(), CliError> {
 fn holds(setting: &Setting) -> String {
     clean(&match &setting.value {
         Some(value) => format!("{} is {value} on all nodes", setting.name),
-        None => format!("{} is as the configuration of each node says", setting.name),
+        None => format!("{} follows the configuration of each node", setting.name),
     }) + "\n"
 }
 
@@ -70,12 +65,12 @@ const COLUMNS: &[Column] = &[
     Column::new("VALUE"),
     Column::new("DEFAULT").optional(2),
     Column::new("VALUES").optional(3).shrinks(16),
-    Column::new("WHAT").optional(1).shrinks(20),
+    Column::new("DESCRIPTION").optional(1).shrinks(20),
 ];
 
 fn list(settings: &[Setting], style: &Style) -> String {
     let row = |setting: &Setting| -> Vec<Field> {
-        let value = setting.value.as_deref().unwrap_or("as each node says");
+        let value = setting.value.as_deref().unwrap_or("set per node");
         let tone = if setting.set { Tone::Strong } else { Tone::Faint };
         vec![
             clean(&setting.name).into(),

@@ -11,7 +11,6 @@ use crate::error::{CliError, Exit};
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean};
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Compare the replicas. Exits with 1 if some differ, and with 4 if none could be compared.
@@ -41,7 +40,8 @@ fn verdict(answer: &Hashes) -> Result<(), CliError> {
     }
     let compared = answer.partitions.iter().any(|of| !of.compared.is_empty());
     if !compared && !of(Verdict::Waiting).is_empty() {
-        let message = "nothing can be compared yet: too little has happened, or replicas have just begun".to_owned();
+        let message =
+            "nothing can be compared yet: the logs are too short, or the replicas have just started".to_owned();
         return Err(CliError::Shown { message, exit: Exit::Conflict });
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! `abide cluster leader`: which node leads a partition.
+//! `abide cluster leader`: transfers, pins and balances leaders.
 
 use abide_api::{NodeBody, Partition, PartitionMoved, Transfer, Transfers};
 use clap::Subcommand;
@@ -9,7 +9,6 @@ use crate::api::Path;
 use crate::error::CliError;
 use crate::text::{Style, Tone, clean};
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Transfer leadership to another node. Balancing may move it again.
@@ -35,10 +34,6 @@ pub(crate) enum Command {
     },
 }
 
-/// Runs a subcommand.
-///
-/// # Errors
-/// Returns the server's error.
 pub(super) fn run(context: &Context, command: &Command) -> Result<(), CliError> {
     let path = |partition: &str, what: &str| Path::of(["cluster", "partitions", partition, what]);
     let to = |node: &String| NodeBody { node: node.clone() };
@@ -64,15 +59,14 @@ pub(super) fn run(context: &Context, command: &Command) -> Result<(), CliError> 
 
 fn transferred(PartitionMoved { partition, from }: &PartitionMoved, style: &Style) -> String {
     let (id, from) = (clean(&partition.id), clean(from));
-    let leader = clean(partition.leader.as_deref().unwrap_or("nobody"));
+    let leader = clean(partition.leader.as_deref().unwrap_or("no node"));
     if from == leader {
-        return format!("{id} is led by {leader} already\n");
+        return format!("{id} is already led by {leader}\n");
     }
-    let mut out = format!("{id} is led by {leader}, no longer by {from}\n");
+    let mut out = format!("{id} is led by {leader} (previously {from})\n");
     if partition.pinned.is_none() && id != "meta" {
-        let how = format!(
-            "When leaders are uneven it may be moved again; `abide cluster leader pin {id} {leader}` keeps it."
-        );
+        let how =
+            format!("Balancing may move the leader again; `abide cluster leader pin {id} {leader}` prevents that.");
         out.push_str(&format!("{}\n", style.paint(Tone::Faint, &how)));
     }
     out
@@ -81,8 +75,8 @@ fn transferred(PartitionMoved { partition, from }: &PartitionMoved, style: &Styl
 fn pinned(partition: &Partition, node: &str, style: &Style) -> String {
     let mut out = format!("{} is pinned to {node}\n", clean(&partition.id));
     if partition.leader.as_deref() != Some(node) {
-        let leader = clean(partition.leader.as_deref().unwrap_or("Nobody"));
-        let how = format!("{leader} leads it now; {node} takes over when it has a replica that can.");
+        let leader = clean(partition.leader.as_deref().unwrap_or("No node"));
+        let how = format!("{leader} leads it now; {node} takes over once its replica is ready.");
         out.push_str(&format!("{}\n", style.paint(Tone::Faint, &how)));
     }
     out
@@ -90,9 +84,9 @@ fn pinned(partition: &Partition, node: &str, style: &Style) -> String {
 
 fn balanced(answer: &Transfers) -> String {
     if answer.transfers.is_empty() {
-        return "Leaders are as even as they can be.\n".to_owned();
+        return "Leaders are already balanced.\n".to_owned();
     }
     let line =
-        |Transfer { partition, from, to }: &Transfer| clean(&format!("{partition} goes from {from} to {to}")) + "\n";
+        |Transfer { partition, from, to }: &Transfer| clean(&format!("{partition} moves from {from} to {to}")) + "\n";
     answer.transfers.iter().map(line).collect()
 }

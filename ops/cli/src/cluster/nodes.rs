@@ -16,7 +16,6 @@ use crate::text::{Style, Tone, clean, count};
 /// The polling interval while a node drains.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Move a node's leaders and replicas to other nodes. The node keeps serving requests.
@@ -78,13 +77,15 @@ pub(super) fn run(context: &Context, command: Command) -> Result<(), CliError> {
             context.output.result(&answer, |_| format!("{node} is active\n"))
         }
         Command::Remove { node, force } => {
-            let what = if force { ", and give up the replicas it had" } else { "" };
-            context.output.confirm(&format!("Remove {node} for ever{what}? Its data folder cannot be used again."))?;
+            let what = if force { " and abandon its replicas" } else { "" };
+            context
+                .output
+                .confirm(&format!("Remove {node} permanently{what}? Its data folder cannot be used again."))?;
             let answer = order(context, &path(&node, "remove").with("force", force.then_some("true")))?;
             context.output.result(&answer, |_| format!("{node} is removed\n"))
         }
         Command::Replace { node, until } => {
-            let question = format!("Have others take over from {node} and remove it for ever?");
+            let question = format!("Rebuild the replicas of {node} on other nodes and remove it permanently?");
             context.output.confirm(&format!("{question} Its data folder cannot be used again."))?;
             let replace = || order(context, &path(&node, "replace"));
             let mut answer = replace()?;
@@ -127,7 +128,7 @@ fn wait(
             return Ok(told);
         }
         if told.node.state == Some(NodeState::Active) {
-            let text = format!("{} is active again: somebody has taken the order back", clean(&told.node.id));
+            let text = format!("{} is active again: the drain was cancelled", clean(&told.node.id));
             return Err(CliError::NotYet(text));
         }
         let progress = left(&told);
@@ -136,12 +137,12 @@ fn wait(
             last = progress;
         }
         if until.timeout.is_some_and(|timeout| begun.elapsed() >= timeout) {
-            return Err(CliError::NotYet(format!("not done in time, and goes on: {last}")));
+            return Err(CliError::NotYet(format!("timed out, but the operation continues: {last}")));
         }
         std::thread::sleep(LOOK_EVERY);
         told = match look() {
             Ok(told) => told,
-            // Nodes may be away for a moment while others take over.
+            // Nodes may be briefly unavailable during the handover.
             Err(CliError::Unreachable { .. } | CliError::Answered { status: 503 | 504, .. })
                 if until.timeout.is_none_or(|timeout| begun.elapsed() < timeout) =>
             {
@@ -166,7 +167,7 @@ fn drained(details: &NodeDetails, style: &Style) -> String {
         let how = format!("Stop it, and remove it with `abide cluster nodes remove {id}`.");
         return format!("{id} is empty\n{}\n", style.paint(Tone::Faint, &how));
     }
-    format!("{id} is being emptied\n{}\n", style.paint(Tone::Faint, &left(details)))
+    format!("{id} is draining\n{}\n", style.paint(Tone::Faint, &left(details)))
 }
 
 fn replaced(details: &NodeDetails, style: &Style) -> String {
@@ -174,7 +175,7 @@ fn replaced(details: &NodeDetails, style: &Style) -> String {
     if is_removed(&details.node) {
         return format!("{id} is removed\n");
     }
-    let how = format!("{}\nIt is removed once that is done: repeat this command, or give it --wait.", left(details));
+    let how = format!("{}\nTo remove the node once it is empty, repeat this command or add --wait.", left(details));
     format!("{id} is being replaced\n{}\n", style.paint(Tone::Faint, &how))
 }
 
@@ -228,7 +229,7 @@ fn row(node: &Node, style: &Style) -> Vec<Field> {
 
 fn alive(node: &Node) -> Field {
     match node.silent_ms {
-        // A removed node may still run, which is of no interest.
+        // A removed node's liveness is irrelevant.
         _ if is_removed(node) => Field::default(),
         _ if node.alive && node.stopping => Field::toned("stopping", Tone::Warning),
         _ if node.alive && node.slow_disk_ms.is_some() => Field::toned("slow disk", Tone::Warning),

@@ -36,7 +36,7 @@ pub(super) fn chosen(context: &Context, ids: &[String]) -> Result<Chosen, CliErr
 }
 
 impl Chosen {
-    /// Each with a table of its replicas.
+    /// Renders each partition with a table of its replicas.
     pub(super) fn describe(&self, style: &Style) -> String {
         self.partitions.iter().map(|partition| describe(partition, style)).collect::<Vec<_>>().join("\n")
     }
@@ -98,12 +98,12 @@ fn leads_for(partition: &Partition) -> Option<String> {
 /// Formats the learners and the replicas that are joining or leaving.
 fn others(partition: &Partition) -> String {
     let members = &partition.members;
-    let mut out: Vec<String> = members.learners.iter().map(|learner| format!("{learner} follows")).collect();
+    let mut out: Vec<String> = members.learners.iter().map(|learner| format!("{learner} learner")).collect();
     let going = members.outgoing.iter().filter(|replica| !members.voters.contains(replica));
-    out.extend(going.map(|replica| format!("{replica} goes")));
+    out.extend(going.map(|replica| format!("{replica} leaving")));
     let coming = partition.wanted.iter().flatten();
     let coming = coming.filter(|replica| !members.voters.contains(replica) && !members.learners.contains(replica));
-    out.extend(coming.map(|replica| format!("{replica} comes")));
+    out.extend(coming.map(|replica| format!("{replica} joining")));
     clean(&out.join(", "))
 }
 
@@ -165,11 +165,11 @@ fn replica_row(partition: &Partition, replica: &Replica) -> Vec<Field> {
         name if members.voters.contains(name) && replica.leads => "leader",
         name if members.voters.contains(name) => "voter",
         name if members.learners.contains(name) => "learner",
-        name if members.outgoing.contains(name) => "goes",
-        _ => "no member",
+        name if members.outgoing.contains(name) => "leaving",
+        _ => "nonmember",
     };
     let alive = if replica.alive { Field::toned("yes", Tone::Good) } else { Field::toned("no", Tone::Bad) };
-    let now = if replica.snapshot_in_progress { "gets a snapshot" } else { "" };
+    let now = if replica.snapshot_in_progress { "receiving a snapshot" } else { "" };
     vec![
         clean(&replica.replica).into(),
         role.into(),

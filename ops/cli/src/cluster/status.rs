@@ -5,7 +5,7 @@ use abide_api::{Backups, Cluster, Node, NodeState, Partition, Problem, Severity}
 use super::nodes;
 use crate::text::{Style, Tone, clean, count};
 
-/// Settings that explain what is on the screen; `config get` has all.
+/// The settings shown in the status. `config get` shows all.
 const SETTINGS: [&str; 2] = ["replication_factor", "log_level"];
 
 /// Renders the cluster as the node at `address` reports it.
@@ -15,7 +15,7 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
     let value = |name: &str| cluster.settings.get(name)?.as_ref();
     let settings = SETTINGS.into_iter().filter_map(|name| Some(format!("{name} {}", value(name)?)));
     for (label, value) in [
-        ("asked", format!("{address} ({})", cluster.asked)),
+        ("source", format!("{address} ({})", cluster.asked)),
         ("nodes", count_nodes(&cluster.nodes)),
         ("partitions", count_partitions(&cluster.partitions)),
         ("features", format!("level {}", cluster.features)),
@@ -59,7 +59,7 @@ fn count_partitions(partitions: &[Partition]) -> String {
 
 fn problems(problems: &[Problem], style: &Style) -> String {
     if problems.is_empty() {
-        return format!("{}\n", style.paint(Tone::Good, "All is as it should be."));
+        return format!("{}\n", style.paint(Tone::Good, "No problems right now."));
     }
     let mut out = String::new();
     for problem in problems {

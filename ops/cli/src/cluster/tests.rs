@@ -62,7 +62,7 @@ fn partition() -> Partition {
 }
 
 #[test]
-fn the_status_is_one_screen() {
+fn status_shows_nodes_and_problems() {
     let led = |id: &str, leader: Option<&str>| Partition {
         id: id.into(),
         leader: leader.map(str::to_owned),
@@ -87,7 +87,7 @@ fn the_status_is_one_screen() {
     assert_eq!(
         shown(&cluster),
         "cl_1\n  \
-           asked       http://127.0.0.1:9070 (n1)\n  \
+           source      http://127.0.0.1:9070 (n1)\n  \
            nodes       2 nodes, 1 not alive\n  \
            partitions  2 partitions and meta, which n1 leads; 1 without a leader\n  \
            features    level 1\n  \
@@ -108,13 +108,13 @@ fn the_status_is_one_screen() {
     cluster.backups = Some(abide_api::Backups::new(vec!["n1".into()], Some(abide_api::Time::default())));
     assert!(shown(&cluster).contains("\n  backup      all partitions as of "));
     cluster.problems.clear();
-    assert!(shown(&cluster).ends_with("All is as it should be.\n"));
+    assert!(shown(&cluster).ends_with("No problems right now.\n"));
     let narrow = Style { width: Some(60), ..style() };
     assert!(nodes::list(&cluster.nodes, &narrow).lines().all(|line| line.chars().count() <= 60));
 }
 
 #[test]
-fn a_partition_has_a_line() {
+fn partition_list_has_one_line_each() {
     let none = Partition { id: "meta".into(), ..Partition::default() };
     let text = partitions::list(&[partition(), none], &style());
     let lines: Vec<_> = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
@@ -122,7 +122,7 @@ fn a_partition_has_a_line() {
         lines,
         [
             "PARTITION LEADER VOTERS OTHERS PINNED LAG COMMITTED APPLIED DURABLE FIRST TERM LOG SAVED LEADS FOR",
-            "p0 n1 n1 n2 n3.1 follows, n4 goes, n5 comes n2 2000 (n3.1) 90 90 80 1 3 90 4.8 KiB 1m 1s",
+            "p0 n1 n1 n2 n3.1 learner, n4 leaving, n5 joining n2 2000 (n3.1) 90 90 80 1 3 90 4.8 KiB 1m 1s",
             "meta none",
         ]
     );
@@ -130,7 +130,7 @@ fn a_partition_has_a_line() {
 }
 
 #[test]
-fn a_partition_in_detail_has_its_replicas() {
+fn partition_details_list_replicas() {
     let document = serde_json::json!({ "partitions": [partition()] }).to_string();
     let chosen: partitions::Chosen = serde_json::from_str(&document).unwrap();
     assert_eq!(
@@ -140,12 +140,12 @@ fn a_partition_in_detail_has_its_replicas() {
            pinned to     n2\n  \
            term          3\n  \
            wanted        n1 n3.1 n5\n  \
-           changing      n3.1 follows, n4 goes, n5 comes\n  \
+           changing      n3.1 learner, n4 leaving, n5 joining\n  \
            log           90 entries\n  \
            saved         4.8 KiB\n\
          REPLICA  ROLE       ALIVE   LAG  APPLIED  COMMITTED  LAST  DURABLE  FIRST  TERM  NOW\n\
          n1       leader     yes       0       90         90    90       80      1     3\n\
-         n3.1     learner    yes    2000        0         90    90       80      1     3  gets a snapshot\n\
-         n6       no member  yes       5       85         90    90       80      1     3  gets a snapshot\n"
+         n3.1     learner    yes    2000        0         90    90       80      1     3  receiving a snapshot\n\
+         n6       nonmember  yes       5       85         90    90       80      1     3  receiving a snapshot\n"
     );
 }

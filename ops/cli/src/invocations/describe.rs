@@ -10,7 +10,7 @@ use super::list::{fact, status};
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, count, failure, shorten};
 
-/// Longest value that is shown.
+/// The maximum number of characters shown of a value.
 const VALUE_MAX: usize = 200;
 
 /// The columns that the first lines already show.
@@ -39,7 +39,7 @@ fn head(invocation: &InvocationDetails, style: &Style) -> String {
     for link in invocation.why.iter().flat_map(|why| why.links.iter().skip(1)) {
         line("", Some(format!("{} {} {}", clean(&link.invocation_id), clean(&link.target), style.link(link))));
     }
-    line("asked to stop", invocation.asked_to_stop().map(|at| style.time(at)));
+    line("cancel requested", invocation.asked_to_stop().map(|at| style.time(at)));
     let cause = invocation.why.as_ref().and_then(|why| why.links.first()).map(|link| &link.cause);
     // The `why` line already shows this failure.
     let said = matches!(cause, Some(Cause::Retry { failure: Some(_), .. } | Cause::Operator { failure: Some(_), .. }));
@@ -49,7 +49,7 @@ fn head(invocation: &InvocationDetails, style: &Style) -> String {
     for column in Kind::ALL.iter().filter(|column| !SAID.contains(&column.name)) {
         line(&column.name.replace('-', " "), column.of(invocation).map(|of| fact(&of, style)));
     }
-    line("time went to", Some(invocation.spent.iter().map(part).collect::<Vec<_>>().join(", ")));
+    line("time spent", Some(invocation.spent.iter().map(part).collect::<Vec<_>>().join(", ")));
     line("on behalf of", Some(invocation.chain.iter().map(holder).collect::<Vec<_>>().join(" → ")));
     let callers = invocation.waiting_for_result as u64;
     line("awaited by", (callers > 0).then(|| count(callers, "caller")));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_one_tells_its_story() {
+    fn failing_invocation_shows_attempts_and_journal() {
         let retry = Cause::Retry { at: at("2026-05-01T12:00:04Z"), failures: 3, failure: failed("bank is closed") };
         let summary = Invocation {
             id: "inv_1aaa".into(),
@@ -240,14 +240,14 @@ mod tests {
         for (kind, told) in [("Signal", true), ("SendSignal", false)] {
             let mut asked = invocation.clone();
             asked.journal.push(signal(kind));
-            assert_eq!(render(&asked, &noon()).contains("asked to stop    30s ago\n"), told, "{kind}");
+            assert_eq!(render(&asked, &noon()).contains("cancel requested 30s ago\n"), told, "{kind}");
         }
         assert_eq!(
             render(&invocation, &noon()),
             "inv_1aaa\n  \
                target           Account/alice/pay_out\n  \
                status           backing-off\n  \
-               why              failed 3 times, last with “bank is closed” [500], and tries again in 4s\n  \
+               why              failed 3 times, last with “bank is closed” [500], and retries in 4s\n  \
                accepted         1m ago\n  \
                changed          5s ago\n  \
                attempts         3\n  \
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_completed_one_tells_its_result() {
+    fn completed_invocation_shows_its_result() {
         let told = |bytes, value: &str| {
             let value = Content { value: Some(value.into()), ..Content::default() };
             let summary = Invocation { id: "inv_1a".into(), ..Invocation::default() };
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn every_link_of_a_chain_has_a_line() {
+    fn wait_chain_has_one_line_per_link() {
         let link = |id: &str, target: &str, cause| WhyLink {
             invocation_id: id.into(),
             target: target.into(),
@@ -298,10 +298,10 @@ mod tests {
             render(&InvocationDetails { summary, ..InvocationDetails::default() }, &noon())
         };
         let text = why(vec![link("inv_1b", "A/k/h", key), link("inv_1a", "A/k/g", sleep.clone())]);
-        let lines = "  why              waits for A/k/g, which holds its key: it is asleep and wakes up in 1m\n                   \
+        let lines = "  why              waits for A/k/g, which holds its key and is asleep and wakes up in 1m\n                   \
                        inv_1a A/k/g is asleep and wakes up in 1m\n";
         assert!(text.contains(lines), "{text}");
         assert!(!why(vec![link("inv_1a", "A/k/g", sleep)]).contains("inv_1a"));
-        assert!(!render(&InvocationDetails::default(), &noon()).contains("why"), "nodes of earlier builds say nothing");
+        assert!(!render(&InvocationDetails::default(), &noon()).contains("why"), "older nodes send no reason");
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-/// Conditions that all have to hold.
+/// Conditions that must all match.
 #[derive(Args, Clone, Default)]
 pub(crate) struct Selection {
     /// A filter, such as `status=paused,backing-off service=Account key=alice older=1h`. Names: status, id, error, older, newer, and any
@@ -36,7 +36,7 @@ impl Selection {
     }
 }
 
-/// `value` as the server reads it: quoted when it has to be.
+/// Quotes a filter value if needed.
 fn quote(value: &str) -> String {
     if value.is_empty() || value.contains(|char: char| char.is_whitespace() || char == '"') {
         format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_become_words() {
+    fn flags_compose_into_a_filter() {
         let selection = Selection {
             filter: Some("older=1h".into()),
             key: Some("a \"b\\".into()),

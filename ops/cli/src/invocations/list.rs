@@ -16,11 +16,10 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::new("DETAIL").optional(2).shrinks(24),
 ];
 
-/// The column of this name.
 pub(super) fn column(name: &str) -> Result<&'static Kind, String> {
     Kind::find(name).ok_or_else(|| {
         let names: Vec<_> = Kind::ALL.iter().map(|column| column.name).collect();
-        format!("there are {}", names.join(", "))
+        format!("expected one of {}", names.join(", "))
     })
 }
 
@@ -45,7 +44,6 @@ pub(super) fn render(page: &Invocations, chosen: &[&'static Kind], style: &Style
     table::render(&columns, &rows.collect::<Vec<_>>(), style) + &rest
 }
 
-/// A fact as people read it.
 pub(super) fn fact(fact: &Fact<'_>, style: &Style) -> String {
     match fact {
         Fact::Text(text) | Fact::Invocation(text) => clean(text),
@@ -84,7 +82,6 @@ pub(crate) fn tone(status: Status) -> Tone {
     }
 }
 
-/// Attempts that were started, if any.
 pub(super) fn tries(invocation: &Invocation) -> Option<u32> {
     Some(invocation.attempt).filter(|tries| *tries > 0)
 }
@@ -156,10 +153,9 @@ mod tests {
              inv_1aaa  backing-off           3m ago\n\
              inv_1bbb  failed                1h ago    failure\n"
         );
-        assert!(column("colour").unwrap_err().starts_with("there are target, service"));
+        assert!(column("colour").unwrap_err().starts_with("expected one of target, service"));
     }
 
-    /// The names are in two texts that people read.
     #[test]
     fn every_column_is_documented() {
         let help = include_str!("../invocations.rs");
@@ -172,17 +168,17 @@ mod tests {
     }
 
     #[test]
-    fn a_line_tells_why_it_waits() {
+    fn row_shows_the_reason_for_waiting() {
         assert_eq!(
             shown(None),
             "ID        STATUS       TARGET                 AGE  TRIES  DETAIL\n\
              inv_1aaa  backing-off  Account/alice/pay_out  3m       4  failed 4 times, last with “bank\\u{1b}[2J is closed” \
-             [500], and tries again in 10s\n\
+             [500], and retries in 10s\n\
              inv_1bbb  failed       Account/bob/deposit    1h       1  [409 Conflict] too late\n\
              inv_1ccc  scheduled    Mail/send              1s          starts in 1d\n\
              inv_1ddd  running      Mail/send              1s       1\n\
              inv_1eee  paused       Mail/send              1s      70  [500] bank\\u{1b}[2J is closed\n\
-             There are more: --after p3.x\n"
+             Next page: --after p3.x\n"
         );
     }
 
@@ -196,7 +192,7 @@ mod tests {
              inv_1ccc  scheduled    Mail/send         1s\n\
              inv_1ddd  running      Mail/send         1s\n\
              inv_1eee  paused       Mail/send         1s\n\
-             There are more: --after p3.x\n"
+             Next page: --after p3.x\n"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Orders for one invocation, for some, or for all that match.
+//! Sends orders to invocations selected by id or by a filter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ pub(crate) struct Chosen {
 }
 
 impl Chosen {
-    /// How many of `matched` are taken.
+    /// Applies `--limit` to the number of matches.
     fn taken(&self, matched: usize) -> usize {
         self.limit.map_or(matched, |limit| matched.min(limit as usize))
     }
@@ -77,11 +77,11 @@ impl Verb {
     fn ask(self, whom: &str) -> String {
         match self {
             Self::Cancel => format!("Cancel {whom}?"),
-            Self::Kill => format!("Kill {whom}, and all that was called there?"),
+            Self::Kill => format!("Kill {whom} and all callees?"),
             Self::Pause => format!("Pause {whom}?"),
             Self::Resume => format!("Resume {whom}?"),
-            Self::Purge => format!("Forget {whom}, result and journal?"),
-            Self::PurgeJournal => format!("Forget the journal of {whom}?"),
+            Self::Purge => format!("Delete the result and journal of {whom}?"),
+            Self::PurgeJournal => format!("Delete the journal of {whom}?"),
             Self::Restart => format!("Restart {whom}?"),
             Self::Reschedule => format!("Reschedule {whom}?"),
         }
@@ -117,11 +117,9 @@ pub(super) struct Order {
     pub(super) verb: Verb,
     /// The version of the code to continue on.
     pub(super) deployment: Option<String>,
-    /// The last journal entry that is taken over.
+    /// The last journal entry to copy.
     pub(super) from: Option<u32>,
-    /// When it is to start.
     pub(super) at: Option<String>,
-    /// After how long it is to start.
     pub(super) delay: Option<String>,
 }
 
@@ -176,7 +174,7 @@ pub(super) fn run(context: &Context, chosen: &Chosen, order: &Order) -> Result<(
     let filter = chosen.selection.compose();
     if chosen.ids.is_empty() && filter.is_none() {
         return Err(CliError::Usage(format!(
-            "whom shall be {}? Give ids, or conditions such as --filter 'status=paused service=Account'",
+            "no invocations selected to be {}: pass ids or a filter, for example --filter 'status=paused service=Account'",
             order.verb.done()
         )));
     }
@@ -236,7 +234,7 @@ fn preview(context: &Context, chosen: &Chosen, order: &Order, filter: &str) -> R
         let matched = count_of(&dry);
         let verb = if matched == 1 { "matches" } else { "match" };
         let taken = chosen.taken(matched);
-        let less = if taken < matched { format!("; {taken} of them are taken") } else { String::new() };
+        let less = if taken < matched { format!("; --limit selects {taken}") } else { String::new() };
         context.output.note(&format!("{} {verb} `{filter}`{less}.", invocations(matched)));
         if matched > 0 {
             let path = Path::of(["invocations"]).with("filter", Some(filter)).with("limit", Some(SAMPLE));
@@ -408,14 +406,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_name_what_is_at_stake() {
+    fn prompt_names_the_id_or_the_count() {
         assert_eq!(question(Verb::Cancel, &["inv_1a".into()], 0), "Cancel inv_1a?");
-        assert_eq!(question(Verb::Kill, &["inv_1a".into()], 4), "Kill 5 invocations, and all that was called there?");
+        assert_eq!(question(Verb::Kill, &["inv_1a".into()], 4), "Kill 5 invocations and all callees?");
         assert_eq!(question(Verb::Resume, &[], 1), "Resume 1 invocation?");
     }
 
     #[test]
-    fn bulk_answers_are_understood_with_and_without_new_ids() {
+    fn batch_response_merges_plain_and_restarted_ids() {
         let mut outcome = Outcome::default();
         let answer = json!({
             "matched": 3, "more": true, "succeeded": ["inv_1a", {"old_invocation_id": "inv_1b", "new_invocation_id": "inv_1n"}],

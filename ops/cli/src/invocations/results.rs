@@ -26,7 +26,7 @@ pub(super) fn attach(context: &Context, id: &str, timeout: Option<Duration>) -> 
 /// Prints the result.
 ///
 /// # Errors
-/// As [`attach`]; without a result yet, as a conflict.
+/// Fails as [`attach`] does, and with a conflict if there is no result yet.
 pub(super) fn output(context: &Context, id: &str) -> Result<(), CliError> {
     let ingress = context.ingress(Some(context.patience))?;
     let answer = ask(&ingress, id, "output")?;
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_tell_whose_they_are() {
+    fn failure_source_selects_the_exit_code() {
         assert_eq!(exit(404, r#"{"code":404,"message":"no such account","source":"invocation"}"#), Exit::Failed);
         assert_eq!(exit(404, r#"{"code":404,"message":"not found","source":"invocation"}"#), Exit::NotFound);
         assert_eq!(exit(404, r#"{"code":404,"message":"invocation not found","source":"ingress"}"#), Exit::NotFound);

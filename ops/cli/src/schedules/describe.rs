@@ -1,4 +1,4 @@
-//! One schedule as a block of text.
+//! Renders the details of one schedule.
 
 use abide_api::{ScheduleDetails, Time};
 use serde_json::value::RawValue;
@@ -32,8 +32,8 @@ pub(super) fn render(details: &ScheduleDetails, style: &Style) -> String {
     let last = [time(schedule.last_run_at), schedule.last_run.as_deref().map(clean)];
     line("last run", last.into_iter().flatten().reduce(|at, id| format!("{at} as {id}")));
     line("last fault", bad(&schedule.last_fault));
-    line("broken rule", bad(&schedule.spec_fault));
-    line("under way", Some(clean(&details.active_runs.join(", "))));
+    line("invalid rule", bad(&schedule.spec_fault));
+    line("active runs", Some(clean(&details.active_runs.join(", "))));
     let runs = count(schedule.runs, "run");
     line("so far", Some(format!("{runs}, {} failed, {} skipped", schedule.failed, schedule.skipped)));
     line("created", Some(style.time(schedule.created_at)));
@@ -42,7 +42,7 @@ pub(super) fn render(details: &ScheduleDetails, style: &Style) -> String {
     out
 }
 
-/// The argument: a text as itself, anything else as JSON.
+/// Formats the argument: a string without quotes, and any other value as JSON.
 fn input(input: &RawValue) -> String {
     match serde_json::from_str::<Option<String>>(input.get()) {
         Ok(text) => clean(&text.unwrap_or_default()),
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_description_reads_top_down() {
+    fn description_shows_all_set_fields() {
         assert_eq!(
             render(&nightly(), &style()),
             "nightly\n  \
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_a_line_for_each() {
+    fn list_has_one_line_per_schedule() {
         let over = Schedule {
             name: "once".into(),
             status: ScheduleStatus::Over,

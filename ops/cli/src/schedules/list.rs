@@ -20,7 +20,6 @@ const COLUMNS: &[Column] = &[
     Column::new("FAULT").optional(5).shrinks(20),
 ];
 
-/// The table of a list's answer.
 pub(super) fn render(page: &Schedules, style: &Style) -> String {
     let rest = rest(page.next.as_deref(), style);
     if page.schedules.is_empty() {
@@ -58,7 +57,6 @@ pub(super) fn target(schedule: &Schedule) -> String {
     target::show(&schedule.service, schedule.key.as_deref(), &schedule.handler)
 }
 
-/// When it is due, in its own words.
 pub(super) fn when(schedule: &Schedule, style: &Style) -> String {
     let Schedule { cron, zone, every, at, spec, .. } = schedule;
     clean(&match (cron, every, at) {

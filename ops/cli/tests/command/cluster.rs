@@ -17,7 +17,7 @@ const ALL: &str =
     r#"{"cluster_id":"cl_1","asked":"n1","features":1,"settings":{},"nodes":[],"partitions":[],"problems":[]}"#;
 
 #[test]
-fn the_cluster_is_looked_at() {
+fn cluster_views_print_tables_and_json() {
     let (nodes, partitions) = (format!(r#"{{"nodes":[{NODE}]}}"#), format!(r#"{{"partitions":[{PARTITION}]}}"#));
     let fake = Fake::start(&[
         ("GET /cluster/nodes", 200, &nodes),
@@ -25,7 +25,7 @@ fn the_cluster_is_looked_at() {
         ("GET /cluster", 200, ALL),
     ]);
     let status = fake.run(&["cluster", "status"]);
-    assert!(status.code == 0 && status.out.contains("All is as it should be."), "{status:?}");
+    assert!(status.code == 0 && status.out.contains("No problems right now."), "{status:?}");
     assert_eq!(fake.run(&["cluster", "status", "--json"]).json()["cluster_id"], "cl_1");
     assert_eq!(fake.run(&["cluster", "nodes"]).out.lines().count(), 2);
     assert_eq!(fake.run(&["cluster", "nodes", "--json"]).json(), serde_json::from_str::<Value>(&nodes).unwrap());
@@ -45,7 +45,7 @@ const REMOVED: &str =
     r#"{"id":"n2","state":"removed","alive":false,"stopping":false,"leaders":0,"leads":[],"replicas":0,"empty":true}"#;
 
 #[test]
-fn nodes_are_ordered_about() {
+fn nodes_are_drained_replaced_and_removed() {
     let fake = Fake::start(&[
         ("POST /cluster/nodes/n2/drain", 200, DRAINING),
         ("GET /cluster/nodes/n2", 200, EMPTY),
@@ -55,21 +55,21 @@ fn nodes_are_ordered_about() {
         ("POST /cluster/nodes/n1/remove", 409, r#"{"message":"n1 is alive","abide_code":"AB0419"}"#),
     ]);
     let ran = fake.run(&["cluster", "nodes", "drain", "n2"]);
-    assert_eq!((ran.code, ran.out.as_str()), (0, "n2 is being emptied\nn2: 1 partition and 1 leader left\n"));
+    assert_eq!((ran.code, ran.out.as_str()), (0, "n2 is draining\nn2: 1 partition and 1 leader left\n"));
     let ran = fake.run(&["cluster", "nodes", "drain", "n2", "--wait", "--json"]);
     assert_eq!(
         (ran.code, &ran.json()["empty"], ran.err.as_str()),
         (0, &json!(true), "n2: 1 partition and 1 leader left\n")
     );
     let ran = fake.run(&["cluster", "nodes", "replace", "n2", "--wait", "--timeout", "1ms", "--yes"]);
-    assert!(ran.code == 4 && ran.err.contains("goes on"), "{ran:?}");
+    assert!(ran.code == 4 && ran.err.contains("continues"), "{ran:?}");
     assert_eq!(fake.run(&["cluster", "nodes", "activate", "n2"]).out, "n2 is active\n");
     let asked = fake.lines().len();
     for verb in ["remove", "replace"] {
         let ran = fake.run(&["cluster", "nodes", verb, "n2"]);
         assert!(ran.code == 2 && ran.err.contains("--yes"), "{ran:?}");
     }
-    assert_eq!(fake.lines().len(), asked, "nobody could be asked, so nothing was");
+    assert_eq!(fake.lines().len(), asked, "unconfirmed orders are not sent");
     assert_eq!(fake.run(&["cluster", "nodes", "remove", "n2", "--force", "-y"]).out, "n2 is removed\n");
     assert_eq!(fake.lines().pop().unwrap(), "POST /cluster/nodes/n2/remove?force=true");
     let ran = fake.run(&["cluster", "nodes", "remove", "n1", "-y"]);
@@ -105,24 +105,24 @@ fn leaders_and_settings_are_changed() {
     ]);
     let ran = fake.run(&["cluster", "leader", "transfer", "p0", "n2"]);
     assert!(
-        ran.out.starts_with("p0 is led by n2, no longer by n1\n") && ran.out.contains("leader pin p0 n2"),
+        ran.out.starts_with("p0 is led by n2 (previously n1)\n") && ran.out.contains("leader pin p0 n2"),
         "{ran:?}"
     );
     let ran = fake.run(&["cluster", "leader", "pin", "p0", "n2"]);
     assert!(ran.out.starts_with("p0 is pinned to n2\nn1 leads it now"), "{ran:?}");
     assert_eq!(fake.run(&["cluster", "leader", "unpin", "p0"]).out, "p0 may be led by any node\n");
-    assert_eq!(fake.run(&["cluster", "leader", "balance"]).out, "p0 goes from n1 to n2\n");
+    assert_eq!(fake.run(&["cluster", "leader", "balance"]).out, "p0 moves from n1 to n2\n");
     assert_eq!(fake.asked()[0].body, json!({"node": "n2"}));
     assert_eq!(fake.run(&["cluster", "config", "get"]).out.lines().count(), 2);
     assert_eq!(fake.run(&["cluster", "config", "get", "log_level", "--json"]).json()["value"], "debug");
     assert_eq!(fake.run(&["cluster", "config", "set", "log_level", "debug"]).out, "log_level is debug on all nodes\n");
     assert_eq!(fake.asked().pop().unwrap().body, json!({"value": "debug"}));
     let ran = fake.run(&["cluster", "config", "unset", "log_level"]);
-    assert_eq!(ran.out, "log_level is as the configuration of each node says\n");
+    assert_eq!(ran.out, "log_level follows the configuration of each node\n");
 }
 
 #[test]
-fn hashes_are_told_by_the_exit_code() {
+fn hash_verdict_selects_the_exit_code() {
     let answer = |verdict: &str, compared: &str| {
         format!(
             r#"{{"verdict":"{verdict}","partitions":[{{"partition":"p0","verdict":"{verdict}","index":64,
@@ -145,7 +145,7 @@ fn hashes_are_told_by_the_exit_code() {
 }
 
 #[test]
-fn the_first_address_that_answers_is_asked() {
+fn unreachable_address_falls_back_to_the_next() {
     let gone = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let fake = Fake::start(&[("GET /cluster", 200, ALL), ("POST /cluster/nodes/n2/drain", 200, DRAINING)]);
     let there = fake.command(&[]).get_envs().find(|(name, _)| *name == "ABIDE_ADMIN").unwrap().1.unwrap().to_owned();
@@ -162,7 +162,7 @@ fn the_first_address_that_answers_is_asked() {
 }
 
 #[test]
-fn an_order_is_not_given_twice() {
+fn unanswered_order_is_not_sent_again() {
     // The first server accepts the order and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = silent.local_addr().unwrap();
@@ -181,7 +181,7 @@ fn an_order_is_not_given_twice() {
 }
 
 #[test]
-fn a_watch_ends_with_ctrl_c() {
+fn watch_exits_cleanly_on_ctrl_c() {
     let fake = Fake::start(&[("GET /cluster/nodes", 200, &format!(r#"{{"nodes":[{NODE}]}}"#))]);
     let mut child = fake.command(&["cluster", "nodes", "--watch=1"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -191,7 +191,7 @@ fn a_watch_ends_with_ctrl_c() {
 }
 
 #[test]
-fn certificates_are_made_and_never_lost() {
+fn certificates_are_replaced_only_with_force() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().to_str().unwrap();
     let create = |more: &[&str]| Ran::of(bare(&["cluster", "certs", "create", "--dir", dir]).args(more));
@@ -209,7 +209,7 @@ fn certificates_are_made_and_never_lost() {
     assert!(read("n1/node.pem") != first && read("ca.pem") == authority);
     let any = create(&[]);
     assert!(
-        any.code == 0 && any.out.contains("certificate of any node") && any.out.contains("authority used"),
+        any.code == 0 && any.out.contains("certificate for any node") && any.out.contains("authority used"),
         "{any:?}"
     );
     assert_eq!(create(&["--node", "0"]).code, 2);

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::fake::Fake;
 
 #[test]
-fn what_destroys_is_not_done_without_a_yes() {
+fn irreversible_orders_need_confirmation() {
     for verb in ["cancel", "kill", "purge", "purge-journal"] {
         let fake = Fake::start(&[("PATCH /invocations/inv_1a/", 200, "")]);
         let ran = fake.run(&["inv", verb, "inv_1a"]);
@@ -20,7 +20,7 @@ fn what_destroys_is_not_done_without_a_yes() {
 }
 
 #[test]
-fn what_can_be_taken_back_is_done_at_once() {
+fn reversible_orders_need_no_confirmation() {
     let fake = Fake::start(&[
         ("PATCH /invocations/inv_1a/restart-as-new", 200, r#"{"new_invocation_id":"inv_1n"}"#),
         ("PATCH /invocations/inv_1a/pause", 202, ""),
@@ -45,7 +45,7 @@ fn what_can_be_taken_back_is_done_at_once() {
 }
 
 #[test]
-fn one_of_several_that_fails_does_not_stop_the_others() {
+fn failed_order_does_not_stop_the_others() {
     let fake = Fake::start(&[
         ("PATCH /invocations/inv_1a/kill", 409, r#"{"message":"already completed"}"#),
         ("PATCH /invocations/inv_1b/kill", 200, ""),
@@ -71,7 +71,7 @@ const SAMPLE: &str = r#"{"invocations":[{
 }]}"#;
 
 #[test]
-fn a_filter_is_shown_before_it_is_obeyed() {
+fn filter_is_previewed_before_the_order() {
     let fake = Fake::start(&[(BATCH, 200, MATCHED), ("GET /invocations?", 200, SAMPLE)]);
     let asked = |fake: &Fake| {
         let batches = fake.asked().into_iter().filter(|asked| asked.line.starts_with("POST"));
@@ -96,7 +96,7 @@ fn a_filter_is_shown_before_it_is_obeyed() {
 }
 
 #[test]
-fn a_filter_gives_one_document() {
+fn filter_order_with_json_prints_one_document() {
     let fake = Fake::start(&[(BATCH, 200, MATCHED)]);
     let ran = fake.run(&["inv", "resume", "--service", "A", "-y", "--json"]);
     assert_eq!(ran.code, 1);
@@ -111,7 +111,7 @@ fn a_filter_gives_one_document() {
 }
 
 #[test]
-fn a_filter_that_matches_nothing_asks_nothing() {
+fn filter_without_matches_needs_no_confirmation() {
     let fake = Fake::start(&[("POST /internal", 200, r#"{"matched":0,"succeeded":[],"failed":[],"more":false}"#)]);
     let ran = fake.run(&["inv", "purge", "--filter", "older=30d"]);
     assert_eq!((ran.code, ran.out.as_str()), (0, "Nothing to do.\n"));
@@ -119,7 +119,7 @@ fn a_filter_that_matches_nothing_asks_nothing() {
 }
 
 #[test]
-fn a_filter_that_is_wrong_is_refused_in_the_servers_words() {
+fn invalid_filter_prints_the_server_error() {
     let fake = Fake::start(&[("POST /internal", 400, r#"{"message":"filter, at character 1: no such status"}"#)]);
     let ran = fake.run(&["inv", "kill", "--filter", "status=x", "-y"]);
     assert_eq!((ran.code, ran.err.as_str()), (2, "abide: filter, at character 1: no such status\n"));

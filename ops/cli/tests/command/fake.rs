@@ -18,14 +18,13 @@ pub(crate) struct Asked {
 
 type Answers = Vec<(&'static str, u16, String)>;
 
-/// The server; it lives as long as the test.
 pub(crate) struct Fake {
     addr: SocketAddr,
     asked: Arc<Mutex<Vec<Asked>>>,
 }
 
 impl Fake {
-    /// Answers each request with the first of `answers` whose beginning of `METHOD /path?query` fits; others with 404.
+    /// Responds with the first of `answers` that is a prefix of `METHOD /path?query`, or with 404.
     pub(crate) fn start(answers: &[(&'static str, u16, &str)]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
@@ -58,7 +57,6 @@ impl Fake {
         command
     }
 
-    /// Runs it to its end.
     pub(crate) fn run(&self, args: &[&str]) -> Ran {
         Ran::of(&mut self.command(args))
     }
@@ -92,7 +90,7 @@ impl Ran {
         }
     }
 
-    /// Standard output, which has to be one document.
+    /// Parses standard output as one JSON document.
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }

@@ -10,7 +10,7 @@ const SCHEDULE: &str = r#"{"name":"nightly","id":"sched_1a","status":"waiting","
     "active_runs":[]}"#;
 
 #[test]
-fn a_schedule_is_made_changed_and_removed() {
+fn schedule_commands_send_the_expected_requests() {
     let fake = Fake::start(&[
         ("PATCH /schedules/nightly/trigger", 200, r#"{"invocation_id":"inv_1a"}"#),
         ("DELETE /schedules/nightly", 204, ""),
@@ -73,13 +73,13 @@ fn a_schedule_is_made_changed_and_removed() {
 }
 
 #[test]
-fn a_schedule_is_edited_as_a_text() {
+fn schedule_edit_in_editor_sends_only_changes() {
     let fake = Fake::start(&[("", 200, SCHEDULE)]);
     let ran = Ran::of(fake.command(&["schedules", "edit", "nightly"]).env("EDITOR", "sed -i s/3/4/"));
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(fake.asked().pop().unwrap().body, json!({"cron": "0 4 * * *"}));
     let ran = Ran::of(fake.command(&["schedules", "edit", "nightly"]).env("EDITOR", "true"));
-    assert_eq!((ran.code, ran.out.as_str()), (0, "nightly is as it was\n"));
+    assert_eq!((ran.code, ran.out.as_str()), (0, "nightly is unchanged\n"));
 }
 
 const STATE: &str =
@@ -117,19 +117,19 @@ fn state_is_set_and_cleared() {
 }
 
 #[test]
-fn fields_come_from_a_file_too() {
+fn state_set_merges_file_and_arguments() {
     let queued = r#"{"invocation_id":"inv_1e","applied":false}"#;
     let fake = Fake::start(&[("", 202, queued)]);
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("fields.json");
     std::fs::write(&file, r#"{"a":1,"b":2}"#).unwrap();
     let ran = fake.run(&["state", "set", "A", "k", "b=3", "--from", file.to_str().unwrap()]);
-    assert_eq!((ran.code, ran.out.as_str()), (0, "A/k: accepted as inv_1e; it waits for the handlers before it\n"));
+    assert_eq!((ran.code, ran.out.as_str()), (0, "A/k: accepted as inv_1e; it is queued after earlier invocations\n"));
     assert_eq!(fake.asked()[0].body["set"], json!({"a": 1, "b": 3}));
 }
 
 #[test]
-fn an_edit_names_the_version_it_was_made_on() {
+fn state_edit_sends_the_version_it_read() {
     let fake = Fake::start(&[("GET /services/A/state/k", 200, STATE), ("PATCH /services/A/state/k", 200, EDITED)]);
     let ran = Ran::of(fake.command(&["state", "edit", "A", "k"]).env("EDITOR", "sed -i /balance/d"));
     assert_eq!((ran.code, ran.out.as_str()), (0, "A/k: 0 set, 1 cleared\n"), "{ran:?}");
@@ -137,7 +137,7 @@ fn an_edit_names_the_version_it_was_made_on() {
 }
 
 #[test]
-fn an_edit_that_comes_too_late_is_not_lost() {
+fn failed_state_edit_keeps_the_file() {
     let folder = tempfile::tempdir().unwrap();
     let kept = || std::fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().path()).collect::<Vec<_>>();
     let changed = r#"{"message":"the state has changed"}"#;
@@ -160,7 +160,7 @@ fn an_edit_that_comes_too_late_is_not_lost() {
     assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), json!({"balance": 6, "owner": "alice"}));
 
     let ran = edit("sed -i s/5/five/");
-    assert!(ran.code == 2 && ran.err.contains("not JSON any more"), "{ran:?}");
+    assert!(ran.code == 2 && ran.err.contains("not valid JSON"), "{ran:?}");
     assert_eq!(kept().len(), 2);
 }
 

@@ -36,7 +36,7 @@ fn errors_may_be_plain_text() {
 }
 
 #[test]
-fn a_server_that_is_not_there_is_named_with_the_way_to_change_it() {
+fn unreachable_server_error_names_address_and_flag() {
     let addr = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let ran = Ran::of(bare(&["services", "list"]).env("ABIDE_ADMIN", format!("http://{addr}")));
     assert_eq!(ran.code, 5, "{ran:?}");
@@ -50,7 +50,7 @@ fn a_server_that_is_not_there_is_named_with_the_way_to_change_it() {
 }
 
 #[test]
-fn a_server_that_is_silent_is_not_waited_for_for_ever() {
+fn silent_server_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let ran = Ran::of(&mut bare(&["status", "--admin", &addr, "--request-timeout", "200ms"]));
@@ -59,7 +59,7 @@ fn a_server_that_is_silent_is_not_waited_for_for_ever() {
 }
 
 #[test]
-fn a_server_of_another_kind_is_noticed() {
+fn non_json_response_is_reported() {
     let fake = Fake::start(&[("GET /services", 200, "<html>")]);
     let ran = fake.run(&["services", "list"]);
     assert_eq!(ran.code, 1);
@@ -67,7 +67,7 @@ fn a_server_of_another_kind_is_noticed() {
 }
 
 #[test]
-fn wrong_usage_is_2() {
+fn usage_errors_exit_with_2() {
     for args in [
         &["nonsense"][..],
         &["inv", "cancel"],
@@ -92,7 +92,7 @@ fn wrong_usage_is_2() {
 }
 
 #[test]
-fn help_tells_the_exit_codes_and_completions_are_scripts() {
+fn help_lists_exit_codes_and_completions_are_generated() {
     let ran = Ran::of(&mut bare(&["--help"]));
     assert_eq!(ran.code, 0);
     for word in ["130", "ABIDE_ADMIN", "deadletters", "cannot be reached"] {
@@ -111,7 +111,7 @@ const LIST: &str = r#"{"next":"p1.a","invocations":[{
 }]}"#;
 
 #[test]
-fn a_list_is_the_servers_document_or_a_table() {
+fn list_prints_a_table_or_the_raw_document() {
     let fake = Fake::start(&[("GET /invocations?", 200, LIST)]);
     let ran = fake.run(&["inv", "list", "--status", "paused", "--key", "a b", "--after", "p0.x", "--json"]);
     assert_eq!(ran.json(), serde_json::from_str::<Value>(LIST).unwrap());
@@ -120,7 +120,7 @@ fn a_list_is_the_servers_document_or_a_table() {
         ran.out,
         "ID      STATUS  TARGET                AGE\n\
          inv_1a  paused  Account/k\\u{1b}[2J/h  2026-05-01T12:00:00.000Z\n\
-         There are more: --after p1.a\n"
+         Next page: --after p1.a\n"
     );
     assert_eq!(
         fake.lines(),
@@ -132,14 +132,14 @@ fn a_list_is_the_servers_document_or_a_table() {
 }
 
 #[test]
-fn the_width_of_the_terminal_can_be_told() {
+fn columns_variable_sets_the_width() {
     let fake = Fake::start(&[("GET /invocations?", 200, LIST)]);
     let ran = Ran::of(fake.command(&["inv", "list"]).env("COLUMNS", "32"));
     assert_eq!(ran.out.lines().nth(1).unwrap(), "inv_1a  paused  Account/k\\u{1b}…");
 }
 
 #[test]
-fn a_watched_list_is_a_line_each_time() {
+fn watch_with_json_prints_one_line_per_refresh() {
     let fake = Fake::start(&[("GET /invocations?", 200, LIST)]);
     let mut child = fake.command(&["inv", "list", "--watch=10ms", "--json"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -153,7 +153,7 @@ fn a_watched_list_is_a_line_each_time() {
 }
 
 #[test]
-fn status_counts_what_is_under_way() {
+fn status_counts_unfinished_invocations() {
     let version = r#"{"version":"0.1.0","min_admin_api_version":2,"max_admin_api_version":4,
         "ingress_endpoint":"http://127.0.0.1:8080/","features":{}}"#;
     let now = r#"{"at":"2026-05-01T12:00:00Z","handlers":[{"service":"A","handler":"h","counts":{"paused":2}}],"troubles":[
@@ -168,7 +168,7 @@ fn status_counts_what_is_under_way() {
     let ran = fake.run(&["status"]);
     assert!(ran.code == 0 && ran.out.contains("healthy") && ran.out.contains("2 paused\n"), "{ran:?}");
     assert!(
-        ran.out.contains("! A/h is paused until somebody resumes it\n  inv_1a, for 1h; 1 other like it"),
+        ran.out.contains("! A/h is paused until an operator resumes it\n  inv_1a, for 1h; 1 other like it"),
         "{ran:?}"
     );
     let document = fake.run(&["status", "--json"]).json();

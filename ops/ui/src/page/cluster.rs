@@ -15,23 +15,23 @@ pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
         html! {
             h1 { "Cluster" }
             @for problem in &cluster.problems { div class={ "trouble " (class(problem.severity)) } { p { (problem.text) } } }
-            @if cluster.problems.is_empty() { p class="calm-now" { "Everything is as it should be." } }
+            @if cluster.problems.is_empty() { p class="calm-now" { "No problems right now." } }
             h2 { "Nodes" }
             div class="wide" {
                 table {
-                    thead { tr { th { "Node" } th { "Is" } th { "Address" } th class="number" { "Leads" } th class="number" { "Replicas" } th { "Build" } th { span class="unseen" { "Actions" } } } }
+                    thead { tr { th { "Node" } th { "Status" } th { "Address" } th class="number" { "Leads" } th class="number" { "Replicas" } th { "Build" } th { span class="unseen" { "Actions" } } } }
                     tbody { @for node in cluster.nodes.iter().filter(|node| node.state != Some(NodeState::Removed)) { (self::node(node)) } }
                 }
             }
             h2 { "Partitions" }
-            @if cluster.nodes.len() > 1 { (button("Spread leaders evenly", &[("of", "leaders"), ("back", "/ui/cluster")])) }
+            @if cluster.nodes.len() > 1 { (button("Balance leaders", &[("of", "leaders"), ("back", "/ui/cluster")])) }
             div class="wide" {
                 table class="partitions" {
                     thead {
                         tr {
                             th { "Partition" }
                             @for node in there(&cluster) { th { (node.id) } }
-                            th class="number" { "Log" } th { "Saved" }
+                            th class="number" { "Log" } th { "Last snapshot" }
                         }
                     }
                     tbody { @for partition in &cluster.partitions { (self::partition(&cluster, partition)) } }
@@ -42,7 +42,6 @@ pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
     ))
 }
 
-/// The class of a severity.
 pub(super) fn class(severity: Severity) -> &'static str {
     match severity {
         Severity::Bad => "bad",
@@ -51,7 +50,6 @@ pub(super) fn class(severity: Severity) -> &'static str {
     }
 }
 
-/// Nodes that can have replicas.
 fn there(cluster: &Cluster) -> impl Iterator<Item = &Node> {
     cluster.nodes.iter().filter(|node| node.state != Some(NodeState::Removed))
 }
@@ -64,9 +62,9 @@ fn node(node: &Node) -> Markup {
             td { strong { (node.id) } @if let Some(zone) = &node.zone { " " span class="faint" { (zone) } } }
             td {
                 @match (node.alive, node.state) {
-                    (false, _) => span class="status bad" { "silent" @if let Some(silent) = silent { " for " (silent) } },
+                    (false, _) => span class="status bad" { "unreachable" @if let Some(silent) = silent { " for " (silent) } },
                     (true, _) if node.stopping => span class="status warn" { "stopping" },
-                    (true, Some(NodeState::Draining)) => span class="status warn" { "being emptied" },
+                    (true, Some(NodeState::Draining)) => span class="status warn" { "draining" },
                     (true, _) => span class="status good" { "alive" },
                 }
             }
@@ -76,8 +74,8 @@ fn node(node: &Node) -> Markup {
             td { (node.build.as_deref().unwrap_or_default()) }
             td class="acts" {
                 @match node.state {
-                    Some(NodeState::Active) => (confirmed("Drain", "Leaders and replicas leave it.", &about("drain"))),
-                    Some(NodeState::Draining) => (button("Use it again", &about("activate"))),
+                    Some(NodeState::Active) => (confirmed("Drain", "Move all leaders and replicas off this node?", &about("drain"))),
+                    Some(NodeState::Draining) => (button("Activate", &about("activate"))),
                     _ => {}
                 }
             }
@@ -94,8 +92,8 @@ fn partition(cluster: &Cluster, partition: &Partition) -> Markup {
                 td {
                     @match on(node) {
                         Some(_) if partition.leader.as_ref() == Some(&node.id) => strong { "leads" },
-                        Some(replica) if !replica.alive => span class="faint" { "silent" },
-                        Some(replica) if replica.snapshot_in_progress => "gets the state",
+                        Some(replica) if !replica.alive => span class="faint" { "unreachable" },
+                        Some(replica) if replica.snapshot_in_progress => "receiving a snapshot",
                         Some(replica) => {
                             "follows" @if let Some(lag) = replica.lag.filter(|lag| *lag > 0) { ", " (lag) " behind" }
                         }

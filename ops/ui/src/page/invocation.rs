@@ -29,7 +29,7 @@ pub(super) async fn page(api: &Api, id: &str) -> Result<Page, Fault> {
                 @if let Some(last) = why.last() { (answer(last, id)) }
             }
             @if let Some(at) = found.asked_to_stop().filter(|_| found.status != Status::Completed) {
-                p class="sentence" { "It was asked to stop " (text::time(at, text::As::Ago)) "." }
+                p class="sentence" { "Cancellation was requested " (text::time(at, text::As::Ago)) "." }
             }
             (outcome(&found))
             (orders(&found))
@@ -45,20 +45,21 @@ pub(super) async fn page(api: &Api, id: &str) -> Result<Page, Fault> {
 /// Renders the page of an unknown invocation. An open page also changes to this when its invocation ends and is not retained.
 fn gone(id: &str) -> Page {
     let body = html! {
-        h1 { "Not here any more" }
-        p class="sentence" { "It has ended, and nothing of it is kept; or there never was an invocation " code { (id) } "." }
+        h1 { "Invocation not found" }
+        p class="sentence" { "It has ended and was not retained, or it never existed: " code { (id) } "." }
         p {
-            "Results of requests are kept for a day; what others did is remembered as long as there is room. "
-            code { "journal_retention" } " of a handler keeps it for longer."
+            "By default, results of requests are kept for a day. Other invocations stay in memory while there is \
+             room. Set "
+            code { "journal_retention" } " on a handler to keep them longer."
         }
     };
-    Page { status: StatusCode::NOT_FOUND, title: "Not here any more".to_owned(), body }
+    Page { status: StatusCode::NOT_FOUND, title: "Invocation not found".to_owned(), body }
 }
 
 /// Renders the wait chain.
 fn chain(links: &[WhyLink]) -> Markup {
     html! {
-        ol class="chain" aria-label="What it waits for" {
+        ol class="chain" aria-label="Wait chain" {
             @for link in links {
                 li { (text::target(&link.invocation_id, &link.target)) " " (text::why(&abide_api::Why::new(vec![link.clone()]))) }
             }
@@ -109,7 +110,7 @@ fn orders(found: &InvocationDetails) -> Markup {
                     form method="post" action="/ui/do" class="act" {
                         (hidden(&order("reschedule")))
                         label { "Start in " input name="delay" value="1m" size="5"; }
-                        button { "Move" }
+                        button { "Reschedule" }
                     }
                 }
                 Status::Running | Status::Suspended => (button("Pause", &order("pause"))),
@@ -117,12 +118,12 @@ fn orders(found: &InvocationDetails) -> Markup {
             }
             @if over {
                 @if found.journal_size > 0 && !found.remembered {
-                    (confirmed("Repeat", "Another invocation begins, with the same input.", &order("restart-as-new")))
+                    (confirmed("Run again", "Start a new invocation with the same input?", &order("restart-as-new")))
                 }
-                @if found.expires_at.is_some() { (confirmed("Forget", "Its result and its journal are removed.", &order("purge"))) }
+                @if found.expires_at.is_some() { (confirmed("Delete record", "Delete the result and the journal?", &order("purge"))) }
             } @else {
-                (confirmed("Cancel", "It is asked to end, and to undo what it did.", &order("cancel")))
-                (confirmed("Kill", "It ends at once. What it did is not undone.", &order("kill")))
+                (confirmed("Cancel", "Stop this invocation? Its handler can still undo its work.", &order("cancel")))
+                (confirmed("Kill", "End this invocation immediately? Its work is not undone.", &order("kill")))
             }
         }
     }
@@ -137,7 +138,7 @@ fn attempts(found: &InvocationDetails) -> Markup {
                 td class="why" { @if let Some(failure) = &attempt.failure { (text::failure(failure)) } }
                 td {
                     @match attempt.next {
-                        Some(Next::RetryAfterMs(ms)) => { "again after " (abide_api::span(std::time::Duration::from_millis(ms))) }
+                        Some(Next::RetryAfterMs(ms)) => { "retry after " (abide_api::span(std::time::Duration::from_millis(ms))) }
                         Some(Next::Pause) => { "paused" }
                         Some(Next::Fail) => { "failed" }
                         None => {}
@@ -173,14 +174,14 @@ fn facts(found: &InvocationDetails) -> Markup {
     };
     let columns = Column::ALL.iter().filter(|column| !SAID.contains(&column.name));
     html! {
-        h2 { "Facts" }
+        h2 { "Details" }
         dl {
             dt { "Id" } dd { code { (found.id) } }
             @if let Some(key) = key { dt { "Key" } dd { (key) } }
             @for column in columns {
                 @if let Some(of) = column.of(found) { dt { (column.title) } dd { (fact(of)) } }
             }
-            @if found.waiting_for_result > 0 { dt { "Callers that wait" } dd { (found.waiting_for_result) } }
+            @if found.waiting_for_result > 0 { dt { "Waiting callers" } dd { (found.waiting_for_result) } }
         }
     }
 }

@@ -10,12 +10,11 @@ use crate::api::{Api, Fault, escaped};
 use crate::place::PageAddress;
 use crate::text::{self, As};
 
-/// Invocations on a page.
 const PER_PAGE: usize = 100;
 /// Shortcuts for common filters.
 const QUICK: [(&str, &str); 6] = [
     ("all", ""),
-    ("in trouble", "status=paused,backing-off"),
+    ("failing or paused", "status=paused,backing-off"),
     ("running", "status=running,suspended"),
     ("waiting for a key", "status=pending"),
     ("scheduled", "status=scheduled"),
@@ -69,7 +68,7 @@ fn rows(filter: &str, after: Option<&str>, found: &Invocations) -> Markup {
 fn orders(filter: &str) -> Markup {
     html! {
         div class="acts" {
-            span class="faint" { "All that match:" }
+            span class="faint" { "All matches:" }
             @for (word, order) in [("Resume", "resume"), ("Pause", "pause"), ("Cancel", "cancel"), ("Kill", "kill")] {
                 (button(&format!("{word}…"), &[("of", "invocations"), ("order", order), ("filter", filter)]))
             }
@@ -81,7 +80,7 @@ pub(super) fn table(invocations: &[Invocation]) -> Markup {
     html! {
         div class="wide" {
             table class="stack" {
-                thead { tr { th { "What" } th { "Status" } th { "Why" } th class="number" { "Attempts" } th { "Accepted" } } }
+                thead { tr { th { "Target" } th { "Status" } th { "Why" } th class="number" { "Attempts" } th { "Accepted" } } }
                 tbody { @for invocation in invocations { (row(invocation)) } }
             }
         }

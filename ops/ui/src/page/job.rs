@@ -12,11 +12,11 @@ use crate::text;
 
 pub(super) fn page(api: &Api, number: u64) -> Result<Page, Fault> {
     let job = api.jobs().get(number).ok_or_else(|| {
-        let message = "this node has no such order: it was started again since, or another node was asked";
+        let message = "this node does not know the job: the node has restarted, or the job runs on another node";
         Fault { status: StatusCode::NOT_FOUND, refused: Refused { message: message.to_owned(), ..Refused::default() } }
     })?;
     let title = match job.state {
-        State::Running => format!("{} under way", job.order),
+        State::Running => format!("{} in progress", job.order),
         State::Done => format!("{} done", job.order),
         State::Stopped(_) => format!("{} stopped", job.order),
     };
@@ -33,9 +33,9 @@ fn body(job: &Job, title: &str) -> Markup {
         p { (passed) " of " (all) ", for " code { (job.filter) } }
         @if let State::Stopped(fault) = &job.state { (said(fault)) }
         @if *refused > 0 {
-            p { (text::count(*refused as u64, "invocation")) " did not take it:" }
+            p { (text::count(*refused as u64, "invocation")) " refused the order:" }
             ul { @for failed in examples { li { (text::target(&failed.invocation_id, &failed.invocation_id)) ": " (failed.error) } } }
         }
-        p { (text::link(&PageAddress::list(&job.filter), "What matches now")) }
+        p { (text::link(&PageAddress::list(&job.filter), "Show current matches")) }
     }
 }

@@ -18,7 +18,7 @@ pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
         "Now",
         html! {
             h1 { "Now" }
-            @if calm { p class="calm-now" { "Nothing needs you." } }
+            @if calm { p class="calm-now" { "No problems right now." } }
             (part(cluster, problems))
             (part(now, |now| html! { (troubles(&now)) (under_way(&now.handlers)) }))
         },
@@ -43,7 +43,7 @@ fn troubles(now: &Now) -> Markup {
     html! {
         @if !now.silent.is_empty() {
             div class="trouble bad" {
-                p { strong { "Not everything is known: " } "partitions " (now.silent.join(", ")) " do not answer." }
+                p { strong { "Incomplete data: " } "partitions " (now.silent.join(", ")) " do not answer." }
             }
         }
         @for mailbox in &now.mailboxes {
@@ -63,14 +63,14 @@ fn trouble(trouble: &Trouble) -> Markup {
         div class={ "trouble " (class) } id={ "t-" (trouble.invocation_id) } {
             p {
                 (text::target(&trouble.invocation_id, &trouble.target)) " "
-                @if trouble.kind == TroubleKind::Held { "holds its key: it " }
+                @if trouble.kind == TroubleKind::Held { "holds its key and " }
                 (text::why(&trouble.why)) "."
                 @if trouble.waiting > 0 {
                     " " strong { (text::count(trouble.waiting, "other")) } (if trouble.waiting == 1 { " waits" } else { " wait" }) " for its key."
                 }
                 @if more > 0 {
                     " " (text::link(&PageAddress::list(&trouble.filter), &format!("{} more", text::count(more, "invocation"))))
-                    " in the same trouble."
+                    " with the same cause."
                 }
             }
             div class="acts" {
@@ -94,7 +94,7 @@ fn acts(trouble: &Trouble) -> Markup {
             _ if trouble.count > 1 => (button(&format!("{resume}: all {}", trouble.count), &many("resume"))),
             _ => (button(resume, &one("resume"))),
         }
-        (confirmed("Cancel", &format!("{} is asked to end, and to undo what it did.", trouble.target), &one("cancel")))
+        (confirmed("Cancel", &format!("Stop {}? Its handler can still undo its work.", trouble.target), &one("cancel")))
     }
 }
 
@@ -108,17 +108,17 @@ fn under_way(handlers: &[HandlerNow]) -> Markup {
         html! { td class="number" { @if count > 0 { (text::link(&list, &count.to_string())) } } }
     };
     html! {
-        h2 { "What is going on" }
+        h2 { "Activity" }
         @if handlers.is_empty() {
-            p { "No invocation is under way, and none ended in the last minutes." }
+            p { "No unfinished invocations, and no activity in the last 5 minutes." }
         } @else {
             div class="wide" {
                 table {
                     thead {
                         tr {
                             th { "Handler" } th { "Last 5 minutes" } th class="number" { "Ended" } th class="number" { "Failed" }
-                            th class="number" title="half of the requests were answered within" { "p50" }
-                            th class="number" title="99 of 100 requests were answered within" { "p99" }
+                            th class="number" title="median request latency" { "p50" }
+                            th class="number" title="99th percentile of request latency" { "p99" }
                             @for status in SHOWN { th class="number" { (text::status(status, false)) } }
                         }
                     }
@@ -161,7 +161,7 @@ fn did(handler: &HandlerNow) -> Markup {
     }
 }
 
-/// `12/s`, or `3/min` for what happens less often than each second.
+/// Formats a rate as `12/s`, or as `3/min` below one per second.
 fn rate(count: u64, seconds: u64) -> String {
     let seconds = seconds.max(1);
     if count >= seconds { format!("{}/s", count / seconds) } else { format!("{}/min", (count * 60).div_ceil(seconds)) }
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chart_has_a_bar_for_each_busy_slot() {
+    fn chart_has_one_bar_per_busy_slot() {
         let activity = Activity { ended: vec![4, 0, 2], failed: vec![1, 0, 0], ..Activity::default() };
         let chart = chart(&activity).into_string();
         assert_eq!((chart.matches("<rect").count(), chart.matches("height=\"50\"").count()), (3, 1), "{chart}");

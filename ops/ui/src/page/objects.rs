@@ -9,14 +9,13 @@ use crate::api::{Api, Fault, escaped};
 use crate::place::{PageAddress, quoted};
 use crate::text::{self, As};
 
-/// Keys on a page.
 const PER_PAGE: usize = 200;
 
 pub(super) async fn list(api: &Api, service: Option<&str>, prefix: &str, after: Option<&str>) -> Result<Page, Fault> {
     let services: Services = api.get("/services").await?;
     let keyed: Vec<&Service> = services.services.iter().filter(|service| service.kind.is_keyed()).collect();
     let Some(service) = service.or_else(|| keyed.first().map(|service| service.name.as_str())) else {
-        return Ok(Page::new("Objects", html! { h1 { "Objects" } p { "No service with keys is bound." } }));
+        return Ok(Page::new("Objects", html! { h1 { "Objects" } p { "No objects or workflows yet." } }));
     };
     let after_part = after.map(|after| format!("&after={}", escaped(after))).unwrap_or_default();
     let query = format!("prefix={}&limit={PER_PAGE}{after_part}", escaped(prefix));
@@ -38,12 +37,12 @@ pub(super) async fn list(api: &Api, service: Option<&str>, prefix: &str, after: 
             }
             form action="/ui/objects" class="filter" {
                 input type="hidden" name="service" value=(service);
-                input name="prefix" value=(prefix) aria-label="Beginning of the key" placeholder="how the key begins"
+                input name="prefix" value=(prefix) aria-label="Key prefix" placeholder="key prefix"
                     autocomplete="off" spellcheck="false";
                 button { "Find keys" }
             }
             (part(found, |found| html! {
-                @if found.keys.is_empty() && found.next.is_none() { p { "No key of " (service) " that begins like this has state." } }
+                @if found.keys.is_empty() && found.next.is_none() { p { "No key of " (service) " with this prefix has state." } }
                 ul class="keys" {
                     @for key in &found.keys {
                         li { (text::link(&PageAddress::Object { service: service.to_owned(), key: key.clone() }, key)) }
@@ -79,10 +78,10 @@ pub(super) async fn one(api: &Api, service: &str, key: &str) -> Result<Page, Fau
                     }
                 }
             }
-            @if let Some(at) = state.expires_at { p class="faint" { "Forgotten unless it changes, " (text::time(at, As::Due)) } }
-            h2 { "Its invocations" }
+            @if let Some(at) = state.expires_at { p class="faint" { "Unless it changes, the state expires " (text::time(at, As::Due)) } }
+            h2 { "Invocations" }
             (part(found, |found| html! {
-                @if found.invocations.is_empty() { p { "None is kept." } } @else { (invocations::table(&found.invocations)) }
+                @if found.invocations.is_empty() { p { "No recorded calls." } } @else { (invocations::table(&found.invocations)) }
             }))
             p class="faint" { "As a command: " code { "abide state get " (text::operands(&[service, key])) } }
         },
@@ -116,7 +115,7 @@ fn row(state: &State, field: &str, value: &str) -> Markup {
                         button class="strong" { "Save" }
                     }
                 }
-                (confirmed("Clear", &format!("The field `{field}` is removed."), &clear))
+                (confirmed("Clear", &format!("Delete the field `{field}`?"), &clear))
             }
         }
     }

@@ -29,7 +29,7 @@ fn rules(found: &Schedules) -> Markup {
     schedules.sort_by_key(|schedule| (schedule.next_at.is_none(), schedule.next_at));
     html! {
         @if schedules.is_empty() {
-            p { "There are none. " code { "abide schedules create" } " makes one, and so does a program that declares it." }
+            p { "No schedules yet. Create one with " code { "abide schedules create" } ", or declare it in your program." }
         } @else {
             div class="wide" {
                 table class="stack" {
@@ -68,7 +68,7 @@ fn rule(schedule: &Schedule) -> Markup {
                 (button("Run now", &about("trigger")))
                 @if schedule.status == ScheduleStatus::Paused { (button("Resume", &about("resume"))) }
                 @else { (button("Pause", &about("pause"))) }
-                (confirmed("Delete", "Runs under way go on.", &about("delete")))
+                (confirmed("Delete", "Delete this schedule? Active runs continue.", &about("delete")))
             }
         }
     }
@@ -86,18 +86,18 @@ fn when(schedule: &Schedule) -> Markup {
 fn delayed(found: &Invocations) -> Markup {
     html! {
         @if found.invocations.is_empty() {
-            p { "None waits for its time." }
+            p { "No delayed calls." }
         } @else {
             div class="wide" {
                 table class="stack" {
-                    thead { tr { th { "Starts" } th { "What" } th { span class="unseen" { "Actions" } } } }
+                    thead { tr { th { "Starts" } th { "Target" } th { span class="unseen" { "Actions" } } } }
                     tbody {
                         // The API sorts only within each partition.
                         @for invocation in by_time(&found.invocations) { (later(invocation)) }
                     }
                 }
             }
-            @if found.next.is_some() { p { (text::link(&PageAddress::list("status=scheduled"), "All of them")) } }
+            @if found.next.is_some() { p { (text::link(&PageAddress::list("status=scheduled"), "Show all")) } }
         }
     }
 }
@@ -119,9 +119,9 @@ fn later(invocation: &Invocation) -> Markup {
                 form method="post" action="/ui/do" class="act" {
                     (hidden(&about("reschedule")))
                     label { "Start in " input name="delay" value="1m" size="5"; }
-                    button { "Move" }
+                    button { "Reschedule" }
                 }
-                (confirmed("Cancel", "It will not start.", &about("cancel")))
+                (confirmed("Cancel", "Cancel this call before it starts?", &about("cancel")))
             }
         }
     }

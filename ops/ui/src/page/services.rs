@@ -17,7 +17,7 @@ pub(super) async fn list(api: &Api) -> Result<Page, Fault> {
         "Services",
         html! {
             h1 { "Services" }
-            @if services.services.is_empty() { p { "None is bound." } }
+            @if services.services.is_empty() { p { "No services yet." } }
             div class="cards" {
                 @for service in &services.services {
                     section class="card" {
@@ -34,11 +34,10 @@ pub(super) async fn list(api: &Api) -> Result<Page, Fault> {
     ))
 }
 
-/// Services that run elsewhere.
 fn elsewhere(found: &Deployments) -> Markup {
     let remote: Vec<_> = found.deployments.iter().filter(|deployment| deployment.id != NATIVE_DEPLOYMENT).collect();
     html! {
-        @if remote.is_empty() { p { "No service runs elsewhere: all are part of the program." } } @else {
+        @if remote.is_empty() { p { "No deployments. All services are compiled into the node." } } @else {
             div class="wide" {
                 table class="stack" {
                     thead { tr { th { "Address" } th { "Services" } th { "SDK" } th { "Registered" } } }
@@ -49,7 +48,7 @@ fn elsewhere(found: &Deployments) -> Markup {
                                 td {
                                     @for service in &deployment.services {
                                         (text::link(&PageAddress::Service { name: service.service.name.clone() }, &service.service.name))
-                                        @if service.current.as_ref() != Some(&deployment.id) { " " span class="faint" { "earlier code" } }
+                                        @if service.current.as_ref() != Some(&deployment.id) { " " span class="faint" { "superseded" } }
                                         " "
                                     }
                                 }
@@ -73,9 +72,9 @@ pub(super) async fn one(api: &Api, name: &str) -> Result<Page, Fault> {
             h1 { (service.name) " " span class="faint" { (kind.word()) } }
             @if let Some(words) = &service.documentation { p { (words) } }
             p {
-                (text::link(&PageAddress::list(format!("service={}", quoted(name))), "Its invocations"))
+                (text::link(&PageAddress::list(format!("service={}", quoted(name))), "Show invocations"))
                 @if kind.is_keyed() {
-                    " · " (text::link(&PageAddress::Objects { service: Some(name.to_owned()), prefix: String::new(), after: None }, "Its objects"))
+                    " · " (text::link(&PageAddress::Objects { service: Some(name.to_owned()), prefix: String::new(), after: None }, "Show objects"))
                 }
             }
             div class="wide" {
@@ -84,13 +83,13 @@ pub(super) async fn one(api: &Api, name: &str) -> Result<Page, Fault> {
                     tbody { @for handler in &service.handlers { (row(&service, handler)) } }
                 }
             }
-            h2 { "What holds for all of them" }
+            h2 { "Settings" }
             dl {
-                dt { "Results are kept" } dd { (service.idempotency_retention) }
-                dt { "Journals are kept" } dd { (service.journal_retention) }
-                dt { "Failed attempts" } dd { (policy(&service.retry_policy)) }
+                dt { "Keep results for" } dd { (service.idempotency_retention) }
+                dt { "Keep journals for" } dd { (service.journal_retention) }
+                dt { "Retries" } dd { (policy(&service.retry_policy)) }
                 @if let Some(version) = &service.version { dt { "Version" } dd { (version) } }
-                @if let Some(ttl) = &service.state_ttl { dt { "State is forgotten after" } dd { (ttl) } }
+                @if let Some(ttl) = &service.state_ttl { dt { "State expires after" } dd { (ttl) } }
                 @if service.limits != Limits::default() { dt { "Limits" } dd { (limits(&service.limits)) } }
             }
         },
@@ -110,7 +109,7 @@ fn row(service: &Service, handler: &Handler) -> Markup {
     }
 }
 
-/// A form that invokes a handler, and leads to the invocation.
+/// Renders a form that invokes a handler and then opens the invocation.
 fn call(service: &Service, handler: &Handler) -> Markup {
     let back = PageAddress::Service { name: service.name.clone() }.address();
     let (of, name) = (service.name.as_str(), handler.name.as_str());
@@ -149,10 +148,10 @@ fn policy(policy: &RetryPolicy) -> Markup {
         _ => "fail",
     };
     html! {
-        "again after " (text(&policy.initial_interval)) ", then up to " (text(&policy.max_interval))
+        "first after " (text(&policy.initial_interval)) ", then up to " (text(&policy.max_interval))
         @match policy.max_attempts {
             Some(most) => { ", " (most) " attempts, then " (last) }
-            None => { ", without end" }
+            None => { ", unlimited attempts" }
         }
     }
 }

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use crate::text::{self, As};
 
-/// Width of the chart, in units of its own.
+/// The width of the chart, in SVG units.
 const WIDTH: u64 = 1_000;
 
 /// A command with its result.
@@ -19,7 +19,7 @@ struct Line<'a> {
 }
 
 impl Line<'_> {
-    /// When it began. Native code journals a step when it has run.
+    /// Returns the start time. Native code journals a step only after running it.
     fn begin(&self) -> Time {
         let took = self.result.and_then(|result| Some((result.appended_at, result.took_ms?)));
         let began = took.map(|(end, took)| Time(Millis(end.0.0.saturating_sub(took.into()))));
@@ -81,11 +81,11 @@ pub(super) fn show(found: &InvocationDetails) -> Markup {
     let last = found.journal.iter().map(|entry| entry.appended_at).max().unwrap_or(begin);
     let end = found.completed_at.unwrap_or_else(Time::now).max(last);
     html! {
-        h2 { "What it did" }
+        h2 { "Timeline" }
         div class="wide" {
             table class="timeline stack" {
                 thead {
-                    tr { th { "Time" } th { "Step" } th { "Result" } th class="number" { "Took" } th { "From " (text::time(begin, As::Clock)) " on" } }
+                    tr { th { "Time" } th { "Step" } th { "Result" } th class="number" { "Took" } th { "Since " (text::time(begin, As::Clock)) } }
                 }
                 tbody { @for line in &lines { (row(line, begin, end)) } }
             }
@@ -166,7 +166,7 @@ fn word(kind: &str) -> &str {
         "ClearState" => "cleared",
         "ClearAllState" => "cleared all state",
         "GetPromise" => "waited for promise",
-        "PeekPromise" => "looked at promise",
+        "PeekPromise" => "peeked at promise",
         "CompletePromise" => "completed promise",
         "SendSignal" => "signalled",
         "Signal" => "received a signal",

@@ -13,7 +13,7 @@ impl Fake {
 }
 
 #[tokio::test]
-async fn a_node_is_emptied_used_again_and_removed() {
+async fn node_is_drained_activated_and_removed() {
     let fake = three();
     let (status, drained) = fake.post("/cluster/nodes/n3/drain").await;
     assert_eq!((status, &drained["state"], &drained["left"]), (200, &json!("draining"), &json!(["p0", "p1", "p2"])));
@@ -23,7 +23,7 @@ async fn a_node_is_emptied_used_again_and_removed() {
     );
     let (status, refused) = fake.post("/cluster/nodes/n3/remove").await;
     assert_eq!((status, code(&refused)), (409, "AB0419"));
-    assert!(refused["message"].as_str().unwrap().contains("Let another node join"), "{refused}");
+    assert!(refused["message"].as_str().unwrap().contains("Add a node"), "{refused}");
     assert_eq!(fake.post("/cluster/nodes/n3/remove?force=true").await.0, 409, "it is alive");
     assert_eq!(fake.post("/cluster/nodes/n3/replace").await.0, 409, "it is alive");
     let (status, active) = fake.post("/cluster/nodes/n3/activate").await;
@@ -31,7 +31,7 @@ async fn a_node_is_emptied_used_again_and_removed() {
     let (_, refused) = fake.post("/cluster/nodes/n3/remove").await;
     assert!(refused["message"].as_str().unwrap().contains("drain it first"), "{refused}");
 
-    // Its groups let it go.
+    // The groups drop the node's replicas.
     fake.want(|wanted| {
         for (_, row) in wanted.placements.iter_mut().filter(|(partition, _)| **partition != PartitionId::META) {
             row.replicas = vec![1, 2];
@@ -57,7 +57,7 @@ async fn a_node_is_emptied_used_again_and_removed() {
 }
 
 #[tokio::test]
-async fn a_dead_node_is_replaced_or_given_up() {
+async fn dead_node_is_replaced_or_force_removed() {
     let fake = three();
     fake.die(3);
     let (status, refused) = fake.post("/cluster/nodes/n3/remove").await;
@@ -81,7 +81,7 @@ async fn a_dead_node_is_replaced_or_given_up() {
 }
 
 #[tokio::test]
-async fn the_meta_group_has_the_last_say() {
+async fn meta_refusal_keeps_its_status_and_code() {
     let fake = three();
     for (status, code, expected) in [
         (409, error::CONFLICT, (409, "AB0419")),
@@ -95,7 +95,7 @@ async fn the_meta_group_has_the_last_say() {
 }
 
 #[tokio::test]
-async fn leaders_are_moved_pinned_and_freed() {
+async fn leaders_are_transferred_pinned_and_unpinned() {
     let fake = three();
     let to = |node: &str| json!({ "node": node }).to_string();
     let (status, moved) = fake.ask(Method::POST, "/cluster/partitions/p0/leader", &to("n2")).await;
@@ -104,7 +104,7 @@ async fn leaders_are_moved_pinned_and_freed() {
         (200, &json!("n2"), &json!("n1"), &json!(6))
     );
     assert_eq!(fake.wishes.lock().unwrap()[0].0, NodeId(1));
-    // It leads already.
+    // A transfer to the current leader sends nothing.
     assert_eq!(fake.ask(Method::POST, "/cluster/partitions/p0/leader", &to("n2")).await.0, 200);
     assert_eq!(fake.wishes.lock().unwrap().len(), 1);
     let (status, pinned) = fake.ask(Method::PUT, "/cluster/partitions/p0/pin", &to("n2")).await;
@@ -115,7 +115,7 @@ async fn leaders_are_moved_pinned_and_freed() {
     let (status, freed) = fake.ask(Method::DELETE, "/cluster/partitions/p0/pin", "").await;
     assert_eq!((status, &freed["pinned"]), (200, &Value::Null));
 
-    // The leader of p1 is n2; its followers lag, have no vote, are away, or are to be emptied.
+    // n2 leads p1. The target lags, is a learner, has no replica, or is draining.
     let leader = |change: fn(&mut ReplicaStatus)| {
         move |status: &mut NodeStatus| change(status.replicas.iter_mut().find(|of| of.partition == 1).unwrap())
     };
@@ -127,7 +127,7 @@ async fn leaders_are_moved_pinned_and_freed() {
     assert!(refused(&body).contains("no vote yet"), "{body}");
     fake.tell(2, leader(|replica| replica.members = Some(Members::of([1, 2]))));
     let (_, body) = fake.ask(Method::POST, "/cluster/partitions/p1/leader", &to("n3")).await;
-    assert!(refused(&body).contains("no replica there"), "{body}");
+    assert!(refused(&body).contains("no replica of this partition"), "{body}");
     fake.post("/cluster/nodes/n1/drain").await;
     let (_, body) = fake.ask(Method::POST, "/cluster/partitions/p1/leader", &to("n1")).await;
     assert!(refused(&body).contains("it is draining"), "{body}");
@@ -147,7 +147,7 @@ async fn leaders_are_moved_pinned_and_freed() {
 }
 
 #[tokio::test]
-async fn leaders_are_spread_at_once() {
+async fn balance_transfers_surplus_leaders() {
     let fake = three();
     assert_eq!(fake.post("/cluster/leaders/balance").await, (200, json!({ "transfers": [] })));
     for partition in [1, 2] {
@@ -167,7 +167,7 @@ async fn leaders_are_spread_at_once() {
 }
 
 #[tokio::test]
-async fn settings_are_set_and_taken_back() {
+async fn settings_are_set_and_reset() {
     let fake = three();
     let list = fake.get("/cluster/settings").await;
     assert_eq!(

@@ -8,7 +8,7 @@ use abide_engine::cluster::wire::FullStatus;
 use abide_engine::cluster::{Claim, Unreached};
 
 #[tokio::test]
-async fn all_is_told_at_once() {
+async fn overview_lists_nodes_partitions_and_settings() {
     let fake = three();
     let all = fake.get("/cluster").await;
     assert_eq!((&all["cluster_id"], &all["features"], &all["problems"]), (&json!("cl_1"), &json!(1), &json!([])));
@@ -44,7 +44,7 @@ async fn all_is_told_at_once() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_just_joined_tells_what_it_knows() {
+async fn new_node_reports_its_partial_view() {
     let cluster = Cluster::new(NodeId(4));
     cluster.told(NodeId(4), NodeStatus::default());
     let fake = Fake { cluster, ..three() };
@@ -60,15 +60,15 @@ fn texts(all: &Value) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_wrong_is_told_in_words() {
+async fn problems_are_described_by_severity() {
     let fake = three();
     fake.die(3);
     let text = texts(&fake.get("/cluster").await);
     assert!(
-        text[0].starts_with("bad: n3 has not been heard of for 0s; its replicas are made anew on others 10m"),
+        text[0].starts_with("bad: n3 has been unreachable for 0s; its replicas are rebuilt on other nodes after 10m"),
         "{text:?}"
     );
-    assert_eq!(text[1], "warning: p0, p1, p2, meta: 2 of 3 voters answer; with one less it stands still");
+    assert_eq!(text[1], "warning: p0, p1, p2, meta: 2 of 3 voters are reachable; another failure stops requests");
 
     let fake = three();
     tokio::time::advance(Duration::from_secs(12)).await;
@@ -76,18 +76,18 @@ async fn what_is_wrong_is_told_in_words() {
     assert_eq!((&all["nodes"][0]["alive"], &all["nodes"][2]["alive"]), (&json!(true), &json!(false)));
     assert_eq!(all["nodes"][2]["silent_ms"], 12_000);
     let text = texts(&all);
-    assert!(text.iter().any(|text| text.starts_with("bad: n3 has not been heard of for 12s")), "{text:?}");
-    assert!(text.contains(&"bad: p1, p2: no leader, and n2, n3 away".to_owned()), "{text:?}");
+    assert!(text.iter().any(|text| text.starts_with("bad: n3 has been unreachable for 12s")), "{text:?}");
+    assert!(text.contains(&"bad: p1, p2: no leader; unreachable: n2, n3".to_owned()), "{text:?}");
 
     let fake = three();
     fake.tell(3, |status| status.disk_delay_ms = 640);
     let all = fake.get("/cluster").await;
     assert_eq!((&all["nodes"][2]["slow_disk_ms"], &all["nodes"][1]["slow_disk_ms"]), (&json!(640), &Value::Null));
     let text =
-        "warning: the disk of n3 is slow (640ms a sync): it still leads 1 of the partitions, and their requests wait";
+        "warning: the disk of n3 is slow (640ms per sync): it still leads 1 of the partitions, and their requests wait";
     assert!(texts(&all)[0].starts_with(text), "{all}");
     fake.die(3);
-    assert_eq!(fake.get("/cluster").await["nodes"][2]["slow_disk_ms"], Value::Null, "nobody knows");
+    assert_eq!(fake.get("/cluster").await["nodes"][2]["slow_disk_ms"], Value::Null, "a dead node reports nothing");
 
     let fake = three();
     fake.want(|wanted| {
@@ -102,11 +102,11 @@ async fn what_is_wrong_is_told_in_words() {
     });
     let text = texts(&fake.get("/cluster").await);
     for expected in [
-        "bad: p2: the state of n2 differs from that of the others",
+        "bad: p2: the state of n2 differs from the other replicas",
         "warning: p1: n1 is 4902 entries behind",
         "note: p1: its members are changing",
-        "note: p0: pinned to n3, led by n1: it is on its way",
-        "note: features of level 2 wait for newer builds on n1, n3; level 1 is in force",
+        "note: p0: pinned to n3, led by n1: a transfer is pending",
+        "note: feature level 2 needs newer builds on n1, n3; the cluster runs at level 1",
     ] {
         assert!(text.contains(&expected.to_owned()), "{expected}: {text:?}");
     }
@@ -115,8 +115,8 @@ async fn what_is_wrong_is_told_in_words() {
     });
     let drained = texts(&fake.get("/cluster").await);
     for expected in [
-        "warning: 2 nodes are active of the 3 that `replication_factor` asks for",
-        "note: p0: pinned to n3, led by n1: that node is being emptied",
+        "warning: 2 nodes are active of the 3 that `replication_factor` requires",
+        "note: p0: pinned to n3, led by n1: that node is draining",
     ] {
         assert!(drained.contains(&expected.to_owned()), "{expected}: {drained:?}");
     }
@@ -124,10 +124,10 @@ async fn what_is_wrong_is_told_in_words() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_cannot_be_reached_is_told_with_the_reason() {
+async fn unreachable_node_is_reported_with_the_cause() {
     let unreached = |refusal| Unreached { refusal, reason: "connection refused".to_owned() };
     for (refusal, expected) in [
-        (None, "bad: n3 is heard, but cannot be reached at 10.0.0.3:5122: connection refused; its replicas are"),
+        (None, "bad: n3 sends reports, but cannot be reached at 10.0.0.3:5122: connection refused; its replicas are"),
         (
             Some(Refusal::OtherCluster),
             "bad: a node of another cluster answers at 10.0.0.3:5122: if the folder of n3 was",
@@ -148,7 +148,7 @@ async fn who_cannot_be_reached_is_told_with_the_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_cluster_in_the_place_of_a_node_is_told() {
+async fn claim_by_another_cluster_is_reported() {
     let fake = three();
     let claim = || Claim {
         cluster_id: "cl_0".to_owned(),
@@ -157,20 +157,21 @@ async fn a_second_cluster_in_the_place_of_a_node_is_told() {
         meant: NodeId(1),
         at: tokio::time::Instant::now(),
     };
-    assert!(fake.cluster.claimed(claim()) && !fake.cluster.claimed(claim()), "it is news once");
+    assert!(fake.cluster.claimed(claim()) && !fake.cluster.claimed(claim()), "only the first claim is new");
     let text = &texts(&fake.get("/cluster").await)[0];
     assert!(
-        text.starts_with("bad: n2 of cluster cl_0 takes n1 for n1 of that cluster") && text.ends_with("`--join a:1`")
+        text.starts_with("bad: n2 of cluster cl_0 expects n1 to be n1 of that cluster")
+            && text.ends_with("`--join a:1`")
     );
     tokio::time::advance(Duration::from_secs(11)).await;
     for node in 1..=3 {
         fake.tell(node, |_| {});
     }
-    assert_eq!(fake.get("/cluster").await["problems"], json!([]), "it was given up");
+    assert_eq!(fake.get("/cluster").await["problems"], json!([]), "the claim has expired");
 }
 
 #[tokio::test(start_paused = true)]
-async fn clocks_that_differ_are_told() {
+async fn clock_skew_is_reported() {
     const HOUR: u64 = 3_600_000;
     let fake = three();
     let noon = abide_engine::clock::system().0;
@@ -182,12 +183,12 @@ async fn clocks_that_differ_are_told() {
     assert_eq!(of_clocks(&fake.get("/cluster").await), [""; 0]);
     tell(1, noon + 2 * HOUR);
     let all = fake.get("/cluster").await;
-    let text = "warning: the clock of n1 is 2h ahead; it goes by those of the other nodes until it is corrected";
+    let text = "warning: the clock of n1 is 2h ahead; the node follows the other clocks until it is corrected";
     let off = all["nodes"][0]["clock_off_ms"].as_i64().unwrap();
     assert!(of_clocks(&all)[0].starts_with(text) && of_clocks(&all).len() == 1, "{all}");
     assert!(off.abs_diff(2 * HOUR as i64) < 5_000, "{off}");
     fake.die(3);
-    let text = "warning: the clock of n2 is 2h behind of that of n1; correct the one that is wrong";
+    let text = "warning: the clock of n2 is 2h behind compared to n1; correct the one that is wrong";
     assert_eq!(of_clocks(&fake.get("/cluster").await), [text]);
 
     let fake = three();
@@ -195,12 +196,15 @@ async fn clocks_that_differ_are_told() {
     let all = fake.get("/cluster").await;
     assert_eq!(all["nodes"][1]["logs_ahead_ms"], HOUR);
     let text = &texts(&all)[0];
-    assert!(text.starts_with("warning: the logs that n2 leads are 1h ahead") && text.ends_with("over in 2h"), "{text}");
+    assert!(
+        text.starts_with("warning: the logs that n2 leads are 1h ahead") && text.ends_with("closes in 2h"),
+        "{text}"
+    );
 }
 
 /// A full queue refuses requests, so `/cluster` must report it.
 #[tokio::test(start_paused = true)]
-async fn what_has_no_room_between_two_nodes_is_told() {
+async fn full_peer_queues_are_reported() {
     let fake = three();
     let full = |to, bound| FullStatus::new(NodeId(to), bound);
     fake.tell(2, |status| {
@@ -210,10 +214,9 @@ async fn what_has_no_room_between_two_nodes_is_told() {
     let all = fake.get("/cluster").await;
     let text = texts(&all);
     assert_eq!(text.len(), 2, "{text:?}");
-    let expected = "bad: as many calls and attaches for results that take long of clients of n2 wait for n3 as may; further ones are \
-                    refused with 429 (AB0429)";
+    let expected = "bad: n2 has reached its limit of long-running calls and attaches forwarded to n3, and refuses more with 429 (AB0429)";
     assert!(text[0].starts_with(expected), "{text:?}");
-    assert!(text[1].starts_with("warning: n2 has more to tell n1 than the connection carries"), "{text:?}");
+    assert!(text[1].starts_with("warning: the send queue from n2 to n1 is full"), "{text:?}");
     assert_eq!(all["problems"][0]["about"], json!(["n2", "n3"]));
     fake.tell(2, |status| status.full.clear());
     assert_eq!(fake.get("/cluster").await["problems"], json!([]));
@@ -221,7 +224,7 @@ async fn what_has_no_room_between_two_nodes_is_told() {
 
 /// Even a small lag counts, because a new node may never have received its state.
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_does_not_get_on_is_told() {
+async fn stalled_replica_is_reported() {
     let fake = three();
     let mut said = Vec::new();
     for _ in 0..12 {
@@ -231,7 +234,7 @@ async fn a_replica_that_does_not_get_on_is_told() {
         said = texts(&fake.get("/cluster").await);
         tokio::time::advance(Duration::from_secs(1)).await;
     }
-    let text = "warning: p1: n3 has not moved for 11s and lacks 2 entries; the logs of n3 and n2 say why";
+    let text = "warning: p1: n3 has made no progress for 11s and is 2 entries behind; check the logs of n3 and n2";
     assert!(said.contains(&text.to_owned()), "{said:?}");
     fake.tell(3, |status| status.replicas[1].applied = 99);
     let said = texts(&fake.get("/cluster").await);
@@ -239,7 +242,7 @@ async fn a_replica_that_does_not_get_on_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hashes_are_compared_where_several_tell_them() {
+async fn hashes_are_compared_at_shared_indexes() {
     let verdicts = |answer: &Value| -> Vec<String> {
         let partitions = answer["partitions"].as_array().unwrap().iter();
         partitions.map(|of| of["verdict"].as_str().unwrap().to_owned()).collect()
