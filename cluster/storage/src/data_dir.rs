@@ -35,9 +35,6 @@ pub const IDENTITY_FORMAT: u32 = 1;
 const FOUNDED_AT: &str = "FOUNDED-AT";
 const SECOND_CLUSTER: &str = "SECOND-CLUSTER";
 
-/// Only the owner may look into the directory: it holds the content of all objects.
-const MODE: u32 = 0o700;
-
 /// The owner and format of a data directory. Only the format ever changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
@@ -462,8 +459,14 @@ fn check(path: &Path, identity: &Identity, expected: &Expected) -> Result<(), Da
 }
 
 fn create_dir(path: &Path) -> io::Result<()> {
-    files::create_dir(path)?;
-    fs::set_permissions(path, Permissions::from_mode(MODE))
+    if !path.is_dir() {
+        return files::create_dir(path);
+    }
+    // Only the owner may change the mode, and a Kubernetes volume belongs to root. The stores inside are still private.
+    if let Err(error) = fs::set_permissions(path, Permissions::from_mode(files::PRIVATE_MODE)) {
+        tracing::warn!(path = %path.display(), %error, "cannot make the data directory private; keeping its permissions");
+    }
+    Ok(())
 }
 
 fn write_identity(path: &Path, expected: &Expected, format: u32) -> Result<Identity, DataDirError> {

@@ -1,12 +1,16 @@
 //! Durable file operations that the guards of a store are built from.
 
 use std::{
-    fs::{self, File, OpenOptions, TryLockError},
+    fs::{self, DirBuilder, File, OpenOptions, TryLockError},
     io::{self, Write},
+    os::unix::fs::DirBuilderExt,
     path::Path,
 };
 
 use crate::StorageError;
+
+/// The mode of directories that hold user data: only the owner has access.
+pub(crate) const PRIVATE_MODE: u32 = 0o700;
 
 /// Replaces `path` by a file with `content`, so that a crash leaves the old or the new file, durably.
 pub(crate) fn write_atomic(path: &Path, content: &[u8]) -> io::Result<()> {
@@ -18,15 +22,19 @@ pub(crate) fn write_atomic(path: &Path, content: &[u8]) -> io::Result<()> {
     sync_parent(path)
 }
 
-/// Creates a directory and its parents, durably, if it does not exist.
+/// Durably creates a missing directory with [`PRIVATE_MODE`]. Missing parents get the default mode.
 pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
+    create_dir_with_mode(path, PRIVATE_MODE)
+}
+
+fn create_dir_with_mode(path: &Path, mode: u32) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
     if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        create_dir(parent)?;
+        create_dir_with_mode(parent, 0o777)?;
     }
-    match fs::create_dir(path) {
+    match DirBuilder::new().mode(mode).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => sync_parent(path),
     }
