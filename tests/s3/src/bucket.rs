@@ -8,6 +8,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{TryStreamExt as _, stream};
+use hyper::HeaderMap;
 use s3s::{
     Body, S3, S3Request, S3Response, S3Result,
     dto::{
@@ -18,7 +19,7 @@ use s3s::{
     s3_error,
 };
 
-use crate::{BUCKET, Fault, server::IgnoreConditions};
+use crate::{BUCKET, Fault};
 
 /// Entries of a page of a listing at most. Fewer than of S3, so that tests see more than one page.
 const PAGE_ENTRIES: usize = 50;
@@ -32,6 +33,7 @@ struct Inner {
     /// Makes the version of an object another one even if its content is the same.
     writes: u64,
     requests: usize,
+    last_headers: HeaderMap,
     fault: Option<Fault>,
     faults_left: usize,
     clocks: Clocks,
@@ -69,9 +71,10 @@ impl Bucket {
     }
 
     /// Counts a request and says what is to go wrong with it.
-    pub(crate) fn count_request(&self) -> Option<Fault> {
+    pub(crate) fn count_request(&self, headers: &HeaderMap) -> Option<Fault> {
         let mut inner = self.lock();
         inner.requests += 1;
+        inner.last_headers.clone_from(headers);
         if inner.faults_left == 0 {
             return None;
         }
@@ -81,6 +84,10 @@ impl Bucket {
 
     pub(crate) fn requests(&self) -> usize {
         self.lock().requests
+    }
+
+    pub(crate) fn last_header(&self, name: &str) -> Option<String> {
+        self.lock().last_headers.get(name)?.to_str().ok().map(str::to_owned)
     }
 
     pub(crate) fn keys(&self) -> Vec<String> {
@@ -130,7 +137,7 @@ fn size(bytes: &Bytes) -> i64 {
 #[async_trait::async_trait]
 impl S3 for Memory {
     async fn put_object(&self, request: S3Request<PutObjectInput>) -> S3Result<S3Response<PutObjectOutput>> {
-        let heeds_conditions = request.extensions.get::<IgnoreConditions>().is_none();
+        let heeds_conditions = request.extensions.get::<Option<Fault>>() != Some(&Some(Fault::IgnoredConditions));
         let input = request.input;
         check_bucket(&input.bucket)?;
         let body = input.body.ok_or_else(|| s3_error!(IncompleteBody))?;

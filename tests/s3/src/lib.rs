@@ -65,6 +65,8 @@ pub enum Fault {
     NoConditions,
     /// Conditional writes take place whatever their condition.
     IgnoredConditions,
+    /// Writes without `Content-MD5` get 400 `InvalidRequest`, as in a bucket with Object Lock.
+    ChecksumRequired,
 }
 
 /// A running server. Ends when it is dropped.
@@ -149,6 +151,12 @@ impl TestS3 {
     #[must_use]
     pub fn requests(&self) -> usize {
         self.bucket.requests()
+    }
+
+    /// Returns a header of the latest request.
+    #[must_use]
+    pub fn last_header(&self, name: &str) -> Option<String> {
+        self.bucket.last_header(name)
     }
 
     /// Keys of all objects, in order.

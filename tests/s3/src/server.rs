@@ -52,13 +52,16 @@ async fn answer(
     bucket: Arc<Bucket>,
     request: hyper::Request<hyper::body::Incoming>,
 ) -> Result<HttpResponse, HttpError> {
-    let fault = bucket.count_request();
+    let fault = bucket.count_request(request.headers());
     let is_put = request.method() == hyper::Method::PUT;
     let status = match fault {
         Some(Fault::Refused) => return Err(HttpError::new("refused".into())),
         Some(Fault::Unavailable) => Some((503, "SlowDown")),
         Some(Fault::Denied) => Some((403, "AccessDenied")),
         Some(Fault::NoConditions) if is_put && is_conditional(&request) => Some((501, "NotImplemented")),
+        Some(Fault::ChecksumRequired) if is_put && !request.headers().contains_key("content-md5") => {
+            Some((400, "InvalidRequest"))
+        }
         _ if !is_in_time(&request, ahead(bucket.clocks().store)) => Some((403, "RequestTimeTooSkewed")),
         _ => None,
     };
@@ -71,10 +74,6 @@ async fn answer(
         tokio::time::sleep(time).await;
     }
     let mut request = request.map(Body::from);
-    if fault == Some(Fault::IgnoredConditions) {
-        // Signed headers cannot be taken away here, so the bucket is told.
-        request.extensions_mut().insert(IgnoreConditions);
-    }
     request.extensions_mut().insert(fault);
     let answer = service.call(request).await;
     if fault == Some(Fault::LostPuts) && is_put {
@@ -82,10 +81,6 @@ async fn answer(
     }
     answer
 }
-
-/// Marks a request whose conditions are to be ignored.
-#[derive(Clone, Copy)]
-pub(crate) struct IgnoreConditions;
 
 fn is_conditional<B>(request: &hyper::Request<B>) -> bool {
     request.headers().contains_key("if-match") || request.headers().contains_key("if-none-match")

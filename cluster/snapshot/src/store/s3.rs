@@ -1,21 +1,20 @@
 //! A bucket of S3, or of a store that speaks its protocol.
 
+mod environment;
 mod signing;
 
 use std::{error::Error, time::Duration};
 
 use aws_sdk_s3::{
     Client,
-    config::{
-        BehaviorVersion, Credentials, Region, RequestChecksumCalculation, ResponseChecksumValidation, SharedHttpClient,
-        retry::RetryConfig, timeout::TimeoutConfig,
-    },
+    config::{RequestChecksumCalculation, ResponseChecksumValidation, retry::RetryConfig, timeout::TimeoutConfig},
     error::{DisplayErrorContext, ProvideErrorMetadata, SdkError},
     operation::put_object::builders::PutObjectFluentBuilder,
     primitives::ByteStream,
 };
-use aws_smithy_http_client::tls::{self, rustls_provider::CryptoMode};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::{Bytes, BytesMut};
+use md5::{Digest as _, Md5};
 use signing::SigningClock;
 
 use crate::{
@@ -28,9 +27,6 @@ use crate::{
 
 /// A store that accepts no connection within this time counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Region of a compatible store for which none is set; most do not have regions, but signatures name one.
-const REGION_OF_ENDPOINT: &str = "us-east-1";
 
 /// Characters of a reason that are worth reading.
 const REASON_CHARS_MAX: usize = 400;
@@ -54,20 +50,7 @@ impl S3Store {
     pub async fn open(settings: &S3Settings, credentials: S3Credentials) -> Result<Self, StoreError> {
         let rejected = |reason: String| StoreError::Rejected { action: "open", key: settings.bucket.clone(), reason };
         settings.check().map_err(rejected)?;
-        let http = http_client(settings);
-        let region = settings.region.clone().or_else(|| settings.endpoint.as_ref().map(|_| REGION_OF_ENDPOINT.into()));
-        let mut loader = aws_config::defaults(BehaviorVersion::latest()).http_client(http);
-        if let Some(region) = region {
-            loader = loader.region(Region::new(region));
-        }
-        if let S3Credentials::Static { access_key_id, secret_access_key, session_token } = credentials {
-            let fixed = Credentials::new(access_key_id, secret_access_key, session_token, None, "abide");
-            loader = loader.credentials_provider(fixed);
-        }
-        let shared = loader.load().await;
-        if shared.region().is_none() {
-            return Err(rejected("no region is set, and the environment has none".into()));
-        }
+        let (shared, endpoint) = environment::load(settings, credentials).await.map_err(rejected)?;
         let mut config = aws_sdk_s3::config::Builder::from(&shared)
             .force_path_style(settings.path_style)
             // Further attempts are made in one place for all stores, which also knows how to look for lost answers.
@@ -77,11 +60,11 @@ impl S3Store {
             // checked by its name or its own checksum.
             .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
             .response_checksum_validation(ResponseChecksumValidation::WhenRequired);
-        config.set_endpoint_url(settings.endpoint.clone());
+        config.set_endpoint_url(endpoint.clone());
         let clock = SigningClock::default();
         let config = config.time_source(clock.clone()).disable_clock_skew_correction(true);
         let prefix = if settings.prefix.is_empty() { String::new() } else { format!("{}/", settings.prefix) };
-        let place = settings.endpoint.as_deref().unwrap_or("S3");
+        let place = endpoint.as_deref().unwrap_or("S3");
         Ok(Self {
             client: Client::from_conf(config.build()),
             clock,
@@ -102,9 +85,11 @@ impl S3Store {
         condition: impl Fn(PutObjectFluentBuilder) -> PutObjectFluentBuilder,
     ) -> Result<Tag, StoreError> {
         check_key("write", key)?;
+        // Buckets with Object Lock require a checksum, and all compatible stores support this one.
+        let checksum = BASE64_STANDARD.encode(Md5::digest(&bytes));
         let request = || {
             let request = self.client.put_object().bucket(&self.bucket).key(self.full(key));
-            condition(request).body(ByteStream::from(bytes.clone())).send()
+            condition(request).content_md5(&checksum).body(ByteStream::from(bytes.clone())).send()
         };
         let answer = self.clock.send(request).await.map_err(|error| failed("write", key, &error))?;
         Ok(Tag(answer.e_tag.unwrap_or_default()))
@@ -237,14 +222,6 @@ impl ObjectStore for S3Store {
     }
 }
 
-fn http_client(settings: &S3Settings) -> SharedHttpClient {
-    let builder = aws_smithy_http_client::Builder::new();
-    if settings.endpoint.as_deref().is_some_and(|endpoint| endpoint.starts_with("http://")) {
-        return builder.build_http();
-    }
-    builder.tls_provider(tls::Provider::Rustls(CryptoMode::Ring)).build_https()
-}
-
 fn no_size(key: &str) -> StoreError {
     StoreError::Corrupt { key: key.to_owned(), reason: "the store does not tell its size".into() }
 }
@@ -284,7 +261,7 @@ where
             StoreError::Denied { action, key, reason }
         }
         // 409: two conditional writes at the same time; neither may have won.
-        (408 | 409 | 429 | 500.., _) | (_, "RequestTimeout" | "SlowDown") | (200..300, _) => {
+        (408 | 409 | 429 | 500.., _) | (_, "BadDigest" | "RequestTimeout" | "SlowDown") | (200..300, _) => {
             StoreError::Unavailable { action, key, reason }
         }
         _ => StoreError::Rejected { action, key, reason },
