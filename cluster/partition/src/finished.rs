@@ -23,11 +23,11 @@ use abide_model::table::{CompletionRow, Completions, Failures, InvocationRow, In
 use abide_model::view::{RawView, ReadError, View, WriteOp};
 use bytes::Bytes;
 
-/// Memory that a row takes beside its bytes, about.
+/// Estimated memory per row in addition to its bytes.
 const ROW_OVERHEAD_BYTES: usize = 64;
-/// No flow takes more than this part of the room.
+/// One flow may take at most `1 / SHARE` of its class's capacity.
 const SHARE: usize = 8;
-/// How long it takes at least until all that is remembered has been displaced, unless little was remembered before.
+/// Minimum time to replace the whole cache, after an initial burst.
 const TURNOVER_MS: u64 = 10_000;
 
 /// The last flows that have ended.
@@ -43,7 +43,7 @@ pub(crate) struct Finished {
     count: u64,
 }
 
-/// Bytes that come back with time. The last flow may take more than there are.
+/// A token bucket of bytes. The last flow may overdraw it.
 #[derive(Clone, Copy, Debug)]
 struct Credit {
     bytes: usize,
@@ -79,7 +79,7 @@ impl Flow {
 }
 
 impl Finished {
-    /// Remembers as many as `bytes` have room for; none when that is 0.
+    /// A capacity of 0 bytes disables the cache.
     pub(crate) fn new(bytes: usize) -> Self {
         let (order, flows) = ([BTreeMap::new(), BTreeMap::new()], BTreeMap::new());
         let bytes_max = bytes / 2;
@@ -87,7 +87,7 @@ impl Finished {
         Self { flows, order, bytes: [0; 2], credit, bytes_max, count: 0 }
     }
 
-    /// Takes the flows that end with `transition`, whose writes are about to remove them from `tables`.
+    /// Caches the flows that `transition` ends. Call this before applying its writes.
     pub(crate) fn take(&mut self, tables: &dyn RawView, transition: &Transition, now: Millis) -> Result<(), ReadError> {
         if self.bytes_max == 0 {
             return Ok(());
@@ -96,7 +96,7 @@ impl Finished {
         for write in &transition.writes {
             match write.key.first() {
                 Some(&Invocations::TAG) => ends |= matches!(write.op, WriteOp::Delete),
-                // Failed attempts go with their invocation.
+                // Failure rows are deleted with their invocation.
                 Some(&Failures::TAG) => had_failures |= matches!(write.op, WriteOp::Delete),
                 // The completion row changed, so the cached flow is stale: an operator purged it, or its id was reused.
                 Some(&Completions::TAG) => self.forget(Completions::decode_key(&write.key)?),
@@ -118,7 +118,6 @@ impl Finished {
         Ok(())
     }
 
-    /// Whether another one of a class may be remembered.
     fn has_room(&mut self, class: usize, now: Millis) -> bool {
         self.credit[class].renew(now, self.bytes_max);
         self.credit[class].bytes > 0
@@ -186,7 +185,6 @@ impl Finished {
         }
     }
 
-    /// The row that one of these has under `key`.
     fn row(&self, key: &[u8]) -> Option<&Bytes> {
         match *key.first()? {
             Completions::TAG => Some(&self.flows.get(&Completions::decode_key(key).ok()?)?.completion),
@@ -218,7 +216,7 @@ fn ended(row: InvocationRow, outcome: &Outcome, now: Millis) -> CompletionRow {
     }
 }
 
-/// The tables, and what is remembered of flows that have left them.
+/// The tables, merged with the cache of finished flows.
 pub(crate) struct Looked<'a> {
     pub(crate) tables: &'a dyn RawView,
     pub(crate) finished: &'a Finished,
@@ -251,7 +249,7 @@ impl RawView for Looked<'_> {
                 flow = visit(&own, row);
             }
             if flow.is_continue() {
-                // One that both have is told with its journal.
+                // Prefer the cached row, which has a journal.
                 flow = match remembered.next_if(|(own, _)| **own == *key) {
                     Some((own, row)) => visit(&own, row),
                     None => visit(key, value),
@@ -341,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flow_that_has_ended_is_seen_with_its_journal() {
+    fn finished_flow_is_visible_with_journal() {
         let mut finished = Finished::new(1 << 20);
         end(&mut finished, id(2), well(), 10, 9);
         let mut tables = Rows::default();
@@ -360,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn many_that_went_well_do_not_displace_one_that_failed() {
+    fn successes_do_not_evict_failures() {
         let mut finished = Finished::new(64 << 10);
         end(&mut finished, id(0), Outcome::failure(Failure::new(500, "no")), 100, 0);
         for own in 1..1_000 {
@@ -372,9 +370,8 @@ mod tests {
         assert!(finished.bytes.iter().all(|bytes| *bytes <= 32 << 10));
     }
 
-    /// A node remembered sixteen thousand a second, each for a tenth of a second.
     #[test]
-    fn more_than_anybody_can_look_at_are_remembered_in_part() {
+    fn burst_of_flows_is_cached_in_part() {
         let mut finished = Finished::new(64 << 10);
         for own in 0..1_000 {
             end(&mut finished, id(own), well(), 100, 0);
@@ -382,8 +379,8 @@ mod tests {
         let first = seen(&finished, &Rows::default());
         let fit = first.len() as u128;
         let last = first.last().unwrap().unique;
-        assert!(fit > 50 && last <= fit, "of a thousand those remain that came first, as many as have room");
-        // A second later a tenth of them makes room for others.
+        assert!(fit > 50 && last <= fit, "only the first flows that fit are cached");
+        // One second renews a tenth of the allowance.
         for own in 1_000..2_000 {
             end(&mut finished, id(own), well(), 100, TURNOVER_MS / 10);
         }
@@ -391,16 +388,16 @@ mod tests {
         let new = later.iter().filter(|own| own.unique >= 1_000).count() as u128;
         assert!((fit / 10..=fit / 10 + 1).contains(&new), "{new} of {fit}");
         assert!(finished.bytes[0] <= 32 << 10);
-        // One that ran before is not taken for the one that ran now.
+        // A reused id invalidates the earlier flow.
         end(&mut finished, later[0], well(), 100, TURNOVER_MS / 10);
         assert!(!seen(&finished, &Rows::default()).contains(&later[0]));
-        // A failure is not among those, and has room at once.
+        // Failures have their own allowance.
         end(&mut finished, id(3_000), Outcome::failure(Failure::new(500, "no")), 100, TURNOVER_MS / 10);
         assert_eq!(seen(&finished, &Rows::default()).last(), Some(&id(3_000)));
     }
 
     #[test]
-    fn what_the_tables_forget_or_keep_anew_is_not_remembered() {
+    fn changed_completion_row_evicts_flow() {
         let mut finished = Finished::new(1 << 20);
         end(&mut finished, id(1), well(), 10, 9);
         let purge = Write { key: Completions::encode_key(&id(1)), op: WriteOp::Delete };
@@ -428,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_nothing_is_remembered() {
+    fn zero_capacity_caches_nothing() {
         let mut finished = Finished::new(0);
         end(&mut finished, id(1), well(), 10, 9);
         assert!(finished.flows.is_empty());

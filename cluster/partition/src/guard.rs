@@ -9,34 +9,32 @@ use abide_storage::EntryKind;
 
 use crate::wire::{Kind, Message};
 
-/// Longest content of an entry that changes members, in bytes: a dozen replicas take less than 200.
+/// Maximum size of a membership entry. A dozen replicas take under 200 bytes.
 const CHANGE_BYTES_MAX: usize = 1 << 10;
-/// Longest name of a read or of a transfer, in bytes.
+/// Maximum size of the context of a read or leadership transfer.
 const CONTEXT_BYTES_MAX: usize = 64;
 
-/// Why a message was not taken. The names are those of the metric's label.
+/// The reason for dropping a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Dropped {
     /// Addressed to another replica, or the sender is missing or is this replica.
     Address,
-    /// A kind that this build does not know, or that does not travel this way.
+    /// The kind is unknown or not allowed in a frame.
     Kind,
-    /// Without a term.
     Term,
     /// Entries that do not follow each other, or are too large.
     Entries,
-    /// It says that something is committed which this log does not have: acknowledged entries were lost here.
+    /// The commit index exceeds this log, which has therefore lost acknowledged entries.
     BeyondLog,
-    /// It contradicts what is committed here.
+    /// The message contradicts committed entries.
     Conflict,
-    /// A response that speaks of entries this leader never sent.
+    /// A response acknowledges entries that this leader never sent.
     Response,
-    /// Too many wait already.
+    /// The queue of waiting inputs is full.
     Full,
 }
 
 impl Dropped {
-    /// All reasons, in the order of the enum.
     pub const ALL: [Self; 8] = [
         Self::Address,
         Self::Kind,
@@ -48,7 +46,6 @@ impl Dropped {
         Self::Full,
     ];
 
-    /// The label.
     #[must_use]
     pub fn label(self) -> &'static str {
         match self {
@@ -73,7 +70,7 @@ pub(crate) struct Receiver {
     pub(crate) committed: u64,
 }
 
-/// Whether the message may be handed on. `term_at` is the term of an entry of the receiver's log, if it is known.
+/// Validates a message. `term_at` looks up terms in the receiver's log.
 pub(crate) fn check(
     message: &Message,
     receiver: Receiver,
@@ -92,17 +89,16 @@ pub(crate) fn check(
     if kind != Kind::Append && !message.entries.is_empty() {
         return Err(Dropped::Entries);
     }
-    // Entries from or for a leader that is none any more may be others than those of this log. Raft takes none of them, and
-    // tells the old leader that there is a new one.
+    // A message from an earlier term may contradict this log. Raft ignores its entries and replies with the new term.
     let is_late = message.term < receiver.term;
     match kind {
-        // A snapshot comes with its state, and is handed in with it.
+        // Snapshots arrive only through `Input::Restore`.
         Kind::Unknown | Kind::Snapshot => Err(Dropped::Kind),
         Kind::Append => {
             check_entries(message)?;
             if is_late { Ok(()) } else { check_committed(message, receiver, term_at) }
         }
-        // The leader says no more than what this replica has acknowledged.
+        // A leader caps the commit index at the follower's acknowledged index.
         Kind::Heartbeat if message.commit > receiver.last => Err(Dropped::BeyondLog),
         Kind::AppendResponse if !is_late && !message.reject && message.index > receiver.last => Err(Dropped::Response),
         _ => Ok(()),
@@ -128,7 +124,7 @@ fn check_entries(message: &Message) -> Result<(), Dropped> {
     if fits && ends { Ok(()) } else { Err(Dropped::Entries) }
 }
 
-/// Entries at or below the commit index are what they are: a valid append has the same there.
+/// Checks that an append matches the committed entries.
 fn check_committed(message: &Message, receiver: Receiver, term_at: impl Fn(u64) -> Option<u64>) -> Result<(), Dropped> {
     for (index, entry) in (message.index + 1..).zip(&message.entries) {
         if index > receiver.committed {
@@ -183,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_for_this_replica_and_from_another_one() {
+    fn message_with_wrong_address_is_dropped() {
         for message in [Message { to: 3, ..append() }, Message { from: 0, ..append() }, Message { from: 2, ..append() }]
         {
             assert_eq!(checked(&message), Err(Dropped::Address));
@@ -193,23 +189,22 @@ mod tests {
         assert_eq!(checked(&long), Err(Dropped::Kind));
     }
 
-    /// Proposals and what a replica tells itself have no kind; a snapshot comes with its state.
+    /// Proposals and local messages have no wire kind.
     #[test]
-    fn only_kinds_that_travel_are_taken() {
+    fn message_with_invalid_kind_is_dropped() {
         for kind in [0, 7, 13, 99, -1] {
             assert_eq!(checked(&Message { kind, entries: Vec::new(), ..append() }), Err(Dropped::Kind), "{kind}");
         }
     }
 
-    /// A leader tells each follower of what that has acknowledged.
     #[test]
-    fn a_heartbeat_speaks_of_entries_that_the_receiver_has() {
+    fn heartbeat_beyond_log_is_dropped() {
         let heartbeat = Message { kind: Kind::Heartbeat as i32, entries: Vec::new(), commit: 11, ..append() };
         assert_eq!(checked(&heartbeat), Err(Dropped::BeyondLog));
     }
 
     #[test]
-    fn entries_follow_each_other_and_have_bounds() {
+    fn append_unordered_or_oversized_is_dropped() {
         let falling = Message { entries: vec![entry(4), entry(3)], ..append() };
         let future = Message { entries: vec![entry(5)], ..append() };
         let unknown = Message { entries: vec![WireEntry { kind: 9, ..entry(4) }], ..append() };
@@ -226,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_agree_with_what_is_committed() {
+    fn append_contradicting_commit_is_dropped() {
         let message = Message { index: 6, log_term: 3, entries: vec![entry(3), entry(4)], ..append() };
         assert_eq!(checked(&message), Err(Dropped::Conflict));
         let message = Message { index: 8, log_term: 3, entries: vec![entry(4)], ..append() };
@@ -234,18 +229,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_late_may_contradict_the_log() {
+    fn message_from_earlier_term_may_contradict_log() {
         let append = Message { index: 6, log_term: 3, entries: vec![entry(3), entry(4)], ..append() };
         let response = Message { kind: Kind::AppendResponse as i32, entries: Vec::new(), index: 11, ..append.clone() };
         let check = |message: &Message, term| check(message, Receiver { term, ..RECEIVER }, |_| Some(3));
         for (message, dropped) in [(append, Dropped::Conflict), (response, Dropped::Response)] {
             assert_eq!(check(&message, 4), Err(dropped));
-            assert_eq!(check(&message, 5), Ok(()), "of a leader that is none any more");
+            assert_eq!(check(&message, 5), Ok(()), "from a former leader");
         }
     }
 
     #[test]
-    fn a_response_speaks_of_entries_that_the_leader_has() {
+    fn response_beyond_log_is_dropped() {
         let response = Message { kind: Kind::AppendResponse as i32, entries: Vec::new(), index: 11, ..append() };
         assert_eq!(checked(&response), Err(Dropped::Response));
         assert_eq!(checked(&Message { reject: true, ..response }), Ok(()));

@@ -33,11 +33,11 @@ use reads::Reads;
 
 pub use cut::Exported;
 
-/// Ticks between two replicas that stand for election because their leader is gone: longer than an election takes.
+/// Delay between early campaigns after a leader is gone. It exceeds the duration of an election.
 const STAND_APART_TICKS: u32 = 3;
-/// Most entries that one write removes from the log: more would keep other partitions waiting.
+/// Maximum entries trimmed per write, so that other partitions do not stall.
 const TRIM_ENTRIES_MAX: u64 = 16_384;
-/// Most inputs that wait while a write is under way; further messages are dropped, which their senders repair.
+/// Maximum inputs queued during a write. Further messages are dropped, and raft resends them.
 const WAITING_MAX: usize = 4096;
 
 /// One replica of a partition. See the crate's documentation for how it is driven.
@@ -47,7 +47,7 @@ pub struct Partition<S> {
     machine: Machine,
     overlay: Overlay<S>,
     generation: u8,
-    /// This replica, until its log says so.
+    /// This replica's id, until the log records it as the owner.
     unowned: Option<u64>,
     applied: AppliedRow,
     /// Exists exactly while this replica leads.
@@ -62,11 +62,11 @@ pub struct Partition<S> {
     proposed: VecDeque<(u64, CommandEntry)>,
     in_flight: Option<InFlight>,
     trim_through: Option<u64>,
-    /// Bytes of state that others were sent, at most by one export.
+    /// The most bytes sent from any one export.
     state_sent: u64,
-    /// Members changed: that this is committed has to be durable.
+    /// The commit index of a membership change must still be synced.
     members_unsaved: bool,
-    /// How long the disk takes is asked.
+    /// An [`Input::Probe`] is pending.
     probed: bool,
     /// All others stand for election before this replica does.
     yields: bool,
@@ -76,7 +76,7 @@ pub struct Partition<S> {
     cut: Option<Exported>,
     /// Index that the sealed writes of the overlay reach.
     sealed_at: u64,
-    /// How entries are written.
+    /// The format version of new entries.
     entry_version: u8,
     /// The limits for entries that this replica proposes.
     quotas: Quotas,
@@ -88,16 +88,16 @@ pub struct Partition<S> {
     hashes: VecDeque<(u64, u64)>,
     /// Ticks until this replica stands for election, because the leader is gone.
     stands_in: Option<u32>,
-    /// Where the rows of the snapshot are that the library is about to install.
+    /// The generation of the snapshot that raft-rs is about to install.
     restoring: Option<u8>,
     outputs: VecDeque<Output>,
-    /// Commands that were ever given to this leadership, and how many of them are applied.
+    /// Number of commands queued during this leadership.
     queued: u64,
     applied_commands: u64,
     now: Millis,
 }
 
-/// The write that the shell has under way.
+/// The log write in flight.
 enum InFlight {
     /// The write of a `Ready`, whose processing resumes when the write is durable (rule P1).
     Ready(Box<Ready>),
@@ -107,7 +107,7 @@ enum InFlight {
     Rest,
 }
 
-/// Proof of leadership, with what only a leader knows.
+/// State that only a leader has.
 #[derive(Debug)]
 struct Leadership {
     term: u64,
@@ -118,10 +118,10 @@ struct Leadership {
 }
 
 impl<S: StateStore> Partition<S> {
-    /// Opens the replica from what the log and the state store hold. `overlay` is that of the log's generation.
+    /// Opens the replica. `overlay` must use the log's generation.
     ///
     /// # Errors
-    /// [`PartitionError`] when the two do not fit together; nothing was changed.
+    /// Fails without changing anything if the log and the state are inconsistent.
     pub fn open(settings: PartitionSettings, log: RecoveredLog, overlay: Overlay<S>) -> Result<Self, PartitionError> {
         let partition = settings.partition;
         let applied = overlay
@@ -179,12 +179,12 @@ impl<S: StateStore> Partition<S> {
         Ok(opened)
     }
 
-    /// Takes note of something that happened at `now`, the shell's clock. The log's time never goes back with it.
+    /// Handles an input at the shell's time `now`. Log time never decreases.
     ///
     /// # Errors
-    /// [`PartitionError`]: the process has to stop.
+    /// Any error is fatal for the process.
     pub fn handle(&mut self, input: Input, now: Millis) -> Result<(), PartitionError> {
-        // The clock of a node that was ahead goes back while others lead; it must not come back with this replica.
+        // Do not keep the maximum of past readings: a clock that was ahead while following must not reach the log.
         self.now = now.max(self.machine.log_time());
         match input {
             Input::Propose(command) if self.leadership.is_some() => self.take_command(command),
@@ -211,7 +211,7 @@ impl<S: StateStore> Partition<S> {
         self.quotas = quotas;
     }
 
-    /// Puts a command behind the waiting ones, as far as the log has room for it.
+    /// Queues a command, or refuses it if it is too large for the log.
     fn take_command(&mut self, command: Command) {
         let request = command.request;
         self.cuts.hear_of(&command);
@@ -235,10 +235,10 @@ impl<S: StateStore> Partition<S> {
         }
     }
 
-    /// The next thing to do, if any. Makes entries of what waits, unless a write is under way.
+    /// Returns the next output. Proposes the pending commands unless a write is in flight.
     ///
     /// # Errors
-    /// [`PartitionError`]: the process has to stop.
+    /// Any error is fatal for the process.
     pub fn poll_output(&mut self) -> Result<Option<Output>, PartitionError> {
         if self.outputs.is_empty() {
             self.advance()?;
@@ -246,7 +246,7 @@ impl<S: StateStore> Partition<S> {
         Ok(self.outputs.pop_front())
     }
 
-    /// The next output that is there already, without making new entries.
+    /// Returns the next queued output without proposing.
     pub fn take_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
@@ -275,14 +275,12 @@ impl<S: StateStore> Partition<S> {
         self.leadership.as_ref().and_then(|leadership| leadership.next_timer)
     }
 
-    /// The tables as they are now.
     #[must_use]
     pub fn view(&self) -> &Overlay<S> {
         &self.overlay
     }
 
-    /// The tables as operators look at them: with the flows that have ended of late, and their journals, as long as this replica
-    /// remembers them.
+    /// Returns the tables merged with recently finished flows, for inspection.
     #[must_use]
     pub fn looked(&self) -> impl RawView + '_ {
         Looked { tables: &self.overlay, finished: &self.finished }
@@ -294,43 +292,38 @@ impl<S: StateStore> Partition<S> {
         self.leadership.as_ref().filter(|leadership| leadership.started).map(|leadership| leadership.term)
     }
 
-    /// Returns the leader, if this replica knows it.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.leader
     }
 
-    /// This replica.
     #[must_use]
     pub fn replica(&self) -> u64 {
         self.settings.replica
     }
 
-    /// Index up to which the tables are.
     #[must_use]
     pub fn applied_index(&self) -> u64 {
         self.applied.index
     }
 
-    /// Which generation of rows the tables are.
     #[must_use]
     pub fn generation(&self) -> u8 {
         self.generation
     }
 
-    /// Whether no election could make this replica the leader: it is no voter as far as it knows.
     #[must_use]
     pub fn is_voter(&self) -> bool {
         self.applied.voters.contains(&self.settings.replica)
     }
 
-    /// Whether a write is under way: until it is durable, everything waits that could change what was written.
+    /// Returns whether a write is in flight. Inputs for raft wait until it is durable.
     #[must_use]
     pub fn is_writing(&self) -> bool {
         self.in_flight.is_some()
     }
 
-    /// Whether this replica is the only one that decides: what it has is what is there.
+    /// Returns whether this replica is the only voter.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.applied.voters_outgoing.is_empty() && self.applied.voters == [self.settings.replica]
@@ -342,26 +335,23 @@ impl<S: StateStore> Partition<S> {
         self.recent.as_ref().map_or(Recent::Unknown, |recent| recent.find(id, token, since))
     }
 
-    /// The last few points at which replicas can be compared, as index and state hash: those of all replicas of a group
-    /// are equal (invariant I9).
+    /// Returns recent pairs of index and state hash, which must match across replicas (invariant I9).
     #[must_use]
     pub fn hash_points(&self) -> &VecDeque<(u64, u64)> {
         &self.hashes
     }
 
-    /// Freezes the overlay for a checkpoint: its writes, and the index they reach. Those that an export has sealed go alone.
-    /// `None` while one is under way or when nothing was written.
+    /// Freezes the overlay and returns its writes with the index they reach. See [`Overlay::freeze`].
     pub fn begin_checkpoint(&mut self) -> Option<(Checkpoint, u64)> {
         let index = if self.overlay.is_sealed() { self.sealed_at } else { self.applied.index };
         self.overlay.freeze().map(|checkpoint| (checkpoint, index))
     }
 
-    /// The frozen writes are in the state store; forgets them here.
+    /// Drops the frozen writes once the state store has them.
     pub fn end_checkpoint(&mut self) {
         self.overlay.checkpointed();
     }
 
-    /// Figures for metrics and operators.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let raft = &self.raft.raft;
@@ -392,7 +382,6 @@ impl<S: StateStore> Partition<S> {
         self.shipping.unacknowledged()
     }
 
-    /// Log time.
     #[must_use]
     pub fn log_time(&self) -> Millis {
         self.machine.log_time()
@@ -433,7 +422,7 @@ impl<S: StateStore> Partition<S> {
         Ok(())
     }
 
-    /// Tells the library what waited, as far as it fits into one write. A snapshot has a Ready of its own.
+    /// Passes queued inputs to raft-rs until one write is full. A snapshot gets its own `Ready`.
     fn take_waiting(&mut self) -> Result<(), PartitionError> {
         let mut bytes = 0;
         while bytes < WRITE_BYTES_SOFT_MAX
@@ -472,13 +461,13 @@ impl<S: StateStore> Partition<S> {
                 | Input::Cut { .. }
                 | Input::Yield(_)
                 | Input::Probe
-                | Input::Withdraw => unreachable!("these do not wait"),
+                | Input::Withdraw => unreachable!("these inputs are never queued"),
             }
         }
         Ok(())
     }
 
-    /// Hands a message to the library if it is valid. The library's refusals (an unknown peer) need no answer.
+    /// Passes a valid message to raft-rs. Its errors, such as an unknown peer, need no response.
     fn step(&mut self, message: Message) {
         let (term, log) = (self.raft.raft.term, &self.raft.raft.raft_log);
         let (replica, last, committed) = (self.settings.replica, log.last_index(), log.committed);
@@ -502,7 +491,7 @@ impl<S: StateStore> Partition<S> {
         self.entry_version = version;
     }
 
-    /// Puts a FireTimers command behind the waiting ones once the earliest timer is due.
+    /// Queues a `FireTimers` command if a timer is due.
     fn fire_timers(&mut self) {
         let Some(leadership) = &mut self.leadership else { return };
         if leadership.next_timer.is_some_and(|due| due <= self.now) {
@@ -511,8 +500,8 @@ impl<S: StateStore> Partition<S> {
         }
     }
 
-    /// Makes entries of everything that waits. A follower's proposals would be forwarded by the library, and answered
-    /// `Ok` without a trace, so only a leader proposes (row B.7).
+    /// Proposes the pending commands. Only a leader may, because raft-rs silently forwards a follower's proposals (row
+    /// B.7).
     fn propose_pending(&mut self) -> Result<(), PartitionError> {
         let mut proposed = 0;
         while self.leadership.is_some()
@@ -534,7 +523,7 @@ impl<S: StateStore> Partition<S> {
             let data = codec::encode_as(self.entry_version, &entry).into();
             match self.raft.propose(Vec::new(), data) {
                 Ok(()) => self.proposed.push_back((self.raft.raft.raft_log.last_index(), entry)),
-                // A transfer is under way or too much is uncommitted: the commands keep their place.
+                // A transfer is in progress or too much is uncommitted, so requeue the commands.
                 Err(raft::Error::ProposalDropped) => {
                     for command in entry.commands.into_iter().rev() {
                         let length = command.encoded_len();
@@ -556,7 +545,7 @@ impl<S: StateStore> Partition<S> {
             self.change_role(role, leader);
         }
         self.note_reads(ready.take_read_states());
-        // Only a leader has some here, and they may overtake its own write (rule P1).
+        // Only a leader has messages here, and may send them before its write is durable (rule P1).
         let messages = ready.take_messages();
         self.send(messages);
         let sync = ready.must_sync();
@@ -585,7 +574,7 @@ impl<S: StateStore> Partition<S> {
             self.outputs.push_back(Output::Persist { write, sync });
             Ok(())
         } else {
-            // Only a commit index moved: it travels with the next write, see P4 and P5 for why that is enough.
+            // Only the commit index moved. It can wait for the next write (rules P4, P5).
             self.apply(committed)?;
             self.finish(ready)
         }
@@ -631,9 +620,8 @@ impl<S: StateStore> Partition<S> {
         }
     }
 
-    /// Tells another voter to stand for election at once. The library may not hear of it before the write under way is
-    /// durable, and need not: a voter may stand at any time, and this replica follows when it hears of the new term. Nothing
-    /// is said of what is not synced.
+    /// Makes another voter campaign immediately, bypassing raft-rs while a write is in flight. This is safe: a voter
+    /// may campaign at any time, and the message reveals no unsynced state.
     fn urge(&mut self, replica: u64) {
         let own = self.settings.replica;
         if let Some(leadership) = self.leadership.as_ref().filter(|leadership| leadership.started)
@@ -646,8 +634,8 @@ impl<S: StateStore> Partition<S> {
         }
     }
 
-    /// The leader's node is not connected any more. Followers forget the leader, so that they may vote for another one at
-    /// once, and stand in the order of their numbers, so that they do not split the votes.
+    /// Forgets a disconnected leader, so that this replica can vote immediately. Followers campaign in id order to
+    /// avoid split votes.
     fn leader_gone(&mut self, replica: u64) -> Result<(), PartitionError> {
         let raft = &mut self.raft.raft;
         if raft.state != StateRole::Follower || raft.leader_id != replica || !self.applied.voters.contains(&replica) {
@@ -663,7 +651,7 @@ impl<S: StateStore> Partition<S> {
         if before == 0 { self.stand_early() } else { Ok(()) }
     }
 
-    /// Counts down to the election that was brought forward, unless there is a leader meanwhile.
+    /// Counts down to the early campaign, unless a leader appears.
     fn stand_early(&mut self) -> Result<(), PartitionError> {
         let Some(left) = self.stands_in else { return Ok(()) };
         if self.raft.raft.leader_id != raft::INVALID_ID || self.raft.raft.state != StateRole::Follower {
@@ -677,7 +665,7 @@ impl<S: StateStore> Partition<S> {
         Ok(())
     }
 
-    /// Passes on what the library could not read.
+    /// Requests the entries or snapshot that raft-rs could not read.
     fn ask_shell(&mut self) {
         let asked = self.raft.store().take_asked();
         if asked.snapshot {
@@ -723,7 +711,7 @@ impl<S: StateStore> Partition<S> {
         }
     }
 
-    /// Forgets what only an earlier leadership knew.
+    /// Drops all leader state.
     fn leave_office(&mut self) {
         self.leadership = None;
         self.pending.clear();
@@ -733,7 +721,7 @@ impl<S: StateStore> Partition<S> {
         self.cut = None;
         self.reads.clear();
         self.state_sent = 0;
-        // The shell lets its exports go. If it leads again it has to take a new one.
+        // The shell drops its exports, so the next leadership needs a new one.
         self.raft.mut_store().offer(None);
         self.queued = 0;
         self.applied_commands = 0;
@@ -759,8 +747,8 @@ impl<S: StateStore> Partition<S> {
     /// leader. So do all entries that active followers lack, including those after a snapshot in flight. Trimming these
     /// would cause an endless series of snapshots.
     ///
-    /// There is an end to that. The log may grow as long as the state that was sent, and a little longer: a follower that
-    /// falls behind faster than it is sent the state would never get there.
+    /// The retained log is limited to the size of the state sent plus the usual tail. A follower that lags further
+    /// would never catch up.
     fn needed_by_others(&self) -> u64 {
         if self.is_alone() && self.applied.learners.is_empty() {
             return u64::MAX;
@@ -775,7 +763,7 @@ impl<S: StateStore> Partition<S> {
         slowest.min(offered).max(most).min(tail)
     }
 
-    /// Trims, saves that members changed, and answers a probe, although nothing else is to be written.
+    /// Issues a write without entries, for a trim, a membership change or a probe.
     ///
     /// The commit index is normally persisted with the next entry. But a restarted replica takes its members from the
     /// entries it knows to be committed, so it could wait for votes from removed members.
@@ -795,19 +783,17 @@ impl<S: StateStore> Partition<S> {
         PartitionError::Consensus { partition: self.settings.partition, reason: error.to_string() }
     }
 
-    /// The first write says whose the log is.
+    /// Returns the owner for the log's first write.
     fn take_owner(&mut self) -> Option<Owner> {
         self.unowned.take().map(|replica| Owner { replica, removed: false })
     }
 
-    /// Where the log begins.
     fn start_of_log(&self) -> LogPosition {
         self.raft.store().start()
     }
 }
 
-/// The last index that a follower does not ask for. One that lacks what the log has no more gets a snapshot, and goes on
-/// behind it.
+/// Returns the last index that a follower does not need. A follower before `log_start` resumes after its snapshot.
 fn needed_by(progress: &raft::Progress, log_start: u64) -> u64 {
     if progress.matched >= log_start {
         progress.matched
@@ -816,7 +802,7 @@ fn needed_by(progress: &raft::Progress, log_start: u64) -> u64 {
     }
 }
 
-/// The term of an entry of the log. The library says 0 of those that it does not have any more.
+/// Returns `None` for trimmed entries, for which raft-rs reports term 0.
 fn term_at(log: &raft::RaftLog<RaftLog>, index: u64) -> Option<u64> {
     log.term(index).ok().filter(|term| *term > 0)
 }

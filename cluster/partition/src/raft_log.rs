@@ -21,7 +21,7 @@ pub(crate) struct RaftLog {
     cached_bytes: usize,
     /// All entries from `start` on, as runs: the first one is that of `start`.
     runs: VecDeque<Run>,
-    /// Bytes of all entries that the runs tell of, trimmed ones included.
+    /// Total bytes of all runs, including trimmed entries.
     bytes: u64,
     /// Bytes of entries after which a run ends.
     run_bytes: u64,
@@ -37,7 +37,6 @@ pub(crate) struct RaftLog {
 
 /// Consecutive entries of one term.
 struct Run {
-    /// Index of the first one.
     index: u64,
     term: u64,
     /// Bytes of all entries before it.
@@ -47,9 +46,7 @@ struct Run {
 /// Data that raft-rs requested but that was not available.
 #[derive(Default)]
 pub(crate) struct Asked {
-    /// Entries that are on disk.
     pub(crate) entries: Option<Fetch>,
-    /// Any snapshot.
     pub(crate) snapshot: bool,
 }
 
@@ -62,7 +59,7 @@ pub(crate) struct Fetch {
 }
 
 impl RaftLog {
-    /// The log that was found. `run_bytes`: so exactly [`RaftLog::tail_of`] answers.
+    /// `run_bytes` is the precision of [`RaftLog::tail_of`].
     pub(crate) fn new(recovered: RecoveredLog, hard_state: HardState, conf_state: ConfState, run_bytes: u64) -> Self {
         let mut log = Self {
             start: recovered.start,
@@ -118,7 +115,7 @@ impl RaftLog {
         }
     }
 
-    /// Notes entries that follow the last one: the index of the first, the term of all and their bytes.
+    /// Adds entries of one term, starting at `index`, to the runs.
     fn note(&mut self, index: u64, term: u64, bytes: u64) {
         if self.runs.back().is_none_or(|run| run.term != term || self.bytes - run.before >= self.run_bytes) {
             self.runs.push_back(Run { index, term, before: self.bytes });
@@ -132,7 +129,7 @@ impl RaftLog {
         self.cached.push_back(entry);
     }
 
-    /// Forgets applied entries from memory while there are more than `keep_bytes`.
+    /// Evicts applied entries until the cache holds at most `keep_bytes`.
     pub(crate) fn evict(&mut self, applied: u64, keep_bytes: usize) {
         while self.cached_bytes > keep_bytes && self.cached.front().is_some_and(|first| first.index <= applied) {
             self.forget_first();
@@ -146,7 +143,7 @@ impl RaftLog {
         }
     }
 
-    /// Forgets the entries up to and with `through` for good.
+    /// Drops the entries up to and including `through`.
     pub(crate) fn trim(&mut self, through: u64) {
         if through <= self.start.index {
             return;
@@ -201,7 +198,6 @@ impl RaftLog {
         self.asked.take()
     }
 
-    /// The term of an entry from `start` on.
     pub(crate) fn known_term(&self, index: u64) -> Option<u64> {
         if index < self.start.index || index > self.last() {
             return None;
@@ -210,7 +206,7 @@ impl RaftLog {
         self.runs.get(behind.checked_sub(1)?).map(|run| run.term)
     }
 
-    /// The lowest index behind which the log has no more than `bytes`. May be too high by one run.
+    /// Returns the lowest index after which the log holds at most `bytes`. May be one run too high.
     pub(crate) fn tail_of(&self, bytes: u64) -> u64 {
         let first = self.runs.partition_point(|run| self.bytes - run.before > bytes);
         match self.runs.get(first) {
@@ -228,7 +224,6 @@ impl RaftLog {
         usize::try_from(index.checked_sub(self.floor + 1)?).ok()
     }
 
-    /// The part of the page that begins at `low`.
     fn paged(&self, low: u64, high: u64) -> Option<Vec<Entry>> {
         let first = self.page.first().filter(|first| first.index == low)?;
         let count = usize::try_from(high.checked_sub(first.index)?).ok()?;
@@ -257,7 +252,7 @@ impl Storage for RaftLog {
                 return Err(Error::Store(StorageError::Unavailable));
             }
             (Some(from), Some(to)) => self.cached.range(from..to).cloned().collect(),
-            // Only applied entries leave memory, and only for followers they are read again.
+            // Only applied entries are evicted, and only followers need them again.
             _ => match self.paged(low, high) {
                 Some(entries) => entries,
                 None => {
@@ -377,7 +372,7 @@ mod tests {
         let mut log = log(1..=6);
         log.evict(4, 25);
         assert!(matches!(indexes(&log, 2, 5, None), Err(Error::Store(StorageError::LogTemporarilyUnavailable))));
-        assert!(log.take_asked().entries.is_none(), "nobody would wait for them");
+        assert!(log.take_asked().entries.is_none(), "a synchronous read starts no fetch");
         assert_eq!(indexes(&log, 5, 7, None).unwrap(), [5, 6]);
         assert_eq!(log.term(4).unwrap(), 2);
         log.trim(5);
@@ -387,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_replaces_the_tail() {
+    fn append_replaces_tail() {
         let mut log = log(1..=6);
         log.append(&[Entry { index: 4, term: 9, ..Entry::default() }]);
         assert_eq!((log.last_index().unwrap(), log.term(4).unwrap()), (4, 9));
@@ -414,9 +409,8 @@ mod tests {
         assert_eq!((log.term(4).unwrap(), log.term(5).unwrap(), log.term(7).unwrap()), (2, 2, 3));
     }
 
-    /// A start read everything that the log kept for other replicas.
     #[test]
-    fn entries_that_were_left_on_disk_are_known() {
+    fn entries_left_on_disk_have_terms_and_sizes() {
         let stretch = |first, last, term| Stretch { first, last, term, bytes: STRETCH_BYTES };
         let entry = LogEntry { index: 9, term: 3, kind: EntryKind::Normal, data: Bytes::from_static(b"x") };
         let recovered = RecoveredLog {
@@ -441,23 +435,21 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_begins_behind_the_snapshot() {
+    fn reset_starts_after_snapshot() {
         let mut log = log(1..=6);
         assert!(log.snapshot(0, 2).is_err() && log.take_asked().snapshot);
         log.reset(LogPosition { index: 40, term: 7 });
         assert_eq!((log.first_index().unwrap(), log.last_index().unwrap(), log.term(40).unwrap()), (41, 40, 7));
         let point = |index| Some(SnapshotPoint { index, term: 7, members: Some(Members::of([1, 2])) });
         log.offer(point(39));
-        assert!(log.snapshot(0, 2).is_err(), "the log does not go on behind it");
+        assert!(log.snapshot(0, 2).is_err(), "the log does not continue from the snapshot");
         log.offer(point(40));
         assert_eq!(log.snapshot(0, 2).unwrap().get_metadata().index, 40);
         assert!(log.snapshot(41, 2).is_err());
     }
 
-    /// A third node that joined within the 30 s for which a state is kept was sent the one made for the second, refused it,
-    /// and got it again for ever.
     #[test]
-    fn a_state_from_before_a_replica_joined_is_not_for_it() {
+    fn snapshot_without_receiver_as_member_is_not_offered() {
         let mut log = log(1..=6);
         log.offer(Some(SnapshotPoint { index: 5, term: 2, members: Some(Members::of([1, 2])) }));
         assert!(log.snapshot(0, 2).is_ok() && !log.take_asked().snapshot);

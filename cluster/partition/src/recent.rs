@@ -124,7 +124,7 @@ impl RecentResults {
     }
 }
 
-/// The same result with memory of its own. A decoded one is a slice of the entry that it came in, and would keep all of it.
+/// Copies a result, because a decoded one is a slice that keeps its whole entry alive.
 fn detached(outcome: &Outcome) -> Outcome {
     match &outcome.kind {
         Some(OutcomeKind::Success(value)) => Outcome::success(Bytes::copy_from_slice(value)),
@@ -132,7 +132,7 @@ fn detached(outcome: &Outcome) -> Outcome {
     }
 }
 
-/// Bytes of a result beyond its place.
+/// Returns the heap bytes of a result.
 fn cost(outcome: &Outcome) -> usize {
     match &outcome.kind {
         Some(OutcomeKind::Success(value)) => value.len(),

@@ -70,14 +70,14 @@ mod tests {
 
     /// Applied entries are committed, even if the stored commit index is lower.
     #[test]
-    fn commit_is_raised_to_what_is_applied() {
+    fn commit_below_applied_is_raised() {
         let found = clamp(PartitionId(0), &log(0, &[1, 1, 2], 1), &applied(3, 2)).unwrap();
         assert_eq!(found, HardState { term: 2, vote: 1, commit: 3 });
         assert_eq!(clamp(PartitionId(0), &log(5, &[], 5), &applied(5, 1)).unwrap().commit, 5);
     }
 
     #[test]
-    fn a_log_that_lost_applied_entries_is_refused() {
+    fn log_without_applied_entry_is_refused() {
         let lost = clamp(PartitionId(0), &log(0, &[1, 1], 1), &applied(3, 2));
         assert!(matches!(lost, Err(PartitionError::LogBehindState { applied: 3, last: 2, found: None, .. })));
         let other = clamp(PartitionId(0), &log(0, &[1, 1, 1], 1), &applied(3, 2));
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_older_than_the_log_is_refused() {
+    fn state_before_log_start_is_refused() {
         let lost = clamp(PartitionId(0), &log(5, &[1], 6), &applied(3, 1));
         assert!(matches!(lost, Err(PartitionError::StateBehindLog { start: 5, applied: 3, .. })));
     }

@@ -3,11 +3,11 @@
 use abide_model::id::PartitionId;
 use abide_model::limits::RAFT_MESSAGE_BYTES_MAX;
 
-/// Entries that share a message between replicas, in bytes; a larger one has a message of its own.
+/// Bytes of entries per append. A larger entry is sent alone.
 const MESSAGE_BYTES: usize = 256 << 10;
-/// Bytes that all groups together have under way to a node at most: what the queue to it holds.
+/// Maximum bytes in flight to one node from all groups: the capacity of its queue.
 const UNDER_WAY_BYTES: usize = 64 << 20;
-/// Fewest and most messages of a group that are under way to a replica.
+/// Bounds on a group's appends in flight to one replica.
 const UNDER_WAY_MIN: usize = 8;
 const UNDER_WAY_MAX: usize = 256;
 
@@ -19,44 +19,39 @@ pub const ELECTION_TICKS: (usize, usize) = (8, 14);
 /// The identity of a replica and the settings of its group. Group settings are the same on all nodes.
 #[derive(Clone, Debug)]
 pub struct PartitionSettings {
-    /// Which partition.
     pub partition: PartitionId,
-    /// How many there are; fixed when the data directory is created.
+    /// Fixed when the data directory is created.
     pub partitions: u32,
     /// Raft id of this replica, at least 1.
     pub replica: u64,
-    /// Voters of the group before the first entry of its log, the same on every replica: one that joins later may be sent
-    /// the log from its beginning.
+    /// The voters before the first log entry. They must match on all replicas, because a new one may replay the whole
+    /// log.
     pub bootstrap_voters: Vec<u64>,
     /// Minimum and maximum election timeout, in ticks. raft-rs draws randomly from this range, so deterministic runs need
     /// equal bounds.
     pub election_ticks: (usize, usize),
     /// Entries kept after a checkpoint for lagging followers, in a group of several replicas.
     pub tail_entries: u64,
-    /// Bytes of log beyond which an active follower that lags gets a snapshot instead. While it is being sent one, and
-    /// after that, so many bytes more are kept as it was sent of the state.
+    /// A follower that lags by more bytes gets a snapshot. The limit grows by the bytes of state sent to it.
     pub tail_bytes_max: u64,
     /// Most bytes of applied entries that are kept in memory for slow followers.
     pub entry_cache_bytes: usize,
-    /// How much goes to others at once.
     pub bounds: Bounds,
-    /// Bytes of journals of finished flows that are remembered; 0 remembers none.
+    /// Capacity of the cache of finished flows; 0 disables it.
     pub finished_bytes: usize,
 }
 
-/// How much goes to others at once. Only simulations break these bounds.
+/// Size limits for outgoing messages. Only simulations change them.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     /// Most bytes of entries that one message to a follower carries, unless a single entry is larger. Followers refuse more than
     /// [`RAFT_MESSAGE_BYTES_MAX`].
     pub append: usize,
-    /// Bytes of messages for another partition after which no more are shipped again, until these are acknowledged; and bytes
-    /// after which a frame to another node is full.
+    /// Bytes per retransmission window, and bytes at which a frame to another node is full.
     pub window: usize,
 }
 
 impl Bounds {
-    /// Those that hold.
     pub const REAL: Self = Self { append: RAFT_MESSAGE_BYTES_MAX, window: 1 << 20 };
 }
 
@@ -78,7 +73,7 @@ impl PartitionSettings {
         }
     }
 
-    /// How exactly the log knows its length in bytes.
+    /// Returns the precision of log size estimates.
     pub(crate) fn run_bytes(&self) -> u64 {
         self.tail_bytes_max >> 8
     }
@@ -96,8 +91,8 @@ impl PartitionSettings {
             max_size_per_msg: MESSAGE_BYTES as u64,
             max_inflight_msgs: under_way(self.partitions),
             check_quorum: true,
-            // Followers hear what is committed with the next entries or heartbeat. Told at once, a command alone would cost eight messages
-            // instead of four.
+            // The commit index goes with the next append or heartbeat. A broadcast would double the messages for a
+            // single command.
             skip_bcast_commit: true,
             pre_vote: true,
             // Leases count ticks, and a stopped process does not tick: reads go through the quorum.
@@ -124,16 +119,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_under_way_to_a_node_fits_into_its_queue() {
+    fn appends_in_flight_fit_peer_queue() {
         assert_eq!([1, 8, 24, 1_000].map(under_way), [128, 28, 10, 8]);
         assert!(
             (1..=31).all(|partitions| (partitions as usize + 1) * under_way(partitions) * MESSAGE_BYTES <= 64 << 20)
         );
     }
 
-    /// Row B.2: the library's defaults are none of these.
+    /// Row B.2.
     #[test]
-    fn what_a_group_relies_on_is_set() {
+    fn raft_config_overrides_unsuitable_defaults() {
         let config = PartitionSettings::single(PartitionId(0), 8).raft(0);
         config.validate().unwrap();
         assert!(config.check_quorum && config.pre_vote);

@@ -9,12 +9,11 @@ use prost::Message as _;
 
 use crate::Output;
 
-/// Ticks without an acknowledgement after which messages are taken for lost and shipped again. Doubles with each time in
-/// vain: the target may only be slow, and would get slower by it.
+/// Ticks without an acknowledgement before a retransmission. Doubles each time, because the target may only be slow.
 const RESEND_TICKS: u32 = 10;
-/// How often that doubles: after a failover of the target nothing may wait for long.
+/// Caps the backoff, so that delivery resumes soon after a failover.
 const RESEND_DOUBLINGS: u32 = 2;
-/// Most messages that are shipped again at once; the next ones follow when these are acknowledged.
+/// Maximum messages per retransmission window.
 const WINDOW_MESSAGES: usize = 1_024;
 
 #[derive(Debug, Default)]
@@ -29,9 +28,9 @@ pub(crate) struct Shipping {
 struct Route {
     shipped: u64,
     acknowledged: u64,
-    /// Ticks since something was acknowledged, while something is not.
+    /// Ticks spent waiting since the last acknowledgement.
     waited: u32,
-    /// How often messages were shipped again since then.
+    /// Retransmissions since the last acknowledgement.
     tries: u32,
     /// Everything up to here may be lost.
     doubtful: u64,
@@ -43,7 +42,7 @@ struct Route {
 #[derive(Debug)]
 pub(crate) struct Window {
     messages: usize,
-    /// Bytes that there is room for.
+    /// Remaining bytes.
     bytes: usize,
 }
 
@@ -52,7 +51,7 @@ impl Window {
         Self { messages: 0, bytes }
     }
 
-    /// Takes one more message. Whether there is room for another one.
+    /// Counts a message and returns whether another fits.
     pub(crate) fn take(&mut self, parcel: &OutboxMessage) -> bool {
         self.messages += 1;
         self.bytes = self.bytes.saturating_sub(parcel.encoded_len());
@@ -65,7 +64,7 @@ impl Route {
         self.shipped.saturating_sub(self.acknowledged)
     }
 
-    /// Whether something may be lost and is not under way again. The target takes nothing after it before it has come.
+    /// Returns whether a possibly lost message awaits retransmission. The target refuses later ones until then.
     fn is_broken(&self) -> bool {
         self.acknowledged.max(self.window) < self.doubtful
     }
@@ -85,7 +84,6 @@ impl Shipping {
         }
     }
 
-    /// Ships a message that may be lost.
     pub(crate) fn ship_again(&mut self, to: PartitionId, seq: u64, parcel: OutboxMessage) {
         self.parcels.entry(to).or_default().push((seq, parcel));
     }
@@ -107,7 +105,7 @@ impl Shipping {
         self.routes.values().map(Route::unacknowledged).sum()
     }
 
-    /// A tick has passed: what has waited too long may be lost.
+    /// Marks messages as possibly lost when their acknowledgement is overdue.
     pub(crate) fn tick(&mut self) {
         for route in self.routes.values_mut().filter(|route| route.unacknowledged() > 0) {
             route.waited += 1;
@@ -119,23 +117,22 @@ impl Shipping {
         }
     }
 
-    /// Where a window is to be shipped again, as target and the numbers on both ends of what may be lost. Tell with
-    /// [`Shipping::shipped_again`] how far the window went.
+    /// Returns each target with the inclusive range to retransmit. Report progress with [`Shipping::shipped_again`].
     pub(crate) fn lost(&self) -> Vec<(PartitionId, u64, u64)> {
         let lost = |route: &Route| route.is_broken() && route.acknowledged >= route.window;
         let routes = self.routes.iter().filter(|(_, route)| lost(route));
         routes.map(|(to, route)| (*to, route.acknowledged + 1, route.doubtful)).collect()
     }
 
-    /// The window that was lost is under way again, up to a message.
+    /// Records a retransmission up to `last`.
     pub(crate) fn shipped_again(&mut self, to: PartitionId, last: u64) {
         if let Some(route) = self.routes.get_mut(&to) {
             route.window = last;
         }
     }
 
-    /// Everything gathered, as few outputs as possible. Consecutive numbers share a delivery. `cut` is the last one that the
-    /// partition has begun.
+    /// Emits the buffered messages and acknowledgements, batching consecutive numbers. `cut` is the partition's latest
+    /// cut.
     pub(crate) fn flush(&mut self, from: PartitionId, cut: u64, mut emit: impl FnMut(Output)) {
         for (to, parcels) in std::mem::take(&mut self.parcels) {
             let mut delivery: Option<Deliver> = None;
@@ -167,7 +164,6 @@ impl Shipping {
         }
     }
 
-    /// Forgets what an earlier leadership gathered.
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
@@ -198,7 +194,6 @@ mod tests {
         assert_eq!(shipping.unacknowledged(), 0);
     }
 
-    /// Ticks until something is lost.
     fn ticks_until_lost(shipping: &mut Shipping) -> Option<u32> {
         (1..=1_000).find(|_| {
             shipping.tick();
@@ -207,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_acknowledges_is_shipped_again_more_and_more_rarely() {
+    fn retransmission_without_ack_backs_off() {
         let (mut shipping, p2) = (Shipping::default(), PartitionId(2));
         shipping.ship(p2, 5, OutboxMessage::default());
         shipping.ship(p2, 6, OutboxMessage::default());
@@ -224,9 +219,8 @@ mod tests {
         assert_eq!((shipping.lost(), ticks_until_lost(&mut shipping)), (vec![], None));
     }
 
-    /// All that waited was shipped again twice a second, which kept a slow target from ever getting through it.
     #[test]
-    fn one_window_follows_the_other() {
+    fn next_window_waits_for_acknowledgement() {
         let (mut shipping, p2) = (Shipping::default(), PartitionId(2));
         for seq in 1..=30 {
             shipping.ship(p2, seq, OutboxMessage::default());
@@ -245,7 +239,7 @@ mod tests {
         shipping.ship(p2, 32, OutboxMessage::default());
         let mut shipped = 0;
         shipping.flush(PartitionId(0), 3, |_| shipped += 1);
-        assert_eq!((shipped, shipping.lost()), (1, vec![]), "all is under way: new ones follow at once");
+        assert_eq!((shipped, shipping.lost()), (1, vec![]), "with everything in flight, new messages ship immediately");
         shipping.acknowledged(p2, 32);
         assert_eq!(shipping.lost(), [], "it was only late");
         let mut window = Window::new(1);

@@ -13,42 +13,30 @@ use raft::eraftpb as raft_wire;
 pub enum Kind {
     /// Unknown to this build; dropped.
     Unknown = 0,
-    /// Entries for a follower.
     Append = 1,
-    /// How far a follower is.
     AppendResponse = 2,
-    /// A candidate asks for a vote.
     Vote = 3,
-    /// The answer.
     VoteResponse = 4,
-    /// The leader is there.
     Heartbeat = 5,
-    /// So is the follower.
     HeartbeatResponse = 6,
-    /// State behind which the log goes on.
+    /// Accompanies a state transfer.
     Snapshot = 7,
-    /// The leader hands over: stand for election at once.
+    /// Makes the receiver campaign immediately.
     TimeoutNow = 8,
-    /// A follower asks how far a read has to wait.
     ReadIndex = 9,
-    /// The answer.
     ReadIndexResponse = 10,
-    /// A candidate asks whether it would get a vote.
     PreVote = 11,
-    /// The answer.
     PreVoteResponse = 12,
 }
 
-/// An entry of a log on its way; its index follows from its place in the message.
+/// A log entry in a message. Its position determines its index.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct WireEntry {
-    /// Its term.
     #[prost(uint64, tag = "1")]
     pub term: u64,
     /// Persisted number of its [`EntryKind`].
     #[prost(uint32, tag = "2")]
     pub kind: u32,
-    /// Content.
     #[prost(bytes = "bytes", tag = "3")]
     pub data: Bytes,
 }
@@ -56,30 +44,28 @@ pub struct WireEntry {
 /// The members of a group, encoded with [`ReplicaId::to_u64`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Members {
-    /// Voting members.
     #[prost(uint64, repeated, tag = "1")]
     pub voters: Vec<u64>,
     /// Members that replicate the log but do not vote.
     #[prost(uint64, repeated, tag = "2")]
     pub learners: Vec<u64>,
-    /// While members change in two steps: the voters before, of whom a majority has to agree as well.
+    /// In a joint configuration, the previous voters. Decisions also need their majority.
     #[prost(uint64, repeated, tag = "3")]
     pub voters_outgoing: Vec<u64>,
-    /// While members change in two steps: voters that become learners with the second.
+    /// Voters that become learners when the joint configuration ends.
     #[prost(uint64, repeated, tag = "4")]
     pub learners_next: Vec<u64>,
-    /// Whether the second step follows by itself.
+    /// Whether the joint configuration ends automatically.
     #[prost(bool, tag = "5")]
     pub auto_leave: bool,
 }
 
-/// A point of a log up to which state is there.
+/// The log position and members of a snapshot.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SnapshotPoint {
     /// The last entry that the state covers.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// Its term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
     /// The members at that entry.
@@ -90,13 +76,10 @@ pub struct SnapshotPoint {
 /// A message from one replica of a group to another.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Message {
-    /// The type of the message.
     #[prost(enumeration = "Kind", tag = "1")]
     pub kind: i32,
-    /// Receiver.
     #[prost(uint64, tag = "2")]
     pub to: u64,
-    /// Sender.
     #[prost(uint64, tag = "3")]
     pub from: u64,
     /// Term of the sender, or the one it stands for.
@@ -112,40 +95,35 @@ pub struct Message {
     /// Entries from `index + 1` on.
     #[prost(message, repeated, tag = "7")]
     pub entries: Vec<WireEntry>,
-    /// The sender's commit index.
     #[prost(uint64, tag = "8")]
     pub commit: u64,
     /// Term of the entry at `commit`.
     #[prost(uint64, tag = "9")]
     pub commit_term: u64,
-    /// Whether what was asked for is refused.
     #[prost(bool, tag = "10")]
     pub reject: bool,
     /// Where a refused append could begin.
     #[prost(uint64, tag = "11")]
     pub reject_hint: u64,
-    /// Names a read, or says that a vote is part of a transfer.
+    /// Identifies a read, or marks a vote as part of a leadership transfer.
     #[prost(bytes = "bytes", tag = "12")]
     pub context: Bytes,
     /// The position and members of a snapshot. Its rows are sent separately.
     #[prost(message, optional, tag = "13")]
     pub snapshot: Option<SnapshotPoint>,
-    /// From which index on the sender of a refusal wants a snapshot.
+    /// In a rejection, the minimum index of a requested snapshot.
     #[prost(uint64, tag = "14")]
     pub request_snapshot: u64,
-    /// Priority of a candidate.
     #[prost(int64, tag = "15")]
     pub priority: i64,
 }
 
 impl Members {
-    /// A group with these voters.
     #[must_use]
     pub fn of(voters: impl IntoIterator<Item = u64>) -> Self {
         Self { voters: voters.into_iter().collect(), ..Self::default() }
     }
 
-    /// Whether members are changing: the second step has not been taken.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.voters_outgoing.is_empty()
@@ -159,7 +137,6 @@ impl Members {
         all.into_iter().collect()
     }
 
-    /// Whether a replica belongs to the group.
     #[must_use]
     pub fn contains(&self, replica: u64) -> bool {
         [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next]
@@ -225,15 +202,15 @@ const KINDS: [(Kind, raft_wire::MessageType); 12] = [
 ];
 
 impl Message {
-    /// The library's message; `None` for one that never travels (rows B.3, B.7), or whose entries are not those behind
-    /// its index (see [`straighten`]): the receiver would take them for others.
+    /// Returns `None` for local messages (rows B.3, B.7) and for appends whose entries do not follow their index (see
+    /// [`straighten`]).
     pub(crate) fn from_raft(mut message: raft_wire::Message) -> Option<Self> {
         let (kind, _) = KINDS.into_iter().find(|(_, raft)| *raft == message.msg_type)?;
         if kind == Kind::Append && !is_straight(&message) {
             return None;
         }
         let mut entries = std::mem::take(&mut message.entries).into_vec();
-        // A read's name is the data of the one entry of its messages.
+        // raft-rs carries a read's context in a single entry.
         let context = match kind {
             Kind::ReadIndex | Kind::ReadIndexResponse => entries.pop().map(|entry| entry.data).unwrap_or_default(),
             _ => std::mem::take(&mut message.context),
@@ -264,7 +241,7 @@ impl Message {
         })
     }
 
-    /// The library's form of a message that was looked at. `None` for an unknown kind or kind of entry.
+    /// Converts a validated message. Returns `None` for an unknown message or entry kind.
     pub(crate) fn into_raft(self) -> Option<raft_wire::Message> {
         let kind = self.kind();
         let (_, msg_type) = KINDS.into_iter().find(|(known, _)| *known == kind)?;
@@ -298,8 +275,8 @@ impl Message {
         Some(message)
     }
 
-    /// Gives the message, or several that say the same when it carries more than `most` bytes: the library
-    /// merges entries into an append that waits to be sent, without a bound, and followers refuse what is too large.
+    /// Splits an append into pieces of up to `most` bytes. raft-rs batches without a limit, and followers refuse
+    /// oversized messages.
     pub(crate) fn in_pieces(mut self, most: usize, mut give: impl FnMut(Self)) {
         while self.entries.len() > 1 && self.data_bytes() > most {
             let mut bytes = 0;
@@ -322,13 +299,11 @@ impl Message {
         Self { entries: Vec::new(), context, snapshot, ..*self }
     }
 
-    /// Length of its entries' content, in bytes.
     #[must_use]
     pub fn data_bytes(&self) -> usize {
         self.entries.iter().map(|entry| entry.data.len()).sum()
     }
 
-    /// Bytes of the message on the wire.
     #[must_use]
     pub fn wire_bytes(&self) -> usize {
         self.encoded_len()
@@ -336,7 +311,6 @@ impl Message {
 }
 
 impl SnapshotPoint {
-    /// Whether a replica belonged to the group at that entry.
     #[must_use]
     pub fn has_member(&self, replica: u64) -> bool {
         self.members.as_ref().is_some_and(|members| members.contains(replica))
@@ -357,9 +331,8 @@ fn is_straight(append: &raft_wire::Message) -> bool {
     places.zip(append.entries.iter()).all(|(place, entry)| place == entry.index)
 }
 
-/// Makes the entries of an append follow its index. The library batches entries into an append that waits to be sent,
-/// and forgets to compare when that one is empty: it may speak of a later index than the entries begin at, when a
-/// follower was found to have less meanwhile. `term_at` is the term of an entry of the sender's log.
+/// Corrects an append whose entries do not follow its index. raft-rs skips this check when it batches entries into an
+/// empty append. `term_at` looks up terms in the sender's log.
 pub(crate) fn straighten(message: &mut raft_wire::Message, term_at: impl Fn(u64) -> Option<u64>) {
     if message.msg_type != raft_wire::MessageType::MsgAppend || is_straight(message) {
         return;
@@ -380,8 +353,7 @@ fn entry_from_raft(entry: raft_wire::Entry) -> WireEntry {
     WireEntry { term: entry.term, kind: u32::from(kind.tag()), data: entry.data }
 }
 
-/// An entry that arrived, with memory of its own: what it came in is larger, shared with other partitions, and would live as
-/// long as the log keeps the entry in memory.
+/// Copies the data, so that a cached entry does not keep its whole frame alive.
 fn entry_to_raft(index: u64, entry: WireEntry) -> Option<raft_wire::Entry> {
     let kind = u8::try_from(entry.kind).ok().and_then(EntryKind::from_tag)?;
     let data = Bytes::copy_from_slice(&entry.data);
@@ -429,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_survive_the_library() {
+    fn messages_round_trip_through_raft() {
         let read = Message { kind: Kind::ReadIndex as i32, context: Bytes::from_static(b"ctx"), ..append() };
         let read = Message { entries: Vec::new(), ..read };
         let snapshot = SnapshotPoint { index: 7, term: 3, members: Some(Members::of([1, 2])) };
@@ -449,9 +421,8 @@ mod tests {
         message
     }
 
-    /// The simulator found two entries at one index and term: entries took the places of others on their way.
     #[test]
-    fn entries_keep_their_places() {
+    fn misaligned_append_is_corrected() {
         assert_eq!(Message::from_raft(crooked()), None);
         let mut message = crooked();
         straighten(&mut message, |index| (index == 6).then_some(3));
@@ -463,9 +434,8 @@ mod tests {
         assert_eq!(Message::from_raft(message), None, "the entry before is not known any more");
     }
 
-    /// The log of a follower keeps small entries in memory; each kept the megabyte that it came in.
     #[test]
-    fn an_entry_does_not_keep_the_frame_that_it_came_in() {
+    fn received_entry_releases_its_frame() {
         let frame = Bytes::from(vec![7; 1 << 20]);
         let entries = vec![WireEntry { term: 4, kind: 0, data: frame.slice(10..13) }];
         let message = Message { entries, ..append() }.into_raft().unwrap();
@@ -473,9 +443,8 @@ mod tests {
         assert_eq!(message.entries[0].data, frame[10..13]);
     }
 
-    /// Under load a megabyte and more waited for a follower, came as one message, and was refused again and again.
     #[test]
-    fn a_large_append_goes_in_pieces_that_followers_take() {
+    fn oversized_append_is_split() {
         let entry = |term, bytes| WireEntry { term, kind: 0, data: vec![0; bytes].into() };
         let half = RAFT_MESSAGE_BYTES_MAX / 2;
         let entries = vec![entry(4, half), entry(4, half), entry(5, 1), entry(5, 3 * half), entry(5, 1), entry(5, 1)];
@@ -492,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_travels_has_no_form() {
+    fn local_messages_have_no_wire_form() {
         for msg_type in [
             raft_wire::MessageType::MsgHup,
             raft_wire::MessageType::MsgPropose,

@@ -34,7 +34,7 @@ use crate::{
     wire::read,
 };
 
-/// Longer requests have a call of their own: on the stream the others would wait for them.
+/// Larger requests get their own call, so that they do not block the stream.
 pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Bytes charged per request or response in addition to its payload, so that batches of empty ones are bounded too.
 const OVERHEAD_BYTES: usize = 32;
@@ -64,11 +64,10 @@ struct Unsent;
 type Waiting = Arc<Mutex<HashMap<u64, oneshot::Sender<Result<AskReply, Unsent>>>>>;
 
 fn lock<T>(waiting: &Mutex<T>) -> MutexGuard<'_, T> {
-    waiting.lock().expect("nothing panics while it holds the lock")
+    waiting.lock().expect("the lock is not poisoned")
 }
 
 impl Asks {
-    /// The asking end, what it sends, and where the answers go.
     pub(crate) fn new() -> (Self, Questions, Answered) {
         let (queue, items) = unbounded_channel();
         let waiting = Waiting::default();
@@ -76,7 +75,7 @@ impl Asks {
         (Self { next: AtomicU64::new(0), queue }, questions, Answered(waiting))
     }
 
-    /// One request. `None` when the stream is over and took nothing.
+    /// Sends a request. Returns `None`, without sending it, if the stream is closed.
     pub(crate) async fn ask(&self, body: Bytes) -> Option<Result<Bytes, AskError>> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
@@ -101,13 +100,13 @@ struct Leaves<'a> {
 impl Drop for Leaves<'_> {
     fn drop(&mut self) {
         if let Some(number) = self.number {
-            // A stream that is over has no handlers either.
+            // A closed stream has no handlers to cancel.
             let _ = self.queue.send(Item::Leave(number));
         }
     }
 }
 
-/// The requests that wait, whenever the connection has place for them.
+/// Yields the queued requests in batches.
 pub(crate) struct Questions {
     items: UnboundedReceiver<Item>,
     waiting: Waiting,
@@ -180,24 +179,21 @@ impl Drop for Answered {
 
 type Handler = Abortable<Pin<Box<dyn Future<Output = (u64, AskReply)> + Send>>>;
 
-/// The answering end of a stream. Handlers run as it is polled, and end with it.
+/// The server end of a stream. Polling it runs the handlers, and dropping it cancels them.
 pub(crate) struct Answers<F> {
     /// Absent once no more requests come.
     batches: Option<Streaming<AskBatch>>,
     handle: F,
     running: FuturesUnordered<Handler>,
-    /// How each of them is ended.
     aborts: HashMap<u64, AbortHandle>,
-    /// Most requests that may wait.
     most: usize,
 }
 
-/// More wait than the peer has places for.
+/// The peer exceeded its limit of pending requests.
 struct TooMany;
 
 impl<F> Answers<F> {
-    /// Answers what comes in `batches` by what `handle` makes of it. The stream ends with an error when more than `most` requests
-    /// wait, which no peer has places for.
+    /// Serves `batches` with `handle`. The stream fails if more than `most` requests are pending.
     pub(crate) fn new(batches: Streaming<AskBatch>, most: usize, handle: F) -> Self {
         Self { batches: Some(batches), handle, running: FuturesUnordered::new(), aborts: HashMap::new(), most }
     }
@@ -247,7 +243,7 @@ where
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         if let Err(TooMany) = this.take(cx) {
-            return Poll::Ready(Some(Err(Status::resource_exhausted("more requests wait than may"))));
+            return Poll::Ready(Some(Err(Status::resource_exhausted("too many pending requests"))));
         }
         let (mut batch, mut bytes) = (AnswerBatch::default(), 0);
         while bytes < BATCH_BYTES {
@@ -296,7 +292,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_more_wait_than_the_peer_has_places_for() {
+    async fn pending_requests_over_limit_fail_stream() {
         let within = answered(vec![asks(0, &["", ""], &[]), asks(2, &["x"], &[1])]).await.unwrap().unwrap();
         assert_eq!(within.answers.iter().map(|answer| answer.number).collect::<Vec<_>>(), [2]);
         let beyond = answered(vec![asks(0, &["", ""], &[]), asks(2, &["x"], &[])]).await.unwrap();

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-/// Delays that double from failure to failure, each with half of it by chance: nodes that lost one peer together do not
-/// come back together.
+/// Exponential backoff with up to 50 % jitter, so that nodes do not reconnect in step.
 pub(crate) struct Backoff {
     min: Duration,
     max: Duration,
@@ -31,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_double_up_to_the_longest() {
+    fn delays_double_up_to_maximum() {
         let millis = Duration::from_millis;
         let mut backoff = Backoff::new(millis(50), millis(300));
         for full in [50, 100, 200, 300, 300] {

@@ -11,25 +11,22 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{identity::NodeId, metrics::Incoming, refusal::Refusal};
 
-/// Most nodes that are remembered. Only a stranger on a plain network could name so many.
+/// Maximum tracked nodes. Only an unauthenticated client could reach this.
 const MEMBERS_MAX: usize = 4_096;
 
-/// One stream of frames of a node's process: newer processes have greater boots, newer streams of one process greater
-/// links.
+/// Identifies a frame stream. `boot` grows with each process, and `link` with each of its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Origin {
     pub(crate) boot: u64,
     pub(crate) link: u64,
 }
 
-/// All nodes that were heard of.
 #[derive(Debug, Default)]
 pub(crate) struct Book(Mutex<HashMap<NodeId, Arc<Member>>>);
 
 impl Book {
-    /// The page of a node.
     pub(crate) fn member(&self, node: NodeId) -> Result<Arc<Member>, Refusal> {
-        let mut members = self.0.lock().expect("nothing panics while it holds the lock");
+        let mut members = self.0.lock().expect("the lock is not poisoned");
         if let Some(member) = members.get(&node) {
             return Ok(member.clone());
         }
@@ -66,12 +63,12 @@ impl Member {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Delivery runs the node's code under the lock: its panic must not end the transport with it.
+        // Delivery calls the service under this lock, and its panic must not stop the transport.
         self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// A connection with this boot of the node is open; `cut` ends it when a newer boot is heard of. Says whether this boot
-    /// is newer than all before.
+    /// Registers a connection, which a newer boot closes through `cut`. Returns whether `boot` is newer than all
+    /// before.
     pub(crate) fn admit(&self, boot: u64, cut: &CancellationToken) -> Result<bool, Refusal> {
         let mut state = self.state();
         if state.banned {
@@ -94,7 +91,7 @@ impl Member {
         Ok(newer)
     }
 
-    /// A stream of frames begins; the one before it is over.
+    /// Starts a frame stream and closes the previous one.
     pub(crate) fn begin(&self, origin: Origin, cut: &CancellationToken) -> Result<(), Refusal> {
         let mut state = self.state();
         state.judge(origin.boot)?;
@@ -108,7 +105,7 @@ impl Member {
         Ok(())
     }
 
-    /// Delivers frames of a stream, unless it is no longer the one whose frames are delivered.
+    /// Calls `deliver` unless the stream was superseded.
     pub(crate) fn deliver(&self, origin: Origin, deliver: impl FnOnce()) -> Result<(), Refusal> {
         let state = self.state();
         state.judge(origin.boot)?;
@@ -119,12 +116,11 @@ impl Member {
         Ok(())
     }
 
-    /// Whether a request of a process of this boot may be handled.
+    /// Refuses banned nodes and outdated boots.
     pub(crate) fn judge(&self, boot: u64) -> Result<(), Refusal> {
         self.state().judge(boot)
     }
 
-    /// The node was removed: its connections end, and it gets no new ones.
     pub(crate) fn ban(&self) {
         let mut state = self.state();
         state.banned = true;
@@ -153,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_boot_ends_the_older() {
+    fn newer_boot_closes_older_connections() {
         let book = Book::default();
         let member = book.member(1).unwrap();
         let (old, new) = (CancellationToken::new(), CancellationToken::new());
@@ -173,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_stream_takes_over() {
+    fn newer_stream_supersedes_older() {
         let member = Member::new(1);
         let (first, second) = (CancellationToken::new(), CancellationToken::new());
         member.admit(1, &first).unwrap();
@@ -187,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_banned_stays_out() {
+    fn banned_node_is_refused() {
         let member = Member::new(1);
         let cut = CancellationToken::new();
         member.admit(1, &cut).unwrap();
@@ -199,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_book_has_a_last_page() {
+    fn registry_full_refuses_new_nodes() {
         let book = Book::default();
         for node in 0..4_096 {
             book.member(node).unwrap();

@@ -7,29 +7,27 @@ use std::{
 
 use crate::places::Lasts;
 
-/// So long it is told that a bound was reached: longer than it takes to look, and to look again.
+/// A reached limit is reported for this long, so that polling observes it.
 const TOLD_FOR: Duration = Duration::from_secs(10);
 
-/// Something that is bounded between two nodes.
+/// A limit on the traffic to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// Frames that wait to be written.
     Frames,
-    /// Requests that wait for their answers, by how long these may take.
+    /// Pending requests of one class.
     Requests(Lasts),
 }
 
-/// When something last had no room.
 #[derive(Default)]
 pub(crate) struct LastRefusal(Mutex<Option<Instant>>);
 
 impl LastRefusal {
     pub(crate) fn note(&self) {
-        *self.0.lock().expect("nothing panics while it holds the lock") = Some(Instant::now());
+        *self.0.lock().expect("the lock is not poisoned") = Some(Instant::now());
     }
 
     pub(crate) fn is_recent(&self) -> bool {
-        let last = *self.0.lock().expect("nothing panics while it holds the lock");
+        let last = *self.0.lock().expect("the lock is not poisoned");
         last.is_some_and(|last| last.elapsed() < TOLD_FOR)
     }
 }

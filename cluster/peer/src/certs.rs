@@ -1,4 +1,4 @@
-//! Makes a cluster's authority and the certificates of its nodes, for clusters without a public key infrastructure.
+//! Generates a certificate authority and node certificates.
 //!
 //! ```text
 //! <ca>/ca.pem          the authority; every node has a copy
@@ -8,7 +8,7 @@
 //! <node>/node-key.pem  its key
 //! ```
 //!
-//! Keys are readable by their owner only. Keys are of P-256.
+//! Keys use P-256 and are readable only by their owner.
 
 use std::{
     fs::{self, OpenOptions},
@@ -38,40 +38,33 @@ use crate::{
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long an authority is valid if nothing else is said.
 pub const CA_VALIDITY: Duration = Duration::from_secs(10 * 365 * DAY.as_secs());
-/// How long a certificate of a node is valid if nothing else is said.
 pub const NODE_VALIDITY: Duration = Duration::from_secs(365 * DAY.as_secs());
 
-/// Clocks of nodes may be apart by this much: certificates are valid from as long before they are made.
+/// Certificates are backdated by this much to tolerate clock skew.
 const CLOCKS_APART: Duration = Duration::from_secs(60 * 60);
 /// Name of every authority made here; [`create_node`] relies on it.
 const CA_NAME: &str = "abide cluster authority";
 
-/// How files are made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// How long the certificate is valid, from now.
     pub validity: Duration,
-    /// Whether existing files are replaced.
     pub force: bool,
 }
 
 impl Options {
-    /// Valid for ten years, nothing is replaced.
     #[must_use]
     pub fn for_ca() -> Self {
         Self { validity: CA_VALIDITY, force: false }
     }
 
-    /// Valid for a year, nothing is replaced.
     #[must_use]
     pub fn for_node() -> Self {
         Self { validity: NODE_VALIDITY, force: false }
     }
 }
 
-/// Makes an authority: `ca.pem` and `ca-key.pem` in `dir`, which is made if it is missing.
+/// Writes a new authority to `ca.pem` and `ca-key.pem`, creating `dir` if needed.
 ///
 /// # Errors
 /// [`PeerError::Exists`] if a file exists and is not to be replaced, [`PeerError::File`], [`PeerError::Generate`].
@@ -87,15 +80,14 @@ pub fn create_ca(dir: &Path, options: Options) -> Result<(), PeerError> {
     write(&paths[1], &certificate.pem(), 0o644, options)
 }
 
-/// Makes the certificate of a node with the authority in `ca`: `ca.pem`, `node.pem` and `node-key.pem` in `dir`, which is
-/// made if it is missing.
+/// Issues a node certificate from the authority in `ca`, creating `dir` if needed.
 ///
-/// With a node number the certificate is good for that node only; without, for any node. `hosts` are names and addresses
-/// that are added for other programs; nodes do not look at them.
+/// Without `node`, the certificate is valid for any node. `hosts` are additional names for other programs; nodes ignore
+/// them.
 ///
 /// # Errors
-/// [`PeerError::Exists`] if a file exists and is not to be replaced, [`PeerError::Foreign`] if the authority was not made
-/// by [`create_ca`] or its key is of another one, [`PeerError::File`], [`PeerError::Material`], [`PeerError::Generate`].
+/// [`PeerError::Exists`] if a file exists and `force` is off. [`PeerError::Foreign`] if the authority does not come
+/// from [`create_ca`] or does not match its key.
 pub fn create_node(
     dir: &Path,
     ca: &Path,
@@ -121,7 +113,7 @@ pub fn create_node(
     let issuer = Issuer::new(ca_params(), &ca_key);
     let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
 
-    // The issuer was put together from the key alone, so the result is compared with the authority.
+    // The issuer was rebuilt from the key alone, so verify the result against the authority.
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
         let root = root.map_err(|error| broken(&ca_path, error.to_string()))?;
@@ -129,7 +121,7 @@ pub fn create_node(
     }
     let asked = TlsFiles { ca: ca_path, ..files.clone() };
     match check_chain(&asked, &roots, &[certificate.der().clone()]) {
-        // A validity that is over is what the caller asked for.
+        // The caller chose the validity period.
         Ok(()) | Err(PeerError::Expired { .. } | PeerError::NotYetValid { .. }) => {}
         Err(error) => return Err(error),
     }
@@ -201,7 +193,7 @@ fn read(path: &Path) -> Result<String, PeerError> {
     fs::read_to_string(path).map_err(|error| PeerError::file("read", path, error))
 }
 
-/// Writes beside the file and renames, so that a node that reads its certificates again finds whole files.
+/// Writes atomically, so that a reloading node never reads a partial file.
 fn write(path: &Path, content: &str, mode: u32, options: Options) -> Result<(), PeerError> {
     let new = path.with_extension("pem.tmp");
     let write = || {
@@ -215,7 +207,7 @@ fn write(path: &Path, content: &str, mode: u32, options: Options) -> Result<(), 
         if options.force {
             fs::rename(&new, path)
         } else {
-            // Unlike a rename, a link does not replace what came there meanwhile.
+            // Unlike a rename, a link fails if the file has appeared meanwhile.
             fs::hard_link(&new, path)?;
             fs::remove_file(&new)
         }
@@ -234,7 +226,7 @@ mod tests {
     use crate::tls::TlsStore;
 
     #[test]
-    fn certificates_are_good_for_their_node() {
+    fn certificate_is_valid_for_its_node() {
         let dir = tempfile::tempdir().unwrap();
         create_ca(dir.path(), Options::for_ca()).unwrap();
         let hosts = ["localhost".to_owned(), "127.0.0.1".to_owned()];
@@ -255,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_replaced_unless_forced() {
+    fn existing_files_are_kept_unless_forced() {
         let dir = tempfile::tempdir().unwrap();
         create_ca(dir.path(), Options::for_ca()).unwrap();
         let first = read(&dir.path().join("ca.pem")).unwrap();

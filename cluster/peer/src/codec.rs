@@ -9,8 +9,7 @@ use tonic::{
 };
 use tonic_prost::{ProstCodec, ProstDecoder};
 
-/// The codec of tonic, but for one thing: a message's place is reserved at once. A buffer that grows as it is filled copies
-/// large batches once more.
+/// Like tonic's codec, but reserves each message's size up front, which saves a copy of large batches.
 pub(crate) struct Exact<T, U>(PhantomData<(T, U)>);
 
 impl<T, U> Default for Exact<T, U> {
@@ -38,7 +37,6 @@ where
     }
 }
 
-/// See [`Exact`].
 pub(crate) struct ExactEncoder<T>(PhantomData<T>);
 
 /// First reservation of a call, made before the size of its message is known.

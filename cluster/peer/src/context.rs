@@ -18,15 +18,15 @@ use crate::{
     tls::TlsStore,
 };
 
-/// Window of one HTTP/2 stream: what a sender may be ahead of a receiver.
+/// Flow control window of one HTTP/2 stream.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// Window of a connection. Larger than a stream's, so that a slow one leaves place for the others.
+/// Exceeds a stream's window, so that one slow stream cannot block the others.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// Bytes of one HTTP/2 frame; larger ones cost less, smaller ones let others in between.
+/// Larger HTTP/2 frames are cheaper, and smaller ones interleave better.
 pub(crate) const HTTP_FRAME_BYTES: u32 = 128 << 10;
 /// Bytes that HTTP/2 buffers per stream before it applies backpressure.
 pub(crate) const SEND_BUFFER_BYTES: usize = 1 << 20;
-/// Requests whose callers gave up before they were looked at, before it is taken for an attack.
+/// Streams that may be reset before they are accepted. HTTP/2 treats more as an attack.
 pub(crate) const RESETS_MAX: usize = 4_096;
 
 /// State shared by all connections of a node.
@@ -35,7 +35,6 @@ pub(crate) struct Context {
     /// Present unless TLS is off.
     pub(crate) tls: Option<TlsStore>,
     pub(crate) book: Book,
-    /// The present peers.
     pub(crate) slots: RwLock<HashMap<NodeId, Arc<Slot>>>,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
@@ -59,20 +58,20 @@ impl Context {
     }
 
     pub(crate) fn identity(&self) -> Arc<Identity> {
-        self.identity.read().expect("nothing panics while it holds the lock").clone()
+        self.identity.read().expect("the lock is not poisoned").clone()
     }
 
     pub(crate) fn change_identity(&self, change: impl FnOnce(&mut Identity)) {
-        let mut identity = self.identity.write().expect("nothing panics while it holds the lock");
+        let mut identity = self.identity.write().expect("the lock is not poisoned");
         change(Arc::make_mut(&mut identity));
     }
 
     pub(crate) fn slot(&self, node: NodeId) -> Option<Arc<Slot>> {
-        self.slots.read().expect("nothing panics while it holds the lock").get(&node).cloned()
+        self.slots.read().expect("the lock is not poisoned").get(&node).cloned()
     }
 }
 
-/// Starts the tasks of HTTP/2 so that a stop waits for them.
+/// Spawns HTTP/2 tasks so that shutdown waits for them.
 #[derive(Clone)]
 pub(crate) struct Tasks(pub(crate) TaskTracker);
 

@@ -3,17 +3,16 @@
 /// Number of a node within its cluster.
 pub type NodeId = u32;
 
-/// The versions of the nodes' protocol that a build speaks.
+/// The protocol versions that a build supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProtocolRange {
-    /// The oldest one.
     pub min: u32,
     /// The newest one, not below `min`.
     pub max: u32,
 }
 
 impl ProtocolRange {
-    /// The newest version that both speak.
+    /// Returns the newest version in both ranges.
     #[must_use]
     pub fn common(self, other: Self) -> Option<u32> {
         let newest = self.max.min(other.max);
@@ -24,22 +23,21 @@ impl ProtocolRange {
 /// A node's identity. Both ends send it at the start of every connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster; `None` while a node joins and does not know it. Such a node can only ask and be asked.
+    /// `None` while the node joins. It can then exchange requests, but no frames.
     pub cluster_id: Option<String>,
     /// The node; `None` while it joins.
     pub node: Option<NodeId>,
-    /// Grows with every start of the node: a connection with a smaller one than was seen is of a process that is gone.
+    /// Grows with every start, so a lower value identifies a dead process.
     pub boot_id: u64,
-    /// Versions of the protocol.
     pub protocol: ProtocolRange,
-    /// Version of the program, for people.
+    /// The program version, for display.
     pub build: String,
-    /// Where other nodes reach it, `host:port`; `None` from builds that do not say.
+    /// The advertised `host:port`; `None` from older builds.
     pub address: Option<String>,
 }
 
 impl Identity {
-    /// Whether the node belongs to a cluster: only then it exchanges frames.
+    /// Only members exchange frames.
     pub(crate) fn is_member(&self) -> bool {
         self.cluster_id.is_some() && self.node.is_some()
     }
@@ -50,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_common_version_is_the_newest_of_both() {
+    fn common_version_is_newest_shared() {
         let range = |min, max| ProtocolRange { min, max };
         for (ours, theirs, common) in [
             (range(1, 3), range(2, 5), Some(3)),

@@ -34,13 +34,10 @@ use crate::{
 
 /// How the peer authenticated.
 pub(crate) enum Security {
-    /// It did not.
     Plain,
-    /// By a certificate for these nodes.
     Tls(Subject),
 }
 
-/// One connection that another node opened.
 pub(crate) struct Inbound<S> {
     context: Arc<Context>,
     service: Arc<S>,
@@ -54,7 +51,7 @@ pub(crate) struct Inbound<S> {
 /// The result of the handshake.
 struct Greeted {
     caller: Caller,
-    /// Present if both are members of the one cluster.
+    /// Set if both nodes belong to the same cluster.
     member: Option<Sender>,
     boot: u64,
 }
@@ -71,16 +68,14 @@ impl<S: Service> Inbound<S> {
         Self { context, service, remote, security, greeted: OnceLock::new(), over: CancellationToken::new() }
     }
 
-    /// Whether the handshake is done.
     pub(crate) fn is_greeted(&self) -> bool {
         self.greeted.get().is_some()
     }
 
-    /// One call.
     pub(crate) async fn call(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
         let inbound = self.clone();
         let response = match request.uri().path() {
-            // A stranger's messages are not even read.
+            // Read no messages before the handshake.
             path if path != HELLO && !self.is_greeted() => {
                 Status::unauthenticated(Refusal::NoHandshake.to_string()).into_http()
             }
@@ -209,7 +204,7 @@ impl<S: Service> Inbound<S> {
         Ok(greeted)
     }
 
-    /// Takes frames until they end, or are of the past.
+    /// Delivers frames until the stream ends or is superseded.
     async fn receive(&self, mut batches: Streaming<FrameBatch>) -> Result<(), Refusal> {
         let greeted = self.caller()?;
         let Sender { node, member, link } = greeted.member.as_ref().ok_or(Refusal::NotJoined)?;
@@ -252,7 +247,7 @@ impl<S: Service> Inbound<S> {
             Err(refusal) => return Ok(AskReply::refused(refusal)),
         };
         let Some(StreamPiece { header: Some(header), .. }) = pieces.message().await? else {
-            return Err(Status::invalid_argument("a transfer begins with its header"));
+            return Err(Status::invalid_argument("a transfer must begin with a header"));
         };
         let result = self.service.streamed(greeted.caller.clone(), header, PartStream::new(pieces)).await;
         Ok(self.reply(result))
@@ -271,7 +266,7 @@ impl<S: Service> Inbound<S> {
     }
 }
 
-/// A call that came to its end; what went wrong stands in the message.
+/// Returns a gRPC success. The message carries any error.
 #[allow(clippy::unnecessary_wraps)] // The caller needs the type.
 fn answer<T>(message: T) -> Result<tonic::Response<T>, Status> {
     Ok(tonic::Response::new(message))

@@ -20,7 +20,7 @@ use crate::{
     wire::Wire,
 };
 
-/// Requests on one connection. Older builds take no more.
+/// Maximum requests per connection. Older builds accept no more.
 pub(crate) const REQUESTS_MAX: usize = 4_096;
 
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl Line {
     }
 }
 
-/// A request's place on a connection.
+/// A permit for one request on a connection.
 pub(crate) struct Seat {
     wire: Wire,
     over: CancellationToken,
@@ -55,7 +55,7 @@ pub(crate) struct Seat {
 }
 
 impl Seat {
-    /// Sends one request and fails it if the line is closed. HTTP/2 alone would keep the connection open while a request is
+    /// Sends one request and fails it if the connection is closed. HTTP/2 alone would keep the connection open while a request is
     /// pending.
     pub(crate) async fn ask(&self, request: Bytes) -> Result<Bytes, AskError> {
         tokio::select! {
@@ -67,7 +67,7 @@ impl Seat {
 }
 
 impl Lines {
-    /// A place on an open connection to the peer of `slot`, or on a new one, which lives on `runtime`.
+    /// Acquires a permit, and opens a connection on `runtime` if all are full.
     pub(crate) async fn seat(&self, slot: &Slot, context: &Arc<Context>, runtime: &Handle) -> Result<Seat, NotSent> {
         if let Some(seat) = self.free() {
             return Ok(seat);
@@ -94,7 +94,7 @@ impl Lines {
         Ok(seat)
     }
 
-    /// A place on the first connection that has one. Those behind it run empty, and end.
+    /// Uses the first connection with capacity, so that later ones drain and close.
     fn free(&self) -> Option<Seat> {
         let mut open = self.open();
         let mut first = true;
@@ -104,12 +104,12 @@ impl Lines {
         open.iter().find_map(Line::seat)
     }
 
-    /// Ends them all, with what waits on them.
+    /// Closes all connections and fails their requests.
     pub(crate) fn end(&self) {
         self.open().clear();
     }
 
     fn open(&self) -> MutexGuard<'_, Vec<Line>> {
-        self.open.lock().expect("nothing panics while it holds the lock")
+        self.open.lock().expect("the lock is not poisoned")
     }
 }

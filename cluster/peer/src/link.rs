@@ -28,13 +28,12 @@ use crate::{
     wire::Wire,
 };
 
-/// A connection that lived for this long was a good one: the next failure is a first one.
+/// A connection that lasts this long resets the backoff.
 const GOOD_TIME: Duration = Duration::from_secs(1);
 
-/// Where a peer is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// `host:port`; `None` while the node is no peer.
+    /// `host:port`; `None` while the node is not a peer.
     pub(crate) addr: Option<String>,
     /// Changes to force a reconnect to the same address.
     pub(crate) epoch: u64,
@@ -45,12 +44,10 @@ pub(crate) struct Slot {
     pub(crate) node: NodeId,
     pub(crate) queue: Arc<Queue>,
     pub(crate) metrics: Arc<Outgoing>,
-    /// Places for requests.
     pub(crate) places: Places,
-    /// Connections for those that may wait for long.
     pub(crate) lines: Lines,
     pub(crate) target: watch::Sender<Target>,
-    /// The peer connected to us, so it lives.
+    /// Notified when the peer connects to this node, which ends the backoff.
     pub(crate) heard: Notify,
     /// Connections to this peer so far.
     links: AtomicU64,
@@ -58,7 +55,7 @@ pub(crate) struct Slot {
     state: Mutex<State>,
 }
 
-/// For people.
+/// The connection status, for operators.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     pub(crate) peer: Option<Agreement>,
@@ -94,36 +91,35 @@ impl Slot {
         });
     }
 
-    /// The present connection.
     pub(crate) fn wire(&self) -> Option<Wire> {
-        self.wire.read().expect("nothing panics while it holds the lock").clone()
+        self.wire.read().expect("the lock is not poisoned").clone()
     }
 
     pub(crate) fn state(&self) -> State {
-        self.state.lock().expect("nothing panics while it holds the lock").clone()
+        self.state.lock().expect("the lock is not poisoned").clone()
     }
 
     fn set_wire(&self, wire: Option<Wire>) {
-        *self.wire.write().expect("nothing panics while it holds the lock") = wire;
+        *self.wire.write().expect("the lock is not poisoned") = wire;
     }
 
     fn set_state(&self, peer: Option<(Agreement, bool)>, last_error: Option<String>) {
-        let mut state = self.state.lock().expect("nothing panics while it holds the lock");
-        // While a connection is up the last failure is of no interest; after it, the reason of its end is.
+        let mut state = self.state.lock().expect("the lock is not poisoned");
+        // A successful connection clears the last error.
         let last_error = if peer.is_some() { None } else { last_error.or(state.last_error.take()) };
         let (peer, encrypted) = peer.map_or((None, false), |(peer, encrypted)| (Some(peer), encrypted));
         *state = State { peer, encrypted, last_error };
     }
 }
 
-/// Runs until the node stops: the task of a peer outlives its membership, so that a peer that comes back is told of in order.
+/// Runs until the node stops. The task outlives the peer's membership, so that events stay ordered if the peer returns.
 pub(crate) async fn run(slot: Arc<Slot>, context: Arc<Context>, events: Arc<dyn Events>) {
     let mut target = slot.target.subscribe();
     let timing = context.settings.timing;
     let mut backoff = Backoff::new(timing.backoff_min, timing.backoff_max);
     loop {
         let addr = target.borrow_and_update().addr.clone();
-        // A node that joins knows no peers yet, it asks by address.
+        // A joining node only sends requests by address.
         let addr = addr.filter(|_| context.identity().is_member());
         let delay = {
             let attempt = async {
@@ -160,7 +156,7 @@ pub(crate) async fn run(slot: Arc<Slot>, context: Arc<Context>, events: Arc<dyn 
     }
 }
 
-/// One connection, from the attempt to its end. Says how long it lived.
+/// Runs one connection and returns its lifetime.
 async fn session(slot: &Arc<Slot>, context: &Arc<Context>, events: &dyn Events, addr: &str) -> Duration {
     let link = slot.links.fetch_add(1, Ordering::Relaxed) + 1;
     let connection = match connect(context, addr, Some(slot.node), link).await {
@@ -183,7 +179,7 @@ async fn session(slot: &Arc<Slot>, context: &Arc<Context>, events: &dyn Events, 
     began.elapsed()
 }
 
-/// Carries frames until the connection is over; says why it is.
+/// Sends frames until the connection closes, and returns the reason.
 async fn carry(slot: &Arc<Slot>, events: &dyn Events, addr: &str, connection: &Connection) -> String {
     let Connection { wire, peer, encrypted, over, .. } = connection;
     slot.metrics.connects_ok.increment(1);
@@ -209,10 +205,10 @@ fn failed(slot: &Slot, context: &Context, addr: &str, error: &ConnectError) {
     slot.metrics.connects_failed.increment(1);
     let text = error.to_string();
     let last = slot.state().last_error;
-    // Said once, until the reason changes or a connection was made.
+    // Log each reason once per outage.
     if last.as_deref() != Some(&text) {
         match error {
-            // It is about to: it has told its address, and is not done with beginning.
+            // The peer has advertised its address, but is still starting.
             ConnectError::Refused(Refusal::NotJoined) | ConnectError::Refusing(Refusal::NotJoined) => {
                 tracing::info!(node = slot.node, addr, error = text, "no connection to peer yet; trying again");
             }
@@ -233,7 +229,7 @@ fn failed(slot: &Slot, context: &Context, addr: &str, error: &ConnectError) {
     slot.set_state(None, Some(text));
 }
 
-/// While it lives, the peer is connected. However the session ends, also by being dropped, it tells so once.
+/// Marks the peer as connected, and reports the disconnect when dropped.
 struct Up<'a> {
     slot: &'a Slot,
     events: &'a dyn Events,

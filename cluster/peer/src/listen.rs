@@ -25,16 +25,15 @@ use crate::{
     tls::TlsStore,
 };
 
-/// Rest after the operating system failed to accept, as it does without free file descriptors.
+/// Pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
 /// First byte of a TLS connection: a handshake record. HTTP/2 begins with `P`.
 const TLS_FIRST_BYTE: u8 = 0x16;
-/// Bytes of the head of a call; ours are far smaller.
+/// Far above the size of the headers that nodes send.
 const HEADER_BYTES_MAX: u32 = 8 << 10;
-/// Streams of a connection beside its requests: handshake, frames, transfers.
+/// Streams per connection for the handshake, frames and transfers.
 const STREAMS_BESIDE: usize = 16;
 
-/// Accepts until the node stops.
 pub(crate) async fn run<S: Service>(listener: TcpListener, context: Arc<Context>, service: Arc<S>) {
     let places = Arc::new(Semaphore::new(context.settings.limits.connections));
     loop {
@@ -52,7 +51,7 @@ pub(crate) async fn run<S: Service>(listener: TcpListener, context: Arc<Context>
             }
         };
         let Ok(place) = places.clone().try_acquire_owned() else {
-            tracing::debug!(%remote, "connection closed: there are as many as the limit allows");
+            tracing::debug!(%remote, "peer connection closed: connection limit reached");
             continue;
         };
         let (context, service) = (context.clone(), service.clone());
@@ -75,8 +74,8 @@ async fn serve<S: Service>(tcp: TcpStream, remote: SocketAddr, context: &Arc<Con
     };
     let (io, security) = match secured {
         Ok(Ok(secured)) => secured,
-        Ok(Err(error)) => return tracing::debug!(%remote, error, "connection of a peer closed"),
-        Err(_) => return tracing::debug!(%remote, "connection of a peer closed: it was not secured in time"),
+        Ok(Err(error)) => return tracing::debug!(%remote, error, "peer connection closed"),
+        Err(_) => return tracing::debug!(%remote, "peer connection closed: TLS timeout"),
     };
     let inbound = Arc::new(Inbound::new(context.clone(), service, remote, security));
     let over = inbound.over.clone();
@@ -109,10 +108,10 @@ async fn serve<S: Service>(tcp: TcpStream, remote: SocketAddr, context: &Arc<Con
         () = over.cancelled() => {}
         end = connection => {
             if let Err(error) = end {
-                tracing::debug!(%remote, error = crate::wire::describe(&error), "connection of a peer ended");
+                tracing::debug!(%remote, error = crate::wire::describe(&error), "peer connection ended");
             }
         }
-        () = unknown => tracing::debug!(%remote, "connection of a peer closed: no handshake in time"),
+        () = unknown => tracing::debug!(%remote, "peer connection closed: handshake timeout"),
     }
 }
 
@@ -127,7 +126,7 @@ async fn secure(tcp: TcpStream, context: &Context) -> Result<(BoxIo, Security), 
             match tcp.peek(&mut first).await {
                 Ok(1) if first[0] == TLS_FIRST_BYTE => decrypt(tcp, store).await,
                 Ok(1) => Ok((Box::new(tcp), Security::Plain)),
-                Ok(_) => Err("it ended before it began".to_owned()),
+                Ok(_) => Err("closed before the first byte".to_owned()),
                 Err(error) => Err(error.to_string()),
             }
         }

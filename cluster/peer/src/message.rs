@@ -15,9 +15,8 @@ use crate::{
 pub(crate) const HELLO: &str = "/abide.peer.v1.Peer/Hello";
 /// One-way frames, client streaming.
 pub(crate) const SEND: &str = "/abide.peer.v1.Peer/Send";
-/// One request.
 pub(crate) const ASK: &str = "/abide.peer.v1.Peer/Ask";
-/// Many small requests and their answers, streaming both ways. Builds that do not know it take each by [`ASK`].
+/// Batched small requests, streaming both ways. Older builds only support [`ASK`].
 pub(crate) const ASKS: &str = "/abide.peer.v1.Peer/Asks";
 /// One large transfer, client streaming.
 pub(crate) const STREAM: &str = "/abide.peer.v1.Peer/Stream";
@@ -73,7 +72,7 @@ impl From<Who> for Identity {
 pub(crate) struct HelloRequest {
     #[prost(message, required, tag = "1")]
     pub(crate) who: Who,
-    /// The node that the caller means to reach, if it knows.
+    /// The intended receiver, if known.
     #[prost(uint32, optional, tag = "2")]
     pub(crate) to: Option<NodeId>,
     /// Counts the connections of the calling process that carry frames to this node; 0 for those that carry none.
@@ -81,7 +80,6 @@ pub(crate) struct HelloRequest {
     pub(crate) link: u64,
 }
 
-/// The answer to [`HelloRequest`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct HelloReply {
     /// The responder's identity. Absent in a refusal.
@@ -99,7 +97,7 @@ pub(crate) struct FrameBatch {
     pub(crate) frames: Vec<Bytes>,
 }
 
-/// The end of a stream of frames; there is none in good times.
+/// Sent only when a frame stream ends.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct SendReply {
     /// Number of a [`Refusal`], 0 for none.
@@ -107,7 +105,6 @@ pub(crate) struct SendReply {
     pub(crate) refusal: u32,
 }
 
-/// A request.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct AskRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -119,13 +116,12 @@ pub(crate) struct AskRequest {
 pub(crate) struct AskReply {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) body: Bytes,
-    /// The handler declined.
     #[prost(message, optional, tag = "2")]
     pub(crate) declined: Option<DeclinedReply>,
     /// Number of a [`Refusal`], 0 for none. With one, no handler saw the request.
     #[prost(uint32, tag = "3")]
     pub(crate) refusal: u32,
-    /// The handler answered, but the answer cannot be carried.
+    /// The handler's response exceeded the size limit.
     #[prost(bool, tag = "4")]
     pub(crate) too_large: bool,
 }
@@ -136,7 +132,7 @@ impl AskReply {
     }
 }
 
-/// Requests that waited when the stream had place for them.
+/// Queued requests, sent as one message.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct AskBatch {
     #[prost(message, repeated, tag = "1")]
@@ -146,7 +142,7 @@ pub(crate) struct AskBatch {
     pub(crate) left: Vec<u64>,
 }
 
-/// A request, with a number that no other one of its stream has.
+/// A request with a number that is unique within its stream.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct NumberedAsk {
     #[prost(uint64, tag = "1")]
@@ -162,7 +158,6 @@ pub(crate) struct AnswerBatch {
     pub(crate) answers: Vec<Answer>,
 }
 
-/// The answer to the request of that number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Answer {
     #[prost(uint64, tag = "1")]
@@ -171,7 +166,6 @@ pub(crate) struct Answer {
     pub(crate) reply: Option<AskReply>,
 }
 
-/// Why a handler declined.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct DeclinedReply {
     #[prost(uint32, tag = "1")]
@@ -187,7 +181,7 @@ pub(crate) struct StreamPiece {
     pub(crate) header: Option<Bytes>,
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) part: Bytes,
-    /// Said in so many words: a sender that gives up resets its stream, which HTTP/2 libraries may show as its end.
+    /// Explicit, because HTTP/2 libraries may report a reset stream as ended.
     #[prost(bool, tag = "3")]
     pub(crate) end: bool,
 }

@@ -8,18 +8,13 @@ use crate::{
     refusal::Refusal,
 };
 
-/// One metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MetricDoc {
-    /// Its name.
     pub name: &'static str,
     /// `counter` or `gauge`.
     pub kind: &'static str,
-    /// Its labels.
     pub labels: &'static [&'static str],
-    /// The unit of its values.
     pub unit: &'static str,
-    /// The description shown to operators.
     pub help: &'static str,
 }
 
@@ -38,10 +33,10 @@ const PEER: &[&str] = &["peer"];
 /// All metrics of this crate. `peer` is the number of the other node.
 pub const INVENTORY: &[MetricDoc] = &[
     doc(FRAMES_SENT, "counter", PEER, "frames", "One-way frames written to the node."),
-    doc(BYTES_SENT, "counter", PEER, "bytes", "Bytes of these frames."),
-    doc(BATCHES_SENT, "counter", PEER, "messages", "Messages these frames were written in."),
-    doc(FRAMES_RECEIVED, "counter", PEER, "frames", "One-way frames of the node that were delivered."),
-    doc(BYTES_RECEIVED, "counter", PEER, "bytes", "Bytes of these frames."),
+    doc(BYTES_SENT, "counter", PEER, "bytes", "Bytes of frames written to the node."),
+    doc(BATCHES_SENT, "counter", PEER, "messages", "Batches of frames written to the node."),
+    doc(FRAMES_RECEIVED, "counter", PEER, "frames", "One-way frames delivered from the node."),
+    doc(BYTES_RECEIVED, "counter", PEER, "bytes", "Bytes of frames delivered from the node."),
     doc(
         DROPPED,
         "counter",
@@ -59,10 +54,10 @@ pub const INVENTORY: &[MetricDoc] = &[
         "counter",
         &["peer", "result"],
         "requests",
-        "Requests to the node, by `ok`, `declined`, `not_sent`, `unknown`, and `full`: as many waited for it as may.",
+        "Requests to the node, by `ok`, `declined`, `not_sent`, `unknown` and `full` (too many pending requests).",
     ),
-    doc(WAITING, "gauge", PEER, "requests", "Requests that wait for answers of the node."),
-    doc(REFUSALS, "counter", &["reason"], "handshakes", "Handshakes of others that this node refused."),
+    doc(WAITING, "gauge", PEER, "requests", "Requests awaiting a response from the node."),
+    doc(REFUSALS, "counter", &["reason"], "handshakes", "Incoming handshakes that this node refused."),
     doc(RELOAD_FAILURES, "counter", &[], "attempts", "Times that changed certificate files could not be used."),
 ];
 
@@ -102,7 +97,7 @@ pub(crate) struct Outgoing {
     waiting: Gauge,
 }
 
-/// A request that waits, counted for as long as it lives.
+/// Counts a pending request until it is dropped.
 pub(crate) struct Waiting<'a>(&'a Gauge);
 
 impl Drop for Waiting<'_> {
@@ -183,8 +178,7 @@ pub(crate) fn inbound() -> Gauge {
     gauge!(INBOUND)
 }
 
-/// Has the counters begin at zero that belong to no node: an alarm on their increase would not see their first step
-/// otherwise.
+/// Initializes the counters without a `peer` label, so that alerts see their first increase.
 pub(crate) fn register() {
     for label in Refusal::labels() {
         let _ = counter!(REFUSALS, "reason" => label);

@@ -22,36 +22,29 @@ use crate::{
     wire::{Wire, describe},
 };
 
-/// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
-    /// The operating system or the network.
     #[error("{0}")]
     Tcp(io::Error),
-    /// The TLS handshake.
     #[error("TLS: {0}")]
     Tls(String),
-    /// HTTP/2, up to the answer of the handshake.
     #[error("{reason}{}", if *.encrypted { "" } else { "; does the other node demand TLS?" })]
     Http {
-        /// The cause of the failure.
         reason: String,
-        /// Whether it was over TLS, so that its absence is not the cause.
+        /// Over TLS, missing encryption cannot be the cause.
         encrypted: bool,
     },
-    /// It took too long.
-    #[error("no connection in time")]
+    #[error("the connection timed out")]
     Timeout,
     /// The other node refused.
     #[error("the node refused: {0}")]
     Refused(Refusal),
-    /// We refuse the other node.
+    /// This node refused the peer.
     #[error("the node is refused: {0}")]
     Refusing(Refusal),
 }
 
 impl ConnectError {
-    /// Why one of the two nodes refused the other, if that is what happened.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         match self {
             Self::Refused(refusal) | Self::Refusing(refusal) => Some(*refusal),
@@ -73,7 +66,6 @@ impl From<ConnectError> for NotSent {
 pub(crate) struct Connection {
     pub(crate) wire: Wire,
     pub(crate) peer: Agreement,
-    /// Whether it is over TLS.
     pub(crate) encrypted: bool,
     /// Cancelled when the connection is over, or cancelled by others to end it.
     pub(crate) over: CancellationToken,
@@ -143,7 +135,7 @@ async fn secure(context: &Context, addr: &str, to: Option<NodeId>) -> Result<(Bo
     let (mode, Some(store)) = (context.settings.tls_mode(), &context.tls) else { return Ok((Box::new(tcp), false)) };
     match (encrypt(tcp, &store.current(), to).await, mode) {
         (Err(error), TlsMode::Allow) => {
-            tracing::debug!(addr, %error, "no TLS with the peer, which is allowed: trying without");
+            tracing::debug!(addr, %error, "TLS with the peer failed; falling back to a plain connection");
             Ok((Box::new(dial(addr).await?), false))
         }
         (result, _) => Ok((result?, true)),

@@ -1,4 +1,4 @@
-//! Large transfers: pieces that the sender makes and parts that the receiver takes.
+//! Large transfers, sent in parts.
 
 use std::{
     future::poll_fn,
@@ -21,18 +21,15 @@ use crate::message::StreamPiece;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the transfer ended before it was complete: {reason}")]
 pub struct StreamCut {
-    /// The cause of the failure.
     pub reason: String,
 }
 
-/// The parts of a transfer, in order. Each is asked for; what is not asked for stays with the sender, but for a bounded
-/// window.
+/// The parts of a transfer, in order. The sender runs at most one window ahead of the reader.
 pub struct PartStream {
     pieces: Source,
     complete: bool,
 }
 
-/// Where parts come from.
 enum Source {
     Wire(Box<Streaming<StreamPiece>>),
     Given(Pin<Box<dyn Stream<Item = Result<Bytes, StreamCut>> + Send>>),
@@ -43,7 +40,7 @@ impl PartStream {
         Self { pieces: Source::Wire(Box::new(pieces)), complete: false }
     }
 
-    /// A transfer of these parts, which is complete when they end, for a service that is called without a connection.
+    /// Wraps a local stream, for calling a service without a connection.
     pub fn of(parts: impl Stream<Item = Result<Bytes, StreamCut>> + Send + 'static) -> Self {
         Self { pieces: Source::Given(Box::pin(parts)), complete: false }
     }
@@ -78,7 +75,7 @@ impl std::fmt::Debug for PartStream {
     }
 }
 
-/// Tells that a part was too large to be sent.
+/// Signals that a part exceeded the size limit.
 #[derive(Clone, Default)]
 pub(crate) struct TooLarge(Arc<(AtomicBool, Notify)>);
 
@@ -92,7 +89,6 @@ impl TooLarge {
         self.0.0.load(Ordering::Acquire)
     }
 
-    /// Returns when a part was too large.
     pub(crate) async fn told(&self) {
         while !self.is_told() {
             self.0.1.notified().await;
@@ -100,8 +96,8 @@ impl TooLarge {
     }
 }
 
-/// The pieces of a transfer: the header, the parts, the end. Stands still at a part that is too large, so that the transfer is
-/// cut and never taken for complete.
+/// Yields the header, the parts and the end marker. Stalls at an oversized part, so that the transfer never appears
+/// complete.
 pub(crate) struct Pieces<P> {
     header: Option<Bytes>,
     parts: Pin<Box<P>>,

@@ -33,15 +33,15 @@ use crate::{
 /// How long a stop waits for handlers that are being dropped.
 const STOP_TIME: Duration = Duration::from_secs(5);
 
-/// The transport of a node. Clones are handles of the one; it stops with [`stop`](Self::stop), or with the last
-/// handle, of which the service may not hold one then.
+/// A shared handle to a node's transport. The transport ends with [`stop`](Self::stop), or when all handles are
+/// dropped, including the service's.
 #[derive(Clone)]
 pub struct Peers(Arc<Inner>);
 
 struct Inner {
     context: Arc<Context>,
     runtime: Handle,
-    /// Taken by a stop: a service may hold a handle of its transport.
+    /// Cleared on stop, because the service may hold a handle to the transport.
     events: Mutex<Option<Arc<dyn Events>>>,
     roster: Mutex<Roster>,
     _stop: DropGuard,
@@ -51,28 +51,22 @@ struct Inner {
 #[derive(Default)]
 struct Roster {
     wanted: BTreeMap<NodeId, String>,
-    /// All nodes that ever were peers; each has a task. Its present peers stand in the context as well.
+    /// All current and former peers. Each has a task.
     slots: HashMap<NodeId, Arc<Slot>>,
 }
 
-/// How it stands with one peer, for people.
+/// The connection status of one peer, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// The node.
     pub node: NodeId,
-    /// Where it is looked for.
     pub addr: String,
-    /// Whether frames and requests can be sent to it.
     pub connected: bool,
-    /// Whether the connection is over TLS. Before TLS is required, it should be so for all.
+    /// Should be true for all peers before TLS is required.
     pub encrypted: bool,
-    /// Its process, while it is connected.
+    /// `None` while disconnected, as are `protocol` and `build`.
     pub boot_id: Option<u64>,
-    /// The version of the protocol that both speak, while it is connected.
     pub protocol: Option<u32>,
-    /// Version of its program, while it is connected.
     pub build: Option<String>,
-    /// Why it is not connected, as far as it is known.
     pub last_error: Option<String>,
 }
 
@@ -135,17 +129,14 @@ impl Peers {
         self.connect_wanted(&mut roster);
     }
 
-    /// The node learned which cluster it belongs to.
     pub fn set_cluster(&self, cluster_id: String) {
         self.change_identity(|identity| identity.cluster_id = Some(cluster_id));
     }
 
-    /// The node learned its number.
     pub fn set_node(&self, node: NodeId) {
         self.change_identity(|identity| identity.node = Some(node));
     }
 
-    /// The boot id that this node tells others.
     #[must_use]
     pub fn boot_id(&self) -> u64 {
         self.0.context.identity().boot_id
@@ -165,11 +156,11 @@ impl Peers {
     /// # Errors
     /// The frame was dropped and counted, see [`SendError`]. Without an error it can still be lost with the connection.
     pub fn send(&self, to: NodeId, frame: Bytes) -> Result<(), SendError> {
-        let slots = self.0.context.slots.read().expect("nothing panics while it holds the lock");
+        let slots = self.0.context.slots.read().expect("the lock is not poisoned");
         slots.get(&to).ok_or(SendError::Unknown)?.queue.push(frame)
     }
 
-    /// Asks a peer, and waits for its answer. If the future is dropped, so is the peer's handler, at its next await.
+    /// Sends a request and awaits the response. Dropping the future cancels the peer's handler.
     ///
     /// # Errors
     /// [`AskError::NotSent`] if no handler saw the request, [`AskError::Unknown`] if one may have (as after `timeout`),
@@ -178,10 +169,7 @@ impl Peers {
         self.wait(to, request, Lasts::Moment, timeout).await
     }
 
-    /// As [`ask`](Self::ask), of a handler that may take as long as `lasts` says.
-    ///
-    /// # Errors
-    /// As [`ask`](Self::ask).
+    /// Like [`ask`](Self::ask), for a request of any class.
     pub async fn wait(&self, to: NodeId, request: Bytes, lasts: Lasts, timeout: Duration) -> Result<Bytes, AskError> {
         let slot = self.0.context.slot(to).ok_or(AskError::NotSent(NotSent::NotAPeer))?;
         let _waiting = slot.metrics.waits();
@@ -205,22 +193,18 @@ impl Peers {
     }
 
     /// Sends a request to `host:port` over a dedicated connection. Joining nodes use this because they know no node ids.
-    ///
-    /// # Errors
-    /// As [`ask`](Self::ask).
     pub async fn ask_addr(&self, addr: &str, request: Bytes, timeout: Duration) -> Result<Bytes, AskError> {
         self.check_size(&request)?;
         let deadline = Instant::now() + timeout;
         let connection = timeout_at(deadline, connect(&self.0.context, addr, None, 0))
             .await
-            .map_err(|_| AskError::NotSent(NotSent::Connect("no connection in time".to_owned())))?
+            .map_err(|_| AskError::NotSent(NotSent::Connect("the connection timed out".to_owned())))?
             .map_err(|error| AskError::NotSent(error.into()))?;
         timeout_at(deadline, connection.wire.ask(request)).await.unwrap_or_else(|_| Err(late(timeout)))
     }
 
-    /// Transfers parts to a peer, and waits for its answer, which may come before the last part. Uses a connection of its
-    /// own, made for it. Parts are taken from the stream as the peer takes them, but for about three megabytes. There is no
-    /// timeout; to give up, drop the future: the peer's handler sees that the transfer is not complete.
+    /// Streams parts to a peer over a dedicated connection and awaits its response, which may precede the last part.
+    /// About 3 MB are buffered. There is no timeout: drop the future to abort the transfer.
     ///
     /// # Errors
     /// As [`ask`](Self::ask). A part above the limit of a frame ends the transfer with [`AskError::Unknown`].
@@ -245,7 +229,6 @@ impl Peers {
         }
     }
 
-    /// How it stands with each peer.
     #[must_use]
     pub fn status(&self) -> Vec<PeerStatus> {
         let roster = self.roster();
@@ -268,10 +251,10 @@ impl Peers {
             .collect()
     }
 
-    /// Bounds between this node and its peers that were reached within the last ten seconds, by peer.
+    /// Returns the limits reached in the last ten seconds, by peer.
     #[must_use]
     pub fn full(&self) -> Vec<(NodeId, Bound)> {
-        let slots = self.0.context.slots.read().expect("nothing panics while it holds the lock");
+        let slots = self.0.context.slots.read().expect("the lock is not poisoned");
         let of = |slot: &Slot| {
             let frames = slot.queue.is_full().then_some(Bound::Frames);
             frames.into_iter().chain(slot.places.full().map(Bound::Requests)).map(|bound| (slot.node, bound)).collect()
@@ -279,28 +262,27 @@ impl Peers {
         slots.values().flat_map(|slot| -> Vec<_> { of(slot) }).collect()
     }
 
-    /// Ends all connections and waits until every task of the transport is gone, for at most five seconds. Handlers are
-    /// dropped; all other handles are of no use any more.
+    /// Closes all connections, cancels the handlers and waits up to five seconds for all tasks. This affects all
+    /// handles.
     pub async fn stop(self) {
         let context = &self.0.context;
         context.stop.cancel();
-        self.0.events.lock().expect("nothing panics while it holds the lock").take();
+        self.0.events.lock().expect("the lock is not poisoned").take();
         context.tasks.close();
         if timeout(STOP_TIME, context.tasks.wait()).await.is_err() {
-            tracing::warn!(tasks = context.tasks.len(), "the peer transport stops with handlers that do not end");
+            tracing::warn!(tasks = context.tasks.len(), "peer transport stopped with handlers still running");
         }
     }
 
     fn roster(&self) -> std::sync::MutexGuard<'_, Roster> {
-        self.0.roster.lock().expect("nothing panics while it holds the lock")
+        self.0.roster.lock().expect("the lock is not poisoned")
     }
 
-    /// Brings slots and their targets in line with what is wanted.
     fn connect_wanted(&self, roster: &mut Roster) {
         let context = &self.0.context;
         let own = context.identity().node;
         let Roster { wanted, slots } = roster;
-        let events = self.0.events.lock().expect("nothing panics while it holds the lock").clone();
+        let events = self.0.events.lock().expect("the lock is not poisoned").clone();
         let Some(events) = events else { return };
         let mut present = HashMap::new();
         for (node, addr) in wanted.iter().filter(|(node, _)| Some(**node) != own) {
@@ -316,7 +298,7 @@ impl Peers {
         for (_, gone) in slots.iter().filter(|(node, _)| !present.contains_key(node)) {
             gone.aim(None);
         }
-        *context.slots.write().expect("nothing panics while it holds the lock") = present;
+        *context.slots.write().expect("the lock is not poisoned") = present;
     }
 
     /// Changes the identity and reconnects, because existing connections announced the old one.

@@ -4,19 +4,18 @@ use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError};
 
 use crate::{bound::LastRefusal, error::NotSent, settings::Limits};
 
-/// How long the handler of a request may take. Requests of each kind have places of their own: however many of one wait, the
-/// others are asked.
+/// The expected duration of a request. Each class has its own limits, so one cannot starve another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lasts {
-    /// It answers at once.
+    /// Answered immediately.
     Moment,
-    /// It answers soon, unless it has to wait for others.
+    /// Answered soon, unless it is queued.
     Work,
-    /// It waits for something that may take days.
+    /// May wait for days.
     Long,
 }
 
-/// The places of one kind, to one peer.
+/// The permits of one request class for one peer.
 struct Share {
     requests: Semaphore,
     bytes: Semaphore,
@@ -39,14 +38,12 @@ impl Share {
     }
 }
 
-/// The places of all kinds.
 pub(crate) struct Places {
     moment: Share,
     work: Share,
     long: Share,
 }
 
-/// A request's place, for as long as it lives.
 pub(crate) struct Permit<'a> {
     _request: SemaphorePermit<'a>,
     _bytes: SemaphorePermit<'a>,
@@ -61,10 +58,10 @@ impl Places {
         }
     }
 
-    /// A place for a request of so many bytes, which are kept until it is answered.
+    /// Reserves one request and its `bytes` until the permit is dropped.
     pub(crate) fn take(&self, lasts: Lasts, bytes: usize) -> Result<Permit<'_>, NotSent> {
         let share = self.of(lasts);
-        // A request is never larger than a frame, which the settings have room for.
+        // The settings guarantee that the largest request fits.
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         share.take(bytes).map_err(|_| {
             share.refusal.note();
@@ -72,7 +69,7 @@ impl Places {
         })
     }
 
-    /// Kinds of which as many wait as may, or did a moment ago.
+    /// Returns the classes that are at their limit, or were recently.
     pub(crate) fn full(&self) -> impl Iterator<Item = Lasts> {
         [Lasts::Moment, Lasts::Work, Lasts::Long].into_iter().filter(|lasts| self.of(*lasts).is_full())
     }
@@ -91,12 +88,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_is_bounded_in_number_and_bytes_and_leaves_room_to_the_others() {
+    fn request_classes_have_independent_limits() {
         let limits = Limits { asks_in_flight: 2, request_bytes: 10, ..Limits::default() };
         let places = Places::new(&limits);
         let first = places.take(Lasts::Moment, 6).unwrap();
         assert!(places.take(Lasts::Moment, 5).is_err(), "too many bytes");
-        assert_eq!(places.full().collect::<Vec<_>>(), [Lasts::Moment], "somebody was refused");
+        assert_eq!(places.full().collect::<Vec<_>>(), [Lasts::Moment], "a request was refused");
         let _second = places.take(Lasts::Moment, 4).unwrap();
         assert!(places.take(Lasts::Moment, 0).is_err(), "too many requests");
         let _others = [places.take(Lasts::Work, 10).unwrap(), places.take(Lasts::Long, 10).unwrap()];

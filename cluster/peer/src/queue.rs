@@ -14,7 +14,6 @@ use crate::{bound::LastRefusal, error::SendError, message::FrameBatch, metrics::
 
 /// A batch is full with the frame that reaches this.
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
-/// Most frames of a batch.
 const BATCH_FRAMES: usize = 8_192;
 /// Bytes charged per frame in addition to its payload, so that empty frames are bounded too.
 const FRAME_OVERHEAD_BYTES: usize = 32;
@@ -43,7 +42,7 @@ impl Queue {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics while it holds the lock")
+        self.state.lock().expect("the lock is not poisoned")
     }
 
     /// Puts a frame at the end. Never waits.
@@ -60,7 +59,7 @@ impl Queue {
             return Err(SendError::NotConnected);
         }
         let bytes = state.bytes + frame.len() + FRAME_OVERHEAD_BYTES;
-        // One frame always has place, even if it is as large as the queue.
+        // An empty queue accepts any frame.
         if state.frames.len() >= self.limits.queue_frames
             || (bytes > self.limits.queue_bytes && !state.frames.is_empty())
         {
@@ -80,12 +79,12 @@ impl Queue {
         Ok(())
     }
 
-    /// Whether a frame had no room a moment ago.
+    /// Returns whether a frame was refused recently.
     pub(crate) fn is_full(&self) -> bool {
         self.refusal.is_recent()
     }
 
-    /// There is a connection: takes frames from now on, and gives them to the returned stream.
+    /// Starts accepting frames and returns the stream that drains them.
     pub(crate) fn open(self: &Arc<Self>) -> Batches {
         let mut state = self.state();
         state.opening += 1;
@@ -93,7 +92,7 @@ impl Queue {
         Batches { opening: state.opening, queue: self.clone() }
     }
 
-    /// The connection is gone, and what waits with it.
+    /// Stops accepting frames and drops the queued ones.
     pub(crate) fn close(&self) {
         let mut state = self.state();
         state.open = false;
@@ -109,7 +108,7 @@ impl Queue {
     }
 }
 
-/// Everything that waits, whenever the connection has place for it. Ends when the queue is closed.
+/// Yields the queued frames in batches until the queue closes.
 pub(crate) struct Batches {
     queue: Arc<Queue>,
     opening: u64,
@@ -175,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_waits_is_one_batch() {
+    fn queued_frames_form_one_batch() {
         let queue = queue(1 << 20, 100);
         let mut batches = queue.open();
         assert!(poll(&mut batches).is_pending());
@@ -203,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn both_bounds_hold() {
+    fn queue_enforces_count_and_byte_limits() {
         let by_count = queue(1 << 20, 2);
         assert_eq!(by_count.push(Bytes::new()), Err(SendError::NotConnected));
         let _batches = by_count.open();
@@ -212,7 +211,7 @@ mod tests {
         let mut batches = by_bytes.open();
         let frame = Bytes::from(vec![0; 1 << 20]);
         assert_eq!(by_bytes.push(frame.clone()), Ok(()));
-        assert!(!by_bytes.is_full(), "nobody was refused");
+        assert!(!by_bytes.is_full(), "no frame was refused");
         assert_eq!(by_bytes.push(Bytes::new()), Err(SendError::Full));
         assert!(by_bytes.is_full());
         assert!(poll(&mut batches).is_ready());
@@ -222,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_writer_gets_nothing() {
+    fn stale_writer_gets_no_frames() {
         let queue = queue(1 << 20, 10);
         let mut first = queue.open();
         queue.push(Bytes::from_static(b"lost")).unwrap();

@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, hash::Hash, sync::Mutex};
 
-/// Remembers what was said, so that a peer that comes back every second fills no log. Bounded: past that, it starts over.
+/// The keys of logged messages. The set is cleared when it is full.
 #[derive(Debug)]
 pub(crate) struct Quiet<K>(Mutex<HashSet<K>>);
 
@@ -13,17 +13,16 @@ impl<K: Eq + Hash> Quiet<K> {
         Self(Mutex::new(HashSet::new()))
     }
 
-    /// Whether this is the first time.
     pub(crate) fn first(&self, key: K) -> bool {
-        let mut said = self.0.lock().expect("nothing panics while it holds the lock");
+        let mut said = self.0.lock().expect("the lock is not poisoned");
         if said.len() >= REMEMBERED_MAX {
             said.clear();
         }
         said.insert(key)
     }
 
-    /// All is well again: the next time is a first one.
+    /// Allows the matching messages to be logged again.
     pub(crate) fn forget(&self, which: impl Fn(&K) -> bool) {
-        self.0.lock().expect("nothing panics while it holds the lock").retain(|key| !which(key));
+        self.0.lock().expect("the lock is not poisoned").retain(|key| !which(key));
     }
 }

@@ -11,29 +11,19 @@ const UNKNOWN: &str = "unknown";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The other node belongs to another cluster.
     OtherCluster,
-    /// No version of the protocol is spoken by both.
     NoCommonProtocol,
-    /// The certificate is not one of the node that was claimed.
     CertificateMismatch,
-    /// A newer process of the same node was seen.
     OldBoot,
     /// The other side has our own node number: an address that leads back here, or two nodes with one number.
     Ourselves,
-    /// The node was removed from the cluster.
     Banned,
-    /// Another node than the intended one answers at the address.
     WrongNode,
-    /// The node has not joined its cluster yet; it can only be asked.
+    /// The node has not joined its cluster, so it accepts only requests.
     NotJoined,
-    /// A call came before the handshake.
     NoHandshake,
-    /// A newer connection of the same node took over.
     Superseded,
-    /// More than the node is set to take.
     Overloaded,
-    /// A reason that only newer builds know.
     Unknown,
 }
 
@@ -59,7 +49,6 @@ impl Refusal {
         Self::ALL.iter().find(|(refusal, ..)| *refusal == self).map_or(UNKNOWN, |(.., label)| label)
     }
 
-    /// All labels.
     pub(crate) fn labels() -> impl Iterator<Item = &'static str> {
         Self::ALL.iter().map(|(.., label)| *label).chain([UNKNOWN])
     }
@@ -83,7 +72,7 @@ impl std::fmt::Display for Refusal {
             Self::NoCommonProtocol => {
                 "no version of the protocol is common to both builds: upgrade one version at a time"
             }
-            Self::CertificateMismatch => "the certificate is not one of the node that was claimed",
+            Self::CertificateMismatch => "the certificate does not match the claimed node",
             Self::OldBoot => "a newer process of the node was seen: two processes may run under one node number",
             Self::Ourselves => "the other side has the same node number",
             Self::Banned => "the node was removed from the cluster",
@@ -100,15 +89,11 @@ impl std::fmt::Display for Refusal {
 /// The outcome of a successful handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Agreement {
-    /// The other node, if it has a number.
     pub(crate) node: Option<NodeId>,
-    /// Its process.
     pub(crate) boot: u64,
-    /// The version both speak.
     pub(crate) protocol: u32,
-    /// Version of its program.
     pub(crate) build: Arc<str>,
-    /// Whether both are members of the one cluster, so that frames may pass.
+    /// Set if both nodes belong to the same cluster.
     pub(crate) members: bool,
 }
 
@@ -132,7 +117,7 @@ pub(crate) fn judge(own: &Identity, other: &Identity) -> Result<Agreement, Refus
     })
 }
 
-/// Judges whether we are the node that a caller means.
+/// Checks that this node is the caller's intended receiver.
 pub(crate) fn judge_intent(own: &Identity, meant: Option<NodeId>) -> Result<(), Refusal> {
     match (meant, own.node) {
         (None, _) => Ok(()),
@@ -159,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_what_they_were() {
+    fn refusal_numbers_are_stable() {
         for (refusal, number, label) in Refusal::ALL {
             assert_eq!(Refusal::from_number(number), Some(refusal));
             assert_eq!((refusal.number(), refusal.label()), (number, label));
@@ -183,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_reaches_the_node_it_means() {
+    fn handshake_for_other_node_is_refused() {
         assert_eq!(judge_intent(&identity(None, None), None), Ok(()));
         assert_eq!(judge_intent(&identity(None, None), Some(1)), Err(Refusal::NotJoined));
         assert_eq!(judge_intent(&identity(None, Some(1)), Some(1)), Ok(()));

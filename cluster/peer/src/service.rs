@@ -15,13 +15,10 @@ use crate::{
 pub struct Caller {
     /// Its node number; `None` for a node that joins.
     pub node: Option<NodeId>,
-    /// Where its connection comes from.
     pub remote: SocketAddr,
-    /// Whether both sides are members of the one cluster. False for a node that joins, whose claims are its own.
+    /// Whether both nodes belong to the same cluster. A joining node's claims are unverified.
     pub member: bool,
-    /// The version of the protocol that both speak.
     pub protocol: u32,
-    /// Version of its program.
     pub build: Arc<str>,
 }
 
@@ -29,9 +26,8 @@ pub struct Caller {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("declined with code {code}: {message}")]
 pub struct Declined {
-    /// Meaning given by the node, stable.
+    /// A stable code that the service defines.
     pub code: u32,
-    /// For people.
     pub message: String,
 }
 
@@ -40,17 +36,16 @@ pub struct Declined {
 pub trait Service: Send + Sync + 'static {
     /// Frames of a peer, in the order it sent them. Runs on the transport's thread and must not block.
     ///
-    /// A peer's frames are delivered by one call at a time, and none of an older boot or connection after the first one of
-    /// a newer. They can come before [`connected`](Self::connected): that one is about the other direction.
+    /// Calls for one peer never overlap, and frames of an older connection never follow those of a newer one. Frames
+    /// can precede [`connected`](Self::connected), which concerns the outgoing direction.
     ///
-    /// Runs under the lock that keeps older boots out, so it must not call [`Peers::ban`](crate::Peers::ban). Frames that
-    /// came together share memory: what is kept for long is better copied.
+    /// Must not call [`Peers::ban`](crate::Peers::ban), which takes the same lock. Frames of a batch share memory, so
+    /// copy any that are kept.
     fn received(&self, from: NodeId, frames: Vec<Bytes>);
 
-    /// A request.
     fn asked(&self, from: Caller, request: Bytes) -> impl Future<Output = Result<Bytes, Declined>> + Send;
 
-    /// A large transfer. Parts not taken hold the sender back. May answer before the end, which stops the sender.
+    /// Handles a large transfer with backpressure. An early response stops the sender.
     fn streamed(
         &self,
         from: Caller,
@@ -61,23 +56,21 @@ pub trait Service: Send + Sync + 'static {
     /// Frames and requests can be sent to the node from now on. Must not block.
     fn connected(&self, node: NodeId);
 
-    /// The connection that `connected` told of is gone, with all frames that were queued. Told once for each `connected`.
-    /// Must not block.
+    /// The connection closed and its queued frames were dropped. Called once per `connected`. Must not block.
     fn disconnected(&self, node: NodeId);
 
-    /// No connection to the node could be made; told for each attempt. `refusal` is why one of the two nodes refused the
-    /// other, if it did. Must not block.
+    /// A connection attempt failed. `refusal` is set if either node refused the handshake. Must not block.
     fn unreached(&self, node: NodeId, refusal: Option<Refusal>, reason: &str) {
         let _ = (node, refusal, reason);
     }
 
-    /// A node says that this one was removed from the cluster; told for each attempt to connect to it. Must not block.
+    /// A peer reports that this node was removed. Called for each connection attempt. Must not block.
     fn banned(&self, by: NodeId) {
         let _ = by;
     }
 
-    /// The handshake of another node was refused. `from` is what it says of itself, `remote` where its connection comes from,
-    /// `meant` the node that it means to reach, if it knows one. Must not block.
+    /// This node refused a handshake. `from` is the claimed identity, and `meant` the intended receiver. Must not
+    /// block.
     fn refused(&self, from: &Identity, remote: SocketAddr, meant: Option<NodeId>, refusal: Refusal) {
         let _ = (from, remote, meant, refusal);
     }

@@ -4,10 +4,9 @@ use std::{path::PathBuf, time::Duration};
 
 use crate::error::PeerError;
 
-/// Most bytes of a frame, a request, an answer or a part that the protocol carries.
+/// Maximum size of a frame, request, response or part.
 pub const FRAME_BYTES_MAX: usize = 40 << 20;
 
-/// Bounds of what is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of frames that wait for one peer.
@@ -23,9 +22,9 @@ pub struct Limits {
     pub works_in_flight: usize,
     /// Requests to one peer that may wait for days ([`Lasts::Long`](crate::Lasts)).
     pub waits_in_flight: usize,
-    /// Bytes of the requests of each of these kinds that wait for one peer.
+    /// Bytes of pending requests per class and peer.
     pub request_bytes: usize,
-    /// Connections that others opened, of all peers together.
+    /// Inbound connections from all peers.
     pub connections: usize,
 }
 
@@ -44,14 +43,13 @@ impl Default for Limits {
     }
 }
 
-/// How long things may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Opening a connection, up to the end of the handshake.
     pub connect: Duration,
-    /// A connection is pinged when nothing came for this long.
+    /// Idle time before a ping.
     pub keepalive: Duration,
-    /// It is dead when the answer does not come for this long. With `keepalive`: within three seconds by default.
+    /// Time to wait for the ping's response before closing the connection.
     pub keepalive_timeout: Duration,
     /// First delay before connecting again; doubles with each failure, with jitter.
     pub backoff_min: Duration,
@@ -72,7 +70,7 @@ impl Default for Timing {
     }
 }
 
-/// Whether connections are encrypted and their ends proven.
+/// Whether connections are encrypted and authenticated.
 ///
 /// A running cluster goes from `Off` to `Allow` on every node, then to `Require` on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,21 +103,16 @@ impl TlsFiles {
     }
 }
 
-/// How connections are secured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// Selects whether connections use TLS.
     pub mode: TlsMode,
     /// The certificates; not read with [`TlsMode::Off`].
     pub files: TlsFiles,
 }
 
-/// Settings of the transport.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerSettings {
-    /// Bounds.
     pub limits: Limits,
-    /// Times.
     pub timing: Timing,
     /// TLS; `None` is [`TlsMode::Off`].
     pub tls: Option<TlsSettings>,
@@ -134,7 +127,6 @@ impl PeerSettings {
         self.tls.as_ref().map_or(TlsMode::Off, |tls| tls.mode)
     }
 
-    /// Refuses what cannot work.
     pub(crate) fn check(&self) -> Result<(), PeerError> {
         let Limits { queue_bytes, queue_frames, frame_bytes, request_bytes, connections, .. } = self.limits;
         let Limits { asks_in_flight, works_in_flight, waits_in_flight, .. } = self.limits;
@@ -142,19 +134,19 @@ impl PeerSettings {
         let refuse = |reason| Err(PeerError::Settings { reason });
         let counts = [queue_frames, asks_in_flight, works_in_flight, waits_in_flight, connections];
         if counts.contains(&0) {
-            return refuse("limits are at least 1");
+            return refuse("limits must be at least 1");
         }
         if !(1..=FRAME_BYTES_MAX).contains(&frame_bytes) {
-            return refuse("`frame_bytes` is 1 to 32 MiB");
+            return refuse("`frame_bytes` must be between 1 byte and 40 MiB");
         }
         if queue_bytes.min(request_bytes) < frame_bytes {
-            return refuse("`queue_bytes` and `request_bytes` are at least `frame_bytes`");
+            return refuse("`queue_bytes` and `request_bytes` must be at least `frame_bytes`");
         }
         if counts.iter().any(|count| *count > 1 << 20) || request_bytes > 1 << 40 {
-            return refuse("limits are at most 1048576, and `request_bytes` is at most 1 TiB");
+            return refuse("limits must be at most 1048576, and `request_bytes` at most 1 TiB");
         }
         if [connect, keepalive, keepalive_timeout, backoff_min].contains(&Duration::ZERO) || backoff_min > backoff_max {
-            return refuse("times are above zero, and `backoff_min` is at most `backoff_max`");
+            return refuse("durations must be above zero, and `backoff_min` at most `backoff_max`");
         }
         Ok(())
     }
@@ -165,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_work_is_refused() {
+    fn invalid_settings_are_refused() {
         PeerSettings::default().check().unwrap();
         let limits = |limits| PeerSettings { limits, ..PeerSettings::default() }.check().unwrap_err().code();
         let default = Limits::default();

@@ -21,7 +21,7 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// Reads the names of a certificate; `None` if it cannot be read or is not one of a node.
+    /// Returns `None` if the certificate is malformed or names no node.
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
         let subject = Self::of_names(certificate.valid_dns_names());
@@ -35,7 +35,7 @@ impl Subject {
                 Some("") => subject.any = true,
                 Some(rest) => {
                     let number = rest.strip_prefix('-').and_then(|number| number.parse().ok());
-                    // Only the one spelling: `abide-node-01` is no name of node 1.
+                    // Accept only the canonical spelling, not `abide-node-01`.
                     subject.nodes.extend(number.filter(|number| name_of(*number) == name));
                 }
                 None => {}
@@ -44,8 +44,8 @@ impl Subject {
         subject
     }
 
-    /// The name by which a certificate may speak for `node`, or at all if the node is not known. A certificate that names
-    /// nodes is good for these only, even if it names any node as well.
+    /// Returns the name that authorizes `node`, or any name if the node is unknown. Specific names override
+    /// [`ANY_NODE`].
     pub(crate) fn name_for(&self, node: Option<NodeId>) -> Option<String> {
         match node {
             Some(node) if self.nodes.contains(&node) => Some(name_of(node)),
@@ -55,7 +55,7 @@ impl Subject {
         }
     }
 
-    /// Whether the certificate may speak for the node, or for one that has no number yet.
+    /// Returns whether the certificate is valid for `node`, which is `None` for a joining node.
     pub(crate) fn allows(&self, node: Option<NodeId>) -> bool {
         self.name_for(node).is_some()
     }
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn specific_names_bind() {
+    fn specific_names_override_wildcard() {
         let of = |names: &[&'static str]| Subject::of_names(names.iter().copied());
         let any = of(&["host.example", "abide-node"]);
         assert!(any.allows(None) && any.allows(Some(1)) && any.allows(Some(2)));

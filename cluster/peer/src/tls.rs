@@ -34,7 +34,6 @@ use crate::{
 /// The protocol id of HTTP/2 in a TLS handshake.
 const ALPN: &[u8] = b"h2";
 
-/// The certificates in force.
 pub(crate) struct Material {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -43,7 +42,6 @@ pub(crate) struct Material {
 }
 
 impl Material {
-    /// Settings for a connection that others opened.
     pub(crate) fn server(&self) -> Arc<ServerConfig> {
         self.server.clone()
     }
@@ -62,7 +60,6 @@ impl Material {
         Ok(Arc::new(config))
     }
 
-    /// Reads and checks the files.
     fn read(files: &TlsFiles) -> Result<Self, PeerError> {
         let broken = |path: &Path, reason: String| PeerError::Material { path: path.to_path_buf(), reason };
         let roots_der = certificates(&files.ca)?;
@@ -107,7 +104,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, PeerError> 
     if all.is_empty() { Err(broken("it holds no certificate".to_owned())) } else { Ok(all) }
 }
 
-/// Judges the own certificate as the peers will.
+/// Verifies this node's certificate as its peers will.
 pub(crate) fn check_chain(
     files: &TlsFiles,
     roots: &RootCertStore,
@@ -133,7 +130,7 @@ pub(crate) fn check_chain(
     Ok(())
 }
 
-/// Accepts a server's certificate if the authority signed it and it may speak for the node that is called.
+/// Accepts a certificate that the authority issued for the intended node.
 #[derive(Debug)]
 struct NodeVerifier {
     verifier: Arc<WebPkiServerVerifier>,
@@ -184,7 +181,7 @@ pub(crate) fn server_name() -> ServerName<'static> {
     ServerName::try_from(ANY_NODE).expect("it is a valid name")
 }
 
-/// When and how large the files were.
+/// The modification time and size of each file.
 type Stamp = [(SystemTime, u64); 3];
 
 /// The files, read again when they change.
@@ -195,9 +192,8 @@ pub(crate) struct TlsStore {
 }
 
 impl TlsStore {
-    /// Reads the files for the first time.
     pub(crate) fn open(files: TlsFiles, node: Option<NodeId>) -> Result<Self, PeerError> {
-        // The stamp is taken first: a change while the files are read makes them be read again.
+        // Take the stamp first, so that a change during the read triggers a reload.
         let stamp = stamp(&files).ok();
         let material = Material::read(&files)?;
         if let Some(node) = node
@@ -212,13 +208,13 @@ impl TlsStore {
     /// handshake. If the files are unusable (half written, expired), the old material stays and the next connection
     /// retries.
     pub(crate) fn current(&self) -> Arc<Material> {
-        let mut current = self.current.lock().expect("nothing panics while it holds the lock");
+        let mut current = self.current.lock().expect("the lock is not poisoned");
         let found = stamp(&self.files);
         match found {
             Ok(found) if current.0 == Some(found) => {}
             Ok(found) => match Material::read(&self.files) {
                 Ok(material) => {
-                    tracing::info!(certificate = %self.files.certificate.display(), "certificates of the node read again");
+                    tracing::info!(certificate = %self.files.certificate.display(), "node certificates reloaded");
                     *current = (Some(found), Arc::new(material));
                     self.complaints.forget(|_| true);
                 }
@@ -232,7 +228,7 @@ impl TlsStore {
     fn complain(&self, error: &PeerError) {
         crate::metrics::tls_reload_failed();
         if self.complaints.first(error.to_string()) {
-            tracing::error!(code = error.code(), %error, "changed certificates are not used; the earlier ones stay in force");
+            tracing::error!(code = error.code(), %error, "cannot reload the certificates; keeping the previous ones");
         }
     }
 }
@@ -240,7 +236,7 @@ impl TlsStore {
 fn stamp(files: &TlsFiles) -> Result<Stamp, PeerError> {
     let stamp = |path: &Path| {
         let look = || fs::metadata(path).and_then(|metadata| Ok((metadata.modified()?, metadata.len())));
-        look().map_err(|error| PeerError::file("look at", path, error))
+        look().map_err(|error| PeerError::file("inspect", path, error))
     };
     Ok([stamp(&files.ca)?, stamp(&files.certificate)?, stamp(&files.key)?])
 }

@@ -29,7 +29,7 @@ use crate::{
     settings::FRAME_BYTES_MAX,
 };
 
-/// Most bytes of a message: a frame of the largest size with what a batch may hold before it, and the tags of them all.
+/// Fits the largest frame, the rest of its batch and all protobuf tags.
 pub(crate) const MESSAGE_BYTES_MAX: usize = FRAME_BYTES_MAX + BATCH_BYTES + (128 << 10);
 /// Most bytes of a handshake.
 pub(crate) const HELLO_BYTES_MAX: usize = 16 << 10;
@@ -42,13 +42,12 @@ pub(crate) struct Wire {
     asks: Arc<OnceLock<Asks>>,
 }
 
-/// Why a call has no answer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
     /// Nothing of it was written.
     #[error("the connection was lost before the request was written")]
     Unsent,
-    /// Some of it was.
+    /// The request may have been written.
     #[error("{0}")]
     Lost(String),
 }
@@ -64,14 +63,13 @@ impl Wire {
         Grpc::with_origin(self.clone(), ORIGIN.clone()).max_decoding_message_size(bytes_max)
     }
 
-    /// The handshake.
     pub(crate) async fn hello(&self, hello: HelloRequest) -> Result<HelloReply, Status> {
         let (path, codec) = (PathAndQuery::from_static(HELLO), Exact::default());
         let reply = self.grpc(HELLO_BYTES_MAX).unary(tonic::Request::new(hello), path, codec).await?;
         Ok(reply.into_inner())
     }
 
-    /// Writes frames until there are no more, or the other side has enough.
+    /// Sends frames until the stream ends or the peer closes it.
     pub(crate) async fn send(
         &self,
         batches: impl Stream<Item = FrameBatch> + Send + 'static,
@@ -81,8 +79,7 @@ impl Wire {
         Ok(reply.into_inner())
     }
 
-    /// From now on small requests share a stream, as soon as the other side has opened it, until the connection is over. For
-    /// connections that last.
+    /// Opens the shared stream for small requests on a long-lived connection.
     pub(crate) fn share(&self, tasks: &TaskTracker, over: CancellationToken) {
         let wire = self.clone();
         tasks.spawn(async move {
@@ -107,7 +104,6 @@ impl Wire {
         });
     }
 
-    /// One request.
     pub(crate) async fn ask(&self, body: Bytes) -> Result<Bytes, AskError> {
         if let Some(asks) = self.asks.get().filter(|_| body.len() <= REQUEST_BYTES_MAX)
             && let Some(answer) = asks.ask(body.clone()).await
@@ -119,7 +115,6 @@ impl Wire {
         result(self.grpc(MESSAGE_BYTES_MAX).unary(request, path, codec).await)
     }
 
-    /// One transfer.
     pub(crate) async fn stream(
         &self,
         pieces: impl Stream<Item = StreamPiece> + Send + 'static,
@@ -165,14 +160,14 @@ impl Service<Request<Body>> for Wire {
     type Future = Pin<Box<dyn Future<Output = Result<Response<Incoming>, WireError>> + Send>>;
 
     fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), WireError>> {
-        // A call on a closed connection says so itself.
+        // `call` reports a closed connection.
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let answer = self.calls.try_send_request(request);
         Box::pin(async move {
-            // The request comes back exactly if no byte of it was handed to HTTP/2.
+            // hyper returns the request only if none of it was written.
             answer.await.map_err(|mut error| match error.take_message() {
                 Some(_) => WireError::Unsent,
                 None => WireError::Lost(describe(error.error())),

@@ -12,7 +12,7 @@ pub(crate) struct Context<'a> {
     pub(crate) wanted: &'a Wanted,
     pub(crate) seen: &'a Seen,
     pub(crate) limits: &'a Limits,
-    /// How many replicas a partition is to have.
+    /// The replication factor.
     pub(crate) factor: usize,
     replace_after_ms: u64,
 }
@@ -27,19 +27,18 @@ impl<'a> Context<'a> {
         self.wanted.nodes.get(&node).map_or(NodeState::Removed, |row| row.state())
     }
 
-    /// Whether the node answers.
     pub(crate) fn is_alive(&self, node: NodeId) -> bool {
         self.seen.alive.get(&node).is_some_and(|liveness| liveness.alive)
     }
 
-    /// Whether replicas may be and stay there.
+    /// Returns whether the node may keep its replicas.
     pub(crate) fn is_usable(&self, node: NodeId) -> bool {
         let silent_ms =
             self.seen.alive.get(&node).map_or(0, |liveness| if liveness.alive { 0 } else { liveness.silent_ms });
         self.state(node) == NodeState::Active && silent_ms < self.replace_after_ms
     }
 
-    /// Whether replicas and leaders may come to it now.
+    /// Returns whether the node may receive replicas and leaders.
     pub(crate) fn is_open(&self, node: NodeId) -> bool {
         self.state(node) == NodeState::Active && self.is_alive(node)
     }
@@ -55,35 +54,31 @@ impl<'a> Context<'a> {
         (!group.joint).then_some((group, leader))
     }
 
-    /// Whether a replica answers its leader.
+    /// Returns whether a replica is in contact with its leader.
     pub(crate) fn answers(&self, group: &GroupSeen, replica: ReplicaId) -> bool {
         let active = || group.progress.get(&replica).is_some_and(|progress| progress.active);
         self.is_alive(replica.node) && (group.leader == Some(replica) || active())
     }
 
-    /// Whether a replica has nearly everything, and answers.
     pub(crate) fn is_caught_up(&self, group: &GroupSeen, replica: ReplicaId) -> bool {
         let near = group.is_near(replica, self.limits.caught_up_entries);
         self.answers(group, replica) && group.contains(replica) && near
     }
 
-    /// Whether a majority of `voters` answers.
     pub(crate) fn has_quorum(&self, group: &GroupSeen, voters: &BTreeSet<ReplicaId>) -> bool {
         voters.iter().filter(|voter| self.answers(group, **voter)).count() > voters.len() / 2
     }
 
-    /// Whether what is led there waits for a slow disk.
     pub(crate) fn is_slow(&self, node: NodeId) -> bool {
         self.seen.alive.get(&node).is_some_and(|liveness| liveness.slow)
     }
 
-    /// Whether a replica could lead now, and may.
     pub(crate) fn can_lead(&self, group: &GroupSeen, replica: ReplicaId) -> bool {
         group.voters.contains(&replica) && self.is_open(replica.node) && self.is_caught_up(group, replica)
     }
 }
 
-/// The largest odd number that is not above `number`; 0 of 0.
+/// Rounds down to an odd number; 0 stays 0.
 pub(crate) fn odd(number: usize) -> usize {
     number - usize::from(number.is_multiple_of(2) && number > 0)
 }

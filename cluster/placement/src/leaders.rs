@@ -18,7 +18,7 @@ use abide_model::table::NodeState;
 use crate::context::Context;
 use crate::{Action, GroupSeen};
 
-/// How many partitions are led on each open node; that of meta does not count.
+/// The number of leaders on each open node, excluding meta.
 pub(crate) struct Leads(BTreeMap<NodeId, usize>);
 
 impl Leads {
@@ -51,7 +51,7 @@ impl Leads {
         }
     }
 
-    /// Hands `partition` over to the best of `heirs`.
+    /// Transfers leadership to the best successor.
     pub(crate) fn hand_over(
         &mut self,
         cx: &Context<'_>,
@@ -69,13 +69,13 @@ impl Leads {
     }
 }
 
-/// Groups to which steps may be taken, but for those that something else is done to.
+/// Returns the groups that have a leader and are not `busy`.
 fn free<'a>(cx: &Context<'a>, busy: &BTreeSet<PartitionId>) -> BTreeMap<PartitionId, (&'a GroupSeen, ReplicaId)> {
     let free = cx.wanted.placements.keys().filter(|partition| !busy.contains(partition));
     free.filter_map(|partition| Some((*partition, cx.led(*partition)?))).collect()
 }
 
-/// Transfers away from nodes that are not active, before anything else is done to a group. Those groups are busy.
+/// Moves leaders off inactive nodes and marks their groups busy. This precedes all other steps.
 pub(crate) fn urgent(cx: &Context<'_>, busy: &mut BTreeSet<PartitionId>, leads: &mut Leads) -> Vec<Action> {
     let mut actions = Vec::new();
     for (partition, (group, leader)) in free(cx, busy) {
@@ -89,8 +89,7 @@ pub(crate) fn urgent(cx: &Context<'_>, busy: &mut BTreeSet<PartitionId>, leads: 
     actions
 }
 
-/// Transfers to where leaders are wanted, a few at a time, of groups that nothing else is done to (`busy` has the others)
-/// and whose leader has not just begun.
+/// Plans a few transfers for pins and balance. Skips busy groups and new leaders.
 pub(crate) fn transfers(cx: &Context<'_>, busy: &BTreeSet<PartitionId>, leads: &mut Leads) -> Vec<Action> {
     let mut free = free(cx, busy);
     let mut actions = Vec::new();
@@ -122,15 +121,13 @@ fn heirs(cx: &Context<'_>, partition: PartitionId, group: &GroupSeen, leader: Re
     wanted.filter(|replica| *replica != leader && cx.can_lead(group, *replica)).collect()
 }
 
-/// Those of them whose disks are not slow.
 fn quick_heirs(cx: &Context<'_>, partition: PartitionId, group: &GroupSeen, leader: ReplicaId) -> Vec<ReplicaId> {
     let mut heirs = heirs(cx, partition, group, leader);
     heirs.retain(|heir| !cx.is_slow(heir.node));
     heirs
 }
 
-/// Moves leaders until on no node two more lead than on another one, at most `left` of them. Where there is no voter to
-/// move to directly, one makes room for another.
+/// Moves up to `left` leaders until node counts differ by at most one. Uses two hops if no direct move exists.
 fn balance(
     cx: &Context<'_>,
     free: BTreeMap<PartitionId, (&GroupSeen, ReplicaId)>,
@@ -157,7 +154,7 @@ fn balance(
 
 type Moves = BTreeMap<PartitionId, (ReplicaId, Vec<ReplicaId>)>;
 
-/// The move of one leader that evens out most.
+/// Returns the single move that improves the balance most.
 fn direct(moves: &Moves, leads: &Leads) -> Option<Vec<(PartitionId, ReplicaId)>> {
     let mut best: Option<(usize, PartitionId, ReplicaId)> = None;
     for (partition, (leader, heirs)) in moves {
@@ -171,7 +168,7 @@ fn direct(moves: &Moves, leads: &Leads) -> Option<Vec<(PartitionId, ReplicaId)>>
     best.map(|(_, partition, heir)| vec![(partition, heir)])
 }
 
-/// The moves of two leaders, one to where the other comes from.
+/// Returns two moves through an intermediate node.
 fn by_way_of_another(moves: &Moves, leads: &Leads) -> Option<Vec<(PartitionId, ReplicaId)>> {
     let (least, most) = (leads.0.values().min()?, leads.0.values().max()?);
     if most - least < 2 {

@@ -18,22 +18,28 @@ use crate::GroupSeen;
 use crate::context::{Context, odd};
 use crate::spread::in_zone;
 
-/// Most voters of meta.
 const META_VOTERS_MAX: usize = 5;
 
 /// The next membership step of a group.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Nothing: the members are those that are wanted.
+    /// The group has the wanted members.
     Settled,
-    /// Nothing now.
+    /// No step is possible now.
     Wait,
     /// Add learners.
-    Join { voters: BTreeSet<ReplicaId>, learners: BTreeSet<ReplicaId> },
-    /// Members change.
-    Change { voters: BTreeSet<ReplicaId>, learners: BTreeSet<ReplicaId> },
-    /// One of these leads first.
-    HandOver { heirs: BTreeSet<ReplicaId> },
+    Join {
+        voters: BTreeSet<ReplicaId>,
+        learners: BTreeSet<ReplicaId>,
+    },
+    Change {
+        voters: BTreeSet<ReplicaId>,
+        learners: BTreeSet<ReplicaId>,
+    },
+    /// Transfer leadership first.
+    HandOver {
+        heirs: BTreeSet<ReplicaId>,
+    },
 }
 
 pub(crate) fn step(
@@ -59,8 +65,8 @@ pub(crate) fn step(
     let mut goal = goal(cx, partition, &wanted, (group, leader), waits);
     let in_place: BTreeSet<ReplicaId> = group.voters.iter().copied().filter(|voter| waits(voter.node)).collect();
     if !in_place.is_empty() && (goal == group.voters || (goal.len() == 1 && goal.is_subset(&in_place))) {
-        // Nothing else is left to do, or that one would be alone with a vote that has to go: the others do without one of
-        // those, also others that are not wanted. Not for a node that is away: its next replica could not join.
+        // No other step remains, or the only voter would be one that must leave. Remove one old voter and keep all
+        // others. Choose a reachable node, so that its next replica can join.
         let here = in_place.iter().filter(|voter| cx.is_alive(voter.node));
         let goes = here.min_by_key(|voter| (**voter == leader, **voter));
         goal = group.voters.iter().copied().filter(|voter| Some(voter) != goes).collect();

@@ -12,16 +12,13 @@ use crate::members::{self, Step};
 use crate::spread::{self, Loads};
 use crate::{Seen, Wanted, target};
 
-/// Something to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Propose this in meta.
     Meta(MetaOrder),
     /// Have the leader of a group change its members.
     ChangeMembers {
-        /// Which group.
         partition: PartitionId,
-        /// The node of its leader.
         leader: NodeId,
         /// The wanted voters, encoded with [`ReplicaId::to_u64`]. They include the leader.
         voters: Vec<u64>,
@@ -29,28 +26,21 @@ pub enum Action {
         learners: Vec<u64>,
     },
     /// Have the leader of a group hand over.
-    Transfer {
-        /// Which group.
-        partition: PartitionId,
-        /// The node of its leader.
-        leader: NodeId,
-        /// The new leader.
-        to: ReplicaId,
-    },
+    Transfer { partition: PartitionId, leader: NodeId, to: ReplicaId },
 }
 
-/// How much is done at once.
+/// Limits on the work in one plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Maximum number of partitions with a joining replica.
     pub joining_max: usize,
     /// A replica has caught up when it lacks at most this many entries.
     pub caught_up_entries: u64,
-    /// Most transfers of leaders in one plan that are not urgent.
+    /// Maximum non-urgent leadership transfers per plan.
     pub transfers_max: usize,
-    /// How long a leader is left alone, in ms.
+    /// Minimum age of a leadership before a non-urgent transfer.
     pub settle_ms: u64,
-    /// Most placements that change in one plan.
+    /// Maximum placement changes per plan.
     pub places_max: usize,
 }
 
@@ -78,8 +68,8 @@ pub fn plan(wanted: &Wanted, seen: &Seen, limits: &Limits) -> Vec<Action> {
     actions
 }
 
-/// Whether `node` has nothing any more but its replica of meta: it can be removed without loss. Not while the members of
-/// some group are unknown or changing.
+/// Returns whether `node` holds only a meta replica and is safe to remove. False while any group's members are unknown
+/// or changing.
 #[must_use]
 pub fn is_empty(wanted: &Wanted, seen: &Seen, node: NodeId) -> bool {
     wanted.placements.iter().filter(|(partition, _)| **partition != PartitionId::META).all(|(partition, row)| {
@@ -100,7 +90,7 @@ fn placed(partition: PartitionId, row: &PlacementRow, nodes: &BTreeSet<NodeId>) 
     Action::Meta(MetaOrder::new(MetaAction::Place(target::order(partition, row, nodes))))
 }
 
-/// Orders partitions to where they are to be. Those whose placement is not yet what it should be are busy.
+/// Updates outdated placements and marks their partitions busy.
 fn place(cx: &Context<'_>, busy: &mut BTreeSet<PartitionId>) -> Vec<Action> {
     let mut loads = Loads::of(cx);
     let mut actions = Vec::new();
@@ -122,7 +112,7 @@ fn place(cx: &Context<'_>, busy: &mut BTreeSet<PartitionId>) -> Vec<Action> {
     actions
 }
 
-/// Brings members closer to what is wanted; those that something is done to are busy. Whether all are as they should be.
+/// Plans membership steps and marks their groups busy. Returns whether all groups are settled.
 fn change_members(
     cx: &Context<'_>,
     busy: &mut BTreeSet<PartitionId>,
@@ -135,7 +125,7 @@ fn change_members(
         *partition != PartitionId::META && group.is_some_and(|group| members::is_joining(cx, row, group))
     };
     let mut joining = in_order(cx).filter(joining).count();
-    // Every node needs meta before all else: it is how the node knows of the others.
+    // A node needs meta first, because it lists the other nodes.
     let meta = cx.wanted.placements.get(&PartitionId::META).zip(cx.seen.groups.get(&PartitionId::META));
     let meta_is_everywhere = meta
         .is_some_and(|(row, group)| !members::lacks_members(cx, row, group) && !members::is_joining(cx, row, group));

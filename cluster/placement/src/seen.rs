@@ -7,52 +7,46 @@ use abide_model::id::{NodeId, PartitionId, ReplicaId};
 /// The observed state of nodes and groups. It may be slightly stale, so the node that executes a step checks it again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Nodes that were ever heard of; others count as silent, but not for long.
+    /// A missing node counts as briefly silent.
     pub alive: BTreeMap<NodeId, Liveness>,
-    /// Groups whose leaders have told of them, that of meta included.
+    /// The reported groups, including meta.
     pub groups: BTreeMap<PartitionId, GroupSeen>,
 }
 
-/// Whether a node answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Liveness {
-    /// It does.
     pub alive: bool,
     /// Milliseconds since the last contact, capped at the time for which the observer has been listening.
     pub silent_ms: u64,
-    /// Its disk is slow, or was a moment ago: it would lead badly.
+    /// The disk was slow recently, so the node should not lead.
     pub slow: bool,
 }
 
 /// A leader's report about its group. If several replicas claim leadership, the highest term wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSeen {
-    /// The leader, if known.
     pub leader: Option<ReplicaId>,
-    /// For how long this one leads, in ms.
+    /// The age of the leadership.
     pub leader_since_ms: u64,
-    /// The term.
     pub term: u64,
     /// The voters. In a joint configuration, the incoming ones.
     pub voters: BTreeSet<ReplicaId>,
     /// Members that replicate the log but do not vote.
     pub learners: BTreeSet<ReplicaId>,
-    /// Whether members are changing: a second step is to follow.
+    /// Whether the group is in a joint configuration.
     pub joint: bool,
     /// First index that the leader's log still has.
     pub first_index: u64,
     /// Last index of the leader's log.
     pub last_index: u64,
-    /// How far the others are.
     pub progress: BTreeMap<ReplicaId, Progress>,
 }
 
-/// How far a replica is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Last index it has acknowledged; 0 when it has acknowledged nothing yet.
     pub matched: u64,
-    /// Whether it said anything of late.
+    /// Whether it responded recently.
     pub active: bool,
     /// Whether it is being sent a snapshot.
     pub snapshot: bool,
@@ -64,14 +58,12 @@ impl GroupSeen {
         self.voters.iter().chain(&self.learners).copied()
     }
 
-    /// Whether `replica` is a member.
     #[must_use]
     pub fn contains(&self, replica: ReplicaId) -> bool {
         self.voters.contains(&replica) || self.learners.contains(&replica)
     }
 
-    /// Whether a replica lacks at most `entries` of the leader's log, and gets them from there. One that waits for a
-    /// snapshot lacks everything, however short the log is.
+    /// Returns whether a replica lags by at most `entries` and needs no snapshot.
     #[must_use]
     pub fn is_near(&self, replica: ReplicaId, entries: u64) -> bool {
         let follows = |of: &Progress| {
@@ -81,7 +73,6 @@ impl GroupSeen {
         self.leader == Some(replica) || self.progress.get(&replica).is_some_and(follows)
     }
 
-    /// The member on `node`, whichever it is.
     #[must_use]
     pub fn on(&self, node: NodeId) -> Option<ReplicaId> {
         self.members().find(|replica| replica.node == node)
@@ -92,9 +83,8 @@ impl GroupSeen {
 mod tests {
     use super::*;
 
-    /// A third node without any state got a vote, because the whole log was shorter than what a replica may lack.
     #[test]
-    fn a_replica_without_state_is_not_near() {
+    fn replica_without_state_is_not_near() {
         let [leader, other] = [1, 2].map(|node| ReplicaId::first(NodeId(node)));
         let near = |first_index, progress| {
             let progress = BTreeMap::from([(other, progress)]);

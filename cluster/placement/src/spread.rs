@@ -27,7 +27,6 @@ impl Loads {
         self.0.get(&node).copied().unwrap_or_default()
     }
 
-    /// A partition is wanted on other nodes than before.
     pub(crate) fn moved(&mut self, before: &BTreeSet<NodeId>, after: &BTreeSet<NodeId>) {
         for node in before.difference(after) {
             let load = self.0.entry(*node).or_default();
@@ -45,8 +44,8 @@ pub(crate) fn in_zone<'n>(cx: &Context<'_>, nodes: impl IntoIterator<Item = &'n 
     nodes.into_iter().filter(|other| cx.zone(**other) == zone).count()
 }
 
-/// Moves of a replica to another node that spread replicas better, at most [`crate::Limits::joining_max`]: over zones
-/// first, then over nodes. Each makes the whole more even, so they come to an end.
+/// Returns up to [`crate::Limits::joining_max`] moves that balance zones first, then nodes. Each strictly improves the
+/// balance, so they terminate.
 pub(crate) fn improvements(cx: &Context<'_>) -> Vec<(PartitionId, BTreeSet<NodeId>)> {
     let open: Vec<NodeId> = cx.wanted.nodes.keys().copied().filter(|node| cx.is_open(*node)).collect();
     let mut loads = Loads::of(cx);
@@ -66,7 +65,7 @@ pub(crate) fn improvements(cx: &Context<'_>) -> Vec<(PartitionId, BTreeSet<NodeI
             let leader = cx.led(*partition).map(|(_, leader)| leader.node);
             for from in &holders {
                 for to in open.iter().filter(|node| !holders.contains(node)) {
-                    // How much less crowded its zone is. Within a zone the mover itself does not count.
+                    // Compare both zones without the moving replica.
                     let others = holders.iter().filter(|node| *node != from);
                     let (here, there) = (in_zone(cx, others.clone(), *from), in_zone(cx, others, *to));
                     let zone_gain = here.saturating_sub(there);

@@ -34,7 +34,7 @@ pub(crate) fn nodes(
             let crowd = in_zone(cx, &nodes, *node);
             (!cx.is_alive(*node), !votes, crowd, leader.node != *node, loads.on(*node), *node)
         });
-        nodes.remove(&worst.expect("there are more than a number"));
+        nodes.remove(&worst.expect("the set is not empty"));
     }
     while nodes.len() < number {
         let fresh = cx.wanted.nodes.keys().copied().filter(|node| {
@@ -46,7 +46,7 @@ pub(crate) fn nodes(
         let Some(best) = best else { break };
         nodes.insert(best);
     }
-    // No vote is given up for a node that is to be emptied or does not come back.
+    // Keep draining or dead nodes rather than reduce the number of voters.
     let votes = group.voters.iter().filter(|voter| cx.state(voter.node) != NodeState::Removed).count();
     let votes = odd(cx.factor.min(votes)).max(1);
     rest.retain(|node| cx.state(*node) != NodeState::Removed);
@@ -65,12 +65,12 @@ fn is_only_voter(group: &GroupSeen, node: NodeId) -> bool {
     group.voters.iter().all(|voter| voter.node == node)
 }
 
-/// Whether the replica that is wanted on `node` waits for another one there, which waits for it.
+/// Returns whether the wanted replica on `node` is blocked by the group's only voter on the same node.
 fn is_alone_with_itself(row: &PlacementRow, group: &GroupSeen, node: NodeId) -> bool {
     is_only_voter(group, node) && row.on(node).is_some_and(|wanted| !group.voters.contains(&wanted))
 }
 
-/// The order that makes `nodes` what is wanted: replicas that are there stay, others are new.
+/// Builds the order that places the partition on `nodes`, keeping existing replicas.
 pub(crate) fn order(partition: PartitionId, row: &PlacementRow, nodes: &BTreeSet<NodeId>) -> PlaceReplicas {
     let replica = |node: &NodeId| row.on(*node).unwrap_or(ReplicaId::first(*node)).to_u64();
     PlaceReplicas { partition: partition.0, replicas: nodes.iter().map(replica).collect(), version: row.version }

@@ -16,7 +16,6 @@ use bytes::Bytes;
 
 use crate::{Action, GroupSeen, Limits, Liveness, Progress, Seen, Wanted, plan};
 
-/// How long a round takes, in ms.
 pub(crate) const ROUND_MS: u64 = 2_500;
 /// Entries that a follower takes in one round.
 const ENTRIES_PER_ROUND: u64 = 2_500;
@@ -41,7 +40,6 @@ impl RawView for Rows {
     }
 }
 
-/// A group as it is.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Group {
     pub(crate) leader: Option<ReplicaId>,
@@ -66,9 +64,8 @@ pub(crate) struct World {
     machine: Machine,
     rows: Rows,
     pub(crate) groups: BTreeMap<PartitionId, Group>,
-    /// For how long each node is silent; 0 answers.
+    /// Milliseconds of silence per node; 0 means alive.
     pub(crate) silent: BTreeMap<NodeId, u64>,
-    /// Nodes whose disks are slow.
     pub(crate) slow: BTreeSet<NodeId>,
     pub(crate) limits: Limits,
     /// Replicas that joined since the beginning.
@@ -178,7 +175,7 @@ impl World {
         voters.iter().filter(|voter| self.is_alive(voter.node)).count() > voters.len() / 2
     }
 
-    /// Whether the group can do something: of both sets of voters while they change.
+    /// Returns whether the group has a quorum, in both voter sets if it is joint.
     pub(crate) fn works(&self, group: &Group) -> bool {
         self.has_quorum(&group.voters) && (group.outgoing.is_empty() || self.has_quorum(&group.outgoing))
     }
@@ -214,7 +211,7 @@ impl World {
         plan(&self.wanted(), &self.seen(), &self.limits)
     }
 
-    /// Time passes: nodes stay silent, followers catch up, members change for good, leaders are found.
+    /// Advances elections, replication and membership changes by one round.
     pub(crate) fn pass(&mut self) {
         for silent in self.silent.values_mut().filter(|silent| **silent > 0) {
             *silent += ROUND_MS;
@@ -250,13 +247,13 @@ impl World {
         self.groups = groups;
     }
 
-    /// Carries out a plan; steps that must never be planned are found out.
+    /// Executes a plan, and panics on an unsafe step.
     pub(crate) fn carry_out(&mut self, actions: &[Action]) {
         let mut touched = BTreeSet::new();
         for action in actions {
             match action {
                 Action::Meta(order) => {
-                    let action = order.action.clone().expect("an order orders something");
+                    let action = order.action.clone().expect("an order has an action");
                     let MetaAction::Place(place) = &action else { panic!("only placements are planned: {action:?}") };
                     assert!(touched.insert(PartitionId(place.partition)), "two actions for one partition: {actions:?}");
                     assert_eq!(self.order(action.clone()), Answer::Done, "{action:?}");
@@ -267,7 +264,7 @@ impl World {
                 }
                 Action::Transfer { partition, leader, to } => {
                     assert!(touched.insert(*partition), "two actions for one partition: {actions:?}");
-                    let group = self.groups.get_mut(partition).expect("a group that is there");
+                    let group = self.groups.get_mut(partition).expect("the group exists");
                     assert_eq!(group.leader.map(|leader| leader.node), Some(*leader));
                     assert!(group.outgoing.is_empty() && group.voters.contains(to) && group.leader != Some(*to));
                     assert!(self.silent[&to.node] == 0, "{partition} is handed over to {to}, which is silent");
@@ -302,7 +299,7 @@ impl World {
             let matched = before.matched.get(voter).copied().unwrap_or_default();
             assert!(matched > 0 && matched + 1_000 >= before.last, "{voter}: {what}");
         }
-        let group = self.groups.get_mut(&partition).expect("looked at above");
+        let group = self.groups.get_mut(&partition).expect("the group exists");
         if voters != group.voters {
             group.outgoing = std::mem::replace(&mut group.voters, voters);
         }
@@ -311,7 +308,6 @@ impl World {
         group.matched.retain(|replica, _| voters.contains(replica) || learners.contains(replica));
     }
 
-    /// One round.
     pub(crate) fn round(&mut self) -> Vec<Action> {
         let worked: BTreeSet<_> =
             self.groups.iter().filter(|(_, group)| self.works(group)).map(|(partition, _)| *partition).collect();
@@ -342,12 +338,12 @@ impl World {
         let mut quiet = 0;
         for _ in 0..1_000 {
             quiet = if self.round().is_empty() && !self.is_catching_up() { quiet + 1 } else { 0 };
-            // Longer than leaders are left alone.
+            // Longer than `settle_ms`.
             if quiet == 8 {
                 return;
             }
         }
-        panic!("it does not come to rest: {:?}", self.plan());
+        panic!("the planner does not converge: {:?}", self.plan());
     }
 }
 

@@ -13,11 +13,10 @@ use abide_model::view::{ReadError, View};
 /// The tables of meta.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// The cluster.
     pub cluster: ClusterRow,
-    /// Its nodes, those that are gone included.
+    /// Includes removed nodes.
     pub nodes: BTreeMap<NodeId, NodeRow>,
-    /// Where partitions are wanted, that of meta included.
+    /// Includes meta.
     pub placements: BTreeMap<PartitionId, PlacementRow>,
     /// Settings that are not at their default.
     pub settings: BTreeMap<String, String>,
@@ -45,7 +44,6 @@ impl Wanted {
         }))
     }
 
-    /// The number that holds for a setting.
     #[must_use]
     pub fn number(&self, setting: &Setting) -> u64 {
         setting.number(self.settings.get(setting.name).map(String::as_str))

@@ -13,7 +13,7 @@ pub(crate) fn founder() -> u64 {
     ReplicaId::first(NodeId(1)).to_u64()
 }
 
-/// The row among rows that were loaded, if it is the one that the manifest speaks of.
+/// Reads the loaded applied row and checks it against the manifest.
 pub(crate) fn read<S: StateStore>(view: &Overlay<S>, manifest: &Manifest) -> Result<AppliedRow, RestoreError> {
     let partition = manifest.meta.partition;
     let row = view.get::<Applied>(&()).map_err(error::rows(partition))?.unwrap_or_default();
@@ -22,11 +22,11 @@ pub(crate) fn read<S: StateStore>(view: &Overlay<S>, manifest: &Manifest) -> Res
     {
         return Ok(row);
     }
-    let reason = format!("its rows are those of index {}, its manifest says {}", row.index, meta.index);
+    let reason = format!("its rows have index {}, but its manifest has {}", row.index, meta.index);
     Err(SnapshotError::Damaged { object: manifest.id().to_string(), reason }.into())
 }
 
-/// The row for a group of one: the founding node decides alone until others join.
+/// Makes the founding node the only member.
 pub(crate) fn alone(row: AppliedRow, position: LogPosition) -> AppliedRow {
     AppliedRow {
         index: position.index,
@@ -40,13 +40,12 @@ pub(crate) fn alone(row: AppliedRow, position: LogPosition) -> AppliedRow {
     }
 }
 
-/// Replaces the row.
 pub(crate) fn write<S: StateStore>(store: &S, partition: PartitionId, row: &AppliedRow) -> Result<(), RestoreError> {
     let row = (Applied::encode_key(&()).to_vec().into(), Applied::encode_value(row));
     Ok(load_rows(store, partition.0, 0, [row])?)
 }
 
-/// A log that begins behind `start`, of the founding node's replica.
+/// Returns the write that starts the founder's log after `start`.
 pub(crate) fn log(partition: PartitionId, start: LogPosition) -> LogWrite {
     LogWrite {
         partition: partition.0,
@@ -62,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_decided_before_decides_no_more() {
+    fn restored_row_has_only_the_founder() {
         let row = AppliedRow {
             index: 70,
             term: 4,

@@ -10,9 +10,9 @@ use crate::{PassedOver, RestoreError};
 /// Snapshots that may be restored, newest first.
 pub(crate) struct Candidates<'a> {
     repository: &'a Repository,
-    /// Those that are not looked at, by index.
+    /// Unread snapshots, by index.
     left: BTreeMap<u64, Vec<SnapshotId>>,
-    /// Those of the index that is being tried, the newest last.
+    /// Snapshots at the current index, newest last.
     ready: Vec<(SnapshotId, Manifest)>,
     as_of: Option<Millis>,
     /// Candidates that turned out to be unusable.
@@ -20,7 +20,7 @@ pub(crate) struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    /// Those of `partition` that were made no later than `as_of`.
+    /// Lists the snapshots of `partition`. Those created after `as_of` will be skipped.
     pub(crate) async fn of(
         repository: &'a Repository,
         partition: PartitionId,
@@ -53,21 +53,19 @@ impl<'a> Candidates<'a> {
                     Err(error) => return Err(error.into()),
                 }
             }
-            // A partition that stands still has several of one index, and their names are in no order.
+            // An idle partition has several snapshots per index, and their ids are unordered.
             self.ready.sort_by_key(|(_, manifest)| manifest.meta.created_at);
         }
     }
 
-    /// Takes note that one cannot be used.
     pub(crate) fn pass(&mut self, id: SnapshotId, error: &abide_snapshot::SnapshotError) {
         tracing::warn!(snapshot = %id, code = error.code(), %error, "a snapshot cannot be used");
         self.passed.push(PassedOver { id, code: error.code(), reason: error.to_string() });
     }
 
-    /// Why there is none.
     pub(crate) fn exhausted(self, partition: PartitionId) -> RestoreError {
         let reason = match (self.passed.first(), self.as_of) {
-            (Some(first), _) => format!("of {} none is sound, `{}`: {}", self.passed.len(), first.id, first.reason),
+            (Some(first), _) => format!("none of {} is sound; `{}`: {}", self.passed.len(), first.id, first.reason),
             (None, Some(_)) => "none was made by then".to_owned(),
             (None, None) => "there is none".to_owned(),
         };

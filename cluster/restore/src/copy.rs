@@ -24,18 +24,15 @@ pub struct CopyOrder {
     pub data: PathBuf,
     /// Whether entries of the log that are not in the tables may be left out.
     pub allow_incomplete: bool,
-    /// The current time.
     pub now: Millis,
-    /// The level of features that a reader has to know.
+    /// The feature level that a reader needs.
     pub features: u32,
 }
 
-/// A partition that was copied.
 #[derive(Clone, Debug)]
 pub struct Copied {
-    /// Its snapshot.
     pub created: Created,
-    /// Entries of the log that it lacks.
+    /// Number of log entries that the snapshot lacks.
     pub missing: u64,
 }
 
@@ -48,7 +45,6 @@ pub struct Copied {
 /// [`RestoreError`]; snapshots that were made by then stay.
 pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Vec<Copied>, RestoreError> {
     let identity = DataDir::look(&order.data)?.ok_or_else(|| RestoreError::NoNode { path: order.data.clone() })?;
-    // Holding this value locks the folder.
     let folder = DataDir::open_or_create(&order.data, &expected(&identity))?;
     let mut log = FjallLog::open(&folder.log_dir(), FjallLogSettings::default())?;
     let state = Arc::new(FjallState::open(&folder.state_dir(), FjallStateSettings::default())?);
@@ -64,7 +60,7 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Vec<
         if missing > 0 && !order.allow_incomplete {
             return Err(RestoreError::Incomplete { partition, entries: missing });
         }
-        // Nothing is written meanwhile, so there is nothing that it could wait for.
+        // The overlay is empty, so the export is always available.
         found.extend(view.export()?.map(|export| (partition, applied, missing, export)));
     }
     let repository = Repository::open_or_create(store, &identity.cluster_id, identity.partitions).await?;
@@ -88,7 +84,7 @@ fn meta(partition: PartitionId, applied: &AppliedRow, node_id: u64, order: &Copy
         node_id,
         features: order.features,
         created_at: order.now,
-        // The node stands still, whatever others do.
+        // An offline copy belongs to no cut.
         cut: 0,
     }
 }

@@ -8,12 +8,12 @@ use abide_snapshot::Repository;
 use crate::candidates::Candidates;
 use crate::{FillOrder, PassedOver, RestoreError};
 
-/// The cuts of which snapshots are there.
+/// The cuts in a repository.
 #[derive(Debug)]
 pub(crate) struct Cuts {
-    /// Those of which every partition has a snapshot, the newest first.
+    /// The cuts that every partition has, newest first.
     pub(crate) whole: Vec<u64>,
-    /// The newest one of which any has.
+    /// The highest cut of any partition.
     pub(crate) newest: u64,
     /// Manifests that cannot be read.
     pub(crate) passed: BTreeMap<PartitionId, Vec<PassedOver>>,
@@ -53,11 +53,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_is_whole_when_every_partition_has_it() {
+    fn cut_in_every_partition_is_whole() {
         let cuts = |all: &[&[u64]]| in_common(&all.iter().map(|of| of.iter().copied().collect()).collect::<Vec<_>>());
         assert!(cuts(&[]).is_empty());
         assert_eq!(cuts(&[&[4, 5, 6], &[3, 5, 4]]), [5, 4]);
         assert!(cuts(&[&[4, 5], &[6]]).is_empty());
-        assert!(cuts(&[&[0], &[0]]).is_empty(), "of builds that knew of no cuts");
+        assert!(cuts(&[&[0], &[0]]).is_empty(), "0 is not a cut");
     }
 }

@@ -15,80 +15,33 @@ use crate::PassedOver;
 pub enum RestoreError {
     /// There is something in the folder already. Nothing was changed.
     #[error("`{}` is not empty: {reason}; restore into an empty or a new folder", path.display())]
-    NotEmpty {
-        /// The folder.
-        path: PathBuf,
-        /// A description of the existing content.
-        reason: String,
-    },
-    /// A partition has no snapshot that can be used.
+    NotEmpty { path: PathBuf, reason: String },
     #[error(
         "{partition} has no snapshot that can be restored: {reason}. To restore the other partitions, empty the folder \
          and add `--without-partition {partition}`"
     )]
-    NothingSound {
-        /// The partition.
-        partition: PartitionId,
-        /// A summary of the defects of the existing snapshots.
-        reason: String,
-        /// These.
-        passed: Vec<PassedOver>,
-    },
-    /// The place has snapshots of other clusters than was thought, or of none.
+    NothingSound { partition: PartitionId, reason: String, passed: Vec<PassedOver> },
     #[error("{reason}")]
-    WhichCluster {
-        /// The clusters found, and the remedy.
-        reason: String,
-    },
-    /// The snapshots were made by a newer version.
-    #[error(
-        "the snapshots need a program with features of level {found}, this one has {known}; use that of the newer version"
-    )]
-    NewerFeatures {
-        /// The level they need.
-        found: u32,
-        /// The level of this build.
-        known: u32,
-    },
-    /// The rows of a partition are not those of a state.
-    #[error("the state of {partition} is not as it should be: {source}")]
-    Rows {
-        /// The partition.
-        partition: PartitionId,
-        /// The failed read.
-        source: ReadError,
-    },
-    /// The log of a partition has entries that its tables lack.
+    WhichCluster { reason: String },
+    #[error("the snapshots need feature level {found}, but this program has {known}; use the newer version")]
+    NewerFeatures { found: u32, known: u32 },
+    #[error("the state of {partition} is invalid: {source}")]
+    Rows { partition: PartitionId, source: ReadError },
     #[error(
         "{partition} has {entries} entries in its log that are not in its tables, so a copy would lack them: the node was not \
          stopped properly. Start it and stop it again, or let the running node make the snapshot; `--allow-incomplete` copies \
          what is in the tables"
     )]
-    Incomplete {
-        /// The partition.
-        partition: PartitionId,
-        /// How many.
-        entries: u64,
-    },
-    /// The folder is not of a node.
+    Incomplete { partition: PartitionId, entries: u64 },
     #[error("`{}` is not the data folder of a node", path.display())]
-    NoNode {
-        /// The folder.
-        path: PathBuf,
-    },
+    NoNode { path: PathBuf },
     /// A partition to leave out does not exist, or none would remain.
     #[error("`--without-partition` takes partitions from p0 to {last}, and at least one must remain")]
-    InvalidLeftOut {
-        /// The last partition of the cluster.
-        last: PartitionId,
-    },
-    /// A snapshot could not be made or read.
+    InvalidLeftOut { last: PartitionId },
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// The databases failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The folder was refused, or could not be made.
     #[error(transparent)]
     Folder(#[from] DataDirError),
 }

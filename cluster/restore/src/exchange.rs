@@ -24,23 +24,20 @@ use abide_model::view::{RawView, ReadError, View};
 /// A mismatch of message numbers between two partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The sender.
     pub from: PartitionId,
-    /// The receiver.
     pub to: PartitionId,
     /// Messages that are lost.
     pub lost: u64,
-    /// Messages whose effects are there, and which their sender does not know of.
+    /// Messages that the receiver accepted but the restored sender has not sent.
     pub unknown: u64,
 }
 
-/// The numbers of all partitions, of sender and receiver.
+/// The sequence numbers of each pair of sender and receiver.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Exchange {
     ends: BTreeMap<(PartitionId, PartitionId), Ends>,
 }
 
-/// The numbers of both ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Ends {
     sent: u64,
@@ -52,16 +49,12 @@ struct Ends {
 /// A number that has to be raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Raise {
-    /// In whose tables.
     pub(crate) partition: PartitionId,
-    /// Which one.
     pub(crate) key: (Direction, PartitionId),
-    /// To what.
     pub(crate) last: u64,
 }
 
 impl Exchange {
-    /// Takes in the numbers of a partition.
     pub(crate) fn read(&mut self, partition: PartitionId, view: &impl RawView) -> Result<(), ReadError> {
         let mut receivers = BTreeSet::new();
         let (from, to) = Sequences::whole();
@@ -131,14 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_one_moment_stay() {
+    fn consistent_sequences_are_unchanged() {
         for (sent, kept, taken) in [(0, None, 0), (7, None, 7), (7, Some(5), 4), (7, Some(5), 6), (7, Some(5), 7)] {
             assert_eq!(settle(sent, kept, taken), (vec![], vec![]), "{sent} {kept:?} {taken}");
         }
     }
 
     #[test]
-    fn a_receiver_of_an_earlier_moment_goes_on_behind_what_is_lost() {
+    fn older_receiver_skips_lost_messages() {
         let raise = Raise { partition: B, key: (Direction::Taken, A), last: 4 };
         let gap = Gap { from: A, to: B, lost: 2, unknown: 0 };
         assert_eq!(settle(7, Some(5), 2), (vec![raise], vec![gap]));
@@ -147,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_of_an_earlier_moment_gives_no_number_twice() {
+    fn older_sender_reuses_no_number() {
         let raise = Raise { partition: A, key: (Direction::Sent, B), last: 9 };
         let gap = Gap { from: A, to: B, lost: 0, unknown: 2 };
         assert_eq!(settle(7, Some(5), 9), (vec![raise], vec![gap]));
@@ -157,7 +150,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn both_ends_fit_afterwards(sent in 0_u64..50, kept in proptest::option::of(1_u64..50), taken in 0_u64..50) {
+        fn settled_sequences_are_consistent(sent in 0_u64..50, kept in proptest::option::of(1_u64..50), taken in 0_u64..50) {
             let kept = kept.filter(|kept| *kept <= sent);
             let before = Ends { sent, kept, taken };
             let after = before.settle();

@@ -17,14 +17,14 @@ use crate::{Gap, RestoreError, applied, error, settings};
 /// The parameters for filling a store from snapshots.
 #[derive(Clone, Debug)]
 pub struct FillOrder {
-    /// Only snapshots made by then count.
+    /// Ignores snapshots created after this time.
     pub as_of: Option<Millis>,
-    /// Take the newest snapshot of each partition, although they may be of different moments: less time is lost, and perhaps
-    /// messages between partitions.
+    /// Takes each partition's newest snapshot instead of a cut. This restores newer data, but may lose messages between
+    /// partitions.
     pub newest_of_each: bool,
     /// The id of the cluster that is founded.
     pub cluster_id: String,
-    /// The level of features that this build has.
+    /// This build's feature level.
     pub features: u32,
     /// Partitions that start empty instead of being restored.
     pub without: BTreeSet<PartitionId>,
@@ -44,7 +44,7 @@ impl FillOrder {
 /// The result of filling a store.
 #[derive(Clone, Debug)]
 pub struct Filled {
-    /// Where the logs begin that belong to the tables. To be written when these are durable.
+    /// The log resets to write once the tables are durable.
     pub log: Vec<LogWrite>,
     /// The summary for the operator.
     pub report: Report,
@@ -55,17 +55,16 @@ pub struct Filled {
 /// A summary of a restore.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The cluster that the snapshots are of.
+    /// The id of the source cluster.
     pub from: String,
     /// The cluster that was founded.
     pub cluster_id: String,
-    /// The partitions.
     pub partitions: Vec<Restored>,
     /// Partitions that start empty on request.
     pub left_out: Vec<PartitionId>,
-    /// The cut that all of them belong to, if it is one: then they are of one moment.
+    /// The cut that all restored snapshots share, if any.
     pub cut: Option<u64>,
-    /// Messages between them that do not fit; see [`crate::exchange`].
+    /// See [`crate::exchange`].
     pub gaps: Vec<Gap>,
     /// Settings of the cluster that were carried over.
     pub settings: usize,
@@ -76,39 +75,30 @@ pub struct Report {
 /// A partition that was restored.
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// The snapshot.
     pub id: SnapshotId,
-    /// Time of its log: nothing later is there.
+    /// The log time up to which data was restored.
     pub log_time: Millis,
-    /// When it was made.
     pub created_at: Millis,
-    /// Rows.
     pub rows: u64,
-    /// Bytes of them.
     pub bytes: u64,
     /// Newer ones that were passed over.
     pub passed: Vec<PassedOver>,
 }
 
-/// A snapshot that looked newer, and could not be used.
+/// A newer snapshot that was unusable.
 #[derive(Clone, Debug)]
 pub struct PassedOver {
-    /// The snapshot.
     pub id: SnapshotId,
-    /// The stable code of what is wrong with it.
     pub code: &'static str,
-    /// The reason for skipping it.
     pub reason: String,
 }
 
 impl Report {
-    /// Messages that are lost.
     #[must_use]
     pub fn lost(&self) -> u64 {
         self.gaps.iter().map(|gap| gap.lost).sum()
     }
 
-    /// Messages whose senders do not know of them.
     #[must_use]
     pub fn unknown(&self) -> u64 {
         self.gaps.iter().map(|gap| gap.unknown).sum()
@@ -126,7 +116,7 @@ impl Report {
 /// snapshots are all sound. Without one, uses the newest sound snapshot of each partition and reports the mismatches.
 ///
 /// # Errors
-/// [`RestoreError`]; what is in the store then is of no use.
+/// Any error leaves the store unusable.
 pub async fn fill<S: StateStore>(
     repository: &Repository,
     order: &FillOrder,
@@ -180,7 +170,7 @@ async fn load_all<S: StateStore>(
     for cut in whole.into_iter().filter(|_| !order.newest_of_each) {
         match load_each(repository, &partitions, Choice { cut: Some(cut), ..choice }, store).await {
             Ok(loaded) => return Ok(with_passed(loaded, passed)),
-            // All of the cut before may be sound.
+            // The previous cut may be sound.
             Err(RestoreError::NothingSound { partition, passed: damaged, .. }) => {
                 passed.entry(partition).or_default().extend(damaged);
                 // Older snapshots may share the damaged part, so try this partition before loading the others again.
@@ -210,7 +200,6 @@ async fn load_each<S: StateStore>(
     Ok(loaded)
 }
 
-/// Adds what was passed over before.
 fn with_passed(mut loaded: Vec<Loaded>, mut passed: BTreeMap<PartitionId, Vec<PassedOver>>) -> Vec<Loaded> {
     for one in &mut loaded {
         let mut before = passed.remove(&one.id.partition).unwrap_or_default();
@@ -220,7 +209,7 @@ fn with_passed(mut loaded: Vec<Loaded>, mut passed: BTreeMap<PartitionId, Vec<Pa
     loaded
 }
 
-/// Makes the numbers of messages fit.
+/// Reconciles the message numbers between partitions.
 fn settle<S: StateStore>(
     loaded: &[Loaded],
     store: &S,
@@ -239,8 +228,8 @@ fn settle<S: StateStore>(
     Ok(gaps)
 }
 
-/// Makes a partition one of a single replica; returns where its log begins.
-/// The next cut has a higher number than `cut`, so that snapshots from before the restore never belong to it.
+/// Resets a partition to one replica and returns its log reset. Later cuts exceed `cut`, so they never include
+/// snapshots from before the restore.
 fn found<S: StateStore>(store: &S, loaded: &Loaded, cut: u64, keeps_id: bool) -> Result<LogWrite, RestoreError> {
     let partition = loaded.id.partition;
     let mut start = LogPosition { index: loaded.applied.index, term: loaded.applied.term };

@@ -20,15 +20,15 @@ use crate::load::blocking;
 pub struct RestoreOrder {
     /// The folder, which is empty or missing.
     pub data: PathBuf,
-    /// Only snapshots made by then count.
+    /// Ignores snapshots created after this time.
     pub as_of: Option<Millis>,
     /// As [`FillOrder::newest_of_each`].
     pub newest_of_each: bool,
-    /// The id of the cluster that is founded; that of the snapshots only when the old cluster will never be again.
+    /// The new cluster's id. Reuse the old id only if the old cluster will never run again.
     pub cluster_id: String,
-    /// The identity of the new disk, which nothing ever had.
+    /// A fresh id for the new disk.
     pub store_uuid: String,
-    /// The level of features that this build has.
+    /// This build's feature level.
     pub features: u32,
     /// As [`FillOrder::without`].
     pub without: BTreeSet<PartitionId>,

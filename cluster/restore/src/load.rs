@@ -24,11 +24,11 @@ pub(crate) struct Loaded {
 /// Which snapshots count.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Choice {
-    /// Those made by then.
+    /// Ignores snapshots created after this time.
     pub(crate) as_of: Option<Millis>,
     /// Those of this cut alone.
     pub(crate) cut: Option<u64>,
-    /// Level of features that is understood.
+    /// This build's feature level.
     pub(crate) features: u32,
 }
 
@@ -77,7 +77,6 @@ async fn load_one<S: StateStore>(
     applied::read(&Overlay::new(partition.0, Arc::clone(store)), manifest)
 }
 
-/// Does `work` where it may take its time.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
 ) -> Result<T, RestoreError> {

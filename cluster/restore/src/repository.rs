@@ -6,10 +6,7 @@ use abide_snapshot::{ObjectStore, Repository};
 
 use crate::RestoreError;
 
-/// The ids of the clusters that a store has snapshots of; those whose description cannot be read are left out.
-///
-/// # Errors
-/// All that a store may fail with.
+/// Returns the ids of the clusters that have a readable descriptor in the store.
 pub async fn clusters(store: &dyn ObjectStore) -> Result<Vec<String>, RestoreError> {
     let found = Repository::clusters(store).await?;
     Ok(found.into_iter().filter_map(|(id, described)| described.ok().map(|_| id)).collect())

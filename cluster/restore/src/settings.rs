@@ -13,20 +13,19 @@ use crate::candidates::Candidates;
 use crate::load::blocking;
 use crate::{PassedOver, RestoreError, applied};
 
-/// Where the restored meta group's log begins: behind the settings, as if its first entry had made them.
+/// The restored settings count as the first entry of the meta log.
 const START: LogPosition = LogPosition { index: 1, term: 1 };
 
 /// The result of restoring the settings.
 pub(crate) struct Carried {
-    /// Number of settings.
     pub(crate) settings: usize,
     /// Beginning of the meta group's log, if it does not begin empty.
     pub(crate) log: Option<LogWrite>,
     pub(crate) passed: Vec<PassedOver>,
 }
 
-/// Writes the settings of the newest snapshot of the meta group; there need not be one. With `keeps_id` its log begins above
-/// every index that was saved under the id: the store takes nothing older than it has.
+/// Restores the settings from the newest meta snapshot, if any. With `keeps_id`, the log starts above all saved
+/// indexes, because the store refuses older snapshots.
 pub(crate) async fn carry_over<S: StateStore>(
     repository: &Repository,
     as_of: Option<Millis>,
@@ -57,7 +56,6 @@ pub(crate) async fn carry_over<S: StateStore>(
     Ok(carried)
 }
 
-/// The rows of the settings.
 async fn read(
     repository: &Repository,
     manifest: &abide_snapshot::Manifest,

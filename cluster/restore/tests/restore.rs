@@ -1,5 +1,5 @@
 //! Restores folders from synthetic snapshots and checks their content and the refusals.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -47,7 +47,6 @@ async fn save(repository: &Repository, id: PartitionId, index: u64, features: u3
     save_for(repository, id, index, 0, features, rows).await
 }
 
-/// Saves a partition for a cut.
 async fn save_for(
     repository: &Repository,
     id: PartitionId,
@@ -120,7 +119,7 @@ impl Found {
 }
 
 #[tokio::test]
-async fn a_folder_is_that_of_a_founding_node() {
+async fn restored_folder_belongs_to_founding_node() {
     let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
     save(&repository, P0, 70, codec::features(), vec![]).await;
     save(&repository, P1, 90, codec::features(), vec![]).await;
@@ -147,7 +146,7 @@ async fn a_folder_is_that_of_a_founding_node() {
 }
 
 #[tokio::test]
-async fn ends_of_different_moments_are_made_to_fit() {
+async fn mismatched_sequences_are_reconciled() {
     let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
     // p0 has had 5 of its 9 messages acknowledged, p1 is from when it had taken 2; p1 is from before it sent the last 3.
     let waiting = (6..=9).map(|seq| row::<Outbox>(&(P1, seq), &OutboxMessage::default()));
@@ -172,7 +171,7 @@ async fn ends_of_different_moments_are_made_to_fit() {
 }
 
 #[tokio::test]
-async fn a_moment_can_be_chosen_and_there_has_to_be_one() {
+async fn restore_as_of_selects_snapshots_or_fails() {
     let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
     for index in [50, 60] {
         save(&repository, P0, index, codec::features(), vec![]).await;
@@ -193,7 +192,7 @@ async fn a_moment_can_be_chosen_and_there_has_to_be_one() {
 }
 
 #[tokio::test]
-async fn a_kept_id_begins_above_all_that_was_saved() {
+async fn kept_id_starts_above_saved_indexes() {
     let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
     save(&repository, P1, 55, codec::features(), vec![]).await;
     for index in [50, 60] {
@@ -214,7 +213,7 @@ async fn a_kept_id_begins_above_all_that_was_saved() {
 
 /// The complete cut wins, although one partition has a newer snapshot.
 #[tokio::test]
-async fn the_newest_cut_that_is_whole_is_taken() {
+async fn restore_prefers_newest_whole_cut() {
     let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
     for (id, index, cut) in [(P0, 40, 2), (P1, 45, 2), (P0, 50, 3), (P1, 55, 3), (P0, 60, 4)] {
         save_for(&repository, id, index, cut, codec::features(), vec![]).await;
@@ -233,9 +232,9 @@ async fn the_newest_cut_that_is_whole_is_taken() {
     assert_eq!(Found::open(&order.data).partition(P1).last_cut(), 4);
 }
 
-/// There is nothing to carry over of the meta group, but its snapshots are there.
+/// The meta group has snapshots, but no settings.
 #[tokio::test]
-async fn a_kept_id_without_settings_begins_above_them_too() {
+async fn kept_id_without_settings_starts_above_saved_indexes() {
     let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
     for id in [P0, P1, PartitionId::META] {
         save(&repository, id, 40, codec::features(), vec![]).await;
@@ -245,7 +244,7 @@ async fn a_kept_id_without_settings_begins_above_them_too() {
 }
 
 #[tokio::test]
-async fn what_a_newer_version_made_is_not_guessed_at() {
+async fn snapshot_from_newer_version_is_refused() {
     let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
     save(&repository, P0, 50, codec::features(), vec![]).await;
     save(&repository, P0, 60, codec::features() + 1, vec![]).await;

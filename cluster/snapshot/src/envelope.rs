@@ -1,4 +1,4 @@
-//! How the small objects of a repository are stored: version byte, BLAKE3 of the message (32 bytes), protobuf message.
+//! The encoding of a repository's small objects: version byte, BLAKE3 of the message (32 bytes), protobuf message.
 //!
 //! The embedded checksum detects damage without a second object, so it works even if the pointer is lost.
 
@@ -22,7 +22,7 @@ pub(crate) fn seal(message: &impl Message) -> (Bytes, Checksum) {
     (Bytes::from([&[FORMAT][..], &checksum, &body].concat()), checksum)
 }
 
-/// The message of a stored form. `object` is for the error.
+/// Verifies and decodes a message. `object` names it in errors.
 pub(crate) fn open<M: Message + Default>(object: &str, mut stored: Bytes) -> Result<(M, Checksum), SnapshotError> {
     let damaged = |reason: String| SnapshotError::Damaged { object: object.to_owned(), reason };
     match stored.first() {
@@ -38,7 +38,7 @@ pub(crate) fn open<M: Message + Default>(object: &str, mut stored: Bytes) -> Res
     let mut checksum = Checksum::default();
     stored.copy_to_slice(&mut checksum);
     if *blake3::hash(&stored).as_bytes() != checksum {
-        return Err(damaged("its checksum does not fit its content".into()));
+        return Err(damaged("its checksum does not match its content".into()));
     }
     let message = M::decode(stored).map_err(|error| damaged(error.to_string()))?;
     Ok((message, checksum))

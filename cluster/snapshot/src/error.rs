@@ -2,80 +2,43 @@
 
 use crate::{PartHash, SnapshotId};
 
-/// An object store could not do what it was asked.
+/// An object store operation failed. No variant carries credentials.
 ///
-/// Only [`Unavailable`](Self::Unavailable) is worth another attempt; [`Retry`](crate::Retry) makes them. No variant carries
-/// credentials.
+/// [`Retry`](crate::Retry) retries only [`Unavailable`](Self::Unavailable).
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// There is no such object.
     #[error("there is no object `{key}`")]
-    NotFound {
-        /// The object.
-        key: String,
-    },
+    NotFound { key: String },
 
-    /// A conditional write found another content than it expected. Nothing was written by this attempt.
-    #[error("object `{key}` was written by somebody else in the meantime")]
-    PreconditionFailed {
-        /// The object.
-        key: String,
-    },
+    /// The condition of a write was not met, so this attempt wrote nothing.
+    #[error("object `{key}` was changed by another writer")]
+    PreconditionFailed { key: String },
 
-    /// The store did not answer, or said that it cannot now. A write may have taken place nevertheless.
+    /// The store is unreachable or overloaded. A write may still have succeeded.
     #[error("cannot {action} `{key}`: {reason}; the store is unavailable, check the network and the service")]
-    Unavailable {
-        /// The failed operation, as a verb.
-        action: &'static str,
-        /// The object or prefix.
-        key: String,
-        /// The reason given.
-        reason: String,
-    },
+    Unavailable { action: &'static str, key: String, reason: String },
 
     /// Authentication or authorization failed.
     #[error(
         "cannot {action} `{key}`: {reason}; check the credentials, their rights on the bucket, and the node's clock"
     )]
-    Denied {
-        /// The failed operation, as a verb.
-        action: &'static str,
-        /// The object or prefix.
-        key: String,
-        /// The reason given.
-        reason: String,
-    },
+    Denied { action: &'static str, key: String, reason: String },
 
     /// The store cannot write conditionally, without which two nodes could undo each other's snapshots.
     #[error(
         "the store does not support conditional writes ({reason}); use one that does: S3, or a compatible store that \
          honours `If-None-Match` and `If-Match` of PUT"
     )]
-    Unsupported {
-        /// The store's response.
-        reason: String,
-    },
+    Unsupported { reason: String },
 
     /// The store's response is inconsistent or exceeds the limit for this kind of object.
-    #[error("object `{key}` is not what it should be: {reason}")]
-    Corrupt {
-        /// The object.
-        key: String,
-        /// A description of the defect.
-        reason: String,
-    },
+    #[error("object `{key}` is corrupt: {reason}")]
+    Corrupt { key: String, reason: String },
 
     /// The request can never succeed: a missing bucket, a wrong region, an impossible key.
     #[error("cannot {action} `{key}`: {reason}; correct the location of the snapshots in the configuration")]
-    Rejected {
-        /// The failed operation, as a verb.
-        action: &'static str,
-        /// The object or prefix.
-        key: String,
-        /// The reason given.
-        reason: String,
-    },
+    Rejected { action: &'static str, key: String, reason: String },
 }
 
 impl StoreError {
@@ -100,7 +63,6 @@ impl StoreError {
     }
 }
 
-/// A text that does not name a place for snapshots.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
     "`{text}` is not a location of snapshots: {reason}; write `s3://bucket/prefix?region=…`, `file:///folder` or the path of \
@@ -109,7 +71,6 @@ impl StoreError {
 pub struct LocationError {
     /// The text, without its query.
     pub text: String,
-    /// A description of the defect.
     pub reason: String,
 }
 
@@ -121,58 +82,36 @@ impl LocationError {
     }
 }
 
-/// Rows cannot be made a part, or bytes are not the part they were declared to be.
+/// Building or reading a part failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PartError {
-    /// The bytes are not what the descriptor declares. Nothing was taken from them.
     #[error("part `{hash}` is damaged: {reason}")]
-    Damaged {
-        /// The part, as declared.
-        hash: PartHash,
-        /// A description of the mismatch with the descriptor.
-        reason: String,
-    },
+    Damaged { hash: PartHash, reason: String },
 
-    /// The part was written by a newer version.
     #[error(
         "part `{hash}` has format version {found}, this build reads version {known}; run the newer version of the program"
     )]
-    UnknownFormat {
-        /// The part.
-        hash: PartHash,
-        /// The version found.
-        found: u8,
-        /// The newest version this build reads.
-        known: u8,
-    },
+    UnknownFormat { hash: PartHash, found: u8, known: u8 },
 
-    /// A row does not follow the one before it.
-    #[error("row {row} of the state is not behind the row before it; this is a defect of the program, report it")]
+    #[error("row {row} of the state is out of order; this is a bug, please report it")]
     Unordered {
         /// Number of the row in the stream, from 0.
         row: u64,
     },
 
-    /// A row exceeds what a part may hold.
-    #[error(
-        "row {row} of the state has {bytes} bytes, a part takes up to {max}; this is a defect of the program, report it"
-    )]
+    #[error("row {row} of the state has {bytes} bytes, but the limit is {max}; this is a bug, please report it")]
     RowTooLarge {
         /// Number of the row in the stream, from 0.
         row: u64,
         /// Bytes of key and value.
         bytes: u64,
-        /// The limit.
         max: u64,
     },
 
     /// The compressor failed, usually for want of memory.
     #[error("cannot compress a part: {reason}")]
-    Compressor {
-        /// The reason it gave.
-        reason: String,
-    },
+    Compressor { reason: String },
 }
 
 impl PartError {
@@ -193,100 +132,46 @@ impl PartError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 
-    /// A part is wrong.
     #[error(transparent)]
     Part(#[from] PartError),
 
     /// A manifest, a pointer or a cluster's description does not decode, or contradicts itself.
     #[error("`{object}` is damaged: {reason}; an older snapshot is used if there is one")]
-    Damaged {
-        /// The object, or what it is.
-        object: String,
-        /// A description of the defect.
-        reason: String,
-    },
+    Damaged { object: String, reason: String },
 
-    /// An object was written by a newer version.
     #[error(
         "`{object}` has format version {found}, this build reads version {known}; run the newer version of the program"
     )]
-    UnknownFormat {
-        /// The object, or what it is.
-        object: String,
-        /// The version found.
-        found: u8,
-        /// The newest version this build reads.
-        known: u8,
-    },
+    UnknownFormat { object: String, found: u8, known: u8 },
 
-    /// An object says that it belongs elsewhere: it was copied, swapped or forged, or the configuration is wrong.
+    /// An object belongs to another cluster, partition or snapshot.
     #[error(
-        "`{object}` is of {what} `{found}`, expected is `{expected}`; correct the cluster or the location of the snapshots"
+        "`{object}` has {what} `{found}`, expected `{expected}`; correct the cluster or the location of the \
+         snapshots"
     )]
-    Foreign {
-        /// The object, or what it is.
-        object: String,
-        /// Which property differs.
-        what: &'static str,
-        /// Its value in the object.
-        found: String,
-        /// The value it should have.
-        expected: String,
-    },
+    Foreign { object: String, what: &'static str, found: String, expected: String },
 
-    /// The place holds nothing of the cluster.
-    #[error("there are no snapshots of cluster `{cluster}` here; `clusters` lists those there are")]
-    NoCluster {
-        /// The cluster.
-        cluster: String,
-    },
+    #[error("there are no snapshots of cluster `{cluster}` here; check the location and the cluster id")]
+    NoCluster { cluster: String },
 
-    /// The rows to be written could not be read.
     #[error("cannot read the state to be written: {reason}")]
-    Rows {
-        /// The reason given by their source.
-        reason: String,
-    },
+    Rows { reason: String },
 
-    /// A newer snapshot of the partition was there first.
-    #[error("a snapshot at index {index} comes too late: `{newest}` is newer")]
-    Superseded {
-        /// Index of the snapshot that was to be made.
-        index: u64,
-        /// The newest snapshot.
-        newest: SnapshotId,
-    },
+    #[error("the snapshot at index {index} is superseded by `{newest}`")]
+    Superseded { index: u64, newest: SnapshotId },
 
-    /// A snapshot would exceed a limit of the format.
-    #[error("the snapshot has {found} {what}, the format takes up to {max}; use more partitions")]
-    LimitExceeded {
-        /// The name of the limited quantity.
-        what: &'static str,
-        /// How many there are.
-        found: u64,
-        /// The limit.
-        max: u64,
-    },
+    #[error("the snapshot has {found} {what}, but the limit is {max}; use more partitions")]
+    LimitExceeded { what: &'static str, found: u64, max: u64 },
 
-    /// The caller's description of a snapshot or cluster is impossible.
-    #[error("impossible {what}: {reason}; this is a defect of the program, report it")]
-    Invalid {
-        /// The name of the invalid item.
-        what: &'static str,
-        /// A description of the defect.
-        reason: String,
-    },
+    #[error("invalid {what}: {reason}; this is a bug, please report it")]
+    Invalid { what: &'static str, reason: String },
 
-    /// A helper thread ended early: it panicked, or the runtime shuts down.
+    /// A worker thread panicked, or the runtime is shutting down.
     #[error("work on a snapshot was interrupted: {reason}")]
-    Interrupted {
-        /// The reason.
-        reason: String,
-    },
+    Interrupted { reason: String },
 }
 
 impl SnapshotError {
@@ -308,14 +193,13 @@ impl SnapshotError {
         }
     }
 
-    /// Whether the same call may succeed later without anybody's help.
+    /// Returns whether the failure is transient.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Store(error) if error.is_retryable())
     }
 
-    /// Whether the error speaks about one snapshot, so that another one may be sound: it is damaged, misses an object, is of
-    /// another place or of a newer version.
+    /// Returns whether the error affects only one snapshot, so that another may still be usable.
     #[must_use]
     pub fn is_about_snapshot(&self) -> bool {
         match self {

@@ -4,7 +4,6 @@ use std::{fmt, str::FromStr};
 
 use abide_model::id::PartitionId;
 
-/// A text that is not the printed form of a name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not {expected}")]
 pub struct ParseNameError {
@@ -23,7 +22,6 @@ impl ParseNameError {
 pub struct PartHash(pub [u8; 32]);
 
 impl PartHash {
-    /// The name of these stored bytes.
     #[must_use]
     pub fn of(stored: &[u8]) -> Self {
         Self(*blake3::hash(stored).as_bytes())
@@ -64,7 +62,6 @@ impl FromStr for PartHash {
 /// Ordered by partition, then by index, so that the greatest of a partition is the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotId {
-    /// The partition.
     pub partition: PartitionId,
     /// Index of the last log entry that the snapshot contains.
     pub index: u64,
@@ -89,7 +86,7 @@ impl FromStr for SnapshotId {
             let tag = u32::from_str_radix(fields.next()?, 16).ok()?;
             Some(Self { partition, index, tag })
         };
-        // One printed form only: no signs, no missing or superfluous zeros, nothing behind.
+        // Accept only the canonical form.
         parse()
             .filter(|id| id.to_string() == text)
             .ok_or_else(|| ParseNameError::new(text, "a snapshot id (`snap_p`, partition, index, tag)"))
@@ -110,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn malformed_ids_are_refused() {
         for text in [
             "",
             "snap_",
@@ -132,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_is_the_greatest() {
+    fn ids_sort_by_index() {
         let id = |index| SnapshotId { partition: PartitionId(1), index, tag: 0 };
         assert!(id(1_000_000_000_000) > id(999_999_999_999));
     }

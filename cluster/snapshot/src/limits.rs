@@ -1,9 +1,9 @@
 //! Limits of the format. Readers check them before allocating memory.
 
-/// A part is closed at the first boundary its rows suggest past this many raw bytes.
+/// A part ends at the first content-defined boundary after this size.
 pub const PART_RAW_BYTES_MIN: u64 = 1 << 20;
 
-/// Raw bytes between two boundaries that rows suggest, on average. With [`PART_RAW_BYTES_MIN`] it makes parts of 2 MiB.
+/// Average distance between content-defined boundaries. With [`PART_RAW_BYTES_MIN`], parts average 2 MiB.
 pub const PART_RAW_BYTES_SPREAD: u64 = 1 << 20;
 
 /// A part is closed before it exceeds this many raw bytes, boundary or not; only a single larger row makes a larger part.

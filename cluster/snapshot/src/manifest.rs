@@ -15,16 +15,14 @@ use crate::{
 /// The kind of group that a snapshot holds. The numbers are persisted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotKind {
-    /// The state of one of the cluster's partitions.
     Partition = 1,
-    /// The cluster's own data, kept by a group of its own, whose number is none of the partitions'.
+    /// The meta group, whose number is outside the range of partitions.
     Meta = 2,
 }
 
 /// The metadata of a snapshot that is known before its first row is read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotMeta {
-    /// The kind of group.
     pub kind: SnapshotKind,
     /// The partition, or the number of the meta group.
     pub partition: PartitionId,
@@ -36,31 +34,26 @@ pub struct SnapshotMeta {
     pub log_time: Millis,
     /// Hash of the machine's state at that entry; replicas compare it.
     pub state_hash: u64,
-    /// The node that makes it.
     pub node_id: u64,
     /// Level of features that a reader must know to understand the rows.
     pub features: u32,
-    /// The maker's clock.
+    /// By the creating node's clock.
     pub created_at: Millis,
-    /// The cut that it belongs to. The snapshots of all partitions with one cut are of one moment. 0 when it is of none.
+    /// The snapshot's cut, or 0 for none. The snapshots of one cut are mutually consistent.
     pub cut: u64,
 }
 
-/// A whole snapshot: what it is of and its parts in order. Immutable once it is stored.
+/// A snapshot's metadata and parts. Immutable once stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Manifest {
-    /// The cluster.
     pub cluster_id: String,
-    /// Number of partitions of the cluster.
     pub partitions: u32,
-    /// The snapshot's origin and log position.
     pub meta: SnapshotMeta,
-    /// The parts, ordered by their keys.
+    /// In key order.
     pub parts: Vec<PartDescriptor>,
 }
 
 impl Manifest {
-    /// Number of rows of all parts.
     #[must_use]
     pub fn rows(&self) -> u64 {
         self.parts.iter().map(|part| part.rows).sum()
@@ -94,7 +87,6 @@ impl Manifest {
         self.encode().1
     }
 
-    /// The snapshot's name.
     #[must_use]
     pub fn id(&self) -> SnapshotId {
         self.id_with(&self.checksum())
@@ -129,12 +121,8 @@ impl Manifest {
         })
     }
 
-    /// The manifest of a stored form, which is known to be sound in itself then; `object` is what the error calls it.
-    ///
-    /// Whose manifest it is, is still to be compared.
-    ///
-    /// # Errors
-    /// [`SnapshotError::Damaged`] or [`SnapshotError::UnknownFormat`].
+    /// Decodes and validates a manifest. `object` names it in errors. The caller must still check its cluster and
+    /// partition.
     pub fn decode(object: &str, stored: Bytes) -> Result<(Self, [u8; 32]), SnapshotError> {
         let damaged = |reason: String| SnapshotError::Damaged { object: object.to_owned(), reason };
         check_count(stored.clone()).map_err(damaged)?;
@@ -143,15 +131,14 @@ impl Manifest {
         manifest.check().map_err(damaged)?;
         let totals = (manifest.rows(), manifest.raw_bytes(), manifest.stored_bytes());
         if totals != (message.rows, message.raw_bytes, message.stored_bytes) {
-            return Err(damaged("its totals are not those of its parts".into()));
+            return Err(damaged("its totals do not match its parts".into()));
         }
         if manifest.content_hash()[..] != message.content_hash[..] {
-            return Err(damaged("its content hash is not that of its parts".into()));
+            return Err(damaged("its content hash does not match its parts".into()));
         }
         Ok((manifest, checksum))
     }
 
-    /// Whether a snapshot can be like this.
     fn check(&self) -> Result<(), String> {
         let is_partition = self.meta.partition.0 < self.partitions;
         if is_partition != (self.meta.kind == SnapshotKind::Partition) {
@@ -170,7 +157,6 @@ impl Manifest {
         Ok(())
     }
 
-    /// Whether this may be stored; the same that [`decode`](Self::decode) will ask.
     pub(crate) fn check_new(&self) -> Result<(), SnapshotError> {
         if self.parts.len() > PARTS_MAX {
             let (found, max) = (self.parts.len() as u64, PARTS_MAX as u64);
@@ -308,7 +294,7 @@ impl PartMessage {
             rows: self.rows,
             first_key: self.first_key.clone(),
         };
-        // Before anything adds these numbers up.
+        // Validate first, so that sums cannot overflow.
         part.check().map_err(|reason| format!("part `{}`: {reason}", part.hash))?;
         Ok(part)
     }
@@ -346,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_form_is_golden() {
+    fn manifest_encoding_is_stable() {
         let (stored, checksum) = manifest().encode();
         let part = |hash: u8, key: u8| {
             [&[98, 45, 10, 32][..], &[hash; 32], &[16, 172, 2, 24, 200, 1, 32, 10, 42, 1, key]].concat()
@@ -377,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn what_contradicts_itself_is_refused() {
+    fn inconsistent_manifest_is_refused() {
         forged(|_| ()).unwrap();
         let cases: [fn(&mut ManifestMessage); 13] = [
             |m| m.kind = 0,
@@ -411,7 +397,7 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// Also what fits its checksum is decoded with care.
+        /// A valid checksum does not imply valid content.
         #[test]
         fn any_message_is_refused_or_sound(at in 0usize..200, byte: u8, cut in 0usize..200) {
             let mut body = manifest().encode().0[33..].to_vec();
@@ -426,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_found() {
+    fn manifest_flipped_or_truncated_is_refused() {
         let (stored, _) = manifest().encode();
         for bit in 0..stored.len() * 8 {
             let mut damaged = stored.to_vec();
@@ -439,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_is_refused_by_name() {
+    fn manifest_unknown_version_is_refused() {
         let mut stored = manifest().encode().0.to_vec();
         stored[0] = 2;
         let error = Manifest::decode("m", stored.into()).unwrap_err();

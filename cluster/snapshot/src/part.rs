@@ -38,7 +38,6 @@ const ZSTD_LEVEL: i32 = 3;
 /// The metadata needed to fetch and verify a part.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartDescriptor {
-    /// Its name.
     pub hash: PartHash,
     /// Bytes after decompression.
     pub raw_bytes: u64,
@@ -50,36 +49,30 @@ pub struct PartDescriptor {
     pub first_key: Bytes,
 }
 
-/// A part with its content.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Part {
-    /// The part's name and sizes.
     pub descriptor: PartDescriptor,
-    /// The stored bytes.
     pub bytes: Bytes,
 }
 
-/// Where parts end, in raw bytes. Affects which parts an unchanged state gives again, not whether they can be read.
+/// Part sizes in raw bytes. They affect the reuse of parts, but not their format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PartSizes {
-    /// No boundary before.
     pub min: u64,
-    /// Distance of suggested boundaries behind `min`, on average.
+    /// Average distance from `min` to the boundary.
     pub spread: u64,
-    /// A boundary before this is exceeded, suggested or not.
     pub max: u64,
 }
 
 impl Default for PartSizes {
-    /// [`PART_RAW_BYTES_MIN`], [`PART_RAW_BYTES_SPREAD`] and [`PART_RAW_BYTES_MAX`].
     fn default() -> Self {
         Self { min: PART_RAW_BYTES_MIN, spread: PART_RAW_BYTES_SPREAD, max: PART_RAW_BYTES_MAX }
     }
 }
 
 impl PartSizes {
-    /// Whether a part may end behind this row. Depends on the row alone, and on its size so that small and large rows make
-    /// parts of the same size.
+    /// Returns whether a part may end after this row. The odds grow with the row's size, so part sizes are independent
+    /// of row sizes.
     fn suggests_end(&self, key: &[u8], row_bytes: u64) -> bool {
         let odds = (u64::MAX / self.spread.max(1)).saturating_mul(row_bytes);
         xxh3_64(key) <= odds
@@ -105,13 +98,12 @@ impl Default for PartBuilder {
 }
 
 impl PartBuilder {
-    /// A builder of parts of the usual size.
     #[must_use]
     pub fn new() -> Self {
         Self::with_sizes(PartSizes::default())
     }
 
-    /// A builder of parts of other sizes, for tests: all replicas should cut alike.
+    /// For tests only, because all replicas should use the same sizes.
     #[must_use]
     pub fn with_sizes(sizes: PartSizes) -> Self {
         Self {
@@ -153,9 +145,6 @@ impl PartBuilder {
     }
 
     /// The last part; `None` if there was no row since the one before.
-    ///
-    /// # Errors
-    /// [`PartError::Compressor`].
     pub fn finish(mut self) -> Result<Option<Part>, PartError> {
         self.close()
     }
@@ -181,7 +170,7 @@ impl PartBuilder {
     }
 }
 
-/// The rows of a part that was found to be what its descriptor declares.
+/// The rows of a verified part.
 #[derive(Clone, Debug)]
 pub struct PartReader {
     descriptor: PartDescriptor,
@@ -209,7 +198,7 @@ impl PartReader {
             return Err(damaged("its content does not have this hash".into()));
         }
         let raw_bytes = usize::try_from(descriptor.raw_bytes).expect("check() has bounded the size");
-        // The output is given and is the decompressor's window as well: it can neither grow nor make another buffer.
+        // The fixed buffer is also the decompressor's window, which bounds memory use.
         let mut raw = vec![0; raw_bytes];
         let found = zstd::bulk::decompress_to_buffer(stored, &mut raw)
             .map_err(|error| damaged(format!("it does not decompress to {raw_bytes} bytes: {error}")))?;
@@ -228,13 +217,11 @@ impl PartReader {
         Ok(Self { descriptor: descriptor.clone(), rest, last_key })
     }
 
-    /// Returns the descriptor of the part.
     #[must_use]
     pub fn descriptor(&self) -> &PartDescriptor {
         &self.descriptor
     }
 
-    /// Key of its last row.
     #[must_use]
     pub fn last_key(&self) -> &Bytes {
         &self.last_key
@@ -254,27 +241,23 @@ impl Iterator for PartReader {
     }
 }
 
-/// Opens the parts of one snapshot one after the other, and sees to it that they are in order.
+/// Checks that the parts of a snapshot are in key order.
 #[derive(Debug, Default)]
 pub struct PartSequence {
     last_key: Option<Bytes>,
 }
 
 impl PartSequence {
-    /// The sequence before its first part.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Accepts the next part if its keys are greater than those of the part before.
-    ///
-    /// # Errors
-    /// [`PartError::Damaged`].
     pub fn accept(&mut self, part: &PartReader) -> Result<(), PartError> {
         let first_key = &part.descriptor.first_key;
         if self.last_key.as_ref().is_some_and(|last| first_key <= last) {
-            let reason = "its keys are not behind those of the part before".into();
+            let reason = "its keys do not follow those of the previous part".into();
             return Err(PartError::Damaged { hash: part.descriptor.hash, reason });
         }
         self.last_key = Some(part.last_key.clone());
@@ -283,7 +266,6 @@ impl PartSequence {
 }
 
 impl PartDescriptor {
-    /// Whether a part can have these numbers.
     pub(crate) fn check(&self) -> Result<(), String> {
         if self.raw_bytes > PART_RAW_BYTES_ACCEPTED {
             return Err(format!(
@@ -302,17 +284,17 @@ impl PartDescriptor {
     }
 }
 
-/// Looks at all rows; returns the last key.
+/// Validates all rows and returns the last key.
 fn check_rows(descriptor: &PartDescriptor, mut rest: Bytes) -> Result<Bytes, String> {
     let mut rows = 0;
     let mut last_key = Bytes::new();
     while rest.has_remaining() {
         let row = take_row(&mut rest)?;
         if rows == 0 && row.key != descriptor.first_key {
-            return Err("its first key is another one".into());
+            return Err("its first key does not match the manifest".into());
         }
         if rows > 0 && row.key <= last_key {
-            return Err(format!("row {rows} is not behind the row before it"));
+            return Err(format!("row {rows} is out of order"));
         }
         last_key = row.key;
         rows += 1;
@@ -352,7 +334,7 @@ mod tests {
         assert_eq!(reader.collect::<Vec<_>>(), rows());
     }
 
-    /// Stored parts written by any earlier build must stay readable; what the compressor makes of rows may change.
+    /// Parts from earlier builds must stay readable, even if the compressor's output changes.
     #[test]
     fn stored_bytes_of_earlier_builds_are_readable() {
         let stored = [
@@ -370,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_order_is_refused() {
+    fn unordered_rows_are_refused() {
         let mut builder = PartBuilder::new();
         builder.push(Bytes::from("b"), b"").unwrap();
         for key in ["b", "a", ""] {
@@ -385,7 +367,7 @@ mod tests {
 
     /// The descriptor matches, so only decoding can detect the malformed rows.
     #[test]
-    fn nonsense_behind_a_right_hash_is_refused() {
+    fn malformed_rows_with_valid_hash_are_refused() {
         let cases: [(&str, &[u8]); 7] = [
             ("SN012", &[2, 10, 0]),
             ("SN011", &[1, 10, 5, 10, 1, b'a']),
@@ -409,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_does_not_go_off() {
+    fn decompression_bomb_is_refused() {
         let stored = zstd::bulk::compress(&vec![0; 100 << 20], ZSTD_LEVEL).unwrap();
         assert!(stored.len() < 1 << 20);
         for raw_bytes in [0, 1, 1000, PART_RAW_BYTES_ACCEPTED, 100 << 20, u64::MAX] {

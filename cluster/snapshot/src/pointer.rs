@@ -9,10 +9,9 @@ use crate::{SnapshotError, SnapshotId, envelope};
 /// Layout of a repository that this build reads, and the one it writes.
 pub const REPOSITORY_FORMAT: u32 = 1;
 
-/// Which cluster the snapshots are of. Written once, before the first snapshot.
+/// Identifies the cluster of a repository. Written once, before the first snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterDescriptor {
-    /// The cluster.
     pub cluster_id: String,
     /// Number of partitions; fixed for the life of the cluster.
     pub partitions: u32,

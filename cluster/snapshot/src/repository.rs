@@ -1,7 +1,7 @@
 //! All snapshots of a cluster in one store.
 //!
 //! ```text
-//! <cluster id>/cluster                     whose snapshots these are, see [`ClusterDescriptor`]
+//! <cluster id>/cluster                     identifies the cluster, see [`ClusterDescriptor`]
 //! <cluster id>/probe                       shows that the store honours conditions
 //! <cluster id>/p0003/parts/<name>          parts, by content; shared by the snapshots of the partition
 //! <cluster id>/p0003/snapshots/<id>        manifests
@@ -41,10 +41,10 @@ pub use create::{Created, PointerMove, REUSE_AGE};
 pub use cuts::{CutIndex, WholeCut};
 pub use read::{Latest, Skipped, Verified};
 
-/// Requests of one call that are under way at a time.
+/// Maximum concurrent requests per call.
 const REQUESTS_MAX: usize = 8;
 
-/// Parts of one call that are held at a time while they are sent or read: what a call takes of memory.
+/// Maximum parts in flight per call, which bounds its memory.
 const PARTS_HELD_MAX: usize = 4;
 
 /// The snapshots of one cluster. Clones share the store.
@@ -57,10 +57,9 @@ pub struct Repository {
     cut_cache: cuts::CutCache,
 }
 
-/// A snapshot that is listed. Whether it is sound, only a look at it tells.
+/// A listed snapshot, not yet verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listed {
-    /// The snapshot.
     pub id: SnapshotId,
     /// When its manifest was written, in milliseconds since the epoch, by the store's clock.
     pub modified_ms: u64,
@@ -77,11 +76,11 @@ impl Repository {
         }
     }
 
-    /// Opens the snapshots of a cluster that is known, to make new ones; the first time describes it in the store.
+    /// Opens a cluster's repository for writing, and creates its descriptor if it is missing.
     ///
     /// # Errors
-    /// [`SnapshotError::Foreign`] if the store has the cluster with another number of partitions,
-    /// [`StoreError::Unsupported`] if it does not honour conditions, and all that a store may fail with.
+    /// [`SnapshotError::Foreign`] if the number of partitions differs, [`StoreError::Unsupported`] without conditional
+    /// writes, or any store error.
     pub async fn open_or_create(
         store: Arc<dyn ObjectStore>,
         cluster_id: &str,
@@ -92,7 +91,7 @@ impl Repository {
             return Err(SnapshotError::Invalid { what: "cluster", reason: "it has no partitions".into() });
         }
         let cluster = ClusterDescriptor { cluster_id: cluster_id.to_owned(), partitions, format: REPOSITORY_FORMAT };
-        // Each time: the store behind a location may have become another one.
+        // Probe every time, because the store may have been replaced.
         probe_conditions(&*store, &format!("{cluster_id}/probe")).await?;
         let repository = match Self::open(Arc::clone(&store), cluster_id).await {
             Err(SnapshotError::NoCluster { .. }) => {
@@ -109,21 +108,14 @@ impl Repository {
         Ok(repository)
     }
 
-    /// Opens the snapshots of a cluster of which nothing else is left.
-    ///
-    /// # Errors
-    /// [`SnapshotError::NoCluster`], [`SnapshotError::Foreign`], [`SnapshotError::Damaged`], and all that a store may fail
-    /// with.
+    /// Opens an existing repository, or fails with [`SnapshotError::NoCluster`].
     pub async fn open(store: Arc<dyn ObjectStore>, cluster_id: &str) -> Result<Self, SnapshotError> {
         check_cluster_id(cluster_id)?;
         let cluster = read_cluster(&*store, cluster_id).await?;
         Ok(Self::new(store, cluster))
     }
 
-    /// The clusters that the store has snapshots of, each with its description, or why that cannot be read.
-    ///
-    /// # Errors
-    /// All that a store may fail with while it lists.
+    /// Lists the clusters in the store, each with its descriptor or the error from reading it.
     pub async fn clusters(
         store: &dyn ObjectStore,
     ) -> Result<Vec<(String, Result<ClusterDescriptor, SnapshotError>)>, SnapshotError> {
@@ -140,7 +132,6 @@ impl Repository {
         Ok(found)
     }
 
-    /// Whose snapshots these are.
     #[must_use]
     pub fn cluster(&self) -> &ClusterDescriptor {
         &self.cluster
@@ -152,8 +143,7 @@ impl Repository {
         self.store.describe()
     }
 
-    /// Does everything on the thread that asks, also what takes its time: cutting, compressing, checking. Needs no runtime
-    /// then, and does the same steps in the same order each time, which a simulator wants.
+    /// Runs CPU-heavy work on the calling thread. This needs no runtime and is deterministic, for the simulator.
     #[must_use]
     pub fn on_calling_thread(self) -> Self {
         Self { on_calling_thread: true, ..self }
@@ -163,16 +153,13 @@ impl Repository {
     /// next creation: use [`latest`](Self::latest) to choose a snapshot to restore.
     ///
     /// # Errors
-    /// [`SnapshotError::Damaged`] and the like if the pointer cannot be read, and all that a store may fail with.
+    /// Fails if the pointer is damaged or the store fails.
     pub async fn pointed(&self, partition: PartitionId) -> Result<Option<SnapshotId>, SnapshotError> {
         let Some((pointer, _)) = self.pointer(partition).await? else { return Ok(None) };
         Ok(Some(pointer?.snapshot))
     }
 
-    /// The snapshots of a partition, newest first.
-    ///
-    /// # Errors
-    /// All that a store may fail with.
+    /// Lists the snapshots of a partition, newest first.
     pub async fn list(&self, partition: PartitionId) -> Result<Vec<Listed>, SnapshotError> {
         let prefix = self.snapshots(partition);
         let page = list_all(&*self.store, &prefix, Depth::Children).await?;
@@ -186,11 +173,7 @@ impl Repository {
         Ok(ids)
     }
 
-    /// The manifest of a snapshot, which is sound and of this cluster and partition then.
-    ///
-    /// # Errors
-    /// [`StoreError::NotFound`], [`SnapshotError::Damaged`], [`SnapshotError::Foreign`], [`SnapshotError::UnknownFormat`],
-    /// and all that a store may fail with.
+    /// Reads a manifest, and verifies its content, cluster and partition.
     pub async fn manifest(&self, id: SnapshotId) -> Result<Manifest, SnapshotError> {
         let key = self.manifest_key(id);
         let object = self.store.get(&key, MANIFEST_BYTES_MAX).await?;
@@ -204,13 +187,12 @@ impl Repository {
         Ok(manifest)
     }
 
-    /// Whether a manifest is of this cluster.
     fn check_owner(&self, object: &str, manifest: &Manifest) -> Result<(), SnapshotError> {
         same(object, "cluster", &manifest.cluster_id, &self.cluster.cluster_id)?;
         same(object, "number of partitions", &manifest.partitions, &self.cluster.partitions)
     }
 
-    /// The pointer of a partition and its version; an error inside is about the pointer's content.
+    /// Returns a partition's pointer and its version. The inner error reports a damaged pointer.
     async fn pointer(
         &self,
         partition: PartitionId,
@@ -229,7 +211,7 @@ impl Repository {
         Ok(Some((pointer, Some(object.tag))))
     }
 
-    /// Asks for all parts of a snapshot; returns those that are missing or of another size, with the reason.
+    /// Returns an error for each part that is missing or has the wrong size.
     async fn look_at_parts(&self, manifest: &Manifest) -> Result<Vec<SnapshotError>, SnapshotError> {
         let partition = manifest.meta.partition;
         let looks = stream::iter(manifest.parts.clone()).map(|part| async move {
@@ -243,7 +225,7 @@ impl Repository {
         Ok(faults.into_iter().flatten().collect())
     }
 
-    /// Whether the store has a part in its size; returns when it was written.
+    /// Checks a part's size and returns its modification time.
     async fn look_at_part(&self, partition: PartitionId, part: &PartDescriptor) -> Result<u64, SnapshotError> {
         let found = self.store.head(&self.part_key(partition, part.hash)).await?;
         if found.bytes != part.stored_bytes {
@@ -297,7 +279,7 @@ fn check_cluster_id(cluster_id: &str) -> Result<(), SnapshotError> {
     if cluster_id.len() <= 100 && is_segment(cluster_id) {
         return Ok(());
     }
-    let reason = "it has up to 100 letters, digits, `.`, `_` and `-`, and does not begin with a dot".into();
+    let reason = "it must have up to 100 letters, digits, `.`, `_` and `-`, and must not begin with a dot".into();
     Err(SnapshotError::Invalid { what: "cluster id", reason })
 }
 

@@ -22,28 +22,22 @@ pub use retry::{Retry, RetryPolicy};
 #[cfg(feature = "s3")]
 pub use s3::S3Store;
 
-/// The answer of a store, once it comes. Boxed, so that stores can be chosen at run time.
+/// Boxed, so that the store can be chosen at run time.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
-/// A version of an object: equal for equal content, and the store's own secret otherwise.
+/// An opaque version of an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tag(pub String);
 
-/// An object with its content.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Object {
-    /// The content.
     pub bytes: Bytes,
-    /// Its version.
     pub tag: Tag,
 }
 
-/// The metadata of an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObjectInfo {
-    /// Its key.
     pub key: String,
-    /// Size in bytes.
     pub bytes: u64,
     /// When it was last written, in milliseconds since the epoch, by the store's clock.
     pub modified_ms: u64,
@@ -58,7 +52,6 @@ pub enum Depth {
     Children,
 }
 
-/// A page of a listing.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
     /// Objects, in the order of their keys.
@@ -69,12 +62,11 @@ pub struct Page {
     pub next: Option<String>,
 }
 
-/// A place for objects: byte strings under keys.
+/// Stores byte strings under keys.
 ///
-/// Keys are segments with slashes between; a segment consists of letters, digits, `.`, `_` and `-` and does not begin with
-/// a dot (see [`check_key`]). A write is there completely or not at all, durable once it is answered, and seen by every
-/// later read. A failed write may have taken place, unless the error is
-/// [`PreconditionFailed`](StoreError::PreconditionFailed). Dropping an answer before it comes leaves the same uncertainty.
+/// A key consists of segments separated by slashes. A segment has letters, digits, `.`, `_` and `-`, and no leading
+/// dot. Writes are atomic, durable on return and visible to all later reads. A failed or cancelled write may have
+/// succeeded, unless the error is [`PreconditionFailed`](StoreError::PreconditionFailed).
 pub trait ObjectStore: Send + Sync + 'static {
     /// Describes the store for log messages, without credentials.
     fn describe(&self) -> String;
@@ -84,7 +76,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Fails with [`StoreError::NotFound`], and with [`StoreError::Corrupt`] if it is larger.
     fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> Answer<'a, Object>;
 
-    /// Writes the object, whatever was there.
+    /// Writes the object unconditionally.
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag>;
 
     /// Writes the object if there is none; otherwise fails with [`StoreError::PreconditionFailed`].
@@ -104,10 +96,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()>;
 }
 
-/// Whether every store can have an object under this key.
-///
-/// # Errors
-/// [`StoreError::Rejected`].
+/// Rejects a key that is not valid in every store.
 pub fn check_key(action: &'static str, key: &str) -> Result<(), StoreError> {
     if key.len() <= OBJECT_KEY_BYTES_MAX && key.split('/').all(is_segment) {
         return Ok(());
@@ -115,7 +104,7 @@ pub fn check_key(action: &'static str, key: &str) -> Result<(), StoreError> {
     Err(StoreError::Rejected {
         action,
         key: key.escape_debug().to_string(),
-        reason: "it is no key of an object".into(),
+        reason: "it is not a valid object key".into(),
     })
 }
 
@@ -124,7 +113,7 @@ pub(crate) fn check_prefix(prefix: &str) -> Result<(), StoreError> {
     if prefix.is_empty() {
         return Ok(());
     }
-    let reason = || "the prefix of a listing ends with a slash".into();
+    let reason = || "the prefix of a listing must end with a slash".into();
     let inner = prefix.strip_suffix('/').ok_or_else(|| StoreError::Rejected {
         action: "list",
         key: prefix.escape_debug().to_string(),
@@ -133,7 +122,6 @@ pub(crate) fn check_prefix(prefix: &str) -> Result<(), StoreError> {
     check_key("list", inner)
 }
 
-/// Whether a text can stand between two slashes of a key.
 pub(crate) fn is_segment(text: &str) -> bool {
     let is_fine = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     !text.is_empty() && !text.starts_with('.') && text.bytes().all(is_fine)
@@ -146,7 +134,7 @@ pub(crate) async fn list_all(store: &dyn ObjectStore, prefix: &str, depth: Depth
         let page = store.list(prefix, depth, all.next.as_deref()).await?;
         all.objects.extend(page.objects);
         all.folders.extend(page.folders);
-        // A store that repeats itself would keep us forever.
+        // A repeated token would loop forever.
         if page.next.is_none() || page.next == all.next {
             all.next = None;
             return Ok(all);
@@ -155,11 +143,11 @@ pub(crate) async fn list_all(store: &dyn ObjectStore, prefix: &str, depth: Depth
     }
 }
 
-/// Finds out whether the store honours conditions, by writing `key` twice. Some stores ignore what they do not know, and
-/// then two nodes would undo each other's writes without anybody noticing.
+/// Checks that the store honours conditional writes. Some stores silently ignore the conditions, which lets nodes
+/// overwrite each other.
 ///
 /// # Errors
-/// [`StoreError::Unsupported`] if it does not; anything else if it cannot be told.
+/// [`StoreError::Unsupported`] if it does not, or any store error.
 pub async fn probe_conditions(store: &dyn ObjectStore, key: &str) -> Result<(), StoreError> {
     let ignored = |which: &str| StoreError::Unsupported { reason: format!("it ignores `{which}`") };
     match store.put_if_absent(key, Bytes::from_static(b"probe")).await {
@@ -184,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_that_are_no_keys_are_refused() {
+    fn invalid_keys_are_refused() {
         for key in ["a", "a/b-c_d.e/0", "A.b"] {
             check_key("put", key).unwrap();
         }

@@ -1,6 +1,6 @@
 //! Interrupts creations and collections at every step, also with concurrent writers. The newest snapshot stays readable,
 //! the pointer never moves back, and leftovers are collected later.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod common;
 
@@ -20,7 +20,7 @@ use crate::common::{Fate, Faulty, P3, create, read, repository, rows};
 
 const LATEST: &str = "c1/p0003/latest";
 
-/// The process dies at its `n`th operation, which is carried out or not; nothing it asks for afterwards is.
+/// Simulates a crash at the `n`th operation. All later ones are lost.
 fn die_at(faulty: &Faulty, n: u64, fate: Fate) {
     let mut number = 0;
     faulty.set_rule(move |_, _| {
@@ -45,7 +45,7 @@ async fn is_clean(memory: &MemoryStore, repository: &Repository) {
 }
 
 #[tokio::test]
-async fn a_creation_may_end_at_every_step() {
+async fn creation_survives_crash_at_any_step() {
     for fate in [Fate::Lost, Fate::AnswerLost] {
         let mut steps = 0;
         loop {
@@ -81,7 +81,7 @@ async fn a_creation_may_end_at_every_step() {
 }
 
 #[tokio::test]
-async fn a_first_creation_may_end_at_every_step() {
+async fn first_creation_survives_crash_at_any_step() {
     let mut steps = 0;
     loop {
         let faulty = Faulty::new(MemoryStore::new());
@@ -109,7 +109,7 @@ async fn a_first_creation_may_end_at_every_step() {
 }
 
 #[tokio::test]
-async fn a_collection_may_end_at_every_step() {
+async fn collection_survives_crash_at_any_step() {
     for fate in [Fate::Lost, Fate::AnswerLost] {
         let mut steps = 0;
         loop {
@@ -138,7 +138,7 @@ async fn a_collection_may_end_at_every_step() {
 }
 
 #[tokio::test]
-async fn what_is_young_is_not_collected() {
+async fn young_parts_are_not_collected() {
     let memory = MemoryStore::new();
     let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
     let repository = repository(&store).await;
@@ -154,11 +154,11 @@ async fn what_is_young_is_not_collected() {
     let collected = collect(1_060_001).await;
     assert_eq!((collected.removed_parts, collected.removed_bytes), (1, 6));
     assert!(memory.content(&orphan).is_none());
-    assert!(memory.content("c1/p0003/parts/README").is_some(), "who put it there may want it");
+    assert!(memory.content("c1/p0003/parts/README").is_some(), "foreign objects stay");
 }
 
 #[tokio::test]
-async fn what_a_damaged_snapshot_names_is_not_collected() {
+async fn parts_of_damaged_snapshot_are_not_collected() {
     let memory = MemoryStore::new();
     let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
     let repository = repository(&store).await;
@@ -173,13 +173,13 @@ async fn what_a_damaged_snapshot_names_is_not_collected() {
     let collected = collect(2).await;
     assert_eq!((collected.kept, collected.damaged), (vec![created[3].id, created[1].id], vec![created[2].id]));
     assert_eq!((collected.removed, collected.removed_parts), (vec![created[0].id], 0));
-    // It was a bad day of the store.
+    // The damage was transient.
     memory.overwrite(&damaged, content);
     let collected = collect(2).await;
     assert_eq!(collected.kept, [created[3].id, created[2].id]);
     assert!(collected.removed_parts > 0);
     assert!(repository.verify(created[2].id, true).await.unwrap().is_sound());
-    // Damage in what is not kept holds nothing up.
+    // Damage to an obsolete snapshot does not block the collection.
     memory.overwrite(&damaged, "damaged");
     let collected = collect(1).await;
     assert_eq!((collected.removed, collected.damaged), (vec![created[2].id], vec![]));
@@ -187,7 +187,7 @@ async fn what_a_damaged_snapshot_names_is_not_collected() {
 
 /// A snapshot is finished while another node collects: its parts stay, however old they are.
 #[tokio::test]
-async fn a_collection_sees_what_was_finished_meanwhile() {
+async fn collection_keeps_parts_of_concurrent_snapshot() {
     let memory = MemoryStore::new();
     let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
     let other = repository(&store).await;
@@ -213,7 +213,7 @@ async fn a_collection_sees_what_was_finished_meanwhile() {
 
 /// Two nodes save the same index. One collects when the other has written its manifest, and moves the pointer next.
 #[tokio::test]
-async fn a_collection_leaves_what_the_pointer_may_move_to() {
+async fn collection_keeps_possible_pointer_targets() {
     let memory = MemoryStore::new();
     let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
     let repository = repository(&store).await;
@@ -236,9 +236,8 @@ async fn a_collection_leaves_what_the_pointer_may_move_to() {
     assert!(!collected.removed.is_empty());
 }
 
-/// Snapshots whose parts are gone do not count: what is behind them is kept instead.
 #[tokio::test]
-async fn what_is_not_sound_does_not_count() {
+async fn damaged_snapshots_do_not_count_for_retention() {
     let memory = MemoryStore::new();
     let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
     let repository = repository(&store).await;
@@ -257,7 +256,7 @@ async fn what_is_not_sound_does_not_count() {
     assert_eq!((collected.kept, collected.damaged), (vec![ids[3], ids[1]], vec![ids[2]]));
     assert_eq!(collected.removed, [ids[0]]);
     assert!(collected.removed_parts > 0);
-    // The pointer's own: nothing is removed until there is another.
+    // Nothing is removed while the pointer's target is damaged.
     memory.overwrite(&part_of(3, 2), "short");
     let collected = repository.collect(P3, 1, Duration::ZERO, 10_000_000).await.unwrap();
     assert_eq!((collected.kept, collected.removed), (vec![ids[1]], vec![]));
@@ -267,9 +266,9 @@ async fn what_is_not_sound_does_not_count() {
     is_clean(&memory, &repository).await;
 }
 
-/// The store says that it has written a part, and has not: found before anything relies on it.
+/// The store acknowledges a part without writing it.
 #[tokio::test]
-async fn an_upload_that_did_not_take_place_is_found() {
+async fn lost_upload_is_detected() {
     let faulty = Faulty::new(MemoryStore::new());
     let store: Arc<dyn ObjectStore> = Arc::new(faulty.clone());
     let repository = repository(&store).await;
@@ -289,7 +288,7 @@ async fn an_upload_that_did_not_take_place_is_found() {
 }
 
 fn pointed(memory: &MemoryStore) -> u64 {
-    // The message of the pointer: the index is its third field, behind the cluster and the partition.
+    // The index is the pointer's third field.
     memory.content(LATEST).map_or(0, |stored| {
         let index = &stored[33 + 4 + 2 + 1..];
         assert_eq!(stored[33 + 4 + 2], 24);
@@ -306,7 +305,7 @@ fn pointed(memory: &MemoryStore) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_pointer_never_moves_back() {
+async fn pointer_never_moves_back() {
     for round in 0..10 {
         let memory = MemoryStore::new();
         let faulty = Faulty::new(memory.clone());
@@ -349,9 +348,9 @@ async fn the_pointer_never_moves_back() {
     }
 }
 
-/// A node that slept since before its upload wakes up, and others have gone on.
+/// A node resumes its upload after a long pause.
 #[tokio::test]
-async fn a_zombie_does_not_win() {
+async fn stale_writer_does_not_move_pointer() {
     let memory = MemoryStore::new();
     let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
     let other = repository(&store).await;
@@ -364,7 +363,7 @@ async fn a_zombie_does_not_win() {
         let repository = repository(&store).await;
         (create(&repository, 30, rows(100, 3)).await.unwrap(), ahead)
     };
-    // Between its last look at the pointer and its write, the other's snapshot is finished.
+    // The other snapshot finishes between this node's read and write of the pointer.
     let (created, ahead) = newer;
     faulty.set_rule(move |action, _| {
         if action == "put_if_match" {

@@ -1,5 +1,5 @@
 //! Damaged, swapped, forged and missing objects are detected, and the previous snapshot is used instead.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod common;
 
@@ -66,7 +66,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn a_missing_part() {
+async fn missing_part_falls_back() {
     let world = World::new().await;
     assert!(world.memory.remove(&World::part_key(world.new_part())));
     world.falls_back("SN001").await;
@@ -78,7 +78,7 @@ async fn a_missing_part() {
 }
 
 #[tokio::test]
-async fn a_truncated_part() {
+async fn truncated_part_falls_back() {
     let world = World::new().await;
     world.damage(&World::part_key(world.new_part()), |content| content.truncate(content.len() - 1));
     world.falls_back("SN011").await;
@@ -87,7 +87,7 @@ async fn a_truncated_part() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_a_part() {
+async fn flipped_bit_in_part_is_detected() {
     let world = World::new().await;
     let parts = &world.second.manifest.parts;
     let at = parts.iter().position(|part| part == world.new_part()).unwrap();
@@ -95,7 +95,7 @@ async fn a_flipped_bit_in_a_part() {
     assert!(world.repository.verify(world.second.id, false).await.unwrap().is_sound(), "its size is right");
     let verified = world.repository.verify(world.second.id, true).await.unwrap();
     assert_eq!(verified.faults.iter().map(|fault| fault.code()).collect::<Vec<_>>(), ["SN011"]);
-    // A reader gets the parts before it and the error, and nothing behind it.
+    // The stream ends at the damaged part.
     let items: Vec<_> = world.repository.read(&world.second.manifest).collect().await;
     assert_eq!(items.len(), at + 1);
     assert!(items[..at].iter().all(Result::is_ok));
@@ -111,7 +111,7 @@ async fn a_flipped_bit_in_a_part() {
 }
 
 #[tokio::test]
-async fn swapped_parts() {
+async fn swapped_parts_are_detected() {
     let world = World::new().await;
     let parts = &world.second.manifest.parts;
     let (one, other) = (World::part_key(&parts[2]), World::part_key(&parts[3]));
@@ -124,7 +124,7 @@ async fn swapped_parts() {
 }
 
 #[tokio::test]
-async fn a_damaged_manifest() {
+async fn damaged_manifest_falls_back() {
     for at in [0, 1, 40, 100] {
         let world = World::new().await;
         world.damage(&World::manifest_key(&world.second), |content| content[at] ^= 0x40);
@@ -139,7 +139,7 @@ async fn a_damaged_manifest() {
 }
 
 #[tokio::test]
-async fn nothing_sound_is_an_error() {
+async fn latest_without_sound_snapshot_fails() {
     let world = World::new().await;
     for part in &world.second.manifest.parts {
         world.memory.remove(&World::part_key(part));
@@ -159,7 +159,7 @@ fn plant(world: &World, change: impl FnOnce(&mut Manifest)) -> Manifest {
 }
 
 #[tokio::test]
-async fn a_manifest_of_somebody_else() {
+async fn foreign_manifest_is_refused() {
     type Change = fn(&mut Manifest);
     let cases: [(&str, Change); 4] = [
         ("SN018", |manifest| manifest.cluster_id = "c2".into()),
@@ -180,14 +180,13 @@ async fn a_manifest_of_somebody_else() {
     world.memory.overwrite("c1/p0003/snapshots/snap_p3_000000000099_89abcdef", stored);
     let latest = world.repository.latest(P3).await.unwrap().unwrap();
     assert_eq!((latest.id, latest.skipped[0].error.code()), (world.second.id, "SN018"));
-    // Given by hand.
     let mut manifest = world.second.manifest.clone();
     manifest.cluster_id = "c2".into();
     assert_eq!(read(&world.repository, &manifest).await.unwrap_err().code(), "SN018");
 }
 
 #[tokio::test]
-async fn parts_in_another_order() {
+async fn reordered_parts_are_refused() {
     let world = World::new().await;
     let lies = plant(&world, |manifest| {
         let (one, other) = (manifest.parts[1].first_key.clone(), manifest.parts[2].first_key.clone());
@@ -198,7 +197,7 @@ async fn parts_in_another_order() {
     assert_eq!(read(&world.repository, &lies).await.unwrap_err().code(), "SN011");
     assert_eq!(world.repository.verify(lies.id(), true).await.unwrap().faults.len(), 2);
     let twice = plant(&world, |manifest| {
-        // The same rows once more, behind a key that they do not begin with.
+        // Repeat a part under a false first key.
         let mut again = manifest.parts.last().unwrap().clone();
         again.first_key = Bytes::from("zzz");
         manifest.parts.push(again);
@@ -207,7 +206,7 @@ async fn parts_in_another_order() {
 }
 
 #[tokio::test]
-async fn overlapping_parts() {
+async fn overlapping_parts_are_refused() {
     // Two sound parts whose keys interleave: only the sequence can find it.
     let world = World::new().await;
     let split = |rows: Rows, odd: bool| -> Rows {
@@ -225,7 +224,7 @@ async fn overlapping_parts() {
 }
 
 #[tokio::test]
-async fn a_stale_pointer() {
+async fn stale_pointer_hides_no_snapshot() {
     let world = World::new().await;
     let stale = {
         let other = World::new().await;
@@ -239,13 +238,13 @@ async fn a_stale_pointer() {
     world.memory.overwrite(LATEST, stale);
     let latest = world.repository.latest(P3).await.unwrap().unwrap();
     assert_eq!(latest.id, world.second.id, "it hides nothing");
-    // A collection keeps what it names, and what is newest.
+    // A collection keeps the pointer's target and the newest snapshot.
     let collected = world.repository.collect(P3, 1, Duration::ZERO, u64::MAX).await.unwrap();
     assert_eq!(collected.kept, [world.second.id, world.first.id]);
 }
 
 #[tokio::test]
-async fn a_lost_or_damaged_pointer() {
+async fn lost_or_damaged_pointer_is_replaced() {
     let world = World::new().await;
     world.memory.remove(LATEST);
     assert_eq!(world.repository.latest(P3).await.unwrap().unwrap().id, world.second.id);
@@ -276,14 +275,14 @@ async fn a_lost_or_damaged_pointer() {
 }
 
 #[tokio::test]
-async fn a_pointer_knows_what_the_listing_does_not() {
+async fn pointer_finds_unlisted_snapshot() {
     let world = World::new().await;
     let late = create(&world.repository, 30, rows(2500, 3)).await.unwrap();
     let lagging = Lagging { inner: Arc::clone(&world.store), hidden: World::manifest_key(&late) };
     let repository = Repository::open(Arc::new(lagging), "c1").await.unwrap();
     assert_eq!(repository.list(P3).await.unwrap().len(), 2);
     assert_eq!(repository.latest(P3).await.unwrap().unwrap().id, late.id);
-    // Its parts are safe from a collection, which rather removes nothing.
+    // A collection removes nothing while the target is unlisted.
     let collected = repository.collect(P3, 1, Duration::ZERO, u64::MAX).await.unwrap();
     assert_eq!((collected.removed.len(), collected.removed_parts), (0, 0));
 }
@@ -333,7 +332,7 @@ impl ObjectStore for Lagging {
 }
 
 #[tokio::test]
-async fn a_cluster_description_of_somebody_else() {
+async fn foreign_cluster_descriptor_is_refused() {
     let world = World::new().await;
     let open = || Repository::open(Arc::clone(&world.store), "c1");
     world.memory.overwrite("c2/cluster", world.memory.content("c1/cluster").unwrap());

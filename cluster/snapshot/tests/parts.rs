@@ -1,5 +1,5 @@
-//! Any rows come back, and a change makes new parts only around it.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+//! Properties of parts: rows round-trip, and a change affects only nearby parts.
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
-    fn any_rows_come_back(state in states(), sizes in sizes()) {
+    fn arbitrary_rows_round_trip(state in states(), sizes in sizes()) {
         let parts = cut(&state, sizes);
         prop_assert_eq!(&join(&parts), &state);
         prop_assert_eq!(&cut(&state, sizes), &parts, "the same rows make the same parts");
@@ -56,7 +56,7 @@ proptest! {
     }
 
     #[test]
-    fn any_flipped_bit_and_any_cut_is_found(state in states(), at in any::<prop::sample::Index>(), bit in 0..8) {
+    fn part_flipped_or_truncated_is_refused(state in states(), at in any::<prop::sample::Index>(), bit in 0..8) {
         for part in cut(&state, PartSizes { min: 500, spread: 500, max: 2000 }) {
             let at = at.index(part.bytes.len());
             let mut damaged = part.bytes.to_vec();
@@ -84,7 +84,7 @@ proptest! {
     }
 }
 
-/// A number that looks like any other, from its place in a sequence.
+/// Returns a pseudo-random number.
 fn scatter(number: u64) -> u64 {
     let mixed = (number ^ 0x9e37_79b9_7f4a_7c15).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     (mixed ^ (mixed >> 31)).wrapping_mul(0x94d0_49bb_1331_11eb) >> 8
@@ -100,9 +100,9 @@ fn names(parts: &[Part]) -> BTreeSet<PartHash> {
     parts.iter().map(|part| part.descriptor.hash).collect()
 }
 
-/// Boundaries depend on nearby rows only, so behind a change they fall back into step.
+/// Boundaries depend only on nearby rows, so they realign after a change.
 #[test]
-fn a_change_makes_few_new_parts() {
+fn single_change_creates_few_parts() {
     let sizes = PartSizes { min: 8 << 10, spread: 8 << 10, max: 64 << 10 };
     let before = large_state();
     let parts = cut(&before, sizes);
@@ -128,9 +128,8 @@ fn a_change_makes_few_new_parts() {
     assert!(sum <= 2 * new_parts.len(), "{sum} new parts by {} changes", new_parts.len());
 }
 
-/// Whatever the size of rows, parts have the size that is meant.
 #[test]
-fn parts_have_their_size() {
+fn part_size_is_independent_of_row_size() {
     for value_bytes in [0, 10, 1000, 100_000, 1_000_000] {
         let bytes_of_all = 40 << 20;
         let count = bytes_of_all / (value_bytes + 20);

@@ -1,5 +1,5 @@
-//! Snapshots come back as they were made, from every store, and an unchanged state is not sent again.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+//! Snapshots round-trip through every store, and unchanged parts are reused.
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod common;
 
@@ -36,25 +36,25 @@ async fn s3_store(s3: &TestS3) -> Arc<dyn ObjectStore> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_come_back_from_memory() {
+async fn snapshots_round_trip_in_memory() {
     come_back(Arc::new(MemoryStore::new())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_come_back_from_a_folder() {
+async fn snapshots_round_trip_in_folder() {
     let dir = TempDir::new().unwrap();
     come_back(Arc::new(FolderStore::open(dir.path()).await.unwrap())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_come_back_from_a_bucket() {
+async fn snapshots_round_trip_in_bucket() {
     let s3 = TestS3::start();
     come_back(s3_store(&s3).await).await;
 }
 
 /// A simulator polls it by hand: no runtime, no thread.
 #[test]
-fn all_of_it_can_be_done_on_the_calling_thread() {
+fn repository_on_calling_thread_needs_no_runtime() {
     let memory = MemoryStore::new();
     let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
     let all = async {
@@ -119,7 +119,7 @@ async fn come_back(store: Arc<dyn ObjectStore>) {
 }
 
 #[tokio::test]
-async fn nothing_and_one_row_are_snapshots_too() {
+async fn empty_and_single_row_snapshots_round_trip() {
     let store: Arc<dyn ObjectStore> = Arc::new(MemoryStore::new());
     let repository = repository(&store).await;
     for (index, count) in [(1, 0), (2, 1)] {
@@ -131,7 +131,7 @@ async fn nothing_and_one_row_are_snapshots_too() {
 }
 
 #[tokio::test]
-async fn the_meta_group_has_snapshots_too() {
+async fn meta_group_supports_snapshots() {
     let store: Arc<dyn ObjectStore> = Arc::new(MemoryStore::new());
     let repository = repository(&store).await;
     let partition = PartitionId(u32::MAX);
@@ -146,7 +146,7 @@ async fn the_meta_group_has_snapshots_too() {
 
 /// Callers spawn these.
 #[test]
-fn answers_can_be_sent_between_threads() {
+fn repository_futures_are_send() {
     fn is_send<T: Send>(_: impl FnOnce(Repository, Arc<dyn ObjectStore>) -> T) {}
     let id = abide_snapshot::SnapshotId { partition: P3, index: 1, tag: 1 };
     is_send(|r, _| async move { r.latest(P3).await.map(|_| ()) });
@@ -160,7 +160,7 @@ fn answers_can_be_sent_between_threads() {
 }
 
 #[tokio::test]
-async fn clusters_that_are_not_possible_are_refused() {
+async fn invalid_cluster_is_refused() {
     let store: Arc<dyn ObjectStore> = Arc::new(MemoryStore::new());
     let open = |id: &'static str, partitions| Repository::open_or_create(Arc::clone(&store), id, partitions);
     for id in ["", "a/b", "..", ".a", "a b"] {
@@ -171,11 +171,11 @@ async fn clusters_that_are_not_possible_are_refused() {
     open("c1", 8).await.unwrap();
     let error = open("c1", 16).await.map(|_| ()).unwrap_err();
     assert_eq!(error.code(), "SN018");
-    assert!(error.to_string().contains("number of partitions `8`, expected is `16`"), "{error}");
+    assert!(error.to_string().contains("number of partitions `8`, expected `16`"), "{error}");
 }
 
 #[tokio::test]
-async fn a_store_without_conditions_is_refused() {
+async fn store_without_conditions_is_refused() {
     let s3 = TestS3::start();
     let store = s3_store(&s3).await;
     for fault in [Fault::NoConditions, Fault::IgnoredConditions] {
@@ -187,7 +187,7 @@ async fn a_store_without_conditions_is_refused() {
 }
 
 #[tokio::test]
-async fn rows_that_fail_make_no_snapshot() {
+async fn failing_rows_create_no_snapshot() {
     let store: Arc<dyn ObjectStore> = Arc::new(MemoryStore::new());
     let repository = repository(&store).await;
     create(&repository, 10, rows(100, 0)).await.unwrap();
@@ -199,7 +199,9 @@ async fn rows_that_fail_make_no_snapshot() {
     unordered.swap(700, 701);
     assert_eq!(create(&repository, 20, unordered).await.unwrap_err().code(), "SN013");
     assert!(matches!(
-        repository.create(meta(20), std::iter::once_with(|| -> Result<_, Infallible> { panic!("by order") })).await,
+        repository
+            .create(meta(20), std::iter::once_with(|| -> Result<_, Infallible> { panic!("injected fault") }))
+            .await,
         Err(SnapshotError::Interrupted { .. })
     ));
     assert_eq!(repository.list(P3).await.unwrap().len(), 1);
@@ -207,20 +209,20 @@ async fn rows_that_fail_make_no_snapshot() {
 }
 
 #[tokio::test]
-async fn an_older_snapshot_comes_too_late() {
+async fn older_snapshot_is_superseded() {
     let store: Arc<dyn ObjectStore> = Arc::new(MemoryStore::new());
     let repository = repository(&store).await;
     let newest = create(&repository, 20, rows(100, 0)).await.unwrap();
     let error = create(&repository, 19, rows(100, 0)).await.unwrap_err();
     assert!(matches!(error, SnapshotError::Superseded { newest: id, .. } if id == newest.id));
-    // The same index again replaces it: that is how a damaged one is made good.
+    // A snapshot at the same index is accepted, so that it can replace a damaged one.
     let again = create(&repository, 20, rows(100, 0)).await.unwrap();
     assert_eq!(again.pointer, PointerMove::Moved);
 }
 
 /// An unreferenced part is reused only while it is young, because a collection may be about to remove it.
 #[tokio::test]
-async fn only_what_will_stay_is_used_again() {
+async fn old_unreferenced_parts_are_uploaded_again() {
     let memory = MemoryStore::new();
     let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
     let repository = repository(&store).await;
@@ -247,7 +249,7 @@ async fn only_what_will_stay_is_used_again() {
 
 /// However slow the store is, only some parts are made ahead.
 #[tokio::test]
-async fn rows_are_read_no_faster_than_they_are_sent() {
+async fn slow_store_limits_read_ahead() {
     let faulty = Faulty::new(MemoryStore::new());
     let store: Arc<dyn ObjectStore> = Arc::new(faulty.clone());
     let repository = repository(&store).await;
@@ -269,7 +271,7 @@ async fn rows_are_read_no_faster_than_they_are_sent() {
     let most = 7 * rows_of_a_part;
     let taken = taken.load(Ordering::Relaxed);
     assert!((100..most).contains(&taken), "{taken} rows were taken, {most} fit into seven parts");
-    assert!(repository.list(P3).await.unwrap().is_empty(), "what was given up is no snapshot");
+    assert!(repository.list(P3).await.unwrap().is_empty(), "a cancelled creation leaves no snapshot");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -287,7 +289,7 @@ async fn parts_have_their_usual_size() {
 
 /// Injects bucket faults while snapshots are created and read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bucket_has_bad_days() {
+async fn bucket_faults_leave_snapshots_sound() {
     let s3 = TestS3::start();
     let store = s3_store(&s3).await;
     let repository = repository(&store).await;

@@ -1,5 +1,5 @@
 //! The conformance suite for all object stores.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod common;
 
@@ -48,14 +48,14 @@ async fn memory_conforms() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_conforms() {
+async fn folder_conforms() {
     let dir = TempDir::new().unwrap();
     let location: Location = format!("file://{}/a/b", dir.path().display()).parse().unwrap();
     conforms(open(&location, S3Credentials::Chain, quick()).await.unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bucket_conforms() {
+async fn bucket_conforms() {
     let s3 = TestS3::start();
     conforms(s3_store(&s3, quick()).await).await;
     assert!(s3.keys().iter().all(|key| key.starts_with("a/prefix/")), "{:?}", s3.keys());
@@ -93,7 +93,7 @@ async fn conforms_but_races(store: &dyn ObjectStore) {
     assert_eq!(store.list("", Depth::All, None).await.unwrap().objects.len(), 0);
     assert_eq!(store.list("a/", Depth::Children, None).await.unwrap(), abide_snapshot::Page::default());
 
-    // Writes, whatever is there.
+    // Unconditional writes.
     store.put("a/b", bytes("one")).await.unwrap();
     let one = store.get("a/b", 3).await.unwrap();
     assert_eq!(one.bytes, "one");
@@ -122,7 +122,7 @@ async fn conforms_but_races(store: &dyn ObjectStore) {
     store.delete("a/c").await.unwrap();
     assert_eq!(code(store.get("a/c", 10).await.unwrap_err()), "SN001");
 
-    // Keys that are none.
+    // Invalid keys.
     for key in ["", "/a", "../a", "a/../b", ".lock", "a/.tmp", "a b", "a/"] {
         assert_eq!(code(store.put(key, bytes("x")).await.unwrap_err()), "SN007", "{key}");
         assert_eq!(code(store.put_if_absent(key, bytes("x")).await.unwrap_err()), "SN007", "{key}");
@@ -166,7 +166,7 @@ async fn lists(store: &dyn ObjectStore) {
         store.delete(&format!("many/f00/o{object}")).await.unwrap();
     }
     let (_, folders) = list(store, "many/", Depth::Children).await;
-    assert_eq!(folders[0], "f01", "a folder without objects is none");
+    assert_eq!(folders[0], "f01", "empty folders are not listed");
     let info = &store.list("many/f01/", Depth::All, None).await.unwrap().objects[0];
     assert_eq!(info.bytes, 5);
 }
@@ -215,7 +215,7 @@ async fn one_wins(store: Arc<dyn ObjectStore>) {
 }
 
 #[tokio::test]
-async fn a_folder_forgets_what_was_interrupted() {
+async fn folder_open_removes_interrupted_writes() {
     let dir = TempDir::new().unwrap();
     let store = FolderStore::open(dir.path()).await.unwrap();
     store.put("a/b", Bytes::from_static(b"x")).await.unwrap();
@@ -225,8 +225,8 @@ async fn a_folder_forgets_what_was_interrupted() {
     let file = std::fs::File::open(&written).unwrap();
     file.lock().unwrap();
     let again = FolderStore::open(dir.path()).await.unwrap();
-    assert!(!left.exists(), "nobody writes it");
-    assert!(written.exists(), "somebody writes it");
+    assert!(!left.exists(), "an abandoned file is removed");
+    assert!(written.exists(), "a locked file stays");
     assert_eq!(again.get("a/b", 1).await.unwrap().bytes, "x");
     let files: Vec<PathBuf> =
         std::fs::read_dir(dir.path().join(".tmp")).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -235,7 +235,7 @@ async fn a_folder_forgets_what_was_interrupted() {
 
 /// Other accounts on the machine must not be able to read the objects.
 #[tokio::test]
-async fn a_folder_is_for_its_owner_only() {
+async fn new_folder_is_private() {
     let dir = TempDir::new().unwrap();
     let store = FolderStore::open(&dir.path().join("a/b")).await.unwrap();
     store.put("c/d", Bytes::from_static(b"x")).await.unwrap();
@@ -246,7 +246,7 @@ async fn a_folder_is_for_its_owner_only() {
 }
 
 #[tokio::test]
-async fn a_folder_says_what_is_in_its_way() {
+async fn folder_path_conflict_is_reported() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, "").unwrap();
@@ -258,7 +258,7 @@ async fn a_folder_says_what_is_in_its_way() {
 }
 
 #[tokio::test]
-async fn a_bucket_says_what_is_wrong() {
+async fn bucket_faults_map_to_error_codes() {
     let s3 = TestS3::start();
     let store = s3_store(&s3, once()).await;
     s3.put_object("a/prefix/key", "content");
@@ -289,23 +289,23 @@ async fn a_bucket_says_what_is_wrong() {
     assert_eq!(other.get("key", 10).await.unwrap_err().code(), "SN007");
     let credentials = S3Credentials::Static {
         access_key_id: test_s3::ACCESS_KEY_ID.into(),
-        secret_access_key: "geheim".into(),
+        secret_access_key: "hunter2".into(),
         session_token: None,
     };
     let stranger = open(&s3.location("").parse().unwrap(), credentials, once()).await.unwrap();
     let error = stranger.get("key", 10).await.unwrap_err();
     assert_eq!(error.code(), "SN004");
-    assert!(!format!("{error} {error:?}").contains("geheim"));
+    assert!(!format!("{error} {error:?}").contains("hunter2"));
     drop(s3);
     assert_eq!(store.get("key", 10).await.unwrap_err().code(), "SN003", "nobody listens");
 }
 
 /// Clock skew on either side prevents neither snapshots nor restores.
 #[tokio::test]
-async fn a_bucket_whose_clock_is_another_one_is_used_all_the_same() {
+async fn bucket_with_clock_skew_is_usable() {
     const MINUTES: i64 = 60;
     let uses = async |s3: &TestS3, store: &dyn ObjectStore, what: &str| {
-        // A look has no body that would say why it is refused.
+        // A response to HEAD has no body with the reason.
         s3.put_object("a/prefix/key", "content");
         assert_eq!(store.head("key").await.unwrap().bytes, 7, "{what}");
         assert_eq!(store.get("key", 10).await.unwrap().bytes, "content", "{what}");
@@ -336,9 +336,9 @@ async fn a_bucket_whose_clock_is_another_one_is_used_all_the_same() {
     uses(&s3, &*store, "a proxy dates the answers, after a refusal").await;
 }
 
-/// The encrypted client starts without the help of a crypto library that has to be installed first.
+/// The TLS client must work without a globally installed crypto provider.
 #[tokio::test]
-async fn an_encrypted_bucket_that_is_not_there() {
+async fn tls_bucket_unreachable_is_unavailable() {
     let location: Location = "s3://bucket?endpoint=https://127.0.0.1:1&path_style=true".parse().unwrap();
     let store = open(&location, credentials(), once()).await.unwrap();
     assert_eq!(store.get("key", 10).await.unwrap_err().code(), "SN003");
@@ -350,7 +350,7 @@ async fn an_encrypted_bucket_that_is_not_there() {
 }
 
 #[tokio::test]
-async fn a_bucket_without_conditions_is_refused() {
+async fn bucket_without_conditions_is_refused() {
     let s3 = TestS3::start();
     let store = s3_store(&s3, quick()).await;
     for fault in [Fault::NoConditions, Fault::IgnoredConditions] {
@@ -367,7 +367,7 @@ async fn a_bucket_without_conditions_is_refused() {
 
 /// A retry recognizes its own write after a lost response and does not report a conflict.
 #[tokio::test]
-async fn lost_answers_are_found() {
+async fn retry_after_lost_response_recognizes_own_write() {
     let s3 = TestS3::start();
     let store = s3_store(&s3, quick()).await;
     for fault in [Fault::LostPuts, Fault::Refused, Fault::Unavailable] {
@@ -387,7 +387,7 @@ async fn lost_answers_are_found() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn attempts_end() {
+async fn retries_are_bounded() {
     let faulty = Faulty::new(MemoryStore::new());
     let count = Arc::new(std::sync::atomic::AtomicU32::new(0));
     let counter = Arc::clone(&count);
@@ -401,5 +401,5 @@ async fn attempts_end() {
     assert_eq!(count.load(std::sync::atomic::Ordering::Relaxed), 6);
     assert!(start.elapsed() < Duration::from_secs(16));
     faulty.set_rule(|_, _| Fate::Done);
-    assert_eq!(store.get("key", 10).await.unwrap_err().code(), "SN001", "what fails for good is not tried again");
+    assert_eq!(store.get("key", 10).await.unwrap_err().code(), "SN001", "permanent errors are not retried");
 }

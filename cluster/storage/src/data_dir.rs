@@ -40,30 +40,26 @@ const SECOND_CLUSTER: &str = "SECOND-CLUSTER";
 pub struct Identity {
     /// Format of the directory.
     pub format: u32,
-    /// The cluster.
     pub cluster_id: String,
-    /// The node within the cluster.
     pub node_id: u64,
-    /// This disk: a node that gets an empty disk gets a new one, so that it cannot be taken for the old replica.
+    /// Identifies the disk, so that a node with a new disk is not mistaken for its old replicas.
     pub store_uuid: String,
-    /// Number of partitions of the cluster; keys are placed by it, so it is fixed for the life of the cluster.
+    /// Fixed when the cluster is founded, because it determines the partition of each key.
     pub partitions: u32,
 }
 
 /// The values that an existing data directory must match and a new one receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
-    /// The cluster the node was told to join, if it was told.
     pub cluster: Option<String>,
-    /// The number of the node, if it was told.
     pub node: Option<u64>,
     /// Number of partitions, 1 to [`PARTITIONS_MAX`].
     pub partitions: u32,
-    /// Cluster of a new directory, if `cluster` does not say.
+    /// Used for a new directory if `cluster` is `None`.
     pub cluster_id_if_new: String,
-    /// Node of a new directory, if `node` does not say.
+    /// Used for a new directory if `node` is `None`.
     pub node_id_if_new: u64,
-    /// Identity of a new disk, drawn by the caller.
+    /// A random id for a new directory.
     pub store_uuid_if_new: String,
 }
 
@@ -71,100 +67,48 @@ pub struct Expected {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DataDirError {
-    /// Another process holds the lock.
     #[error(
         "data directory `{}` is in use by another process; stop that process, or give this node its own directory",
         path.display()
     )]
-    InUse {
-        /// The data directory.
-        path: PathBuf,
-    },
-    /// The directory is of another cluster.
+    InUse { path: PathBuf },
     #[error(
-        "data directory `{}` belongs to cluster `{found}`, this node was told to join `{expected}`; correct the directory \
-         or the cluster in the configuration",
+        "data directory `{}` belongs to cluster `{found}`, but this node is configured for `{expected}`; correct the \
+         directory or the cluster in the configuration",
         path.display()
     )]
-    ForeignCluster {
-        /// The data directory.
-        path: PathBuf,
-        /// Cluster of the directory.
-        found: String,
-        /// Cluster of the configuration.
-        expected: String,
-    },
-    /// The directory is of another node.
+    ForeignCluster { path: PathBuf, found: String, expected: String },
     #[error(
         "data directory `{}` belongs to node {found}, this is node {expected}; correct the directory or the node number in \
          the configuration",
         path.display()
     )]
-    ForeignNode {
-        /// The data directory.
-        path: PathBuf,
-        /// Node of the directory.
-        found: u64,
-        /// Node of the configuration.
-        expected: u64,
-    },
-    /// The directory was written by a newer version.
+    ForeignNode { path: PathBuf, found: u64, expected: u64 },
     #[error(
         "data directory `{}` has format {found}, this version reads up to {}; run the newer version of the program",
         path.display(),
         codec::features()
     )]
-    NewerFormat {
-        /// The data directory.
-        path: PathBuf,
-        /// Format of the directory.
-        found: u32,
-    },
-    /// The number of partitions is not the one of the directory, or not possible.
+    NewerFormat { path: PathBuf, found: u32 },
     #[error(
         "data directory `{}` has {found} partitions, the configuration says {expected}; the number cannot change: set it \
          back in the configuration",
         path.display()
     )]
-    PartitionCountMismatch {
-        /// The data directory.
-        path: PathBuf,
-        /// Partitions of the directory.
-        found: u32,
-        /// Partitions of the configuration.
-        expected: u32,
-    },
-    /// The configuration asks for a number of partitions that no directory can have.
+    PartitionCountMismatch { path: PathBuf, found: u32, expected: u32 },
     #[error(
         "data directory `{}` cannot have {expected} partitions; set a number from 1 to {}",
         path.display(),
         PARTITIONS_MAX
     )]
-    PartitionCountInvalid {
-        /// The data directory.
-        path: PathBuf,
-        /// Partitions of the configuration.
-        expected: u32,
-    },
-    /// The path is a file, or a directory with other content.
+    PartitionCountInvalid { path: PathBuf, expected: u32 },
     #[error("`{}` is not a data directory: {reason}; choose an empty or a new directory", path.display())]
-    NotADataDir {
-        /// The path.
-        path: PathBuf,
-        /// A description of the unexpected content.
-        reason: &'static str,
-    },
-    /// The identity cannot be read.
+    NotADataDir { path: PathBuf, reason: &'static str },
     #[error(
         "`{}` is damaged: {reason}; restore the file from a backup, or replace this node with an empty directory",
         path.display()
     )]
-    DamagedIdentity {
-        /// The file.
-        path: PathBuf,
-        /// A description of the defect.
-        reason: String,
-    },
+    DamagedIdentity { path: PathBuf, reason: String },
     /// The directory holds a cluster that was founded by mistake in the place of another cluster's node.
     #[error(
         "data directory `{}` holds a second cluster: {reason}. Its data is intact. To keep using it, stop the other \
@@ -172,25 +116,12 @@ pub enum DataDirError {
          empty directory and `--join`",
         path.display()
     )]
-    SecondCluster {
-        /// The data directory.
-        path: PathBuf,
-        /// How the node found out.
-        reason: String,
-    },
-    /// The operating system failed a file operation.
+    SecondCluster { path: PathBuf, reason: String },
     #[error(
         "cannot {action} `{}`: {source}; check the disk, its free space and the owner of the directory",
         path.display()
     )]
-    Io {
-        /// The failed operation, as a verb.
-        action: &'static str,
-        /// The file or directory.
-        path: PathBuf,
-        /// The reason given by the operating system.
-        source: io::Error,
-    },
+    Io { action: &'static str, path: PathBuf, source: io::Error },
 }
 
 impl DataDirError {
@@ -222,11 +153,10 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens the data directory at `path`, or makes one of an empty or missing directory.
+    /// Opens the data directory at `path`, and initializes it if it is empty or missing.
     ///
     /// # Errors
-    /// Any [`DataDirError`]; nothing was written then, unless creating a new directory failed half-way, which the next call
-    /// completes.
+    /// A refusal writes nothing. The next call completes an interrupted initialization.
     pub fn open_or_create(path: &Path, expected: &Expected) -> Result<Self, DataDirError> {
         if !(1..=PARTITIONS_MAX).contains(&expected.partitions) {
             return Err(DataDirError::PartitionCountInvalid {
@@ -243,7 +173,7 @@ impl DataDir {
         let lock_path = path.join("LOCK");
         let lock = files::try_lock(&lock_path).map_err(|error| io_error("lock", &lock_path, error))?;
         let lock = lock.ok_or_else(|| DataDirError::InUse { path: path.to_path_buf() })?;
-        // Another process may have come first between the look and the lock.
+        // Another process may have initialized the directory before this one took the lock.
         let found = inspect(path)?;
         let is_new = found.is_none();
         let identity = match found {
@@ -254,10 +184,7 @@ impl DataDir {
         Ok(Self { path: path.to_path_buf(), identity, is_new, _lock: lock })
     }
 
-    /// Whose the directory at `path` is, without opening it; `None` for an empty or missing one.
-    ///
-    /// # Errors
-    /// [`DataDirError`] when it is something else, or cannot be read.
+    /// Reads the identity without locking the directory. Returns `None` if the directory is empty or missing.
     pub fn look(path: &Path) -> Result<Option<Identity>, DataDirError> {
         inspect(path)
     }
@@ -266,10 +193,10 @@ impl DataDir {
     /// [`DataDir::complete`] writes its identity.
     ///
     /// # Errors
-    /// [`DataDirError::NotADataDir`] when there is anything in it, also when it is of a node.
+    /// [`DataDirError::NotADataDir`] if the directory is not empty.
     pub fn prepare(path: &Path) -> Result<(), DataDirError> {
         if inspect(path)?.is_some() {
-            return Err(DataDirError::NotADataDir { path: path.to_path_buf(), reason: "it is of a node already" });
+            return Err(DataDirError::NotADataDir { path: path.to_path_buf(), reason: "it already belongs to a node" });
         }
         create_dir(path).map_err(|error| io_error("create", path, error))
     }
@@ -282,32 +209,23 @@ impl DataDir {
     pub fn complete(path: &Path, expected: &Expected, level: u32) -> Result<Identity, DataDirError> {
         let file = path.join("IDENTITY");
         if files::read_optional(&file).map_err(|error| io_error("read", &file, error))?.is_some() {
-            return Err(DataDirError::NotADataDir { path: path.to_path_buf(), reason: "it is of a node already" });
+            return Err(DataDirError::NotADataDir { path: path.to_path_buf(), reason: "it already belongs to a node" });
         }
         write_identity(path, expected, format_of(level))
     }
 
-    /// Counts a start of the node at `clock_ms` since the Unix epoch: a number greater than that of every start before, which is
-    /// durable before it is returned. See [`next_start`](crate::next_start).
-    ///
-    /// # Errors
-    /// [`DataDirError::Io`].
+    /// Durably records a start and returns its number, which exceeds all earlier ones. See
+    /// [`next_start`](crate::next_start).
     pub fn begin_start(&self, clock_ms: u64) -> Result<u64, DataDirError> {
-        starts::begin(&self.path, clock_ms).map_err(|error| io_error("count a start in", &self.path, error))
+        starts::begin(&self.path, clock_ms).map_err(|error| io_error("record the start in", &self.path, error))
     }
 
     /// Records that the node founds a cluster without any data at the peer address `address`.
-    ///
-    /// # Errors
-    /// [`DataDirError::Io`].
     pub fn record_founding(&self, address: &str) -> Result<(), DataDirError> {
         write_note(&self.path.join(FOUNDED_AT), address)
     }
 
     /// Returns the address given to [`DataDir::record_founding`]. Joined and restored directories have none.
-    ///
-    /// # Errors
-    /// [`DataDirError::Io`].
     pub fn founded_at(&self) -> Result<Option<String>, DataDirError> {
         read_note(&self.path.join(FOUNDED_AT))
     }
@@ -331,31 +249,26 @@ impl DataDir {
         }
     }
 
-    /// Whose the directory is.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Whether this call made the directory, so that it holds nothing yet.
     #[must_use]
     pub fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// The directory itself.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Directory of the log store.
     #[must_use]
     pub fn log_dir(&self) -> PathBuf {
         self.path.join("log")
     }
 
-    /// Directory of the state store.
     #[must_use]
     pub fn state_dir(&self) -> PathBuf {
         self.path.join("state")
@@ -380,9 +293,6 @@ fn format_of(level: u32) -> u32 {
 }
 
 /// Makes [`DataDir::check_may_serve`] fail with `reason` from now on.
-///
-/// # Errors
-/// [`DataDirError::Io`].
 pub fn mark_second_cluster(path: &Path, reason: &str) -> Result<(), DataDirError> {
     write_note(&path.join(SECOND_CLUSTER), reason)
 }
@@ -399,12 +309,12 @@ fn read_note(file: &Path) -> Result<Option<String>, DataDirError> {
 /// Entries left by an interrupted creation or present on a new file system.
 const HARMLESS: [&str; 3] = ["LOCK", "IDENTITY.tmp", "lost+found"];
 
-/// The identity of the directory, `None` if it is new: missing, or empty but for harmless names.
+/// Returns `None` if the directory is missing or holds only [`HARMLESS`] entries.
 fn inspect(path: &Path) -> Result<Option<Identity>, DataDirError> {
     let refuse = |reason| Err(DataDirError::NotADataDir { path: path.to_path_buf(), reason });
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error("look at", path, error)),
+        Err(error) => return Err(io_error("inspect", path, error)),
         Ok(metadata) if !metadata.is_dir() => return refuse("it is a file"),
         Ok(_) => {}
     }

@@ -9,7 +9,7 @@ use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, config::
 
 use crate::{StorageError, files, large_rows, pins};
 
-/// The least that the engine accepts as bound of its journals, in bytes.
+/// The lowest journal size limit that fjall accepts.
 const JOURNAL_BYTES_MIN: u64 = 64 << 20;
 
 /// File descriptors that the log store caches for its tables. It reads them rarely.
@@ -31,13 +31,13 @@ pub(crate) struct Options {
     pub(crate) cache_bytes: u64,
     pub(crate) cached_files: usize,
     pub(crate) workers: usize,
-    /// Whether rows are looked up one by one, so that filters and indexes have to be in memory.
+    /// Keeps filters and indexes in memory, for point lookups.
     pub(crate) pinned: bool,
 }
 
 /// An open database with its one keyspace.
 ///
-/// The fields are dropped in this order: the lock of the directory goes last.
+/// Fields drop in order, so the directory lock is released last.
 pub(crate) struct Engine {
     pub(crate) keyspace: Keyspace,
     pub(crate) db: Database,
@@ -45,7 +45,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    /// Opens the engine, or creates it if its directory is missing.
+    /// Opens the database, or creates it if its directory is missing.
     pub(crate) fn open(place: StoreDir, options: Options) -> Result<Self, StorageError> {
         let db = Database::builder(&place.dir)
             // Recovery of compressed journals depends on bit-identical output of the compressor.
@@ -67,7 +67,7 @@ impl Engine {
             })
             .map_err(|error| place.error("open", error))?;
         if let Some(root) = place.dir.parent() {
-            // The engine makes its own directory durable, not its name.
+            // fjall syncs its own directory, but not the parent.
             files::sync_dir(root).map_err(|error| StorageError::io("sync", root, error))?;
         }
         Ok(Self { keyspace, db, place })
@@ -88,37 +88,35 @@ impl std::fmt::Debug for Engine {
     }
 }
 
-/// Where a store lives, locked.
+/// The locked directory of a store.
 #[derive(Debug)]
 pub(crate) struct StoreDir {
     /// `log` or `state`, also the name of the keyspace.
     pub(crate) store: &'static str,
-    /// The directory of the engine; what guards it lies in the parent.
+    /// fjall's directory. The lock, manifest and watermark are in its parent.
     pub(crate) dir: PathBuf,
     advice: &'static str,
     _lock: File,
 }
 
 impl StoreDir {
-    /// Creates `root` if needed and locks it.
     pub(crate) fn lock(store: &'static str, root: &Path, advice: &'static str) -> Result<Self, StorageError> {
         files::create_dir(root).map_err(|error| StorageError::io("create", root, error))?;
         let lock = files::lock_store(store, root)?;
         Ok(Self { store, dir: root.join("engine"), advice, _lock: lock })
     }
 
-    /// Whether the engine finished creating its files.
+    /// Returns whether fjall finished creating its files.
     pub(crate) fn is_created(&self) -> Result<bool, StorageError> {
         self.exists("version")
     }
 
-    /// Whether a file or directory of the engine exists.
     pub(crate) fn exists(&self, name: &str) -> Result<bool, StorageError> {
         let path = self.dir.join(name);
-        path.try_exists().map_err(|error| StorageError::io("look at", &path, error))
+        path.try_exists().map_err(|error| StorageError::io("inspect", &path, error))
     }
 
-    /// Removes an engine that was never used.
+    /// Removes a database that was never used.
     pub(crate) fn remove(&self) -> Result<(), StorageError> {
         if self.exists("")? {
             fs::remove_dir_all(&self.dir).map_err(|error| StorageError::io("remove", &self.dir, error))?;

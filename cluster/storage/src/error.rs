@@ -2,47 +2,28 @@
 
 use std::path::PathBuf;
 
-/// A store could not do what it was asked.
+/// A store operation failed.
 ///
-/// No variant is a normal outcome. Except for [`NotInLog`](Self::NotInLog) the answer to each is to stop the process: what
-/// is on disk is either refused (opening) or no longer known (writing), and a restart decides by reading it again.
+/// Every variant except [`NotInLog`](Self::NotInLog) is fatal: the content of the disk is invalid or unknown, and only
+/// a restart can verify it.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StorageError {
     /// The operating system failed a file operation while a store was opened. Nothing was acknowledged.
     #[error("cannot {action} `{}`: {source}; check the disk, its free space and the owner of the directory", path.display())]
-    Io {
-        /// The failed operation, as a verb phrase.
-        action: &'static str,
-        /// The file or directory.
-        path: PathBuf,
-        /// The reason given by the operating system.
-        source: std::io::Error,
-    },
+    Io { action: &'static str, path: PathBuf, source: std::io::Error },
 
     /// The storage engine failed to open or to read. Includes checksum mismatches in its tables.
     #[error("the storage engine of the {store} at `{}` failed to {action}: {source}; do not delete files: {advice}", path.display())]
-    Engine {
-        /// Which store, `log` or `state`.
-        store: &'static str,
-        /// The failed operation, as a verb.
-        action: &'static str,
-        /// The directory of the store.
-        path: PathBuf,
-        /// The remedy for the operator.
-        advice: &'static str,
-        /// The reason given by the engine.
-        source: Box<fjall::Error>,
-    },
+    Engine { store: &'static str, action: &'static str, path: PathBuf, advice: &'static str, source: Box<fjall::Error> },
 
-    /// A journal is damaged at a place that a crash cannot have damaged: data that was synced is unreadable.
+    /// Synced data is unreadable. A crash cannot cause this.
     #[error(
-        "journal `{}` is damaged at byte {offset}: {reason}; this replica cannot vouch for what it acknowledged: keep the \
+        "journal `{}` is damaged at byte {offset}: {reason}; this replica may have lost acknowledged data: keep the \
          files, and replace the replica or restore the node from a backup",
         path.display()
     )]
     JournalDamaged {
-        /// The journal file.
         path: PathBuf,
         /// Offset of the first byte of the batch that cannot be read.
         offset: u64,
@@ -50,25 +31,19 @@ pub enum StorageError {
         reason: String,
     },
 
-    /// The set of journal files is not the one this store left behind.
+    /// The journal files do not match the manifest.
     #[error(
         "journals of `{}` are not complete: {reason}; put the missing files back, or replace the replica",
         path.display()
     )]
-    JournalMissing {
-        /// The directory of the engine.
-        path: PathBuf,
-        /// Which files were expected and which are there.
-        reason: String,
-    },
+    JournalMissing { path: PathBuf, reason: String },
 
-    /// The log is readable but older than what this store had acknowledged.
+    /// The log is readable, but lacks acknowledged writes.
     #[error(
         "the log of partition {partition} lost acknowledged data: the watermark records revision {acknowledged}, the log \
          holds revision {recovered}; this replica must not vote again under its identity: keep the files, and replace it"
     )]
     LostAcknowledged {
-        /// The partition.
         partition: u32,
         /// Count of acknowledged changes of the partition's log, as the watermark recorded it.
         acknowledged: u64,
@@ -82,43 +57,19 @@ pub enum StorageError {
          replace the replica",
         path.display()
     )]
-    GuardDamaged {
-        /// The file.
-        path: PathBuf,
-        /// A description of the defect.
-        reason: String,
-    },
+    GuardDamaged { path: PathBuf, reason: String },
 
     /// The rows of a partition's log contradict each other.
     #[error("the log of partition {partition} is damaged: {reason}; keep the files, and replace the replica")]
-    LogDamaged {
-        /// The partition.
-        partition: u32,
-        /// Which rows contradict each other.
-        reason: String,
-    },
+    LogDamaged { partition: u32, reason: String },
 
-    /// A row carries a format version this build does not know.
     #[error(
         "row `{row}` has format version {found}, this build reads version {known}; run the newer version of the program"
     )]
-    UnknownFormat {
-        /// Name of the row.
-        row: &'static str,
-        /// The version found.
-        found: u8,
-        /// The newest version this build reads.
-        known: u8,
-    },
+    UnknownFormat { row: &'static str, found: u8, known: u8 },
 
-    /// A row does not decode although its checksum was right.
     #[error("row `{row}` does not decode: {reason}; keep the files, and report this with the version of the program")]
-    UndecodableRow {
-        /// Name of the row.
-        row: &'static str,
-        /// The reason given by the decoder.
-        reason: String,
-    },
+    UndecodableRow { row: &'static str, reason: String },
 
     /// A commit failed after it may have reached the disk: it can be present or absent after a restart.
     ///
@@ -127,48 +78,25 @@ pub enum StorageError {
         "a write to the {store} failed and it is unknown whether it is on disk: {reason}; stop the process, check the disk, \
          and start again"
     )]
-    Indeterminate {
-        /// Which store, `log` or `state`.
-        store: &'static str,
-        /// The reason.
-        reason: String,
-    },
+    Indeterminate { store: &'static str, reason: String },
 
-    /// An earlier write failed, so the store refuses everything until the process restarts.
     #[error("the {store} refuses all work since an earlier write failed: stop the process and start it again")]
-    Poisoned {
-        /// Which store, `log` or `state`.
-        store: &'static str,
-    },
+    Poisoned { store: &'static str },
 
     /// Another open handle, usually of another process, owns the directory. Nothing was changed.
     #[error("the {store} at `{}` is in use; stop the other process, or give this node its own directory", path.display())]
-    InUse {
-        /// Which store, `log` or `state`.
-        store: &'static str,
-        /// The directory of the store.
-        path: PathBuf,
-    },
+    InUse { store: &'static str, path: PathBuf },
 
-    /// The caller asked for a change that no log can hold. Nothing was written, and the store is poisoned.
-    #[error(
-        "impossible change of the log of partition {partition}: {reason}; this is a defect of the program, report it"
-    )]
-    InvalidWrite {
-        /// The partition.
-        partition: u32,
-        /// Which rule the change breaks.
-        reason: String,
-    },
+    /// The write violates the log's invariants. Nothing was written, and the store is poisoned.
+    #[error("invalid write to the log of partition {partition}: {reason}; this is a bug, please report it")]
+    InvalidWrite { partition: u32, reason: String },
 
-    /// Entries were asked for that were trimmed. The store stays usable.
+    /// The requested entries were trimmed. The store stays usable.
     #[error(
         "entry {index} of partition {partition} was trimmed: the log starts after {start}; send a snapshot instead"
     )]
     NotInLog {
-        /// The partition.
         partition: u32,
-        /// The first entry asked for.
         index: u64,
         /// Index of the last trimmed entry.
         start: u64,
@@ -197,8 +125,7 @@ impl StorageError {
         }
     }
 
-    /// Whether the disk itself contradicts what was acknowledged: the replica must not take part again under its
-    /// identity, however often the process restarts.
+    /// Returns whether acknowledged data is lost. The replica must then never rejoin under its identity.
     #[must_use]
     pub fn is_quarantine(&self) -> bool {
         matches!(

@@ -1,4 +1,4 @@
-//! Durable file operations that the guards of a store are built from.
+//! Durable file operations.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -51,7 +51,6 @@ pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// The content of a file, `None` if it does not exist.
 pub(crate) fn read_optional(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Ok(content) => Ok(Some(content)),
@@ -60,8 +59,7 @@ pub(crate) fn read_optional(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Creates the file if needed and locks it against other processes and handles; `None` if another one holds it. The lock
-/// lasts as long as the file stays open.
+/// Creates and locks a file until it is closed. Returns `None` if another handle holds the lock.
 pub(crate) fn try_lock(path: &Path) -> io::Result<Option<File>> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
     match file.try_lock() {
@@ -71,7 +69,6 @@ pub(crate) fn try_lock(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Locks the directory of a store.
 pub(crate) fn lock_store(store: &'static str, dir: &Path) -> Result<File, StorageError> {
     let path = dir.join("LOCK");
     try_lock(&path)

@@ -1,4 +1,4 @@
-//! The log store of production.
+//! The log store on fjall.
 
 use std::{
     collections::BTreeMap,
@@ -28,15 +28,14 @@ const STORE: &str = "log";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FjallLogSettings {
-    /// Size at which the table in memory goes to disk, in bytes. Default 16 MiB: it also decides how far a journal grows
-    /// beyond 64 MiB. Takes effect when the store is created.
+    /// Memtable size that triggers a flush. It also bounds a journal's growth beyond 64 MiB. Fixed when the store is
+    /// created.
     pub memtable_bytes: u64,
-    /// Total size of the journals at which the engine starts to shorten them, in bytes; at least 64 MiB. Default 128 MiB.
-    /// Bounds the time an open takes.
+    /// Total journal size at which fjall flushes to evict journals; at least 64 MiB. Bounds the time to open the store.
     pub journal_bytes_max: u64,
-    /// Size of the cache for blocks read from disk, in bytes. Default 8 MiB: recent entries are read from memory.
+    /// Size of the block cache.
     pub cache_bytes: u64,
-    /// Threads that write tables and merge them. Default 2: one never has to wait for a merge.
+    /// Flush and compaction threads. With two, a flush never waits for a compaction.
     pub workers: usize,
 }
 
@@ -48,9 +47,9 @@ impl Default for FjallLogSettings {
 
 /// The consensus logs of a node in a fjall database of their own.
 ///
-/// A commit is one engine batch and one `fdatasync`. A batch that need not be synced and changes hard states only is
-/// kept in memory and joins the next batch; every other batch is synced. So at most one batch is ever unsynced, which lets
-/// the open tell an interrupted write from damage.
+/// A commit is one fjall batch and one `fdatasync`. A batch that only changes hard states and needs no sync waits in
+/// memory for the next one. At most one batch is therefore unsynced, which distinguishes an interrupted write from
+/// damage.
 ///
 /// Layout of the directory: `engine/` (fjall), `MANIFEST`, `WATERMARK`, `LOCK`.
 #[derive(Debug)]
@@ -104,12 +103,12 @@ impl Tail {
 impl FjallLog {
     /// Opens the log in `dir`, or creates it.
     ///
-    /// Verifies everything that can be verified without reading the entries: the set of journal files, each batch in
-    /// them, and that each partition is at least where the watermark saw it. An interrupted last write is cut off.
+    /// Verifies the set of journal files, each batch in them, and each partition's progress against the watermark.
+    /// Truncates an interrupted last write.
     ///
     /// # Errors
-    /// [`StorageError::InUse`] and [`StorageError::Io`] leave the log as it was, try again once the cause is gone. With
-    /// [`StorageError::is_quarantine`] the replica must not come back under its identity.
+    /// [`StorageError::InUse`] and [`StorageError::Io`] leave the log unchanged and can be retried. See also
+    /// [`StorageError::is_quarantine`].
     pub fn open(dir: &Path, settings: FjallLogSettings) -> Result<Self, StorageError> {
         let place = StoreDir::lock(STORE, dir, "replace this replica")?;
         let created = match Manifest::read(dir)? {
@@ -117,7 +116,7 @@ impl FjallLog {
                 preflight::check_log(&place.dir, manifest)?;
                 true
             }
-            // A crash came between the first and the last step of creating the log.
+            // A crash interrupted the creation.
             Some(_) => {
                 place.remove()?;
                 false
@@ -145,7 +144,7 @@ impl FjallLog {
             manifest: Manifest::creating(),
             journals: 0,
             tails: BTreeMap::new(),
-            // A log that is refused must be left as it was, also by the drop of this value.
+            // Keeps `drop` from writing to a log that fails the checks below.
             poisoned: true,
         };
         log.check_watermark()?;
@@ -154,10 +153,6 @@ impl FjallLog {
         Ok(log)
     }
 
-    /// Bytes on disk, journals included.
-    ///
-    /// # Errors
-    /// [`StorageError::Engine`] if the engine cannot look at its files.
     pub fn disk_bytes(&self) -> Result<u64, StorageError> {
         self.engine.db.disk_space().map_err(|error| self.engine.read_error(error))
     }
@@ -169,10 +164,10 @@ impl FjallLog {
             if tail.revision < acknowledged {
                 return Err(StorageError::LostAcknowledged { partition, acknowledged, recovered: tail.revision });
             }
-            // Terms never go back, and the same revision is the same promise.
+            // Terms never decrease, and equal revisions must have equal marks.
             let found = tail.mark(partition);
             if found.term < mark.term || (found.revision == acknowledged && found != *mark) {
-                let reason = format!("the watermark saw {mark:?}, the log holds {found:?}");
+                let reason = format!("the watermark records {mark:?}, but the log holds {found:?}");
                 return Err(StorageError::LogDamaged { partition, reason });
             }
         }
@@ -184,7 +179,7 @@ impl FjallLog {
         let dir = &self.engine.place.dir;
         self.journals = self.engine.db.journal_count();
         let manifest = Manifest::of(&manifest::journals(dir)?)
-            .ok_or_else(|| StorageError::JournalMissing { path: dir.clone(), reason: "there is none".into() })?;
+            .ok_or_else(|| StorageError::JournalMissing { path: dir.clone(), reason: "no journal exists".into() })?;
         if manifest != self.manifest {
             // A power cut must not leave a manifest that names a file which does not exist yet.
             files::sync_dir(dir).map_err(|error| StorageError::io("sync", dir, error))?;
@@ -217,7 +212,7 @@ impl FjallLog {
         Ok(value.map(Into::into))
     }
 
-    /// Visits stored entries until `visit` answers false; whether they are gapless is for the caller to check.
+    /// Visits entries until `visit` returns false. The caller checks for gaps.
     fn scan(
         &self,
         partition: u32,
@@ -266,14 +261,14 @@ impl FjallLog {
         self.write(rows, tails)
     }
 
-    /// The partitions with a hard state that waits for a batch, and are not in this one.
+    /// Returns the partitions outside `batch` that have a staged hard state.
     fn staged_except(&self, batch: &LogBatch) -> Vec<(u32, Tail)> {
         let waits = |partition: u32| batch.writes.iter().all(|write| write.partition != partition);
         let staged = self.tails.iter().filter(|(partition, tail)| tail.staged && waits(**partition));
         staged.map(|(partition, tail)| (*partition, *tail)).collect()
     }
 
-    /// Adds the entries that a write changes; answers the tail after it.
+    /// Adds the changed entries to `rows` and returns the new tail.
     fn put_rows(
         &self,
         rows: &mut OwnedWriteBatch,
@@ -412,8 +407,7 @@ impl LogStore for FjallLog {
     }
 }
 
-/// A clean stop also keeps what was not promised to anyone, and anchors the watermark. Failures are of no consequence: a
-/// crash would leave the same.
+/// Writes staged hard states and anchors the watermark. A failure is harmless, because it equals a crash.
 impl Drop for FjallLog {
     fn drop(&mut self) {
         if self.poisoned {

@@ -1,4 +1,4 @@
-//! The state store of production.
+//! The state store on fjall.
 
 use std::{
     ops::ControlFlow,
@@ -21,20 +21,19 @@ const ADVICE: &str = "rebuild the node's state from its peers or from a backup";
 
 /// Sizes of the state store.
 ///
-/// Beside these it takes memory by the number of rows on disk, so that reads do not get slower with it: at most 10 bits a row
-/// for filters, which is 12 MiB for ten million rows, and for indexes one key for every 4 KiB. In folders of older versions
-/// a filter may take 20 bits a row until its table is merged. From about 3 GiB on, merged tables have their filters and
-/// indexes in pieces of 4 KiB, which go through the cache instead.
+/// Pinned filters and indexes take additional memory: up to 10 bits per row, and one key per 4 KiB. Tables from older
+/// builds may take 20 bits per row until they are compacted. From about 3 GiB on, both go through the cache in 4 KiB
+/// pieces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FjallStateSettings {
-    /// Size at which the table in memory goes to disk, in bytes. Default 8 MiB. Takes effect when the store is created.
+    /// Memtable size that triggers a flush. Fixed when the store is created.
     pub memtable_bytes: u64,
-    /// Total size of the journals at which the engine starts to shorten them, in bytes; at least 64 MiB. Default 128 MiB.
+    /// Total journal size at which fjall flushes to evict journals; at least 64 MiB. Bounds the time to open the store.
     pub journal_bytes_max: u64,
-    /// Size of the cache for blocks read from disk, in bytes. Default 24 MiB.
+    /// Size of the block cache.
     pub cache_bytes: u64,
-    /// Threads that write tables and merge them. Default 2: one never has to wait for a merge.
+    /// Flush and compaction threads. With two, a flush never waits for a compaction.
     pub workers: usize,
 }
 
@@ -71,7 +70,7 @@ impl FjallState {
                 reason: "the file is missing although the store was in use".into(),
             });
         } else {
-            // A crash came between the first and the last step of creating the engine.
+            // A crash interrupted the creation.
             place.remove()?;
         }
         let options = Options {
@@ -85,10 +84,6 @@ impl FjallState {
         Ok(Self { engine: Engine::open(place, options)?, poisoned: AtomicBool::new(false) })
     }
 
-    /// Bytes on disk, journals included.
-    ///
-    /// # Errors
-    /// [`StorageError::Engine`] if the engine cannot look at its files.
     pub fn disk_bytes(&self) -> Result<u64, StorageError> {
         self.engine.db.disk_space().map_err(|error| self.engine.read_error(error))
     }
@@ -150,7 +145,7 @@ impl StateStore for FjallState {
     }
 }
 
-/// The state at one moment. The engine keeps what it needs for as long as this lives.
+/// fjall retains overwritten rows until this is dropped.
 struct FjallSnapshot {
     snapshot: Snapshot,
     keyspace: Keyspace,

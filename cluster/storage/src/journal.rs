@@ -7,7 +7,7 @@
 //!         | 4 keyspace:u64                        all numbers little endian
 //! ```
 //!
-//! The checksum covers the items only: a batch start can be wrong without notice, except that sequence numbers increase.
+//! The checksum covers only the items. Damage to a sequence number goes undetected if it preserves the order.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -30,7 +30,6 @@ pub(crate) struct Batch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Flaw(pub(crate) &'static str);
 
-/// Reads the batch at `at`.
 pub(crate) fn batch(bytes: &[u8], at: usize) -> Result<Batch, Flaw> {
     let mut reader = Reader { bytes, at };
     if reader.u8()? != START {
@@ -145,13 +144,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_batch_is_read_back() {
+    fn batch_valid_round_trips() {
         let bytes = encode(7, b"key", b"value");
         assert_eq!(batch(&bytes, 0), Ok(Batch { seqno: 7, end: bytes.len() }));
     }
 
     #[test]
-    fn every_flip_is_noticed_except_in_the_sequence_number() {
+    fn bit_flip_outside_seqno_is_detected() {
         let bytes = encode(7, b"key", b"value");
         for at in (0..bytes.len()).filter(|at| !(5..13).contains(at)) {
             let mut damaged = bytes.clone();
@@ -161,7 +160,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_cut_is_noticed() {
+    fn batch_truncated_is_detected() {
         let bytes = encode(7, b"key", b"value");
         for len in 0..bytes.len() {
             assert!(batch(&bytes[..len], 0).is_err(), "length {len}");
@@ -169,7 +168,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_later_batch_is_found_behind_damage() {
+    fn batch_after_damage_is_found() {
         let mut bytes = encode(7, b"a", b"a");
         let second = bytes.len();
         bytes.extend(encode(8, b"b", b"b"));

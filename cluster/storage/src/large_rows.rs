@@ -8,12 +8,11 @@
 
 use fjall::{CompressionType, KeyspaceCreateOptions, KvSeparationOptions};
 
-/// A row with so many bytes lies beside the tables. A smaller one is read with its neighbours, and is merged cheaply.
+/// Rows of at least this size go to blob files. Smaller ones are cheap to compact.
 const LARGE_ROW_BYTES: u32 = 4 << 10;
-/// Size of a file with large rows. It goes when none of its rows is used any more, or moves when a quarter of them is not.
+/// Target size of a blob file. fjall deletes an unused file and rewrites one that is a quarter stale.
 const FILE_BYTES: u64 = 16 << 20;
 
-/// Adds the options to those of a new keyspace.
 pub(crate) fn apart(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
     let apart = KvSeparationOptions::default()
         .compression(CompressionType::None)
@@ -51,21 +50,19 @@ mod tests {
         log.commit(&LogBatch { writes: vec![write], sync: true }).unwrap();
     }
 
-    /// Bytes of the engine's files of a kind.
     fn bytes(root: &Path, kind: &str) -> u64 {
         let folder = root.join("engine/keyspaces/1").join(kind);
         let files = fs::read_dir(folder).into_iter().flatten();
         files.map(|file| file.unwrap().metadata().unwrap().len()).sum()
     }
 
-    /// Moves what is in memory to the tables.
     fn flush(root: &Path, name: &str) {
         let db = Database::builder(root.join("engine")).worker_threads(1).open().unwrap();
         db.keyspace(name, KeyspaceCreateOptions::default).unwrap().rotate_memtable_and_wait().unwrap();
     }
 
     #[test]
-    fn large_entries_lie_beside_the_tables_and_are_read_as_before() {
+    fn large_entries_flushed_go_to_blob_files() {
         let root = tempfile::tempdir().unwrap();
         let mut log = open(root.path());
         (1..=ENTRIES).for_each(|index| append(&mut log, index));
@@ -78,9 +75,8 @@ mod tests {
         assert_eq!(log.entries(0, 2, 3, u64::MAX).unwrap(), [entry(2)]);
     }
 
-    /// The engine keeps how a keyspace was created, and reads it so.
     #[test]
-    fn a_store_that_was_created_without_this_stays_as_it_is() {
+    fn older_store_reopened_keeps_its_layout() {
         let root = tempfile::tempdir().unwrap();
         let db = Database::builder(root.path().join("engine")).worker_threads(1).open().unwrap();
         let state = db.keyspace("state", KeyspaceCreateOptions::default).unwrap();
@@ -103,7 +99,7 @@ mod tests {
 
     /// Corruption on disk causes an error, never a wrong value.
     #[test]
-    fn a_damaged_large_row_is_not_read() {
+    fn large_row_damaged_fails_to_read() {
         let root = tempfile::tempdir().unwrap();
         let mut log = open(root.path());
         (1..=2).for_each(|index| append(&mut log, index));

@@ -1,10 +1,10 @@
-//! The two stores of a node: the log every replica acknowledges from, and the state that replaying the log rebuilds.
+//! The two stores of a node: the raft log and the state that replaying it rebuilds.
 //!
-//! * [`LogStore`] holds the consensus logs of all partitions. One [`LogBatch`] per loop turn, one `fsync` for all of them.
-//!   Losing a synced batch is a safety bug, so its store opens strictly: damage is refused by name, never skipped.
-//! * [`StateStore`] holds ordered bytes. It is never synced per command; what it lost is replayed from the log.
+//! * [`LogStore`] holds the consensus logs of all partitions. Each [`LogBatch`] takes one `fsync`.
+//!   Losing a synced batch is a safety bug, so the store refuses to open if it finds damage.
+//! * [`StateStore`] holds ordered bytes. It is never synced per command; lost writes are replayed from the log.
 //! * [`Overlay`] keeps the recent writes of one partition in memory above the shared state store.
-//! * [`FjallLog`] and [`FjallState`] are the stores of production, [`MemLog`] and [`MemState`] the models of their
+//! * [`FjallLog`] and [`FjallState`] are the production stores, [`MemLog`] and [`MemState`] the models of their
 //!   documented behaviour for simulation and tests. One conformance suite runs over both.
 //! * [`DataDir`] makes sure that a directory belongs to this node, this cluster and one process.
 //!

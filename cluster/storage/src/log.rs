@@ -8,8 +8,7 @@ use crate::StorageError;
 
 /// Highest number of partitions one store holds, so that its watermark has a fixed size.
 pub const PARTITIONS_MAX: u32 = 1024;
-/// Generations of a partition's rows in the state store, counted round: the present one, and the one that a snapshot is
-/// loaded into. They share two bytes of every key with the partition's number.
+/// Generation numbers wrap at this value. A replica uses one generation and loads a snapshot into the next.
 pub const GENERATIONS: u8 = 64;
 
 const _: () = assert!(PARTITIONS_MAX as usize * GENERATIONS as usize <= 1 << 16, "both fit two bytes");
@@ -27,13 +26,11 @@ pub enum EntryKind {
 }
 
 impl EntryKind {
-    /// The persisted number.
     #[must_use]
     pub fn tag(self) -> u8 {
         self as u8
     }
 
-    /// The kind of a persisted number, if this build knows it.
     #[must_use]
     pub fn from_tag(tag: u8) -> Option<Self> {
         match tag {
@@ -52,13 +49,11 @@ pub struct LogEntry {
     pub index: u64,
     /// Term of the leader that appended it; never lower than that of the entry before.
     pub term: u64,
-    /// The type of the content.
     pub kind: EntryKind,
-    /// The content; the log does not look into it.
     pub data: Bytes,
 }
 
-/// A replica's promises. Term and vote must never be forgotten: a replica that votes twice elects two leaders.
+/// Raft's persistent state. Term and vote must be durable, because a replica that votes twice can elect two leaders.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// Highest term seen.
@@ -69,21 +64,19 @@ pub struct HardState {
     pub commit: u64,
 }
 
-/// A place in a log; `0/0` is the place before the first entry.
+/// A position in a log; `0/0` precedes the first entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition {
-    /// Index of an entry.
     pub index: u64,
-    /// Term of that entry.
     pub term: u64,
 }
 
 /// Resets a log to start after a snapshot (rule P7). Term and vote are unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogReset {
-    /// The last entry that the snapshot covers; what follows is appended behind it.
+    /// The last entry that the snapshot covers.
     pub start: LogPosition,
-    /// Where in the state store the snapshot's rows are; see [`crate::Overlay::open`].
+    /// The generation that holds the snapshot's rows; see [`crate::Overlay::open`].
     pub generation: u8,
 }
 
@@ -92,7 +85,7 @@ pub struct LogReset {
 pub struct Owner {
     /// The replica, at least 1.
     pub replica: u64,
-    /// It does not belong to its group any more, and never will again: the log is kept only to say so.
+    /// The replica has left its group permanently, and the log remains as a tombstone.
     pub removed: bool,
 }
 
@@ -101,14 +94,12 @@ pub struct Owner {
 pub struct LogWrite {
     /// The partition, lower than [`PARTITIONS_MAX`].
     pub partition: u32,
-    /// Forgets all entries and begins behind a snapshot. A write with a reset has no entries and trims nothing.
+    /// Drops all entries. Excludes `entries` and `trim_below`.
     pub reset: Option<LogReset>,
-    /// Whose the log is from now on, unless unchanged.
     pub owner: Option<Owner>,
     /// Consecutive entries. If there are any, everything from `entries[0].index` on is replaced: older entries above the
     /// last new index are removed.
     pub entries: Vec<LogEntry>,
-    /// The replica's promises, unless unchanged.
     pub hard_state: Option<HardState>,
     /// Removes the entries below this index and remembers the last removed one as the start of the log. The entry
     /// before it must be in the log; a value at or below the present start changes nothing.
@@ -120,25 +111,22 @@ pub struct LogWrite {
 pub struct LogBatch {
     /// At most one per partition.
     pub writes: Vec<LogWrite>,
-    /// Whether the batch must be durable when `commit` returns. May be false only if nothing in the batch is promised to
-    /// anyone (a new commit index). A store may sync although it was not asked to.
+    /// Whether the batch must be durable when `commit` returns. Only a new commit index may go unsynced. A store may
+    /// sync anyway.
     pub sync: bool,
 }
 
 /// Consecutive entries of one term that were left on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stretch {
-    /// Index of the first one.
     pub first: u64,
-    /// Index of the last one.
     pub last: u64,
-    /// Their term.
     pub term: u64,
     /// Bytes of their data; a stretch ends once it has [`STRETCH_BYTES`].
     pub bytes: u64,
 }
 
-/// Bytes of data after which a [`Stretch`] ends: so exactly it is known how long a part of the log is.
+/// Bytes of data after which a [`Stretch`] ends. This is the precision of log size estimates.
 pub const STRETCH_BYTES: u64 = 1 << 20;
 
 /// A partition's log as found at start.
@@ -146,15 +134,15 @@ pub const STRETCH_BYTES: u64 = 1 << 20;
 pub struct RecoveredLog {
     /// The last trimmed entry, `0/0` if nothing was ever trimmed.
     pub start: LogPosition,
-    /// The replica's promises, all zero for a partition never written.
+    /// All zero for a new partition.
     pub hard_state: HardState,
     /// A gapless summary of the entries after `start` that were left on disk. Only [`LogStore::recover_behind`] fills it.
     pub on_disk: Vec<Stretch>,
-    /// All entries after these, without gaps.
+    /// The remaining entries, without gaps.
     pub entries: Vec<LogEntry>,
-    /// Which generation of rows in the state store is the replica's; 0 until a snapshot was installed.
+    /// The replica's generation in the state store; 0 until a snapshot is installed.
     pub generation: u8,
-    /// Whose the log is; `None` for one never written, and for one of a build before there were several replicas.
+    /// `None` for a new log, or one from a build without replication.
     pub owner: Option<Owner>,
 }
 
@@ -166,7 +154,7 @@ impl RecoveredLog {
         self.entries.last().map_or(on_disk, |entry| LogPosition { index: entry.index, term: entry.term })
     }
 
-    /// The term of an entry, or of the start of the log; `None` for one that it does not have.
+    /// Returns the term of an entry or of the log's start; `None` outside the log.
     #[must_use]
     pub fn term(&self, index: u64) -> Option<u64> {
         if index == self.start.index {
@@ -180,7 +168,7 @@ impl RecoveredLog {
         })
     }
 
-    /// Takes the next entry, and keeps it only if it is behind `applied`.
+    /// Keeps an entry after `applied` in memory, and only summarizes an earlier one.
     pub(crate) fn push(&mut self, entry: LogEntry, applied: u64) {
         if entry.index > applied {
             self.entries.push(entry);
@@ -197,17 +185,14 @@ impl RecoveredLog {
 
 /// The logs of all partitions of a node. One owner, one thread at a time.
 pub trait LogStore: Send + 'static {
-    /// Reads everything of one partition; an unknown partition is empty.
+    /// Reads a partition's whole log. An unknown partition is empty.
     ///
     /// # Errors
     /// Any [`StorageError`]: the log is not trustworthy, and the process has to stop.
     fn recover(&mut self, partition: u32) -> Result<RecoveredLog, StorageError>;
 
-    /// As [`LogStore::recover`], but leaves entries on disk that the tables have already: there may be gigabytes of them for
-    /// other replicas. `applied` gets the generation of the tables, and answers up to which index they are.
-    ///
-    /// # Errors
-    /// As [`LogStore::recover`].
+    /// Like [`LogStore::recover`], but leaves applied entries on disk, because there may be gigabytes of them.
+    /// `applied` maps a generation to its applied index.
     fn recover_behind(
         &mut self,
         partition: u32,
@@ -221,8 +206,7 @@ pub trait LogStore: Send + 'static {
         Ok(log)
     }
 
-    /// The entries `low..high` as far as they exist, cut where their data would exceed `max_bytes`, but at least one
-    /// if there is one.
+    /// Returns the existing entries in `low..high`, up to `max_bytes` of data but at least one.
     ///
     /// # Errors
     /// [`StorageError::NotInLog`] if `low` was trimmed; anything else is fatal.
@@ -236,7 +220,6 @@ pub trait LogStore: Send + 'static {
     fn commit(&mut self, batch: &LogBatch) -> Result<(), StorageError>;
 }
 
-/// Where a log starts and ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bounds {
     /// The last trimmed entry.
@@ -248,9 +231,9 @@ pub(crate) struct Bounds {
 /// The effect of a [`LogWrite`] on a log with given [`Bounds`]. All validation of writes happens here.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// How many of the new entries are trimmed by the same write, and so are not stored at all.
+    /// Number of new entries that the same write trims.
     pub(crate) skip: usize,
-    /// Stored entries that fall to the trim (an empty range is possible).
+    /// Stored entries that the trim removes.
     pub(crate) trimmed: Range<u64>,
     /// Stored entries above the last new one.
     pub(crate) cut: Range<u64>,
@@ -258,12 +241,11 @@ pub(crate) struct Plan {
     pub(crate) start: Option<u64>,
     /// The new end of the log, if there are new entries.
     pub(crate) last: Option<LogPosition>,
-    /// Everything stored falls (`cut`), and the log begins here.
+    /// If set, `cut` covers all stored entries.
     pub(crate) reset: Option<LogReset>,
 }
 
 impl Plan {
-    /// Checks a write against the log it is meant for.
     pub(crate) fn of(write: &LogWrite, bounds: Bounds) -> Result<Self, StorageError> {
         let refuse = |reason: String| Err(StorageError::InvalidWrite { partition: write.partition, reason });
         if write.partition >= PARTITIONS_MAX {
@@ -271,10 +253,10 @@ impl Plan {
         }
         if let Some(reset) = write.reset {
             if !write.entries.is_empty() || write.trim_below.is_some() {
-                return refuse("a reset comes alone".into());
+                return refuse("a reset cannot append or trim".into());
             }
             if reset.generation >= GENERATIONS {
-                return refuse(format!("generation {} is none of {GENERATIONS}", reset.generation));
+                return refuse(format!("generation {} is not below {GENERATIONS}", reset.generation));
             }
             return Ok(Self {
                 skip: 0,
@@ -334,7 +316,7 @@ pub(crate) fn check_distinct(batch: &LogBatch) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Cuts a page out of entries in index order: at least one, then as many as fit.
+/// Collects entries up to a size limit, but at least one.
 #[derive(Debug)]
 pub(crate) struct Page {
     left: u64,
@@ -346,7 +328,7 @@ impl Page {
         Self { left: max_bytes, entries: Vec::new() }
     }
 
-    /// Adds an entry; false if the page is full and the entry does not belong to it.
+    /// Returns false, without adding the entry, if the page is full.
     pub(crate) fn push(&mut self, entry: LogEntry) -> bool {
         let bytes = entry.data.len() as u64;
         if bytes > self.left && !self.entries.is_empty() {
@@ -375,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_keep_their_numbers() {
+    fn entry_kind_tags_are_stable() {
         for (kind, tag) in [(EntryKind::Normal, 0), (EntryKind::ConfChange, 1), (EntryKind::ConfChangeV2, 2)] {
             assert_eq!(kind.tag(), tag);
             assert_eq!(EntryKind::from_tag(tag), Some(kind));
@@ -384,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overwrite_cuts_the_old_tail() {
+    fn plan_overwrite_cuts_old_tail() {
         let write = LogWrite { entries: vec![entry(4, 2), entry(5, 2)], ..LogWrite::default() };
         let plan = Plan::of(&write, bounds(0, 9)).unwrap();
         assert_eq!(plan.cut, 6..10);
@@ -393,14 +375,14 @@ mod tests {
     }
 
     #[test]
-    fn a_trim_into_the_new_entries_does_not_store_them() {
+    fn plan_trim_into_new_entries_skips_them() {
         let write = LogWrite { entries: vec![entry(4, 2), entry(5, 2)], trim_below: Some(5), ..LogWrite::default() };
         let plan = Plan::of(&write, bounds(1, 3)).unwrap();
         assert_eq!((plan.skip, plan.trimmed, plan.start), (1, 2..4, Some(4)));
     }
 
     #[test]
-    fn a_trim_at_or_below_the_start_changes_nothing() {
+    fn plan_trim_before_start_changes_nothing() {
         for below in 0..=8 {
             let write = LogWrite { trim_below: Some(below), ..LogWrite::default() };
             assert_eq!(Plan::of(&write, bounds(7, 9)).unwrap().start, None);
@@ -408,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_forgets_everything_and_comes_alone() {
+    fn plan_reset_drops_all_and_excludes_other_changes() {
         let reset = Some(LogReset { start: LogPosition { index: 40, term: 3 }, generation: 1 });
         let plan = Plan::of(&LogWrite { reset, ..LogWrite::default() }, bounds(7, 9)).unwrap();
         assert_eq!((plan.cut, plan.last, plan.reset), (8..10, Some(LogPosition { index: 40, term: 3 }), reset));
@@ -421,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_writes_are_refused() {
+    fn plan_invalid_write_is_refused() {
         let gap = LogWrite { entries: vec![entry(11, 1)], ..LogWrite::default() };
         let trimmed = LogWrite { entries: vec![entry(7, 1)], ..LogWrite::default() };
         let hole = LogWrite { entries: vec![entry(9, 1), entry(11, 1)], ..LogWrite::default() };
@@ -435,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_on_disk_is_known_by_term_and_size() {
+    fn stretches_on_disk_keep_term_and_size() {
         let large = Bytes::from(vec![0; usize::try_from(STRETCH_BYTES).unwrap()]);
         let mut log = RecoveredLog { start: LogPosition { index: 4, term: 1 }, ..RecoveredLog::default() };
         for (index, term, short) in [(5, 1, 1), (6, 2, 0), (7, 2, 1), (8, 2, 0), (9, 3, 0)] {
@@ -452,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_holds_one_entry_however_large() {
+    fn page_oversized_first_entry_is_accepted() {
         let mut page = Page::new(0);
         assert!(page.push(LogEntry { data: Bytes::from_static(b"xyz"), ..entry(1, 1) }));
         assert!(!page.push(LogEntry { data: Bytes::from_static(b"x"), ..entry(2, 1) }));

@@ -18,14 +18,12 @@ pub(crate) struct Manifest {
     format: u8,
     /// False until the log is completely created. Nothing was acknowledged before.
     pub(crate) ready: bool,
-    /// Lowest journal number.
     pub(crate) lowest: u64,
     /// Highest journal number: the file that was being written.
     pub(crate) highest: u64,
 }
 
 impl Manifest {
-    /// The manifest of a log that is about to be created.
     pub(crate) fn creating() -> Self {
         Self { format: FORMAT, ready: false, lowest: 0, highest: 0 }
     }
@@ -39,12 +37,10 @@ impl Manifest {
         Some(Self::ready(lowest, highest))
     }
 
-    /// The manifest of a log with the journals `lowest..=highest`.
     pub(crate) fn ready(lowest: u64, highest: u64) -> Self {
         Self { format: FORMAT, ready: true, lowest, highest }
     }
 
-    /// Reads the manifest next to the log, `None` if there is none.
     pub(crate) fn read(root: &Path) -> Result<Option<Self>, StorageError> {
         let path = root.join(NAME);
         let Some(content) = files::read_optional(&path).map_err(|error| StorageError::io("read", &path, error))? else {
@@ -61,14 +57,12 @@ impl Manifest {
             .map_err(|error| StorageError::GuardDamaged { path, reason: error.to_string() })
     }
 
-    /// Replaces the manifest durably.
     pub(crate) fn write(&self, root: &Path) -> Result<(), StorageError> {
         let path = root.join(NAME);
         let content = serde_json::to_vec(self).expect("numbers are valid JSON");
         files::write_atomic(&path, &content).map_err(|error| StorageError::io("write", &path, error))
     }
 
-    /// The error for a log without a manifest.
     pub(crate) fn missing(root: &Path) -> StorageError {
         StorageError::GuardDamaged { path: root.join(NAME), reason: "it is missing although there is a log".into() }
     }
@@ -91,7 +85,7 @@ pub(crate) fn journals(engine: &Path) -> Result<Vec<u64>, StorageError> {
         let id = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".jnl")?.parse().ok());
         ids.push(id.ok_or_else(|| StorageError::JournalMissing {
             path: engine.to_path_buf(),
-            reason: format!("`{}` is no journal of this engine", path.display()),
+            reason: format!("`{}` is not a valid journal name", path.display()),
         })?);
     }
     ids.sort_unstable();
@@ -103,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_golden() {
+    fn manifest_encoding_is_stable() {
         let dir = tempfile::tempdir().unwrap();
         Manifest::ready(2, 3).write(dir.path()).unwrap();
         let content = fs::read_to_string(dir.path().join(NAME)).unwrap();
@@ -112,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_that_came_back_is_left_out() {
+    fn manifest_reappeared_journal_is_excluded() {
         let cases: [(&[u64], Option<Manifest>); 4] = [
             (&[], None),
             (&[4], Some(Manifest::ready(4, 4))),
@@ -125,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_is_refused_by_name() {
+    fn manifest_unknown_version_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(NAME), r#"{"format":2,"other":true}"#).unwrap();
         assert_eq!(Manifest::read(dir.path()).unwrap_err().code(), "ST008");

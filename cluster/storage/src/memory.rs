@@ -12,8 +12,6 @@ pub use state::MemState;
 /// The effect of a failed commit. The caller cannot observe it until after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitOutcome {
-    /// The batch is there after the restart, as if the error had hit after the write.
     Present,
-    /// The batch is not there.
     Absent,
 }

@@ -1,9 +1,8 @@
 //! Recent writes of one partition, in memory above the shared state store.
 //!
-//! A row costs the engine microseconds each time it is written, but most rows of a command live for milliseconds (an
-//! invocation, its place in a mailbox) and counters are overwritten many times. So writes gather in an ordered map; a
-//! checkpoint freezes the map, writes it as one atomic batch on another thread, and drops it. Rows that were born and
-//! deleted between two checkpoints never reach the disk, not even as a tombstone.
+//! Each write to fjall costs microseconds, but most rows live for milliseconds or are overwritten often. Writes
+//! therefore collect in an ordered map. A checkpoint freezes the map and writes it as one atomic batch on another
+//! thread. Rows inserted and deleted between two checkpoints never reach the disk, not even as tombstones.
 //!
 //! Reads check the active map, the map sealed by an export, the frozen map and the store, in this order. The owner bounds
 //! memory: it stops accepting commands when [`Overlay::bytes`] is too high.
@@ -28,12 +27,12 @@ use layer::{LAYERS, Layer, Upper};
 
 /// Write-back overlay of one partition.
 ///
-/// Invariant: what a reader sees equals the store with all writes ever applied, also while a checkpoint is in flight.
+/// Reads see all applied writes, even while a checkpoint is in flight.
 #[derive(Debug)]
 pub struct Overlay<S> {
     prefix: [u8; 2],
     active: Layer,
-    /// Writes up to the last export, which an earlier checkpoint has not made room for yet.
+    /// Writes up to the last export, waiting for their checkpoint.
     sealed: Option<Arc<Layer>>,
     /// The layer that the running checkpoint writes.
     frozen: Option<Arc<Layer>>,
@@ -46,13 +45,12 @@ impl<S: StateStore> Overlay<S> {
         Self::open(partition, 0, base)
     }
 
-    /// As [`Overlay::new`], above a later generation (lower than [`crate::GENERATIONS`]): the rows of one snapshot and
-    /// what was written since.
+    /// Like [`Overlay::new`], for any generation below [`crate::GENERATIONS`].
     pub fn open(partition: u32, generation: u8, base: Arc<S>) -> Self {
         Self { prefix: prefix(partition, generation), active: Layer::default(), sealed: None, frozen: None, base }
     }
 
-    /// Leaves everything behind and looks at another generation.
+    /// Drops all buffered writes and switches to another generation.
     pub fn reopen(&mut self, partition: u32, generation: u8) {
         *self = Self::open(partition, generation, Arc::clone(&self.base));
     }
@@ -63,16 +61,15 @@ impl<S: StateStore> Overlay<S> {
         Self { prefix: self.prefix, active: Layer::default(), sealed: None, frozen: None, base: Arc::clone(&self.base) }
     }
 
-    /// The store below.
     #[must_use]
     pub fn base(&self) -> &Arc<S> {
         &self.base
     }
 
-    /// The rows as they are now, for reading on another thread; what is written from now on does not change them. The
-    /// writes so far are sealed for it: the next checkpoint is of these alone ([`Overlay::is_sealed`]).
+    /// Returns an immutable view of the current rows for another thread. Seals the writes so far
+    /// ([`Overlay::is_sealed`]).
     ///
-    /// `None` while one export waits for its checkpoint and another one is under way: ask again when that has ended.
+    /// Returns `None` if new writes follow a sealed layer. Retry once that layer's checkpoint has begun.
     ///
     /// # Errors
     /// Any [`StorageError`] is fatal.
@@ -83,7 +80,7 @@ impl<S: StateStore> Overlay<S> {
             }
             self.sealed = Some(Arc::new(mem::take(&mut self.active)));
         }
-        // Whether the store has the frozen writes already makes no difference: they are above it all the same.
+        // The frozen layer shadows the store, so it does not matter whether it is already written.
         let layers = [self.sealed.clone(), self.frozen.clone(), None];
         Ok(Some(Export { prefix: self.prefix, layers, base: self.base.snapshot()? }))
     }
@@ -110,13 +107,13 @@ impl<S: StateStore> Overlay<S> {
         self.active.bytes
     }
 
-    /// Whether a checkpoint is in flight.
     #[must_use]
     pub fn is_frozen(&self) -> bool {
         self.frozen.is_some()
     }
 
-    /// Whether the next checkpoint is of the writes up to the last [`Overlay::export`], and not of all. It should not wait.
+    /// Returns whether the next checkpoint covers only the writes up to the last [`Overlay::export`]. It should start
+    /// promptly.
     #[must_use]
     pub fn is_sealed(&self) -> bool {
         self.sealed.is_some()
@@ -201,7 +198,6 @@ impl Checkpoint {
         slots.map(|(key, slot)| (join(self.prefix, key).into(), slot.value.clone())).collect()
     }
 
-    /// Number of rows in the batch.
     #[must_use]
     pub fn rows(&self) -> usize {
         self.layer.slots.len()

@@ -20,7 +20,7 @@ use lsm_tree::{Guard as _, SequenceNumberCounter};
 
 use crate::engine::StoreDir;
 
-/// With 10 bits, one `get` in a hundred of a row that a table does not have reads a block of the table all the same.
+/// Gives 1 % false positives.
 const FILTER_BITS_PER_ROW: f32 = 10.0;
 
 /// The options that [`pinned`] sets, in fjall's encoding: the number of levels, then a value for each.
@@ -30,7 +30,6 @@ const STORED: [(&str, &[u8]); 3] = [
     ("index_block_pinning_policy", &[1, 1]),
 ];
 
-/// Adds the options to those of a new keyspace.
 pub(crate) fn pinned(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
     let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_ROW));
     options
@@ -39,9 +38,8 @@ pub(crate) fn pinned(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
         .filter_policy(FilterPolicy::all(filter))
 }
 
-/// Gives the options to a store that was created with others. The engine must not be open.
-///
-/// Without them the store works as well, only slower, so a failure is logged and nothing else.
+/// Rewrites the options of an older store, which must be closed. A failure only slows down reads, so it is merely
+/// logged.
 pub(crate) fn renew(place: &StoreDir) {
     if let Err(error) = rewrite(&place.dir, place.store) {
         let path = place.dir.display();
@@ -49,7 +47,7 @@ pub(crate) fn renew(place: &StoreDir) {
     }
 }
 
-/// Writes those of the stored options that differ, all or none: the tree takes in a new table in one step.
+/// Atomically replaces the stored options that differ.
 fn rewrite(engine: &Path, keyspace: &str) -> lsm_tree::Result<()> {
     let seqno = SequenceNumberCounter::default();
     let tree =
@@ -76,7 +74,6 @@ fn rewrite(engine: &Path, keyspace: &str) -> lsm_tree::Result<()> {
     table.finish()
 }
 
-/// The number under which the engine keeps the options of a keyspace.
 fn keyspace_id(tree: &AnyTree, keyspace: &str) -> lsm_tree::Result<Option<Vec<u8>>> {
     for row in tree.prefix("n", SeqNo::MAX, None) {
         let (key, name) = row.into_inner()?;
@@ -102,7 +99,7 @@ mod tests {
         FjallState::open(root, FjallStateSettings { workers: 1, ..FjallStateSettings::default() }).unwrap()
     }
 
-    /// Opens the engine of a store without the store; a new one gets the engine's own options.
+    /// Opens fjall directly, with its default options.
     fn engine(root: &Path) -> (Database, Keyspace) {
         let db = Database::builder(root.join("engine")).worker_threads(1).open().unwrap();
         let keyspace = db.keyspace("state", KeyspaceCreateOptions::default).unwrap();
@@ -125,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_store_has_the_options_and_is_not_written_to_again() {
+    fn new_store_is_pinned_without_rewrite() {
         let root = tempfile::tempdir().unwrap();
         drop(open(root.path()));
         assert!(is_pinned(root.path()));
@@ -135,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_store_gets_the_options_once_and_keeps_its_rows() {
+    fn old_store_is_pinned_once_and_keeps_rows() {
         let root = tempfile::tempdir().unwrap();
         let (db, keyspace) = engine(root.path());
         keyspace.insert([0], "in a table").unwrap();
@@ -160,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_before_the_last_step_changes_nothing() {
+    fn rewrite_interrupted_changes_nothing() {
         let root = tempfile::tempdir().unwrap();
         engine(root.path()).1.insert([0], "a row").unwrap();
         let current = root.path().join("engine/keyspaces/0/current");
@@ -174,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_options_last_when_the_engine_merges_what_it_stored() {
+    fn rewritten_options_survive_compaction() {
         let root = tempfile::tempdir().unwrap();
         drop(engine(root.path()));
         assert!(!is_pinned(root.path()));
@@ -216,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_takes_as_many_bits_as_the_settings_say() {
+    fn filter_takes_configured_bits_per_row() {
         let root = tempfile::tempdir().unwrap();
         drop(open(root.path()));
         fill(root.path());

@@ -1,4 +1,4 @@
-//! The strict open: journals are verified before the engine sees them.
+//! Verifies the journals before fjall opens them.
 //!
 //! A valid journal holds complete batches in sequence order, followed by preallocated zeros. Other content falls into two cases:
 //!
@@ -10,16 +10,14 @@
 //! many, and a power cut may reorder them. Its newest journal is truncated at the first unreadable batch, and log replay
 //! restores the rest.
 //!
-//! Limits: the last batch, if damaged after it was synced, looks like an interrupted write, and a truncated file like a
-//! short one; the watermark tells these apart. A missing lowest journal looks like one that was flushed and deleted since
-//! the manifest was written; if it was not, reading the entries finds most of the holes it leaves. An entry whose data
-//! contains a complete journal batch with a high sequence number can make an interrupted write look like damage: the
-//! error is on the side of refusing.
+//! The check has limits. Damage to the last synced batch looks like an interrupted write, and only the watermark
+//! detects it. A missing lowest journal looks like an evicted one, but reading the entries finds most resulting gaps.
+//! An entry that embeds a valid journal batch can make an interrupted write look like damage, so the open fails safely.
 //!
 //! Batches that the tables already hold are dropped from the newest journal. fjall keeps a journal until it reaches 64 MB,
 //! and its recovery time grows with the number of rows. A store killed under load then opens in a fifth of the time.
 //!
-//! One journal at a time is held in memory (64 MiB, most of it zeros, plus what one table in memory holds).
+//! The check holds one journal in memory at a time: 64 MiB plus the size of a memtable.
 
 use std::{
     fs::{self, OpenOptions},
@@ -33,37 +31,37 @@ use crate::{
     manifest::{self, Manifest},
 };
 
-/// Two consecutive batches never lie further apart: a larger step is a damaged number.
+/// A larger gap between consecutive sequence numbers indicates damage.
 const SEQNO_STEP_MAX: u64 = 1 << 32;
 
-/// A journal is made shorter when that saves so many bytes: some 10,000 rows.
+/// Minimum saving for which a journal is shortened: about 10,000 rows.
 const DROPPED_BYTES_MIN: usize = 1 << 20;
-/// How exactly it is known where the batches of a journal are.
+/// Distance between recorded batch offsets.
 const MARK_BYTES: usize = 64 << 10;
 
 /// Verifies the journals of a log against its manifest and cuts an interrupted write off the newest one.
 pub(crate) fn check_log(engine: &Path, manifest: Manifest) -> Result<(), StorageError> {
     let missing = |reason| Err(StorageError::JournalMissing { path: engine.to_path_buf(), reason });
     if !engine.join("version").exists() {
-        return missing("the file `version` of the engine is not there".into());
+        return missing("the file `version` is missing".into());
     }
     let ids = manifest::journals(engine)?;
     // Journals below the lowest known number were flushed and deleted, but may reappear after a power cut.
     let known: Vec<_> = ids.iter().copied().filter(|&id| id >= manifest.lowest).collect();
     if known.last().is_none_or(|&last| last < manifest.highest) {
-        return missing(format!("`{}.jnl` was in use, found are {ids:?}", manifest.highest));
+        return missing(format!("`{}.jnl` was in use, but only {ids:?} exist", manifest.highest));
     }
     if let Some(gap) = known.windows(2).find(|pair| pair[1] != pair[0] + 1) {
-        return missing(format!("`{}.jnl` is not there, found are {ids:?}", gap[0] + 1));
+        return missing(format!("`{}.jnl` is missing; found {ids:?}", gap[0] + 1));
     }
     check(engine, &ids, Rule::Log)
 }
 
-/// Verifies the journals of a state store and cuts everything behind an unreadable batch off the newest one.
+/// Verifies the journals of a state store and truncates the newest at its first unreadable batch.
 pub(crate) fn check_state(engine: &Path) -> Result<(), StorageError> {
     let ids = manifest::journals(engine)?;
     if ids.is_empty() {
-        return Err(StorageError::JournalMissing { path: engine.to_path_buf(), reason: "there is none".into() });
+        return Err(StorageError::JournalMissing { path: engine.to_path_buf(), reason: "no journal exists".into() });
     }
     check(engine, &ids, Rule::State)
 }
@@ -82,20 +80,20 @@ fn check(engine: &Path, ids: &[u64], rule: Rule) -> Result<(), StorageError> {
         let content = fs::read(&path).map_err(|error| StorageError::io("read", &path, error))?;
         let used = content.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
         let cut = walk.file(&path, &content, used, newest)?;
-        // Nothing is changed, or opened, before all of it is verified.
+        // Change and open nothing until all journals are verified.
         let dropped = if newest { walk.dropped(engine) } else { 0 };
         if dropped > 0 {
-            // All that is left is on disk before the longer journal is gone.
+            // The remainder must be durable before it replaces the journal.
             files::write_atomic(&path, &content[dropped..cut.unwrap_or(used)])
                 .map_err(|error| StorageError::io("shorten", &path, error))?;
         } else if let Some(cut) = cut {
-            truncate(&path, cut).map_err(|error| StorageError::io("cut the interrupted write off", &path, error))?;
+            truncate(&path, cut).map_err(|error| StorageError::io("truncate", &path, error))?;
         }
     }
     Ok(())
 }
 
-/// The highest sequence number that the tables have. The engine passes over all batches up to it.
+/// Returns the highest flushed sequence number. Recovery skips all batches up to it.
 fn in_tables(engine: &Path) -> Option<u64> {
     let folder = engine.join("keyspaces/1");
     if !folder.join("current").exists() {
@@ -107,8 +105,8 @@ fn in_tables(engine: &Path) -> Option<u64> {
     match opened {
         Ok(tree) => tree.get_highest_persisted_seqno(),
         Err(error) => {
-            // The engine will say it as an error, if it is one.
-            tracing::warn!(path = %folder.display(), %error, "the tables cannot be looked at: the start takes longer");
+            // fjall reports real damage when it opens the tables.
+            tracing::warn!(path = %folder.display(), %error, "cannot read the tables; startup will be slower");
             None
         }
     }
@@ -118,12 +116,12 @@ fn in_tables(engine: &Path) -> Option<u64> {
 struct Walk {
     rule: Rule,
     last_seqno: Option<u64>,
-    /// Where some batches of the last file begin, about [`MARK_BYTES`] apart, and their sequence numbers.
+    /// Sequence numbers and offsets of batches in the last file, about [`MARK_BYTES`] apart.
     marks: Vec<(u64, usize)>,
 }
 
 impl Walk {
-    /// Verifies the `content` of one journal, of which so many bytes are `used`; answers where to cut it.
+    /// Verifies one journal with `used` bytes before its trailing zeros. Returns the offset to truncate it at.
     fn file(&mut self, path: &Path, content: &[u8], used: usize, newest: bool) -> Result<Option<usize>, StorageError> {
         self.marks.clear();
         // Zeros at the end of a batch belong to it, so reading may go beyond `used`, but a batch has to start before.
@@ -161,7 +159,7 @@ impl Walk {
     /// Returns the length in bytes of the last journal's prefix that the tables already hold. The last flushed batch stays,
     /// so that the journal is never empty and its sequence numbers continue.
     fn dropped(&self, engine: &Path) -> usize {
-        // A short one is not worth a look at the tables.
+        // A short journal does not justify opening the tables.
         if self.marks.last().is_none_or(|(_, at)| *at < DROPPED_BYTES_MIN) {
             return 0;
         }
@@ -201,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_preallocated_rest_is_left_alone() {
+    fn preallocated_zeros_are_kept() {
         let dir = tempfile::tempdir().unwrap();
         let path = journal(dir.path(), 0, &[&encode(1, b"a", b"a"), &[0; 100]]);
         log(dir.path(), 0, 0).unwrap();
@@ -209,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_write_is_cut() {
+    fn interrupted_write_is_truncated() {
         let dir = tempfile::tempdir().unwrap();
         let (first, second) = (encode(1, b"a", b"a"), encode(2, b"b", b"b"));
         let path = journal(dir.path(), 0, &[&first, &second[..second.len() - 3], &[0; 100]]);
@@ -218,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_in_a_sealed_journal_is_damage() {
+    fn sealed_journal_with_partial_batch_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let first = encode(1, b"a", b"a");
         journal(dir.path(), 0, &[&first[..first.len() - 3]]);
@@ -228,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_complete_batch_behind_damage_refuses_the_log_and_cuts_the_state() {
+    fn batch_after_damage_refuses_log_and_truncates_state() {
         let dir = tempfile::tempdir().unwrap();
         let (first, mut second) = (encode(1, b"a", b"a"), encode(2, b"b", b"b"));
         second[20] ^= 1;
@@ -240,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn sequence_numbers_increase_also_across_files() {
+    fn seqno_out_of_order_across_files_is_refused() {
         for seqno in [2, 1, 3 + SEQNO_STEP_MAX] {
             let dir = tempfile::tempdir().unwrap();
             journal(dir.path(), 0, &[&encode(2, b"a", b"a")]);
@@ -250,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_set_of_files_has_to_match_the_manifest() {
+    fn journal_set_must_match_manifest() {
         // Files, lowest and highest of the manifest, verdict.
         let cases: [(&[u64], u64, u64, Option<&str>); 8] = [
             (&[0], 0, 0, None),
@@ -272,10 +270,9 @@ mod tests {
         }
     }
 
-    /// The journal of a store that was killed: what the tables have is dropped, and everything is read as before. Stores of earlier builds
-    /// have no files for large rows.
+    /// Also covers stores of earlier builds, which have no blob files.
     #[test]
-    fn a_journal_is_shortened_to_what_the_tables_lack() {
+    fn journal_after_kill_drops_flushed_batches() {
         use crate::{FjallState, FjallStateSettings, StateStore as _, large_rows};
         use fjall::{CompressionType, Database, KeyspaceCreateOptions, PersistMode};
         const ROWS: u32 = 12_000;

@@ -20,20 +20,16 @@ pub(crate) const FORMAT: u8 = 1;
 const KIND_META: u8 = 1;
 const KIND_ENTRY: u8 = 2;
 
-/// Key of a row.
 pub(crate) type Key = [u8; 11];
 
-/// Key of the meta row of a partition.
 pub(crate) fn meta_key(partition: u32) -> Key {
     key(partition, KIND_META, 0)
 }
 
-/// Key of an entry of a partition.
 pub(crate) fn entry_key(partition: u32, index: u64) -> Key {
     key(partition, KIND_ENTRY, index)
 }
 
-/// Index of the entry that a key made by [`entry_key`] names.
 pub(crate) fn entry_index(key: &[u8]) -> Option<u64> {
     let index = key.get(3..)?.try_into().ok()?;
     Some(u64::from_be_bytes(index))
@@ -69,10 +65,10 @@ pub(crate) struct MetaRow {
     /// Number of batches that changed the partition's log; the watermark compares it.
     #[prost(uint64, tag = "8")]
     pub(crate) revision: u64,
-    /// Which generation of rows in the state store belongs to this log.
+    /// The state store generation that belongs to this log.
     #[prost(uint32, tag = "9")]
     pub(crate) generation: u32,
-    /// The replica whose log this is; 0 when it was written before there were several.
+    /// The owning replica; 0 in logs from builds without replication.
     #[prost(uint64, tag = "10")]
     pub(crate) replica: u64,
     /// The replica was removed from its group.
@@ -156,7 +152,7 @@ impl EntryRow {
     }
 }
 
-/// A message behind its format version.
+/// Encodes the format version, then the message.
 pub(crate) fn envelope(message: &impl Message) -> Bytes {
     let mut value = Vec::with_capacity(1 + message.encoded_len());
     value.push(FORMAT);
@@ -222,14 +218,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_is_refused_by_name() {
+    fn row_unknown_version_is_refused() {
         let error = MetaRow::from_value(Bytes::from_static(&[2, 8, 1])).unwrap_err();
         assert_eq!(error.code(), "ST008");
         assert!(error.to_string().contains("`log meta` has format version 2"), "{error}");
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn row_malformed_is_refused() {
         for value in [&[][..], &[1, 255], &[1, 16, 9]] {
             let error = EntryRow::from_value(1, Bytes::copy_from_slice(value)).unwrap_err();
             assert_eq!(error.code(), "ST009", "{value:?}");

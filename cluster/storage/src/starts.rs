@@ -8,12 +8,13 @@ use std::{io, path::Path};
 
 use crate::files;
 
-/// The lowest byte of a number counts the starts, whatever the clock does: names that no two processes may share are made of it.
+/// The lowest byte of a start number counts starts regardless of the clock. Ids that must differ between processes use
+/// it.
 pub const STARTS_TOLD_APART: u64 = 256;
 
 const FILE: &str = "START";
 
-/// The number of the start behind `last`, at `clock_ms` since the Unix epoch; `last` is 0 for the first one.
+/// Returns the start number after `last`, which is 0 at first. `clock_ms` is Unix time.
 #[must_use]
 pub fn next_start(last: u64, clock_ms: u64) -> u64 {
     let next = last.saturating_add(1);
@@ -24,7 +25,7 @@ pub fn next_start(last: u64, clock_ms: u64) -> u64 {
 pub(crate) fn begin(dir: &Path, clock_ms: u64) -> io::Result<u64> {
     let file = dir.join(FILE);
     let text = files::read_optional(&file)?.unwrap_or_default();
-    // Without a number that can be read the clock tells starts apart, which it does unless it was ahead.
+    // Fall back to the clock, which is correct unless it was ahead earlier.
     let last = str::from_utf8(&text).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
     let start = next_start(last, clock_ms);
     files::write_atomic(&file, format!("{start}\n").as_bytes())?;
@@ -36,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_grow_although_the_clock_goes_back() {
+    fn start_number_clock_goes_back_still_grows() {
         let dir = tempfile::tempdir().unwrap();
         let noon = 1_795_793_963_970;
         let clocks = [noon, noon + 7_200_000, noon + 1_000, noon + 1_000, 0, noon + 9_000_000];
@@ -51,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_can_be_taken_before_there_is_a_directory() {
+    fn start_number_can_precede_the_directory() {
         let dir = tempfile::tempdir().unwrap();
         let start = next_start(0, 1_795_793_963_970);
         assert_eq!(begin(dir.path(), start).unwrap(), start);

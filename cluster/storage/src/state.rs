@@ -1,4 +1,4 @@
-//! The port to the shared state store of a node: ordered bytes, atomic batches, durable only on request.
+//! The interface to a node's state store: ordered keys, atomic batches and explicit syncs.
 
 use std::ops::ControlFlow;
 
@@ -29,7 +29,7 @@ pub trait StateStore: Send + Sync + 'static {
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageError>;
 
-    /// The state as it is now, whatever is written later. Holds back the space of what is overwritten: drop it soon.
+    /// Returns an immutable view. Drop it soon, because it keeps overwritten rows on disk.
     ///
     /// # Errors
     /// Any [`StorageError`] is fatal.
@@ -45,11 +45,11 @@ pub trait StateStore: Send + Sync + 'static {
     /// Makes everything written before durable.
     ///
     /// # Errors
-    /// [`StorageError::Indeterminate`]: nothing may be assumed about what was not synced before; every later write fails.
+    /// [`StorageError::Indeterminate`]: unsynced writes may be lost, and every later write fails.
     fn sync(&self) -> Result<(), StorageError>;
 }
 
-/// The state at one moment, for reading beside the writers.
+/// An immutable view of the state.
 pub trait StateSnapshot: Send {
     /// As [`StateStore::scan`].
     ///

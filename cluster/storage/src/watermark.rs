@@ -3,11 +3,11 @@
 //! A log that lost its newest batches looks like one that never had them. The log therefore records each partition's
 //! progress after every synced batch. Opening fails if it recovers less.
 //!
-//! The file has three slots of [`SLOT_BYTES`]. The first, the anchor, is written and synced when the log is opened and
-//! closed; the other two take turns and are *not* synced, so they cost one small `write` per commit. Each carries a checksum; the readable slot with the highest
-//! sequence counts, and one is always readable. Promise: after a crash of the process the watermark is exact, up to the
-//! batch that was being written. After a power cut it may be older, by as long as the operating system keeps written pages
-//! in memory (half a minute by default), and never newer than the log, because it is written after the batch was synced.
+//! The file has three checksummed slots of [`SLOT_BYTES`], and the valid one with the highest sequence counts. The
+//! first, the anchor, is synced on open and close. Commits alternate between the other two without syncing.
+//!
+//! After a process crash, the watermark lacks at most the batch in flight. After a power cut it may lag by the kernel's
+//! writeback delay, 30 s by default. It is never ahead of the log, because it is written after the sync.
 //!
 //! ```text
 //! slot    = xxh3(rest):u64  len:u32  payload           little endian
@@ -70,7 +70,6 @@ pub(crate) struct Watermark {
 }
 
 impl Watermark {
-    /// Creates the file of a new log.
     pub(crate) fn create(root: &Path) -> Result<Self, StorageError> {
         let path = root.join(NAME);
         let create = || {
@@ -85,7 +84,6 @@ impl Watermark {
         create().map_err(|error| StorageError::io("create", &path, error))
     }
 
-    /// Opens the file of an existing log.
     pub(crate) fn open(root: &Path) -> Result<Self, StorageError> {
         let path = root.join(NAME);
         let damaged = |reason: &str| StorageError::GuardDamaged { path: path.clone(), reason: reason.into() };
@@ -116,7 +114,7 @@ impl Watermark {
         &self.row.marks
     }
 
-    /// Notes how far a partition is; [`Watermark::write`] puts it down.
+    /// Updates a mark in memory.
     pub(crate) fn set(&mut self, mark: Mark) {
         match self.row.marks.binary_search_by_key(&mark.partition, |mark| mark.partition) {
             Ok(at) => self.row.marks[at] = mark,
@@ -124,14 +122,14 @@ impl Watermark {
         }
     }
 
-    /// Puts the marks down, not synced.
+    /// Writes the marks without syncing.
     pub(crate) fn write(&mut self) -> io::Result<()> {
         self.row.sequence += 1;
         let slot = 1 + self.row.sequence % (SLOTS - 1);
         self.file.write_all_at(&encode(&self.row), slot * SLOT_BYTES as u64)
     }
 
-    /// Puts the marks down, durably.
+    /// Writes the marks durably.
     pub(crate) fn anchor(&mut self) -> Result<(), StorageError> {
         // The anchor may be the only readable slot, so another one is made durable before it is replaced.
         let replace = |this: &mut Self| {
@@ -183,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slot_is_golden() {
+    fn slot_encoding_is_stable() {
         let row = WatermarkRow { sequence: 9, marks: vec![mark(1, 300)] };
         let payload = [1, 8, 9, 18, 12, 8, 1, 16, 172, 2, 24, 3, 32, 2, 40, 172, 2];
         let slot = encode(&row);
@@ -193,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_readable_slot_counts() {
+    fn watermark_uses_newest_valid_slot() {
         let root = tempfile::tempdir().unwrap();
         let mut watermark = Watermark::create(root.path()).unwrap();
         for revision in 1..=4 {
@@ -208,14 +206,14 @@ mod tests {
         assert_eq!(Watermark::open(copy.path()).unwrap().marks(), [mark(3, 4), mark(7, 4)]);
         damage(root.path(), newest);
         assert_eq!(Watermark::open(root.path()).unwrap().marks(), [mark(3, 3), mark(7, 3)]);
-        // The open has anchored what it read.
+        // Opening rewrote the anchor.
         damage(root.path(), 1);
         damage(root.path(), 2);
         assert_eq!(Watermark::open(root.path()).unwrap().marks(), [mark(3, 3), mark(7, 3)]);
     }
 
     #[test]
-    fn a_file_that_cannot_be_read_is_refused() {
+    fn watermark_unreadable_is_refused() {
         let root = tempfile::tempdir().unwrap();
         assert_eq!(Watermark::open(root.path()).unwrap_err().code(), "ST006");
         Watermark::create(root.path()).unwrap();

@@ -1,5 +1,5 @@
 //! One script of operations, run over the model and the real store; any difference is a defect of one of them.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod common;
 
@@ -39,13 +39,13 @@ enum LogOp {
         max_bytes: u64,
     },
     Restart,
-    /// A write that no log can hold, then the restart it makes necessary.
+    /// An invalid write, followed by a restart.
     Invalid {
         partition: u32,
     },
 }
 
-/// A change relative to what the log holds at that time.
+/// A change relative to the log's current content.
 #[derive(Clone, Debug)]
 struct Part {
     partition: u32,
@@ -53,10 +53,10 @@ struct Part {
     overwrite: u64,
     new_term: bool,
     hard_state: bool,
-    /// Parts of 8 of the log to trim.
+    /// Eighths of the log to trim.
     trim: Option<u64>,
     bytes: usize,
-    /// Behind a snapshot instead of all that.
+    /// Resets the log instead.
     reset: bool,
 }
 
@@ -101,7 +101,7 @@ fn log_op() -> impl Strategy<Value = LogOp> {
     ]
 }
 
-/// The write that a part means for the log as the model holds it.
+/// Resolves `part` against the model's log.
 fn write(model: &mut MemLog, part: &Part) -> LogWrite {
     let log = model.recover(part.partition).unwrap();
     let first = log.last().index + 1 - part.overwrite.min(log.entries.len() as u64);
@@ -211,7 +211,7 @@ fn logs_conform() {
 }
 
 #[test]
-fn a_batch_names_a_partition_once() {
+fn batch_with_duplicate_partition_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let write = LogWrite { hard_state: Some(HardState::default()), ..LogWrite::default() };
     let batch = LogBatch { writes: vec![write.clone(), write], sync: true };
@@ -220,7 +220,7 @@ fn a_batch_names_a_partition_once() {
 }
 
 #[test]
-fn a_hard_state_that_need_not_be_synced_joins_the_next_batch() {
+fn unsynced_hard_state_joins_next_batch() {
     let dir = tempfile::tempdir().unwrap();
     let copy = tempfile::tempdir().unwrap();
     let mut log = open_log(dir.path()).unwrap();
@@ -255,7 +255,7 @@ fn state_op() -> impl Strategy<Value = StateOp> {
     ]
 }
 
-/// Keys that are prefixes of each other are where orders go wrong.
+/// Generates keys that are prefixes of each other, to expose ordering bugs.
 fn key(number: u8) -> Box<[u8]> {
     vec![number / 4; usize::from(number % 4) + 1].into()
 }
@@ -392,7 +392,7 @@ fn run_overlay(base: Arc<impl StateStore>, ops: &[OverlayOp]) {
     for (export, reference) in exports {
         let rows =
             paged_rows(|after| export.page(after, 16)).map(|row| row.map(|(key, value)| (Box::from(&*key), value)));
-        assert_eq!(rows.collect::<Result<BTreeMap<_, _>, _>>().unwrap(), reference, "what was written later is in it");
+        assert_eq!(rows.collect::<Result<BTreeMap<_, _>, _>>().unwrap(), reference, "the export contains later writes");
     }
 }
 
@@ -414,7 +414,7 @@ fn check_read(overlay: &impl RawView, reference: &BTreeMap<Box<[u8]>, Bytes>, fr
 }
 
 #[test]
-fn an_overlay_above_the_model_reads_like_a_map() {
+fn overlay_on_model_matches_map() {
     let run = |ops: Vec<_>| {
         run_overlay(Arc::new(MemState::new()), &ops);
         Ok(())
@@ -423,7 +423,7 @@ fn an_overlay_above_the_model_reads_like_a_map() {
 }
 
 #[test]
-fn an_overlay_above_fjall_reads_like_a_map() {
+fn overlay_on_fjall_matches_map() {
     let run = |ops: Vec<_>| {
         let dir = tempfile::tempdir().unwrap();
         run_overlay(Arc::new(open_state(dir.path()).unwrap()), &ops);

@@ -1,5 +1,5 @@
 //! Damage to the journals of a log, and the verdict of the strict open. The letters name the classes of damage.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod common;
 
@@ -87,7 +87,7 @@ const VALUE_LEN: usize = 26;
 const VALUE: usize = 34 + 11;
 
 #[test]
-fn an_undamaged_log_opens() {
+fn undamaged_log_opens() {
     let fixture = Fixture::new();
     assert_eq!(verdict(fixture.damaged(true, |_, _| {}).path()), Ok(BATCHES));
     assert_eq!(verdict(fixture.damaged(false, |_, _| {}).path()), Ok(BATCHES));
@@ -118,7 +118,7 @@ fn damage_in_the_middle_is_refused() {
 }
 
 #[test]
-fn an_interrupted_last_batch_is_cut_unless_it_was_acknowledged() {
+fn interrupted_batch_is_truncated_unless_acknowledged() {
     let fixture = Fixture::new();
     type Damage = fn(&mut Vec<u8>, &[Range<usize>]);
     let cases: [(&str, Damage); 4] = [
@@ -134,7 +134,7 @@ fn an_interrupted_last_batch_is_cut_unless_it_was_acknowledged() {
 }
 
 #[test]
-fn every_form_of_an_interrupted_batch_is_cut() {
+fn batch_interrupted_at_any_byte_is_truncated() {
     let fixture = Fixture::new();
     let journal = fs::read(fixture.dir.path().join("engine/0.jnl")).unwrap();
     let last = batches(&journal)[99].clone();
@@ -147,7 +147,7 @@ fn every_form_of_an_interrupted_batch_is_cut() {
 }
 
 #[test]
-fn a_log_goes_on_after_an_interrupted_batch() {
+fn log_after_interrupted_batch_accepts_writes() {
     let fixture = Fixture::new();
     let copy = fixture.damaged(false, |journal, batches| journal.truncate(batches[99].end - 30));
     let mut log = open_log(copy.path()).unwrap();
@@ -158,7 +158,7 @@ fn a_log_goes_on_after_an_interrupted_batch() {
 }
 
 #[test]
-fn a_journal_that_lost_its_end_cleanly_is_caught_by_the_watermark() {
+fn journal_missing_whole_batches_fails_watermark_check() {
     let fixture = Fixture::new();
     for keep in [1, 50, 98] {
         let copy = fixture.damaged(true, |journal, batches| journal.truncate(batches[keep].end));
@@ -167,8 +167,7 @@ fn a_journal_that_lost_its_end_cleanly_is_caught_by_the_watermark() {
 }
 
 #[test]
-fn a_damaged_sealed_journal_is_refused() {
-    // K: a journal that is not the newest one ends with a complete batch.
+fn sealed_journal_damaged_is_refused() {
     let fixture = Fixture::new();
     let copy = fixture.sealed();
     let path = copy.path().join("engine/0.jnl");
@@ -181,14 +180,13 @@ fn a_damaged_sealed_journal_is_refused() {
     flipped[batches(&journal)[25].start] ^= 0x10;
     fs::write(&path, flipped).unwrap();
     assert_eq!(verdict(copy.path()), Err("ST003"));
-    // Cut between two batches nothing is unreadable, but the entries have a hole.
+    // Truncation at a batch boundary leaves a valid journal, but a gap in the entries.
     fs::write(&path, &journal[..batches(&journal)[25].end]).unwrap();
     assert_eq!(verdict(copy.path()), Err("ST007"));
 }
 
 #[test]
-fn a_missing_journal_is_refused() {
-    // J: all journals are there that the manifest names.
+fn missing_journal_is_refused() {
     let fixture = Fixture::new();
     let copy = fixture.copy();
     fs::remove_file(copy.path().join("engine/0.jnl")).unwrap();
@@ -218,16 +216,16 @@ fn missing_guards_are_refused() {
 }
 
 #[test]
-fn a_creation_that_was_interrupted_starts_over() {
+fn log_creation_interrupted_starts_over() {
     let fixture = Fixture::new();
     let copy = fixture.copy();
-    // As a crash leaves it between the first and the last step.
+    // Simulate a crash during creation.
     fs::write(copy.path().join("MANIFEST"), r#"{"format":1,"ready":false,"lowest":0,"highest":0}"#).unwrap();
     assert_eq!(verdict(copy.path()), Ok(0));
 }
 
 #[test]
-fn an_open_log_is_locked() {
+fn open_log_is_locked() {
     let dir = tempfile::tempdir().unwrap();
     let log = open_log(dir.path()).unwrap();
     assert_eq!(open_log(dir.path()).unwrap_err().code(), "ST014");
@@ -253,7 +251,7 @@ fn no_flipped_bit_loses_an_acknowledged_batch_silently() {
                 refused += 1;
                 continue;
             }
-            // The last batch looks interrupted; the watermark knows better.
+            // The last batch looks interrupted, but the watermark records it.
             Err("ST005") => assert!(at >= last, "byte {at}"),
             Ok(found) => {
                 unnoticed += 1;

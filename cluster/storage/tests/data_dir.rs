@@ -1,5 +1,5 @@
 //! Checks the refusals of a data directory, and that a refusal writes nothing.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path};
 
@@ -28,7 +28,7 @@ fn image(dir: &Path) -> BTreeMap<String, (u32, Vec<u8>)> {
     image
 }
 
-/// The error for a directory, which has to stay as it was.
+/// Returns the error from opening `dir`, and asserts that nothing changed.
 fn refusal(dir: &Path, expected: &Expected) -> DataDirError {
     let before = image(dir);
     let error = DataDir::open_or_create(dir, expected).unwrap_err();
@@ -37,7 +37,7 @@ fn refusal(dir: &Path, expected: &Expected) -> DataDirError {
 }
 
 #[test]
-fn a_new_directory_gets_an_identity_and_keeps_it() {
+fn new_directory_gets_permanent_identity() {
     let parent = tempfile::tempdir().unwrap();
     let path = parent.path().join("some/data");
     let dir = DataDir::open_or_create(&path, &expected()).unwrap();
@@ -53,7 +53,7 @@ fn a_new_directory_gets_an_identity_and_keeps_it() {
 }
 
 #[test]
-fn the_identity_file_is_golden() {
+fn identity_encoding_is_stable() {
     let dir = tempfile::tempdir().unwrap();
     let told = Expected { cluster: Some("c1".into()), node: Some(3), ..expected() };
     DataDir::open_or_create(dir.path(), &told).unwrap();
@@ -64,7 +64,7 @@ fn the_identity_file_is_golden() {
 }
 
 #[test]
-fn a_directory_is_used_once() {
+fn directory_in_use_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let open = DataDir::open_or_create(dir.path(), &expected()).unwrap();
     assert_eq!(refusal(dir.path(), &expected()).code(), "DD001");
@@ -73,7 +73,7 @@ fn a_directory_is_used_once() {
 }
 
 #[test]
-fn a_directory_of_someone_else_is_refused() {
+fn foreign_directory_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     drop(DataDir::open_or_create(dir.path(), &expected()).unwrap());
     let cases = [
@@ -91,7 +91,7 @@ fn a_directory_of_someone_else_is_refused() {
 }
 
 #[test]
-fn what_is_no_data_directory_is_refused() {
+fn unrelated_path_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("notes.txt"), "x").unwrap();
     assert_eq!(refusal(dir.path(), &expected()).code(), "DD007");
@@ -101,7 +101,7 @@ fn what_is_no_data_directory_is_refused() {
 }
 
 #[test]
-fn an_identity_that_cannot_be_read_is_refused() {
+fn identity_unreadable_is_refused() {
     let newer = format!(r#"{{"format":{},"shape":"unknown"}}"#, abide_model::codec::features() + 1);
     for (content, code) in [(newer.as_str(), "DD004"), ("", "DD008"), (r#"{"format":1}"#, "DD008")] {
         let dir = tempfile::tempdir().unwrap();
@@ -111,7 +111,7 @@ fn an_identity_that_cannot_be_read_is_refused() {
 }
 
 #[test]
-fn an_interrupted_creation_is_completed() {
+fn directory_creation_interrupted_is_completed() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("LOCK"), "").unwrap();
     fs::write(dir.path().join("IDENTITY.tmp"), "{").unwrap();
@@ -120,7 +120,7 @@ fn an_interrupted_creation_is_completed() {
 }
 
 #[test]
-fn errors_say_what_happened_where_and_what_to_do() {
+fn errors_name_cause_path_and_remedy() {
     let dir = tempfile::tempdir().unwrap();
     drop(DataDir::open_or_create(dir.path(), &expected()).unwrap());
     let error = refusal(dir.path(), &Expected { cluster: Some("mine".into()), ..expected() }).to_string();

@@ -1,5 +1,5 @@
 //! Simulates a full disk with a file size limit in a child process.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod common;
 
@@ -12,7 +12,7 @@ const DIR: &str = "ABIDE_TEST_FULL_DISK_DIR";
 const ENTRY_BYTES: usize = 3_000;
 
 #[test]
-fn nothing_is_acknowledged_after_a_failed_write_and_nothing_acknowledged_is_lost() {
+fn full_disk_stops_commits_and_keeps_acknowledged_ones() {
     let dir = tempfile::tempdir().unwrap();
     drop(open_log(dir.path()).unwrap());
     // The second open cuts the preallocated rest off the journal, so that it grows from a small size.

@@ -1,5 +1,5 @@
-//! Life of the journal files: rotation, eviction, and the state store after damage.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+//! Journal rotation and eviction, and recovery of a damaged state store.
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod common;
 
@@ -16,7 +16,7 @@ fn manifest(dir: &Path) -> String {
 }
 
 #[test]
-fn a_log_outlives_its_journals() {
+fn log_survives_journal_rotation() {
     let dir = tempfile::tempdir().unwrap();
     let crashed = tempfile::tempdir().unwrap();
     let mut log = open_log(dir.path()).unwrap();
@@ -70,7 +70,7 @@ fn rows(dir: &Path) -> Result<Vec<u8>, &'static str> {
 }
 
 #[test]
-fn a_damaged_state_comes_back_as_a_prefix() {
+fn state_damaged_recovers_a_prefix() {
     let dir = tempfile::tempdir().unwrap();
     state(dir.path(), 20);
     assert_eq!(rows(dir.path()), Ok((0..20).collect()));
@@ -86,7 +86,7 @@ fn a_damaged_state_comes_back_as_a_prefix() {
 }
 
 #[test]
-fn a_state_that_lost_files_says_so() {
+fn state_missing_files_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     state(dir.path(), 3);
     for (file, code) in [("0.jnl", "ST004"), ("version", "ST006")] {
@@ -98,7 +98,7 @@ fn a_state_that_lost_files_says_so() {
 }
 
 #[test]
-fn a_state_whose_creation_was_interrupted_starts_over() {
+fn state_creation_interrupted_starts_over() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir_all(dir.path().join("engine/keyspaces")).unwrap();
     fs::write(dir.path().join("engine/0.jnl"), "").unwrap();
@@ -106,7 +106,7 @@ fn a_state_whose_creation_was_interrupted_starts_over() {
 }
 
 #[test]
-fn an_open_state_is_locked() {
+fn open_state_is_locked() {
     let dir = tempfile::tempdir().unwrap();
     let _state = open_state(dir.path()).unwrap();
     assert_eq!(open_state(dir.path()).unwrap_err().code(), "ST014");

@@ -1,6 +1,5 @@
-//! A process that is killed while it writes: everything acknowledged is there, and the strict open does not take the rest
-//! for damage.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+//! Kills a process while it writes. The log must reopen with all acknowledged batches.
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod common;
 
@@ -18,13 +17,13 @@ const DIR: &str = "ABIDE_TEST_KILL_DIR";
 const PARTITIONS: u64 = 3;
 const ROUNDS: usize = 12;
 
-/// A table in memory so small that tables are written and merged all the time.
+/// Uses a tiny memtable, so that flushes and compactions run constantly.
 fn open(dir: &Path) -> FjallLog {
     FjallLog::open(dir, FjallLogSettings { memtable_bytes: 64 << 10, ..FjallLogSettings::default() }).unwrap()
 }
 
 #[test]
-fn a_killed_process_loses_nothing_it_acknowledged() {
+fn killed_process_keeps_acknowledged_batches() {
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged = 0;
     for round in 0..ROUNDS {

@@ -21,7 +21,7 @@ use s3s::{
 
 use crate::{BUCKET, Fault};
 
-/// Entries of a page of a listing at most. Fewer than of S3, so that tests see more than one page.
+/// Smaller than in S3, so that tests see several pages.
 const PAGE_ENTRIES: usize = 50;
 
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub(crate) struct Bucket(Mutex<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     objects: BTreeMap<String, Stored>,
-    /// Makes the version of an object another one even if its content is the same.
+    /// Gives every write a new ETag, even for equal content.
     writes: u64,
     requests: usize,
     last_headers: HeaderMap,
@@ -42,9 +42,9 @@ struct Inner {
 /// How far clocks are ahead of this machine's, in seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Clocks {
-    /// The one that the times of requests are compared with.
+    /// Validates the time of requests.
     pub(crate) store: i64,
-    /// The one that answers are dated by.
+    /// Sets the `Date` of responses.
     pub(crate) answers: i64,
 }
 
@@ -70,7 +70,7 @@ impl Bucket {
         self.lock().clocks
     }
 
-    /// Counts a request and says what is to go wrong with it.
+    /// Records a request and returns the fault to inject.
     pub(crate) fn count_request(&self, headers: &HeaderMap) -> Option<Fault> {
         let mut inner = self.lock();
         inner.requests += 1;
@@ -131,7 +131,7 @@ fn check_bucket(bucket: &str) -> S3Result<()> {
 }
 
 fn size(bytes: &Bytes) -> i64 {
-    i64::try_from(bytes.len()).expect("memory is smaller")
+    i64::try_from(bytes.len()).expect("a length fits an i64")
 }
 
 #[async_trait::async_trait]
@@ -179,7 +179,7 @@ impl S3 for Memory {
                 bytes = half;
             }
             Some(Fault::BrokenGets) => {
-                let broken = stream::iter([Ok(half), Err(std::io::Error::other("by order"))]);
+                let broken = stream::iter([Ok(half), Err(std::io::Error::other("injected fault"))]);
                 body = Some(StreamingBlob::wrap(broken));
             }
             _ => {}

@@ -1,8 +1,7 @@
 //! An S3 server inside the test process.
 //!
-//! It speaks the real protocol over a real socket, with signatures (crate `s3s`), and keeps one bucket in memory. Requests
-//! whose time is too far from the server's are refused, as S3 does. Conditional writes are atomic. [`Fault`]s are switched on and off while it runs, and tests can look at and change objects behind
-//! everybody's back.
+//! It serves one in-memory bucket on a loopback socket, using `s3s`. Like S3, it verifies signatures and their time,
+//! and applies conditional writes atomically. Tests can inject [`Fault`]s and access objects directly.
 //!
 //! ```
 //! # use test_s3::{Fault, TestS3};
@@ -33,16 +32,12 @@ mod server;
 
 use bucket::{Bucket, Clocks, Memory};
 
-/// Name of the one bucket.
 pub const BUCKET: &str = "bucket";
 
-/// Name of the one key that is let in.
 pub const ACCESS_KEY_ID: &str = "test-access-key";
 
-/// Its secret.
 pub const SECRET_ACCESS_KEY: &str = "test-secret-key";
 
-/// What goes wrong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// Connections are closed without an answer.
@@ -53,11 +48,11 @@ pub enum Fault {
     Denied,
     /// Every answer takes this long.
     Slow(Duration),
-    /// One bit of what is read is another one.
+    /// Reads have one flipped bit.
     CorruptGets,
-    /// Half of what is read is missing, and the answer declares only the half.
+    /// Reads return half of the object, with a matching length.
     TruncatedGets,
-    /// Half of what is read is missing: the connection ends.
+    /// The connection closes halfway through a read.
     BrokenGets,
     /// Writes take place, and the connection ends without an answer.
     LostPuts,
@@ -119,7 +114,7 @@ impl TestS3 {
         format!("http://{}", self.address)
     }
 
-    /// Where snapshots lie in it under a prefix, in the form that configurations take.
+    /// Returns the value of `snapshot.to` for a prefix in the bucket.
     #[must_use]
     pub fn location(&self, prefix: &str) -> String {
         format!("s3://{BUCKET}/{prefix}?endpoint={}&path_style=true&allow_http=true", self.endpoint())
@@ -135,13 +130,12 @@ impl TestS3 {
         self.bucket.set_fault(Some(fault), requests);
     }
 
-    /// Puts the server's clock ahead of this machine's by so many seconds, or behind when they are negative.
+    /// Offsets the server's clock by `ahead` seconds.
     pub fn set_clock(&self, ahead: i64) {
         self.bucket.set_clocks(Clocks { store: ahead, answers: ahead });
     }
 
-    /// Has answers dated by another clock than the server's, as a proxy before it may do, so many seconds ahead of this
-    /// machine's.
+    /// Offsets only the `Date` of responses by `ahead` seconds, like a proxy with a wrong clock.
     pub fn set_date_of_answers(&self, ahead: i64) {
         let clocks = self.bucket.clocks();
         self.bucket.set_clocks(Clocks { answers: ahead, ..clocks });
@@ -165,18 +159,17 @@ impl TestS3 {
         self.bucket.keys()
     }
 
-    /// Content of an object.
     #[must_use]
     pub fn object(&self, key: &str) -> Option<Bytes> {
         self.bucket.object(key)
     }
 
-    /// Writes an object behind everybody's back.
+    /// Writes an object directly, without a request.
     pub fn put_object(&self, key: &str, bytes: impl Into<Bytes>) {
         self.bucket.put_object(key, bytes.into());
     }
 
-    /// Removes an object behind everybody's back; tells whether there was one.
+    /// Removes an object and returns whether it existed.
     pub fn remove_object(&self, key: &str) -> bool {
         self.bucket.remove_object(key)
     }
@@ -186,7 +179,7 @@ impl Drop for TestS3 {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // A panic there has been printed; another one here would hide what the test says.
+            // The thread's panic is already printed, and a second one would hide the test's failure.
             let _ = thread.join();
         }
     }

@@ -18,17 +18,16 @@ use tokio::net::TcpListener;
 
 use crate::{Fault, bucket::Bucket};
 
-/// How far the time of a request may be from the server's; that of S3.
+/// The clock skew that S3 tolerates.
 const SKEW_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// Serves until it is dropped.
 pub(crate) async fn serve(listener: &TcpListener, service: S3Service, bucket: Arc<Bucket>) {
     loop {
         let Ok((socket, _)) = listener.accept().await else { continue };
         let (service, bucket) = (service.clone(), Arc::clone(&bucket));
         tokio::spawn(async move {
             let service = service_fn(move |request| dated_answer(service.clone(), Arc::clone(&bucket), request));
-            // A connection that ends early is what faults are for.
+            // Faults close connections early on purpose.
             let _ = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(socket), service).await;
         });
     }
@@ -66,7 +65,8 @@ async fn answer(
         _ => None,
     };
     if let Some((status, code)) = status {
-        let body = format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code><Message>by order</Message></Error>");
+        let body =
+            format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code><Message>injected fault</Message></Error>");
         let answer = hyper::Response::builder().status(status).header("content-type", "application/xml");
         return Ok(answer.body(Body::from(body)).expect("these are valid headers"));
     }
@@ -86,13 +86,13 @@ fn is_conditional<B>(request: &hyper::Request<B>) -> bool {
     request.headers().contains_key("if-match") || request.headers().contains_key("if-none-match")
 }
 
-/// What a clock shows that is so many seconds ahead of this machine's.
+/// Returns the current time plus `seconds`.
 fn ahead(seconds: i64) -> SystemTime {
     let difference = Duration::from_secs(seconds.unsigned_abs());
     if seconds < 0 { SystemTime::now() - difference } else { SystemTime::now() + difference }
 }
 
-/// Whether a request was signed near enough to `now`. What is wrong with one that names no time is for the service to say.
+/// Returns whether the signature's time is close to `now`. The service rejects requests without one.
 fn is_in_time<B>(request: &hyper::Request<B>, now: SystemTime) -> bool {
     let signed = request.headers().get("x-amz-date").and_then(|date| date.to_str().ok());
     signed

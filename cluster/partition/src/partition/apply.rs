@@ -19,9 +19,9 @@ use crate::recent::token_of;
 use crate::shipping::Window;
 use crate::{Output, PartitionError};
 
-/// Every how many entries the state hash is noted for comparison.
+/// Entries between recorded state hashes.
 const HASH_EVERY: u64 = 64;
-/// How many of these points are kept.
+/// Number of recorded state hashes to keep.
 const HASH_POINTS: usize = 64;
 
 impl<S: StateStore> Partition<S> {
@@ -36,7 +36,6 @@ impl<S: StateStore> Partition<S> {
         Ok(())
     }
 
-    /// A tick has passed for what is under way to other partitions.
     pub(super) fn look_after_shipping(&mut self) -> Result<(), PartitionError> {
         if self.leadership.is_some() {
             self.shipping.tick();
@@ -45,8 +44,7 @@ impl<S: StateStore> Partition<S> {
         Ok(())
     }
 
-    /// Ships messages to other partitions: new ones, and a window of those that were not acknowledged for a while. The way
-    /// may lose them, and the target takes no message before it has the one before.
+    /// Ships new messages and retransmits a window of unacknowledged ones. The target accepts messages only in order.
     fn ship_again(&mut self) -> Result<(), PartitionError> {
         let partition = self.settings.partition;
         for (to, first, last) in self.shipping.lost() {
@@ -87,7 +85,7 @@ impl<S: StateStore> Partition<S> {
         self.machine.set_quotas(entry.quotas.unwrap_or(Quotas::IMPLIED));
         let mut hash = Xxh3::with_seed(self.applied.state_hash);
         hash.update(&raft_entry.index.to_be_bytes());
-        // Many short pieces cost more than a copy of them.
+        // Hashing one buffer is cheaper than hashing many short slices.
         let mut hashed = Vec::with_capacity(1 << 10);
         let commands = entry.commands.len();
         for command in entry.commands {
@@ -141,7 +139,7 @@ impl<S: StateStore> Partition<S> {
         Ok(())
     }
 
-    /// The tables are complete: from here on this leader answers.
+    /// Marks the leader as ready, once it has applied all earlier terms.
     fn started(&mut self, term: u64) {
         if let Some(leadership) = &mut self.leadership
             && leadership.term == term
@@ -168,7 +166,7 @@ impl<S: StateStore> Partition<S> {
         codec::decode("a log entry", &raft_entry.data).map_err(|error| malformed(error.to_string()))
     }
 
-    /// Keeps what the replica itself carries out, and passes the rest on.
+    /// Handles shipping and timer effects, and outputs the others.
     fn emit(&mut self, effect: Effect) {
         match effect {
             Effect::Ship { to, seq, parcel } => self.shipping.ship(to, seq, parcel),

@@ -24,28 +24,25 @@ pub struct Exported {
     pub log_time: Millis,
     /// Chained hash of all writes up to that point.
     pub state_hash: u64,
-    /// The cut that these rows are for; 0 when they are for none.
+    /// The cut of these rows, or 0 for none.
     pub cut: u64,
-    /// The rows.
     pub rows: Export,
 }
 
 /// The cut numbers that a replica tracks in addition to the one in its tables.
 #[derive(Debug, Default)]
 pub(super) struct Cuts {
-    /// The last one that was heard of.
+    /// The highest cut observed.
     known: u64,
     /// The last one that this leadership has proposed.
     proposed: u64,
 }
 
 impl Cuts {
-    /// A later one may have begun.
     pub(super) fn hear(&mut self, number: u64) {
         self.known = self.known.max(number);
     }
 
-    /// Those of a message of another partition.
     pub(super) fn hear_of(&mut self, command: &Command) {
         match &command.body {
             Some(Body::Deliver(delivery)) => self.hear(delivery.cut),
@@ -75,11 +72,10 @@ impl Cuts {
 }
 
 impl<S: StateStore> Partition<S> {
-    /// The rows as they are now, for reading on another thread. `None` while an earlier export waits for the checkpoint under
-    /// way to end.
+    /// Exports the current rows for another thread. Returns `None` while an earlier export waits for its checkpoint.
     ///
     /// # Errors
-    /// [`PartitionError`]: the process has to stop.
+    /// Any error is fatal for the process.
     pub fn export(&mut self) -> Result<Option<Exported>, PartitionError> {
         let was_sealed = self.overlay.is_sealed();
         let partition = self.settings.partition;
@@ -99,12 +95,11 @@ impl<S: StateStore> Partition<S> {
         }))
     }
 
-    /// The rows for the cut that [`Output::Cut`] told of.
+    /// Takes the rows that [`Output::Cut`] announced.
     pub fn take_cut(&mut self) -> Option<Exported> {
         self.cut.take()
     }
 
-    /// The last cut that has begun here.
     #[must_use]
     pub fn last_cut(&self) -> u64 {
         self.applied.cut
@@ -131,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_is_proposed_once_in_a_leadership_and_goes_with_every_entry_until_it_has_begun() {
+    fn cut_is_due_once_and_tags_entries_until_begun() {
         let mut cuts = Cuts::default();
         assert_eq!((cuts.is_due(0), cuts.next(0)), (false, 0));
         cuts.hear(3);
@@ -140,6 +135,6 @@ mod tests {
         cuts.hear(1);
         assert_eq!(cuts.next(3), 0, "it has begun");
         cuts.reset();
-        assert!(cuts.is_due(2), "what was proposed may be lost");
+        assert!(cuts.is_due(2), "the proposal may be lost");
     }
 }

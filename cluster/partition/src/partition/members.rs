@@ -44,7 +44,7 @@ impl<S: StateStore> Partition<S> {
             return Ok(());
         }
         if !voters.contains(&self.settings.replica) {
-            // Row B.8: a leader that is removed stays leader of nothing. Another one takes the step.
+            // A leader must not remove itself (row B.8), so its successor makes the change.
             let heirs: Vec<u64> = voters.iter().copied().filter(|id| members.voters.contains(id)).collect();
             self.hand_over(&heirs);
             return Ok(());
@@ -69,18 +69,17 @@ impl<S: StateStore> Partition<S> {
         }
     }
 
-    /// Hands leadership to one of `heirs` that has nearly everything.
+    /// Transfers leadership to a successor that has caught up.
     fn hand_over(&mut self, heirs: &[u64]) {
         if let Some(next) = heirs.iter().copied().find(|id| self.is_up_to_date(*id)) {
             self.raft.transfer_leader(next);
         }
     }
 
-    /// Whether a replica has nearly everything that this leader has.
     fn is_up_to_date(&self, replica: u64) -> bool {
         let last = self.raft.raft.raft_log.last_index();
         let progress = self.raft.raft.prs().get(replica);
-        // One that has acknowledged nothing has no state, however short the log is.
+        // A replica that has acknowledged nothing has no state, even if the log is short.
         let near = |matched: u64| matched > 0 && matched + 256 > last;
         progress.is_some_and(|progress| progress.recent_active && near(progress.matched))
     }
@@ -103,9 +102,8 @@ impl<S: StateStore> Partition<S> {
         Ok(())
     }
 
-    /// Takes note of the members as of the entry that is being applied.
     fn set_members(&mut self, members: Members) {
-        // One that is being sent the log from its beginning sees changes from before its time.
+        // A replica that replays the whole log sees changes from before it joined.
         let belonged = self.members().contains(self.settings.replica);
         self.applied.voters.clone_from(&members.voters);
         self.applied.learners.clone_from(&members.learners);
@@ -134,7 +132,7 @@ impl<S: StateStore> Partition<S> {
         }
     }
 
-    /// Takes the second step of a change, at every tick until it is taken.
+    /// Leaves a joint configuration. Runs on every tick until it succeeds.
     pub(super) fn finish_change(&mut self) -> Result<(), PartitionError> {
         let leads = self.leadership.as_ref().is_some_and(|leadership| leadership.started);
         if !leads || self.applied.voters_outgoing.is_empty() || self.raft.raft.has_pending_conf() {

@@ -13,22 +13,21 @@ use crate::Output;
 
 #[derive(Default)]
 pub(super) struct Reads {
-    /// Confirmed reads by the index that has to be applied; several may wait for one. Answers of the library come in any
-    /// order (row B.11), so each read has a name.
+    /// Contexts of confirmed reads, by the index they wait for. raft-rs confirms reads in any order (row B.11).
     confirmed: BTreeMap<u64, Vec<u64>>,
-    /// For whom entries are read from disk.
+    /// The context of the fetch in flight.
     pub(super) fetching: Option<GetEntriesContext>,
 }
 
 impl Reads {
-    /// Forgets all reads: their names are never heard of again.
+    /// Drops all reads without answering them.
     pub(super) fn clear(&mut self) {
         self.confirmed.clear();
     }
 }
 
 impl<S: StateStore> Partition<S> {
-    /// Row B.6: a leader without a committed entry of its term drops reads without a word, so the shell asks again after
+    /// raft-rs silently drops reads until the leader commits in its term (row B.6). The shell retries after
     /// [`Output::Leading`].
     pub(super) fn read(&mut self, context: u64) {
         if self.leadership.as_ref().is_some_and(|leadership| !leadership.started) {

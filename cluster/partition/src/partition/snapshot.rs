@@ -28,7 +28,7 @@ impl<S: StateStore> Partition<S> {
         self.raft.report_snapshot(replica, status);
     }
 
-    /// Hands a snapshot to the library, which decides whether it is of use.
+    /// Passes a snapshot to raft-rs, which decides whether to install it.
     pub(super) fn restore(&mut self, message: Message, generation: u8) {
         let point = message.snapshot.clone().unwrap_or_default();
         // A snapshot of committed entries is not installed, but still needs a response. The first acknowledgement may have
@@ -40,8 +40,7 @@ impl<S: StateStore> Partition<S> {
             && message.term > 0
             && generation != self.generation
             && point.index > 0
-            // The library installs whatever is ahead of the commit index; a state that is not ahead of the tables is of
-            // no use, and would take them back.
+            // raft-rs only compares with the commit index, but a snapshot must not roll back the tables either.
             && (point.index > self.applied.index || is_known)
             && point.has_member(self.settings.replica);
         if let (true, Some(message)) = (is_valid, message.into_raft()) {
@@ -61,7 +60,7 @@ impl<S: StateStore> Partition<S> {
         let start = LogPosition { index: metadata.index, term: metadata.term };
         let generation = self.restoring.take().ok_or_else(|| PartitionError::Consensus {
             partition: self.settings.partition,
-            reason: "a snapshot without rows is to be installed".into(),
+            reason: "the snapshot to install has no rows".into(),
         })?;
         let mut hard_state = self.raft.store().hard_state();
         hard_state.commit = hard_state.commit.max(start.index);
@@ -90,10 +89,7 @@ impl<S: StateStore> Partition<S> {
         let row = self.overlay.get::<Applied>(&()).map_err(|source| PartitionError::State { partition, source })?;
         let start = self.start_of_log();
         let applied = row.filter(|row| (row.index, row.term) == (start.index, start.term)).ok_or_else(|| {
-            PartitionError::Consensus {
-                partition,
-                reason: format!("the rows of a snapshot are not those of {start:?}"),
-            }
+            PartitionError::Consensus { partition, reason: format!("the snapshot's rows do not match {start:?}") }
         })?;
         self.machine = Machine::new(partition, self.settings.partitions, &applied);
         self.now = self.now.max(Millis(applied.log_time));

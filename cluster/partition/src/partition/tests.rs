@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::*;
 
-/// A node with one partition: the shell in its smallest form.
+/// A minimal shell with one partition.
 struct Node {
     log: MemLog,
     state: MemState,
@@ -45,7 +45,7 @@ impl Node {
         self.partition.handle(input, Millis(self.now)).unwrap();
     }
 
-    /// Carries out everything; returns the number of writes to the log.
+    /// Executes all outputs and returns the number of log writes.
     fn run(&mut self) -> usize {
         let mut writes = 0;
         while let Some(output) = self.partition.poll_output().unwrap() {
@@ -60,7 +60,7 @@ impl Node {
                 Output::Leading { .. } | Output::Following { .. } | Output::Applied { .. } => {}
                 // Occurs in tests that simulate a second partition.
                 Output::Acknowledge { .. } => {}
-                other => panic!("one replica of one partition has nobody to tell: {other:?}"),
+                other => panic!("unexpected output from a single replica: {other:?}"),
             }
         }
         writes
@@ -89,7 +89,6 @@ impl Node {
     }
 }
 
-/// The counter in the tables of a replica.
 fn counter_of(view: &impl View) -> Option<String> {
     let object = ObjectId { service: "Counter".into(), key: "a".into() };
     let row = view.get::<Objects>(&object).unwrap().unwrap_or_default();
@@ -128,7 +127,7 @@ fn version(n: u64) -> StateVersion {
 }
 
 #[test]
-fn a_clock_that_was_ahead_while_others_led_does_not_reach_the_log() {
+fn clock_ahead_while_following_does_not_reach_log() {
     let mut node = Node::open(MemLog::new(), MemState::new()).unwrap();
     node.now = 7_200_000;
     node.handle(Input::Tick);
@@ -141,7 +140,6 @@ fn a_clock_that_was_ahead_while_others_led_does_not_reach_the_log() {
     assert_eq!(node.partition.log_time(), Millis(1_000), "it does not go back");
 }
 
-/// The counter in the rows that were taken for a cut.
 fn counter_in(cut: &Exported) -> Option<String> {
     let rows = abide_storage::paged_rows(|after| cut.rows.page(after, 1_000)).map(Result::unwrap);
     let mut tables = Overlay::new(0, Arc::new(MemState::new()));
@@ -150,7 +148,7 @@ fn counter_in(cut: &Exported) -> Option<String> {
 }
 
 #[test]
-fn a_cut_is_the_state_before_the_entry_that_names_it() {
+fn cut_exports_state_before_its_entry() {
     let mut node = Node::start();
     node.handle(Input::Propose(turn(1, version(0), "1")));
     node.run();
@@ -161,10 +159,10 @@ fn a_cut_is_the_state_before_the_entry_that_names_it() {
     let cut = node.cuts.pop().unwrap();
     assert_eq!((cut.cut, cut.point.index, node.partition.last_cut()), (7, index, 7));
     assert_eq!(counter_in(&cut).as_deref(), Some("1"));
-    // One that has begun is not begun again, and an idle partition begins the next one, too.
+    // A cut begins only once, even on an idle partition.
     node.handle(Input::Cut { number: 7 });
     assert_eq!((node.run(), node.cuts.len()), (0, 0));
-    assert_eq!(node.checkpoint(true), index, "what is sealed is written first");
+    assert_eq!(node.checkpoint(true), index, "sealed writes come first");
     node.handle(Input::Cut { number: 8 });
     assert_eq!((node.run(), node.partition.last_cut()), (1, 8));
     let cut = node.cuts.pop().unwrap();
@@ -173,7 +171,7 @@ fn a_cut_is_the_state_before_the_entry_that_names_it() {
 }
 
 #[test]
-fn a_message_of_another_partition_brings_its_cut_along() {
+fn delivery_with_newer_cut_begins_it() {
     let mut node = Node::start();
     let deliver = |first, cut| Body::Deliver(Deliver { from: 1, first, messages: Vec::new(), cut });
     node.handle(Input::Propose(Command::new(deliver(1, 0))));
@@ -190,11 +188,11 @@ fn a_message_of_another_partition_brings_its_cut_along() {
     node.checkpoint(false);
     node.handle(Input::Propose(Command::new(Body::OutboxAck(ack))));
     node.run();
-    assert_eq!(node.cuts.len(), 1, "nor is anything forgotten before");
+    assert_eq!(node.cuts.len(), 1, "an acknowledgement also begins its cut");
 }
 
 #[test]
-fn one_write_commits_everything_that_waits() {
+fn pending_commands_share_one_write() {
     let mut node = Node::start();
     for n in 0..10 {
         node.handle(Input::Propose(turn(u128::from(n), version(n), &n.to_string())));
@@ -206,7 +204,7 @@ fn one_write_commits_everything_that_waits() {
 
 /// Rule P1: no effect before the entry is durable.
 #[test]
-fn nothing_comes_out_before_the_write_is_durable() {
+fn effects_wait_for_durable_write() {
     let mut node = Node::start();
     node.handle(Input::Propose(turn(1, version(0), "1")));
     let first = node.partition.poll_output().unwrap();
@@ -219,9 +217,9 @@ fn nothing_comes_out_before_the_write_is_durable() {
     assert_eq!(node.completed(), 1);
 }
 
-/// Row B.7: a replica that does not lead takes no proposals; the library would forward them.
+/// Row B.7: raft-rs would forward a follower's proposals.
 #[test]
-fn only_a_leader_proposes() {
+fn follower_drops_proposals() {
     let mut node = Node::open(MemLog::new(), MemState::new()).unwrap();
     node.handle(Input::Propose(turn(1, version(0), "1")));
     assert_eq!(node.run(), 0);
@@ -234,7 +232,7 @@ fn only_a_leader_proposes() {
 }
 
 #[test]
-fn everything_durable_is_there_after_a_crash() {
+fn durable_entries_survive_crash() {
     let mut node = Node::start();
     for n in 0..5 {
         node.handle(Input::Propose(turn(u128::from(n), version(n), &n.to_string())));
@@ -248,7 +246,7 @@ fn everything_durable_is_there_after_a_crash() {
     node.run();
     assert_eq!(node.counter().as_deref(), Some("4"));
     assert!(node.partition.stats().applied > before.applied, "the new term's entry");
-    assert!(node.effects.iter().all(|effect| !matches!(effect, Effect::Completed { .. })), "old effects stay old");
+    assert!(node.effects.iter().all(|effect| !matches!(effect, Effect::Completed { .. })), "replay emits no effects");
 }
 
 /// Invariant I9: the same log gives the same state, however often it was checkpointed on the way.
@@ -281,7 +279,7 @@ fn replay_gives_the_same_hash() {
 
 /// Rule P5: the state may be durable before the log's commit index is.
 #[test]
-fn a_state_ahead_of_the_commit_index_is_fine() {
+fn state_ahead_of_commit_index_opens() {
     let mut node = Node::start();
     node.handle(Input::Propose(turn(1, version(0), "1")));
     node.run();
@@ -294,9 +292,9 @@ fn a_state_ahead_of_the_commit_index_is_fine() {
     assert_eq!(node.counter().as_deref(), Some("1"));
 }
 
-/// Rule P5: a log that lost what the state has is refused.
+/// Rule P5.
 #[test]
-fn a_log_that_lost_entries_is_refused() {
+fn log_missing_entries_is_refused() {
     let mut node = Node::start();
     node.handle(Input::Propose(turn(1, version(0), "1")));
     node.run();
@@ -305,9 +303,9 @@ fn a_log_that_lost_entries_is_refused() {
     assert!(matches!(node.restart().err(), Some(PartitionError::LogBehindState { .. })));
 }
 
-/// Rule P6: the log is cut behind a synced checkpoint, and nothing is missed after it.
+/// Rule P6.
 #[test]
-fn a_trimmed_log_restarts_from_the_checkpoint() {
+fn trimmed_log_restarts_from_checkpoint() {
     let mut node = Node::start();
     for n in 0..10 {
         node.handle(Input::Propose(turn(u128::from(n), version(n), &n.to_string())));
@@ -325,7 +323,7 @@ fn a_trimmed_log_restarts_from_the_checkpoint() {
 }
 
 #[test]
-fn a_trim_never_passes_what_is_applied() {
+fn trim_stops_at_applied_index() {
     let mut node = Node::start();
     node.handle(Input::Trim { through: 1_000 });
     node.run();
@@ -358,7 +356,7 @@ fn timers_fire_when_due() {
 }
 
 #[test]
-fn an_entry_of_a_newer_build_stops_the_replica() {
+fn entry_from_newer_build_stops_replica() {
     let mut node = Node::start();
     node.handle(Input::Propose(Command::default()));
     let mut failed = false;
@@ -381,9 +379,8 @@ fn an_entry_of_a_newer_build_stops_the_replica() {
     assert!(failed, "a command without a body is of an unknown kind");
 }
 
-/// A message to another partition that is lost on its way is shipped again until it is acknowledged.
 #[test]
-fn a_lost_message_is_shipped_again() {
+fn lost_message_is_retransmitted() {
     let recovered = MemLog::new().recover(0).unwrap();
     let overlay = Overlay::new(0, Arc::new(MemState::new()));
     let settings = PartitionSettings::single(PartitionId(0), 2);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::support::{Network, SOON, identity, pair, start, start_with, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_come_to_their_requests() {
+async fn concurrent_requests_get_own_responses() {
     let (one, two) = pair().await;
     let asks = (0..1_000_u32).map(|number| {
         let peers = one.peers.clone();
@@ -29,7 +29,7 @@ async fn answers_come_to_their_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_no_handler_saw_is_told_from_what_one_may_have_seen() {
+async fn errors_distinguish_unsent_from_unknown() {
     let limits = Limits { frame_bytes: 1 << 20, asks_in_flight: 1, ..Limits::default() };
     let settings = PeerSettings { limits, ..PeerSettings::default() };
     let local = "127.0.0.1:0".parse::<SocketAddr>().unwrap();
@@ -64,9 +64,8 @@ async fn what_no_handler_saw_is_told_from_what_one_may_have_seen() {
     unknown(waits.await.unwrap());
 }
 
-/// Whatever a cut does to requests under way: those told as not sent were not handled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn not_sent_is_never_wrong() {
+async fn request_reported_unsent_is_never_handled() {
     let timing = Timing { backoff_max: Duration::from_millis(50), ..Timing::default() };
     let settings = PeerSettings { timing, ..PeerSettings::default() };
     let (one, two) = (start_with(identity(1, 1), settings, "127.0.0.1:0".parse().unwrap()), start(identity(2, 1)));
@@ -102,9 +101,8 @@ async fn not_sent_is_never_wrong() {
     assert!(answered > 0);
 }
 
-/// 4,096 requests that waited kept all others from being asked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn those_who_wait_keep_nobody_from_being_asked_and_leave_at_once() {
+async fn long_requests_block_no_others_and_cancel_promptly() {
     const WAITING: usize = 10_000;
     let (one, two) = pair().await;
     let waits: Vec<_> = (0..WAITING)
@@ -123,7 +121,6 @@ async fn those_who_wait_keep_nobody_from_being_asked_and_leave_at_once() {
     let given_up = || two.seen.given_up.load(Ordering::Relaxed);
     until(|| given_up() == leaving.len(), || format!("{} left", given_up())).await;
     assert!(!staying.iter().any(|wait| wait.is_finished()));
-    // The connection's end is theirs.
     one.aim(&[]);
     until(|| staying.iter().all(|wait| wait.is_finished()), || "they still wait".to_owned()).await;
 }

@@ -42,7 +42,7 @@ async fn large_and_empty_frames_pass() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_sent_is_told() {
+async fn unsendable_frame_returns_error() {
     let one = start(identity(1, 1));
     assert_eq!(one.peers.send(2, Bytes::new()), Err(SendError::Unknown));
     let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -54,7 +54,7 @@ async fn what_cannot_be_sent_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_queue_is_an_error_and_its_content_is_dropped_with_the_connection() {
+async fn full_queue_fails_and_clears_on_disconnect() {
     let two = start(identity(2, 1));
     let network = Network::before(two.addr).await;
     let limits = Limits { queue_bytes: 4 << 20, frame_bytes: 1 << 20, ..Limits::default() };
@@ -69,13 +69,13 @@ async fn a_full_queue_is_an_error_and_its_content_is_dropped_with_the_connection
             Ok(()) => taken += 1,
             Err(error) => break error,
         }
-        // The writer gets its chance: what it takes is bounded by windows and buffers.
+        // Let the writer fill the windows and buffers.
         tokio::time::sleep(Duration::from_millis(1)).await;
     };
     assert_eq!(full, SendError::Full);
     let held = taken * frame.len();
     assert!((4 << 20..40 << 20).contains(&held), "{held} bytes were taken");
-    // The dead connection is noticed, what waited is gone, and a new connection begins empty.
+    // The dead connection drops its queue, so the next one starts empty.
     until(|| one.links().contains(&(2, false)), || format!("{:?}", one.links())).await;
     network.silence(false);
     network.cut();
@@ -87,7 +87,7 @@ async fn a_full_queue_is_an_error_and_its_content_is_dropped_with_the_connection
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peers_that_are_gone_are_disconnected_and_come_back() {
+async fn removed_peer_disconnects_and_can_return() {
     let (one, two) = pair().await;
     one.aim(&[]);
     until(|| one.links() == [(2, true), (2, false)], || format!("{:?}", one.links())).await;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::support::{Network, SOON, identity, start, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_peer_is_dead_within_three_seconds() {
+async fn silent_peer_is_disconnected() {
     let (one, two) = (start(identity(1, 1)), start(identity(2, 1)));
     let (to_two, to_one) = (Network::before(two.addr).await, Network::before(one.addr).await);
     one.join(&[(2, to_two.addr)]).await;

@@ -9,8 +9,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::support::{SOON, identity, pair, start, start_with, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_peer_is_found_again_at_its_address() {
-    // By itself it would try again after half a minute at the earliest.
+async fn restarted_peer_is_reconnected() {
+    // The backoff alone would take at least half a minute.
     let minute = Duration::from_secs(60);
     let timing = Timing { backoff_min: minute, backoff_max: minute, ..Timing::default() };
     let settings = PeerSettings { timing, ..PeerSettings::default() };
@@ -26,7 +26,7 @@ async fn a_restarted_peer_is_found_again_at_its_address() {
     assert_eq!(one.peers.send(2, Bytes::new()), Err(SendError::NotConnected));
     let two = start_with(identity(2, 2), PeerSettings::default(), addr);
     two.join(&[(1, one.addr)]).await;
-    // The restarted node is heard of, so the delay before the next attempt is cut short.
+    // The incoming connection ends the backoff.
     one.until_connected(2).await;
     assert_eq!(one.status(2).boot_id, Some(2));
     one.peers.send(2, Bytes::from_static(b"second")).unwrap();
@@ -37,7 +37,7 @@ async fn a_restarted_peer_is_found_again_at_its_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_of_an_older_boot_is_delivered() {
+async fn frames_from_older_boot_are_dropped() {
     let (one, old) = pair().await;
     old.peers.send(1, Bytes::from_static(b"old")).unwrap();
     one.until_frames(1).await;
@@ -62,7 +62,7 @@ async fn nothing_of_an_older_boot_is_delivered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_are_refused_by_name() {
+async fn foreign_nodes_are_refused_with_reason() {
     let one = start(identity(1, 1));
     let refused = async |identity: Identity, refusal: Refusal| {
         let other = start(identity);
@@ -89,7 +89,7 @@ async fn strangers_are_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_ban_ends_what_is_open() {
+async fn ban_closes_open_connections() {
     let (one, two) = pair().await;
     one.peers.ban(2);
     until(|| two.links().contains(&(1, false)), || format!("{:?}", two.links())).await;
@@ -97,13 +97,13 @@ async fn a_ban_ends_what_is_open() {
     two.until_refused(1, &Refusal::Banned.to_string()).await;
     one.until_refused(2, &Refusal::Banned.to_string()).await;
     // Only the removed node is notified of the ban.
-    until(|| !two.seen.banned_by.lock().unwrap().is_empty(), || "nobody said so".to_owned()).await;
+    until(|| !two.seen.banned_by.lock().unwrap().is_empty(), || "no ban was reported".to_owned()).await;
     assert_eq!(*two.seen.banned_by.lock().unwrap(), [1].into());
     assert!(one.seen.banned_by.lock().unwrap().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_sides_learn_why_there_is_no_connection() {
+async fn refusal_is_reported_to_both_sides() {
     let empty = start(Identity { cluster_id: None, node: None, ..identity(1, 1) });
     let other = start(Identity { cluster_id: Some("c2".to_owned()), ..identity(1, 1) });
     let member = start(Identity { address: Some("a:1".to_owned()), ..identity(2, 1) });
@@ -120,7 +120,7 @@ async fn both_sides_learn_why_there_is_no_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_joining_node_asks_and_becomes_a_member() {
+async fn joining_node_sends_requests_then_becomes_member() {
     let one = start(identity(1, 1));
     let two = start(Identity { cluster_id: None, node: None, ..identity(2, 1) });
     one.aim(&[(2, two.addr)]);
@@ -144,7 +144,7 @@ async fn a_joining_node_asks_and_becomes_a_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_says_nothing_is_let_go() {
+async fn connection_without_handshake_is_closed() {
     let one = start(identity(1, 1));
     let mut silent = tokio::net::TcpStream::connect(one.addr).await.unwrap();
     let mut heard = Vec::new();
@@ -152,7 +152,7 @@ async fn who_says_nothing_is_let_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nonsense_is_survived() {
+async fn malformed_input_leaves_node_serving() {
     let (one, two) = pair().await;
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let endless_frame = [&preface[..], &[0xff; 64]].concat();

@@ -1,6 +1,6 @@
 //! The transport over real sockets.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod calls;
 mod cost;

@@ -29,9 +29,7 @@ pub(crate) struct Seen {
     pub(crate) batches: AtomicUsize,
     /// `(node, true)` for connected.
     pub(crate) links: Mutex<Vec<(NodeId, bool)>>,
-    /// Nodes that could not be reached, and why.
     pub(crate) unreached: Mutex<HashSet<(NodeId, Option<Refusal>)>>,
-    /// Nodes that say that this one was removed.
     pub(crate) banned_by: Mutex<HashSet<NodeId>>,
     /// Cluster, address and aim of nodes that were refused, and why.
     pub(crate) refused: Mutex<HashSet<Refused>>,
@@ -215,7 +213,7 @@ pub(crate) async fn pair() -> (Node, Node) {
     (one, two)
 }
 
-/// Waits as long as a busy machine may need: how fast it is is not what these tests are about.
+/// The timeout is generous, because the machine may be busy.
 pub(crate) async fn until(mut condition: impl FnMut() -> bool, otherwise: impl Fn() -> String) {
     let began = Instant::now();
     while !condition() {

@@ -37,7 +37,7 @@ async fn stream_to(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transfer_is_complete_and_delays_nothing() {
+async fn transfer_completes_without_blocking_requests() {
     let (one, two) = pair().await;
     let (content, _) = parts(200);
     let transfer = stream_to(&one, b"sum", content);
@@ -54,7 +54,7 @@ async fn a_transfer_is_complete_and_delays_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_receiver_holds_the_sender_back() {
+async fn slow_receiver_applies_backpressure() {
     let (one, two) = pair().await;
     let (content, taken) = parts(64);
     let peers = one.peers.clone();
@@ -72,7 +72,7 @@ async fn a_slow_receiver_holds_the_sender_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_incomplete_transfer_is_never_taken_for_a_complete_one() {
+async fn aborted_transfer_is_reported_incomplete() {
     let (one, two) = pair().await;
     let cut = |count| {
         let two = two.seen.clone();
@@ -97,7 +97,7 @@ async fn an_incomplete_transfer_is_never_taken_for_a_complete_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_early_answer_ends_the_transfer() {
+async fn early_response_ends_transfer() {
     let (one, _two) = pair().await;
     let (content, taken) = parts(10_000);
     assert_eq!(stream_to(&one, b"early", content).await.as_deref(), Ok(&b"enough"[..]));

@@ -39,7 +39,7 @@ fn refused(addr: &str, settings: PeerSettings) -> PeerError {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_stages_fit_together() {
+async fn adjacent_tls_modes_interoperate() {
     use TlsMode::{Allow, Off, Require};
     let dir = tempfile::tempdir().unwrap();
     let (first, second) = (issue(dir.path(), Some(1)), issue(dir.path(), None));
@@ -85,7 +85,7 @@ async fn other_authorities_are_not_trusted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_speaks_for_its_node_only() {
+async fn certificate_of_other_node_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let one = start_tls(1, TlsMode::Require, &issue(dir.path(), Some(1)));
     // Node 2 gets the certificate of node 3; it can start because it learns its number later.
@@ -105,7 +105,7 @@ async fn a_certificate_speaks_for_its_node_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_that_expires_makes_no_new_connections() {
+async fn expired_certificate_opens_no_connection() {
     let dir = tempfile::tempdir().unwrap();
     let one = start_tls(1, TlsMode::Require, &issue(dir.path(), None));
     let options = Options { validity: Duration::from_secs(2), force: false };
@@ -157,7 +157,7 @@ async fn changed_certificates_are_used_without_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_not_safe_does_not_start() {
+async fn unsafe_settings_fail_to_start() {
     let dir = tempfile::tempdir().unwrap();
     let files = issue(dir.path(), Some(1));
     let plain = refused("0.0.0.0:0", PeerSettings::default());

@@ -10,13 +10,13 @@ use crate::is_empty;
 const META: u32 = PartitionId::META.0;
 
 #[test]
-fn one_node_has_nothing_to_do() {
+fn single_node_has_empty_plan() {
     let world = World::new(4);
     assert_eq!(world.plan(), []);
 }
 
 #[test]
-fn a_cluster_grows() {
+fn joining_nodes_receive_replicas() {
     let mut world = World::new(4);
     world.join(2, "");
     world.settle();
@@ -30,7 +30,7 @@ fn a_cluster_grows() {
     for partition in [0, 3, META] {
         assert_eq!(members(&world, partition), (vec![1, 2, 3], vec![]));
     }
-    assert_eq!(world.joined.len(), 10, "nobody joins twice");
+    assert_eq!(world.joined.len(), 10, "no replica joins twice");
     assert!(leads(&world).values().all(|count| (1..=2).contains(count)), "{:?}", leads(&world));
 
     world.join(4, "");
@@ -50,7 +50,7 @@ fn a_cluster_grows() {
 }
 
 #[test]
-fn few_join_at_once_and_meta_first() {
+fn joins_are_limited_and_start_with_meta() {
     let mut world = World::new(8);
     world.join(2, "");
     world.join(3, "");
@@ -72,7 +72,7 @@ fn few_join_at_once_and_meta_first() {
 }
 
 #[test]
-fn a_drained_node_is_emptied_and_removed() {
+fn drained_node_is_emptied_and_removed() {
     let mut world = World::settled(6, 4);
     let (held, led) = (loads(&world)[&2], leads(&world)[&2]);
     assert!(held > 0 && led > 0 && !is_empty(&world.wanted(), &world.seen(), NodeId(2)));
@@ -92,7 +92,7 @@ fn a_drained_node_is_emptied_and_removed() {
 
 /// The vote is needed and no node can take it over. The operator must add a node or lower the replication factor.
 #[test]
-fn a_drained_node_keeps_votes_that_nobody_can_take_over() {
+fn drained_node_without_successor_keeps_votes() {
     let mut world = World::settled(3, 3);
     world.set_state(3, NodeState::Draining);
     world.settle();
@@ -111,21 +111,21 @@ fn a_drained_node_keeps_votes_that_nobody_can_take_over() {
 
 /// From one machine to another: the new one gets the only vote, and the old one can go.
 #[test]
-fn a_single_node_moves() {
+fn single_node_moves_to_another_machine() {
     let mut world = World::settled(2, 2);
     world.set_state(1, NodeState::Draining);
     world.settle();
     for partition in [0, 1] {
         assert_eq!(members(&world, partition), (vec![2], vec![]));
     }
-    assert_eq!(members(&world, META), (vec![2], vec![1]), "it knows of the cluster to its end");
+    assert_eq!(members(&world, META), (vec![2], vec![1]), "the node keeps meta until its removal");
     assert_eq!(world.set_state(1, NodeState::Removed), Answer::Done);
     world.settle();
     assert_eq!(members(&world, META), (vec![2], vec![]));
 }
 
 #[test]
-fn a_dead_node_is_replaced_when_it_does_not_come_back() {
+fn dead_node_is_replaced_after_timeout() {
     let mut world = World::settled(4, 4);
     let held = loads(&world)[&3];
     let joined = world.joined.len();
@@ -140,7 +140,7 @@ fn a_dead_node_is_replaced_when_it_does_not_come_back() {
     assert_eq!(world.joined.len() - joined, held);
     assert_eq!(loads(&world).get(&3), None);
     assert_eq!(members(&world, META).0, [1, 2, 4], "a vote on meta moves as well");
-    // It comes back and is used again, for what makes it even.
+    // The node returns and receives replicas again.
     world.revive(3);
     world.settle();
     assert!(loads(&world)[&3] >= 2);
@@ -148,7 +148,7 @@ fn a_dead_node_is_replaced_when_it_does_not_come_back() {
 }
 
 #[test]
-fn a_dead_node_without_a_replacement_keeps_its_votes() {
+fn dead_node_without_replacement_keeps_votes() {
     let mut world = World::settled(2, 3);
     world.kill(3);
     world.silent.insert(NodeId(3), 700_000);
@@ -175,13 +175,12 @@ fn replicas_are_spread_over_zones() {
         let nodes = world.group(partition).nodes();
         assert!(nodes.contains(&1) && nodes.contains(&4), "{nodes:?}");
     }
-    // 2 and 3 share what is left of their zone.
+    // Nodes 2 and 3 share their zone's replicas.
     assert_eq!(loads(&world), BTreeMap::from([(1, 4), (2, 2), (3, 2), (4, 4)]));
 }
 
-/// A zone that comes later gets its part, one by one.
 #[test]
-fn a_new_zone_gets_its_replicas() {
+fn new_zone_receives_replicas() {
     let mut world = World::new(4);
     for (n, zone) in [(2, ""), (3, "b")] {
         world.join(n, zone);

@@ -13,7 +13,7 @@ fn numbers(replicas: impl IntoIterator<Item = ReplicaId>) -> Vec<u64> {
     replicas.into_iter().map(ReplicaId::to_u64).collect()
 }
 
-/// Members of a group as they are set, each with everything.
+/// Sets a group's members, all caught up.
 fn set_members(world: &mut World, partition: PartitionId, voters: BTreeSet<ReplicaId>, learners: BTreeSet<ReplicaId>) {
     let group = world.groups.get_mut(&partition).unwrap();
     group.matched = voters.iter().chain(&learners).map(|replica| (*replica, group.last)).collect();
@@ -21,7 +21,7 @@ fn set_members(world: &mut World, partition: PartitionId, voters: BTreeSet<Repli
 }
 
 #[test]
-fn nothing_is_read_before_there_is_a_cluster() {
+fn wanted_before_founding_is_none() {
     assert_eq!(Wanted::read(&crate::testing::Rows::default()).unwrap(), None);
 }
 
@@ -58,7 +58,7 @@ fn members_change_when_all_have_caught_up() {
 }
 
 #[test]
-fn nothing_is_done_to_a_group_without_a_leader_or_in_between() {
+fn leaderless_or_joint_group_is_skipped() {
     let mut world = World::settled(1, 3);
     world.join(4, "");
     world.settle();
@@ -80,9 +80,9 @@ fn nothing_is_done_to_a_group_without_a_leader_or_in_between() {
     assert!(!is_empty(&world.wanted(), &world.seen(), NodeId(4)));
 }
 
-/// The leader does not know yet that nothing can be decided.
+/// The leader has not noticed the loss of its quorum yet.
 #[test]
-fn nothing_is_done_to_a_group_without_a_majority() {
+fn group_without_quorum_is_skipped() {
     let mut world = World::settled(1, 4);
     world.set("replication_factor", 1);
     world.round();
@@ -100,7 +100,7 @@ fn nothing_is_done_to_a_group_without_a_majority() {
 }
 
 #[test]
-fn a_leader_that_is_to_go_hands_over_first() {
+fn departing_leader_transfers_first() {
     let mut world = World::settled(1, 4);
     let leader = world.group(0).leader.unwrap();
     let others: Vec<u32> = (1..=4).filter(|node| *node != leader.node.0).collect();
@@ -116,7 +116,7 @@ fn a_leader_that_is_to_go_hands_over_first() {
 }
 
 #[test]
-fn another_replica_on_the_same_node_goes_first() {
+fn old_replica_leaves_node_before_new_one_joins() {
     let mut world = World::settled(1, 3);
     let again = vec![1, 2, second(3).to_u64()];
     assert_eq!(world.place(P0, again), Answer::Done);
@@ -133,7 +133,7 @@ fn another_replica_on_the_same_node_goes_first() {
 }
 
 #[test]
-fn the_factor_is_followed_up_and_down() {
+fn replica_count_follows_factor() {
     let mut world = World::settled(4, 5);
     for (factor, voters, all) in [(5, 5, 5), (1, 1, 1), (4, 3, 4), (2, 1, 2), (7, 5, 5), (3, 3, 3)] {
         world.set("replication_factor", factor);
@@ -149,7 +149,7 @@ fn the_factor_is_followed_up_and_down() {
 }
 
 #[test]
-fn pinned_leaders_go_there_and_stay() {
+fn pinned_leaders_move_and_stay() {
     let mut world = World::settled(3, 3);
     for partition in 0..3 {
         world.pin(PartitionId(partition), 2);
@@ -173,7 +173,7 @@ fn pinned_leaders_go_there_and_stay() {
 }
 
 #[test]
-fn leaders_are_spread_a_few_at_a_time_and_not_at_once() {
+fn leaders_are_balanced_gradually() {
     let mut world = World::settled(9, 3);
     for group in world.groups.values_mut() {
         (group.leader, group.leads_ms) = (Some(ReplicaId::first(NodeId(1))), 9_999);
@@ -189,9 +189,8 @@ fn leaders_are_spread_a_few_at_a_time_and_not_at_once() {
     assert_eq!(world.transfers - before, 6);
 }
 
-/// 1 leads two more than 3, but shares no group with it.
 #[test]
-fn nobody_is_led_to_a_slow_disk() {
+fn slow_disk_receives_no_leaders() {
     let mut world = World::settled(6, 3);
     world.pin(PartitionId(0), 2);
     world.settle();
@@ -203,8 +202,8 @@ fn nobody_is_led_to_a_slow_disk() {
         group.leader = Some(other);
     }
     world.settle();
-    assert_eq!(leads(&world), BTreeMap::from([(1, 3), (3, 3)]), "the others share what it led, and it stays away");
-    // A node that is to be emptied asks less.
+    assert_eq!(leads(&world), BTreeMap::from([(1, 3), (3, 3)]), "the other nodes share its leaderships");
+    // A draining node transfers even to a slow disk.
     world.slow.extend([NodeId(1), NodeId(3)]);
     world.set_state(1, NodeState::Draining);
     world.settle();
@@ -217,7 +216,7 @@ fn nobody_is_led_to_a_slow_disk() {
 }
 
 #[test]
-fn leaders_make_room_for_each_other() {
+fn leaders_are_balanced_through_intermediate_node() {
     let mut world = World::settled(3, 3);
     for (partition, (nodes, leader)) in [(0, ([1, 2], 1)), (1, ([1, 2], 1)), (2, ([2, 3], 2))] {
         world.place(PartitionId(partition), nodes.map(u64::from).to_vec());
@@ -241,7 +240,7 @@ fn leaders_make_room_for_each_other() {
 }
 
 #[test]
-fn an_order_names_who_stays_and_who_is_new() {
+fn placement_order_distinguishes_new_replicas() {
     let mut world = World::settled(1, 3);
     assert_eq!(world.place(P0, vec![1, 2]), Answer::Done);
     assert_eq!(world.place(P0, vec![1, 2, 3]), Answer::Done);

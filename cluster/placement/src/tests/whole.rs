@@ -8,7 +8,6 @@ use proptest::prelude::*;
 use super::*;
 use crate::context::odd;
 
-/// Something that happens to a cluster.
 #[derive(Clone, Debug)]
 enum Event {
     Kill(u32),
@@ -49,7 +48,7 @@ fn numbers() -> impl Strategy<Value = u64> {
     ]
 }
 
-/// Does what happens, but never so that a group loses its majority: nothing could be planned for it.
+/// Applies an event unless it would cost a group its quorum.
 fn happen(world: &mut World, event: Event) {
     let nodes = u32::try_from(world.silent.len()).unwrap();
     match event {
@@ -107,7 +106,7 @@ fn is_as_wanted(world: &World) {
         let nodes: BTreeSet<_> = row.wanted().map(|replica| replica.node).collect();
         let stuck = group.voters.iter().all(|voter| nodes == BTreeSet::from([voter.node]) && !members.is_empty());
         if stuck && active.iter().all(|node| nodes.contains(node)) {
-            // The only replica is to be replaced by another one on its own node: that cannot be.
+            // The only replica cannot be replaced on its own node.
             continue;
         }
         assert_eq!(members, row.wanted().collect(), "{}", what());
@@ -147,10 +146,9 @@ fn is_as_wanted(world: &World) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
-    /// Whatever happens, no plan takes a group's majority ([`World::round`] looks), and once nothing happens any more, with
-    /// all nodes there or with some away for good, it comes to rest.
+    /// [`World::round`] also asserts that no plan costs a group its quorum.
     #[test]
-    fn whatever_happens_it_comes_to_rest(events in prop::collection::vec(events(), 1..40)) {
+    fn planner_after_any_events_converges(events in prop::collection::vec(events(), 1..40)) {
         let mut world = World::new(4);
         for event in events {
             happen(&mut world, event);
@@ -164,7 +162,6 @@ proptest! {
         nodes.into_iter().for_each(|node| world.revive(node));
         world.settle();
         is_as_wanted(&world);
-        // Nothing is done when nothing has to be.
         let joined = world.joined.len();
         for _ in 0..20 {
             prop_assert_eq!(world.round(), []);
@@ -172,9 +169,9 @@ proptest! {
         prop_assert_eq!(world.joined.len(), joined);
     }
 
-    /// From members that no plan would make: any replicas, with any votes, as long as a majority answers.
+    /// Starts from arbitrary members with a reachable majority.
     #[test]
-    fn from_any_members_it_comes_to_rest(
+    fn planner_from_any_members_converges(
         (nodes, factor) in (1..7u32, 1..8u64),
         placed in prop::collection::vec(prop::collection::btree_set(1..7u32, 1..6), 12),
         votes in prop::collection::vec(any::<u8>(), 4),
@@ -199,7 +196,7 @@ proptest! {
         }
         for (at, votes) in votes.iter().enumerate() {
             let partition = if at == 3 { PartitionId::META } else { PartitionId(u32::try_from(at).unwrap()) };
-            // One a node.
+            // One replica per node.
             let known = known.get(&partition).cloned().unwrap_or_else(|| world.row(partition).wanted().collect());
             let members: BTreeMap<NodeId, ReplicaId> = known.into_iter().map(|replica| (replica.node, replica)).collect();
             let (mut voters, mut learners) = (BTreeSet::new(), BTreeSet::new());

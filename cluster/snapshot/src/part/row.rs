@@ -32,7 +32,7 @@ fn row_len(key: &[u8], value: &[u8]) -> u64 {
     field(key) + field(value)
 }
 
-/// Appends a row as prost would encode it, without a message in between that holds it once more.
+/// Appends a row in prost's encoding, without an intermediate copy.
 pub(super) fn put_row(raw: &mut BytesMut, key: &[u8], value: &[u8]) {
     encode_key(ROW_FIELD, WireType::LengthDelimited, raw);
     encode_varint(row_len(key, value), raw);
@@ -64,7 +64,7 @@ mod tests {
     const ROWS: [(&str, &str); 4] = [("", "x"), ("a", ""), ("b", "yz"), ("", "")];
 
     #[test]
-    fn rows_are_encoded_as_a_message_would_be() {
+    fn row_encoding_matches_prost() {
         #[derive(Clone, PartialEq, Message)]
         struct Whole {
             #[prost(message, repeated, tag = "1")]

@@ -16,20 +16,17 @@ use crate::{Depth, Listed, Manifest, ObjectInfo, PartHash, SnapshotError, Snapsh
 pub struct Collected {
     /// Sound snapshots that are left, newest first: manifests that can be read, with all their parts in the right size.
     pub kept: Vec<SnapshotId>,
-    /// Snapshots that are not sound, but newer than the oldest that is kept. They stay and do not count. While the manifest
-    /// of one cannot be read, no part is removed, since what it names is unknown.
+    /// Damaged snapshots newer than the oldest kept one. They stay but do not count. An unreadable manifest prevents
+    /// the removal of any part.
     pub damaged: Vec<SnapshotId>,
-    /// Snapshots that were removed.
     pub removed: Vec<SnapshotId>,
-    /// Parts that were removed.
     pub removed_parts: u64,
-    /// Their stored bytes.
     pub removed_bytes: u64,
 }
 
 impl Repository {
-    /// Removes snapshots behind the newest `keep` sound ones (at least one), and then the parts that no snapshot names and
-    /// that were written more than `grace` before `now_ms`, which is read from a clock like the store's.
+    /// Keeps the newest `keep` sound snapshots, at least one, and removes older ones. Then removes unreferenced parts
+    /// older than `grace`. `now_ms` must be close to the store's clock.
     ///
     /// The newest cut that every partition has is never removed, nor are the later cuts that may still become whole.
     ///
@@ -55,9 +52,6 @@ impl Repository {
     }
 
     /// Like [`collect`](Self::collect), but lets several partitions share one listing of the cuts.
-    ///
-    /// # Errors
-    /// As [`collect`](Self::collect).
     pub async fn collect_with(
         &self,
         cuts: &CutIndex,
@@ -69,11 +63,11 @@ impl Repository {
         let pointed = match self.pointer(partition).await? {
             Some((Ok(pointer), _)) => Some(pointer.snapshot),
             None => None,
-            // It names one of the snapshots, and it is unknown which.
+            // The pointer could refer to any snapshot.
             Some((Err(error), _)) => return Err(error),
         };
         let old_before_ms = now_ms.saturating_sub(Millis::of(grace));
-        // The pointer may move to it still, or has moved since it was read. It never moves to an older index.
+        // The pointer may still move to a young snapshot, but never to a lower index.
         let young_since_ms = now_ms.saturating_sub(Millis::of(grace.min(REUSE_AGE)));
         let may_be_pointed = |listed: &Listed| {
             listed.modified_ms >= young_since_ms && pointed.is_none_or(|pointed| listed.id.index >= pointed.index)
@@ -90,7 +84,7 @@ impl Repository {
             }
         }
         if pointed.is_some_and(|pointed| !collection.done.kept.contains(&pointed)) {
-            // The newest snapshot is missing or damaged: what is left may be all there is.
+            // The newest snapshot is missing or damaged, so the older ones may be needed.
             collection.done.removed.clear();
             return Ok(collection.done);
         }
@@ -99,7 +93,7 @@ impl Repository {
         Ok(collection.done)
     }
 
-    /// Takes note of what a snapshot names.
+    /// Marks a snapshot's parts as referenced.
     async fn keep(&self, id: SnapshotId, collection: &mut Collection) -> Result<(), SnapshotError> {
         match self.manifest(id).await {
             Ok(manifest) => {
@@ -122,7 +116,7 @@ impl Repository {
         old_before_ms: u64,
         collection: &mut Collection,
     ) -> Result<(), SnapshotError> {
-        // A snapshot that was finished since the first look names parts as well, perhaps old ones.
+        // A snapshot finished since the first listing may reference old parts.
         for listed in self.list(partition).await? {
             let Collected { kept, damaged, .. } = &collection.done;
             if !kept.contains(&listed.id) && !damaged.contains(&listed.id) {
@@ -142,7 +136,7 @@ impl Repository {
         Ok(())
     }
 
-    /// All parts of a partition. Other objects beside them are none of ours.
+    /// Ignores objects that are not parts.
     async fn list_parts(&self, partition: PartitionId) -> Result<BTreeMap<PartHash, ObjectInfo>, SnapshotError> {
         let prefix = self.parts(partition);
         let parts = list_all(&*self.store, &prefix, Depth::Children).await?.objects.into_iter();
@@ -161,7 +155,7 @@ struct Collection {
     parts: BTreeMap<PartHash, ObjectInfo>,
     /// Parts of snapshots that stay.
     named: BTreeSet<PartHash>,
-    /// Whether `named` has the parts of all of them.
+    /// Whether every retained manifest was readable.
     names_all: bool,
     done: Collected,
 }

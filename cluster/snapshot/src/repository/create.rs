@@ -13,8 +13,8 @@ use crate::{
     StoreError, limits::PARTS_MAX, pointer::Pointer,
 };
 
-/// A part that no snapshot names, but that is already in the store, is used only if it is younger than this: an older one may be
-/// about to be collected. The grace of [`collect`](Repository::collect) has to exceed this and the longest upload.
+/// Maximum age at which an unreferenced part is reused. The grace of [`collect`](Repository::collect) must exceed this
+/// plus the longest upload.
 pub const REUSE_AGE: Duration = Duration::from_mins(15);
 
 /// Maximum attempts to move the pointer under contention. Each failure means that another writer completed a whole snapshot.
@@ -26,40 +26,31 @@ const PARTS_QUEUED_MAX: usize = 1;
 /// A snapshot that was stored and verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Created {
-    /// Its metadata and list of parts.
     pub manifest: Manifest,
-    /// Its name.
     pub id: SnapshotId,
-    /// Parts that were sent.
     pub uploaded_parts: u64,
-    /// Their stored bytes.
     pub uploaded_bytes: u64,
-    /// Parts that were in the store already.
     pub reused_parts: u64,
-    /// The outcome of the pointer update.
     pub pointer: PointerMove,
 }
 
 /// Whether a snapshot became the newest one of its partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PointerMove {
-    /// It did.
     Moved,
-    /// A newer one was finished in the meantime; this one is sound, but will be collected before that.
+    /// A newer snapshot finished first and keeps the pointer.
     Kept(SnapshotId),
 }
 
 impl Repository {
-    /// Makes a snapshot of rows that come in the order of their keys.
+    /// Creates a snapshot from rows in key order.
     ///
-    /// The rows are read, cut and compressed on a thread of their own and may block. At most six parts (of 8 MiB, or of one
-    /// larger row) are in memory. When this fails, or is dropped, the newest snapshot is still the one before; what was sent is
-    /// used by the next attempt or collected.
+    /// A separate thread reads and compresses the rows, so the iterator may block. At most six parts are in memory. A
+    /// failed or cancelled call leaves the previous snapshot in place, and its uploads are reused or collected.
     ///
     /// # Errors
-    /// [`SnapshotError::Superseded`] if there is a newer one, [`SnapshotError::Rows`] if the rows fail,
-    /// [`PartError`](crate::PartError) if they are out of order or too large, [`SnapshotError::Damaged`] and the like if what is
-    /// in the store afterwards is not what was sent, and all that a store may fail with.
+    /// [`SnapshotError::Superseded`] if a newer snapshot exists. Also fails if the rows are invalid, the store fails or
+    /// the upload does not verify.
     pub async fn create<I, E>(&self, meta: SnapshotMeta, rows: I) -> Result<Created, SnapshotError>
     where
         I: Iterator<Item = Result<(Bytes, Bytes), E>> + Send + 'static,
@@ -68,10 +59,7 @@ impl Repository {
         self.create_with_sizes(meta, rows, PartSizes::default()).await
     }
 
-    /// As [`create`](Self::create) with parts of other sizes, for tests.
-    ///
-    /// # Errors
-    /// As [`create`](Self::create).
+    /// Like [`create`](Self::create) with custom part sizes, for tests.
     pub async fn create_with_sizes<I, E>(
         &self,
         meta: SnapshotMeta,
@@ -118,15 +106,15 @@ impl Repository {
         })
     }
 
-    /// The parts of the newest snapshot: what [`collect`](Self::collect) keeps while this one is made.
+    /// Returns the parts that [`collect`](Self::collect) will keep during this creation.
     async fn known_parts(&self, new: &Manifest) -> Result<Known, SnapshotError> {
         let partition = new.meta.partition;
         let mut known = Known { hashes: Vec::new(), young_since_ms: 0 };
-        let age = u64::try_from(REUSE_AGE.as_millis()).expect("a constant of minutes");
+        let age = u64::try_from(REUSE_AGE.as_millis()).expect("REUSE_AGE fits a u64");
         known.young_since_ms = new.meta.created_at.0.saturating_sub(age);
         let newest = match self.pointer(partition).await? {
             Some((Ok(pointer), _)) => pointer.snapshot,
-            // Nothing is known to be kept then: what is not young is sent again.
+            // Without a pointer, only young parts are safe to reuse.
             None | Some((Err(_), _)) => return Ok(known),
         };
         if newest.index > new.meta.index {
@@ -135,7 +123,7 @@ impl Repository {
         match self.manifest(newest).await {
             Ok(manifest) => known.hashes = manifest.parts.into_iter().map(|part| part.hash).collect(),
             Err(error) if error.is_about_snapshot() => {
-                tracing::warn!(snapshot = %newest, %error, "the newest snapshot cannot be read; a whole one is made");
+                tracing::warn!(snapshot = %newest, %error, "cannot read the newest snapshot; uploading a full one");
             }
             Err(error) => return Err(error),
         }
@@ -168,7 +156,6 @@ impl Repository {
         upload
     }
 
-    /// Sends those of the parts that the store does not have.
     async fn send(
         &self,
         partition: PartitionId,
@@ -188,7 +175,7 @@ impl Repository {
                 self.store.put(&self.part_key(partition, part.descriptor.hash), part.bytes).await?;
                 self.damaged.remove(partition, part.descriptor.hash);
             }
-            let mut upload = upload.lock().expect("nobody panics while counting");
+            let mut upload = upload.lock().expect("the lock is not poisoned");
             if is_there {
                 upload.reused_parts += 1;
             } else {
@@ -198,7 +185,7 @@ impl Repository {
             Ok::<_, SnapshotError>(part.descriptor)
         });
         let descriptors: Result<Vec<PartDescriptor>, _> = sent.buffered(PARTS_HELD_MAX).try_collect().await;
-        let mut upload = upload.into_inner().expect("nobody panics while counting");
+        let mut upload = upload.into_inner().expect("the lock is not poisoned");
         upload.parts = descriptors?;
         Ok(upload)
     }
@@ -238,12 +225,12 @@ impl Repository {
                 Err(error) => return Err(error.into()),
             }
         }
-        let reason = format!("it changed {POINTER_ATTEMPTS_MAX} times while it was to be moved");
+        let reason = format!("other writers changed it {POINTER_ATTEMPTS_MAX} times in a row");
         Err(StoreError::Unavailable { action: "move", key, reason }.into())
     }
 }
 
-/// Which parts need not be sent if the store has them.
+/// The stored parts that are safe to reuse.
 struct Known {
     /// Those of the newest snapshot, sorted.
     hashes: Vec<PartHash>,
@@ -264,10 +251,10 @@ struct Upload {
     reused_parts: u64,
 }
 
-/// The parts that rows are cut into. Ends behind the first error.
+/// Splits rows into parts. Stops after the first error.
 struct Parts<I> {
     rows: I,
-    /// None once all rows are cut, or cannot be.
+    /// `None` after the last row or an error.
     builder: Option<PartBuilder>,
     count: usize,
 }
@@ -283,7 +270,7 @@ where
     I: Iterator<Item = Result<(Bytes, Bytes), E>>,
     E: Into<Box<dyn Error + Send + Sync>>,
 {
-    /// The next part, with the builder as long as there may be more.
+    /// Returns the next part, and stores the builder if rows may remain.
     fn cut(&mut self, mut builder: PartBuilder) -> Result<Option<Part>, SnapshotError> {
         for row in &mut self.rows {
             let (key, value) = row.map_err(|error| SnapshotError::Rows { reason: error.into().to_string() })?;

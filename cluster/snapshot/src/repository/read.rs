@@ -11,7 +11,6 @@ use crate::{
 /// The newest snapshot of a partition that can be restored.
 #[derive(Debug)]
 pub struct Latest {
-    /// The snapshot.
     pub id: SnapshotId,
     /// The manifest. All its parts existed when they were checked.
     pub manifest: Manifest,
@@ -19,12 +18,10 @@ pub struct Latest {
     pub skipped: Vec<Skipped>,
 }
 
-/// Something that looked like a snapshot and is none.
 #[derive(Debug)]
 pub struct Skipped {
     /// The snapshot; `None` for the pointer.
     pub id: Option<SnapshotId>,
-    /// The reason for skipping it.
     pub error: SnapshotError,
 }
 
@@ -38,22 +35,18 @@ pub struct Verified {
 }
 
 impl Repository {
-    /// The newest snapshot of a partition that is sound as far as its manifest and the sizes of its parts tell.
+    /// Returns the newest snapshot with a valid manifest and parts of the right size.
     ///
     /// The manifests are authoritative, so a stale or rolled-back pointer hides no snapshot. The pointer only adds a
     /// snapshot that the listing does not show yet.
     ///
     /// # Errors
-    /// All that a store may fail with. Damage is no error here, unless nothing sound is left: then it is that of the newest
-    /// snapshot.
+    /// Any store error, or the newest snapshot's defect if none is sound.
     pub async fn latest(&self, partition: PartitionId) -> Result<Option<Latest>, SnapshotError> {
         self.newest(partition, None).await
     }
 
-    /// The same among the snapshots before `id`: what to read when the content of `id` turns out to be damaged.
-    ///
-    /// # Errors
-    /// As [`latest`](Self::latest).
+    /// Like [`latest`](Self::latest), among the snapshots before `id`.
     pub async fn latest_before(&self, id: SnapshotId) -> Result<Option<Latest>, SnapshotError> {
         self.newest(id.partition, Some(id)).await
     }
@@ -98,7 +91,7 @@ impl Repository {
     async fn restorable(&self, id: SnapshotId, checksum: Option<&[u8; 32]>) -> Result<Manifest, SnapshotError> {
         let manifest = self.manifest(id).await?;
         if checksum.is_some_and(|checksum| manifest.checksum() != *checksum) {
-            let reason = "its checksum is not the one of the pointer".into();
+            let reason = "its checksum does not match the pointer".into();
             return Err(SnapshotError::Damaged { object: self.manifest_key(id), reason });
         }
         match self.look_at_parts(&manifest).await?.into_iter().next() {
@@ -132,10 +125,9 @@ impl Repository {
         Ok(Verified { manifest, faults })
     }
 
-    /// The parts of a snapshot in order, each checked before it is handed out. Some are fetched ahead: at most five are in
-    /// memory.
+    /// Streams the verified parts in order, with at most five in memory.
     ///
-    /// Ends behind the first error. The receiver must not use what it has before the end: only then is it a snapshot.
+    /// The stream stops after the first error. The caller must not use the rows until it completes.
     pub fn read(&self, manifest: &Manifest) -> impl Stream<Item = Result<PartReader, SnapshotError>> + Send + use<> {
         let owner = self.check_owner("the manifest to be read", manifest);
         let parts = manifest.parts.clone();
@@ -171,7 +163,6 @@ impl Repository {
         fetches.buffered(PARTS_HELD_MAX)
     }
 
-    /// Fetches a part and checks it where that may take its time.
     async fn fetch(&self, partition: PartitionId, part: PartDescriptor) -> Result<PartReader, SnapshotError> {
         let key = self.part_key(partition, part.hash);
         let object = self.store.get(&key, part.stored_bytes.min(PART_STORED_BYTES_ACCEPTED)).await?;
@@ -184,7 +175,6 @@ impl Repository {
 }
 
 impl Verified {
-    /// Whether nothing is wrong.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         self.faults.is_empty()

@@ -2,16 +2,15 @@
 
 use std::fmt;
 
-/// Which bucket, and how it is reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct S3Settings {
     /// The bucket, which has to exist.
     pub bucket: String,
     /// The prefix of all keys, without leading or trailing slashes. May be empty.
     pub prefix: String,
-    /// Address of a compatible store; S3 itself if there is none.
+    /// The URL of a compatible store. Defaults to the environment's endpoint, then to AWS.
     pub endpoint: Option<String>,
-    /// Region; without one that of the environment, or `us-east-1` if an endpoint is given.
+    /// Defaults to the environment's region, then to `us-east-1` for a compatible store.
     pub region: Option<String>,
     /// Whether the bucket is part of the path instead of the host's name.
     pub path_style: bool,
@@ -20,7 +19,6 @@ pub struct S3Settings {
 }
 
 impl S3Settings {
-    /// A bucket of S3 in the region of the environment.
     #[must_use]
     pub fn new(bucket: &str) -> Self {
         Self {
@@ -33,7 +31,6 @@ impl S3Settings {
         }
     }
 
-    /// Whether a store can be opened with these.
     pub(super) fn check(&self) -> Result<(), String> {
         let Some(endpoint) = &self.endpoint else { return Ok(()) };
         let host = match endpoint.split_once("://") {
@@ -44,15 +41,15 @@ impl S3Settings {
                     "the endpoint is not encrypted; use https, or set `allow_http=true` on a trusted network".into()
                 );
             }
-            _ => return Err("the endpoint begins with `https://`".into()),
+            _ => return Err("the endpoint must begin with `https://`".into()),
         };
         if host.contains('@') {
-            return Err("credentials do not belong into the endpoint; configure them apart".into());
+            return Err("the endpoint must not contain credentials; configure them separately".into());
         }
         let host = host.strip_suffix('/').unwrap_or(host);
         let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
         if host.is_empty() || !host.bytes().all(is_host) {
-            return Err("behind `://` the endpoint has a host and perhaps a port, nothing else".into());
+            return Err("the endpoint must have a host and an optional port, nothing else".into());
         }
         Ok(())
     }
@@ -61,13 +58,11 @@ impl S3Settings {
 /// The credentials that sign requests. They are never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub enum S3Credentials {
-    /// Those of the environment: variables, profile files, web identity, container and instance roles.
+    /// The AWS provider chain: variables, profiles (also SSO and `credential_process`), web identity, container and
+    /// instance roles.
     Chain,
-    /// These.
     Static {
-        /// Its name.
         access_key_id: String,
-        /// Its secret.
         secret_access_key: String,
         /// The additional token that temporary credentials require.
         session_token: Option<String>,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! <root>/<key>    objects, a file each
-//! <root>/.tmp/    files that are being written; locked by who writes them
+//! <root>/.tmp/    files that are being written; locked by their writers
 //! <root>/.lock    locked while a name changes, so that conditions hold between processes
 //! ```
 //!
@@ -31,13 +31,11 @@ use crate::{
     },
 };
 
-/// Entries of a page of a listing.
 const PAGE_ENTRIES: usize = 1000;
 
 /// Timeout for the lock. It is held only for a rename, so a longer wait means a stuck process or file system.
 const LOCK_WAIT: Duration = Duration::from_secs(10);
 
-/// Pause between two attempts at the lock.
 const LOCK_PAUSE: Duration = Duration::from_millis(2);
 
 /// Objects in a folder. Several processes may use it at a time.
@@ -47,10 +45,7 @@ pub struct FolderStore {
 }
 
 impl FolderStore {
-    /// Opens the folder, which is created if it does not exist, and removes what interrupted writes left.
-    ///
-    /// # Errors
-    /// [`StoreError::Denied`] or [`StoreError::Unavailable`].
+    /// Opens or creates the folder, and removes the leftovers of interrupted writes.
     pub async fn open(root: &Path) -> Result<Self, StoreError> {
         let store = Self { root: Arc::new(root.to_path_buf()) };
         let place = root.display().to_string();
@@ -64,7 +59,6 @@ impl FolderStore {
         Ok(store)
     }
 
-    /// Runs file operations where they may block.
     async fn blocking<T: Send + 'static>(
         &self,
         action: &'static str,
@@ -120,9 +114,9 @@ impl ObjectStore for FolderStore {
 
     fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
         Box::pin(async move {
-            check_key("look at", key)?;
-            self.blocking("look at", key, |root, key| {
-                let metadata = fs::metadata(root.join(key)).map_err(|error| failed("look at", key, &error))?;
+            check_key("inspect", key)?;
+            self.blocking("inspect", key, |root, key| {
+                let metadata = fs::metadata(root.join(key)).map_err(|error| failed("inspect", key, &error))?;
                 if !metadata.is_file() {
                     return Err(StoreError::NotFound { key: key.to_owned() });
                 }
@@ -182,14 +176,14 @@ fn read(root: &Path, key: &str, bytes_max: u64) -> Result<Bytes, StoreError> {
 
 fn write(root: &Path, key: &str, bytes: &Bytes, condition: &Condition) -> Result<Tag, StoreError> {
     let failed = |error: io::Error| match error.kind() {
-        // A file or folder stands where the other one would have to be.
+        // The key conflicts with an existing file or folder.
         ErrorKind::NotADirectory | ErrorKind::IsADirectory | ErrorKind::AlreadyExists => {
             StoreError::Rejected { action: "write", key: key.to_owned(), reason: error.to_string() }
         }
         ErrorKind::NotFound => StoreError::Unavailable {
             action: "write",
             key: key.to_owned(),
-            reason: "somebody removed the folder or the temporary file meanwhile".into(),
+            reason: "the folder or the temporary file was removed during the write".into(),
         },
         _ => failed("write", key, &error),
     };
@@ -230,7 +224,7 @@ impl TempFile {
         let drawn = getrandom::u64().map_err(io::Error::other)?;
         let path = root.join(".tmp").join(format!("{}-{number}-{drawn:016x}", std::process::id()));
         let file = OpenOptions::new().write(true).create_new(true).open(&path)?;
-        // Tells others that it is no leftover. Between creation and this they may remove it; the rename fails then.
+        // The lock protects the file from cleanup. If a cleanup comes first, the rename fails.
         file.lock()?;
         Ok(Self { path, file })
     }
@@ -238,7 +232,7 @@ impl TempFile {
 
 impl Drop for TempFile {
     fn drop(&mut self) {
-        // After a rename there is nothing to remove; what stays otherwise, the next open removes.
+        // The next open removes the file if this fails.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -257,7 +251,7 @@ fn remove_leftovers(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps names as they are while it is held.
+/// Excludes renames and removals by other writers.
 fn lock(root: &Path, key: &str) -> Result<File, StoreError> {
     let failed = |error: &io::Error| failed("lock", key, error);
     let open = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(root.join(".lock"));
@@ -279,7 +273,7 @@ fn lock(root: &Path, key: &str) -> Result<File, StoreError> {
     }
 }
 
-/// Keys of what is directly in a folder, and whether they are folders.
+/// Returns the key of each direct child, and whether it is a folder.
 fn entries(root: &Path, prefix: &str) -> io::Result<Vec<(String, bool)>> {
     let entries = match fs::read_dir(root.join(prefix)) {
         Ok(entries) => entries,
@@ -291,7 +285,7 @@ fn entries(root: &Path, prefix: &str) -> io::Result<Vec<(String, bool)>> {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
         let key = format!("{prefix}{name}");
-        // Helpers and files that others put here are no objects.
+        // Skip `.tmp`, `.lock` and foreign entries such as `lost+found`.
         if check_key("list", &key).is_err() {
             continue;
         }
@@ -349,8 +343,7 @@ fn failed(action: &'static str, key: &str, error: &io::Error) -> StoreError {
     }
 }
 
-/// Creates a folder and those above it, durably, if they do not exist. Only its owner may look into what is made: snapshots hold the
-/// content of all objects.
+/// Durably creates a folder and its parents. New folders are private, because snapshots hold all user data.
 fn create_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());

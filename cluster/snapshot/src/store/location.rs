@@ -13,7 +13,7 @@ use crate::{
     store::{FolderStore, ObjectStore, Retry, RetryPolicy, S3Credentials, S3Settings, is_segment},
 };
 
-/// Where snapshots lie.
+/// The location of a snapshot store.
 ///
 /// | text | meaning |
 /// |---|---|
@@ -27,9 +27,7 @@ use crate::{
 /// A program that was built without the feature `s3` refuses buckets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Location {
-    /// A bucket.
     S3(S3Settings),
-    /// A folder.
     Folder(PathBuf),
 }
 
@@ -38,7 +36,7 @@ impl FromStr for Location {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (place, query) = text.split_once('?').map_or((text, None), |(place, query)| (place, Some(query)));
-        // The query is left out of the error: what is wrong there may be a secret in the wrong place.
+        // Errors omit the query, because it may contain a misplaced secret.
         let refuse = |reason: String| LocationError { text: without_user(place), reason };
         match place.split_once("://") {
             Some(("s3", _)) if !cfg!(feature = "s3") => Err(refuse(
@@ -51,7 +49,7 @@ impl FromStr for Location {
                 }
                 let path = decode(path).map_err(refuse)?;
                 if !path.starts_with('/') {
-                    return Err(refuse("behind `file://` an absolute path is expected".into()));
+                    return Err(refuse("`file://` must be followed by an absolute path".into()));
                 }
                 Ok(Self::Folder(path.into()))
             }
@@ -62,7 +60,7 @@ impl FromStr for Location {
     }
 }
 
-/// The text with everything before an `@` of the host left out.
+/// Masks the credentials in a URL.
 fn without_user(place: &str) -> String {
     match (place.split_once("://"), place.rsplit_once('@')) {
         (Some((scheme, _)), Some((_, rest))) => format!("{scheme}://…@{rest}"),
@@ -72,17 +70,17 @@ fn without_user(place: &str) -> String {
 
 fn parse_s3(place: &str, query: &str) -> Result<S3Settings, String> {
     if place.contains('@') {
-        return Err("credentials do not belong into it; configure them apart".into());
+        return Err("it must not contain credentials; configure them separately".into());
     }
     let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
     let prefix = decode(prefix)?;
     let prefix = prefix.trim_matches('/');
     let is_bucket = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.');
     if bucket.len() < 3 || bucket.len() > 63 || bucket.starts_with('.') || !bucket.bytes().all(is_bucket) {
-        return Err("the bucket has 3 to 63 lower-case letters, digits, `-` and `.`".into());
+        return Err("the bucket must have 3 to 63 lower-case letters, digits, `-` and `.`".into());
     }
     if !prefix.is_empty() && (prefix.len() > 512 || !prefix.split('/').all(is_segment)) {
-        return Err("the prefix consists of letters, digits, `.`, `_`, `-` and `/`, up to 512 of them".into());
+        return Err("the prefix must have up to 512 letters, digits, `.`, `_`, `-` and `/`".into());
     }
     let mut settings = S3Settings::new(bucket);
     prefix.clone_into(&mut settings.prefix);
@@ -96,9 +94,7 @@ fn parse_s3(place: &str, query: &str) -> Result<S3Settings, String> {
             "allow_http" => settings.allow_http = parse_bool(name, &value)?,
             _ => {
                 let name: String = name.chars().filter(char::is_ascii_alphanumeric).take(20).collect();
-                return Err(format!(
-                    "option `{name}` is unknown; there are endpoint, region, path_style and allow_http"
-                ));
+                return Err(format!("option `{name}` is unknown; use endpoint, region, path_style or allow_http"));
             }
         }
     }
@@ -107,20 +103,14 @@ fn parse_s3(place: &str, query: &str) -> Result<S3Settings, String> {
 }
 
 fn parse_bool(name: &str, value: &str) -> Result<bool, String> {
-    value.parse().map_err(|_| format!("option `{name}` is `true` or `false`"))
+    value.parse().map_err(|_| format!("option `{name}` must be `true` or `false`"))
 }
 
 fn decode(text: &str) -> Result<String, String> {
     percent_decode_str(text).decode_utf8().map(Into::into).map_err(|_| "it is not UTF-8".into())
 }
 
-/// Opens the store at a location. Nothing is asked of a bucket yet; a folder is created.
-///
-/// The store makes further attempts as `policy` says. `credentials` are for a bucket.
-///
-/// # Errors
-/// [`StoreError::Rejected`] if the settings are impossible, [`StoreError::Unavailable`] or [`StoreError::Denied`] if the
-/// folder cannot be made.
+/// Opens a store with retries. A missing folder is created, but a bucket is not contacted yet.
 pub async fn open(
     location: &Location,
     credentials: S3Credentials,
@@ -146,14 +136,14 @@ mod tests {
 
     #[cfg(not(feature = "s3"))]
     #[test]
-    fn a_program_without_buckets_says_so() {
+    fn bucket_without_feature_is_refused() {
         let error = "s3://bucket".parse::<Location>().unwrap_err().to_string();
         assert!(error.contains("add the feature `s3`"), "{error}");
     }
 
     #[cfg(feature = "s3")]
     #[test]
-    fn locations_are_read() {
+    fn valid_locations_parse() {
         let Ok(Location::S3(settings)) = "s3://bucket".parse() else { panic!() };
         assert_eq!(settings, S3Settings::new("bucket"));
 
@@ -178,7 +168,7 @@ mod tests {
 
     #[cfg(feature = "s3")]
     #[test]
-    fn what_is_no_location_is_refused_with_the_reason() {
+    fn invalid_location_is_refused_with_reason() {
         for (text, reason) in [
             ("", "empty"),
             ("http://bucket", "`http` is unknown"),
@@ -190,18 +180,18 @@ mod tests {
             ("s3://bucket/../b", "prefix"),
             ("s3://bucket/%FF", "UTF-8"),
             ("s3://bucket?endpoint", "name, `=`"),
-            ("s3://bucket?secret_key=geheim", "option `secretkey` is unknown"),
+            ("s3://bucket?secret_key=hunter2", "option `secretkey` is unknown"),
             ("s3://bucket?path_style=yes", "`true` or `false`"),
             ("s3://bucket?endpoint=http://host", "allow_http"),
             ("s3://bucket?endpoint=ftp://host&allow_http=true", "https://"),
-            ("s3://bucket?endpoint=https://user:geheim@host", "credentials"),
+            ("s3://bucket?endpoint=https://user:hunter2@host", "credentials"),
             ("s3://bucket?endpoint=https://", "host"),
-            ("s3://key:geheim@bucket", "credentials"),
+            ("s3://key:hunter2@bucket", "credentials"),
         ] {
             let error = text.parse::<Location>().unwrap_err();
             assert_eq!(error.code(), "SN010");
             assert!(error.to_string().contains(reason), "{text}: {error}");
-            assert!(!error.to_string().contains("geheim"), "{error}");
+            assert!(!error.to_string().contains("hunter2"), "{error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A store in memory: the model of what a store promises, for simulation and tests.
+//! An in-memory model of a store, for simulation and tests.
 
 use std::{
     collections::BTreeMap,
@@ -29,7 +29,6 @@ struct Inner {
 }
 
 impl MemoryStore {
-    /// An empty store, whose clock shows 0.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -40,13 +39,11 @@ impl MemoryStore {
         self.lock().now_ms = now_ms;
     }
 
-    /// All keys, in order.
     #[must_use]
     pub fn keys(&self) -> Vec<String> {
         self.lock().objects.keys().cloned().collect()
     }
 
-    /// Content of an object.
     #[must_use]
     pub fn content(&self, key: &str) -> Option<Bytes> {
         self.lock().objects.get(key).map(|(bytes, _)| bytes.clone())
@@ -58,7 +55,7 @@ impl MemoryStore {
         inner.put(key, bytes.into());
     }
 
-    /// Removes an object; tells whether there was one.
+    /// Removes an object and returns whether it existed.
     pub fn remove(&self, key: &str) -> bool {
         self.lock().objects.remove(key).is_some()
     }
@@ -122,7 +119,7 @@ impl ObjectStore for MemoryStore {
 
     fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
         Box::pin(async move {
-            check_key("look at", key)?;
+            check_key("inspect", key)?;
             let inner = self.lock();
             let (bytes, modified_ms) = inner.find(key)?;
             Ok(ObjectInfo { key: key.to_owned(), bytes: bytes.len() as u64, modified_ms: *modified_ms })
@@ -154,7 +151,7 @@ impl ObjectStore for MemoryStore {
     }
 }
 
-/// The next page of objects that are in the order of their keys. A page is continued behind the key it names.
+/// Returns the page after the key `next`. `objects` must be in key order.
 pub(super) fn page(
     objects: impl Iterator<Item = ObjectInfo>,
     prefix: &str,
@@ -171,7 +168,7 @@ pub(super) fn page(
         }
         let name = object.key[prefix.len()..].split_once('/').map(|(name, _)| name.to_owned());
         if depth == Depth::Children && name.is_some() {
-            // A folder goes on: the page ends behind its last object, so that the next page does not name it again.
+            // Consume the whole folder, so that the next page does not repeat it.
             if folder == name {
                 last = Some(object.key);
                 continue;
@@ -197,11 +194,10 @@ pub(super) fn check_size(key: &str, bytes: u64, bytes_max: u64) -> Result<(), St
     if bytes <= bytes_max {
         return Ok(());
     }
-    let reason = format!("it has {bytes} bytes, such an object has up to {bytes_max}");
+    let reason = format!("it has {bytes} bytes, but the limit is {bytes_max}");
     Err(StoreError::Corrupt { key: key.to_owned(), reason })
 }
 
-/// The version of a content.
 pub(super) fn tag(bytes: &[u8]) -> Tag {
     Tag(blake3::hash(bytes).to_hex()[..32].to_owned())
 }

@@ -9,17 +9,14 @@ use crate::{
     store::{Answer, Depth, Object, ObjectInfo, ObjectStore, Page, Tag},
 };
 
-/// How often, how long and how soon.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RetryPolicy {
     /// Attempts in all, at least 1.
     pub attempts: u32,
-    /// Time for one attempt, of which a slow line needs some for a part of 8 MiB.
+    /// Must allow for an 8 MiB part on a slow network.
     pub attempt_timeout: Duration,
-    /// Longest pause behind the first attempt; nothing is none at all. Doubles with each one; the pause is drawn between
-    /// nothing and that.
+    /// Upper bound of the first random pause. It doubles with each attempt.
     pub pause: Duration,
-    /// The pause does not grow past this.
     pub pause_max: Duration,
 }
 
@@ -36,23 +33,22 @@ impl Default for RetryPolicy {
     }
 }
 
-/// A store that makes further attempts at what failed as [`StoreError::Unavailable`]. Needs tokio's timer.
+/// Retries operations that fail with [`StoreError::Unavailable`]. Needs tokio's timer.
 ///
-/// A write whose answer was lost is found again: a conditional write that fails behind an attempt of unknown outcome
-/// counts as done if the object has exactly its content.
+/// After a lost response, a conditional write may conflict with itself. It counts as successful if the object has
+/// exactly its content.
 pub struct Retry {
     store: Arc<dyn ObjectStore>,
     policy: RetryPolicy,
 }
 
 impl Retry {
-    /// Makes further attempts at `store`.
     #[must_use]
     pub fn new(store: Arc<dyn ObjectStore>, policy: RetryPolicy) -> Self {
         Self { store, policy }
     }
 
-    /// Attempts until one succeeds, fails for good, or is the last. Tells whether any attempt is of unknown outcome.
+    /// Returns the final result, and whether any attempt had an unknown outcome.
     async fn attempts<'a, T>(
         &self,
         action: &'static str,
@@ -79,7 +75,7 @@ impl Retry {
         }
     }
 
-    /// A conditional write, or its trace if an earlier attempt wrote it.
+    /// Retries a conditional write, and detects the success of an earlier attempt.
     async fn conditional<'a>(
         &self,
         key: &str,
@@ -124,7 +120,7 @@ impl ObjectStore for Retry {
     }
 
     fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
-        Box::pin(async move { self.attempts("look at", key, || self.store.head(key)).await.0 })
+        Box::pin(async move { self.attempts("inspect", key, || self.store.head(key)).await.0 })
     }
 
     fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page> {
@@ -148,10 +144,10 @@ async fn timed<T>(
     })
 }
 
-/// Anything between nothing and the whole pause: nodes that were refused together do not come again together.
+/// Uses full jitter, so that nodes do not retry in step.
 fn pause(policy: &RetryPolicy, number: u32) -> Duration {
     let whole = policy.pause.saturating_mul(1 << (number - 1).min(20)).min(policy.pause_max);
-    // Without chance the pause is whole, which is safe as well.
+    // Without randomness, use the full pause.
     let part = getrandom::u32().map_or(1.0, |drawn| f64::from(drawn) / f64::from(u32::MAX));
     whole.mul_f64(part)
 }

@@ -28,10 +28,9 @@ use crate::{
 /// A store that accepts no connection within this time counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Characters of a reason that are worth reading.
 const REASON_CHARS_MAX: usize = 400;
 
-/// Objects in a bucket. Makes one attempt at everything; [`Retry`](crate::Retry) makes more.
+/// Objects in a bucket. Wrap it in [`Retry`](crate::Retry) for retries.
 #[derive(Clone)]
 pub struct S3Store {
     client: Client,
@@ -43,21 +42,21 @@ pub struct S3Store {
 }
 
 impl S3Store {
-    /// Prepares the client. Nothing is asked of the bucket yet; [`S3Credentials::Chain`] may look for the region.
+    /// Creates the client without contacting the bucket.
     ///
     /// # Errors
-    /// [`StoreError::Rejected`] if the settings are impossible or no region is found.
+    /// [`StoreError::Rejected`] if the endpoint is invalid or no region is found.
     pub async fn open(settings: &S3Settings, credentials: S3Credentials) -> Result<Self, StoreError> {
         let rejected = |reason: String| StoreError::Rejected { action: "open", key: settings.bucket.clone(), reason };
         settings.check().map_err(rejected)?;
         let (shared, endpoint) = environment::load(settings, credentials).await.map_err(rejected)?;
         let mut config = aws_sdk_s3::config::Builder::from(&shared)
             .force_path_style(settings.path_style)
-            // Further attempts are made in one place for all stores, which also knows how to look for lost answers.
+            // `Retry` handles retries and lost responses for all stores.
             .retry_config(RetryConfig::disabled())
             .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT_TIMEOUT).build())
-            // Compatible stores do not know the newer checksums. The signature covers what is sent, and what is read is
-            // checked by its name or its own checksum.
+            // Many compatible stores lack the newer checksums. Uploads carry `Content-MD5`, and the repository verifies
+            // reads.
             .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
             .response_checksum_validation(ResponseChecksumValidation::WhenRequired);
         config.set_endpoint_url(endpoint.clone());
@@ -95,7 +94,7 @@ impl S3Store {
         Ok(Tag(answer.e_tag.unwrap_or_default()))
     }
 
-    /// As [`write`](Self::write) with a condition. A store that does not know conditions must not be asked without them.
+    /// Writes conditionally, and never falls back to an unconditional write.
     async fn write_if(
         &self,
         key: &str,
@@ -124,16 +123,16 @@ impl S3Store {
             check_size(key, bytes.len() as u64, bytes_max)?;
         }
         if declared.is_some_and(|declared| declared != bytes.len() as u64) {
-            return Err(broken(format!("the connection ended behind {} bytes", bytes.len())));
+            return Err(broken(format!("the connection ended after {} bytes", bytes.len())));
         }
         Ok(Object { bytes: bytes.freeze(), tag: Tag(answer.e_tag.unwrap_or_default()) })
     }
 
     async fn look(&self, key: &str) -> Result<ObjectInfo, StoreError> {
-        check_key("look at", key)?;
+        check_key("inspect", key)?;
         let request = self.client.head_object().bucket(&self.bucket).key(self.full(key));
         let answer = self.clock.send(|| request.clone().send()).await;
-        let answer = answer.map_err(|error| failed("look at", key, &error))?;
+        let answer = answer.map_err(|error| failed("inspect", key, &error))?;
         let bytes = answer.content_length.and_then(|bytes| u64::try_from(bytes).ok());
         let bytes = bytes.ok_or_else(|| no_size(key))?;
         Ok(ObjectInfo { key: key.to_owned(), bytes, modified_ms: millis(answer.last_modified) })
@@ -151,7 +150,7 @@ impl S3Store {
         let mut page = Page::default();
         for object in answer.contents() {
             let key = object.key().and_then(|key| key.strip_prefix(&self.prefix));
-            // Others' objects and the markers that consoles make of folders are none of ours.
+            // Skip foreign objects and the folder markers that consoles create.
             let Some(key) = key.filter(|key| key.starts_with(prefix) && check_key("list", key).is_ok()) else {
                 continue;
             };
@@ -203,7 +202,7 @@ impl ObjectStore for S3Store {
         Box::pin(async move {
             // An empty header would be no condition at all.
             if tag.0.is_empty() {
-                return Err(StoreError::Unsupported { reason: "it does not name versions of objects (`ETag`)".into() });
+                return Err(StoreError::Unsupported { reason: "it returns no `ETag`".into() });
             }
             self.write_if(key, bytes, |request| request.if_match(&tag.0)).await
         })
@@ -223,7 +222,7 @@ impl ObjectStore for S3Store {
 }
 
 fn no_size(key: &str) -> StoreError {
-    StoreError::Corrupt { key: key.to_owned(), reason: "the store does not tell its size".into() }
+    StoreError::Corrupt { key: key.to_owned(), reason: "the store did not report its size".into() }
 }
 
 fn millis(time: Option<aws_sdk_s3::primitives::DateTime>) -> u64 {
@@ -238,7 +237,7 @@ where
     let key = key.to_owned();
     let Some(answer) = error.raw_response() else {
         let reason = shorten(&DisplayErrorContext(error).to_string());
-        // The client does not tell missing credentials from a missing network in a typed way.
+        // The SDK has no typed error for missing credentials.
         return if reason.contains("credential") {
             StoreError::Denied { action, key, reason }
         } else if matches!(error, SdkError::ConstructionFailure(_)) {
@@ -279,9 +278,9 @@ mod tests {
     #[test]
     fn credentials_are_never_printed() {
         let credentials = S3Credentials::Static {
-            access_key_id: "geheim-1".into(),
-            secret_access_key: "geheim-2".into(),
-            session_token: Some("geheim-3".into()),
+            access_key_id: "hunter2-1".into(),
+            secret_access_key: "hunter2-2".into(),
+            session_token: Some("hunter2-3".into()),
         };
         assert_eq!(format!("{credentials:?}"), "Static { .. }");
     }

@@ -63,7 +63,6 @@ pub(crate) async fn read(repository: &Repository, manifest: &Manifest) -> Result
 /// The injected outcome of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fate {
-    /// It is carried out.
     Done,
     /// It is not carried out, and fails.
     Lost,
@@ -75,7 +74,7 @@ pub(crate) enum Fate {
 
 type Rule = Box<dyn FnMut(&'static str, &str) -> Fate + Send>;
 
-/// A store in memory, of which every operation meets the fate that the test says.
+/// An in-memory store with a rule that injects faults.
 #[derive(Clone)]
 pub(crate) struct Faulty {
     pub(crate) memory: MemoryStore,
@@ -94,11 +93,11 @@ impl Faulty {
     fn meet<'a, T: Send + 'a>(&self, action: &'static str, key: &'a str, answer: Answer<'a, T>) -> Answer<'a, T> {
         let fate = (self.rule.lock().unwrap())(action, key);
         Box::pin(async move {
-            let failed = || StoreError::Unavailable { action, key: key.to_owned(), reason: "by order".into() };
+            let failed = || StoreError::Unavailable { action, key: key.to_owned(), reason: "injected fault".into() };
             if fate == Fate::Lost {
                 return Err(failed());
             }
-            // Others have their turn here, as they have over a network.
+            // Let other tasks interleave, as a network would.
             tokio::task::yield_now().await;
             let result = answer.await;
             if fate == Fate::AnswerLost { Err(failed()) } else { result }

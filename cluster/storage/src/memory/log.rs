@@ -15,8 +15,7 @@ const STORE: &str = "log";
 
 /// The consensus logs of a node on a simulated disk.
 ///
-/// Batches are atomic and survive in order: after [`MemLog::crash`] all synced batches are there, then the first few of
-/// the others, and never part of one. A torn last batch is one that did not survive.
+/// Batches are atomic. [`MemLog::crash`] keeps all synced batches and a prefix of the others.
 #[derive(Clone, Debug, Default)]
 pub struct MemLog {
     disk: Arc<Mutex<Disk>>,
@@ -28,7 +27,7 @@ struct Disk {
     durable: Partitions,
     /// Accepted after the last sync, oldest first.
     unsynced: Vec<LogBatch>,
-    /// `durable` with `unsynced` applied: what the running node reads.
+    /// `durable` with `unsynced` applied. Reads use this.
     current: Partitions,
     fail_next: Option<CommitOutcome>,
     poisoned: bool,
@@ -38,14 +37,12 @@ struct Disk {
 }
 
 impl MemLog {
-    /// An empty disk.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The machine dies and starts again: of the batches not synced, the first `keep_unsynced` survive (all, if there are
-    /// fewer). Lifts the poison.
+    /// Simulates a power cut that up to `keep_unsynced` unsynced batches survive. Clears the poison.
     pub fn crash(&mut self, keep_unsynced: usize) {
         let mut disk = self.disk();
         let lost = disk.unsynced.len().saturating_sub(keep_unsynced);
@@ -57,24 +54,23 @@ impl MemLog {
         disk.poisoned = false;
     }
 
-    /// The process stops cleanly and starts again: everything accepted survives.
+    /// Simulates a clean restart, which loses nothing.
     pub fn restart(&mut self) {
         self.crash(usize::MAX);
     }
 
-    /// Number of batches that a crash may take away.
+    /// Returns the number of batches that a crash may lose.
     #[must_use]
     pub fn unsynced(&self) -> usize {
         self.disk().unsynced.len()
     }
 
-    /// Number of batches accepted since the disk was new.
     #[must_use]
     pub fn commits(&self) -> u64 {
         self.disk().commits
     }
 
-    /// Number of syncs since the disk was new, counted also while they are ignored.
+    /// Returns the number of syncs, including ignored ones.
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.disk().syncs
@@ -85,7 +81,7 @@ impl MemLog {
         self.disk().fail_next = Some(outcome);
     }
 
-    /// From now on a sync is acknowledged but does nothing, as on a disk that lies. For tests that must notice.
+    /// Makes syncs succeed without effect, for tests that must detect the loss.
     pub fn lie_about_sync(&mut self, lie: bool) {
         self.disk().lie_about_sync = lie;
     }
@@ -172,7 +168,6 @@ impl Disk {
         batch.writes.iter().map(|write| Plan::of(write, bounds(write))).collect()
     }
 
-    /// Makes all unsynced batches durable.
     fn settle(&mut self) {
         for batch in self.unsynced.drain(..) {
             for write in &batch.writes {
@@ -242,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_keeps_what_was_synced_and_a_prefix_of_the_rest() {
+    fn log_crash_keeps_synced_batches_and_a_prefix() {
         for (keep, expected) in [(0, 2), (1, 3), (2, 4), (9, 4)] {
             let mut log = MemLog::new();
             for (index, sync) in [(1, false), (2, true), (3, false), (4, false)] {
@@ -255,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_commit_poisons_and_only_the_restart_tells() {
+    fn commit_failure_poisons_until_restart() {
         for (outcome, expected) in [(CommitOutcome::Present, 2), (CommitOutcome::Absent, 1)] {
             let mut log = MemLog::new();
             log.commit(&batch(1, true)).unwrap();
@@ -270,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lying_disk_loses_acknowledged_batches() {
+    fn log_ignoring_syncs_loses_batches() {
         let mut log = MemLog::new();
         log.lie_about_sync(true);
         log.commit(&batch(1, true)).unwrap();
@@ -279,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn an_impossible_write_poisons() {
+    fn invalid_write_poisons_log() {
         let mut log = MemLog::new();
         assert_eq!(log.commit(&batch(2, true)).unwrap_err().code(), "ST012");
         assert_eq!(log.commit(&batch(1, true)).unwrap_err().code(), "ST011");

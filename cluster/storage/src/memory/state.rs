@@ -15,8 +15,7 @@ const STORE: &str = "state";
 
 /// The state of a node on a simulated disk.
 ///
-/// A written batch becomes durable by a sync; after [`MemState::crash`] all synced batches are there, then the first few
-/// of the others, and never part of one.
+/// Batches are atomic. [`MemState::crash`] keeps all synced batches and a prefix of the others.
 #[derive(Clone, Debug, Default)]
 pub struct MemState {
     disk: Arc<Mutex<Disk>>,
@@ -35,14 +34,12 @@ struct Disk {
 }
 
 impl MemState {
-    /// An empty disk.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The machine dies and starts again: of the batches not synced, the first `keep_batches` survive (all, if there are
-    /// fewer). Lifts the poison.
+    /// Simulates a power cut that up to `keep_batches` unsynced batches survive. Clears the poison.
     pub fn crash(&self, keep_batches: usize) {
         let mut disk = self.disk();
         disk.unsynced.truncate(keep_batches);
@@ -52,24 +49,23 @@ impl MemState {
         disk.poisoned = false;
     }
 
-    /// The process stops cleanly and starts again: everything written survives.
+    /// Simulates a clean restart, which loses nothing.
     pub fn restart(&self) {
         self.crash(usize::MAX);
     }
 
-    /// Number of batches that a crash may take away.
+    /// Returns the number of batches that a crash may lose.
     #[must_use]
     pub fn unsynced(&self) -> usize {
         self.disk().unsynced.len()
     }
 
-    /// Number of batches written since the disk was new.
     #[must_use]
     pub fn writes(&self) -> u64 {
         self.disk().writes
     }
 
-    /// Number of syncs since the disk was new, counted also while they are ignored.
+    /// Returns the number of syncs, including ignored ones.
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.disk().syncs
@@ -81,7 +77,7 @@ impl MemState {
         self.disk().fail_next = Some(outcome);
     }
 
-    /// From now on a sync is acknowledged but does nothing, as on a disk that lies. For tests that must notice.
+    /// Makes syncs succeed without effect, for tests that must detect the loss.
     pub fn lie_about_sync(&self, lie: bool) {
         self.disk().lie_about_sync = lie;
     }
@@ -101,7 +97,7 @@ impl StateStore for MemState {
         Ok(disk.current.get(key).cloned())
     }
 
-    /// Copies some rows at a time, so that `visit` may read others: it may come to a store on a disk by the same way.
+    /// Copies rows in chunks and releases the lock, so that `visit` can read the store.
     fn scan(
         &self,
         from: &[u8],
@@ -175,7 +171,6 @@ impl Disk {
         if self.poisoned { Err(StorageError::Poisoned { store: STORE }) } else { Ok(()) }
     }
 
-    /// Makes all unsynced batches durable.
     fn settle(&mut self) {
         for batch in self.unsynced.drain(..) {
             apply(&mut self.durable, &batch);
@@ -185,7 +180,6 @@ impl Disk {
 
 type Rows = BTreeMap<Box<[u8]>, Bytes>;
 
-/// A copy of all rows.
 struct MemSnapshot(Rows);
 
 impl StateSnapshot for MemSnapshot {
@@ -234,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn who_visits_a_row_may_read_others() {
+    fn scan_visitor_can_read_the_store() {
         let store = MemState::new();
         let keys: Vec<_> = (0..600_u32).map(u32::to_be_bytes).collect();
         keys.iter().for_each(|key| write(&store, key).unwrap());
@@ -255,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_keeps_what_was_synced_and_a_prefix_of_the_rest() {
+    fn state_crash_keeps_synced_batches_and_a_prefix() {
         let store = MemState::new();
         for key in [b"a", b"b"] {
             write(&store, key).unwrap();
@@ -270,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_poisons_and_only_the_restart_tells() {
+    fn write_failure_poisons_until_restart() {
         for (outcome, present) in [(CommitOutcome::Present, true), (CommitOutcome::Absent, false)] {
             let store = MemState::new();
             store.fail_next_commit(outcome);
@@ -283,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lying_disk_loses_synced_batches() {
+    fn state_ignoring_syncs_loses_batches() {
         let store = MemState::new();
         store.lie_about_sync(true);
         write(&store, b"a").unwrap();

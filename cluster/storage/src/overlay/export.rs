@@ -21,8 +21,7 @@ pub struct Export {
 pub type ExportedRows = Vec<(Bytes, Bytes)>;
 
 impl Export {
-    /// The next rows behind the key `after` (from the first one, if `None`), in key order: as many as have `bytes` bytes
-    /// together, at least one. Empty at the end.
+    /// Returns about `bytes` of rows following the key `after`, at least one. An empty page marks the end.
     ///
     /// # Errors
     /// Any [`StorageError`] is fatal.
@@ -52,7 +51,7 @@ impl Export {
     }
 }
 
-/// The rows of an export as one stream: `page` gives those behind a key, as [`Export::page`] does. Ends behind an error.
+/// Iterates over the rows from `page`, which behaves like [`Export::page`]. Stops after an error.
 pub fn paged_rows(
     mut page: impl FnMut(Option<&[u8]>) -> Result<ExportedRows, StorageError>,
 ) -> impl Iterator<Item = Result<(Bytes, Bytes), StorageError>> {

@@ -6,13 +6,10 @@ use bytes::Bytes;
 
 use crate::{PARTITIONS_MAX, StateStore, StateWrite, StorageError};
 
-/// Most rows that [`Sweep::step`] removes: other writers wait for so long.
+/// Maximum rows per [`Sweep::step`], because a step blocks other writers.
 pub const SWEEP_ROWS: usize = 10_000;
 
 /// Writes the rows of a snapshot into a generation that is not in use yet.
-///
-/// # Errors
-/// As [`StateStore::write`].
 pub fn load_rows<S: StateStore + ?Sized>(
     store: &S,
     partition: u32,
@@ -24,9 +21,6 @@ pub fn load_rows<S: StateStore + ?Sized>(
 }
 
 /// Removes all rows of an unused generation, in batches.
-///
-/// # Errors
-/// As [`StateStore::write`].
 pub fn drop_rows<S: StateStore + ?Sized>(store: &S, partition: u32, generation: u8) -> Result<(), StorageError> {
     let mut sweep = Sweep::new(partition, generation);
     while sweep.step(store)? {}
@@ -36,7 +30,7 @@ pub fn drop_rows<S: StateStore + ?Sized>(store: &S, partition: u32, generation: 
 /// Removes a generation's rows incrementally, so that the caller can interleave other work.
 #[derive(Debug)]
 pub struct Sweep {
-    /// Everything before this key is removed. A store takes long to pass over what was just removed.
+    /// Resuming here avoids scanning the tombstones of earlier steps.
     from: Vec<u8>,
     to: Vec<u8>,
 }
@@ -49,10 +43,7 @@ impl Sweep {
         Self { from: prefix.to_vec(), to: end(prefix) }
     }
 
-    /// Removes the next rows, at most [`SWEEP_ROWS`]. Whether there may be more.
-    ///
-    /// # Errors
-    /// As [`StateStore::write`].
+    /// Removes up to [`SWEEP_ROWS`] rows. Returns whether more may remain.
     pub fn step<S: StateStore + ?Sized>(&mut self, store: &S) -> Result<bool, StorageError> {
         let mut doomed: Vec<StateWrite> = Vec::new();
         store.scan(&self.from, &self.to, &mut |key, _| {
@@ -67,10 +58,7 @@ impl Sweep {
     }
 }
 
-/// The generations that have rows, each with its partition. Takes one look for each of them, not for each row.
-///
-/// # Errors
-/// As [`StateStore::scan`].
+/// Returns each partition and generation that has rows, with one seek for each.
 pub fn generations<S: StateStore + ?Sized>(store: &S) -> Result<Vec<(u32, u8)>, StorageError> {
     let (mut found, mut from) = (Vec::new(), Vec::new());
     loop {
@@ -87,18 +75,18 @@ pub fn generations<S: StateStore + ?Sized>(store: &S) -> Result<Vec<(u32, u8)>, 
     }
 }
 
-/// Ten bits of partition below six of generation, so that the first generation has the partition's number alone.
+/// Packs six bits of generation above ten bits of partition.
 pub(super) fn prefix(partition: u32, generation: u8) -> [u8; 2] {
     let number = u32::from(generation) * PARTITIONS_MAX + partition;
     u16::try_from(number).expect("partitions and generations are below their bounds").to_be_bytes()
 }
 
-/// Behind all keys with a prefix: no table has this tag.
+/// Returns an upper bound for the keys with `prefix`. No table has the tag 0xFF.
 pub(super) fn end(prefix: [u8; 2]) -> Vec<u8> {
     join(prefix, &[0xFF])
 }
 
-/// The smallest key behind another one.
+/// Returns the smallest key after `key`.
 pub(super) fn behind(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

@@ -8,14 +8,13 @@ use std::ops::{Bound, ControlFlow};
 use abide_model::view::{RowKey, Write, WriteOp};
 use bytes::Bytes;
 
-/// Bytes that a row in the overlay is counted with beyond its key and value: the slot, its share of the map and the heap block of
-/// the value.
+/// Estimated memory per row in addition to its key and value.
 pub const SLOT_OVERHEAD_BYTES: usize = 96;
 
 /// The value or tombstone of a key in one layer.
 #[derive(Debug)]
 pub(super) struct Slot {
-    /// `None` is a tombstone: the key does not exist, whatever lower layers say.
+    /// `None` is a tombstone, which hides lower layers.
     pub(super) value: Option<Bytes>,
     /// No lower layer holds the key, so a delete needs no tombstone.
     fresh: bool,
@@ -53,7 +52,6 @@ impl Layer {
         }
     }
 
-    /// The writes in a range of keys, for [`Upper`].
     pub(super) fn range(&self, from: &[u8], to: Bound<&[u8]>) -> Slots<'_> {
         self.slots.range::<[u8], _>((Bound::Included(from), to)).peekable()
     }
@@ -62,7 +60,7 @@ impl Layer {
 /// The writes of one layer that are not visited yet.
 pub(super) type Slots<'a> = Peekable<btree_map::Range<'a, RowKey, Slot>>;
 
-/// Most layers that lie above a base store: the active one, a sealed one, and the one that is being written.
+/// The active, sealed and frozen layers.
 pub(super) const LAYERS: usize = 3;
 
 static NOTHING: BTreeMap<RowKey, Slot> = BTreeMap::new();
@@ -76,7 +74,7 @@ impl<'a> Upper<'a> {
         Self(layers.map(|layer| layer.map_or_else(|| NOTHING.range::<[u8], _>(..).peekable(), |it| it.range(from, to))))
     }
 
-    /// The lowest key left, with the slot that decides about it.
+    /// Returns the lowest remaining key and its newest slot.
     fn peek(&mut self) -> Option<(&'a [u8], &'a Slot)> {
         let mut lowest: Option<(&'a [u8], &'a Slot)> = None;
         for slots in &mut self.0 {
@@ -89,14 +87,12 @@ impl<'a> Upper<'a> {
         lowest
     }
 
-    /// Drops `key` from all layers.
     fn advance(&mut self, key: &[u8]) {
         for slots in &mut self.0 {
             slots.next_if(|(at, _)| &***at == key);
         }
     }
 
-    /// Visits everything before a key.
     pub(super) fn visit_below(&mut self, bound: &[u8], visit: &mut Visit<'_>) -> ControlFlow<()> {
         while let Some((key, slot)) = self.peek() {
             if key.cmp(bound) != Ordering::Less {
@@ -110,7 +106,7 @@ impl<'a> Upper<'a> {
         ControlFlow::Continue(())
     }
 
-    /// If the layers decide about `key`, visits their value (a tombstone has none) and answers true.
+    /// Returns whether a layer shadows `key`, and visits its value unless it is a tombstone.
     pub(super) fn take_hidden(&mut self, key: &[u8], visit: &mut Visit<'_>, flow: &mut ControlFlow<()>) -> bool {
         let Some((at, slot)) = self.peek() else { return false };
         if at != key {
@@ -123,7 +119,6 @@ impl<'a> Upper<'a> {
         true
     }
 
-    /// Visits everything that is left.
     pub(super) fn visit_rest(&mut self, visit: &mut Visit<'_>) -> ControlFlow<()> {
         while let Some((key, slot)) = self.peek() {
             self.advance(key);

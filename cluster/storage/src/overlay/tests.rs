@@ -31,14 +31,14 @@ fn row(key: &str, value: bool) -> (Vec<u8>, bool) {
 }
 
 #[test]
-fn a_fresh_row_that_dies_leaves_nothing() {
+fn fresh_row_deleted_leaves_no_tombstone() {
     assert_eq!(rows(vec![insert("a"), delete("a")]), []);
     assert_eq!(rows(vec![insert("a"), put("a"), delete("a")]), []);
     assert_eq!(rows(vec![insert("a"), delete("a"), insert("a")]), [row("a", true)]);
 }
 
 #[test]
-fn a_row_that_may_lie_below_leaves_a_tombstone() {
+fn possibly_stored_row_deleted_leaves_tombstone() {
     assert_eq!(rows(vec![put("a"), delete("a")]), [row("a", false)]);
     assert_eq!(rows(vec![delete("a")]), [row("a", false)]);
     assert_eq!(rows(vec![put("a"), insert("a"), delete("a")]), [row("a", false)]);
@@ -68,7 +68,7 @@ fn keys_of(export: &Export, page_bytes: usize) -> Vec<Bytes> {
 
 /// Pages of any size give the rows as of the export, whatever is written later.
 #[test]
-fn an_export_is_the_state_of_its_moment() {
+fn export_ignores_later_writes() {
     for size in [1, 7, 1_000] {
         let base = Arc::new(MemState::new());
         let mut overlay = Overlay::open(3, 2, Arc::clone(&base));
@@ -85,7 +85,7 @@ fn an_export_is_the_state_of_its_moment() {
 }
 
 #[test]
-fn an_export_need_not_wait_for_a_checkpoint_but_the_next_one_has_to() {
+fn second_export_waits_for_checkpoint() {
     let base = Arc::new(MemState::new());
     let mut overlay = Overlay::new(0, Arc::clone(&base));
     overlay.apply(vec![put("a"), put("b")]);
@@ -112,7 +112,7 @@ fn an_export_need_not_wait_for_a_checkpoint_but_the_next_one_has_to() {
 }
 
 #[test]
-fn generations_do_not_see_each_other() {
+fn generations_are_isolated() {
     let base = Arc::new(MemState::new());
     let rows = |keys: &[&'static str]| -> Vec<(Bytes, Bytes)> {
         keys.iter().map(|key| (Bytes::from(*key), Bytes::from_static(b"v"))).collect()
@@ -133,7 +133,7 @@ fn generations_do_not_see_each_other() {
     assert_eq!(Overlay::new(7, base).get_raw(b"b").unwrap(), None);
 }
 
-/// A store that counts how many rows were visited, removed ones included, as an engine has to pass over them.
+/// A store that counts the tombstones that scans skip.
 struct Tombstones {
     rows: MemState,
     removed: Mutex<BTreeSet<Box<[u8]>>>,
@@ -180,9 +180,8 @@ impl StateStore for Tombstones {
     }
 }
 
-/// Each batch began at the first row again, and passed over all that the ones before had removed.
 #[test]
-fn a_sweep_goes_on_where_it_was() {
+fn sweep_resumes_after_its_tombstones() {
     let store = Tombstones { rows: MemState::new(), removed: Mutex::default(), passed: AtomicUsize::new(0) };
     let count = u32::try_from(2 * SWEEP_ROWS + 1).unwrap();
     let rows = (0..count).map(|n| (Bytes::copy_from_slice(&n.to_be_bytes()), Bytes::new()));
@@ -190,11 +189,11 @@ fn a_sweep_goes_on_where_it_was() {
     drop_rows(&store, 3, 1).unwrap();
     assert_eq!(generations(&store.rows).unwrap(), []);
     assert_eq!(store.removed.lock().unwrap().len(), 2 * SWEEP_ROWS + 1);
-    assert_eq!(store.passed.into_inner(), 0, "removed rows were looked at again");
+    assert_eq!(store.passed.into_inner(), 0, "tombstones were scanned again");
 }
 
 #[test]
-fn bytes_follow_the_rows() {
+fn overlay_bytes_track_rows() {
     let mut overlay = Overlay::new(0, Arc::new(MemState::new()));
     overlay.apply(vec![insert("a"), put("bc")]);
     let expected = 2 * SLOT_OVERHEAD_BYTES + 1 + 2 + 5 + 5;
@@ -213,7 +212,7 @@ fn bytes_follow_the_rows() {
 }
 
 #[test]
-fn long_keys_are_found_too() {
+fn get_long_key_finds_row() {
     let base = Arc::new(MemState::new());
     let long = [7; 200];
     base.write(vec![(join([0, 0], &long).into(), Some(Bytes::from_static(b"value")))]).unwrap();
@@ -221,7 +220,7 @@ fn long_keys_are_found_too() {
 }
 
 #[test]
-fn an_overlay_and_its_checkpoint_can_change_threads() {
+fn overlay_and_checkpoint_are_send() {
     fn is_send<T: Send>() {}
     is_send::<Overlay<MemState>>();
     is_send::<Checkpoint>();

@@ -42,7 +42,7 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Where the batches of a journal lie: a reader of its own, so that it can contradict the one under test.
+/// Returns the byte ranges of a journal's batches, independently of the parser under test.
 pub(crate) fn batches(journal: &[u8]) -> Vec<std::ops::Range<usize>> {
     let number = |at: usize, len: usize| {
         journal[at..at + len].iter().rev().fold(0_usize, |number, byte| number << 8 | usize::from(*byte))

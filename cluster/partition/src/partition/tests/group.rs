@@ -16,7 +16,7 @@ struct Replica {
     dropped: Vec<Dropped>,
     offered: Option<(SnapshotPoint, Export)>,
     removed: bool,
-    /// Its disk answers no more: what it was to write.
+    /// The pending writes, if the disk is stalled.
     stuck: Option<Vec<LogWrite>>,
 }
 
@@ -25,11 +25,10 @@ struct Group {
     founders: Vec<u64>,
     replicas: BTreeMap<u64, Replica>,
     mail: Vec<Message>,
-    /// Messages that were delivered so far.
     delivered: usize,
-    /// Pairs that do not hear each other, from and to.
+    /// Blocked links, as sender and receiver.
     cut: BTreeSet<(u64, u64)>,
-    /// Snapshots do not arrive by themselves: those that are on their way.
+    /// If set, holds snapshots until the test delivers them.
     slow: Option<Vec<Message>>,
     now: u64,
 }
@@ -148,7 +147,7 @@ impl Group {
         self.handle(from, Input::SnapshotSent { replica: to, arrived });
     }
 
-    /// Hands a snapshot to its receiver. Whether that has installed it.
+    /// Delivers a snapshot and returns whether it was installed.
     fn load_snapshot(&mut self, message: Box<Message>) -> bool {
         let (from, to) = (message.from, message.to);
         let (point, export) = self.replicas[&from].offered.as_ref().unwrap();
@@ -162,7 +161,7 @@ impl Group {
         self.replicas[&to].partition.generation() == generation
     }
 
-    /// Delivers what is under way until nothing is.
+    /// Delivers messages until none remain.
     fn settle(&mut self) {
         for _ in 0..10_000 {
             let mail = std::mem::take(&mut self.mail);
@@ -238,7 +237,7 @@ impl Group {
         self.handle(id, Input::Trim { through });
     }
 
-    /// Followers hear of the last commit with the next heartbeat.
+    /// Followers learn the commit index from the next heartbeat.
     fn agree(&mut self, replicas: &[u64]) {
         self.tick(HEARTBEAT_TICKS);
         let first = self.stats(replicas[0]);
@@ -265,7 +264,7 @@ fn replicas_agree_and_only_the_leader_acts() {
 
 /// Broadcasting the commit index immediately, with a response from each follower, would cost eight.
 #[test]
-fn a_command_alone_costs_four_messages() {
+fn single_command_costs_four_messages() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     group.count(1, 1);
     let before = group.delivered;
@@ -276,7 +275,7 @@ fn a_command_alone_costs_four_messages() {
 
 /// Scenario 18: an isolated leader steps down, and its uncommitted proposal has no effect.
 #[test]
-fn an_isolated_leader_gives_up() {
+fn isolated_leader_steps_down() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     let old = group.leader().unwrap();
     group.count(1, 2);
@@ -293,9 +292,9 @@ fn an_isolated_leader_gives_up() {
     assert_eq!(group.value(old).as_deref(), Some("4"));
 }
 
-/// A request that is repeated after a failover is answered from what the new leader has applied.
+/// The new leader must be able to answer retries after a failover.
 #[test]
-fn a_new_leader_knows_recent_results() {
+fn new_leader_knows_recent_results() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     let old = group.leader().unwrap();
     let before = group.stats(old).applied;
@@ -334,9 +333,8 @@ fn replicas_restart_from_their_disks() {
     assert_eq!(group.value(2).as_deref(), Some("6"));
 }
 
-/// A follower that comes back later than the log reaches gets the state itself.
 #[test]
-fn a_follower_behind_the_log_gets_a_snapshot() {
+fn follower_before_log_start_gets_snapshot() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     let leader = group.leader().unwrap();
     let late = *group.replicas.keys().find(|replica| **replica != leader).unwrap();
@@ -374,10 +372,8 @@ fn with_a_slow_snapshot() -> (Group, u64, u64, u64) {
     (group, leader, late, 40)
 }
 
-/// Under load the log was cut behind a snapshot that was still on its way. The next one took as long, and a node with some
-/// gigabytes never joined.
 #[test]
-fn a_snapshot_is_followed_by_the_log_however_long_it_takes() {
+fn slow_snapshot_retains_following_log() {
     let (mut group, leader, late, last) = with_a_slow_snapshot();
     // No other replica needs the snapshot.
     group.handle(leader, Input::Withdraw);
@@ -400,10 +396,8 @@ fn a_snapshot_is_followed_by_the_log_however_long_it_takes() {
     assert!(group.stats(leader).first > last + 190, "and the log is cut again");
 }
 
-/// A leader that had lost its say and got it back went on offering a state that its shell had let go. A follower that needed one
-/// never got any: seen with 64 MB/s through three nodes, after which a replica lacked a thousand entries for ever.
 #[test]
-fn who_leads_again_offers_no_old_state() {
+fn reelected_leader_offers_no_stale_export() {
     let (mut group, leader, late, _) = with_a_slow_snapshot();
     let offers = |group: &Group| group.replicas[&leader].partition.raft.store().offered().is_some();
     assert!(offers(&group));
@@ -416,7 +410,7 @@ fn who_leads_again_offers_no_old_state() {
 /// The connection breaks after a snapshot is installed but before it is acknowledged. The replica must acknowledge the
 /// duplicate, or the sender retries forever.
 #[test]
-fn who_has_a_snapshot_already_says_so() {
+fn duplicate_snapshot_is_acknowledged() {
     let (mut group, leader, late, last) = with_a_slow_snapshot();
     for message in group.slow.take().unwrap() {
         assert!(group.load_snapshot(Box::new(message)));
@@ -430,9 +424,8 @@ fn who_has_a_snapshot_already_says_so() {
     assert_eq!(group.replicas[&late].partition.generation(), 1, "one snapshot was enough");
 }
 
-/// A snapshot that does not get on does not hold the log for ever.
 #[test]
-fn the_log_behind_a_snapshot_that_stands_still_is_cut() {
+fn stalled_snapshot_releases_log() {
     let (mut group, leader, late, last) = with_a_slow_snapshot();
     let point = group.slow.as_ref().unwrap()[0].snapshot.clone().unwrap();
     group.count(last + 1, last + 200);
@@ -446,9 +439,9 @@ fn the_log_behind_a_snapshot_that_stands_still_is_cut() {
     assert_eq!(group.replicas[&late].partition.generation(), 2, "it was sent another one");
 }
 
-/// One that lags less is served from the disk of the leader, whose memory holds nothing that is applied.
+/// The leader caches no applied entries here.
 #[test]
-fn a_follower_within_the_log_is_served_from_disk() {
+fn follower_within_log_is_served_from_disk() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     let leader = group.leader().unwrap();
     let late = *group.replicas.keys().find(|replica| **replica != leader).unwrap();
@@ -460,9 +453,8 @@ fn a_follower_within_the_log_is_served_from_disk() {
     assert_eq!(group.replicas[&late].partition.generation(), 0, "no snapshot was needed");
 }
 
-/// Growth: a group of one becomes one of three, learners first, while it works.
 #[test]
-fn a_group_of_one_grows_to_three() {
+fn single_replica_grows_to_three() {
     let mut group = Group::of(&[1]).elected();
     group.count(1, 30);
     group.checkpoint(1);
@@ -487,7 +479,7 @@ fn a_group_of_one_grows_to_three() {
     assert_eq!(group.value(2).as_deref(), Some("37"));
 }
 
-/// A replica that joins after others is sent the log from its beginning, in which it is no member yet: it stays.
+/// A late replica replays configurations without itself, and must not treat them as its removal.
 #[test]
 fn replicas_join_one_after_the_other() {
     let mut group = Group::of(&[1]).elected();
@@ -501,9 +493,9 @@ fn replicas_join_one_after_the_other() {
     group.agree(&[1, 2, 3]);
 }
 
-/// Row B.8: a leader that is to go hands over first, and is told when it is out.
+/// Row B.8.
 #[test]
-fn a_leader_is_not_removed_by_itself() {
+fn leader_transfers_before_removal() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     let old = group.leader().unwrap();
     let rest: Vec<u64> = [1, 2, 3].into_iter().filter(|replica| *replica != old).collect();
@@ -522,9 +514,9 @@ fn a_leader_is_not_removed_by_itself() {
     group.agree(&rest);
 }
 
-/// Row B.5: a change while another one is pending is not lost without a word: it is not made, and asked for again.
+/// Row B.5: a change is skipped while another is pending, and the caller repeats it.
 #[test]
-fn changes_come_one_after_the_other() {
+fn membership_changes_are_serialized() {
     let mut group = Group::of(&[1]).elected();
     for replica in [2, 3] {
         group.join(replica);
@@ -544,9 +536,9 @@ fn changes_come_one_after_the_other() {
     assert_eq!(group.stats(1).members.learners, [2, 3]);
 }
 
-/// Row B.9 and scenario 26: a leader that dies between the two steps of a change is followed by one that takes the second.
+/// Row B.9 and scenario 26.
 #[test]
-fn a_change_in_two_steps_survives_its_leader() {
+fn joint_change_survives_leader_loss() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     let old = group.leader().unwrap();
     for replica in [4, 5] {
@@ -576,7 +568,6 @@ fn a_change_in_two_steps_survives_its_leader() {
     assert!(!group.stats(leader).members.is_joint(), "{}", group.stats(leader).members);
 }
 
-/// Leadership is handed over without an election timeout.
 #[test]
 fn leadership_is_transferred() {
     let mut group = Group::of(&[1, 2, 3]).elected();
@@ -591,9 +582,9 @@ fn leadership_is_transferred() {
     group.agree(&[1, 2, 3]);
 }
 
-/// A leader whose disk does not answer hands over all the same, and what it had under way is not lost.
+/// The entries in flight must survive the transfer.
 #[test]
-fn a_leader_that_waits_for_its_disk_hands_over() {
+fn leader_with_stalled_disk_transfers() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     group.count(1, 3);
     let old = group.leader().unwrap();
@@ -607,7 +598,7 @@ fn a_leader_that_waits_for_its_disk_hands_over() {
     assert_eq!(group.leader(), Some(next));
     assert_eq!(group.value(next).as_deref(), Some("4"), "the others have it");
     group.count(5, 5);
-    // It has heard of its successor, but may not act on it before the disk has answered.
+    // The successor's messages wait until the write completes.
     assert!(group.replicas[&old].partition.leading().is_some());
     let writes = group.replicas.get_mut(&old).unwrap().stuck.take().unwrap();
     assert_eq!(writes.len(), 1, "one write at a time");
@@ -625,7 +616,7 @@ fn a_leader_that_waits_for_its_disk_hands_over() {
 
 /// Only a leader can transfer leadership, and only to a voter.
 #[test]
-fn nobody_else_hands_over() {
+fn transfer_needs_leader_and_voter() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     let leader = group.leader().unwrap();
     let follower = *group.replicas.keys().find(|replica| **replica != leader).unwrap();
@@ -641,7 +632,7 @@ fn nobody_else_hands_over() {
 
 /// A replica that yields campaigns only if no other replica has.
 #[test]
-fn who_yields_stands_last() {
+fn yielding_replica_campaigns_last() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     group.count(1, 3);
     let old = group.leader().unwrap();
@@ -655,9 +646,8 @@ fn who_yields_stands_last() {
     assert_eq!(group.leader(), Some(others[1]));
 }
 
-/// Something is written and synced, and nothing changes by it.
 #[test]
-fn a_probe_writes_what_is_known() {
+fn probe_syncs_without_changing_state() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     group.count(1, 3);
     let (replica, before) = (2, group.stats(2));
@@ -669,14 +659,14 @@ fn a_probe_writes_what_is_known() {
     assert_eq!(group.stats(replica).term, before.term);
 }
 
-/// A leader whose process dies is followed by another one within a few ticks, if a majority has lost it.
+/// A majority must have lost its connection to the leader.
 #[test]
-fn a_dead_leader_is_replaced_at_once() {
+fn dead_leader_is_replaced_before_timeout() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     group.count(1, 3);
     let old = group.leader().unwrap();
     let others: Vec<u64> = group.replicas.keys().copied().filter(|replica| *replica != old).collect();
-    // One that still hears the leader does not help to depose it.
+    // A replica in contact with the leader refuses its vote.
     group.handle(others[0], Input::LeaderGone { replica: old });
     group.settle();
     group.tick(3);
@@ -692,7 +682,7 @@ fn a_dead_leader_is_replaced_at_once() {
 
 /// Scenario 31: two replicas think they lead; only the one with a quorum answers reads.
 #[test]
-fn a_read_needs_a_quorum() {
+fn read_without_quorum_is_not_answered() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     let old = group.leader().unwrap();
     group.handle(old, Input::Read { context: 7 });
@@ -712,7 +702,7 @@ fn a_read_needs_a_quorum() {
 
 /// Scenario 43: an invalid message changes nothing and is reported.
 #[test]
-fn only_valid_messages_are_taken() {
+fn invalid_message_is_dropped() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     group.count(1, 3);
     group.tick(1);
@@ -734,9 +724,8 @@ fn only_valid_messages_are_taken() {
     group.agree(&[1, 2, 3]);
 }
 
-/// A snapshot that is older than the tables changes nothing.
 #[test]
-fn an_old_snapshot_is_discarded() {
+fn stale_snapshot_is_discarded() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     group.count(1, 5);
     group.tick(1);
@@ -750,10 +739,9 @@ fn an_old_snapshot_is_discarded() {
     assert_eq!((group.stats(follower).applied, group.replicas[&follower].partition.generation()), (before.applied, 0));
 }
 
-/// A leader that does not know how far a follower is sends what that has cut from its log. The follower says how far it
-/// is; refused as a contradiction, it would never hear anything else.
+/// A leader may probe with entries that the follower has trimmed. Without a response it would never advance.
 #[test]
-fn entries_from_before_the_log_are_answered() {
+fn append_before_log_start_is_answered() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     group.count(1, 40);
     group.tick(2);
@@ -785,10 +773,9 @@ fn entries_from_before_the_log_are_answered() {
     assert!(answers.iter().any(|it| it.kind() == Kind::AppendResponse && it.index == stats.committed), "{answers:?}");
 }
 
-/// Members that everybody knew are known after a loss of power, although nothing was written behind their change: one of
-/// three may be lost for good.
+/// No entry follows the change, and one of three replicas never returns.
 #[test]
-fn a_change_of_members_survives_a_loss_of_power() {
+fn membership_change_survives_power_loss() {
     let mut group = Group::of(&[1]).elected();
     for replica in [2, 3] {
         group.join(replica);

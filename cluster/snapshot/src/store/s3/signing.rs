@@ -19,11 +19,10 @@ use aws_sdk_s3::{
 };
 use aws_smithy_async::time::TimeSource;
 
-/// S3 takes what was signed within a quarter of an hour of its time. An answer without a body does not say why it refuses;
-/// the time is taken for the reason when it is off by this much.
+/// A refusal without a body is attributed to clock skew from this offset on. S3 tolerates 15 minutes.
 const OFF_MIN: Duration = Duration::from_secs(5 * 60);
 
-/// The clock that requests are signed by. Clones are the same one.
+/// The clock for signatures. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SigningClock {
     /// How far it is ahead of this machine's clock, in ms.
@@ -38,7 +37,7 @@ impl TimeSource for SigningClock {
 }
 
 impl SigningClock {
-    /// Sends a request, and once more by the other clock when it is refused for its time.
+    /// Sends a request, and retries once with the other clock if it is refused for skew.
     pub(super) async fn send<T, E, F>(&self, request: impl Fn() -> F) -> Result<T, SdkError<E>>
     where
         E: ProvideErrorMetadata,
@@ -51,7 +50,7 @@ impl SigningClock {
         };
         tracing::warn!(
             ahead_ms = other,
-            "the store refuses the time of a request: its clock and this machine's differ, correct the one that is wrong"
+            "the store refused a request for clock skew; correct its clock or this machine's"
         );
         self.change(signed, other);
         let answer = request().await;
@@ -72,7 +71,7 @@ impl SigningClock {
     }
 }
 
-/// How far the clock is ahead by which a refused request should be signed instead; `None` when its time was not the reason.
+/// Returns the clock offset for a retry, or `None` if skew did not cause the refusal.
 fn other_clock<E: ProvideErrorMetadata>(refusal: &SdkError<E>, signed: i64) -> Option<i64> {
     let date = refusal.raw_response()?.headers().get("date")?;
     let date = DateTime::from_str(date, DateTimeFormat::HttpDate).ok()?;
@@ -82,7 +81,7 @@ fn other_clock<E: ProvideErrorMetadata>(refusal: &SdkError<E>, signed: i64) -> O
     is_for_time.then_some(if signed == 0 { store } else { 0 })
 }
 
-/// Whether a request was refused for its time, or for a reason that is not told: answers to HEAD have no body.
+/// Returns whether skew may have caused the refusal. Responses to HEAD give no reason.
 fn may_be_for_time<E: ProvideErrorMetadata>(refusal: &SdkError<E>) -> bool {
     match refusal.code() {
         Some(code) => code == "RequestTimeTooSkewed",
