@@ -31,7 +31,8 @@ use crate::{
     error::{AskError, NotSent},
     message::{Answer, AnswerBatch, AskBatch, AskReply, NumberedAsk},
     queue::BATCH_BYTES,
-    wire::read,
+    refusal::Refusal,
+    service::Declined,
 };
 
 /// Larger requests get their own call, so that they do not block the stream.
@@ -261,6 +262,20 @@ where
             }
         }
         Poll::Ready(Some(Ok(batch)))
+    }
+}
+
+/// Converts a reply into its payload or error.
+pub(crate) fn read(reply: AskReply) -> Result<Bytes, AskError> {
+    match reply {
+        AskReply { declined: Some(declined), .. } => {
+            Err(AskError::Declined(Declined { code: declined.code, message: declined.message }))
+        }
+        AskReply { too_large: true, .. } => Err(AskError::Unknown("the answer is too large to be sent".to_owned())),
+        AskReply { body, refusal, .. } => match Refusal::from_number(refusal) {
+            None => Ok(body),
+            Some(refusal) => Err(AskError::NotSent(NotSent::Refused(refusal))),
+        },
     }
 }
 

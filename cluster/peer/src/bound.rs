@@ -5,10 +5,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::places::Lasts;
-
 /// A reached limit is reported for this long, so that polling observes it.
 const TOLD_FOR: Duration = Duration::from_secs(10);
+
+/// The expected duration of a request. Each class has its own limits, so one cannot starve another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lasts {
+    /// Answered immediately.
+    Moment,
+    /// Answered soon, unless it is queued.
+    Work,
+    /// May wait for days.
+    Long,
+}
 
 /// A limit on the traffic to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,12 +6,12 @@ use std::{
     sync::{Arc, RwLock},
 };
 
+use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     book::Book,
     identity::{Identity, NodeId},
-    link::Slot,
     quiet::Quiet,
     refusal::Refusal,
     settings::PeerSettings,
@@ -35,7 +35,8 @@ pub(crate) struct Context {
     /// Present unless TLS is off.
     pub(crate) tls: Option<TlsStore>,
     pub(crate) book: Book,
-    pub(crate) slots: RwLock<HashMap<NodeId, Arc<Slot>>>,
+    /// Ends the reconnect backoff of each current peer.
+    pub(crate) wakeups: RwLock<HashMap<NodeId, Arc<Notify>>>,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
     /// Refusals that were logged, by the other side and the reason.
@@ -49,7 +50,7 @@ impl Context {
             settings,
             tls,
             book: Book::default(),
-            slots: RwLock::default(),
+            wakeups: RwLock::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             refusals: Quiet::new(),
@@ -66,8 +67,8 @@ impl Context {
         change(Arc::make_mut(&mut identity));
     }
 
-    pub(crate) fn slot(&self, node: NodeId) -> Option<Arc<Slot>> {
-        self.slots.read().expect("the lock is not poisoned").get(&node).cloned()
+    pub(crate) fn wakeup(&self, node: NodeId) -> Option<Arc<Notify>> {
+        self.wakeups.read().expect("the lock is not poisoned").get(&node).cloned()
     }
 }
 

@@ -173,8 +173,8 @@ impl<S: Service> Inbound<S> {
         let heard = sender.as_ref().map(|sender| sender.node);
         let greeted = Greeted { caller, member: sender, boot: agreed.boot };
         self.greeted.set(greeted).map_err(|_| Refusal::Superseded)?;
-        if let Some(slot) = heard.and_then(|node| self.context.slot(node)) {
-            slot.heard.notify_one();
+        if let Some(wakeup) = heard.and_then(|node| self.context.wakeup(node)) {
+            wakeup.notify_one();
         }
         Ok(())
     }

@@ -50,12 +50,11 @@ mod places;
 mod peers;
 mod service;
 
-pub use bound::Bound;
+pub use bound::{Bound, Lasts};
 pub use error::{AskError, NotSent, PeerError, SendError};
 pub use identity::{Identity, NodeId, ProtocolRange};
 pub use parts::{PartStream, StreamCut};
 pub use peers::{PeerStatus, Peers};
-pub use places::Lasts;
 pub use refusal::Refusal;
 pub use service::{Caller, Declined, Service};
 pub use settings::{FRAME_BYTES_MAX, Limits, PeerSettings, Timing, TlsFiles, TlsMode, TlsSettings};

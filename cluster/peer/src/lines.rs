@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     context::Context,
     error::{AskError, NotSent},
-    link::Slot,
+    identity::NodeId,
     outbound::{ConnectError, Connection, connect},
     wire::Wire,
 };
@@ -68,7 +68,13 @@ impl Seat {
 
 impl Lines {
     /// Acquires a permit, and opens a connection on `runtime` if all are full.
-    pub(crate) async fn seat(&self, slot: &Slot, context: &Arc<Context>, runtime: &Handle) -> Result<Seat, NotSent> {
+    pub(crate) async fn seat(
+        &self,
+        node: NodeId,
+        address: impl FnOnce() -> Result<String, NotSent>,
+        context: &Arc<Context>,
+        runtime: &Handle,
+    ) -> Result<Seat, NotSent> {
         if let Some(seat) = self.free() {
             return Ok(seat);
         }
@@ -77,11 +83,7 @@ impl Lines {
         if let Some(seat) = self.free() {
             return Ok(seat);
         }
-        if slot.wire().is_none() {
-            return Err(NotSent::NotConnected);
-        }
-        let addr = slot.target.borrow().addr.clone().ok_or(NotSent::NotAPeer)?;
-        let (context, node) = (context.clone(), slot.node);
+        let (addr, context) = (address()?, context.clone());
         let connecting = runtime.spawn(async move {
             let connection = connect(&context, &addr, Some(node), 0).await?;
             connection.wire.share(&context.tasks, connection.over.clone());

@@ -16,6 +16,7 @@ use tokio::{
 use crate::{
     backoff::Backoff,
     context::Context,
+    error::NotSent,
     identity::NodeId,
     lines::Lines,
     metrics::Outgoing,
@@ -48,7 +49,7 @@ pub(crate) struct Slot {
     pub(crate) lines: Lines,
     pub(crate) target: watch::Sender<Target>,
     /// Notified when the peer connects to this node, which ends the backoff.
-    pub(crate) heard: Notify,
+    pub(crate) heard: Arc<Notify>,
     /// Connections to this peer so far.
     links: AtomicU64,
     wire: RwLock<Option<Wire>>,
@@ -73,7 +74,7 @@ impl Slot {
             places: Places::new(&settings.limits),
             lines: Lines::default(),
             target: watch::Sender::new(Target::default()),
-            heard: Notify::new(),
+            heard: Arc::default(),
             links: AtomicU64::new(0),
             wire: RwLock::new(None),
             state: Mutex::default(),
@@ -93,6 +94,12 @@ impl Slot {
 
     pub(crate) fn wire(&self) -> Option<Wire> {
         self.wire.read().expect("the lock is not poisoned").clone()
+    }
+
+    /// Returns the peer's address while it is connected.
+    pub(crate) fn connected_address(&self) -> Result<String, NotSent> {
+        self.wire().ok_or(NotSent::NotConnected)?;
+        self.target.borrow().addr.clone().ok_or(NotSent::NotAPeer)
     }
 
     pub(crate) fn state(&self) -> State {

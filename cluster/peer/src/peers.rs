@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     net::TcpListener,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, RwLock},
     time::Duration,
 };
 
@@ -16,7 +16,7 @@ use tokio::{
 use tokio_util::sync::DropGuard;
 
 use crate::{
-    bound::Bound,
+    bound::{Bound, Lasts},
     context::Context,
     error::{AskError, NotSent, PeerError, SendError},
     identity::{Identity, NodeId},
@@ -24,7 +24,6 @@ use crate::{
     listen,
     outbound::connect,
     parts::{Pieces, TooLarge},
-    places::Lasts,
     service::{Events, Service},
     settings::{PeerSettings, TlsMode},
     tls::TlsStore,
@@ -44,6 +43,8 @@ struct Inner {
     /// Cleared on stop, because the service may hold a handle to the transport.
     events: Mutex<Option<Arc<dyn Events>>>,
     roster: Mutex<Roster>,
+    /// The current peers, outside the roster so that senders do not contend for its lock.
+    slots: RwLock<HashMap<NodeId, Arc<Slot>>>,
     _stop: DropGuard,
 }
 
@@ -116,6 +117,7 @@ impl Peers {
             runtime: runtime.clone(),
             events: Mutex::new(Some(service)),
             roster: Mutex::default(),
+            slots: RwLock::default(),
         })))
     }
 
@@ -142,6 +144,13 @@ impl Peers {
         self.0.context.identity().boot_id
     }
 
+    /// Reloads the certificate files for new connections, even if they appear unchanged. A failure is logged.
+    pub fn reload_certificates(&self) {
+        if let Some(tls) = &self.0.context.tls {
+            tls.reload();
+        }
+    }
+
     /// Ends all connections with a node that was removed, and refuses it until the process ends. The caller repeats this
     /// after a restart.
     pub fn ban(&self, node: NodeId) {
@@ -156,7 +165,7 @@ impl Peers {
     /// # Errors
     /// The frame was dropped and counted, see [`SendError`]. Without an error it can still be lost with the connection.
     pub fn send(&self, to: NodeId, frame: Bytes) -> Result<(), SendError> {
-        let slots = self.0.context.slots.read().expect("the lock is not poisoned");
+        let slots = self.0.slots.read().expect("the lock is not poisoned");
         slots.get(&to).ok_or(SendError::Unknown)?.queue.push(frame)
     }
 
@@ -171,7 +180,7 @@ impl Peers {
 
     /// Like [`ask`](Self::ask), for a request of any class.
     pub async fn wait(&self, to: NodeId, request: Bytes, lasts: Lasts, timeout: Duration) -> Result<Bytes, AskError> {
-        let slot = self.0.context.slot(to).ok_or(AskError::NotSent(NotSent::NotAPeer))?;
+        let slot = self.slot(to).ok_or(AskError::NotSent(NotSent::NotAPeer))?;
         let _waiting = slot.metrics.waits();
         let result = self.ask_slot(&slot, request, lasts, timeout).await;
         slot.metrics.asked(&result);
@@ -186,7 +195,8 @@ impl Peers {
             if lasts == Lasts::Moment {
                 return wire.ask(request).await;
             }
-            let seat = slot.lines.seat(slot, &self.0.context, &self.0.runtime).await.map_err(AskError::NotSent)?;
+            let seat = slot.lines.seat(slot.node, || slot.connected_address(), &self.0.context, &self.0.runtime);
+            let seat = seat.await.map_err(AskError::NotSent)?;
             seat.ask(request).await
         };
         timeout(time, asked).await.unwrap_or_else(|_| Err(late(time)))
@@ -215,7 +225,7 @@ impl Peers {
         parts: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Bytes, AskError> {
         self.check_size(&header)?;
-        let slot = self.0.context.slot(to).ok_or(AskError::NotSent(NotSent::NotAPeer))?;
+        let slot = self.slot(to).ok_or(AskError::NotSent(NotSent::NotAPeer))?;
         let addr = slot.target.borrow().addr.clone().ok_or(AskError::NotSent(NotSent::NotAPeer))?;
         let connection =
             connect(&self.0.context, &addr, Some(to), 0).await.map_err(|error| AskError::NotSent(error.into()))?;
@@ -254,7 +264,7 @@ impl Peers {
     /// Returns the limits reached in the last ten seconds, by peer.
     #[must_use]
     pub fn full(&self) -> Vec<(NodeId, Bound)> {
-        let slots = self.0.context.slots.read().expect("the lock is not poisoned");
+        let slots = self.0.slots.read().expect("the lock is not poisoned");
         let of = |slot: &Slot| {
             let frames = slot.queue.is_full().then_some(Bound::Frames);
             frames.into_iter().chain(slot.places.full().map(Bound::Requests)).map(|bound| (slot.node, bound)).collect()
@@ -274,6 +284,10 @@ impl Peers {
         }
     }
 
+    fn slot(&self, node: NodeId) -> Option<Arc<Slot>> {
+        self.0.slots.read().expect("the lock is not poisoned").get(&node).cloned()
+    }
+
     fn roster(&self) -> std::sync::MutexGuard<'_, Roster> {
         self.0.roster.lock().expect("the lock is not poisoned")
     }
@@ -284,7 +298,7 @@ impl Peers {
         let Roster { wanted, slots } = roster;
         let events = self.0.events.lock().expect("the lock is not poisoned").clone();
         let Some(events) = events else { return };
-        let mut present = HashMap::new();
+        let mut present: HashMap<NodeId, Arc<Slot>> = HashMap::new();
         for (node, addr) in wanted.iter().filter(|(node, _)| Some(**node) != own) {
             let slot = slots.entry(*node).or_insert_with(|| {
                 let slot = Arc::new(Slot::new(*node, &context.settings));
@@ -298,7 +312,9 @@ impl Peers {
         for (_, gone) in slots.iter().filter(|(node, _)| !present.contains_key(node)) {
             gone.aim(None);
         }
-        *context.slots.write().expect("the lock is not poisoned") = present;
+        let wakeups = present.iter().map(|(node, slot)| (*node, slot.heard.clone())).collect();
+        *context.wakeups.write().expect("the lock is not poisoned") = wakeups;
+        *self.0.slots.write().expect("the lock is not poisoned") = present;
     }
 
     /// Changes the identity and reconnects, because existing connections announced the old one.

@@ -2,18 +2,11 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError};
 
-use crate::{bound::LastRefusal, error::NotSent, settings::Limits};
-
-/// The expected duration of a request. Each class has its own limits, so one cannot starve another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lasts {
-    /// Answered immediately.
-    Moment,
-    /// Answered soon, unless it is queued.
-    Work,
-    /// May wait for days.
-    Long,
-}
+use crate::{
+    bound::{LastRefusal, Lasts},
+    error::NotSent,
+    settings::Limits,
+};
 
 /// The permits of one request class for one peer.
 struct Share {

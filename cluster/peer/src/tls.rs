@@ -225,6 +225,12 @@ impl TlsStore {
         current.1.clone()
     }
 
+    pub(crate) fn reload(&self) {
+        self.current.lock().expect("the lock is not poisoned").0 = None;
+        self.complaints.forget(|_| true);
+        self.current();
+    }
+
     fn complain(&self, error: &PeerError) {
         crate::metrics::tls_reload_failed();
         if self.complaints.first(error.to_string()) {

@@ -16,7 +16,7 @@ use tonic::{Status, body::Body, client::Grpc};
 use tower::Service;
 
 use crate::{
-    asks::{Asks, REQUEST_BYTES_MAX},
+    asks::{Asks, REQUEST_BYTES_MAX, read},
     codec::Exact,
     error::{AskError, NotSent},
     message::{
@@ -24,8 +24,6 @@ use crate::{
         SendReply, StreamPiece,
     },
     queue::BATCH_BYTES,
-    refusal::Refusal,
-    service::Declined,
     settings::FRAME_BYTES_MAX,
 };
 
@@ -133,20 +131,6 @@ fn result(reply: Result<tonic::Response<AskReply>, Status>) -> Result<Bytes, Ask
             Some(WireError::Lost(reason)) => AskError::Unknown(reason.clone()),
             None => AskError::Unknown(status.message().to_owned()),
         }),
-    }
-}
-
-/// Converts a reply into its payload or error.
-pub(crate) fn read(reply: AskReply) -> Result<Bytes, AskError> {
-    match reply {
-        AskReply { declined: Some(declined), .. } => {
-            Err(AskError::Declined(Declined { code: declined.code, message: declined.message }))
-        }
-        AskReply { too_large: true, .. } => Err(AskError::Unknown("the answer is too large to be sent".to_owned())),
-        AskReply { body, refusal, .. } => match Refusal::from_number(refusal) {
-            None => Ok(body),
-            Some(refusal) => Err(AskError::NotSent(NotSent::Refused(refusal))),
-        },
     }
 }
 

@@ -34,6 +34,7 @@
 //!
 //! This crate reads no clock: callers pass in durations.
 
+mod action;
 mod context;
 mod leaders;
 mod members;
@@ -48,6 +49,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use plan::{Action, Limits, is_empty, plan};
+pub use action::{Action, Limits};
+pub use plan::{is_empty, plan};
 pub use seen::{GroupSeen, Liveness, Progress, Seen};
 pub use wanted::Wanted;

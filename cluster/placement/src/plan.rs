@@ -10,45 +10,7 @@ use crate::context::Context;
 use crate::leaders::{self, Leads};
 use crate::members::{self, Step};
 use crate::spread::{self, Loads};
-use crate::{Seen, Wanted, target};
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
-    /// Propose this in meta.
-    Meta(MetaOrder),
-    /// Have the leader of a group change its members.
-    ChangeMembers {
-        partition: PartitionId,
-        leader: NodeId,
-        /// The wanted voters, encoded with [`ReplicaId::to_u64`]. They include the leader.
-        voters: Vec<u64>,
-        /// The wanted learners.
-        learners: Vec<u64>,
-    },
-    /// Have the leader of a group hand over.
-    Transfer { partition: PartitionId, leader: NodeId, to: ReplicaId },
-}
-
-/// Limits on the work in one plan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// Maximum number of partitions with a joining replica.
-    pub joining_max: usize,
-    /// A replica has caught up when it lacks at most this many entries.
-    pub caught_up_entries: u64,
-    /// Maximum non-urgent leadership transfers per plan.
-    pub transfers_max: usize,
-    /// Minimum age of a leadership before a non-urgent transfer.
-    pub settle_ms: u64,
-    /// Maximum placement changes per plan.
-    pub places_max: usize,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self { joining_max: 2, caught_up_entries: 1_000, transfers_max: 2, settle_ms: 10_000, places_max: 64 }
-    }
-}
+use crate::{Action, Limits, Seen, Wanted, target};
 
 /// Returns the next steps, or none if the cluster is settled or blocked. The meta leader calls this periodically.
 #[must_use]

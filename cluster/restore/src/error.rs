@@ -4,10 +4,16 @@ use std::path::PathBuf;
 
 use abide_model::id::PartitionId;
 use abide_model::view::ReadError;
-use abide_snapshot::{SnapshotError, StoreError};
+use abide_snapshot::{SnapshotError, SnapshotId, StoreError};
 use abide_storage::{DataDirError, StorageError};
 
-use crate::PassedOver;
+/// A newer snapshot that was unusable.
+#[derive(Clone, Debug)]
+pub struct PassedOver {
+    pub id: SnapshotId,
+    pub code: &'static str,
+    pub reason: String,
+}
 
 /// A restore or copy failed. No node starts on a partly restored folder, so it is safe to delete.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,6 @@
 //! Loads snapshots into any state store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
@@ -12,34 +12,7 @@ use crate::candidates::Candidates;
 use crate::cuts::Cuts;
 use crate::exchange::Exchange;
 use crate::load::{Choice, Loaded, blocking, load};
-use crate::{Gap, RestoreError, applied, error, settings};
-
-/// The parameters for filling a store from snapshots.
-#[derive(Clone, Debug)]
-pub struct FillOrder {
-    /// Ignores snapshots created after this time.
-    pub as_of: Option<Millis>,
-    /// Takes each partition's newest snapshot instead of a cut. This restores newer data, but may lose messages between
-    /// partitions.
-    pub newest_of_each: bool,
-    /// The id of the cluster that is founded.
-    pub cluster_id: String,
-    /// This build's feature level.
-    pub features: u32,
-    /// Partitions that start empty instead of being restored.
-    pub without: BTreeSet<PartitionId>,
-}
-
-impl FillOrder {
-    /// Returns the partitions to load, out of `count`.
-    pub(crate) fn partitions(&self, count: u32) -> Result<Vec<PartitionId>, RestoreError> {
-        let loaded: Vec<_> = (0..count).map(PartitionId).filter(|id| !self.without.contains(id)).collect();
-        if loaded.is_empty() || self.without.iter().any(|id| id.0 >= count) {
-            return Err(RestoreError::InvalidLeftOut { last: PartitionId(count.saturating_sub(1)) });
-        }
-        Ok(loaded)
-    }
-}
+use crate::{FillOrder, Gap, PassedOver, RestoreError, applied, error, settings};
 
 /// The result of filling a store.
 #[derive(Clone, Debug)]
@@ -83,14 +56,6 @@ pub struct Restored {
     pub bytes: u64,
     /// Newer ones that were passed over.
     pub passed: Vec<PassedOver>,
-}
-
-/// A newer snapshot that was unusable.
-#[derive(Clone, Debug)]
-pub struct PassedOver {
-    pub id: SnapshotId,
-    pub code: &'static str,
-    pub reason: String,
 }
 
 impl Report {

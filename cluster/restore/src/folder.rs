@@ -11,9 +11,9 @@ use abide_storage::{
     LogStore as _, StateStore as _,
 };
 
-use crate::RestoreError;
-use crate::fill::{FillOrder, Filled, Report, fill};
+use crate::fill::{Filled, Report, fill};
 use crate::load::blocking;
+use crate::{FillOrder, RestoreError};
 
 /// The parameters of a restore.
 #[derive(Clone, Debug)]

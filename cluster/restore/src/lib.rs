@@ -19,12 +19,14 @@ pub mod exchange;
 mod fill;
 mod folder;
 mod load;
+mod order;
 mod repository;
 mod settings;
 
 pub use copy::{Copied, CopyOrder, copy};
-pub use error::RestoreError;
+pub use error::{PassedOver, RestoreError};
 pub use exchange::Gap;
-pub use fill::{FillOrder, Filled, PassedOver, Report, Restored, fill};
+pub use fill::{Filled, Report, Restored, fill};
 pub use folder::{RestoreOrder, restore};
+pub use order::FillOrder;
 pub use repository::{clusters, open_cluster};

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     GENERATIONS, HardState, LogBatch, LogEntry, LogPosition, LogStore, LogWrite, Owner, PARTITIONS_MAX, RecoveredLog,
     StorageError,
-    engine::{Engine, LOG_CACHED_FILES, Options, StoreDir},
+    database::{Database, LOG_CACHED_FILES, Options, StoreDir},
     files,
     log::{Bounds, Page, Plan, check_distinct},
     manifest::{self, Manifest},
@@ -54,7 +54,7 @@ impl Default for FjallLogSettings {
 /// Layout of the directory: `engine/` (fjall), `MANIFEST`, `WATERMARK`, `LOCK`.
 #[derive(Debug)]
 pub struct FjallLog {
-    engine: Engine,
+    database: Database,
     root: PathBuf,
     watermark: Watermark,
     manifest: Manifest,
@@ -136,9 +136,9 @@ impl FjallLog {
             workers: settings.workers,
             pinned: false,
         };
-        let engine = Engine::open(place, options)?;
+        let database = Database::open(place, options)?;
         let mut log = Self {
-            engine,
+            database,
             root: dir.to_path_buf(),
             watermark,
             manifest: Manifest::creating(),
@@ -154,7 +154,7 @@ impl FjallLog {
     }
 
     pub fn disk_bytes(&self) -> Result<u64, StorageError> {
-        self.engine.db.disk_space().map_err(|error| self.engine.read_error(error))
+        self.database.db.disk_space().map_err(|error| self.database.read_error(error))
     }
 
     fn check_watermark(&mut self) -> Result<(), StorageError> {
@@ -176,8 +176,8 @@ impl FjallLog {
 
     /// Brings the manifest up to date with the journal files.
     fn note_journals(&mut self) -> Result<(), StorageError> {
-        let dir = &self.engine.place.dir;
-        self.journals = self.engine.db.journal_count();
+        let dir = &self.database.place.dir;
+        self.journals = self.database.db.journal_count();
         let manifest = Manifest::of(&manifest::journals(dir)?)
             .ok_or_else(|| StorageError::JournalMissing { path: dir.clone(), reason: "no journal exists".into() })?;
         if manifest != self.manifest {
@@ -208,7 +208,7 @@ impl FjallLog {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let value = self.engine.keyspace.get(key).map_err(|error| self.engine.read_error(error))?;
+        let value = self.database.keyspace.get(key).map_err(|error| self.database.read_error(error))?;
         Ok(value.map(Into::into))
     }
 
@@ -221,8 +221,8 @@ impl FjallLog {
         mut visit: impl FnMut(LogEntry) -> Result<bool, StorageError>,
     ) -> Result<(), StorageError> {
         let bounds = (Bound::Included(entry_key(partition, low)), high.map(|high| entry_key(partition, high)));
-        for row in self.engine.keyspace.range(bounds) {
-            let (key, value) = row.into_inner().map_err(|error| self.engine.read_error(error))?;
+        for row in self.database.keyspace.range(bounds) {
+            let (key, value) = row.into_inner().map_err(|error| self.database.read_error(error))?;
             let index = entry_index(&key).ok_or_else(|| damaged(partition, format!("a row has the key {key:?}")))?;
             if !visit(EntryRow::from_value(index, value.into())?)? {
                 break;
@@ -253,7 +253,7 @@ impl FjallLog {
             return Ok(());
         }
         let entries: usize = batch.writes.iter().map(|write| write.entries.len()).sum();
-        let mut rows = OwnedWriteBatch::with_capacity(self.engine.db.clone(), entries + changes.len());
+        let mut rows = OwnedWriteBatch::with_capacity(self.database.db.clone(), entries + changes.len());
         let mut tails = self.staged_except(batch);
         for (write, plan, tail) in changes {
             tails.push((write.partition, self.put_rows(&mut rows, write, &plan, tail)?));
@@ -276,7 +276,7 @@ impl FjallLog {
         plan: &Plan,
         mut tail: Tail,
     ) -> Result<Tail, StorageError> {
-        let keyspace = &self.engine.keyspace;
+        let keyspace = &self.database.keyspace;
         for index in plan.trimmed.clone().chain(plan.cut.clone()) {
             rows.remove(keyspace, entry_key(write.partition, index));
         }
@@ -312,21 +312,21 @@ impl FjallLog {
         for (partition, tail) in &mut tails {
             tail.revision += 1;
             tail.staged = false;
-            rows.insert(&self.engine.keyspace, meta_key(*partition), tail.row().to_value());
+            rows.insert(&self.database.keyspace, meta_key(*partition), tail.row().to_value());
         }
         if rows.is_empty() {
             return Ok(());
         }
         rows.commit()
-            .and_then(|()| self.engine.db.persist(PersistMode::SyncData))
-            .map_err(|error| self.engine.indeterminate(error))?;
+            .and_then(|()| self.database.db.persist(PersistMode::SyncData))
+            .map_err(|error| self.database.indeterminate(error))?;
         for (partition, tail) in tails {
             self.watermark.set(tail.mark(partition));
             self.tails.insert(partition, tail);
         }
-        self.watermark.write().map_err(|error| self.engine.indeterminate(format!("watermark: {error}")))?;
-        if self.engine.db.journal_count() != self.journals {
-            self.note_journals().map_err(|error| self.engine.indeterminate(error))?;
+        self.watermark.write().map_err(|error| self.database.indeterminate(format!("watermark: {error}")))?;
+        if self.database.db.journal_count() != self.journals {
+            self.note_journals().map_err(|error| self.database.indeterminate(error))?;
         }
         Ok(())
     }
@@ -414,7 +414,7 @@ impl Drop for FjallLog {
             return;
         }
         let staged = self.staged_except(&LogBatch::default());
-        let rows = OwnedWriteBatch::with_capacity(self.engine.db.clone(), staged.len());
+        let rows = OwnedWriteBatch::with_capacity(self.database.db.clone(), staged.len());
         let closed =
             self.write(rows, staged).and_then(|()| self.watermark.anchor()).and_then(|()| self.note_journals());
         if let Err(error) = closed {

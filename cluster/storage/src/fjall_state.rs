@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     StateSnapshot, StateStore, StateWrite, StorageError,
-    engine::{Engine, Options, STATE_CACHED_FILES, StoreDir},
+    database::{Database, Options, STATE_CACHED_FILES, StoreDir},
     pins, preflight,
 };
 
@@ -50,7 +50,7 @@ impl Default for FjallStateSettings {
 /// synced state was lost.
 #[derive(Debug)]
 pub struct FjallState {
-    engine: Engine,
+    database: Database,
     poisoned: AtomicBool,
 }
 
@@ -63,7 +63,7 @@ impl FjallState {
         let place = StoreDir::lock(STORE, dir, ADVICE)?;
         if place.is_created()? {
             preflight::check_state(&place.dir)?;
-            pins::renew(&place);
+            pins::renew(&place.dir, STORE);
         } else if place.exists("keyspaces/1")? {
             return Err(StorageError::GuardDamaged {
                 path: place.dir.join("version"),
@@ -81,11 +81,11 @@ impl FjallState {
             workers: settings.workers,
             pinned: true,
         };
-        Ok(Self { engine: Engine::open(place, options)?, poisoned: AtomicBool::new(false) })
+        Ok(Self { database: Database::open(place, options)?, poisoned: AtomicBool::new(false) })
     }
 
     pub fn disk_bytes(&self) -> Result<u64, StorageError> {
-        self.engine.db.disk_space().map_err(|error| self.engine.read_error(error))
+        self.database.db.disk_space().map_err(|error| self.database.read_error(error))
     }
 
     fn check_alive(&self) -> Result<(), StorageError> {
@@ -94,14 +94,14 @@ impl FjallState {
 
     fn poison(&self, error: fjall::Error) -> StorageError {
         self.poisoned.store(true, Ordering::Release);
-        self.engine.indeterminate(error)
+        self.database.indeterminate(error)
     }
 }
 
 impl StateStore for FjallState {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.check_alive()?;
-        let value = self.engine.keyspace.get(key).map_err(|error| self.engine.read_error(error))?;
+        let value = self.database.keyspace.get(key).map_err(|error| self.database.read_error(error))?;
         Ok(value.map(Into::into))
     }
 
@@ -115,19 +115,19 @@ impl StateStore for FjallState {
         if from >= to {
             return Ok(());
         }
-        visit_rows(self.engine.keyspace.range(from..to), visit).map_err(|error| self.engine.read_error(error))
+        visit_rows(self.database.keyspace.range(from..to), visit).map_err(|error| self.database.read_error(error))
     }
 
     fn snapshot(&self) -> Result<Box<dyn StateSnapshot>, StorageError> {
         self.check_alive()?;
-        let Engine { keyspace, db, place } = &self.engine;
+        let Database { keyspace, db, place } = &self.database;
         let dir = place.dir.clone();
         Ok(Box::new(FjallSnapshot { snapshot: db.snapshot(), keyspace: keyspace.clone(), dir }))
     }
 
     fn write(&self, batch: Vec<StateWrite>) -> Result<(), StorageError> {
         self.check_alive()?;
-        let Engine { keyspace, db, .. } = &self.engine;
+        let Database { keyspace, db, .. } = &self.database;
         let mut rows = OwnedWriteBatch::with_capacity(db.clone(), batch.len());
         for (key, value) in batch {
             let key = Bytes::from(key);
@@ -141,7 +141,7 @@ impl StateStore for FjallState {
 
     fn sync(&self) -> Result<(), StorageError> {
         self.check_alive()?;
-        self.engine.db.persist(PersistMode::SyncAll).map_err(|error| self.poison(error))
+        self.database.db.persist(PersistMode::SyncAll).map_err(|error| self.poison(error))
     }
 }
 

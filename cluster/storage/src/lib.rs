@@ -24,7 +24,7 @@ mod memory;
 mod fjall_log;
 mod fjall_state;
 
-mod engine;
+mod database;
 mod files;
 mod journal;
 mod manifest;
@@ -37,7 +37,7 @@ mod data_dir;
 mod format_guard;
 
 pub use data_dir::{DataDir, DataDirError, Expected, IDENTITY_FORMAT, Identity, mark_second_cluster, raise_format};
-pub use engine::OPEN_FILES_MAX;
+pub use database::OPEN_FILES_MAX;
 pub use error::StorageError;
 pub use fjall_log::{FjallLog, FjallLogSettings};
 pub use fjall_state::{FjallState, FjallStateSettings};

@@ -18,8 +18,6 @@ use fjall::{
 };
 use lsm_tree::{Guard as _, SequenceNumberCounter};
 
-use crate::engine::StoreDir;
-
 /// Gives 1 % false positives.
 const FILTER_BITS_PER_ROW: f32 = 10.0;
 
@@ -40,9 +38,9 @@ pub(crate) fn pinned(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
 
 /// Rewrites the options of an older store, which must be closed. A failure only slows down reads, so it is merely
 /// logged.
-pub(crate) fn renew(place: &StoreDir) {
-    if let Err(error) = rewrite(&place.dir, place.store) {
-        let path = place.dir.display();
+pub(crate) fn renew(dir: &Path, keyspace: &str) {
+    if let Err(error) = rewrite(dir, keyspace) {
+        let path = dir.display();
         tracing::warn!(%path, %error, "the store keeps its old options: reads get slower as it grows");
     }
 }

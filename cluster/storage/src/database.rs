@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, config::CompressionPolicy};
+use fjall::{CompressionType, Keyspace, KeyspaceCreateOptions, config::CompressionPolicy};
 
 use crate::{StorageError, files, large_rows, pins};
 
@@ -38,16 +38,16 @@ pub(crate) struct Options {
 /// An open database with its one keyspace.
 ///
 /// Fields drop in order, so the directory lock is released last.
-pub(crate) struct Engine {
+pub(crate) struct Database {
     pub(crate) keyspace: Keyspace,
-    pub(crate) db: Database,
+    pub(crate) db: fjall::Database,
     pub(crate) place: StoreDir,
 }
 
-impl Engine {
+impl Database {
     /// Opens the database, or creates it if its directory is missing.
     pub(crate) fn open(place: StoreDir, options: Options) -> Result<Self, StorageError> {
-        let db = Database::builder(&place.dir)
+        let db = fjall::Database::builder(&place.dir)
             // Recovery of compressed journals depends on bit-identical output of the compressor.
             .journal_compression(CompressionType::None)
             .manual_journal_persist(true)
@@ -82,9 +82,9 @@ impl Engine {
     }
 }
 
-impl std::fmt::Debug for Engine {
+impl std::fmt::Debug for Database {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Engine").field("place", &self.place).finish_non_exhaustive()
+        f.debug_struct("Database").field("place", &self.place).finish_non_exhaustive()
     }
 }
 

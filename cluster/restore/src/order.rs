@@ -1,0 +1,34 @@
+//! Selects the snapshots and partitions to restore.
+
+use std::collections::BTreeSet;
+
+use abide_model::id::{Millis, PartitionId};
+
+use crate::RestoreError;
+
+/// The parameters for filling a store from snapshots.
+#[derive(Clone, Debug)]
+pub struct FillOrder {
+    /// Ignores snapshots created after this time.
+    pub as_of: Option<Millis>,
+    /// Takes each partition's newest snapshot instead of a cut. This restores newer data, but may lose messages between
+    /// partitions.
+    pub newest_of_each: bool,
+    /// The id of the cluster that is founded.
+    pub cluster_id: String,
+    /// This build's feature level.
+    pub features: u32,
+    /// Partitions that start empty instead of being restored.
+    pub without: BTreeSet<PartitionId>,
+}
+
+impl FillOrder {
+    /// Returns the partitions to load, out of `count`.
+    pub(crate) fn partitions(&self, count: u32) -> Result<Vec<PartitionId>, RestoreError> {
+        let loaded: Vec<_> = (0..count).map(PartitionId).filter(|id| !self.without.contains(id)).collect();
+        if loaded.is_empty() || self.without.iter().any(|id| id.0 >= count) {
+            return Err(RestoreError::InvalidLeftOut { last: PartitionId(count.saturating_sub(1)) });
+        }
+        Ok(loaded)
+    }
+}
