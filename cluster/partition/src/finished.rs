@@ -32,9 +32,9 @@ const TURNOVER_MS: u64 = 10_000;
 
 /// The last flows that have ended.
 #[derive(Debug)]
-pub(crate) struct Finished {
-    flows: BTreeMap<InvocationId, Flow>,
-    /// The flows of each class by [`Flow::number`], which is the order in which they ended.
+pub(crate) struct FinishedFlows {
+    flows: BTreeMap<InvocationId, CachedFlow>,
+    /// The flows of each class by [`CachedFlow::number`], which is the order in which they ended.
     order: [BTreeMap<u64, InvocationId>; 2],
     bytes: [usize; 2],
     /// The remaining burst allowance of each half of the cache.
@@ -62,8 +62,8 @@ impl Credit {
 }
 
 #[derive(Debug)]
-struct Flow {
-    /// Its key in [`Finished::order`].
+struct CachedFlow {
+    /// Its key in [`FinishedFlows::order`].
     number: u64,
     /// 1 when something failed, else 0.
     class: usize,
@@ -71,14 +71,14 @@ struct Flow {
     journal: Vec<Bytes>,
 }
 
-impl Flow {
+impl CachedFlow {
     fn bytes(&self) -> usize {
         let rows = self.journal.iter().map(|row| row.len() + ROW_OVERHEAD_BYTES);
         rows.sum::<usize>() + self.completion.len() + ROW_OVERHEAD_BYTES
     }
 }
 
-impl Finished {
+impl FinishedFlows {
     /// A capacity of 0 bytes disables the cache.
     pub(crate) fn new(bytes: usize) -> Self {
         let (order, flows) = ([BTreeMap::new(), BTreeMap::new()], BTreeMap::new());
@@ -159,11 +159,11 @@ impl Finished {
         let journal_len = u32::try_from(journal.len()).unwrap_or(u32::MAX);
         let completion = Completions::encode_value(&CompletionRow { journal_len, remembered: true, ..record });
         self.count += 1;
-        self.add(id, Flow { number: self.count, class, completion, journal });
+        self.add(id, CachedFlow { number: self.count, class, completion, journal });
         Ok(())
     }
 
-    fn add(&mut self, id: InvocationId, flow: Flow) {
+    fn add(&mut self, id: InvocationId, flow: CachedFlow) {
         let (class, bytes) = (flow.class, flow.bytes());
         if bytes > self.bytes_max / SHARE {
             return;
@@ -217,12 +217,12 @@ fn ended(row: InvocationRow, outcome: &Outcome, now: Millis) -> CompletionRow {
 }
 
 /// The tables, merged with the cache of finished flows.
-pub(crate) struct Looked<'a> {
+pub(crate) struct InspectionView<'a> {
     pub(crate) tables: &'a dyn RawView,
-    pub(crate) finished: &'a Finished,
+    pub(crate) finished: &'a FinishedFlows,
 }
 
-impl RawView for Looked<'_> {
+impl RawView for InspectionView<'_> {
     fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         match self.finished.row(key) {
             Some(row) => Ok(Some(row.clone())),
@@ -301,7 +301,7 @@ mod tests {
     }
 
     /// Ends a flow whose journal has two entries of `bytes` each, and an output. Returns the number of rows read.
-    fn end(finished: &mut Finished, own: InvocationId, outcome: Outcome, bytes: usize, at: u64) -> usize {
+    fn end(finished: &mut FinishedFlows, own: InvocationId, outcome: Outcome, bytes: usize, at: u64) -> usize {
         let mut tables = Rows::default();
         let target = Target { form: Form::Flow as i32, service: "S".into(), ..Target::default() };
         let row = InvocationRow { target: Some(target), journal_len: 2, ..InvocationRow::default() };
@@ -323,46 +323,46 @@ mod tests {
         tables.1.get()
     }
 
-    fn well() -> Outcome {
+    fn success() -> Outcome {
         Outcome::success(Bytes::from_static(b"1"))
     }
 
-    fn seen(finished: &Finished, tables: &Rows) -> Vec<InvocationId> {
-        let looked = Looked { tables, finished };
+    fn seen(finished: &FinishedFlows, tables: &Rows) -> Vec<InvocationId> {
+        let view = InspectionView { tables, finished };
         let ((from, to), mut seen) = (Completions::whole(), Vec::new());
         let visit = &mut |key: &[u8], _: &Bytes| {
             seen.push(Completions::decode_key(key).unwrap());
             ControlFlow::Continue(())
         };
-        looked.scan_raw(&from, &to, visit).unwrap();
+        view.scan_raw(&from, &to, visit).unwrap();
         seen
     }
 
     #[test]
     fn finished_flow_is_visible_with_journal() {
-        let mut finished = Finished::new(1 << 20);
-        end(&mut finished, id(2), well(), 10, 9);
+        let mut finished = FinishedFlows::new(1 << 20);
+        end(&mut finished, id(2), success(), 10, 9);
         let mut tables = Rows::default();
         for own in [1, 3] {
             let record = Completions::encode_value(&CompletionRow::default());
             tables.0.insert(Completions::encode_key(&id(own)), record);
         }
         assert_eq!(seen(&finished, &tables), [id(1), id(2), id(3)], "in order, among those that the tables keep");
-        let looked = Looked { tables: &tables, finished: &finished };
-        let record = looked.get::<Completions>(&id(2)).unwrap().unwrap();
+        let view = InspectionView { tables: &tables, finished: &finished };
+        let record = view.get::<Completions>(&id(2)).unwrap().unwrap();
         assert!(record.remembered && record.journal_len == 3 && record.completed_at == 9);
-        assert_eq!(record.outcome, Some(well()));
-        assert!(looked.get::<Journals>(&(id(2), 1)).unwrap().is_some());
-        assert_eq!(looked.get::<Journals>(&(id(2), 2)).unwrap().map(|entry| entry.message().code), Some(Code::OUTPUT));
-        assert!(looked.get::<Journals>(&(id(2), 3)).unwrap().is_none());
+        assert_eq!(record.outcome, Some(success()));
+        assert!(view.get::<Journals>(&(id(2), 1)).unwrap().is_some());
+        assert_eq!(view.get::<Journals>(&(id(2), 2)).unwrap().map(|entry| entry.message().code), Some(Code::OUTPUT));
+        assert!(view.get::<Journals>(&(id(2), 3)).unwrap().is_none());
     }
 
     #[test]
     fn successes_do_not_evict_failures() {
-        let mut finished = Finished::new(64 << 10);
+        let mut finished = FinishedFlows::new(64 << 10);
         end(&mut finished, id(0), Outcome::failure(Failure::new(500, "no")), 100, 0);
         for own in 1..1_000 {
-            end(&mut finished, id(own), well(), 100, TURNOVER_MS * own as u64);
+            end(&mut finished, id(own), success(), 100, TURNOVER_MS * own as u64);
         }
         let left = seen(&finished, &Rows::default());
         assert_eq!((left[0], left.last()), (id(0), Some(&id(999))));
@@ -372,9 +372,9 @@ mod tests {
 
     #[test]
     fn burst_of_flows_is_cached_in_part() {
-        let mut finished = Finished::new(64 << 10);
+        let mut finished = FinishedFlows::new(64 << 10);
         for own in 0..1_000 {
-            end(&mut finished, id(own), well(), 100, 0);
+            end(&mut finished, id(own), success(), 100, 0);
         }
         let first = seen(&finished, &Rows::default());
         let fit = first.len() as u128;
@@ -382,14 +382,14 @@ mod tests {
         assert!(fit > 50 && last <= fit, "only the first flows that fit are cached");
         // One second renews a tenth of the allowance.
         for own in 1_000..2_000 {
-            end(&mut finished, id(own), well(), 100, TURNOVER_MS / 10);
+            end(&mut finished, id(own), success(), 100, TURNOVER_MS / 10);
         }
         let later = seen(&finished, &Rows::default());
         let new = later.iter().filter(|own| own.unique >= 1_000).count() as u128;
         assert!((fit / 10..=fit / 10 + 1).contains(&new), "{new} of {fit}");
         assert!(finished.bytes[0] <= 32 << 10);
         // A reused id invalidates the earlier flow.
-        end(&mut finished, later[0], well(), 100, TURNOVER_MS / 10);
+        end(&mut finished, later[0], success(), 100, TURNOVER_MS / 10);
         assert!(!seen(&finished, &Rows::default()).contains(&later[0]));
         // Failures have their own allowance.
         end(&mut finished, id(3_000), Outcome::failure(Failure::new(500, "no")), 100, TURNOVER_MS / 10);
@@ -398,8 +398,8 @@ mod tests {
 
     #[test]
     fn changed_completion_row_evicts_flow() {
-        let mut finished = Finished::new(1 << 20);
-        end(&mut finished, id(1), well(), 10, 9);
+        let mut finished = FinishedFlows::new(1 << 20);
+        end(&mut finished, id(1), success(), 10, 9);
         let purge = Write { key: Completions::encode_key(&id(1)), op: WriteOp::Delete };
         let transition = Transition { writes: vec![purge], ..Transition::default() };
         finished.take(&Rows::default(), &transition, Millis(10)).unwrap();
@@ -408,9 +408,9 @@ mod tests {
 
     #[test]
     fn forgotten_flows_leave_the_order() {
-        let mut finished = Finished::new(1 << 20);
+        let mut finished = FinishedFlows::new(1 << 20);
         for own in 0..100 {
-            end(&mut finished, id(own), well(), 10, 9);
+            end(&mut finished, id(own), success(), 10, 9);
             finished.forget(id(own));
         }
         assert!(finished.order[0].is_empty());
@@ -418,16 +418,16 @@ mod tests {
 
     #[test]
     fn oversized_journal_is_not_read_to_its_end() {
-        let mut finished = Finished::new(64 << 10);
-        end(&mut finished, id(1), well(), 10, 9);
-        assert_eq!(end(&mut finished, id(1), well(), 64 << 10, 9), 2, "the invocation and its first entry");
+        let mut finished = FinishedFlows::new(64 << 10);
+        end(&mut finished, id(1), success(), 10, 9);
+        assert_eq!(end(&mut finished, id(1), success(), 64 << 10, 9), 2, "the invocation and its first entry");
         assert!(finished.flows.is_empty(), "the earlier flow with this id is outdated");
     }
 
     #[test]
     fn zero_capacity_caches_nothing() {
-        let mut finished = Finished::new(0);
-        end(&mut finished, id(1), well(), 10, 9);
+        let mut finished = FinishedFlows::new(0);
+        end(&mut finished, id(1), success(), 10, 9);
         assert!(finished.flows.is_empty());
     }
 }

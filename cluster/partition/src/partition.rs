@@ -21,20 +21,20 @@ use abide_storage::{Checkpoint, LogPosition, LogWrite, Overlay, Owner, Recovered
 use prost::Message as _;
 use raft::{RawNode, Ready, StateRole};
 
-use crate::finished::{Finished, Looked};
+use crate::finished::{FinishedFlows, InspectionView};
 use crate::guard::{self, Dropped, Receiver};
 use crate::raft_log::{self, RaftLog};
 use crate::recent::{Recent, RecentResults};
 use crate::shipping::Shipping;
 use crate::wire::{self, Kind, Message};
 use crate::{Input, Output, PartitionError, PartitionSettings, Progress, Stats, recover};
-use cut::Cuts;
+use cut::CutTracker;
 use reads::Reads;
 
 pub use cut::Exported;
 
 /// Delay between early campaigns after a leader is gone. It exceeds the duration of an election.
-const STAND_APART_TICKS: u32 = 3;
+const CAMPAIGN_STAGGER_TICKS: u32 = 3;
 /// Maximum entries trimmed per write, so that other partitions do not stall.
 const TRIM_ENTRIES_MAX: u64 = 16_384;
 /// Maximum inputs queued during a write. Further messages are dropped, and raft resends them.
@@ -60,7 +60,7 @@ pub struct Partition<S> {
     pending: VecDeque<(Command, usize)>,
     /// Own proposals that are not applied yet, by index, so that they need not be decoded again.
     proposed: VecDeque<(u64, CommandEntry)>,
-    in_flight: Option<InFlight>,
+    in_flight: Option<PendingWrite>,
     trim_through: Option<u64>,
     /// The most bytes sent from any one export.
     state_sent: u64,
@@ -71,7 +71,7 @@ pub struct Partition<S> {
     /// All others stand for election before this replica does.
     yields: bool,
     shipping: Shipping,
-    cuts: Cuts,
+    cuts: CutTracker,
     /// The rows for the last cut, until the shell takes them.
     cut: Option<Exported>,
     /// Index that the sealed writes of the overlay reach.
@@ -84,10 +84,10 @@ pub struct Partition<S> {
     /// Absent by default in a group of one, where no other replica can take over.
     recent: Option<RecentResults>,
     /// Finished flows that the tables no longer hold, for inspection.
-    finished: Finished,
+    finished: FinishedFlows,
     hashes: VecDeque<(u64, u64)>,
     /// Ticks until this replica stands for election, because the leader is gone.
-    stands_in: Option<u32>,
+    campaign_in: Option<u32>,
     /// The generation of the snapshot that raft-rs is about to install.
     restoring: Option<u8>,
     outputs: VecDeque<Output>,
@@ -98,7 +98,7 @@ pub struct Partition<S> {
 }
 
 /// The log write in flight.
-enum InFlight {
+enum PendingWrite {
     /// The write of a `Ready`, whose processing resumes when the write is durable (rule P1).
     Ready(Box<Ready>),
     /// The write of a `Ready` that installs the snapshot loaded into `generation`.
@@ -138,7 +138,7 @@ impl<S: StateStore> Partition<S> {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raft = RawNode::new(&config, raft_log, &logger)
             .map_err(|error| PartitionError::Consensus { partition, reason: error.to_string() })?;
-        let finished = Finished::new(settings.finished_bytes);
+        let finished = FinishedFlows::new(settings.finished_bytes);
         let mut opened = Self {
             machine: Machine::new(partition, settings.partitions, &applied),
             settings,
@@ -159,7 +159,7 @@ impl<S: StateStore> Partition<S> {
             probed: false,
             yields: false,
             shipping: Shipping::default(),
-            cuts: Cuts::default(),
+            cuts: CutTracker::default(),
             cut: None,
             sealed_at: 0,
             entry_version: codec::VERSION,
@@ -168,7 +168,7 @@ impl<S: StateStore> Partition<S> {
             recent: None,
             finished,
             hashes: VecDeque::new(),
-            stands_in: None,
+            campaign_in: None,
             restoring: None,
             outputs: VecDeque::new(),
             queued: 0,
@@ -196,10 +196,10 @@ impl<S: StateStore> Partition<S> {
             Input::Features(level) => self.take_features(level),
             Input::Offer(point) => self.raft.mut_store().offer(Some(point)),
             Input::Withdraw => self.raft.mut_store().offer(None),
-            Input::Cut { number } => self.cuts.hear(number),
+            Input::Cut { number } => self.cuts.observe(number),
             Input::Yield(yields) => self.yields = yields,
             Input::Probe => self.probed = true,
-            Input::Transfer { replica } if self.in_flight.is_some() => self.urge(replica),
+            Input::Transfer { replica } if self.in_flight.is_some() => self.send_timeout_now(replica),
             Input::Receive(message) => self.receive(message),
             other => self.waiting.push_back(other),
         }
@@ -214,7 +214,7 @@ impl<S: StateStore> Partition<S> {
     /// Queues a command, or refuses it if it is too large for the log.
     fn take_command(&mut self, command: Command) {
         let request = command.request;
-        self.cuts.hear_of(&command);
+        self.cuts.observe_command(&command);
         match size::fit(command, self.entry_version) {
             Ok(sized) => {
                 self.pending.push_back(sized);
@@ -283,7 +283,7 @@ impl<S: StateStore> Partition<S> {
     /// Returns the tables merged with recently finished flows, for inspection.
     #[must_use]
     pub fn looked(&self) -> impl RawView + '_ {
-        Looked { tables: &self.overlay, finished: &self.finished }
+        InspectionView { tables: &self.overlay, finished: &self.finished }
     }
 
     /// The term in which this replica leads, once its tables are complete ([`Output::Leading`]).
@@ -409,7 +409,7 @@ impl<S: StateStore> Partition<S> {
         while self.outputs.is_empty() && self.in_flight.is_none() {
             self.take_waiting()?;
             self.propose_pending()?;
-            self.ask_shell();
+            self.request_missing();
             if !self.raft.has_ready() {
                 if !self.waiting.is_empty() {
                     continue;
@@ -432,9 +432,9 @@ impl<S: StateStore> Partition<S> {
                 Input::Campaign => self.raft.campaign().map_err(|error| self.consensus(&error))?,
                 Input::Tick => {
                     self.raft.tick();
-                    self.stand_early()?;
+                    self.campaign_early()?;
                     self.finish_change()?;
-                    self.look_after_shipping()?;
+                    self.tick_shipping()?;
                 }
                 Input::Receive(message) => {
                     bytes += message.data_bytes();
@@ -568,7 +568,7 @@ impl<S: StateStore> Partition<S> {
                 hard_state: Some(self.raft.store().hard_state()),
                 trim_below: self.take_trim(),
             };
-            self.in_flight = Some(InFlight::Ready(Box::new(ready)));
+            self.in_flight = Some(PendingWrite::Ready(Box::new(ready)));
             // Committed entries are already durable, so their callers need not wait for this write.
             self.apply(committed)?;
             self.outputs.push_back(Output::Persist { write, sync });
@@ -582,9 +582,9 @@ impl<S: StateStore> Partition<S> {
 
     fn persisted(&mut self) -> Result<(), PartitionError> {
         match self.in_flight.take() {
-            Some(InFlight::Ready(ready)) => self.finish(*ready),
-            Some(InFlight::Snapshot { ready, generation }) => self.installed(*ready, generation),
-            Some(InFlight::Rest) | None => Ok(()),
+            Some(PendingWrite::Ready(ready)) => self.finish(*ready),
+            Some(PendingWrite::Snapshot { ready, generation }) => self.installed(*ready, generation),
+            Some(PendingWrite::Rest) | None => Ok(()),
         }
     }
 
@@ -610,19 +610,19 @@ impl<S: StateStore> Partition<S> {
         let append_bytes = self.settings.bounds.append;
         for mut message in messages {
             let log = &self.raft.raft.raft_log;
-            wire::straighten(&mut message, |index| if index == 0 { Some(0) } else { term_at(log, index) });
+            wire::align_append(&mut message, |index| if index == 0 { Some(0) } else { term_at(log, index) });
             let Some(message) = Message::from_raft(message) else { continue };
             if message.snapshot.is_some() {
                 self.outputs.push_back(Output::SendSnapshot(Box::new(message)));
             } else {
-                message.in_pieces(append_bytes, |piece| self.outputs.push_back(Output::Send(Box::new(piece))));
+                message.split(append_bytes, |piece| self.outputs.push_back(Output::Send(Box::new(piece))));
             }
         }
     }
 
     /// Makes another voter campaign immediately, bypassing raft-rs while a write is in flight. This is safe: a voter
     /// may campaign at any time, and the message reveals no unsynced state.
-    fn urge(&mut self, replica: u64) {
+    fn send_timeout_now(&mut self, replica: u64) {
         let own = self.settings.replica;
         if let Some(leadership) = self.leadership.as_ref().filter(|leadership| leadership.started)
             && replica != own
@@ -647,31 +647,31 @@ impl<S: StateStore> Partition<S> {
         let voters = &self.applied.voters;
         let before = voters.iter().filter(|voter| **voter < own && **voter != replica).count();
         let before = if self.yields { voters.len() } else { before };
-        self.stands_in = self.is_voter().then(|| u32::try_from(before).unwrap_or(u32::MAX) * STAND_APART_TICKS);
-        if before == 0 { self.stand_early() } else { Ok(()) }
+        self.campaign_in = self.is_voter().then(|| u32::try_from(before).unwrap_or(u32::MAX) * CAMPAIGN_STAGGER_TICKS);
+        if before == 0 { self.campaign_early() } else { Ok(()) }
     }
 
     /// Counts down to the early campaign, unless a leader appears.
-    fn stand_early(&mut self) -> Result<(), PartitionError> {
-        let Some(left) = self.stands_in else { return Ok(()) };
+    fn campaign_early(&mut self) -> Result<(), PartitionError> {
+        let Some(left) = self.campaign_in else { return Ok(()) };
         if self.raft.raft.leader_id != raft::INVALID_ID || self.raft.raft.state != StateRole::Follower {
-            self.stands_in = None;
+            self.campaign_in = None;
         } else if left > 0 {
-            self.stands_in = Some(left - 1);
+            self.campaign_in = Some(left - 1);
         } else {
-            self.stands_in = None;
+            self.campaign_in = None;
             self.raft.campaign().map_err(|error| self.consensus(&error))?;
         }
         Ok(())
     }
 
     /// Requests the entries or snapshot that raft-rs could not read.
-    fn ask_shell(&mut self) {
-        let asked = self.raft.store().take_asked();
-        if asked.snapshot {
+    fn request_missing(&mut self) {
+        let missing = self.raft.store().take_missing();
+        if missing.snapshot {
             self.outputs.push_back(Output::SnapshotWanted);
         }
-        if let Some(fetch) = asked.entries {
+        if let Some(fetch) = missing.entries {
             self.reads.fetching = Some(fetch.context);
             self.outputs.push_back(Output::Fetch { low: fetch.low, high: fetch.high, max_bytes: fetch.max_bytes });
         }
@@ -692,7 +692,7 @@ impl<S: StateStore> Partition<S> {
             if self.leadership.as_ref().is_some_and(|leadership| leadership.term == term) {
                 return;
             }
-            self.leave_office();
+            self.drop_leadership();
             if led {
                 // Another one may have led in between.
                 self.outputs.push_back(Output::Following { term, leader: None });
@@ -705,14 +705,14 @@ impl<S: StateStore> Partition<S> {
             self.applied_commands = 0;
         } else {
             if led {
-                self.leave_office();
+                self.drop_leadership();
             }
             self.outputs.push_back(Output::Following { term, leader: self.leader });
         }
     }
 
     /// Drops all leader state.
-    fn leave_office(&mut self) {
+    fn drop_leadership(&mut self) {
         self.leadership = None;
         self.pending.clear();
         self.proposed.clear();
@@ -729,12 +729,12 @@ impl<S: StateStore> Partition<S> {
 
     /// The next write may drop entries below this index (rule P6).
     fn take_trim(&mut self) -> Option<u64> {
-        let wished = self.trim_through.take()?;
+        let requested = self.trim_through.take()?;
         let most = self.raft.store().start().index + TRIM_ENTRIES_MAX;
-        let through = wished.min(self.applied.index).min(self.needed_by_others()).min(most);
-        if through < wished {
+        let through = requested.min(self.applied.index).min(self.needed_by_others()).min(most);
+        if through < requested {
             // The rest may go later.
-            self.trim_through = Some(wished);
+            self.trim_through = Some(requested);
         }
         if through <= self.raft.store().start().index {
             return None;
@@ -774,7 +774,7 @@ impl<S: StateStore> Partition<S> {
             let hard_state = sync.then(|| self.raft.store().hard_state());
             let partition = self.settings.partition.0;
             let write = LogWrite { partition, hard_state, trim_below, ..LogWrite::default() };
-            self.in_flight = Some(InFlight::Rest);
+            self.in_flight = Some(PendingWrite::Rest);
             self.outputs.push_back(Output::Persist { write, sync });
         }
     }

@@ -20,7 +20,7 @@ pub(crate) struct RaftLog {
     cached: VecDeque<Entry>,
     cached_bytes: usize,
     /// All entries from `start` on, as runs: the first one is that of `start`.
-    runs: VecDeque<Run>,
+    runs: VecDeque<EntryRun>,
     /// Total bytes of all runs, including trimmed entries.
     bytes: u64,
     /// Bytes of entries after which a run ends.
@@ -32,11 +32,11 @@ pub(crate) struct RaftLog {
     /// Entries read from disk for the next request.
     page: Vec<Entry>,
     /// Unserved requests of raft-rs. A `RefCell`, because raft-rs reads through a shared reference.
-    asked: RefCell<Asked>,
+    missing: RefCell<MissingData>,
 }
 
 /// Consecutive entries of one term.
-struct Run {
+struct EntryRun {
     index: u64,
     term: u64,
     /// Bytes of all entries before it.
@@ -45,13 +45,13 @@ struct Run {
 
 /// Data that raft-rs requested but that was not available.
 #[derive(Default)]
-pub(crate) struct Asked {
-    pub(crate) entries: Option<Fetch>,
+pub(crate) struct MissingData {
+    pub(crate) entries: Option<EntryFetch>,
     pub(crate) snapshot: bool,
 }
 
 /// A request for entries that are on disk.
-pub(crate) struct Fetch {
+pub(crate) struct EntryFetch {
     pub(crate) low: u64,
     pub(crate) high: u64,
     pub(crate) max_bytes: u64,
@@ -66,14 +66,14 @@ impl RaftLog {
             floor: recovered.start.index,
             cached: VecDeque::new(),
             cached_bytes: 0,
-            runs: VecDeque::from([Run { index: recovered.start.index, term: recovered.start.term, before: 0 }]),
+            runs: VecDeque::from([EntryRun { index: recovered.start.index, term: recovered.start.term, before: 0 }]),
             bytes: 0,
             run_bytes,
             hard_state,
             conf_state,
             offered: None,
             page: Vec::new(),
-            asked: RefCell::default(),
+            missing: RefCell::default(),
         };
         for stretch in recovered.on_disk {
             log.note(stretch.first, stretch.term, stretch.bytes);
@@ -118,7 +118,7 @@ impl RaftLog {
     /// Adds entries of one term, starting at `index`, to the runs.
     fn note(&mut self, index: u64, term: u64, bytes: u64) {
         if self.runs.back().is_none_or(|run| run.term != term || self.bytes - run.before >= self.run_bytes) {
-            self.runs.push_back(Run { index, term, before: self.bytes });
+            self.runs.push_back(EntryRun { index, term, before: self.bytes });
         }
         self.bytes += bytes;
     }
@@ -170,7 +170,7 @@ impl RaftLog {
         while let Some(run) = self.runs.pop_front_if(|run| run.index <= start.index) {
             before = run.before;
         }
-        self.runs.push_front(Run { index: start.index, term: start.term, before });
+        self.runs.push_front(EntryRun { index: start.index, term: start.term, before });
         self.start = start;
         self.floor = self.floor.max(start.index);
     }
@@ -194,8 +194,8 @@ impl RaftLog {
     }
 
     /// Returns and clears the unserved requests of raft-rs.
-    pub(crate) fn take_asked(&self) -> Asked {
-        self.asked.take()
+    pub(crate) fn take_missing(&self) -> MissingData {
+        self.missing.take()
     }
 
     pub(crate) fn known_term(&self, index: u64) -> Option<u64> {
@@ -259,7 +259,7 @@ impl Storage for RaftLog {
                     if context.can_async() {
                         let max_bytes = max_size.unwrap_or(u64::MAX);
                         let high = high.min(self.floor + 1);
-                        self.asked.borrow_mut().entries = Some(Fetch { low, high, max_bytes, context });
+                        self.missing.borrow_mut().entries = Some(EntryFetch { low, high, max_bytes, context });
                     }
                     return Err(Error::Store(StorageError::LogTemporarilyUnavailable));
                 }
@@ -292,7 +292,7 @@ impl Storage for RaftLog {
                 Ok(point.to_raft())
             }
             _ => {
-                self.asked.borrow_mut().snapshot = true;
+                self.missing.borrow_mut().snapshot = true;
                 Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
         }
@@ -372,7 +372,7 @@ mod tests {
         let mut log = log(1..=6);
         log.evict(4, 25);
         assert!(matches!(indexes(&log, 2, 5, None), Err(Error::Store(StorageError::LogTemporarilyUnavailable))));
-        assert!(log.take_asked().entries.is_none(), "a synchronous read starts no fetch");
+        assert!(log.take_missing().entries.is_none(), "a synchronous read starts no fetch");
         assert_eq!(indexes(&log, 5, 7, None).unwrap(), [5, 6]);
         assert_eq!(log.term(4).unwrap(), 2);
         log.trim(5);
@@ -397,8 +397,8 @@ mod tests {
         assert_eq!((log.last_index().unwrap(), [1, 3, 6].map(|index| log.term(index).unwrap())), (6, [1, 2, 3]));
         let context = || GetEntriesContext::empty(true);
         assert!(log.entries(2, 7, 100, context()).is_err());
-        let asked = log.take_asked().entries.unwrap();
-        assert_eq!((asked.low, asked.high, asked.max_bytes), (2, 7, 100));
+        let missing = log.take_missing().entries.unwrap();
+        assert_eq!((missing.low, missing.high, missing.max_bytes), (2, 7, 100));
         let entry =
             |index| LogEntry { index, term: index / 3 + 1, kind: EntryKind::Normal, data: Bytes::from_static(b"x") };
         log.set_page(vec![entry(2), entry(3)]);
@@ -423,8 +423,8 @@ mod tests {
         assert_eq!((log.first_index().unwrap(), log.last_index().unwrap()), (5, 9));
         assert_eq!([4, 6, 7, 8, 9].map(|index| log.term(index).unwrap()), [1, 1, 2, 2, 3]);
         assert!(log.entries(6, 10, 100, GetEntriesContext::empty(true)).is_err());
-        let asked = log.take_asked().entries.unwrap();
-        assert_eq!((asked.low, asked.high), (6, 9));
+        let missing = log.take_missing().entries.unwrap();
+        assert_eq!((missing.low, missing.high), (6, 9));
         assert_eq!(indexes(&log, 9, 10, None).unwrap(), [9]);
         let tails = [0, 1, STRETCH_BYTES, STRETCH_BYTES + 1, 2 * STRETCH_BYTES + 1].map(|bytes| log.tail_of(bytes));
         assert_eq!(tails, [9, 8, 8, 6, 4]);
@@ -437,7 +437,7 @@ mod tests {
     #[test]
     fn reset_starts_after_snapshot() {
         let mut log = log(1..=6);
-        assert!(log.snapshot(0, 2).is_err() && log.take_asked().snapshot);
+        assert!(log.snapshot(0, 2).is_err() && log.take_missing().snapshot);
         log.reset(LogPosition { index: 40, term: 7 });
         assert_eq!((log.first_index().unwrap(), log.last_index().unwrap(), log.term(40).unwrap()), (41, 40, 7));
         let point = |index| Some(SnapshotPoint { index, term: 7, members: Some(Members::of([1, 2])) });
@@ -452,7 +452,7 @@ mod tests {
     fn snapshot_without_receiver_as_member_is_not_offered() {
         let mut log = log(1..=6);
         log.offer(Some(SnapshotPoint { index: 5, term: 2, members: Some(Members::of([1, 2])) }));
-        assert!(log.snapshot(0, 2).is_ok() && !log.take_asked().snapshot);
-        assert!(log.snapshot(0, 3).is_err() && log.take_asked().snapshot, "a newer one is asked for");
+        assert!(log.snapshot(0, 2).is_ok() && !log.take_missing().snapshot);
+        assert!(log.snapshot(0, 3).is_err() && log.take_missing().snapshot, "a newer one is asked for");
     }
 }

@@ -6,10 +6,10 @@ use abide_model::limits::RAFT_MESSAGE_BYTES_MAX;
 /// Bytes of entries per append. A larger entry is sent alone.
 const MESSAGE_BYTES: usize = 256 << 10;
 /// Maximum bytes in flight to one node from all groups: the capacity of its queue.
-const UNDER_WAY_BYTES: usize = 64 << 20;
+const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Bounds on a group's appends in flight to one replica.
-const UNDER_WAY_MIN: usize = 8;
-const UNDER_WAY_MAX: usize = 256;
+const IN_FLIGHT_APPENDS_MIN: usize = 8;
+const IN_FLIGHT_APPENDS_MAX: usize = 256;
 
 /// Default number of log bytes kept for a lagging follower.
 pub const TAIL_BYTES: u64 = 256 << 20;
@@ -89,7 +89,7 @@ impl PartitionSettings {
             max_election_tick: self.election_ticks.1.max(self.election_ticks.0) + 1,
             applied,
             max_size_per_msg: MESSAGE_BYTES as u64,
-            max_inflight_msgs: under_way(self.partitions),
+            max_inflight_msgs: appends_in_flight(self.partitions),
             check_quorum: true,
             // The commit index goes with the next append or heartbeat. A broadcast would double the messages for a
             // single command.
@@ -108,10 +108,10 @@ impl PartitionSettings {
 
 /// Returns how many unacknowledged appends a leader may have in flight to one replica. The appends of all groups must fit
 /// into the queue to a node. Overflow is dropped and resent, which would reduce the throughput of an overloaded cluster.
-fn under_way(partitions: u32) -> usize {
+fn appends_in_flight(partitions: u32) -> usize {
     // One more group, meta.
     let groups = usize::try_from(partitions).unwrap_or(usize::MAX).saturating_add(1);
-    (UNDER_WAY_BYTES / MESSAGE_BYTES / groups).clamp(UNDER_WAY_MIN, UNDER_WAY_MAX)
+    (IN_FLIGHT_BYTES_MAX / MESSAGE_BYTES / groups).clamp(IN_FLIGHT_APPENDS_MIN, IN_FLIGHT_APPENDS_MAX)
 }
 
 #[cfg(test)]
@@ -120,9 +120,9 @@ mod tests {
 
     #[test]
     fn appends_in_flight_fit_peer_queue() {
-        assert_eq!([1, 8, 24, 1_000].map(under_way), [128, 28, 10, 8]);
+        assert_eq!([1, 8, 24, 1_000].map(appends_in_flight), [128, 28, 10, 8]);
         assert!(
-            (1..=31).all(|partitions| (partitions as usize + 1) * under_way(partitions) * MESSAGE_BYTES <= 64 << 20)
+            (1..=31).all(|partitions| (partitions as usize + 1) * appends_in_flight(partitions) * MESSAGE_BYTES <= 64 << 20)
         );
     }
 

@@ -18,14 +18,14 @@ const WINDOW_MESSAGES: usize = 1_024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Shipping {
-    parcels: BTreeMap<PartitionId, Vec<(u64, OutboxMessage)>>,
+    messages: BTreeMap<PartitionId, Vec<(u64, OutboxMessage)>>,
     acks: BTreeMap<PartitionId, u64>,
-    routes: BTreeMap<PartitionId, Route>,
+    routes: BTreeMap<PartitionId, OutboxRoute>,
 }
 
 /// Tracks the messages in flight to one partition.
 #[derive(Debug, Default)]
-struct Route {
+struct OutboxRoute {
     shipped: u64,
     acknowledged: u64,
     /// Ticks spent waiting since the last acknowledgement.
@@ -40,26 +40,26 @@ struct Route {
 
 /// The budget for one retransmission of consecutive messages.
 #[derive(Debug)]
-pub(crate) struct Window {
+pub(crate) struct ResendWindow {
     messages: usize,
     /// Remaining bytes.
     bytes: usize,
 }
 
-impl Window {
+impl ResendWindow {
     pub(crate) fn new(bytes: usize) -> Self {
         Self { messages: 0, bytes }
     }
 
     /// Counts a message and returns whether another fits.
-    pub(crate) fn take(&mut self, parcel: &OutboxMessage) -> bool {
+    pub(crate) fn take(&mut self, message: &OutboxMessage) -> bool {
         self.messages += 1;
-        self.bytes = self.bytes.saturating_sub(parcel.encoded_len());
+        self.bytes = self.bytes.saturating_sub(message.encoded_len());
         self.messages < WINDOW_MESSAGES && self.bytes > 0
     }
 }
 
-impl Route {
+impl OutboxRoute {
     fn unacknowledged(&self) -> u64 {
         self.shipped.saturating_sub(self.acknowledged)
     }
@@ -72,20 +72,20 @@ impl Route {
 
 impl Shipping {
     /// Ships the next message. While earlier ones may be lost it waits, in the tables, for its window.
-    pub(crate) fn ship(&mut self, to: PartitionId, seq: u64, parcel: OutboxMessage) {
+    pub(crate) fn ship(&mut self, to: PartitionId, seq: u64, message: OutboxMessage) {
         // Messages are shipped in order, so everything before the first one was acknowledged to an earlier leader.
-        let first = || Route { acknowledged: seq.saturating_sub(1), ..Route::default() };
+        let first = || OutboxRoute { acknowledged: seq.saturating_sub(1), ..OutboxRoute::default() };
         let route = self.routes.entry(to).or_insert_with(first);
         route.shipped = seq;
         if route.is_broken() {
             route.doubtful = seq;
         } else {
-            self.parcels.entry(to).or_default().push((seq, parcel));
+            self.messages.entry(to).or_default().push((seq, message));
         }
     }
 
-    pub(crate) fn ship_again(&mut self, to: PartitionId, seq: u64, parcel: OutboxMessage) {
-        self.parcels.entry(to).or_default().push((seq, parcel));
+    pub(crate) fn ship_again(&mut self, to: PartitionId, seq: u64, message: OutboxMessage) {
+        self.messages.entry(to).or_default().push((seq, message));
     }
 
     pub(crate) fn acknowledge(&mut self, to: PartitionId, up_to: u64) {
@@ -102,7 +102,7 @@ impl Shipping {
     }
 
     pub(crate) fn unacknowledged(&self) -> u64 {
-        self.routes.values().map(Route::unacknowledged).sum()
+        self.routes.values().map(OutboxRoute::unacknowledged).sum()
     }
 
     /// Marks messages as possibly lost when their acknowledgement is overdue.
@@ -119,7 +119,7 @@ impl Shipping {
 
     /// Returns each target with the inclusive range to retransmit. Report progress with [`Shipping::shipped_again`].
     pub(crate) fn lost(&self) -> Vec<(PartitionId, u64, u64)> {
-        let lost = |route: &Route| route.is_broken() && route.acknowledged >= route.window;
+        let lost = |route: &OutboxRoute| route.is_broken() && route.acknowledged >= route.window;
         let routes = self.routes.iter().filter(|(_, route)| lost(route));
         routes.map(|(to, route)| (*to, route.acknowledged + 1, route.doubtful)).collect()
     }
@@ -134,23 +134,23 @@ impl Shipping {
     /// Emits the buffered messages and acknowledgements, batching consecutive numbers. `cut` is the partition's latest
     /// cut.
     pub(crate) fn flush(&mut self, from: PartitionId, cut: u64, mut emit: impl FnMut(Output)) {
-        for (to, parcels) in std::mem::take(&mut self.parcels) {
+        for (to, messages) in std::mem::take(&mut self.messages) {
             let mut delivery: Option<Deliver> = None;
             let mut bytes = 0;
-            for (seq, parcel) in parcels {
+            for (seq, message) in messages {
                 if let Some(open) = &mut delivery {
                     let next = open.first + open.messages.len() as u64;
                     // A large one goes alone: with others it might not fit into a command.
-                    let sum = bytes + parcel.encoded_len();
+                    let sum = bytes + message.encoded_len();
                     let fits = open.messages.len() < DELIVERY_MESSAGES_MAX && sum <= ENTRY_BYTES_SOFT_MAX;
                     if next == seq && fits {
                         bytes = sum;
-                        open.messages.push(parcel);
+                        open.messages.push(message);
                         continue;
                     }
                 }
-                bytes = parcel.encoded_len();
-                if let Some(full) = delivery.replace(Deliver { from: from.0, first: seq, messages: vec![parcel], cut })
+                bytes = message.encoded_len();
+                if let Some(full) = delivery.replace(Deliver { from: from.0, first: seq, messages: vec![message], cut })
                 {
                     emit(Output::Deliver { to, delivery: full });
                 }
@@ -242,7 +242,7 @@ mod tests {
         assert_eq!((shipped, shipping.lost()), (1, vec![]), "with everything in flight, new messages ship immediately");
         shipping.acknowledged(p2, 32);
         assert_eq!(shipping.lost(), [], "it was only late");
-        let mut window = Window::new(1);
+        let mut window = ResendWindow::new(1);
         assert_eq!((1..).find(|_| !window.take(&OutboxMessage::default())), Some(WINDOW_MESSAGES));
     }
 }

@@ -203,10 +203,10 @@ const KINDS: [(Kind, raft_wire::MessageType); 12] = [
 
 impl Message {
     /// Returns `None` for local messages (rows B.3, B.7) and for appends whose entries do not follow their index (see
-    /// [`straighten`]).
+    /// [`align_append`]).
     pub(crate) fn from_raft(mut message: raft_wire::Message) -> Option<Self> {
         let (kind, _) = KINDS.into_iter().find(|(_, raft)| *raft == message.msg_type)?;
-        if kind == Kind::Append && !is_straight(&message) {
+        if kind == Kind::Append && !is_aligned(&message) {
             return None;
         }
         let mut entries = std::mem::take(&mut message.entries).into_vec();
@@ -277,7 +277,7 @@ impl Message {
 
     /// Splits an append into pieces of up to `most` bytes. raft-rs batches without a limit, and followers refuse
     /// oversized messages.
-    pub(crate) fn in_pieces(mut self, most: usize, mut give: impl FnMut(Self)) {
+    pub(crate) fn split(mut self, most: usize, mut emit: impl FnMut(Self)) {
         while self.entries.len() > 1 && self.data_bytes() > most {
             let mut bytes = 0;
             let mut fits = |entry: &WireEntry| {
@@ -288,9 +288,9 @@ impl Message {
             let rest = self.entries.split_off(count);
             let last = self.entries.last().map_or(self.log_term, |entry| entry.term);
             let next = Self { index: self.index + count as u64, log_term: last, entries: rest, ..self.clone_head() };
-            give(std::mem::replace(&mut self, next));
+            emit(std::mem::replace(&mut self, next));
         }
-        give(self);
+        emit(self);
     }
 
     /// The message without its entries.
@@ -326,15 +326,15 @@ impl SnapshotPoint {
     }
 }
 
-fn is_straight(append: &raft_wire::Message) -> bool {
+fn is_aligned(append: &raft_wire::Message) -> bool {
     let places = append.index.saturating_add(1)..;
     places.zip(append.entries.iter()).all(|(place, entry)| place == entry.index)
 }
 
 /// Corrects an append whose entries do not follow its index. raft-rs skips this check when it batches entries into an
 /// empty append. `term_at` looks up terms in the sender's log.
-pub(crate) fn straighten(message: &mut raft_wire::Message, term_at: impl Fn(u64) -> Option<u64>) {
-    if message.msg_type != raft_wire::MessageType::MsgAppend || is_straight(message) {
+pub(crate) fn align_append(message: &mut raft_wire::Message, term_at: impl Fn(u64) -> Option<u64>) {
+    if message.msg_type != raft_wire::MessageType::MsgAppend || is_aligned(message) {
         return;
     }
     let before = message.entries.first().map_or(0, |entry| entry.index.saturating_sub(1));
@@ -413,7 +413,7 @@ mod tests {
     }
 
     /// Returns the message that `try_batching` in raft-rs builds from an empty append at index 9 and entries starting at 7.
-    fn crooked() -> raft_wire::Message {
+    fn misaligned() -> raft_wire::Message {
         let entry = |index| raft_wire::Entry { index, term: 4, ..raft_wire::Entry::default() };
         let mut message = raft_wire::Message { index: 9, log_term: 4, term: 5, ..raft_wire::Message::default() };
         message.msg_type = raft_wire::MessageType::MsgAppend;
@@ -423,14 +423,14 @@ mod tests {
 
     #[test]
     fn misaligned_append_is_corrected() {
-        assert_eq!(Message::from_raft(crooked()), None);
-        let mut message = crooked();
-        straighten(&mut message, |index| (index == 6).then_some(3));
+        assert_eq!(Message::from_raft(misaligned()), None);
+        let mut message = misaligned();
+        align_append(&mut message, |index| (index == 6).then_some(3));
         assert_eq!((message.index, message.log_term), (6, 3));
         let sent = Message::from_raft(message.clone()).unwrap();
         assert_eq!(sent.into_raft().unwrap().entries, message.entries);
-        let mut message = crooked();
-        straighten(&mut message, |_| None);
+        let mut message = misaligned();
+        align_append(&mut message, |_| None);
         assert_eq!(Message::from_raft(message), None, "the entry before is not known any more");
     }
 
@@ -450,13 +450,13 @@ mod tests {
         let entries = vec![entry(4, half), entry(4, half), entry(5, 1), entry(5, 3 * half), entry(5, 1), entry(5, 1)];
         let whole = Message { entries: entries.clone(), ..append() };
         let mut pieces = Vec::new();
-        whole.in_pieces(RAFT_MESSAGE_BYTES_MAX, |piece| pieces.push(piece));
+        whole.split(RAFT_MESSAGE_BYTES_MAX, |piece| pieces.push(piece));
         let places: Vec<_> = pieces.iter().map(|piece| (piece.index, piece.log_term, piece.entries.len())).collect();
         assert_eq!(places, [(9, 4, 2), (11, 4, 1), (12, 5, 1), (13, 5, 2)]);
         assert!(pieces.iter().all(|piece| (piece.term, piece.commit, piece.to) == (5, 8, 2)));
         assert_eq!(pieces.into_iter().flat_map(|piece| piece.entries).collect::<Vec<_>>(), entries);
         let mut small = Vec::new();
-        append().in_pieces(RAFT_MESSAGE_BYTES_MAX, |piece| small.push(piece));
+        append().split(RAFT_MESSAGE_BYTES_MAX, |piece| small.push(piece));
         assert_eq!(small, [append()]);
     }
 

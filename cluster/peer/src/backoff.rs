@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 /// Exponential backoff with up to 50 % jitter, so that nodes do not reconnect in step.
-pub(crate) struct Backoff {
+pub(crate) struct ReconnectBackoff {
     min: Duration,
     max: Duration,
     next: Duration,
 }
 
-impl Backoff {
+impl ReconnectBackoff {
     pub(crate) fn new(min: Duration, max: Duration) -> Self {
         Self { min, max, next: min }
     }
@@ -32,7 +32,7 @@ mod tests {
     #[test]
     fn delays_double_up_to_maximum() {
         let millis = Duration::from_millis;
-        let mut backoff = Backoff::new(millis(50), millis(300));
+        let mut backoff = ReconnectBackoff::new(millis(50), millis(300));
         for full in [50, 100, 200, 300, 300] {
             let delay = backoff.next();
             assert!(delay >= millis(full) / 2 && delay <= millis(full), "{delay:?} of {full} ms");

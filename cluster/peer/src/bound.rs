@@ -6,7 +6,7 @@ use std::{
 };
 
 /// A reached limit is reported for this long, so that polling observes it.
-const TOLD_FOR: Duration = Duration::from_secs(10);
+const REPORT_TIME: Duration = Duration::from_secs(10);
 
 /// The expected duration of a request. Each class has its own limits, so one cannot starve another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +37,6 @@ impl LastRefusal {
 
     pub(crate) fn is_recent(&self) -> bool {
         let last = *self.0.lock().expect("the lock is not poisoned");
-        last.is_some_and(|last| last.elapsed() < TOLD_FOR)
+        last.is_some_and(|last| last.elapsed() < REPORT_TIME)
     }
 }

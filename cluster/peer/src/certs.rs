@@ -42,7 +42,7 @@ pub const CA_VALIDITY: Duration = Duration::from_secs(10 * 365 * DAY.as_secs());
 pub const NODE_VALIDITY: Duration = Duration::from_secs(365 * DAY.as_secs());
 
 /// Certificates are backdated by this much to tolerate clock skew.
-const CLOCKS_APART: Duration = Duration::from_secs(60 * 60);
+const CLOCK_SKEW: Duration = Duration::from_secs(60 * 60);
 /// Name of every authority made here; [`create_node`] relies on it.
 const CA_NAME: &str = "abide cluster authority";
 
@@ -169,7 +169,7 @@ fn validity(params: &mut CertificateParams, options: Options) -> Result<(), Peer
     let now = OffsetDateTime::now_utc();
     let out_of_range = || PeerError::Generate { reason: "the validity is too long".to_owned() };
     let validity = options.validity.try_into().map_err(|_| out_of_range())?;
-    params.not_before = now - CLOCKS_APART;
+    params.not_before = now - CLOCK_SKEW;
     params.not_after = now.checked_add(validity).ok_or_else(out_of_range)?;
     Ok(())
 }

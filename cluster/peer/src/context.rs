@@ -10,10 +10,10 @@ use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    book::Book,
     identity::{Identity, NodeId},
-    quiet::Quiet,
+    log_once::LogOnce,
     refusal::Refusal,
+    registry::PeerRegistry,
     settings::PeerSettings,
     tls::TlsStore,
 };
@@ -30,30 +30,30 @@ pub(crate) const SEND_BUFFER_BYTES: usize = 1 << 20;
 pub(crate) const RESETS_MAX: usize = 4_096;
 
 /// State shared by all connections of a node.
-pub(crate) struct Context {
+pub(crate) struct PeerContext {
     pub(crate) settings: PeerSettings,
     /// Present unless TLS is off.
     pub(crate) tls: Option<TlsStore>,
-    pub(crate) book: Book,
+    pub(crate) registry: PeerRegistry,
     /// Ends the reconnect backoff of each current peer.
     pub(crate) wakeups: RwLock<HashMap<NodeId, Arc<Notify>>>,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
     /// Refusals that were logged, by the other side and the reason.
-    pub(crate) refusals: Quiet<(String, Refusal)>,
+    pub(crate) refusals: LogOnce<(String, Refusal)>,
     identity: RwLock<Arc<Identity>>,
 }
 
-impl Context {
+impl PeerContext {
     pub(crate) fn new(identity: Identity, settings: PeerSettings, tls: Option<TlsStore>) -> Self {
         Self {
             settings,
             tls,
-            book: Book::default(),
+            registry: PeerRegistry::default(),
             wakeups: RwLock::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
-            refusals: Quiet::new(),
+            refusals: LogOnce::new(),
             identity: RwLock::new(Arc::new(identity)),
         }
     }
@@ -74,9 +74,9 @@ impl Context {
 
 /// Spawns HTTP/2 tasks so that shutdown waits for them.
 #[derive(Clone)]
-pub(crate) struct Tasks(pub(crate) TaskTracker);
+pub(crate) struct TrackedExecutor(pub(crate) TaskTracker);
 
-impl<F> hyper::rt::Executor<F> for Tasks
+impl<F> hyper::rt::Executor<F> for TrackedExecutor
 where
     F: Future + Send + 'static,
     F::Output: Send + 'static,

@@ -14,19 +14,19 @@ use tonic::{Status, Streaming, body::Body, server::Grpc};
 use tower::service_fn;
 
 use crate::{
-    asks::Answers,
-    book::{Member, Origin},
     codec::Exact,
-    context::Context,
+    context::PeerContext,
     identity::{Identity, NodeId},
-    lines::REQUESTS_MAX,
     message::{
         ASK, ASKS, AnswerBatch, AskBatch, AskReply, AskRequest, DeclinedReply, FrameBatch, HELLO, HelloReply,
-        HelloRequest, SEND, STREAM, SendReply, StreamPiece, Who,
+        HelloRequest, SEND, STREAM, SendReply, StreamPiece, WireIdentity,
     },
     metrics,
+    multiplex::ResponseBatches,
     parts::PartStream,
-    refusal::{Refusal, judge, judge_intent},
+    pool::REQUESTS_MAX,
+    refusal::{Refusal, validate, validate_receiver},
+    registry::{InboundPeer, Origin},
     service::{Caller, Declined, Service},
     subject::Subject,
     wire::{HELLO_BYTES_MAX, MESSAGE_BYTES_MAX},
@@ -38,33 +38,33 @@ pub(crate) enum Security {
     Tls(Subject),
 }
 
-pub(crate) struct Inbound<S> {
-    context: Arc<Context>,
+pub(crate) struct InboundConnection<S> {
+    context: Arc<PeerContext>,
     service: Arc<S>,
     remote: SocketAddr,
     security: Security,
-    greeted: OnceLock<Greeted>,
+    greeted: OnceLock<Handshake>,
     /// Cancelled to end the connection.
     pub(crate) over: CancellationToken,
 }
 
 /// The result of the handshake.
-struct Greeted {
+struct Handshake {
     caller: Caller,
     /// Set if both nodes belong to the same cluster.
-    member: Option<Sender>,
+    member: Option<FrameSource>,
     boot: u64,
 }
 
 /// A cluster member that may send frames.
-struct Sender {
+struct FrameSource {
     node: NodeId,
-    member: Arc<Member>,
+    member: Arc<InboundPeer>,
     link: u64,
 }
 
-impl<S: Service> Inbound<S> {
-    pub(crate) fn new(context: Arc<Context>, service: Arc<S>, remote: SocketAddr, security: Security) -> Self {
+impl<S: Service> InboundConnection<S> {
+    pub(crate) fn new(context: Arc<PeerContext>, service: Arc<S>, remote: SocketAddr, security: Security) -> Self {
         Self { context, service, remote, security, greeted: OnceLock::new(), over: CancellationToken::new() }
     }
 
@@ -96,7 +96,7 @@ impl<S: Service> Inbound<S> {
                         let inbound = inbound.clone();
                         async move { inbound.ask(request).await }
                     };
-                    async move { answer(Answers::new(batches.into_inner(), most, handle)) }
+                    async move { answer(ResponseBatches::new(batches.into_inner(), most, handle)) }
                 });
                 let codec = Exact::<AnswerBatch, AskBatch>::default();
                 Grpc::new(codec).max_decoding_message_size(MESSAGE_BYTES_MAX).streaming(asks, request).await
@@ -138,7 +138,7 @@ impl<S: Service> Inbound<S> {
         let HelloRequest { who, to, link } = request;
         let other = Identity::from(who);
         match self.greet(&own, &other, to, link) {
-            Ok(()) => HelloReply { who: Some(Who::from(&*own)), refusal: 0 },
+            Ok(()) => HelloReply { who: Some(WireIdentity::from(&*own)), refusal: 0 },
             Err(refusal) => {
                 metrics::refused(refusal);
                 self.log(&own, &other, refusal);
@@ -149,19 +149,19 @@ impl<S: Service> Inbound<S> {
     }
 
     fn greet(&self, own: &Identity, other: &Identity, to: Option<NodeId>, link: u64) -> Result<(), Refusal> {
-        let agreed = judge(own, other)?;
+        let agreed = validate(own, other)?;
         // Check the certificate first, because the claims of a refused node are reported to this one.
         if let Security::Tls(subject) = &self.security
             && !subject.allows(agreed.node)
         {
             return Err(Refusal::CertificateMismatch);
         }
-        judge_intent(own, to)?;
+        validate_receiver(own, to)?;
         let mut sender = None;
         if let Some(node) = agreed.node.filter(|_| agreed.members) {
-            let member = self.context.book.member(node)?;
+            let member = self.context.registry.member(node)?;
             member.admit(agreed.boot, &self.over)?;
-            sender = Some(Sender { node, member, link });
+            sender = Some(FrameSource { node, member, link });
         }
         let caller = Caller {
             node: agreed.node,
@@ -170,10 +170,10 @@ impl<S: Service> Inbound<S> {
             protocol: agreed.protocol,
             build: agreed.build,
         };
-        let heard = sender.as_ref().map(|sender| sender.node);
-        let greeted = Greeted { caller, member: sender, boot: agreed.boot };
+        let reachable = sender.as_ref().map(|sender| sender.node);
+        let greeted = Handshake { caller, member: sender, boot: agreed.boot };
         self.greeted.set(greeted).map_err(|_| Refusal::Superseded)?;
-        if let Some(wakeup) = heard.and_then(|node| self.context.wakeup(node)) {
+        if let Some(wakeup) = reachable.and_then(|node| self.context.wakeup(node)) {
             wakeup.notify_one();
         }
         Ok(())
@@ -196,10 +196,10 @@ impl<S: Service> Inbound<S> {
     }
 
     /// Returns the caller if the handshake has completed and is still valid.
-    fn caller(&self) -> Result<&Greeted, Refusal> {
+    fn caller(&self) -> Result<&Handshake, Refusal> {
         let greeted = self.greeted.get().ok_or(Refusal::NoHandshake)?;
         if let Some(sender) = &greeted.member {
-            sender.member.judge(greeted.boot)?;
+            sender.member.validate(greeted.boot)?;
         }
         Ok(greeted)
     }
@@ -207,7 +207,7 @@ impl<S: Service> Inbound<S> {
     /// Delivers frames until the stream ends or is superseded.
     async fn receive(&self, mut batches: Streaming<FrameBatch>) -> Result<(), Refusal> {
         let greeted = self.caller()?;
-        let Sender { node, member, link } = greeted.member.as_ref().ok_or(Refusal::NotJoined)?;
+        let FrameSource { node, member, link } = greeted.member.as_ref().ok_or(Refusal::NotJoined)?;
         let origin = Origin { boot: greeted.boot, link: *link };
         member.begin(origin, &self.over)?;
         while let Ok(Some(FrameBatch { frames })) = batches.message().await {

@@ -28,24 +28,24 @@ mod settings;
 mod backoff;
 mod codec;
 mod io;
-mod quiet;
+mod log_once;
 mod subject;
 mod tls;
 
-mod asks;
-mod book;
+mod multiplex;
 mod queue;
+mod registry;
 mod wire;
 
 mod bound;
 mod context;
 mod inbound;
-mod lines;
 mod link;
 mod listen;
 mod outbound;
 mod parts;
-mod places;
+mod permits;
+mod pool;
 
 mod peers;
 mod service;

@@ -14,26 +14,26 @@ use tokio::{
 };
 
 use crate::{
-    backoff::Backoff,
-    context::Context,
+    backoff::ReconnectBackoff,
+    context::PeerContext,
     error::NotSent,
     identity::NodeId,
-    lines::Lines,
-    metrics::Outgoing,
-    outbound::{ConnectError, Connection, connect},
-    places::Places,
-    queue::Queue,
+    metrics::OutboundMetrics,
+    outbound::{DialError, OutboundConnection, connect},
+    permits::RequestPermits,
+    pool::ConnectionPool,
+    queue::FrameQueue,
     refusal::{Agreement, Refusal},
-    service::Events,
+    service::LinkEvents,
     settings::PeerSettings,
     wire::Wire,
 };
 
 /// A connection that lasts this long resets the backoff.
-const GOOD_TIME: Duration = Duration::from_secs(1);
+const STABLE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct LinkTarget {
     /// `host:port`; `None` while the node is not a peer.
     pub(crate) addr: Option<String>,
     /// Changes to force a reconnect to the same address.
@@ -41,40 +41,40 @@ pub(crate) struct Target {
 }
 
 /// State shared by the handle and the connection task of one peer.
-pub(crate) struct Slot {
+pub(crate) struct PeerLink {
     pub(crate) node: NodeId,
-    pub(crate) queue: Arc<Queue>,
-    pub(crate) metrics: Arc<Outgoing>,
-    pub(crate) places: Places,
-    pub(crate) lines: Lines,
-    pub(crate) target: watch::Sender<Target>,
+    pub(crate) queue: Arc<FrameQueue>,
+    pub(crate) metrics: Arc<OutboundMetrics>,
+    pub(crate) permits: RequestPermits,
+    pub(crate) pool: ConnectionPool,
+    pub(crate) target: watch::Sender<LinkTarget>,
     /// Notified when the peer connects to this node, which ends the backoff.
-    pub(crate) heard: Arc<Notify>,
+    pub(crate) reachable: Arc<Notify>,
     /// Connections to this peer so far.
     links: AtomicU64,
     wire: RwLock<Option<Wire>>,
-    state: Mutex<State>,
+    state: Mutex<LinkState>,
 }
 
 /// The connection status, for operators.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct State {
+pub(crate) struct LinkState {
     pub(crate) peer: Option<Agreement>,
     pub(crate) encrypted: bool,
     pub(crate) last_error: Option<String>,
 }
 
-impl Slot {
+impl PeerLink {
     pub(crate) fn new(node: NodeId, settings: &PeerSettings) -> Self {
-        let metrics = Arc::new(Outgoing::new(node));
+        let metrics = Arc::new(OutboundMetrics::new(node));
         Self {
             node,
-            queue: Arc::new(Queue::new(settings.limits, metrics.clone())),
+            queue: Arc::new(FrameQueue::new(settings.limits, metrics.clone())),
             metrics,
-            places: Places::new(&settings.limits),
-            lines: Lines::default(),
-            target: watch::Sender::new(Target::default()),
-            heard: Arc::default(),
+            permits: RequestPermits::new(&settings.limits),
+            pool: ConnectionPool::default(),
+            target: watch::Sender::new(LinkTarget::default()),
+            reachable: Arc::default(),
             links: AtomicU64::new(0),
             wire: RwLock::new(None),
             state: Mutex::default(),
@@ -82,7 +82,7 @@ impl Slot {
     }
 
     /// Sets the peer's address. A change causes an immediate reconnect.
-    pub(crate) fn aim(&self, addr: Option<&str>) {
+    pub(crate) fn set_address(&self, addr: Option<&str>) {
         self.target.send_if_modified(|target| {
             let changed = target.addr.as_deref() != addr;
             if changed {
@@ -102,7 +102,7 @@ impl Slot {
         self.target.borrow().addr.clone().ok_or(NotSent::NotAPeer)
     }
 
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> LinkState {
         self.state.lock().expect("the lock is not poisoned").clone()
     }
 
@@ -115,15 +115,15 @@ impl Slot {
         // A successful connection clears the last error.
         let last_error = if peer.is_some() { None } else { last_error.or(state.last_error.take()) };
         let (peer, encrypted) = peer.map_or((None, false), |(peer, encrypted)| (Some(peer), encrypted));
-        *state = State { peer, encrypted, last_error };
+        *state = LinkState { peer, encrypted, last_error };
     }
 }
 
 /// Runs until the node stops. The task outlives the peer's membership, so that events stay ordered if the peer returns.
-pub(crate) async fn run(slot: Arc<Slot>, context: Arc<Context>, events: Arc<dyn Events>) {
+pub(crate) async fn run(slot: Arc<PeerLink>, context: Arc<PeerContext>, events: Arc<dyn LinkEvents>) {
     let mut target = slot.target.subscribe();
     let timing = context.settings.timing;
-    let mut backoff = Backoff::new(timing.backoff_min, timing.backoff_max);
+    let mut backoff = ReconnectBackoff::new(timing.backoff_min, timing.backoff_max);
     loop {
         let addr = target.borrow_and_update().addr.clone();
         // A joining node only sends requests by address.
@@ -132,7 +132,7 @@ pub(crate) async fn run(slot: Arc<Slot>, context: Arc<Context>, events: Arc<dyn 
             let attempt = async {
                 let addr = addr?;
                 let lived = session(&slot, &context, &*events, &addr).await;
-                if lived >= GOOD_TIME {
+                if lived >= STABLE_TIME {
                     backoff.reset();
                 }
                 Some(backoff.next())
@@ -157,21 +157,21 @@ pub(crate) async fn run(slot: Arc<Slot>, context: Arc<Context>, events: Arc<dyn 
             biased;
             () = context.stop.cancelled() => break,
             _ = target.changed() => backoff.reset(),
-            () = slot.heard.notified(), if delay.is_some() => {}
+            () = slot.reachable.notified(), if delay.is_some() => {}
             () = rest => {}
         }
     }
 }
 
 /// Runs one connection and returns its lifetime.
-async fn session(slot: &Arc<Slot>, context: &Arc<Context>, events: &dyn Events, addr: &str) -> Duration {
+async fn session(slot: &Arc<PeerLink>, context: &Arc<PeerContext>, events: &dyn LinkEvents, addr: &str) -> Duration {
     let link = slot.links.fetch_add(1, Ordering::Relaxed) + 1;
     let connection = match connect(context, addr, Some(slot.node), link).await {
         Ok(connection) => connection,
         Err(error) => {
             failed(slot, context, addr, &error);
             match error {
-                ConnectError::Refused(Refusal::Banned) => events.banned(slot.node),
+                DialError::Refused(Refusal::Banned) => events.banned(slot.node),
                 error => events.unreached(slot.node, error.refusal(), &error.to_string()),
             }
             return Duration::ZERO;
@@ -187,14 +187,14 @@ async fn session(slot: &Arc<Slot>, context: &Arc<Context>, events: &dyn Events, 
 }
 
 /// Sends frames until the connection closes, and returns the reason.
-async fn carry(slot: &Arc<Slot>, events: &dyn Events, addr: &str, connection: &Connection) -> String {
-    let Connection { wire, peer, encrypted, over, .. } = connection;
+async fn carry(slot: &Arc<PeerLink>, events: &dyn LinkEvents, addr: &str, connection: &OutboundConnection) -> String {
+    let OutboundConnection { wire, peer, encrypted, over, .. } = connection;
     slot.metrics.connects_ok.increment(1);
     slot.set_state(Some((peer.clone(), *encrypted)), None);
     tracing::info!(node = slot.node, addr, boot = peer.boot, protocol = peer.protocol, encrypted, "connected to peer");
     let batches = slot.queue.open();
     slot.set_wire(Some(wire.clone()));
-    let _up = Up::new(slot, events);
+    let _up = ConnectedGuard::new(slot, events);
     tokio::select! {
         biased;
         () = over.cancelled() => "the connection ended".to_owned(),
@@ -208,7 +208,7 @@ async fn carry(slot: &Arc<Slot>, events: &dyn Events, addr: &str, connection: &C
     }
 }
 
-fn failed(slot: &Slot, context: &Context, addr: &str, error: &ConnectError) {
+fn failed(slot: &PeerLink, context: &PeerContext, addr: &str, error: &DialError) {
     slot.metrics.connects_failed.increment(1);
     let text = error.to_string();
     let last = slot.state().last_error;
@@ -216,10 +216,10 @@ fn failed(slot: &Slot, context: &Context, addr: &str, error: &ConnectError) {
     if last.as_deref() != Some(&text) {
         match error {
             // The peer has advertised its address, but is still starting.
-            ConnectError::Refused(Refusal::NotJoined) | ConnectError::Refusing(Refusal::NotJoined) => {
+            DialError::Refused(Refusal::NotJoined) | DialError::Refusing(Refusal::NotJoined) => {
                 tracing::info!(node = slot.node, addr, error = text, "no connection to peer yet; trying again");
             }
-            ConnectError::Refused(refusal) | ConnectError::Refusing(refusal) => {
+            DialError::Refused(refusal) | DialError::Refusing(refusal) => {
                 if context.refusals.first((addr.to_owned(), *refusal)) {
                     tracing::error!(
                         node = slot.node,
@@ -237,23 +237,23 @@ fn failed(slot: &Slot, context: &Context, addr: &str, error: &ConnectError) {
 }
 
 /// Marks the peer as connected, and reports the disconnect when dropped.
-struct Up<'a> {
-    slot: &'a Slot,
-    events: &'a dyn Events,
+struct ConnectedGuard<'a> {
+    slot: &'a PeerLink,
+    events: &'a dyn LinkEvents,
 }
 
-impl<'a> Up<'a> {
-    fn new(slot: &'a Slot, events: &'a dyn Events) -> Self {
+impl<'a> ConnectedGuard<'a> {
+    fn new(slot: &'a PeerLink, events: &'a dyn LinkEvents) -> Self {
         slot.metrics.connected.set(1.0);
         events.connected(slot.node);
         Self { slot, events }
     }
 }
 
-impl Drop for Up<'_> {
+impl Drop for ConnectedGuard<'_> {
     fn drop(&mut self) {
         self.slot.set_wire(None);
-        self.slot.lines.end();
+        self.slot.pool.end();
         self.slot.queue.close();
         self.slot.set_state(None, None);
         self.slot.metrics.connected.set(0.0);

@@ -13,12 +13,13 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::{
     context::{
-        CONNECTION_WINDOW_BYTES, Context, HTTP_FRAME_BYTES, RESETS_MAX, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES, Tasks,
+        CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, PeerContext, RESETS_MAX, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES,
+        TrackedExecutor,
     },
-    inbound::{Inbound, Security},
+    inbound::{InboundConnection, Security},
     io::BoxIo,
-    lines::REQUESTS_MAX,
     metrics,
+    pool::REQUESTS_MAX,
     service::Service,
     settings::TlsMode,
     subject::Subject,
@@ -26,16 +27,16 @@ use crate::{
 };
 
 /// Pause after a failed accept, for example when file descriptors run out.
-const ACCEPT_REST: Duration = Duration::from_millis(100);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// First byte of a TLS connection: a handshake record. HTTP/2 begins with `P`.
 const TLS_FIRST_BYTE: u8 = 0x16;
 /// Far above the size of the headers that nodes send.
 const HEADER_BYTES_MAX: u32 = 8 << 10;
 /// Streams per connection for the handshake, frames and transfers.
-const STREAMS_BESIDE: usize = 16;
+const EXTRA_STREAMS: usize = 16;
 
-pub(crate) async fn run<S: Service>(listener: TcpListener, context: Arc<Context>, service: Arc<S>) {
-    let places = Arc::new(Semaphore::new(context.settings.limits.connections));
+pub(crate) async fn run<S: Service>(listener: TcpListener, context: Arc<PeerContext>, service: Arc<S>) {
+    let permits = Arc::new(Semaphore::new(context.settings.limits.connections));
     loop {
         let accepted = tokio::select! {
             biased;
@@ -46,17 +47,17 @@ pub(crate) async fn run<S: Service>(listener: TcpListener, context: Arc<Context>
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection of a peer");
-                sleep(ACCEPT_REST).await;
+                sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
-        let Ok(place) = places.clone().try_acquire_owned() else {
+        let Ok(permit) = permits.clone().try_acquire_owned() else {
             tracing::debug!(%remote, "peer connection closed: connection limit reached");
             continue;
         };
         let (context, service) = (context.clone(), service.clone());
         context.tasks.clone().spawn(async move {
-            let _place = place;
+            let _permit = permit;
             let open = metrics::inbound();
             open.increment(1);
             serve(tcp, remote, &context, service).await;
@@ -65,7 +66,7 @@ pub(crate) async fn run<S: Service>(listener: TcpListener, context: Arc<Context>
     }
 }
 
-async fn serve<S: Service>(tcp: TcpStream, remote: SocketAddr, context: &Arc<Context>, service: Arc<S>) {
+async fn serve<S: Service>(tcp: TcpStream, remote: SocketAddr, context: &Arc<PeerContext>, service: Arc<S>) {
     let timing = context.settings.timing;
     let secured = tokio::select! {
         biased;
@@ -77,12 +78,12 @@ async fn serve<S: Service>(tcp: TcpStream, remote: SocketAddr, context: &Arc<Con
         Ok(Err(error)) => return tracing::debug!(%remote, error, "peer connection closed"),
         Err(_) => return tracing::debug!(%remote, "peer connection closed: TLS timeout"),
     };
-    let inbound = Arc::new(Inbound::new(context.clone(), service, remote, security));
+    let inbound = Arc::new(InboundConnection::new(context.clone(), service, remote, security));
     let over = inbound.over.clone();
     let _guard = over.clone().drop_guard();
     let handler = inbound.clone();
-    let streams = context.settings.limits.asks_in_flight.max(REQUESTS_MAX) + STREAMS_BESIDE;
-    let connection = http2::Builder::new(Tasks(context.tasks.clone()))
+    let streams = context.settings.limits.asks_in_flight.max(REQUESTS_MAX) + EXTRA_STREAMS;
+    let connection = http2::Builder::new(TrackedExecutor(context.tasks.clone()))
         .timer(TokioTimer::new())
         .keep_alive_interval(timing.keepalive)
         .keep_alive_timeout(timing.keepalive_timeout)
@@ -115,7 +116,7 @@ async fn serve<S: Service>(tcp: TcpStream, remote: SocketAddr, context: &Arc<Con
     }
 }
 
-async fn secure(tcp: TcpStream, context: &Context) -> Result<(BoxIo, Security), String> {
+async fn secure(tcp: TcpStream, context: &PeerContext) -> Result<(BoxIo, Security), String> {
     tcp.set_nodelay(true).map_err(|error| error.to_string())?;
     let Some(store) = &context.tls else { return Ok((Box::new(tcp), Security::Plain)) };
     match context.settings.tls_mode() {

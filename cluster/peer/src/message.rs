@@ -23,7 +23,7 @@ pub(crate) const STREAM: &str = "/abide.peer.v1.Peer/Stream";
 
 /// An [`Identity`].
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Who {
+pub(crate) struct WireIdentity {
     #[prost(string, optional, tag = "1")]
     pub(crate) cluster: Option<String>,
     #[prost(uint32, optional, tag = "2")]
@@ -40,7 +40,7 @@ pub(crate) struct Who {
     pub(crate) address: Option<String>,
 }
 
-impl From<&Identity> for Who {
+impl From<&Identity> for WireIdentity {
     fn from(identity: &Identity) -> Self {
         Self {
             cluster: identity.cluster_id.clone(),
@@ -54,8 +54,8 @@ impl From<&Identity> for Who {
     }
 }
 
-impl From<Who> for Identity {
-    fn from(who: Who) -> Self {
+impl From<WireIdentity> for Identity {
+    fn from(who: WireIdentity) -> Self {
         Self {
             cluster_id: who.cluster,
             node: who.node,
@@ -71,7 +71,7 @@ impl From<Who> for Identity {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct HelloRequest {
     #[prost(message, required, tag = "1")]
-    pub(crate) who: Who,
+    pub(crate) who: WireIdentity,
     /// The intended receiver, if known.
     #[prost(uint32, optional, tag = "2")]
     pub(crate) to: Option<NodeId>,
@@ -84,7 +84,7 @@ pub(crate) struct HelloRequest {
 pub(crate) struct HelloReply {
     /// The responder's identity. Absent in a refusal.
     #[prost(message, optional, tag = "1")]
-    pub(crate) who: Option<Who>,
+    pub(crate) who: Option<WireIdentity>,
     /// Number of a [`Refusal`], 0 for none.
     #[prost(uint32, tag = "2")]
     pub(crate) refusal: u32,
@@ -155,11 +155,11 @@ pub(crate) struct NumberedAsk {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct AnswerBatch {
     #[prost(message, repeated, tag = "1")]
-    pub(crate) answers: Vec<Answer>,
+    pub(crate) answers: Vec<NumberedReply>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Answer {
+pub(crate) struct NumberedReply {
     #[prost(uint64, tag = "1")]
     pub(crate) number: u64,
     #[prost(message, optional, tag = "2")]
@@ -206,7 +206,7 @@ mod tests {
         assert_eq!(M::decode(bytes.as_slice()).unwrap(), *message);
     }
 
-    fn who() -> Who {
+    fn who() -> WireIdentity {
         let identity = Identity {
             cluster_id: Some("c1".to_owned()),
             node: Some(3),
@@ -215,7 +215,7 @@ mod tests {
             build: "0.1".to_owned(),
             address: None,
         };
-        let who = Who::from(&identity);
+        let who = WireIdentity::from(&identity);
         assert_eq!(Identity::from(who.clone()), identity);
         who
     }
@@ -226,9 +226,9 @@ mod tests {
             &HelloRequest { who: who(), to: Some(2), link: 5 },
             "0a180a026331100319020100000000000020012802320330 2e3110021805".replace(' ', "").as_str(),
         );
-        let joiner = Who { cluster: None, node: None, ..who() };
+        let joiner = WireIdentity { cluster: None, node: None, ..who() };
         golden(&HelloRequest { who: joiner, to: None, link: 0 }, "0a12190201000000000000200128023203302e31");
-        let located = Who { address: Some("a:1".to_owned()), ..who() };
+        let located = WireIdentity { address: Some("a:1".to_owned()), ..who() };
         golden(
             &HelloRequest { who: located, to: None, link: 0 },
             "0a1d0a0263311003190201000000000000200128023203302e313a03613a31",
@@ -262,7 +262,7 @@ mod tests {
             "0a031201610a0608011202626312 0107".replace(' ', "").as_str(),
         );
         let reply = Some(AskReply { body: Bytes::from_static(b"ok"), ..AskReply::default() });
-        golden(&AnswerBatch { answers: vec![Answer { number: 1, reply }] }, "0a08080112040a026f6b");
+        golden(&AnswerBatch { answers: vec![NumberedReply { number: 1, reply }] }, "0a08080112040a026f6b");
     }
 
     #[test]

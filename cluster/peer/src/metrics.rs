@@ -77,7 +77,7 @@ const REFUSALS: &str = "abide_peer_handshakes_refused_total";
 const RELOAD_FAILURES: &str = "abide_peer_certificate_reload_failures_total";
 
 /// Metrics for frames, requests and connections to one node.
-pub(crate) struct Outgoing {
+pub(crate) struct OutboundMetrics {
     pub(crate) frames: Counter,
     pub(crate) bytes: Counter,
     pub(crate) batches: Counter,
@@ -98,15 +98,15 @@ pub(crate) struct Outgoing {
 }
 
 /// Counts a pending request until it is dropped.
-pub(crate) struct Waiting<'a>(&'a Gauge);
+pub(crate) struct PendingGuard<'a>(&'a Gauge);
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
         self.0.decrement(1.0);
     }
 }
 
-impl Outgoing {
+impl OutboundMetrics {
     pub(crate) fn new(node: NodeId) -> Self {
         let peer = node.to_string();
         let dropped = |reason| counter!(DROPPED, "peer" => peer.clone(), "reason" => reason);
@@ -132,9 +132,9 @@ impl Outgoing {
         }
     }
 
-    pub(crate) fn waits(&self) -> Waiting<'_> {
+    pub(crate) fn waits(&self) -> PendingGuard<'_> {
         self.waiting.increment(1.0);
-        Waiting(&self.waiting)
+        PendingGuard(&self.waiting)
     }
 
     pub(crate) fn asked<T>(&self, result: &Result<T, AskError>) {

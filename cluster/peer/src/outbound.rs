@@ -10,20 +10,21 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     context::{
-        CONNECTION_WINDOW_BYTES, Context, HTTP_FRAME_BYTES, RESETS_MAX, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES, Tasks,
+        CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, PeerContext, RESETS_MAX, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES,
+        TrackedExecutor,
     },
     error::NotSent,
     identity::NodeId,
     io::BoxIo,
-    message::{HelloRequest, Who},
-    refusal::{Agreement, Refusal, judge},
+    message::{HelloRequest, WireIdentity},
+    refusal::{Agreement, Refusal, validate},
     settings::TlsMode,
     tls::{Material, server_name},
     wire::{Wire, describe},
 };
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectError {
+pub(crate) enum DialError {
     #[error("{0}")]
     Tcp(io::Error),
     #[error("TLS: {0}")]
@@ -44,7 +45,7 @@ pub(crate) enum ConnectError {
     Refusing(Refusal),
 }
 
-impl ConnectError {
+impl DialError {
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         match self {
             Self::Refused(refusal) | Self::Refusing(refusal) => Some(*refusal),
@@ -53,17 +54,17 @@ impl ConnectError {
     }
 }
 
-impl From<ConnectError> for NotSent {
-    fn from(error: ConnectError) -> Self {
+impl From<DialError> for NotSent {
+    fn from(error: DialError) -> Self {
         match error {
-            ConnectError::Refused(refusal) | ConnectError::Refusing(refusal) => Self::Refused(refusal),
+            DialError::Refused(refusal) | DialError::Refusing(refusal) => Self::Refused(refusal),
             error => Self::Connect(error.to_string()),
         }
     }
 }
 
 /// An open connection after its handshake. Ends when it is dropped.
-pub(crate) struct Connection {
+pub(crate) struct OutboundConnection {
     pub(crate) wire: Wire,
     pub(crate) peer: Agreement,
     pub(crate) encrypted: bool,
@@ -75,19 +76,24 @@ pub(crate) struct Connection {
 /// Connects to `addr`. If `to` is set, the peer must be that node. `link` numbers the connections that carry frames and is
 /// 0 for others.
 pub(crate) async fn connect(
-    context: &Arc<Context>,
+    context: &Arc<PeerContext>,
     addr: &str,
     to: Option<NodeId>,
     link: u64,
-) -> Result<Connection, ConnectError> {
-    timeout(context.settings.timing.connect, open(context, addr, to, link)).await.unwrap_or(Err(ConnectError::Timeout))
+) -> Result<OutboundConnection, DialError> {
+    timeout(context.settings.timing.connect, open(context, addr, to, link)).await.unwrap_or(Err(DialError::Timeout))
 }
 
-async fn open(context: &Arc<Context>, addr: &str, to: Option<NodeId>, link: u64) -> Result<Connection, ConnectError> {
+async fn open(
+    context: &Arc<PeerContext>,
+    addr: &str,
+    to: Option<NodeId>,
+    link: u64,
+) -> Result<OutboundConnection, DialError> {
     let (io, encrypted) = secure(context, addr, to).await?;
-    let http_error = |reason| ConnectError::Http { reason, encrypted };
+    let http_error = |reason| DialError::Http { reason, encrypted };
     let timing = &context.settings.timing;
-    let (sender, connection) = http2::Builder::new(Tasks(context.tasks.clone()))
+    let (sender, connection) = http2::Builder::new(TrackedExecutor(context.tasks.clone()))
         .timer(TokioTimer::new())
         .keep_alive_interval(timing.keepalive)
         .keep_alive_timeout(timing.keepalive_timeout)
@@ -113,24 +119,24 @@ async fn open(context: &Arc<Context>, addr: &str, to: Option<NodeId>, link: u64)
 
     let wire = Wire::new(sender);
     let own = context.identity();
-    let hello = HelloRequest { who: Who::from(&*own), to, link };
+    let hello = HelloRequest { who: WireIdentity::from(&*own), to, link };
     let reply = wire.hello(hello).await.map_err(|status| http_error(status.message().to_owned()))?;
     if let Some(refusal) = Refusal::from_number(reply.refusal) {
-        return Err(ConnectError::Refused(refusal));
+        return Err(DialError::Refused(refusal));
     }
-    let who = reply.who.ok_or(ConnectError::Refusing(Refusal::NoHandshake))?;
-    let peer = judge(&own, &who.into()).map_err(ConnectError::Refusing)?;
+    let who = reply.who.ok_or(DialError::Refusing(Refusal::NoHandshake))?;
+    let peer = validate(&own, &who.into()).map_err(DialError::Refusing)?;
     if to.is_some() && peer.node != to {
-        return Err(ConnectError::Refusing(Refusal::WrongNode));
+        return Err(DialError::Refusing(Refusal::WrongNode));
     }
     if let Some(node) = peer.node.filter(|_| peer.members) {
-        let member = context.book.member(node).map_err(ConnectError::Refusing)?;
-        member.admit(peer.boot, &over).map_err(ConnectError::Refusing)?;
+        let member = context.registry.member(node).map_err(DialError::Refusing)?;
+        member.admit(peer.boot, &over).map_err(DialError::Refusing)?;
     }
-    Ok(Connection { wire, peer, encrypted, over, _guard: guard })
+    Ok(OutboundConnection { wire, peer, encrypted, over, _guard: guard })
 }
 
-async fn secure(context: &Context, addr: &str, to: Option<NodeId>) -> Result<(BoxIo, bool), ConnectError> {
+async fn secure(context: &PeerContext, addr: &str, to: Option<NodeId>) -> Result<(BoxIo, bool), DialError> {
     let tcp = dial(addr).await?;
     let (mode, Some(store)) = (context.settings.tls_mode(), &context.tls) else { return Ok((Box::new(tcp), false)) };
     match (encrypt(tcp, &store.current(), to).await, mode) {
@@ -142,14 +148,14 @@ async fn secure(context: &Context, addr: &str, to: Option<NodeId>) -> Result<(Bo
     }
 }
 
-async fn dial(addr: &str) -> Result<TcpStream, ConnectError> {
-    let tcp = TcpStream::connect(addr).await.map_err(ConnectError::Tcp)?;
-    tcp.set_nodelay(true).map_err(ConnectError::Tcp)?;
+async fn dial(addr: &str) -> Result<TcpStream, DialError> {
+    let tcp = TcpStream::connect(addr).await.map_err(DialError::Tcp)?;
+    tcp.set_nodelay(true).map_err(DialError::Tcp)?;
     Ok(tcp)
 }
 
-async fn encrypt(tcp: TcpStream, material: &Material, to: Option<NodeId>) -> Result<BoxIo, ConnectError> {
-    let config = material.client(to).map_err(|error| ConnectError::Tls(error.to_string()))?;
+async fn encrypt(tcp: TcpStream, material: &Material, to: Option<NodeId>) -> Result<BoxIo, DialError> {
+    let config = material.client(to).map_err(|error| DialError::Tls(error.to_string()))?;
     let tls = TlsConnector::from(config).connect(server_name(), tcp).await;
-    Ok(Box::new(tls.map_err(|error| ConnectError::Tls(error.to_string()))?))
+    Ok(Box::new(tls.map_err(|error| DialError::Tls(error.to_string()))?))
 }

@@ -26,23 +26,23 @@ pub struct StreamCut {
 
 /// The parts of a transfer, in order. The sender runs at most one window ahead of the reader.
 pub struct PartStream {
-    pieces: Source,
+    pieces: PartSource,
     complete: bool,
 }
 
-enum Source {
+enum PartSource {
     Wire(Box<Streaming<StreamPiece>>),
     Given(Pin<Box<dyn Stream<Item = Result<Bytes, StreamCut>> + Send>>),
 }
 
 impl PartStream {
     pub(crate) fn new(pieces: Streaming<StreamPiece>) -> Self {
-        Self { pieces: Source::Wire(Box::new(pieces)), complete: false }
+        Self { pieces: PartSource::Wire(Box::new(pieces)), complete: false }
     }
 
     /// Wraps a local stream, for calling a service without a connection.
     pub fn of(parts: impl Stream<Item = Result<Bytes, StreamCut>> + Send + 'static) -> Self {
-        Self { pieces: Source::Given(Box::pin(parts)), complete: false }
+        Self { pieces: PartSource::Given(Box::pin(parts)), complete: false }
     }
 
     /// The next part; `None` after the last one of a complete transfer.
@@ -54,8 +54,8 @@ impl PartStream {
             return Ok(None);
         }
         let pieces = match &mut self.pieces {
-            Source::Wire(pieces) => pieces,
-            Source::Given(parts) => return poll_fn(|cx| parts.as_mut().poll_next(cx)).await.transpose(),
+            PartSource::Wire(pieces) => pieces,
+            PartSource::Given(parts) => return poll_fn(|cx| parts.as_mut().poll_next(cx)).await.transpose(),
         };
         match pieces.message().await {
             Ok(Some(StreamPiece { end: true, .. })) => {
@@ -80,17 +80,17 @@ impl std::fmt::Debug for PartStream {
 pub(crate) struct TooLarge(Arc<(AtomicBool, Notify)>);
 
 impl TooLarge {
-    fn tell(&self) {
+    fn signal(&self) {
         self.0.0.store(true, Ordering::Release);
         self.0.1.notify_one();
     }
 
-    fn is_told(&self) -> bool {
+    fn is_signalled(&self) -> bool {
         self.0.0.load(Ordering::Acquire)
     }
 
-    pub(crate) async fn told(&self) {
-        while !self.is_told() {
+    pub(crate) async fn signalled(&self) {
+        while !self.is_signalled() {
             self.0.1.notified().await;
         }
     }
@@ -122,12 +122,12 @@ impl<P: Stream<Item = Bytes>> Stream for Pieces<P> {
         if self.ended {
             return Poll::Ready(None);
         }
-        if self.too_large.is_told() {
+        if self.too_large.is_signalled() {
             return Poll::Pending;
         }
         match self.parts.as_mut().poll_next(cx) {
             Poll::Ready(Some(part)) if part.len() > self.bytes_max => {
-                self.too_large.tell();
+                self.too_large.signal();
                 Poll::Pending
             }
             Poll::Ready(Some(part)) => Poll::Ready(Some(StreamPiece { part, ..StreamPiece::default() })),

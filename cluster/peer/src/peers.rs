@@ -17,14 +17,14 @@ use tokio_util::sync::DropGuard;
 
 use crate::{
     bound::{Bound, Lasts},
-    context::Context,
+    context::PeerContext,
     error::{AskError, NotSent, PeerError, SendError},
     identity::{Identity, NodeId},
-    link::{self, Slot},
+    link::{self, PeerLink},
     listen,
     outbound::connect,
     parts::{Pieces, TooLarge},
-    service::{Events, Service},
+    service::{LinkEvents, Service},
     settings::{PeerSettings, TlsMode},
     tls::TlsStore,
 };
@@ -35,16 +35,16 @@ const STOP_TIME: Duration = Duration::from_secs(5);
 /// A shared handle to a node's transport. The transport ends with [`stop`](Self::stop), or when all handles are
 /// dropped, including the service's.
 #[derive(Clone)]
-pub struct Peers(Arc<Inner>);
+pub struct Peers(Arc<PeersInner>);
 
-struct Inner {
-    context: Arc<Context>,
+struct PeersInner {
+    context: Arc<PeerContext>,
     runtime: Handle,
     /// Cleared on stop, because the service may hold a handle to the transport.
-    events: Mutex<Option<Arc<dyn Events>>>,
+    events: Mutex<Option<Arc<dyn LinkEvents>>>,
     roster: Mutex<Roster>,
     /// The current peers, outside the roster so that senders do not contend for its lock.
-    slots: RwLock<HashMap<NodeId, Arc<Slot>>>,
+    slots: RwLock<HashMap<NodeId, Arc<PeerLink>>>,
     _stop: DropGuard,
 }
 
@@ -53,7 +53,7 @@ struct Inner {
 struct Roster {
     wanted: BTreeMap<NodeId, String>,
     /// All current and former peers. Each has a task.
-    slots: HashMap<NodeId, Arc<Slot>>,
+    slots: HashMap<NodeId, Arc<PeerLink>>,
 }
 
 /// The connection status of one peer, for operators.
@@ -108,10 +108,10 @@ impl Peers {
             tokio::net::TcpListener::from_std(listener).map_err(listen_error)?
         };
         crate::metrics::register();
-        let context = Arc::new(Context::new(identity, settings, tls));
+        let context = Arc::new(PeerContext::new(identity, settings, tls));
         let service = Arc::new(service);
         context.tasks.spawn_on(listen::run(listener, context.clone(), service.clone()), runtime);
-        Ok(Self(Arc::new(Inner {
+        Ok(Self(Arc::new(PeersInner {
             _stop: context.stop.clone().drop_guard(),
             context,
             runtime: runtime.clone(),
@@ -154,7 +154,7 @@ impl Peers {
     /// Ends all connections with a node that was removed, and refuses it until the process ends. The caller repeats this
     /// after a restart.
     pub fn ban(&self, node: NodeId) {
-        match self.0.context.book.member(node) {
+        match self.0.context.registry.member(node) {
             Ok(member) => member.ban(),
             Err(refusal) => tracing::error!(node, %refusal, "the removed node cannot be banned"),
         }
@@ -187,17 +187,17 @@ impl Peers {
         result
     }
 
-    async fn ask_slot(&self, slot: &Slot, request: Bytes, lasts: Lasts, time: Duration) -> Result<Bytes, AskError> {
+    async fn ask_slot(&self, slot: &PeerLink, request: Bytes, lasts: Lasts, time: Duration) -> Result<Bytes, AskError> {
         self.check_size(&request)?;
-        let _place = slot.places.take(lasts, request.len()).map_err(AskError::NotSent)?;
+        let _permit = slot.permits.take(lasts, request.len()).map_err(AskError::NotSent)?;
         let wire = slot.wire().ok_or(AskError::NotSent(NotSent::NotConnected))?;
         let asked = async {
             if lasts == Lasts::Moment {
                 return wire.ask(request).await;
             }
-            let seat = slot.lines.seat(slot.node, || slot.connected_address(), &self.0.context, &self.0.runtime);
-            let seat = seat.await.map_err(AskError::NotSent)?;
-            seat.ask(request).await
+            let lease = slot.pool.lease(slot.node, || slot.connected_address(), &self.0.context, &self.0.runtime);
+            let lease = lease.await.map_err(AskError::NotSent)?;
+            lease.ask(request).await
         };
         timeout(time, asked).await.unwrap_or_else(|_| Err(late(time)))
     }
@@ -235,7 +235,7 @@ impl Peers {
         tokio::select! {
             biased;
             result = connection.wire.stream(pieces) => result,
-            () = too_large.told() => Err(AskError::Unknown(format!("a part is larger than {limit} bytes"))),
+            () = too_large.signalled() => Err(AskError::Unknown(format!("a part is larger than {limit} bytes"))),
         }
     }
 
@@ -265,9 +265,9 @@ impl Peers {
     #[must_use]
     pub fn full(&self) -> Vec<(NodeId, Bound)> {
         let slots = self.0.slots.read().expect("the lock is not poisoned");
-        let of = |slot: &Slot| {
+        let of = |slot: &PeerLink| {
             let frames = slot.queue.is_full().then_some(Bound::Frames);
-            frames.into_iter().chain(slot.places.full().map(Bound::Requests)).map(|bound| (slot.node, bound)).collect()
+            frames.into_iter().chain(slot.permits.full().map(Bound::Requests)).map(|bound| (slot.node, bound)).collect()
         };
         slots.values().flat_map(|slot| -> Vec<_> { of(slot) }).collect()
     }
@@ -284,7 +284,7 @@ impl Peers {
         }
     }
 
-    fn slot(&self, node: NodeId) -> Option<Arc<Slot>> {
+    fn slot(&self, node: NodeId) -> Option<Arc<PeerLink>> {
         self.0.slots.read().expect("the lock is not poisoned").get(&node).cloned()
     }
 
@@ -298,21 +298,21 @@ impl Peers {
         let Roster { wanted, slots } = roster;
         let events = self.0.events.lock().expect("the lock is not poisoned").clone();
         let Some(events) = events else { return };
-        let mut present: HashMap<NodeId, Arc<Slot>> = HashMap::new();
+        let mut present: HashMap<NodeId, Arc<PeerLink>> = HashMap::new();
         for (node, addr) in wanted.iter().filter(|(node, _)| Some(**node) != own) {
             let slot = slots.entry(*node).or_insert_with(|| {
-                let slot = Arc::new(Slot::new(*node, &context.settings));
+                let slot = Arc::new(PeerLink::new(*node, &context.settings));
                 let task = link::run(slot.clone(), context.clone(), events.clone());
                 context.tasks.spawn_on(task, &self.0.runtime);
                 slot
             });
-            slot.aim(Some(addr));
+            slot.set_address(Some(addr));
             present.insert(*node, slot.clone());
         }
         for (_, gone) in slots.iter().filter(|(node, _)| !present.contains_key(node)) {
-            gone.aim(None);
+            gone.set_address(None);
         }
-        let wakeups = present.iter().map(|(node, slot)| (*node, slot.heard.clone())).collect();
+        let wakeups = present.iter().map(|(node, slot)| (*node, slot.reachable.clone())).collect();
         *context.wakeups.write().expect("the lock is not poisoned") = wakeups;
         *self.0.slots.write().expect("the lock is not poisoned") = present;
     }

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use futures_core::Stream;
 
-use crate::{bound::LastRefusal, error::SendError, message::FrameBatch, metrics::Outgoing, settings::Limits};
+use crate::{bound::LastRefusal, error::SendError, message::FrameBatch, metrics::OutboundMetrics, settings::Limits};
 
 /// A batch is full with the frame that reaches this.
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
@@ -19,15 +19,15 @@ const BATCH_FRAMES: usize = 8_192;
 const FRAME_OVERHEAD_BYTES: usize = 32;
 
 /// A bounded queue that is open while the peer is connected. Queued frames are dropped on disconnect.
-pub(crate) struct Queue {
+pub(crate) struct FrameQueue {
     limits: Limits,
-    metrics: Arc<Outgoing>,
+    metrics: Arc<OutboundMetrics>,
     refusal: LastRefusal,
-    state: Mutex<State>,
+    state: Mutex<FrameQueueState>,
 }
 
 #[derive(Default)]
-struct State {
+struct FrameQueueState {
     /// Counts the openings; a writer of an earlier one gets nothing.
     opening: u64,
     open: bool,
@@ -36,12 +36,12 @@ struct State {
     writer: Option<Waker>,
 }
 
-impl Queue {
-    pub(crate) fn new(limits: Limits, metrics: Arc<Outgoing>) -> Self {
+impl FrameQueue {
+    pub(crate) fn new(limits: Limits, metrics: Arc<OutboundMetrics>) -> Self {
         Self { limits, metrics, refusal: LastRefusal::default(), state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, FrameQueueState> {
         self.state.lock().expect("the lock is not poisoned")
     }
 
@@ -110,7 +110,7 @@ impl Queue {
 
 /// Yields the queued frames in batches until the queue closes.
 pub(crate) struct Batches {
-    queue: Arc<Queue>,
+    queue: Arc<FrameQueue>,
     opening: u64,
 }
 
@@ -140,7 +140,7 @@ impl Stream for Batches {
     }
 }
 
-impl State {
+impl FrameQueueState {
     fn take_batch(&mut self) -> (Vec<Bytes>, usize) {
         if self.bytes <= BATCH_BYTES && self.frames.len() <= BATCH_FRAMES {
             let bytes = std::mem::take(&mut self.bytes);
@@ -163,9 +163,9 @@ impl State {
 mod tests {
     use super::*;
 
-    fn queue(queue_bytes: usize, queue_frames: usize) -> Arc<Queue> {
+    fn queue(queue_bytes: usize, queue_frames: usize) -> Arc<FrameQueue> {
         let limits = Limits { queue_bytes, queue_frames, frame_bytes: 1 << 20, ..Limits::default() };
-        Arc::new(Queue::new(limits, Arc::new(Outgoing::new(1))))
+        Arc::new(FrameQueue::new(limits, Arc::new(OutboundMetrics::new(1))))
     }
 
     fn poll(batches: &mut Batches) -> Poll<Option<Vec<Bytes>>> {

@@ -97,8 +97,8 @@ pub(crate) struct Agreement {
     pub(crate) members: bool,
 }
 
-/// Checks a peer's identity against this node's. The [book](crate::book) makes the checks that depend on earlier connections.
-pub(crate) fn judge(own: &Identity, other: &Identity) -> Result<Agreement, Refusal> {
+/// Checks a peer's identity against this node's. The [registry](crate::registry) makes the checks that depend on earlier connections.
+pub(crate) fn validate(own: &Identity, other: &Identity) -> Result<Agreement, Refusal> {
     if let (Some(ours), Some(theirs)) = (&own.cluster_id, &other.cluster_id)
         && ours != theirs
     {
@@ -118,7 +118,7 @@ pub(crate) fn judge(own: &Identity, other: &Identity) -> Result<Agreement, Refus
 }
 
 /// Checks that this node is the caller's intended receiver.
-pub(crate) fn judge_intent(own: &Identity, meant: Option<NodeId>) -> Result<(), Refusal> {
+pub(crate) fn validate_receiver(own: &Identity, meant: Option<NodeId>) -> Result<(), Refusal> {
     match (meant, own.node) {
         (None, _) => Ok(()),
         (Some(_), None) => Err(Refusal::NotJoined),
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn only_members_of_one_cluster_exchange_frames() {
         let own = identity(Some("a"), Some(1));
-        let members = |own: &Identity, other: &Identity| judge(own, other).map(|agreement| agreement.members);
+        let members = |own: &Identity, other: &Identity| validate(own, other).map(|agreement| agreement.members);
         assert_eq!(members(&own, &identity(Some("a"), Some(2))), Ok(true));
         assert_eq!(members(&own, &identity(Some("b"), Some(2))), Err(Refusal::OtherCluster));
         assert_eq!(members(&own, &identity(Some("a"), Some(1))), Err(Refusal::Ourselves));
@@ -169,9 +169,9 @@ mod tests {
 
     #[test]
     fn handshake_for_other_node_is_refused() {
-        assert_eq!(judge_intent(&identity(None, None), None), Ok(()));
-        assert_eq!(judge_intent(&identity(None, None), Some(1)), Err(Refusal::NotJoined));
-        assert_eq!(judge_intent(&identity(None, Some(1)), Some(1)), Ok(()));
-        assert_eq!(judge_intent(&identity(None, Some(1)), Some(2)), Err(Refusal::WrongNode));
+        assert_eq!(validate_receiver(&identity(None, None), None), Ok(()));
+        assert_eq!(validate_receiver(&identity(None, None), Some(1)), Err(Refusal::NotJoined));
+        assert_eq!(validate_receiver(&identity(None, Some(1)), Some(1)), Ok(()));
+        assert_eq!(validate_receiver(&identity(None, Some(1)), Some(2)), Err(Refusal::WrongNode));
     }
 }

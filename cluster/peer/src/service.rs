@@ -77,14 +77,14 @@ pub trait Service: Send + Sync + 'static {
 }
 
 /// The part of a [`Service`] that the outgoing connections need.
-pub(crate) trait Events: Send + Sync + 'static {
+pub(crate) trait LinkEvents: Send + Sync + 'static {
     fn connected(&self, node: NodeId);
     fn disconnected(&self, node: NodeId);
     fn unreached(&self, node: NodeId, refusal: Option<Refusal>, reason: &str);
     fn banned(&self, by: NodeId);
 }
 
-impl<S: Service> Events for S {
+impl<S: Service> LinkEvents for S {
     fn connected(&self, node: NodeId) {
         Service::connected(self, node);
     }

@@ -26,7 +26,7 @@ use webpki::{EndEntityCert, KeyUsage};
 use crate::{
     error::PeerError,
     identity::NodeId,
-    quiet::Quiet,
+    log_once::LogOnce,
     settings::TlsFiles,
     subject::{ANY_NODE, Subject},
 };
@@ -188,7 +188,7 @@ type Stamp = [(SystemTime, u64); 3];
 pub(crate) struct TlsStore {
     files: TlsFiles,
     current: Mutex<(Option<Stamp>, Arc<Material>)>,
-    complaints: Quiet<String>,
+    logged_failures: LogOnce<String>,
 }
 
 impl TlsStore {
@@ -201,7 +201,7 @@ impl TlsStore {
         {
             return Err(PeerError::OtherNode { path: files.certificate, node });
         }
-        Ok(Self { files, current: Mutex::new((stamp, Arc::new(material))), complaints: Quiet::new() })
+        Ok(Self { files, current: Mutex::new((stamp, Arc::new(material))), logged_failures: LogOnce::new() })
     }
 
     /// Returns the TLS material for a new connection, reloading changed files. The check is cheap compared with a
@@ -216,24 +216,24 @@ impl TlsStore {
                 Ok(material) => {
                     tracing::info!(certificate = %self.files.certificate.display(), "node certificates reloaded");
                     *current = (Some(found), Arc::new(material));
-                    self.complaints.forget(|_| true);
+                    self.logged_failures.forget(|_| true);
                 }
-                Err(error) => self.complain(&error),
+                Err(error) => self.report_failure(&error),
             },
-            Err(error) => self.complain(&error),
+            Err(error) => self.report_failure(&error),
         }
         current.1.clone()
     }
 
     pub(crate) fn reload(&self) {
         self.current.lock().expect("the lock is not poisoned").0 = None;
-        self.complaints.forget(|_| true);
+        self.logged_failures.forget(|_| true);
         self.current();
     }
 
-    fn complain(&self, error: &PeerError) {
+    fn report_failure(&self, error: &PeerError) {
         crate::metrics::tls_reload_failed();
-        if self.complaints.first(error.to_string()) {
+        if self.logged_failures.first(error.to_string()) {
             tracing::error!(code = error.code(), %error, "cannot reload the certificates; keeping the previous ones");
         }
     }

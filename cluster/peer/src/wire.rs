@@ -16,13 +16,13 @@ use tonic::{Status, body::Body, client::Grpc};
 use tower::Service;
 
 use crate::{
-    asks::{Asks, REQUEST_BYTES_MAX, read},
     codec::Exact,
     error::{AskError, NotSent},
     message::{
         ASK, ASKS, AnswerBatch, AskReply, AskRequest, FrameBatch, HELLO, HelloReply, HelloRequest, SEND, STREAM,
         SendReply, StreamPiece,
     },
+    multiplex::{REQUEST_BYTES_MAX, RequestMux, read},
     queue::BATCH_BYTES,
     settings::FRAME_BYTES_MAX,
 };
@@ -37,7 +37,7 @@ pub(crate) const HELLO_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct Wire {
     calls: SendRequest<Body>,
     /// Once the other side has opened a stream for small requests.
-    asks: Arc<OnceLock<Asks>>,
+    asks: Arc<OnceLock<RequestMux>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -81,17 +81,17 @@ impl Wire {
     pub(crate) fn share(&self, tasks: &TaskTracker, over: CancellationToken) {
         let wire = self.clone();
         tasks.spawn(async move {
-            let (asks, questions, answered) = Asks::new();
+            let (asks, requests, answered) = RequestMux::new();
             let carried = async {
                 let (path, codec) = (PathAndQuery::from_static(ASKS), Exact::<_, AnswerBatch>::default());
-                let request = tonic::Request::new(questions);
+                let request = tonic::Request::new(requests);
                 // An older build has no such stream.
                 let Ok(answers) = wire.grpc(MESSAGE_BYTES_MAX).streaming(request, path, codec).await else { return };
                 let mut answers = answers.into_inner();
                 // It is set once: a connection has one such task.
                 let _ = wire.asks.set(asks);
                 while let Ok(Some(batch)) = answers.message().await {
-                    answered.give(batch);
+                    answered.dispatch(batch);
                 }
             };
             tokio::select! {

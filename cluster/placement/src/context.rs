@@ -8,7 +8,7 @@ use abide_model::table::NodeState;
 
 use crate::{GroupSeen, Limits, Seen, Wanted};
 
-pub(crate) struct Context<'a> {
+pub(crate) struct PlanContext<'a> {
     pub(crate) wanted: &'a Wanted,
     pub(crate) seen: &'a Seen,
     pub(crate) limits: &'a Limits,
@@ -17,7 +17,7 @@ pub(crate) struct Context<'a> {
     replace_after_ms: u64,
 }
 
-impl<'a> Context<'a> {
+impl<'a> PlanContext<'a> {
     pub(crate) fn new(wanted: &'a Wanted, seen: &'a Seen, limits: &'a Limits) -> Self {
         let factor = usize::try_from(wanted.number(&REPLICATION_FACTOR)).unwrap_or(usize::MAX).max(1);
         Self { wanted, seen, limits, factor, replace_after_ms: wanted.number(&REPLACE_AFTER) }
@@ -55,18 +55,18 @@ impl<'a> Context<'a> {
     }
 
     /// Returns whether a replica is in contact with its leader.
-    pub(crate) fn answers(&self, group: &GroupSeen, replica: ReplicaId) -> bool {
+    pub(crate) fn is_responsive(&self, group: &GroupSeen, replica: ReplicaId) -> bool {
         let active = || group.progress.get(&replica).is_some_and(|progress| progress.active);
         self.is_alive(replica.node) && (group.leader == Some(replica) || active())
     }
 
     pub(crate) fn is_caught_up(&self, group: &GroupSeen, replica: ReplicaId) -> bool {
         let near = group.is_near(replica, self.limits.caught_up_entries);
-        self.answers(group, replica) && group.contains(replica) && near
+        self.is_responsive(group, replica) && group.contains(replica) && near
     }
 
     pub(crate) fn has_quorum(&self, group: &GroupSeen, voters: &BTreeSet<ReplicaId>) -> bool {
-        voters.iter().filter(|voter| self.answers(group, **voter)).count() > voters.len() / 2
+        voters.iter().filter(|voter| self.is_responsive(group, **voter)).count() > voters.len() / 2
     }
 
     pub(crate) fn is_slow(&self, node: NodeId) -> bool {

@@ -15,14 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::NodeState;
 
-use crate::context::Context;
+use crate::context::PlanContext;
 use crate::{Action, GroupSeen};
 
 /// The number of leaders on each open node, excluding meta.
-pub(crate) struct Leads(BTreeMap<NodeId, usize>);
+pub(crate) struct LeaderCounts(BTreeMap<NodeId, usize>);
 
-impl Leads {
-    pub(crate) fn of(cx: &Context<'_>) -> Self {
+impl LeaderCounts {
+    pub(crate) fn of(cx: &PlanContext<'_>) -> Self {
         let open = cx.wanted.nodes.keys().copied().filter(|node| cx.is_open(*node));
         let mut leads: BTreeMap<NodeId, usize> = open.map(|node| (node, 0)).collect();
         for (partition, group) in &cx.seen.groups {
@@ -54,15 +54,15 @@ impl Leads {
     /// Transfers leadership to the best successor.
     pub(crate) fn hand_over(
         &mut self,
-        cx: &Context<'_>,
+        cx: &PlanContext<'_>,
         partition: PartitionId,
         leader: ReplicaId,
-        heirs: impl IntoIterator<Item = ReplicaId>,
+        successors: impl IntoIterator<Item = ReplicaId>,
     ) -> Option<Action> {
         let pinned = cx.wanted.placements.get(&partition).and_then(|row| row.pinned_node());
-        let to = heirs.into_iter().min_by_key(|heir| {
-            let (open, slow) = (cx.is_open(heir.node), cx.is_slow(heir.node));
-            (!open, slow, Some(heir.node) != pinned, self.on(heir.node), *heir)
+        let to = successors.into_iter().min_by_key(|successor| {
+            let (open, slow) = (cx.is_open(successor.node), cx.is_slow(successor.node));
+            (!open, slow, Some(successor.node) != pinned, self.on(successor.node), *successor)
         })?;
         self.moved(partition, leader.node, to.node);
         Some(Action::Transfer { partition, leader: leader.node, to })
@@ -70,17 +70,17 @@ impl Leads {
 }
 
 /// Returns the groups that have a leader and are not `busy`.
-fn free<'a>(cx: &Context<'a>, busy: &BTreeSet<PartitionId>) -> BTreeMap<PartitionId, (&'a GroupSeen, ReplicaId)> {
+fn free<'a>(cx: &PlanContext<'a>, busy: &BTreeSet<PartitionId>) -> BTreeMap<PartitionId, (&'a GroupSeen, ReplicaId)> {
     let free = cx.wanted.placements.keys().filter(|partition| !busy.contains(partition));
     free.filter_map(|partition| Some((*partition, cx.led(*partition)?))).collect()
 }
 
 /// Moves leaders off inactive nodes and marks their groups busy. This precedes all other steps.
-pub(crate) fn urgent(cx: &Context<'_>, busy: &mut BTreeSet<PartitionId>, leads: &mut Leads) -> Vec<Action> {
+pub(crate) fn urgent(cx: &PlanContext<'_>, busy: &mut BTreeSet<PartitionId>, leads: &mut LeaderCounts) -> Vec<Action> {
     let mut actions = Vec::new();
     for (partition, (group, leader)) in free(cx, busy) {
         if cx.state(leader.node) != NodeState::Active
-            && let Some(action) = leads.hand_over(cx, partition, leader, heirs(cx, partition, group, leader))
+            && let Some(action) = leads.hand_over(cx, partition, leader, successors(cx, partition, group, leader))
         {
             actions.push(action);
             busy.insert(partition);
@@ -90,7 +90,7 @@ pub(crate) fn urgent(cx: &Context<'_>, busy: &mut BTreeSet<PartitionId>, leads: 
 }
 
 /// Plans a few transfers for pins and balance. Skips busy groups and new leaders.
-pub(crate) fn transfers(cx: &Context<'_>, busy: &BTreeSet<PartitionId>, leads: &mut Leads) -> Vec<Action> {
+pub(crate) fn transfers(cx: &PlanContext<'_>, busy: &BTreeSet<PartitionId>, leads: &mut LeaderCounts) -> Vec<Action> {
     let mut free = free(cx, busy);
     let mut actions = Vec::new();
     free.retain(|_, (group, _)| group.leader_since_ms >= cx.limits.settle_ms);
@@ -101,7 +101,9 @@ pub(crate) fn transfers(cx: &Context<'_>, busy: &BTreeSet<PartitionId>, leads: &
         if leader.node == pinned {
             return false;
         }
-        let Some(to) = quick_heirs(cx, *partition, group, *leader).into_iter().find(|heir| heir.node == pinned) else {
+        let Some(to) =
+            fast_successors(cx, *partition, group, *leader).into_iter().find(|successor| successor.node == pinned)
+        else {
             return true;
         };
         if left > 0 {
@@ -116,32 +118,37 @@ pub(crate) fn transfers(cx: &Context<'_>, busy: &BTreeSet<PartitionId>, leads: &
 }
 
 /// Returns the replicas that could take over leadership and will stay on their nodes.
-fn heirs(cx: &Context<'_>, partition: PartitionId, group: &GroupSeen, leader: ReplicaId) -> Vec<ReplicaId> {
+fn successors(cx: &PlanContext<'_>, partition: PartitionId, group: &GroupSeen, leader: ReplicaId) -> Vec<ReplicaId> {
     let wanted = cx.wanted.placements.get(&partition).into_iter().flat_map(|row| row.wanted());
     wanted.filter(|replica| *replica != leader && cx.can_lead(group, *replica)).collect()
 }
 
-fn quick_heirs(cx: &Context<'_>, partition: PartitionId, group: &GroupSeen, leader: ReplicaId) -> Vec<ReplicaId> {
-    let mut heirs = heirs(cx, partition, group, leader);
-    heirs.retain(|heir| !cx.is_slow(heir.node));
-    heirs
+fn fast_successors(
+    cx: &PlanContext<'_>,
+    partition: PartitionId,
+    group: &GroupSeen,
+    leader: ReplicaId,
+) -> Vec<ReplicaId> {
+    let mut successors = successors(cx, partition, group, leader);
+    successors.retain(|successor| !cx.is_slow(successor.node));
+    successors
 }
 
 /// Moves up to `left` leaders until node counts differ by at most one. Uses two hops if no direct move exists.
 fn balance(
-    cx: &Context<'_>,
+    cx: &PlanContext<'_>,
     free: BTreeMap<PartitionId, (&GroupSeen, ReplicaId)>,
-    leads: &mut Leads,
+    leads: &mut LeaderCounts,
     mut left: usize,
     actions: &mut Vec<Action>,
 ) {
     // The leader and its possible successors, by partition.
     let mut moves: BTreeMap<PartitionId, (ReplicaId, Vec<ReplicaId>)> = free
         .into_iter()
-        .map(|(partition, (group, leader))| (partition, (leader, quick_heirs(cx, partition, group, leader))))
+        .map(|(partition, (group, leader))| (partition, (leader, fast_successors(cx, partition, group, leader))))
         .collect();
     while left > 0 {
-        let chain = direct(&moves, leads).or_else(|| if left >= 2 { by_way_of_another(&moves, leads) } else { None });
+        let chain = direct(&moves, leads).or_else(|| if left >= 2 { two_hops(&moves, leads) } else { None });
         let Some(chain) = chain else { break };
         for (partition, to) in chain {
             if let Some((leader, _)) = moves.remove(&partition) {
@@ -155,21 +162,21 @@ fn balance(
 type Moves = BTreeMap<PartitionId, (ReplicaId, Vec<ReplicaId>)>;
 
 /// Returns the single move that improves the balance most.
-fn direct(moves: &Moves, leads: &Leads) -> Option<Vec<(PartitionId, ReplicaId)>> {
+fn direct(moves: &Moves, leads: &LeaderCounts) -> Option<Vec<(PartitionId, ReplicaId)>> {
     let mut best: Option<(usize, PartitionId, ReplicaId)> = None;
-    for (partition, (leader, heirs)) in moves {
-        for heir in heirs {
-            let gain = leads.on(leader.node).saturating_sub(leads.on(heir.node));
+    for (partition, (leader, successors)) in moves {
+        for successor in successors {
+            let gain = leads.on(leader.node).saturating_sub(leads.on(successor.node));
             if gain >= 2 && best.is_none_or(|(most, ..)| gain > most) {
-                best = Some((gain, *partition, *heir));
+                best = Some((gain, *partition, *successor));
             }
         }
     }
-    best.map(|(_, partition, heir)| vec![(partition, heir)])
+    best.map(|(_, partition, successor)| vec![(partition, successor)])
 }
 
 /// Returns two moves through an intermediate node.
-fn by_way_of_another(moves: &Moves, leads: &Leads) -> Option<Vec<(PartitionId, ReplicaId)>> {
+fn two_hops(moves: &Moves, leads: &LeaderCounts) -> Option<Vec<(PartitionId, ReplicaId)>> {
     let (least, most) = (leads.0.values().min()?, leads.0.values().max()?);
     if most - least < 2 {
         return None;
@@ -178,13 +185,13 @@ fn by_way_of_another(moves: &Moves, leads: &Leads) -> Option<Vec<(PartitionId, R
     for (partition, (leader, _)) in moves {
         by_node.entry(leader.node).or_default().push(*partition);
     }
-    for (first, (leader, heirs)) in moves {
-        for between in heirs {
+    for (first, (leader, successors)) in moves {
+        for between in successors {
             for second in by_node.get(&between.node).into_iter().flatten() {
-                let (_, heirs) = &moves[second];
-                let even = |heir: &&ReplicaId| leads.on(leader.node) >= leads.on(heir.node) + 2;
-                if let Some(heir) = heirs.iter().find(even) {
-                    return Some(vec![(*first, *between), (*second, *heir)]);
+                let (_, successors) = &moves[second];
+                let even = |successor: &&ReplicaId| leads.on(leader.node) >= leads.on(successor.node) + 2;
+                if let Some(successor) = successors.iter().find(even) {
+                    return Some(vec![(*first, *between), (*second, *successor)]);
                 }
             }
         }

@@ -15,14 +15,14 @@ use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::PlacementRow;
 
 use crate::GroupSeen;
-use crate::context::{Context, odd};
+use crate::context::{PlanContext, odd};
 use crate::spread::in_zone;
 
 const META_VOTERS_MAX: usize = 5;
 
 /// The next membership step of a group.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum MembershipStep {
     /// The group has the wanted members.
     Settled,
     /// No step is possible now.
@@ -38,18 +38,18 @@ pub(crate) enum Step {
     },
     /// Transfer leadership first.
     HandOver {
-        heirs: BTreeSet<ReplicaId>,
+        successors: BTreeSet<ReplicaId>,
     },
 }
 
 pub(crate) fn step(
-    cx: &Context<'_>,
+    cx: &PlanContext<'_>,
     partition: PartitionId,
     row: &PlacementRow,
     (group, leader): (&GroupSeen, ReplicaId),
-) -> Step {
+) -> MembershipStep {
     if !cx.has_quorum(group, &group.voters) {
-        return Step::Wait;
+        return MembershipStep::Wait;
     }
     let wanted: BTreeSet<ReplicaId> = row.wanted().collect();
     let missing: BTreeSet<ReplicaId> = wanted.iter().copied().filter(|replica| !group.contains(*replica)).collect();
@@ -58,7 +58,7 @@ pub(crate) fn step(
     let joining: Vec<ReplicaId> = missing.iter().filter(free).copied().collect();
     if !joining.is_empty() {
         let learners = followers.into_iter().chain(joining).collect();
-        return Step::Join { voters: group.voters.clone(), learners };
+        return MembershipStep::Join { voters: group.voters.clone(), learners };
     }
 
     let waits = |node: NodeId| missing.iter().any(|replica| replica.node == node) && group.on(node).is_some();
@@ -74,35 +74,35 @@ pub(crate) fn step(
     let ready = |replica: &ReplicaId| group.voters.contains(replica) || cx.is_caught_up(group, *replica);
     if goal.is_empty() || !goal.iter().all(ready) || !cx.has_quorum(group, &goal) {
         if followers != group.learners {
-            return Step::Change { voters: group.voters.clone(), learners: followers };
+            return MembershipStep::Change { voters: group.voters.clone(), learners: followers };
         }
-        return Step::Wait;
+        return MembershipStep::Wait;
     }
     let rest: BTreeSet<ReplicaId> =
         wanted.iter().copied().filter(|replica| group.contains(*replica) && !goal.contains(replica)).collect();
     if goal == group.voters && rest == group.learners {
-        return if missing.is_empty() { Step::Settled } else { Step::Wait };
+        return if missing.is_empty() { MembershipStep::Settled } else { MembershipStep::Wait };
     }
     if goal.contains(&leader) {
-        return Step::Change { voters: goal, learners: rest };
+        return MembershipStep::Change { voters: goal, learners: rest };
     }
-    let heirs: BTreeSet<ReplicaId> = goal
+    let successors: BTreeSet<ReplicaId> = goal
         .iter()
         .copied()
         .filter(|replica| group.voters.contains(replica) && cx.is_caught_up(group, *replica))
         .collect();
-    if !heirs.is_empty() {
-        return Step::HandOver { heirs };
+    if !successors.is_empty() {
+        return MembershipStep::HandOver { successors };
     }
     let mut beside = goal;
     beside.insert(leader);
     let learners = rest.into_iter().filter(|replica| *replica != leader).collect();
-    if beside == group.voters { Step::Wait } else { Step::Change { voters: beside, learners } }
+    if beside == group.voters { MembershipStep::Wait } else { MembershipStep::Change { voters: beside, learners } }
 }
 
 /// Returns the next voters. If a wanted replica waits for an old voter to leave its node, the old voter takes its place.
 fn goal(
-    cx: &Context<'_>,
+    cx: &PlanContext<'_>,
     partition: PartitionId,
     wanted: &BTreeSet<ReplicaId>,
     (group, leader): (&GroupSeen, ReplicaId),
@@ -118,7 +118,7 @@ fn goal(
 
 /// Chooses the voters, preferring replicas on usable nodes and current voters. A short outage therefore costs no replica its vote.
 fn voters(
-    cx: &Context<'_>,
+    cx: &PlanContext<'_>,
     partition: PartitionId,
     wanted: &BTreeSet<ReplicaId>,
     (group, leader): (&GroupSeen, ReplicaId),
@@ -144,12 +144,12 @@ fn voters(
 }
 
 /// Returns whether a replica that joined is still catching up.
-pub(crate) fn is_joining(cx: &Context<'_>, row: &PlacementRow, group: &GroupSeen) -> bool {
+pub(crate) fn is_joining(cx: &PlanContext<'_>, row: &PlacementRow, group: &GroupSeen) -> bool {
     let behind = |replica: &ReplicaId| cx.is_alive(replica.node) && !cx.is_caught_up(group, *replica);
     row.wanted().any(|replica| group.learners.contains(&replica) && behind(&replica))
 }
 
 /// Returns whether a wanted replica on a reachable node has yet to join.
-pub(crate) fn lacks_members(cx: &Context<'_>, row: &PlacementRow, group: &GroupSeen) -> bool {
+pub(crate) fn lacks_members(cx: &PlanContext<'_>, row: &PlacementRow, group: &GroupSeen) -> bool {
     row.wanted().any(|replica| !group.contains(replica) && cx.is_alive(replica.node))
 }

@@ -6,17 +6,17 @@ use abide_model::command::{MetaAction, MetaOrder};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::{NodeState, PlacementRow};
 
-use crate::context::Context;
-use crate::leaders::{self, Leads};
-use crate::members::{self, Step};
-use crate::spread::{self, Loads};
+use crate::context::PlanContext;
+use crate::leaders::{self, LeaderCounts};
+use crate::members::{self, MembershipStep};
+use crate::spread::{self, ReplicaCounts};
 use crate::{Action, Limits, Seen, Wanted, target};
 
 /// Returns the next steps, or none if the cluster is settled or blocked. The meta leader calls this periodically.
 #[must_use]
 pub fn plan(wanted: &Wanted, seen: &Seen, limits: &Limits) -> Vec<Action> {
-    let cx = Context::new(wanted, seen, limits);
-    let (mut busy, mut leads) = (BTreeSet::new(), Leads::of(&cx));
+    let cx = PlanContext::new(wanted, seen, limits);
+    let (mut busy, mut leads) = (BTreeSet::new(), LeaderCounts::of(&cx));
     let mut actions = leaders::urgent(&cx, &mut busy, &mut leads);
     actions.extend(place(&cx, &mut busy));
     let settled = change_members(&cx, &mut busy, &mut leads, &mut actions);
@@ -41,7 +41,7 @@ pub fn is_empty(wanted: &Wanted, seen: &Seen, node: NodeId) -> bool {
 }
 
 /// Meta first, then the others in their order.
-fn in_order<'a>(cx: &Context<'a>) -> impl Iterator<Item = (PartitionId, &'a PlacementRow)> + use<'a> {
+fn in_order<'a>(cx: &PlanContext<'a>) -> impl Iterator<Item = (PartitionId, &'a PlacementRow)> + use<'a> {
     let placements = &cx.wanted.placements;
     let meta = placements.get_key_value(&PartitionId::META);
     let others = placements.iter().filter(|(partition, _)| **partition != PartitionId::META);
@@ -53,8 +53,8 @@ fn placed(partition: PartitionId, row: &PlacementRow, nodes: &BTreeSet<NodeId>) 
 }
 
 /// Updates outdated placements and marks their partitions busy.
-fn place(cx: &Context<'_>, busy: &mut BTreeSet<PartitionId>) -> Vec<Action> {
-    let mut loads = Loads::of(cx);
+fn place(cx: &PlanContext<'_>, busy: &mut BTreeSet<PartitionId>) -> Vec<Action> {
+    let mut loads = ReplicaCounts::of(cx);
     let mut actions = Vec::new();
     for (partition, row) in in_order(cx) {
         let Some(led) = cx.led(partition).filter(|_| !busy.contains(&partition)) else { continue };
@@ -76,9 +76,9 @@ fn place(cx: &Context<'_>, busy: &mut BTreeSet<PartitionId>) -> Vec<Action> {
 
 /// Plans membership steps and marks their groups busy. Returns whether all groups are settled.
 fn change_members(
-    cx: &Context<'_>,
+    cx: &PlanContext<'_>,
     busy: &mut BTreeSet<PartitionId>,
-    leads: &mut Leads,
+    leads: &mut LeaderCounts,
     actions: &mut Vec<Action>,
 ) -> bool {
     let mut settled = true;
@@ -97,10 +97,10 @@ fn change_members(
             continue;
         };
         let step = members::step(cx, partition, row, (group, leader));
-        settled &= step == Step::Settled;
+        settled &= step == MembershipStep::Settled;
         let (voters, learners) = match step {
-            Step::Settled | Step::Wait => continue,
-            Step::Join { voters, learners } => {
+            MembershipStep::Settled | MembershipStep::Wait => continue,
+            MembershipStep::Join { voters, learners } => {
                 if partition != PartitionId::META {
                     let counted = members::is_joining(cx, row, group);
                     if !meta_is_everywhere || (!counted && joining >= cx.limits.joining_max) {
@@ -110,9 +110,9 @@ fn change_members(
                 }
                 (voters, learners)
             }
-            Step::Change { voters, learners } => (voters, learners),
-            Step::HandOver { heirs } => {
-                actions.extend(leads.hand_over(cx, partition, leader, heirs));
+            MembershipStep::Change { voters, learners } => (voters, learners),
+            MembershipStep::HandOver { successors } => {
+                actions.extend(leads.hand_over(cx, partition, leader, successors));
                 busy.insert(partition);
                 continue;
             }

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::id::{NodeId, PartitionId};
 
-use crate::context::Context;
+use crate::context::PlanContext;
 
 /// How many partitions are wanted on each node; meta, which is everywhere, does not count.
-pub(crate) struct Loads(BTreeMap<NodeId, usize>);
+pub(crate) struct ReplicaCounts(BTreeMap<NodeId, usize>);
 
-impl Loads {
-    pub(crate) fn of(cx: &Context<'_>) -> Self {
+impl ReplicaCounts {
+    pub(crate) fn of(cx: &PlanContext<'_>) -> Self {
         let mut loads = BTreeMap::new();
         for (partition, row) in &cx.wanted.placements {
             if *partition != PartitionId::META {
@@ -39,16 +39,16 @@ impl Loads {
 }
 
 /// How many of `nodes` are in the zone of `node`.
-pub(crate) fn in_zone<'n>(cx: &Context<'_>, nodes: impl IntoIterator<Item = &'n NodeId>, node: NodeId) -> usize {
+pub(crate) fn in_zone<'n>(cx: &PlanContext<'_>, nodes: impl IntoIterator<Item = &'n NodeId>, node: NodeId) -> usize {
     let zone = cx.zone(node);
     nodes.into_iter().filter(|other| cx.zone(**other) == zone).count()
 }
 
 /// Returns up to [`crate::Limits::joining_max`] moves that balance zones first, then nodes. Each strictly improves the
 /// balance, so they terminate.
-pub(crate) fn improvements(cx: &Context<'_>) -> Vec<(PartitionId, BTreeSet<NodeId>)> {
+pub(crate) fn improvements(cx: &PlanContext<'_>) -> Vec<(PartitionId, BTreeSet<NodeId>)> {
     let open: Vec<NodeId> = cx.wanted.nodes.keys().copied().filter(|node| cx.is_open(*node)).collect();
-    let mut loads = Loads::of(cx);
+    let mut loads = ReplicaCounts::of(cx);
     let mut moves: Vec<(PartitionId, BTreeSet<NodeId>)> = Vec::new();
     let one_zone = open.windows(2).all(|pair| cx.zone(pair[0]) == cx.zone(pair[1]));
     let least = open.iter().map(|node| loads.on(*node)).min().unwrap_or_default();

@@ -7,22 +7,22 @@ use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::{NodeState, PlacementRow};
 
 use crate::GroupSeen;
-use crate::context::{Context, odd};
-use crate::spread::{Loads, in_zone};
+use crate::context::{PlanContext, odd};
+use crate::spread::{ReplicaCounts, in_zone};
 
 /// The nodes on which `partition` is wanted.
 pub(crate) fn nodes(
-    cx: &Context<'_>,
+    cx: &PlanContext<'_>,
     partition: PartitionId,
     row: &PlacementRow,
     (group, leader): (&GroupSeen, ReplicaId),
-    loads: &Loads,
+    loads: &ReplicaCounts,
 ) -> BTreeSet<NodeId> {
     if partition == PartitionId::META {
         return cx.wanted.nodes.keys().copied().filter(|node| cx.state(*node) != NodeState::Removed).collect();
     }
     let holders: BTreeSet<NodeId> = row.wanted().map(|replica| replica.node).collect();
-    let stays = |node: &NodeId| cx.is_usable(*node) && !is_alone_with_itself(row, group, *node);
+    let stays = |node: &NodeId| cx.is_usable(*node) && !is_blocked_by_only_voter(row, group, *node);
     let mut nodes: BTreeSet<NodeId> = holders.iter().copied().filter(stays).collect();
     let mut rest: Vec<NodeId> = holders.difference(&nodes).copied().collect();
     let usable = cx.wanted.nodes.keys().filter(|node| cx.is_usable(**node)).count();
@@ -66,7 +66,7 @@ fn is_only_voter(group: &GroupSeen, node: NodeId) -> bool {
 }
 
 /// Returns whether the wanted replica on `node` is blocked by the group's only voter on the same node.
-fn is_alone_with_itself(row: &PlacementRow, group: &GroupSeen, node: NodeId) -> bool {
+fn is_blocked_by_only_voter(row: &PlacementRow, group: &GroupSeen, node: NodeId) -> bool {
     is_only_voter(group, node) && row.on(node).is_some_and(|wanted| !group.voters.contains(&wanted))
 }
 

@@ -21,9 +21,9 @@ pub(crate) const ROUND_MS: u64 = 2_500;
 const ENTRIES_PER_ROUND: u64 = 2_500;
 
 #[derive(Default)]
-pub(crate) struct Rows(BTreeMap<RowKey, Bytes>);
+pub(crate) struct MetaRows(BTreeMap<RowKey, Bytes>);
 
-impl RawView for Rows {
+impl RawView for MetaRows {
     fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         Ok(self.0.get(key).cloned())
     }
@@ -41,7 +41,7 @@ impl RawView for Rows {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct ModelGroup {
     pub(crate) leader: Option<ReplicaId>,
     pub(crate) leads_ms: u64,
     pub(crate) voters: BTreeSet<ReplicaId>,
@@ -54,16 +54,16 @@ pub(crate) struct Group {
     pub(crate) last: u64,
 }
 
-impl Group {
+impl ModelGroup {
     pub(crate) fn nodes(&self) -> BTreeSet<u32> {
         self.voters.iter().chain(&self.learners).map(|replica| replica.node.0).collect()
     }
 }
 
-pub(crate) struct World {
+pub(crate) struct ModelCluster {
     machine: Machine,
-    rows: Rows,
-    pub(crate) groups: BTreeMap<PartitionId, Group>,
+    rows: MetaRows,
+    pub(crate) groups: BTreeMap<PartitionId, ModelGroup>,
     /// Milliseconds of silence per node; 0 means alive.
     pub(crate) silent: BTreeMap<NodeId, u64>,
     pub(crate) slow: BTreeSet<NodeId>,
@@ -74,24 +74,24 @@ pub(crate) struct World {
     pub(crate) transfers: usize,
 }
 
-impl World {
+impl ModelCluster {
     /// A cluster of one node.
     pub(crate) fn new(partitions: u32) -> Self {
         let machine = Machine::new(PartitionId::META, partitions, &AppliedRow::default());
         let (silent, joined) = (BTreeMap::from([(NodeId(1), 0)]), Vec::new());
-        let (rows, groups, limits) = (Rows::default(), BTreeMap::new(), Limits::default());
+        let (rows, groups, limits) = (MetaRows::default(), BTreeMap::new(), Limits::default());
         let mut world = Self { machine, rows, groups, silent, slow: BTreeSet::new(), limits, joined, transfers: 0 };
         let found = FoundCluster { cluster_id: "c".into(), partitions, node: 1, info: Some(info(1, "")) };
         assert_eq!(world.order(MetaAction::Found(found)), Answer::Done);
         let first = ReplicaId::first(NodeId(1));
         for partition in (0..partitions).map(PartitionId).chain([PartitionId::META]) {
-            let group = Group {
+            let group = ModelGroup {
                 leader: Some(first),
                 leads_ms: 60_000,
                 voters: BTreeSet::from([first]),
                 matched: BTreeMap::from([(first, 5_000)]),
                 last: 5_000,
-                ..Group::default()
+                ..ModelGroup::default()
             };
             world.groups.insert(partition, group);
         }
@@ -155,7 +155,7 @@ impl World {
         self.wanted().placements[&partition].clone()
     }
 
-    pub(crate) fn group(&self, partition: u32) -> &Group {
+    pub(crate) fn group(&self, partition: u32) -> &ModelGroup {
         &self.groups[&PartitionId(partition)]
     }
 
@@ -176,7 +176,7 @@ impl World {
     }
 
     /// Returns whether the group has a quorum, in both voter sets if it is joint.
-    pub(crate) fn works(&self, group: &Group) -> bool {
+    pub(crate) fn works(&self, group: &ModelGroup) -> bool {
         self.has_quorum(&group.voters) && (group.outgoing.is_empty() || self.has_quorum(&group.outgoing))
     }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 
-use crate::testing::World;
+use crate::testing::ModelCluster;
 
 fn replicas(nodes: &[u32]) -> BTreeSet<ReplicaId> {
     nodes.iter().map(|node| ReplicaId::first(NodeId(*node))).collect()
@@ -17,14 +17,14 @@ fn second(node: u32) -> ReplicaId {
 }
 
 /// The nodes with votes, and those without.
-fn members(world: &World, partition: u32) -> (Vec<u32>, Vec<u32>) {
+fn members(world: &ModelCluster, partition: u32) -> (Vec<u32>, Vec<u32>) {
     let nodes = |replicas: &BTreeSet<ReplicaId>| replicas.iter().map(|replica| replica.node.0).collect();
     let group = world.group(partition);
     (nodes(&group.voters), nodes(&group.learners))
 }
 
 /// How many partitions each node leads, meta not counted.
-fn leads(world: &World) -> BTreeMap<u32, usize> {
+fn leads(world: &ModelCluster) -> BTreeMap<u32, usize> {
     let mut leads = BTreeMap::new();
     for (partition, group) in &world.groups {
         if let Some(leader) = group.leader.filter(|_| *partition != PartitionId::META) {
@@ -35,7 +35,7 @@ fn leads(world: &World) -> BTreeMap<u32, usize> {
 }
 
 /// How many replicas of partitions each node has.
-fn loads(world: &World) -> BTreeMap<u32, usize> {
+fn loads(world: &ModelCluster) -> BTreeMap<u32, usize> {
     let mut loads = BTreeMap::new();
     for (partition, group) in &world.groups {
         if *partition != PartitionId::META {

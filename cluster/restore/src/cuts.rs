@@ -10,7 +10,7 @@ use crate::{FillOrder, PassedOver, RestoreError};
 
 /// The cuts in a repository.
 #[derive(Debug)]
-pub(crate) struct Cuts {
+pub(crate) struct StoredCuts {
     /// The cuts that every partition has, newest first.
     pub(crate) whole: Vec<u64>,
     /// The highest cut of any partition.
@@ -19,7 +19,7 @@ pub(crate) struct Cuts {
     pub(crate) passed: BTreeMap<PartitionId, Vec<PassedOver>>,
 }
 
-impl Cuts {
+impl StoredCuts {
     /// Reads all manifests, because the last whole cut may be arbitrarily old. Snapshots made after `order.as_of` and
     /// partitions that are left out do not count for a whole cut.
     pub(crate) async fn of(repository: &Repository, order: &FillOrder) -> Result<Self, RestoreError> {

@@ -34,7 +34,7 @@ pub struct Gap {
 
 /// The sequence numbers of each pair of sender and receiver.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Exchange {
+pub(crate) struct SequencePairs {
     ends: BTreeMap<(PartitionId, PartitionId), Ends>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Raise {
     pub(crate) last: u64,
 }
 
-impl Exchange {
+impl SequencePairs {
     pub(crate) fn read(&mut self, partition: PartitionId, view: &impl RawView) -> Result<(), ReadError> {
         let mut receivers = BTreeSet::new();
         let (from, to) = Sequences::whole();
@@ -120,7 +120,7 @@ mod tests {
     const B: PartitionId = PartitionId(2);
 
     fn settle(sent: u64, kept: Option<u64>, taken: u64) -> (Vec<Raise>, Vec<Gap>) {
-        Exchange { ends: [((A, B), Ends { sent, kept, taken })].into() }.settle()
+        SequencePairs { ends: [((A, B), Ends { sent, kept, taken })].into() }.settle()
     }
 
     #[test]

@@ -9,9 +9,9 @@ use abide_snapshot::{Repository, SnapshotId};
 use abide_storage::{LogPosition, LogWrite, Overlay, StateStore, drop_rows, load_rows};
 
 use crate::candidates::Candidates;
-use crate::cuts::Cuts;
-use crate::exchange::Exchange;
-use crate::load::{Choice, Loaded, blocking, load};
+use crate::cuts::StoredCuts;
+use crate::exchange::SequencePairs;
+use crate::load::{LoadedPartition, SnapshotFilter, blocking, load};
 use crate::{FillOrder, Gap, PassedOver, RestoreError, applied, error, settings};
 
 /// The result of filling a store.
@@ -87,7 +87,7 @@ pub async fn fill<S: StateStore>(
     order: &FillOrder,
     store: &Arc<S>,
 ) -> Result<Filled, RestoreError> {
-    let cuts = Cuts::of(repository, order).await?;
+    let cuts = StoredCuts::of(repository, order).await?;
     let newest_cut = cuts.newest;
     let loaded = load_all(repository, order, cuts, store).await?;
     let gaps = settle(&loaded, &**store, |partition| Overlay::new(partition.0, Arc::clone(store)))?;
@@ -126,14 +126,14 @@ pub async fn fill<S: StateStore>(
 async fn load_all<S: StateStore>(
     repository: &Repository,
     order: &FillOrder,
-    cuts: Cuts,
+    cuts: StoredCuts,
     store: &Arc<S>,
-) -> Result<Vec<Loaded>, RestoreError> {
-    let Cuts { whole, mut passed, .. } = cuts;
-    let choice = Choice { as_of: order.as_of, cut: None, features: order.features };
+) -> Result<Vec<LoadedPartition>, RestoreError> {
+    let StoredCuts { whole, mut passed, .. } = cuts;
+    let choice = SnapshotFilter { as_of: order.as_of, cut: None, features: order.features };
     let mut partitions = order.partitions(repository.cluster().partitions)?;
     for cut in whole.into_iter().filter(|_| !order.newest_of_each) {
-        match load_each(repository, &partitions, Choice { cut: Some(cut), ..choice }, store).await {
+        match load_each(repository, &partitions, SnapshotFilter { cut: Some(cut), ..choice }, store).await {
             Ok(loaded) => return Ok(with_passed(loaded, passed)),
             // The previous cut may be sound.
             Err(RestoreError::NothingSound { partition, passed: damaged, .. }) => {
@@ -154,9 +154,9 @@ async fn load_all<S: StateStore>(
 async fn load_each<S: StateStore>(
     repository: &Repository,
     partitions: &[PartitionId],
-    choice: Choice,
+    choice: SnapshotFilter,
     store: &Arc<S>,
-) -> Result<Vec<Loaded>, RestoreError> {
+) -> Result<Vec<LoadedPartition>, RestoreError> {
     let mut loaded = Vec::new();
     for partition in partitions.iter().copied() {
         loaded.push(load(repository, partition, choice, store).await?);
@@ -165,7 +165,10 @@ async fn load_each<S: StateStore>(
     Ok(loaded)
 }
 
-fn with_passed(mut loaded: Vec<Loaded>, mut passed: BTreeMap<PartitionId, Vec<PassedOver>>) -> Vec<Loaded> {
+fn with_passed(
+    mut loaded: Vec<LoadedPartition>,
+    mut passed: BTreeMap<PartitionId, Vec<PassedOver>>,
+) -> Vec<LoadedPartition> {
     for one in &mut loaded {
         let mut before = passed.remove(&one.id.partition).unwrap_or_default();
         before.retain(|earlier| one.passed.iter().all(|known| known.id != earlier.id));
@@ -176,11 +179,11 @@ fn with_passed(mut loaded: Vec<Loaded>, mut passed: BTreeMap<PartitionId, Vec<Pa
 
 /// Reconciles the message numbers between partitions.
 fn settle<S: StateStore>(
-    loaded: &[Loaded],
+    loaded: &[LoadedPartition],
     store: &S,
     view: impl Fn(PartitionId) -> Overlay<S>,
 ) -> Result<Vec<Gap>, RestoreError> {
-    let mut exchange = Exchange::default();
+    let mut exchange = SequencePairs::default();
     for partition in loaded.iter().map(|loaded| loaded.id.partition) {
         exchange.read(partition, &view(partition)).map_err(error::rows(partition))?;
     }
@@ -195,7 +198,12 @@ fn settle<S: StateStore>(
 
 /// Resets a partition to one replica and returns its log reset. Later cuts exceed `cut`, so they never include
 /// snapshots from before the restore.
-fn found<S: StateStore>(store: &S, loaded: &Loaded, cut: u64, keeps_id: bool) -> Result<LogWrite, RestoreError> {
+fn found<S: StateStore>(
+    store: &S,
+    loaded: &LoadedPartition,
+    cut: u64,
+    keeps_id: bool,
+) -> Result<LogWrite, RestoreError> {
     let partition = loaded.id.partition;
     let mut start = LogPosition { index: loaded.applied.index, term: loaded.applied.term };
     if keeps_id && loaded.highest > start.index {
@@ -206,9 +214,9 @@ fn found<S: StateStore>(store: &S, loaded: &Loaded, cut: u64, keeps_id: bool) ->
     Ok(applied::log(partition, start))
 }
 
-impl From<Loaded> for Restored {
-    fn from(loaded: Loaded) -> Self {
-        let Loaded { id, manifest, passed, .. } = loaded;
+impl From<LoadedPartition> for Restored {
+    fn from(loaded: LoadedPartition) -> Self {
+        let LoadedPartition { id, manifest, passed, .. } = loaded;
         let (rows, bytes) = (manifest.rows(), manifest.raw_bytes());
         let meta = manifest.meta;
         Self { id, log_time: meta.log_time, created_at: meta.created_at, rows, bytes, passed }

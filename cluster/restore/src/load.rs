@@ -12,7 +12,7 @@ use crate::candidates::Candidates;
 use crate::{PassedOver, RestoreError, applied};
 
 /// A partition whose rows are in the store.
-pub(crate) struct Loaded {
+pub(crate) struct LoadedPartition {
     pub(crate) id: SnapshotId,
     pub(crate) manifest: Manifest,
     pub(crate) applied: AppliedRow,
@@ -23,7 +23,7 @@ pub(crate) struct Loaded {
 
 /// Which snapshots count.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Choice {
+pub(crate) struct SnapshotFilter {
     /// Ignores snapshots created after this time.
     pub(crate) as_of: Option<Millis>,
     /// Those of this cut alone.
@@ -36,10 +36,10 @@ pub(crate) struct Choice {
 pub(crate) async fn load<S: StateStore>(
     repository: &Repository,
     partition: PartitionId,
-    choice: Choice,
+    choice: SnapshotFilter,
     store: &Arc<S>,
-) -> Result<Loaded, RestoreError> {
-    let Choice { as_of, cut, features } = choice;
+) -> Result<LoadedPartition, RestoreError> {
+    let SnapshotFilter { as_of, cut, features } = choice;
     let mut candidates = Candidates::of(repository, partition, as_of).await?;
     let highest = candidates.highest();
     while let Some((id, manifest)) = candidates.next().await? {
@@ -51,7 +51,7 @@ pub(crate) async fn load<S: StateStore>(
             return Err(RestoreError::NewerFeatures { found: manifest.meta.features, known: features });
         }
         match load_one(repository, &manifest, store).await {
-            Ok(applied) => return Ok(Loaded { id, manifest, applied, highest, passed: candidates.passed }),
+            Ok(applied) => return Ok(LoadedPartition { id, manifest, applied, highest, passed: candidates.passed }),
             Err(RestoreError::Snapshot(error)) if error.is_about_snapshot() => {
                 candidates.pass(id, &error);
                 let store = Arc::clone(store);

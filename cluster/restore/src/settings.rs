@@ -17,7 +17,7 @@ use crate::{PassedOver, RestoreError, applied};
 const START: LogPosition = LogPosition { index: 1, term: 1 };
 
 /// The result of restoring the settings.
-pub(crate) struct Carried {
+pub(crate) struct RestoredSettings {
     pub(crate) settings: usize,
     /// Beginning of the meta group's log, if it does not begin empty.
     pub(crate) log: Option<LogWrite>,
@@ -31,7 +31,7 @@ pub(crate) async fn carry_over<S: StateStore>(
     as_of: Option<Millis>,
     keeps_id: bool,
     store: &Arc<S>,
-) -> Result<Carried, RestoreError> {
+) -> Result<RestoredSettings, RestoreError> {
     let mut candidates = Candidates::of(repository, PartitionId::META, as_of).await?;
     let highest = if keeps_id { candidates.highest() } else { 0 };
     let start = LogPosition { index: START.index.max(highest), ..START };
@@ -46,7 +46,7 @@ pub(crate) async fn carry_over<S: StateStore>(
             Err(error) => return Err(error),
         }
     }
-    let mut carried = Carried { settings: settings.len(), log: None, passed: candidates.passed };
+    let mut carried = RestoredSettings { settings: settings.len(), log: None, passed: candidates.passed };
     if carried.settings > 0 || start != START {
         let store = Arc::clone(store);
         let store = blocking(move || load_rows(&*store, PartitionId::META.0, 0, settings).map(|()| store)).await?;

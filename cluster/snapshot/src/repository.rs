@@ -212,21 +212,21 @@ impl Repository {
     }
 
     /// Returns an error for each part that is missing or has the wrong size.
-    async fn look_at_parts(&self, manifest: &Manifest) -> Result<Vec<SnapshotError>, SnapshotError> {
+    async fn check_part_sizes(&self, manifest: &Manifest) -> Result<Vec<SnapshotError>, SnapshotError> {
         let partition = manifest.meta.partition;
-        let looks = stream::iter(manifest.parts.clone()).map(|part| async move {
-            match self.look_at_part(partition, &part).await {
+        let checks = stream::iter(manifest.parts.clone()).map(|part| async move {
+            match self.check_part_size(partition, &part).await {
                 Err(error) if error.is_about_snapshot() => Ok(Some(error)),
                 Err(error) => Err(error),
                 Ok(_) => Ok(None),
             }
         });
-        let faults: Vec<_> = looks.buffered(REQUESTS_MAX).try_collect().await?;
+        let faults: Vec<_> = checks.buffered(REQUESTS_MAX).try_collect().await?;
         Ok(faults.into_iter().flatten().collect())
     }
 
     /// Checks a part's size and returns its modification time.
-    async fn look_at_part(&self, partition: PartitionId, part: &PartDescriptor) -> Result<u64, SnapshotError> {
+    async fn check_part_size(&self, partition: PartitionId, part: &PartDescriptor) -> Result<u64, SnapshotError> {
         let found = self.store.head(&self.part_key(partition, part.hash)).await?;
         if found.bytes != part.stored_bytes {
             let reason = format!("the store has {} bytes of it instead of {}", found.bytes, part.stored_bytes);

@@ -38,7 +38,6 @@ const SECOND_CLUSTER: &str = "SECOND-CLUSTER";
 /// The owner and format of a data directory. Only the format ever changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Format of the directory.
     pub format: u32,
     pub cluster_id: String,
     pub node_id: u64,
@@ -336,7 +335,7 @@ fn parse(path: &Path, file: &Path, content: &[u8]) -> Result<Identity, DataDirEr
         path: file.to_path_buf(),
         reason: error.to_string(),
     };
-    let Format { format } = serde_json::from_slice(content).map_err(damaged)?;
+    let IdentityFormat { format } = serde_json::from_slice(content).map_err(damaged)?;
     if format > codec::features() {
         return Err(DataDirError::NewerFormat { path: path.to_path_buf(), found: format });
     }
@@ -344,7 +343,7 @@ fn parse(path: &Path, file: &Path, content: &[u8]) -> Result<Identity, DataDirEr
 }
 
 #[derive(Deserialize)]
-struct Format {
+struct IdentityFormat {
     format: u32,
 }
 

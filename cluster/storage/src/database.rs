@@ -25,7 +25,7 @@ pub const OPEN_FILES_MAX: usize = LOG_CACHED_FILES + STATE_CACHED_FILES + 80;
 
 /// The options that differ between the stores.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Options {
+pub(crate) struct DatabaseOptions {
     pub(crate) memtable_bytes: u64,
     pub(crate) journal_bytes_max: u64,
     pub(crate) cache_bytes: u64,
@@ -41,13 +41,13 @@ pub(crate) struct Options {
 pub(crate) struct Database {
     pub(crate) keyspace: Keyspace,
     pub(crate) db: fjall::Database,
-    pub(crate) place: StoreDir,
+    pub(crate) store_dir: StoreDir,
 }
 
 impl Database {
     /// Opens the database, or creates it if its directory is missing.
-    pub(crate) fn open(place: StoreDir, options: Options) -> Result<Self, StorageError> {
-        let db = fjall::Database::builder(&place.dir)
+    pub(crate) fn open(store_dir: StoreDir, options: DatabaseOptions) -> Result<Self, StorageError> {
+        let db = fjall::Database::builder(&store_dir.dir)
             // Recovery of compressed journals depends on bit-identical output of the compressor.
             .journal_compression(CompressionType::None)
             .manual_journal_persist(true)
@@ -56,35 +56,35 @@ impl Database {
             .cache_size(options.cache_bytes)
             .max_cached_files(Some(options.cached_files))
             .open()
-            .map_err(|error| place.error("open", error))?;
+            .map_err(|error| store_dir.error("open", error))?;
         let keyspace = db
-            .keyspace(place.store, || {
+            .keyspace(store_dir.store, || {
                 let create = KeyspaceCreateOptions::default()
                     .max_memtable_size(options.memtable_bytes)
                     .data_block_compression_policy(CompressionPolicy::disabled());
-                let create = large_rows::apart(create);
+                let create = large_rows::separation(create);
                 if options.pinned { pins::pinned(create) } else { create }
             })
-            .map_err(|error| place.error("open", error))?;
-        if let Some(root) = place.dir.parent() {
+            .map_err(|error| store_dir.error("open", error))?;
+        if let Some(root) = store_dir.dir.parent() {
             // fjall syncs its own directory, but not the parent.
             files::sync_dir(root).map_err(|error| StorageError::io("sync", root, error))?;
         }
-        Ok(Self { keyspace, db, place })
+        Ok(Self { keyspace, db, store_dir })
     }
 
     pub(crate) fn read_error(&self, error: fjall::Error) -> StorageError {
-        self.place.error("read", error)
+        self.store_dir.error("read", error)
     }
 
     pub(crate) fn indeterminate(&self, error: impl std::fmt::Display) -> StorageError {
-        StorageError::Indeterminate { store: self.place.store, reason: error.to_string() }
+        StorageError::Indeterminate { store: self.store_dir.store, reason: error.to_string() }
     }
 }
 
 impl std::fmt::Debug for Database {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Database").field("place", &self.place).finish_non_exhaustive()
+        f.debug_struct("Database").field("place", &self.store_dir).finish_non_exhaustive()
     }
 }
 

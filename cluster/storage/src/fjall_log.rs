@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     GENERATIONS, HardState, LogBatch, LogEntry, LogPosition, LogStore, LogWrite, Owner, PARTITIONS_MAX, RecoveredLog,
     StorageError,
-    database::{Database, LOG_CACHED_FILES, Options, StoreDir},
+    database::{Database, DatabaseOptions, LOG_CACHED_FILES, StoreDir},
     files,
-    log::{Bounds, Page, Plan, check_distinct},
-    manifest::{self, Manifest},
+    log::{EntryPage, LogBounds, WritePlan, check_distinct},
+    manifest::{self, JournalManifest},
     preflight,
     row::{EntryRow, MetaRow, entry_index, entry_key, meta_key},
     watermark::{Mark, Watermark},
@@ -57,7 +57,7 @@ pub struct FjallLog {
     database: Database,
     root: PathBuf,
     watermark: Watermark,
-    manifest: Manifest,
+    manifest: JournalManifest,
     /// Number of journals when the manifest was written.
     journals: usize,
     tails: BTreeMap<u32, Tail>,
@@ -67,7 +67,7 @@ pub struct FjallLog {
 /// A partition's meta row, including the changes staged for the next batch.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tail {
-    bounds: Bounds,
+    bounds: LogBounds,
     hard_state: HardState,
     generation: u8,
     owner: Option<Owner>,
@@ -110,25 +110,25 @@ impl FjallLog {
     /// [`StorageError::InUse`] and [`StorageError::Io`] leave the log unchanged and can be retried. See also
     /// [`StorageError::is_quarantine`].
     pub fn open(dir: &Path, settings: FjallLogSettings) -> Result<Self, StorageError> {
-        let place = StoreDir::lock(STORE, dir, "replace this replica")?;
-        let created = match Manifest::read(dir)? {
+        let store_dir = StoreDir::lock(STORE, dir, "replace this replica")?;
+        let created = match JournalManifest::read(dir)? {
             Some(manifest) if manifest.ready => {
-                preflight::check_log(&place.dir, manifest)?;
+                preflight::check_log(&store_dir.dir, manifest)?;
                 true
             }
             // A crash interrupted the creation.
             Some(_) => {
-                place.remove()?;
+                store_dir.remove()?;
                 false
             }
-            None if place.exists("")? => return Err(Manifest::missing(dir)),
+            None if store_dir.exists("")? => return Err(JournalManifest::missing(dir)),
             None => {
-                Manifest::creating().write(dir)?;
+                JournalManifest::creating().write(dir)?;
                 false
             }
         };
         let watermark = if created { Watermark::open(dir)? } else { Watermark::create(dir)? };
-        let options = Options {
+        let options = DatabaseOptions {
             memtable_bytes: settings.memtable_bytes,
             journal_bytes_max: settings.journal_bytes_max,
             cache_bytes: settings.cache_bytes,
@@ -136,19 +136,19 @@ impl FjallLog {
             workers: settings.workers,
             pinned: false,
         };
-        let database = Database::open(place, options)?;
+        let database = Database::open(store_dir, options)?;
         let mut log = Self {
             database,
             root: dir.to_path_buf(),
             watermark,
-            manifest: Manifest::creating(),
+            manifest: JournalManifest::creating(),
             journals: 0,
             tails: BTreeMap::new(),
             // Keeps `drop` from writing to a log that fails the checks below.
             poisoned: true,
         };
         log.check_watermark()?;
-        log.note_journals()?;
+        log.update_manifest()?;
         log.poisoned = false;
         Ok(log)
     }
@@ -175,10 +175,10 @@ impl FjallLog {
     }
 
     /// Brings the manifest up to date with the journal files.
-    fn note_journals(&mut self) -> Result<(), StorageError> {
-        let dir = &self.database.place.dir;
+    fn update_manifest(&mut self) -> Result<(), StorageError> {
+        let dir = &self.database.store_dir.dir;
         self.journals = self.database.db.journal_count();
-        let manifest = Manifest::of(&manifest::journals(dir)?)
+        let manifest = JournalManifest::of(&manifest::journals(dir)?)
             .ok_or_else(|| StorageError::JournalMissing { path: dir.clone(), reason: "no journal exists".into() })?;
         if manifest != self.manifest {
             // A power cut must not leave a manifest that names a file which does not exist yet.
@@ -236,7 +236,7 @@ impl FjallLog {
         let mut changes = Vec::with_capacity(batch.writes.len());
         for write in &batch.writes {
             let tail = self.tail(write.partition)?;
-            changes.push((write, Plan::of(write, tail.bounds)?, tail));
+            changes.push((write, WritePlan::of(write, tail.bounds)?, tail));
         }
         let may_wait = |write: &LogWrite| {
             let LogWrite { partition: _, hard_state: _, reset, owner, entries, trim_below } = write;
@@ -273,7 +273,7 @@ impl FjallLog {
         &self,
         rows: &mut OwnedWriteBatch,
         write: &LogWrite,
-        plan: &Plan,
+        plan: &WritePlan,
         mut tail: Tail,
     ) -> Result<Tail, StorageError> {
         let keyspace = &self.database.keyspace;
@@ -326,7 +326,7 @@ impl FjallLog {
         }
         self.watermark.write().map_err(|error| self.database.indeterminate(format!("watermark: {error}")))?;
         if self.database.db.journal_count() != self.journals {
-            self.note_journals().map_err(|error| self.database.indeterminate(error))?;
+            self.update_manifest().map_err(|error| self.database.indeterminate(error))?;
         }
         Ok(())
     }
@@ -347,7 +347,7 @@ impl LogStore for FjallLog {
             return Ok(RecoveredLog::default());
         }
         let tail = self.tail(partition)?;
-        let Bounds { start, last } = tail.bounds;
+        let LogBounds { start, last } = tail.bounds;
         let Tail { hard_state, generation, owner, .. } = tail;
         let applied = applied(generation);
         let mut recovered = RecoveredLog { start, hard_state, generation, owner, ..RecoveredLog::default() };
@@ -371,7 +371,7 @@ impl LogStore for FjallLog {
 
     fn entries(&self, partition: u32, low: u64, high: u64, max_bytes: u64) -> Result<Vec<LogEntry>, StorageError> {
         self.check_alive()?;
-        let Bounds { start, last } = self.tail(partition)?.bounds;
+        let LogBounds { start, last } = self.tail(partition)?.bounds;
         if last.index == 0 {
             return Ok(Vec::new());
         }
@@ -382,7 +382,7 @@ impl LogStore for FjallLog {
         if low >= high {
             return Ok(Vec::new());
         }
-        let mut page = Page::new(max_bytes);
+        let mut page = EntryPage::new(max_bytes);
         let mut next = low;
         let mut full = false;
         self.scan(partition, low, Bound::Excluded(high), |entry| {
@@ -416,7 +416,7 @@ impl Drop for FjallLog {
         let staged = self.staged_except(&LogBatch::default());
         let rows = OwnedWriteBatch::with_capacity(self.database.db.clone(), staged.len());
         let closed =
-            self.write(rows, staged).and_then(|()| self.watermark.anchor()).and_then(|()| self.note_journals());
+            self.write(rows, staged).and_then(|()| self.watermark.anchor()).and_then(|()| self.update_manifest());
         if let Err(error) = closed {
             tracing::warn!(%error, "log was not closed cleanly");
         }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     StateSnapshot, StateStore, StateWrite, StorageError,
-    database::{Database, Options, STATE_CACHED_FILES, StoreDir},
+    database::{Database, DatabaseOptions, STATE_CACHED_FILES, StoreDir},
     pins, preflight,
 };
 
@@ -60,20 +60,20 @@ impl FjallState {
     /// # Errors
     /// [`StorageError::InUse`], [`StorageError::JournalDamaged`], [`StorageError::Engine`], [`StorageError::Io`].
     pub fn open(dir: &Path, settings: FjallStateSettings) -> Result<Self, StorageError> {
-        let place = StoreDir::lock(STORE, dir, ADVICE)?;
-        if place.is_created()? {
-            preflight::check_state(&place.dir)?;
-            pins::renew(&place.dir, STORE);
-        } else if place.exists("keyspaces/1")? {
+        let store_dir = StoreDir::lock(STORE, dir, ADVICE)?;
+        if store_dir.is_created()? {
+            preflight::check_state(&store_dir.dir)?;
+            pins::renew(&store_dir.dir, STORE);
+        } else if store_dir.exists("keyspaces/1")? {
             return Err(StorageError::GuardDamaged {
-                path: place.dir.join("version"),
+                path: store_dir.dir.join("version"),
                 reason: "the file is missing although the store was in use".into(),
             });
         } else {
             // A crash interrupted the creation.
-            place.remove()?;
+            store_dir.remove()?;
         }
-        let options = Options {
+        let options = DatabaseOptions {
             memtable_bytes: settings.memtable_bytes,
             journal_bytes_max: settings.journal_bytes_max,
             cache_bytes: settings.cache_bytes,
@@ -81,7 +81,7 @@ impl FjallState {
             workers: settings.workers,
             pinned: true,
         };
-        Ok(Self { database: Database::open(place, options)?, poisoned: AtomicBool::new(false) })
+        Ok(Self { database: Database::open(store_dir, options)?, poisoned: AtomicBool::new(false) })
     }
 
     pub fn disk_bytes(&self) -> Result<u64, StorageError> {
@@ -120,8 +120,8 @@ impl StateStore for FjallState {
 
     fn snapshot(&self) -> Result<Box<dyn StateSnapshot>, StorageError> {
         self.check_alive()?;
-        let Database { keyspace, db, place } = &self.database;
-        let dir = place.dir.clone();
+        let Database { keyspace, db, store_dir } = &self.database;
+        let dir = store_dir.dir.clone();
         Ok(Box::new(FjallSnapshot { snapshot: db.snapshot(), keyspace: keyspace.clone(), dir }))
     }
 

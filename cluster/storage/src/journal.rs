@@ -20,7 +20,7 @@ const START_LEN: usize = 13;
 
 /// A complete batch whose checksum is right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Batch {
+pub(crate) struct JournalBatch {
     pub(crate) seqno: u64,
     /// Offset after the batch.
     pub(crate) end: usize,
@@ -30,8 +30,8 @@ pub(crate) struct Batch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Flaw(pub(crate) &'static str);
 
-pub(crate) fn batch(bytes: &[u8], at: usize) -> Result<Batch, Flaw> {
-    let mut reader = Reader { bytes, at };
+pub(crate) fn batch(bytes: &[u8], at: usize) -> Result<JournalBatch, Flaw> {
+    let mut reader = JournalReader { bytes, at };
     if reader.u8()? != START {
         return Err(Flaw("no batch starts here"));
     }
@@ -54,23 +54,23 @@ pub(crate) fn batch(bytes: &[u8], at: usize) -> Result<Batch, Flaw> {
     if reader.array::<4>()? != TRAILER {
         return Err(Flaw("the batch has no trailer"));
     }
-    Ok(Batch { seqno, end: reader.at })
+    Ok(JournalBatch { seqno, end: reader.at })
 }
 
 /// The first complete batch after `from` with a sequence number above `seqno`, as offset and batch.
-pub(crate) fn find_later(bytes: &[u8], from: usize, seqno: Option<u64>) -> Option<(usize, Batch)> {
+pub(crate) fn find_later(bytes: &[u8], from: usize, seqno: Option<u64>) -> Option<(usize, JournalBatch)> {
     let candidates = from + 1..bytes.len().saturating_sub(START_LEN);
     candidates
         .filter(|&at| bytes[at] == START && matches!(bytes[at + START_LEN], ITEM | CLEAR))
         .find_map(|at| batch(bytes, at).ok().filter(|found| Some(found.seqno) > seqno).map(|found| (at, found)))
 }
 
-struct Reader<'a> {
+struct JournalReader<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-impl Reader<'_> {
+impl JournalReader<'_> {
     fn item(&mut self) -> Result<(), Flaw> {
         match self.u8()? {
             ITEM => {
@@ -146,7 +146,7 @@ pub(crate) mod tests {
     #[test]
     fn batch_valid_round_trips() {
         let bytes = encode(7, b"key", b"value");
-        assert_eq!(batch(&bytes, 0), Ok(Batch { seqno: 7, end: bytes.len() }));
+        assert_eq!(batch(&bytes, 0), Ok(JournalBatch { seqno: 7, end: bytes.len() }));
     }
 
     #[test]

@@ -13,12 +13,12 @@ const LARGE_ROW_BYTES: u32 = 4 << 10;
 /// Target size of a blob file. fjall deletes an unused file and rewrites one that is a quarter stale.
 const FILE_BYTES: u64 = 16 << 20;
 
-pub(crate) fn apart(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
-    let apart = KvSeparationOptions::default()
+pub(crate) fn separation(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
+    let separation = KvSeparationOptions::default()
         .compression(CompressionType::None)
         .separation_threshold(LARGE_ROW_BYTES)
         .file_target_size(FILE_BYTES);
-    options.with_kv_separation(Some(apart))
+    options.with_kv_separation(Some(separation))
 }
 
 #[cfg(test)]

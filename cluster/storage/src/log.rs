@@ -221,16 +221,16 @@ pub trait LogStore: Send + 'static {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Bounds {
+pub(crate) struct LogBounds {
     /// The last trimmed entry.
     pub(crate) start: LogPosition,
     /// The last entry, or `start` if the log is empty.
     pub(crate) last: LogPosition,
 }
 
-/// The effect of a [`LogWrite`] on a log with given [`Bounds`]. All validation of writes happens here.
+/// The effect of a [`LogWrite`] on a log with given [`LogBounds`]. All validation of writes happens here.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub(crate) struct WritePlan {
     /// Number of new entries that the same write trims.
     pub(crate) skip: usize,
     /// Stored entries that the trim removes.
@@ -245,8 +245,8 @@ pub(crate) struct Plan {
     pub(crate) reset: Option<LogReset>,
 }
 
-impl Plan {
-    pub(crate) fn of(write: &LogWrite, bounds: Bounds) -> Result<Self, StorageError> {
+impl WritePlan {
+    pub(crate) fn of(write: &LogWrite, bounds: LogBounds) -> Result<Self, StorageError> {
         let refuse = |reason: String| Err(StorageError::InvalidWrite { partition: write.partition, reason });
         if write.partition >= PARTITIONS_MAX {
             return refuse(format!("the highest partition is {}", PARTITIONS_MAX - 1));
@@ -318,12 +318,12 @@ pub(crate) fn check_distinct(batch: &LogBatch) -> Result<(), StorageError> {
 
 /// Collects entries up to a size limit, but at least one.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub(crate) struct EntryPage {
     left: u64,
     entries: Vec<LogEntry>,
 }
 
-impl Page {
+impl EntryPage {
     pub(crate) fn new(max_bytes: u64) -> Self {
         Self { left: max_bytes, entries: Vec::new() }
     }
@@ -352,8 +352,8 @@ mod tests {
         LogEntry { index, term, kind: EntryKind::Normal, data: Bytes::new() }
     }
 
-    fn bounds(start: u64, last: u64) -> Bounds {
-        Bounds { start: LogPosition { index: start, term: 1 }, last: LogPosition { index: last, term: 1 } }
+    fn bounds(start: u64, last: u64) -> LogBounds {
+        LogBounds { start: LogPosition { index: start, term: 1 }, last: LogPosition { index: last, term: 1 } }
     }
 
     #[test]
@@ -368,7 +368,7 @@ mod tests {
     #[test]
     fn plan_overwrite_cuts_old_tail() {
         let write = LogWrite { entries: vec![entry(4, 2), entry(5, 2)], ..LogWrite::default() };
-        let plan = Plan::of(&write, bounds(0, 9)).unwrap();
+        let plan = WritePlan::of(&write, bounds(0, 9)).unwrap();
         assert_eq!(plan.cut, 6..10);
         assert_eq!(plan.last, Some(LogPosition { index: 5, term: 2 }));
         assert!(plan.trimmed.is_empty());
@@ -377,7 +377,7 @@ mod tests {
     #[test]
     fn plan_trim_into_new_entries_skips_them() {
         let write = LogWrite { entries: vec![entry(4, 2), entry(5, 2)], trim_below: Some(5), ..LogWrite::default() };
-        let plan = Plan::of(&write, bounds(1, 3)).unwrap();
+        let plan = WritePlan::of(&write, bounds(1, 3)).unwrap();
         assert_eq!((plan.skip, plan.trimmed, plan.start), (1, 2..4, Some(4)));
     }
 
@@ -385,20 +385,20 @@ mod tests {
     fn plan_trim_before_start_changes_nothing() {
         for below in 0..=8 {
             let write = LogWrite { trim_below: Some(below), ..LogWrite::default() };
-            assert_eq!(Plan::of(&write, bounds(7, 9)).unwrap().start, None);
+            assert_eq!(WritePlan::of(&write, bounds(7, 9)).unwrap().start, None);
         }
     }
 
     #[test]
     fn plan_reset_drops_all_and_excludes_other_changes() {
         let reset = Some(LogReset { start: LogPosition { index: 40, term: 3 }, generation: 1 });
-        let plan = Plan::of(&LogWrite { reset, ..LogWrite::default() }, bounds(7, 9)).unwrap();
+        let plan = WritePlan::of(&LogWrite { reset, ..LogWrite::default() }, bounds(7, 9)).unwrap();
         assert_eq!((plan.cut, plan.last, plan.reset), (8..10, Some(LogPosition { index: 40, term: 3 }), reset));
         let with_entries = LogWrite { reset, entries: vec![entry(41, 3)], ..LogWrite::default() };
         let with_trim = LogWrite { reset, trim_below: Some(8), ..LogWrite::default() };
         let generation = Some(LogReset { start: LogPosition::default(), generation: GENERATIONS });
         for write in [with_entries, with_trim, LogWrite { reset: generation, ..LogWrite::default() }] {
-            assert_eq!(Plan::of(&write, bounds(7, 9)).unwrap_err().code(), "ST012");
+            assert_eq!(WritePlan::of(&write, bounds(7, 9)).unwrap_err().code(), "ST012");
         }
     }
 
@@ -411,7 +411,7 @@ mod tests {
         let beyond = LogWrite { trim_below: Some(11), ..LogWrite::default() };
         let partition = LogWrite { partition: PARTITIONS_MAX, ..LogWrite::default() };
         for write in [gap, trimmed, hole, backwards, beyond, partition] {
-            let error = Plan::of(&write, bounds(7, 9)).unwrap_err();
+            let error = WritePlan::of(&write, bounds(7, 9)).unwrap_err();
             assert_eq!(error.code(), "ST012", "{write:?}");
         }
     }
@@ -435,7 +435,7 @@ mod tests {
 
     #[test]
     fn page_oversized_first_entry_is_accepted() {
-        let mut page = Page::new(0);
+        let mut page = EntryPage::new(0);
         assert!(page.push(LogEntry { data: Bytes::from_static(b"xyz"), ..entry(1, 1) }));
         assert!(!page.push(LogEntry { data: Bytes::from_static(b"x"), ..entry(2, 1) }));
         assert_eq!(page.into_entries().len(), 1);

@@ -14,7 +14,7 @@ const FORMAT: u8 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Manifest {
+pub(crate) struct JournalManifest {
     format: u8,
     /// False until the log is completely created. Nothing was acknowledged before.
     pub(crate) ready: bool,
@@ -23,7 +23,7 @@ pub(crate) struct Manifest {
     pub(crate) highest: u64,
 }
 
-impl Manifest {
+impl JournalManifest {
     pub(crate) fn creating() -> Self {
         Self { format: FORMAT, ready: false, lowest: 0, highest: 0 }
     }
@@ -46,7 +46,7 @@ impl Manifest {
         let Some(content) = files::read_optional(&path).map_err(|error| StorageError::io("read", &path, error))? else {
             return Ok(None);
         };
-        let format = serde_json::from_slice::<Format>(&content).map(|found| found.format);
+        let format = serde_json::from_slice::<ManifestFormat>(&content).map(|found| found.format);
         if let Ok(found) = format
             && found > FORMAT
         {
@@ -69,7 +69,7 @@ impl Manifest {
 }
 
 #[derive(Deserialize)]
-struct Format {
+struct ManifestFormat {
     format: u8,
 }
 
@@ -99,22 +99,22 @@ mod tests {
     #[test]
     fn manifest_encoding_is_stable() {
         let dir = tempfile::tempdir().unwrap();
-        Manifest::ready(2, 3).write(dir.path()).unwrap();
+        JournalManifest::ready(2, 3).write(dir.path()).unwrap();
         let content = fs::read_to_string(dir.path().join(NAME)).unwrap();
         assert_eq!(content, r#"{"format":1,"ready":true,"lowest":2,"highest":3}"#);
-        assert_eq!(Manifest::read(dir.path()).unwrap(), Some(Manifest::ready(2, 3)));
+        assert_eq!(JournalManifest::read(dir.path()).unwrap(), Some(JournalManifest::ready(2, 3)));
     }
 
     #[test]
     fn manifest_reappeared_journal_is_excluded() {
-        let cases: [(&[u64], Option<Manifest>); 4] = [
+        let cases: [(&[u64], Option<JournalManifest>); 4] = [
             (&[], None),
-            (&[4], Some(Manifest::ready(4, 4))),
-            (&[2, 3, 4], Some(Manifest::ready(2, 4))),
-            (&[0, 1, 3, 4], Some(Manifest::ready(3, 4))),
+            (&[4], Some(JournalManifest::ready(4, 4))),
+            (&[2, 3, 4], Some(JournalManifest::ready(2, 4))),
+            (&[0, 1, 3, 4], Some(JournalManifest::ready(3, 4))),
         ];
         for (journals, manifest) in cases {
-            assert_eq!(Manifest::of(journals), manifest, "{journals:?}");
+            assert_eq!(JournalManifest::of(journals), manifest, "{journals:?}");
         }
     }
 
@@ -122,8 +122,8 @@ mod tests {
     fn manifest_unknown_version_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(NAME), r#"{"format":2,"other":true}"#).unwrap();
-        assert_eq!(Manifest::read(dir.path()).unwrap_err().code(), "ST008");
+        assert_eq!(JournalManifest::read(dir.path()).unwrap_err().code(), "ST008");
         fs::write(dir.path().join(NAME), "").unwrap();
-        assert_eq!(Manifest::read(dir.path()).unwrap_err().code(), "ST006");
+        assert_eq!(JournalManifest::read(dir.path()).unwrap_err().code(), "ST006");
     }
 }

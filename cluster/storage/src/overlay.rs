@@ -23,7 +23,7 @@ pub use export::{Export, ExportedRows, paged_rows};
 pub use generation::{SWEEP_ROWS, Sweep, drop_rows, generations, load_rows};
 use generation::{join, prefix};
 pub use layer::SLOT_OVERHEAD_BYTES;
-use layer::{LAYERS, Layer, Upper};
+use layer::{LAYERS, Layer, MergedLayers};
 
 /// Write-back overlay of one partition.
 ///
@@ -164,7 +164,7 @@ impl<S: StateStore> RawView for Overlay<S> {
         if from >= to {
             return Ok(());
         }
-        let mut upper = Upper::of(self.layers(), from, Bound::Excluded(to));
+        let mut upper = MergedLayers::of(self.layers(), from, Bound::Excluded(to));
         let mut flow = ControlFlow::Continue(());
         self.base
             .scan(&join(self.prefix, from), &join(self.prefix, to), &mut |full, value| {

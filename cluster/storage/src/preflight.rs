@@ -28,7 +28,7 @@ use lsm_tree::AbstractTree as _;
 
 use crate::{
     StorageError, files, journal,
-    manifest::{self, Manifest},
+    manifest::{self, JournalManifest},
 };
 
 /// A larger gap between consecutive sequence numbers indicates damage.
@@ -40,7 +40,7 @@ const DROPPED_BYTES_MIN: usize = 1 << 20;
 const MARK_BYTES: usize = 64 << 10;
 
 /// Verifies the journals of a log against its manifest and cuts an interrupted write off the newest one.
-pub(crate) fn check_log(engine: &Path, manifest: Manifest) -> Result<(), StorageError> {
+pub(crate) fn check_log(engine: &Path, manifest: JournalManifest) -> Result<(), StorageError> {
     let missing = |reason| Err(StorageError::JournalMissing { path: engine.to_path_buf(), reason });
     if !engine.join("version").exists() {
         return missing("the file `version` is missing".into());
@@ -54,7 +54,7 @@ pub(crate) fn check_log(engine: &Path, manifest: Manifest) -> Result<(), Storage
     if let Some(gap) = known.windows(2).find(|pair| pair[1] != pair[0] + 1) {
         return missing(format!("`{}.jnl` is missing; found {ids:?}", gap[0] + 1));
     }
-    check(engine, &ids, Rule::Log)
+    check(engine, &ids, StoreKind::Log)
 }
 
 /// Verifies the journals of a state store and truncates the newest at its first unreadable batch.
@@ -63,17 +63,17 @@ pub(crate) fn check_state(engine: &Path) -> Result<(), StorageError> {
     if ids.is_empty() {
         return Err(StorageError::JournalMissing { path: engine.to_path_buf(), reason: "no journal exists".into() });
     }
-    check(engine, &ids, Rule::State)
+    check(engine, &ids, StoreKind::State)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Rule {
+enum StoreKind {
     Log,
     State,
 }
 
-fn check(engine: &Path, ids: &[u64], rule: Rule) -> Result<(), StorageError> {
-    let mut walk = Walk { rule, last_seqno: None, marks: Vec::new() };
+fn check(engine: &Path, ids: &[u64], rule: StoreKind) -> Result<(), StorageError> {
+    let mut walk = JournalVerifier { rule, last_seqno: None, marks: Vec::new() };
     for (at, id) in ids.iter().enumerate() {
         let path = engine.join(format!("{id}.jnl"));
         let newest = at + 1 == ids.len();
@@ -94,14 +94,14 @@ fn check(engine: &Path, ids: &[u64], rule: Rule) -> Result<(), StorageError> {
 }
 
 /// Returns the highest flushed sequence number. Recovery skips all batches up to it.
-fn in_tables(engine: &Path) -> Option<u64> {
+fn flushed_seqno(engine: &Path) -> Option<u64> {
     let folder = engine.join("keyspaces/1");
     if !folder.join("current").exists() {
         return None;
     }
-    let apart = folder.join("blobs").exists().then(fjall::KvSeparationOptions::default);
+    let separation = folder.join("blobs").exists().then(fjall::KvSeparationOptions::default);
     let (seqno, visible) = Default::default();
-    let opened = lsm_tree::Config::new(&folder, seqno, visible).with_kv_separation(apart).open();
+    let opened = lsm_tree::Config::new(&folder, seqno, visible).with_kv_separation(separation).open();
     match opened {
         Ok(tree) => tree.get_highest_persisted_seqno(),
         Err(error) => {
@@ -113,14 +113,14 @@ fn in_tables(engine: &Path) -> Option<u64> {
 }
 
 /// Follows the batches of all journals in order.
-struct Walk {
-    rule: Rule,
+struct JournalVerifier {
+    rule: StoreKind,
     last_seqno: Option<u64>,
     /// Sequence numbers and offsets of batches in the last file, about [`MARK_BYTES`] apart.
     marks: Vec<(u64, usize)>,
 }
 
-impl Walk {
+impl JournalVerifier {
     /// Verifies one journal with `used` bytes before its trailing zeros. Returns the offset to truncate it at.
     fn file(&mut self, path: &Path, content: &[u8], used: usize, newest: bool) -> Result<Option<usize>, StorageError> {
         self.marks.clear();
@@ -144,7 +144,7 @@ impl Walk {
                 Err(flaw) if !newest => return damaged(format!("{}, and a newer journal exists", flaw.0)),
                 Err(flaw) => {
                     let later = journal::find_later(&content[..used], at, self.last_seqno);
-                    if let (Rule::Log, Some((later, batch))) = (self.rule, later) {
+                    if let (StoreKind::Log, Some((later, batch))) = (self.rule, later) {
                         let behind = format!("a complete batch (sequence number {}) follows at {later}", batch.seqno);
                         return damaged(format!("{}, but {behind}", flaw.0));
                     }
@@ -163,7 +163,7 @@ impl Walk {
         if self.marks.last().is_none_or(|(_, at)| *at < DROPPED_BYTES_MIN) {
             return 0;
         }
-        let Some(highest) = in_tables(engine) else { return 0 };
+        let Some(highest) = flushed_seqno(engine) else { return 0 };
         let known = self.marks.iter().rev().find(|(seqno, _)| *seqno <= highest);
         known.map(|(_, at)| *at).filter(|at| *at >= DROPPED_BYTES_MIN).unwrap_or_default()
     }
@@ -195,7 +195,7 @@ mod tests {
 
     fn log(dir: &Path, lowest: u64, highest: u64) -> Result<(), StorageError> {
         fs::write(dir.join("version"), "").unwrap();
-        check_log(dir, Manifest::ready(lowest, highest))
+        check_log(dir, JournalManifest::ready(lowest, highest))
     }
 
     #[test]
@@ -283,7 +283,7 @@ mod tests {
             let db = db.journal_compression(CompressionType::None).worker_threads(1).open().unwrap();
             let options = || {
                 let plain = KeyspaceCreateOptions::default().max_memtable_size(8 << 20);
-                if old { plain } else { large_rows::apart(plain) }
+                if old { plain } else { large_rows::separation(plain) }
             };
             let keyspace = db.keyspace("state", options).unwrap();
             // Names the tables in force.

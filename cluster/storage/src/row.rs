@@ -12,7 +12,7 @@
 use bytes::{Buf, Bytes};
 use prost::Message;
 
-use crate::{EntryKind, HardState, LogEntry, LogPosition, Owner, StorageError, log::Bounds};
+use crate::{EntryKind, HardState, LogEntry, LogPosition, Owner, StorageError, log::LogBounds};
 
 /// Format version of all rows.
 pub(crate) const FORMAT: u8 = 1;
@@ -81,7 +81,7 @@ impl MetaRow {
 
     pub(crate) fn new(
         hard_state: HardState,
-        bounds: Bounds,
+        bounds: LogBounds,
         revision: u64,
         generation: u8,
         owner: Option<Owner>,
@@ -109,8 +109,8 @@ impl MetaRow {
         HardState { term: self.term, vote: self.vote, commit: self.commit }
     }
 
-    pub(crate) fn bounds(&self) -> Bounds {
-        Bounds {
+    pub(crate) fn bounds(&self) -> LogBounds {
+        LogBounds {
             start: LogPosition { index: self.start_index, term: self.start_term },
             last: LogPosition { index: self.last_index, term: self.last_term },
         }

@@ -55,8 +55,8 @@ fn new_directory_gets_permanent_identity() {
 #[test]
 fn identity_encoding_is_stable() {
     let dir = tempfile::tempdir().unwrap();
-    let told = Expected { cluster: Some("c1".into()), node: Some(3), ..expected() };
-    DataDir::open_or_create(dir.path(), &told).unwrap();
+    let configured = Expected { cluster: Some("c1".into()), node: Some(3), ..expected() };
+    DataDir::open_or_create(dir.path(), &configured).unwrap();
     let content = fs::read_to_string(dir.path().join("IDENTITY")).unwrap();
     let golden = "{\n  \"format\": 1,\n  \"cluster_id\": \"c1\",\n  \"node_id\": 3,\n  \"store_uuid\": \"new-store\",\n  \
                   \"partitions\": 8\n}";
@@ -86,8 +86,8 @@ fn foreign_directory_is_refused() {
     for (expected, code) in cases {
         assert_eq!(refusal(dir.path(), &expected).code(), code);
     }
-    let told = Expected { cluster: Some("new-cluster".into()), node: Some(1), ..expected() };
-    DataDir::open_or_create(dir.path(), &told).unwrap();
+    let configured = Expected { cluster: Some("new-cluster".into()), node: Some(1), ..expected() };
+    DataDir::open_or_create(dir.path(), &configured).unwrap();
 }
 
 #[test]

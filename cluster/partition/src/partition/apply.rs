@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::Partition;
 use crate::recent::token_of;
-use crate::shipping::Window;
+use crate::shipping::ResendWindow;
 use crate::{Output, PartitionError};
 
 /// Entries between recorded state hashes.
@@ -36,7 +36,7 @@ impl<S: StateStore> Partition<S> {
         Ok(())
     }
 
-    pub(super) fn look_after_shipping(&mut self) -> Result<(), PartitionError> {
+    pub(super) fn tick_shipping(&mut self) -> Result<(), PartitionError> {
         if self.leadership.is_some() {
             self.shipping.tick();
             self.ship_again()?;
@@ -49,7 +49,7 @@ impl<S: StateStore> Partition<S> {
         let partition = self.settings.partition;
         for (to, first, last) in self.shipping.lost() {
             let (shipping, mut window, mut shipped) =
-                (&mut self.shipping, Window::new(self.settings.bounds.window), last);
+                (&mut self.shipping, ResendWindow::new(self.settings.bounds.window), last);
             self.overlay
                 .scan::<Outbox>(&(to, first), &(to, last.saturating_add(1)), &mut |(to, seq), parcel| {
                     let has_room = window.take(&parcel);

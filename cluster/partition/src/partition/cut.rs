@@ -31,22 +31,22 @@ pub struct Exported {
 
 /// The cut numbers that a replica tracks in addition to the one in its tables.
 #[derive(Debug, Default)]
-pub(super) struct Cuts {
+pub(super) struct CutTracker {
     /// The highest cut observed.
     known: u64,
     /// The last one that this leadership has proposed.
     proposed: u64,
 }
 
-impl Cuts {
-    pub(super) fn hear(&mut self, number: u64) {
+impl CutTracker {
+    pub(super) fn observe(&mut self, number: u64) {
         self.known = self.known.max(number);
     }
 
-    pub(super) fn hear_of(&mut self, command: &Command) {
+    pub(super) fn observe_command(&mut self, command: &Command) {
         match &command.body {
-            Some(Body::Deliver(delivery)) => self.hear(delivery.cut),
-            Some(Body::OutboxAck(ack)) => self.hear(ack.cut),
+            Some(Body::Deliver(delivery)) => self.observe(delivery.cut),
+            Some(Body::OutboxAck(ack)) => self.observe(ack.cut),
             _ => {}
         }
     }
@@ -127,12 +127,12 @@ mod tests {
 
     #[test]
     fn cut_is_due_once_and_tags_entries_until_begun() {
-        let mut cuts = Cuts::default();
+        let mut cuts = CutTracker::default();
         assert_eq!((cuts.is_due(0), cuts.next(0)), (false, 0));
-        cuts.hear(3);
+        cuts.observe(3);
         assert!(cuts.is_due(2) && !cuts.is_due(3));
         assert_eq!((cuts.next(2), cuts.is_due(2), cuts.next(2)), (3, false, 3));
-        cuts.hear(1);
+        cuts.observe(1);
         assert_eq!(cuts.next(3), 0, "it has begun");
         cuts.reset();
         assert!(cuts.is_due(2), "the proposal may be lost");

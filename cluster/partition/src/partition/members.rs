@@ -45,8 +45,8 @@ impl<S: StateStore> Partition<S> {
         }
         if !voters.contains(&self.settings.replica) {
             // A leader must not remove itself (row B.8), so its successor makes the change.
-            let heirs: Vec<u64> = voters.iter().copied().filter(|id| members.voters.contains(id)).collect();
-            self.hand_over(&heirs);
+            let successors: Vec<u64> = voters.iter().copied().filter(|id| members.voters.contains(id)).collect();
+            self.hand_over(&successors);
             return Ok(());
         }
         let changes = steps(&members, voters, learners);
@@ -70,8 +70,8 @@ impl<S: StateStore> Partition<S> {
     }
 
     /// Transfers leadership to a successor that has caught up.
-    fn hand_over(&mut self, heirs: &[u64]) {
-        if let Some(next) = heirs.iter().copied().find(|id| self.is_up_to_date(*id)) {
+    fn hand_over(&mut self, successors: &[u64]) {
+        if let Some(next) = successors.iter().copied().find(|id| self.is_up_to_date(*id)) {
             self.raft.transfer_leader(next);
         }
     }
@@ -94,7 +94,7 @@ impl<S: StateStore> Partition<S> {
         if raft.state == StateRole::Leader && !members.contains(self.settings.replica) {
             // A change that an earlier leader proposed. Only a member leads.
             raft.become_follower(raft.term, raft::INVALID_ID);
-            self.leave_office();
+            self.drop_leadership();
         }
         self.raft.mut_store().set_conf_state(state);
         self.members_unsaved = true;
@@ -141,15 +141,15 @@ impl<S: StateStore> Partition<S> {
         if self.is_voter() {
             return self.propose_change(ConfChangeV2::default());
         }
-        let heirs = self.applied.voters.clone();
-        self.hand_over(&heirs);
+        let successors = self.applied.voters.clone();
+        self.hand_over(&successors);
         Ok(())
     }
 }
 
 /// Returns the changes that turn `members` into `voters` and `learners`.
 fn steps(members: &Members, voters: &[u64], learners: &[u64]) -> Vec<ConfChangeSingle> {
-    let wished: BTreeSet<u64> = voters.iter().chain(learners).copied().collect();
+    let requested: BTreeSet<u64> = voters.iter().chain(learners).copied().collect();
     let mut changes = Vec::new();
     let mut change = |kind: ConfChangeType, node_id: u64| {
         let mut single = ConfChangeSingle { node_id, ..ConfChangeSingle::default() };
@@ -162,7 +162,7 @@ fn steps(members: &Members, voters: &[u64], learners: &[u64]) -> Vec<ConfChangeS
     for learner in learners.iter().filter(|id| !members.learners.contains(id) && !voters.contains(id)) {
         change(ConfChangeType::AddLearnerNode, *learner);
     }
-    for gone in members.all().into_iter().filter(|id| !wished.contains(id)) {
+    for gone in members.all().into_iter().filter(|id| !requested.contains(id)) {
         change(ConfChangeType::RemoveNode, gone);
     }
     changes

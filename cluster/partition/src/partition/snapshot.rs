@@ -11,8 +11,8 @@ use abide_model::view::View;
 use abide_storage::{LogPosition, LogReset, LogWrite, StateStore};
 use raft::{Ready, SnapshotStatus};
 
-use super::{InFlight, Partition};
-use crate::finished::Finished;
+use super::{Partition, PendingWrite};
+use crate::finished::FinishedFlows;
 use crate::wire::{Kind, Message, SnapshotPoint};
 use crate::{Output, PartitionError};
 
@@ -76,7 +76,7 @@ impl<S: StateStore> Partition<S> {
             hard_state: Some(hard_state),
             ..LogWrite::default()
         };
-        self.in_flight = Some(InFlight::Snapshot { ready: Box::new(ready), generation });
+        self.in_flight = Some(PendingWrite::Snapshot { ready: Box::new(ready), generation });
         self.outputs.push_back(Output::Persist { write, sync: true });
         Ok(())
     }
@@ -96,7 +96,7 @@ impl<S: StateStore> Partition<S> {
         self.applied = applied;
         self.hashes.clear();
         // The skipped entries may have purged these flows or reused their ids.
-        self.finished = Finished::new(self.settings.finished_bytes);
+        self.finished = FinishedFlows::new(self.settings.finished_bytes);
         if self.recent.take().is_some() {
             self.remember();
         }

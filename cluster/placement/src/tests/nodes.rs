@@ -11,13 +11,13 @@ const META: u32 = PartitionId::META.0;
 
 #[test]
 fn single_node_has_empty_plan() {
-    let world = World::new(4);
+    let world = ModelCluster::new(4);
     assert_eq!(world.plan(), []);
 }
 
 #[test]
 fn joining_nodes_receive_replicas() {
-    let mut world = World::new(4);
+    let mut world = ModelCluster::new(4);
     world.join(2, "");
     world.settle();
     for partition in [0, 3, META] {
@@ -51,7 +51,7 @@ fn joining_nodes_receive_replicas() {
 
 #[test]
 fn joins_are_limited_and_start_with_meta() {
-    let mut world = World::new(8);
+    let mut world = ModelCluster::new(8);
     world.join(2, "");
     world.join(3, "");
     // The tables first.
@@ -60,7 +60,7 @@ fn joins_are_limited_and_start_with_meta() {
     let mut most = 0;
     for _ in 0..60 {
         world.round();
-        let behind = |(id, group): (&PartitionId, &crate::testing::Group)| {
+        let behind = |(id, group): (&PartitionId, &crate::testing::ModelGroup)| {
             let missing =
                 |replica: &ReplicaId| group.matched.get(replica).copied().unwrap_or_default() + 1000 < group.last;
             *id != PartitionId::META && group.learners.iter().any(missing)
@@ -73,7 +73,7 @@ fn joins_are_limited_and_start_with_meta() {
 
 #[test]
 fn drained_node_is_emptied_and_removed() {
-    let mut world = World::settled(6, 4);
+    let mut world = ModelCluster::settled(6, 4);
     let (held, led) = (loads(&world)[&2], leads(&world)[&2]);
     assert!(held > 0 && led > 0 && !is_empty(&world.wanted(), &world.seen(), NodeId(2)));
     let joined = world.joined.len();
@@ -93,7 +93,7 @@ fn drained_node_is_emptied_and_removed() {
 /// The vote is needed and no node can take it over. The operator must add a node or lower the replication factor.
 #[test]
 fn drained_node_without_successor_keeps_votes() {
-    let mut world = World::settled(3, 3);
+    let mut world = ModelCluster::settled(3, 3);
     world.set_state(3, NodeState::Draining);
     world.settle();
     assert_eq!(leads(&world).get(&3), None, "leaders go all the same");
@@ -112,7 +112,7 @@ fn drained_node_without_successor_keeps_votes() {
 /// From one machine to another: the new one gets the only vote, and the old one can go.
 #[test]
 fn single_node_moves_to_another_machine() {
-    let mut world = World::settled(2, 2);
+    let mut world = ModelCluster::settled(2, 2);
     world.set_state(1, NodeState::Draining);
     world.settle();
     for partition in [0, 1] {
@@ -126,7 +126,7 @@ fn single_node_moves_to_another_machine() {
 
 #[test]
 fn dead_node_is_replaced_after_timeout() {
-    let mut world = World::settled(4, 4);
+    let mut world = ModelCluster::settled(4, 4);
     let held = loads(&world)[&3];
     let joined = world.joined.len();
     world.kill(3);
@@ -149,7 +149,7 @@ fn dead_node_is_replaced_after_timeout() {
 
 #[test]
 fn dead_node_without_replacement_keeps_votes() {
-    let mut world = World::settled(2, 3);
+    let mut world = ModelCluster::settled(2, 3);
     world.kill(3);
     world.silent.insert(NodeId(3), 700_000);
     world.settle();
@@ -166,7 +166,7 @@ fn dead_node_without_replacement_keeps_votes() {
 
 #[test]
 fn replicas_are_spread_over_zones() {
-    let mut world = World::new(4);
+    let mut world = ModelCluster::new(4);
     for (n, zone) in [(2, "b"), (3, "b"), (4, "c")] {
         world.join(n, zone);
     }
@@ -181,7 +181,7 @@ fn replicas_are_spread_over_zones() {
 
 #[test]
 fn new_zone_receives_replicas() {
-    let mut world = World::new(4);
+    let mut world = ModelCluster::new(4);
     for (n, zone) in [(2, ""), (3, "b")] {
         world.join(n, zone);
     }

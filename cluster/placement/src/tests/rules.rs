@@ -14,7 +14,12 @@ fn numbers(replicas: impl IntoIterator<Item = ReplicaId>) -> Vec<u64> {
 }
 
 /// Sets a group's members, all caught up.
-fn set_members(world: &mut World, partition: PartitionId, voters: BTreeSet<ReplicaId>, learners: BTreeSet<ReplicaId>) {
+fn set_members(
+    world: &mut ModelCluster,
+    partition: PartitionId,
+    voters: BTreeSet<ReplicaId>,
+    learners: BTreeSet<ReplicaId>,
+) {
     let group = world.groups.get_mut(&partition).unwrap();
     group.matched = voters.iter().chain(&learners).map(|replica| (*replica, group.last)).collect();
     (group.voters, group.learners) = (voters, learners);
@@ -22,12 +27,12 @@ fn set_members(world: &mut World, partition: PartitionId, voters: BTreeSet<Repli
 
 #[test]
 fn wanted_before_founding_is_none() {
-    assert_eq!(Wanted::read(&crate::testing::Rows::default()).unwrap(), None);
+    assert_eq!(Wanted::read(&crate::testing::MetaRows::default()).unwrap(), None);
 }
 
 #[test]
 fn members_change_when_all_have_caught_up() {
-    let mut world = World::settled(1, 3);
+    let mut world = ModelCluster::settled(1, 3);
     world.join(4, "");
     world.set("replication_factor", 1);
     world.settle();
@@ -59,17 +64,16 @@ fn members_change_when_all_have_caught_up() {
 
 #[test]
 fn leaderless_or_joint_group_is_skipped() {
-    let mut world = World::settled(1, 3);
+    let mut world = ModelCluster::settled(1, 3);
     world.join(4, "");
     world.settle();
     world.set_state(world.group(0).leader.unwrap().node.0, NodeState::Draining);
     assert!(!world.plan().is_empty());
     let settled = world.groups.clone();
-    for spoil in
-        [(|group: &mut crate::testing::Group| group.leader = None) as fn(&mut crate::testing::Group), |group| {
-            group.outgoing = group.voters.clone()
-        }]
-    {
+    for spoil in [
+        (|group: &mut crate::testing::ModelGroup| group.leader = None) as fn(&mut crate::testing::ModelGroup),
+        |group| group.outgoing = group.voters.clone(),
+    ] {
         world.groups = settled.clone();
         world.groups.values_mut().for_each(spoil);
         assert_eq!(world.plan(), []);
@@ -83,7 +87,7 @@ fn leaderless_or_joint_group_is_skipped() {
 /// The leader has not noticed the loss of its quorum yet.
 #[test]
 fn group_without_quorum_is_skipped() {
-    let mut world = World::settled(1, 4);
+    let mut world = ModelCluster::settled(1, 4);
     world.set("replication_factor", 1);
     world.round();
     assert_eq!(world.row(P0).replicas.len(), 1);
@@ -101,7 +105,7 @@ fn group_without_quorum_is_skipped() {
 
 #[test]
 fn departing_leader_transfers_first() {
-    let mut world = World::settled(1, 4);
+    let mut world = ModelCluster::settled(1, 4);
     let leader = world.group(0).leader.unwrap();
     let others: Vec<u32> = (1..=4).filter(|node| *node != leader.node.0).collect();
     let goal = replicas(&others);
@@ -117,7 +121,7 @@ fn departing_leader_transfers_first() {
 
 #[test]
 fn old_replica_leaves_node_before_new_one_joins() {
-    let mut world = World::settled(1, 3);
+    let mut world = ModelCluster::settled(1, 3);
     let again = vec![1, 2, second(3).to_u64()];
     assert_eq!(world.place(P0, again), Answer::Done);
     // With one of the others away it has to wait: its vote is needed.
@@ -134,7 +138,7 @@ fn old_replica_leaves_node_before_new_one_joins() {
 
 #[test]
 fn replica_count_follows_factor() {
-    let mut world = World::settled(4, 5);
+    let mut world = ModelCluster::settled(4, 5);
     for (factor, voters, all) in [(5, 5, 5), (1, 1, 1), (4, 3, 4), (2, 1, 2), (7, 5, 5), (3, 3, 3)] {
         world.set("replication_factor", factor);
         world.settle();
@@ -150,7 +154,7 @@ fn replica_count_follows_factor() {
 
 #[test]
 fn pinned_leaders_move_and_stay() {
-    let mut world = World::settled(3, 3);
+    let mut world = ModelCluster::settled(3, 3);
     for partition in 0..3 {
         world.pin(PartitionId(partition), 2);
     }
@@ -174,7 +178,7 @@ fn pinned_leaders_move_and_stay() {
 
 #[test]
 fn leaders_are_balanced_gradually() {
-    let mut world = World::settled(9, 3);
+    let mut world = ModelCluster::settled(9, 3);
     for group in world.groups.values_mut() {
         (group.leader, group.leads_ms) = (Some(ReplicaId::first(NodeId(1))), 9_999);
     }
@@ -191,7 +195,7 @@ fn leaders_are_balanced_gradually() {
 
 #[test]
 fn slow_disk_receives_no_leaders() {
-    let mut world = World::settled(6, 3);
+    let mut world = ModelCluster::settled(6, 3);
     world.pin(PartitionId(0), 2);
     world.settle();
     assert_eq!(leads(&world)[&2], 2);
@@ -217,7 +221,7 @@ fn slow_disk_receives_no_leaders() {
 
 #[test]
 fn leaders_are_balanced_through_intermediate_node() {
-    let mut world = World::settled(3, 3);
+    let mut world = ModelCluster::settled(3, 3);
     for (partition, (nodes, leader)) in [(0, ([1, 2], 1)), (1, ([1, 2], 1)), (2, ([2, 3], 2))] {
         world.place(PartitionId(partition), nodes.map(u64::from).to_vec());
         set_members(&mut world, PartitionId(partition), replicas(&nodes), replicas(&[]));
@@ -226,8 +230,8 @@ fn leaders_are_balanced_through_intermediate_node() {
     }
     let wanted = world.wanted();
     let (limits, seen) = (world.limits, world.seen());
-    let cx = crate::context::Context::new(&wanted, &seen, &limits);
-    let mut counted = crate::leaders::Leads::of(&cx);
+    let cx = crate::context::PlanContext::new(&wanted, &seen, &limits);
+    let mut counted = crate::leaders::LeaderCounts::of(&cx);
     let moves = crate::leaders::transfers(&cx, &BTreeSet::new(), &mut counted);
     let to = |node| ReplicaId::first(NodeId(node));
     assert_eq!(
@@ -241,7 +245,7 @@ fn leaders_are_balanced_through_intermediate_node() {
 
 #[test]
 fn placement_order_distinguishes_new_replicas() {
-    let mut world = World::settled(1, 3);
+    let mut world = ModelCluster::settled(1, 3);
     assert_eq!(world.place(P0, vec![1, 2]), Answer::Done);
     assert_eq!(world.place(P0, vec![1, 2, 3]), Answer::Done);
     assert_eq!(world.place(P0, vec![1, 3]), Answer::Done);

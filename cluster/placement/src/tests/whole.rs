@@ -9,7 +9,7 @@ use super::*;
 use crate::context::odd;
 
 #[derive(Clone, Debug)]
-enum Event {
+enum ClusterEvent {
     Kill(u32),
     Lose(u32),
     Revive(u32),
@@ -23,21 +23,21 @@ enum Event {
     Rounds(usize),
 }
 
-fn events() -> impl Strategy<Value = Event> {
+fn events() -> impl Strategy<Value = ClusterEvent> {
     let node = || 1..8u32;
     prop_oneof![
-        3 => node().prop_map(Event::Kill),
-        2 => node().prop_map(Event::Lose),
-        3 => node().prop_map(Event::Revive),
-        4 => prop::sample::select(vec!["", "a", "b", "c"]).prop_map(Event::Join),
-        2 => node().prop_map(|node| Event::State(node, NodeState::Draining)),
-        2 => node().prop_map(|node| Event::State(node, NodeState::Active)),
-        2 => node().prop_map(|node| Event::State(node, NodeState::Removed)),
-        2 => (1..8u64).prop_map(Event::Factor),
-        1 => (0..4u32, 0..8u32).prop_map(|(partition, node)| Event::Pin(partition, node)),
-        2 => (0..4u32, prop::collection::vec(numbers(), 1..5)).prop_map(|(partition, nodes)| Event::Place(partition, nodes)),
-        2 => (0..4u32, 0..9_000u64).prop_map(|(partition, entries)| Event::Entries(partition, entries)),
-        8 => (1..12usize).prop_map(Event::Rounds),
+        3 => node().prop_map(ClusterEvent::Kill),
+        2 => node().prop_map(ClusterEvent::Lose),
+        3 => node().prop_map(ClusterEvent::Revive),
+        4 => prop::sample::select(vec!["", "a", "b", "c"]).prop_map(ClusterEvent::Join),
+        2 => node().prop_map(|node| ClusterEvent::State(node, NodeState::Draining)),
+        2 => node().prop_map(|node| ClusterEvent::State(node, NodeState::Active)),
+        2 => node().prop_map(|node| ClusterEvent::State(node, NodeState::Removed)),
+        2 => (1..8u64).prop_map(ClusterEvent::Factor),
+        1 => (0..4u32, 0..8u32).prop_map(|(partition, node)| ClusterEvent::Pin(partition, node)),
+        2 => (0..4u32, prop::collection::vec(numbers(), 1..5)).prop_map(|(partition, nodes)| ClusterEvent::Place(partition, nodes)),
+        2 => (0..4u32, 0..9_000u64).prop_map(|(partition, entries)| ClusterEvent::Entries(partition, entries)),
+        8 => (1..12usize).prop_map(ClusterEvent::Rounds),
     ]
 }
 
@@ -49,32 +49,33 @@ fn numbers() -> impl Strategy<Value = u64> {
 }
 
 /// Applies an event unless it would cost a group its quorum.
-fn happen(world: &mut World, event: Event) {
+fn happen(world: &mut ModelCluster, event: ClusterEvent) {
     let nodes = u32::try_from(world.silent.len()).unwrap();
     match event {
-        Event::Kill(node) | Event::Lose(node) if node <= nodes => {
+        ClusterEvent::Kill(node) | ClusterEvent::Lose(node) if node <= nodes => {
             let before = world.silent.clone();
-            world.silent.insert(NodeId(node), if matches!(event, Event::Lose(_)) { 600_000 } else { 1 });
+            world.silent.insert(NodeId(node), if matches!(event, ClusterEvent::Lose(_)) { 600_000 } else { 1 });
             if !world.groups.values().all(|group| world.works(group)) {
                 world.silent = before;
             }
         }
-        Event::Revive(node) if node <= nodes => world.revive(node),
-        Event::Join(zone) if nodes < 7 => world.join(nodes + 1, zone),
+        ClusterEvent::Revive(node) if node <= nodes => world.revive(node),
+        ClusterEvent::Join(zone) if nodes < 7 => world.join(nodes + 1, zone),
         // The admin API checks the same precondition.
-        Event::State(node, NodeState::Removed) if !crate::is_empty(&world.wanted(), &world.seen(), NodeId(node)) => {}
-        Event::State(node, state) => {
+        ClusterEvent::State(node, NodeState::Removed)
+            if !crate::is_empty(&world.wanted(), &world.seen(), NodeId(node)) => {}
+        ClusterEvent::State(node, state) => {
             let _ = world.set_state(node, state);
         }
-        Event::Factor(factor) if factor <= 7 => world.set("replication_factor", factor),
-        Event::Pin(partition, node) if node <= nodes => {
+        ClusterEvent::Factor(factor) if factor <= 7 => world.set("replication_factor", factor),
+        ClusterEvent::Pin(partition, node) if node <= nodes => {
             let order = abide_model::command::PinLeader { partition, node };
             let _ = world.order(abide_model::command::MetaAction::Pin(order));
         }
-        Event::Place(partition, replicas) => {
+        ClusterEvent::Place(partition, replicas) => {
             let _: Answer = world.place(PartitionId(partition), replicas);
         }
-        Event::Entries(partition, entries) => {
+        ClusterEvent::Entries(partition, entries) => {
             let group = world.groups.get_mut(&PartitionId(partition)).unwrap();
             if let Some(leader) = group.leader {
                 group.last += entries;
@@ -87,13 +88,13 @@ fn happen(world: &mut World, event: Event) {
                 }
             }
         }
-        Event::Rounds(rounds) => (0..rounds).for_each(|_| drop(world.round())),
+        ClusterEvent::Rounds(rounds) => (0..rounds).for_each(|_| drop(world.round())),
         _ => {}
     }
 }
 
 /// Asserts the properties of a settled cluster whose nodes are all reachable.
-fn is_as_wanted(world: &World) {
+fn is_as_wanted(world: &ModelCluster) {
     let wanted = world.wanted();
     let state = |node: NodeId| wanted.nodes[&node].state();
     let active: BTreeSet<NodeId> =
@@ -146,10 +147,10 @@ fn is_as_wanted(world: &World) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
-    /// [`World::round`] also asserts that no plan costs a group its quorum.
+    /// [`ModelCluster::round`] also asserts that no plan costs a group its quorum.
     #[test]
     fn planner_after_any_events_converges(events in prop::collection::vec(events(), 1..40)) {
-        let mut world = World::new(4);
+        let mut world = ModelCluster::new(4);
         for event in events {
             happen(&mut world, event);
         }
@@ -180,7 +181,7 @@ proptest! {
         progress in prop::collection::vec(0..5_000u64, 8),
         silent in prop::collection::vec(prop_oneof![4 => Just(0u64), 1 => Just(1), 1 => Just(900_000)], 7),
     ) {
-        let mut world = World::new(3);
+        let mut world = ModelCluster::new(3);
         for n in 2..=nodes {
             world.join(n, zones[n as usize]);
         }

@@ -8,7 +8,7 @@ use prost::{
 
 /// One row, as field 1 of a part's message.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct Row {
+pub(super) struct PartRow {
     #[prost(bytes = "bytes", tag = "1")]
     pub(super) key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
@@ -46,7 +46,7 @@ pub(super) fn put_row(raw: &mut BytesMut, key: &[u8], value: &[u8]) {
 }
 
 /// Takes the next row off a part's message: one at a time, so that many tiny rows cost no memory.
-pub(super) fn take_row(rest: &mut Bytes) -> Result<Row, String> {
+pub(super) fn take_row(rest: &mut Bytes) -> Result<PartRow, String> {
     let text = |error: prost::DecodeError| error.to_string();
     let (field, wire_type) = decode_key(rest).map_err(text)?;
     if field != ROW_FIELD || wire_type != WireType::LengthDelimited {
@@ -54,7 +54,7 @@ pub(super) fn take_row(rest: &mut Bytes) -> Result<Row, String> {
     }
     let len = decode_varint(rest).map_err(text)?;
     let len = usize::try_from(len).ok().filter(|len| *len <= rest.len()).ok_or("a row is longer than the part")?;
-    Row::decode(rest.split_to(len)).map_err(text)
+    PartRow::decode(rest.split_to(len)).map_err(text)
 }
 
 #[cfg(test)]
@@ -68,9 +68,9 @@ mod tests {
         #[derive(Clone, PartialEq, Message)]
         struct Whole {
             #[prost(message, repeated, tag = "1")]
-            rows: Vec<Row>,
+            rows: Vec<PartRow>,
         }
-        let whole = Whole { rows: ROWS.map(|(key, value)| Row { key: key.into(), value: value.into() }).into() };
+        let whole = Whole { rows: ROWS.map(|(key, value)| PartRow { key: key.into(), value: value.into() }).into() };
         let mut raw = BytesMut::new();
         for (key, value) in ROWS {
             let before = raw.len();

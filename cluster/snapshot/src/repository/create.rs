@@ -92,7 +92,7 @@ impl Repository {
             let reason = "it is not the manifest that was written".into();
             return Err(SnapshotError::Damaged { object: key, reason });
         }
-        if let Some(fault) = self.look_at_parts(&manifest).await?.into_iter().next() {
+        if let Some(fault) = self.check_part_sizes(&manifest).await?.into_iter().next() {
             return Err(fault);
         }
         let pointer = self.move_pointer(id, checksum).await?;
@@ -107,9 +107,9 @@ impl Repository {
     }
 
     /// Returns the parts that [`collect`](Self::collect) will keep during this creation.
-    async fn known_parts(&self, new: &Manifest) -> Result<Known, SnapshotError> {
+    async fn known_parts(&self, new: &Manifest) -> Result<ReusableParts, SnapshotError> {
         let partition = new.meta.partition;
-        let mut known = Known { hashes: Vec::new(), young_since_ms: 0 };
+        let mut known = ReusableParts { hashes: Vec::new(), young_since_ms: 0 };
         let age = u64::try_from(REUSE_AGE.as_millis()).expect("REUSE_AGE fits a u64");
         known.young_since_ms = new.meta.created_at.0.saturating_sub(age);
         let newest = match self.pointer(partition).await? {
@@ -137,18 +137,18 @@ impl Repository {
         manifest: &Manifest,
         rows: I,
         sizes: PartSizes,
-        known: &Known,
-    ) -> Result<Upload, SnapshotError>
+        known: &ReusableParts,
+    ) -> Result<UploadTotals, SnapshotError>
     where
         I: Iterator<Item = Result<(Bytes, Bytes), E>> + Send + 'static,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        let parts = Parts::new(rows, sizes);
+        let parts = PartSplitter::new(rows, sizes);
         if self.on_calling_thread {
             return self.send(manifest.meta.partition, stream::iter(parts), known).await;
         }
         let (sender, receiver) = mpsc::channel(PARTS_QUEUED_MAX);
-        let builder = tokio::task::spawn_blocking(move || hand_on(parts, &sender));
+        let builder = tokio::task::spawn_blocking(move || send_parts(parts, &sender));
         let parts = stream::unfold(receiver, |mut receiver| async { Some((receiver.recv().await?, receiver)) });
         let upload = self.send(manifest.meta.partition, parts, known).await;
         // The receiver is gone by now, so the builder ends at its next part if it has not already.
@@ -160,12 +160,12 @@ impl Repository {
         &self,
         partition: PartitionId,
         parts: impl Stream<Item = Result<Part, SnapshotError>>,
-        known: &Known,
-    ) -> Result<Upload, SnapshotError> {
-        let upload = Mutex::new(Upload::default());
+        known: &ReusableParts,
+    ) -> Result<UploadTotals, SnapshotError> {
+        let upload = Mutex::new(UploadTotals::default());
         let sent = parts.map(|part| async {
             let part = part?;
-            let is_there = match self.look_at_part(partition, &part.descriptor).await {
+            let is_there = match self.check_part_size(partition, &part.descriptor).await {
                 Ok(_) if self.damaged.contains(partition, part.descriptor.hash) => false,
                 Ok(modified_ms) => known.has(part.descriptor.hash) || modified_ms >= known.young_since_ms,
                 Err(error) if error.is_about_snapshot() => false,
@@ -231,20 +231,20 @@ impl Repository {
 }
 
 /// The stored parts that are safe to reuse.
-struct Known {
+struct ReusableParts {
     /// Those of the newest snapshot, sorted.
     hashes: Vec<PartHash>,
     young_since_ms: u64,
 }
 
-impl Known {
+impl ReusableParts {
     fn has(&self, hash: PartHash) -> bool {
         self.hashes.binary_search(&hash).is_ok()
     }
 }
 
 #[derive(Default)]
-struct Upload {
+struct UploadTotals {
     parts: Vec<PartDescriptor>,
     uploaded_parts: u64,
     uploaded_bytes: u64,
@@ -252,20 +252,20 @@ struct Upload {
 }
 
 /// Splits rows into parts. Stops after the first error.
-struct Parts<I> {
+struct PartSplitter<I> {
     rows: I,
     /// `None` after the last row or an error.
     builder: Option<PartBuilder>,
     count: usize,
 }
 
-impl<I> Parts<I> {
+impl<I> PartSplitter<I> {
     fn new(rows: I, sizes: PartSizes) -> Self {
         Self { rows, builder: Some(PartBuilder::with_sizes(sizes)), count: 0 }
     }
 }
 
-impl<I, E> Parts<I>
+impl<I, E> PartSplitter<I>
 where
     I: Iterator<Item = Result<(Bytes, Bytes), E>>,
     E: Into<Box<dyn Error + Send + Sync>>,
@@ -287,7 +287,7 @@ where
     }
 }
 
-impl<I, E> Iterator for Parts<I>
+impl<I, E> Iterator for PartSplitter<I>
 where
     I: Iterator<Item = Result<(Bytes, Bytes), E>>,
     E: Into<Box<dyn Error + Send + Sync>>,
@@ -301,7 +301,7 @@ where
 }
 
 /// Sends parts until they run out or the receiver is dropped.
-fn hand_on(
+fn send_parts(
     parts: impl Iterator<Item = Result<Part, SnapshotError>>,
     sender: &mpsc::Sender<Result<Part, SnapshotError>>,
 ) {

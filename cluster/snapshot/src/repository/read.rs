@@ -94,7 +94,7 @@ impl Repository {
             let reason = "its checksum does not match the pointer".into();
             return Err(SnapshotError::Damaged { object: self.manifest_key(id), reason });
         }
-        match self.look_at_parts(&manifest).await?.into_iter().next() {
+        match self.check_part_sizes(&manifest).await?.into_iter().next() {
             Some(fault) => Err(fault),
             None => Ok(manifest),
         }
@@ -108,7 +108,7 @@ impl Repository {
     pub async fn verify(&self, id: SnapshotId, deep: bool) -> Result<Verified, SnapshotError> {
         let manifest = self.manifest(id).await?;
         if !deep {
-            let faults = self.look_at_parts(&manifest).await?;
+            let faults = self.check_part_sizes(&manifest).await?;
             return Ok(Verified { manifest, faults });
         }
         let mut faults = Vec::new();

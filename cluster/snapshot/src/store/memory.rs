@@ -19,11 +19,11 @@ const PAGE_ENTRIES: usize = 100;
 /// Objects in memory. Clones share them. Its clock is set by hand.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStore {
-    inner: Arc<Mutex<Inner>>,
+    inner: Arc<Mutex<MemoryObjects>>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct MemoryObjects {
     now_ms: u64,
     objects: BTreeMap<String, (Bytes, u64)>,
 }
@@ -60,7 +60,7 @@ impl MemoryStore {
         self.lock().objects.remove(key).is_some()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, MemoryObjects> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -79,7 +79,7 @@ impl MemoryStore {
     }
 }
 
-impl Inner {
+impl MemoryObjects {
     fn put(&mut self, key: &str, bytes: Bytes) -> Tag {
         let tag = tag(&bytes);
         self.objects.insert(key.to_owned(), (bytes, self.now_ms));

@@ -128,7 +128,7 @@ impl S3Store {
         Ok(Object { bytes: bytes.freeze(), tag: Tag(answer.e_tag.unwrap_or_default()) })
     }
 
-    async fn look(&self, key: &str) -> Result<ObjectInfo, StoreError> {
+    async fn metadata(&self, key: &str) -> Result<ObjectInfo, StoreError> {
         check_key("inspect", key)?;
         let request = self.client.head_object().bucket(&self.bucket).key(self.full(key));
         let answer = self.clock.send(|| request.clone().send()).await;
@@ -209,7 +209,7 @@ impl ObjectStore for S3Store {
     }
 
     fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
-        Box::pin(self.look(key))
+        Box::pin(self.metadata(key))
     }
 
     fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page> {

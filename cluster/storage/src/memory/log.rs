@@ -8,7 +8,7 @@ use std::{
 use super::CommitOutcome;
 use crate::{
     HardState, LogBatch, LogEntry, LogPosition, LogStore, LogWrite, Owner, RecoveredLog, StorageError,
-    log::{Bounds, Page, Plan, check_distinct},
+    log::{EntryPage, LogBounds, WritePlan, check_distinct},
 };
 
 const STORE: &str = "log";
@@ -18,17 +18,17 @@ const STORE: &str = "log";
 /// Batches are atomic. [`MemLog::crash`] keeps all synced batches and a prefix of the others.
 #[derive(Clone, Debug, Default)]
 pub struct MemLog {
-    disk: Arc<Mutex<Disk>>,
+    disk: Arc<Mutex<LogDisk>>,
 }
 
 #[derive(Debug, Default)]
-struct Disk {
+struct LogDisk {
     /// The synced data, which survives a crash.
-    durable: Partitions,
+    durable: PartitionLogs,
     /// Accepted after the last sync, oldest first.
     unsynced: Vec<LogBatch>,
     /// `durable` with `unsynced` applied. Reads use this.
-    current: Partitions,
+    current: PartitionLogs,
     fail_next: Option<CommitOutcome>,
     poisoned: bool,
     lie_about_sync: bool,
@@ -86,7 +86,7 @@ impl MemLog {
         self.disk().lie_about_sync = lie;
     }
 
-    fn disk(&self) -> MutexGuard<'_, Disk> {
+    fn disk(&self) -> MutexGuard<'_, LogDisk> {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -116,7 +116,7 @@ impl LogStore for MemLog {
         if low <= log.start.index {
             return Err(StorageError::NotInLog { partition, index: low, start: log.start.index });
         }
-        let mut page = Page::new(max_bytes);
+        let mut page = EntryPage::new(max_bytes);
         let skip = usize::try_from(low - log.start.index - 1).unwrap_or(usize::MAX);
         for entry in log.entries.iter().skip(skip).take_while(|entry| entry.index < high) {
             if !page.push(entry.clone()) {
@@ -131,7 +131,7 @@ impl LogStore for MemLog {
     }
 }
 
-impl Disk {
+impl LogDisk {
     fn check_alive(&self) -> Result<(), StorageError> {
         if self.poisoned { Err(StorageError::Poisoned { store: STORE }) } else { Ok(()) }
     }
@@ -161,25 +161,25 @@ impl Disk {
         Ok(())
     }
 
-    fn plan(&self, batch: &LogBatch) -> Result<Vec<Plan>, StorageError> {
+    fn plan(&self, batch: &LogBatch) -> Result<Vec<WritePlan>, StorageError> {
         check_distinct(batch)?;
         let bounds =
-            |write: &LogWrite| self.current.get(&write.partition).map_or(Bounds::default(), PartitionLog::bounds);
-        batch.writes.iter().map(|write| Plan::of(write, bounds(write))).collect()
+            |write: &LogWrite| self.current.get(&write.partition).map_or(LogBounds::default(), PartitionLog::bounds);
+        batch.writes.iter().map(|write| WritePlan::of(write, bounds(write))).collect()
     }
 
     fn settle(&mut self) {
         for batch in self.unsynced.drain(..) {
             for write in &batch.writes {
                 let log = self.durable.entry(write.partition).or_default();
-                let plan = Plan::of(write, log.bounds()).expect("the batch was checked when it was accepted");
+                let plan = WritePlan::of(write, log.bounds()).expect("the batch was checked when it was accepted");
                 log.apply(write, &plan);
             }
         }
     }
 }
 
-type Partitions = BTreeMap<u32, PartitionLog>;
+type PartitionLogs = BTreeMap<u32, PartitionLog>;
 
 #[derive(Clone, Debug, Default)]
 struct PartitionLog {
@@ -191,12 +191,12 @@ struct PartitionLog {
 }
 
 impl PartitionLog {
-    fn bounds(&self) -> Bounds {
+    fn bounds(&self) -> LogBounds {
         let last = self.entries.back().map_or(self.start, |entry| LogPosition { index: entry.index, term: entry.term });
-        Bounds { start: self.start, last }
+        LogBounds { start: self.start, last }
     }
 
-    fn apply(&mut self, write: &LogWrite, plan: &Plan) {
+    fn apply(&mut self, write: &LogWrite, plan: &WritePlan) {
         self.owner = write.owner.or(self.owner);
         if let Some(reset) = plan.reset {
             self.entries.clear();

@@ -18,14 +18,14 @@ const STORE: &str = "state";
 /// Batches are atomic. [`MemState::crash`] keeps all synced batches and a prefix of the others.
 #[derive(Clone, Debug, Default)]
 pub struct MemState {
-    disk: Arc<Mutex<Disk>>,
+    disk: Arc<Mutex<StateDisk>>,
 }
 
 #[derive(Debug, Default)]
-struct Disk {
-    durable: Rows,
+struct StateDisk {
+    durable: StateRows,
     unsynced: Vec<Vec<StateWrite>>,
-    current: Rows,
+    current: StateRows,
     fail_next: Option<CommitOutcome>,
     poisoned: bool,
     lie_about_sync: bool,
@@ -82,7 +82,7 @@ impl MemState {
         self.disk().lie_about_sync = lie;
     }
 
-    fn disk(&self) -> MutexGuard<'_, Disk> {
+    fn disk(&self) -> MutexGuard<'_, StateDisk> {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -166,7 +166,7 @@ impl StateStore for MemState {
     }
 }
 
-impl Disk {
+impl StateDisk {
     fn check_alive(&self) -> Result<(), StorageError> {
         if self.poisoned { Err(StorageError::Poisoned { store: STORE }) } else { Ok(()) }
     }
@@ -178,9 +178,9 @@ impl Disk {
     }
 }
 
-type Rows = BTreeMap<Box<[u8]>, Bytes>;
+type StateRows = BTreeMap<Box<[u8]>, Bytes>;
 
-struct MemSnapshot(Rows);
+struct MemSnapshot(StateRows);
 
 impl StateSnapshot for MemSnapshot {
     fn scan(
@@ -194,7 +194,7 @@ impl StateSnapshot for MemSnapshot {
     }
 }
 
-fn scan(rows: &Rows, from: &[u8], to: &[u8], visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>) {
+fn scan(rows: &StateRows, from: &[u8], to: &[u8], visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>) {
     if from >= to {
         return;
     }
@@ -206,7 +206,7 @@ fn scan(rows: &Rows, from: &[u8], to: &[u8], visit: &mut dyn FnMut(&[u8], &Bytes
     }
 }
 
-fn apply(rows: &mut Rows, batch: &[StateWrite]) {
+fn apply(rows: &mut StateRows, batch: &[StateWrite]) {
     for (key, value) in batch {
         match value {
             Some(value) => rows.insert(key.clone(), value.clone()),

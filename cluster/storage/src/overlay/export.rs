@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::generation::{behind, end, join};
-use super::layer::{LAYERS, Layer, Upper};
+use super::generation::{end, join, key_after};
+use super::layer::{LAYERS, Layer, MergedLayers};
 use crate::{StateSnapshot, StorageError};
 
 /// The rows of a partition at one moment. See [`super::Overlay::export`].
@@ -26,9 +26,9 @@ impl Export {
     /// # Errors
     /// Any [`StorageError`] is fatal.
     pub fn page(&self, after: Option<&[u8]>, bytes: usize) -> Result<ExportedRows, StorageError> {
-        let from = after.map_or_else(Vec::new, behind);
+        let from = after.map_or_else(Vec::new, key_after);
         let layers = self.layers.each_ref().map(Option::as_deref);
-        let mut upper = Upper::of(layers, &from, Bound::Unbounded);
+        let mut upper = MergedLayers::of(layers, &from, Bound::Unbounded);
         let (mut rows, mut taken) = (ExportedRows::new(), 0);
         let mut take = |key: &[u8], value: &Bytes| {
             taken += key.len() + value.len();

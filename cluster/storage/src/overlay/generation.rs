@@ -45,15 +45,15 @@ impl Sweep {
 
     /// Removes up to [`SWEEP_ROWS`] rows. Returns whether more may remain.
     pub fn step<S: StateStore + ?Sized>(&mut self, store: &S) -> Result<bool, StorageError> {
-        let mut doomed: Vec<StateWrite> = Vec::new();
+        let mut deletions: Vec<StateWrite> = Vec::new();
         store.scan(&self.from, &self.to, &mut |key, _| {
-            doomed.push((key.into(), None));
-            if doomed.len() < SWEEP_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            deletions.push((key.into(), None));
+            if deletions.len() < SWEEP_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        let Some((last, _)) = doomed.last() else { return Ok(false) };
-        self.from = behind(last);
-        let more = doomed.len() == SWEEP_ROWS;
-        store.write(doomed)?;
+        let Some((last, _)) = deletions.last() else { return Ok(false) };
+        self.from = key_after(last);
+        let more = deletions.len() == SWEEP_ROWS;
+        store.write(deletions)?;
         Ok(more)
     }
 }
@@ -87,7 +87,7 @@ pub(super) fn end(prefix: [u8; 2]) -> Vec<u8> {
 }
 
 /// Returns the smallest key after `key`.
-pub(super) fn behind(key: &[u8]) -> Vec<u8> {
+pub(super) fn key_after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 

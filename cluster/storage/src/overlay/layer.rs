@@ -13,7 +13,7 @@ pub const SLOT_OVERHEAD_BYTES: usize = 96;
 
 /// The value or tombstone of a key in one layer.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct LayerSlot {
     /// `None` is a tombstone, which hides lower layers.
     pub(super) value: Option<Bytes>,
     /// No lower layer holds the key, so a delete needs no tombstone.
@@ -22,7 +22,7 @@ pub(super) struct Slot {
 
 #[derive(Debug, Default)]
 pub(super) struct Layer {
-    pub(super) slots: BTreeMap<RowKey, Slot>,
+    pub(super) slots: BTreeMap<RowKey, LayerSlot>,
     /// Sum of `cost` over all slots.
     pub(super) bytes: usize,
 }
@@ -37,7 +37,7 @@ impl Layer {
         let added = cost(write.key.len(), value.as_ref());
         match self.slots.entry(write.key) {
             btree_map::Entry::Vacant(vacant) => {
-                vacant.insert(Slot { value, fresh: insert });
+                vacant.insert(LayerSlot { value, fresh: insert });
                 self.bytes += added;
             }
             btree_map::Entry::Occupied(mut occupied) => {
@@ -58,25 +58,25 @@ impl Layer {
 }
 
 /// The writes of one layer that are not visited yet.
-pub(super) type Slots<'a> = Peekable<btree_map::Range<'a, RowKey, Slot>>;
+pub(super) type Slots<'a> = Peekable<btree_map::Range<'a, RowKey, LayerSlot>>;
 
 /// The active, sealed and frozen layers.
 pub(super) const LAYERS: usize = 3;
 
-static NOTHING: BTreeMap<RowKey, Slot> = BTreeMap::new();
+static NOTHING: BTreeMap<RowKey, LayerSlot> = BTreeMap::new();
 
 /// The layers of an overlay, the newest first, merged while the base store is scanned: the newest wins.
-pub(super) struct Upper<'a>([Slots<'a>; LAYERS]);
+pub(super) struct MergedLayers<'a>([Slots<'a>; LAYERS]);
 
-impl<'a> Upper<'a> {
+impl<'a> MergedLayers<'a> {
     /// The writes that `layers` have in a range.
     pub(super) fn of(layers: [Option<&'a Layer>; LAYERS], from: &[u8], to: Bound<&[u8]>) -> Self {
         Self(layers.map(|layer| layer.map_or_else(|| NOTHING.range::<[u8], _>(..).peekable(), |it| it.range(from, to))))
     }
 
     /// Returns the lowest remaining key and its newest slot.
-    fn peek(&mut self) -> Option<(&'a [u8], &'a Slot)> {
-        let mut lowest: Option<(&'a [u8], &'a Slot)> = None;
+    fn peek(&mut self) -> Option<(&'a [u8], &'a LayerSlot)> {
+        let mut lowest: Option<(&'a [u8], &'a LayerSlot)> = None;
         for slots in &mut self.0 {
             if let Some((key, slot)) = slots.peek()
                 && lowest.is_none_or(|(least, _)| ***key < *least)

@@ -20,7 +20,7 @@ use aws_sdk_s3::{
 use aws_smithy_async::time::TimeSource;
 
 /// A refusal without a body is attributed to clock skew from this offset on. S3 tolerates 15 minutes.
-const OFF_MIN: Duration = Duration::from_secs(5 * 60);
+const SKEW_MIN: Duration = Duration::from_secs(5 * 60);
 
 /// The clock for signatures. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -54,7 +54,7 @@ impl SigningClock {
         );
         self.change(signed, other);
         let answer = request().await;
-        if answer.as_ref().is_err_and(may_be_for_time) {
+        if answer.as_ref().is_err_and(may_be_skew) {
             // Neither is right, or the time was not the reason.
             self.change(other, signed);
         }
@@ -76,13 +76,13 @@ fn other_clock<E: ProvideErrorMetadata>(refusal: &SdkError<E>, signed: i64) -> O
     let date = refusal.raw_response()?.headers().get("date")?;
     let date = DateTime::from_str(date, DateTimeFormat::HttpDate).ok()?;
     let store = date.to_millis().ok()?.saturating_sub(now_ms());
-    let is_off = Duration::from_millis(store.abs_diff(signed)) >= OFF_MIN;
-    let is_for_time = may_be_for_time(refusal) && (is_off || refusal.code().is_some());
-    is_for_time.then_some(if signed == 0 { store } else { 0 })
+    let is_off = Duration::from_millis(store.abs_diff(signed)) >= SKEW_MIN;
+    let is_skew = may_be_skew(refusal) && (is_off || refusal.code().is_some());
+    is_skew.then_some(if signed == 0 { store } else { 0 })
 }
 
 /// Returns whether skew may have caused the refusal. Responses to HEAD give no reason.
-fn may_be_for_time<E: ProvideErrorMetadata>(refusal: &SdkError<E>) -> bool {
+fn may_be_skew<E: ProvideErrorMetadata>(refusal: &SdkError<E>) -> bool {
     match refusal.code() {
         Some(code) => code == "RequestTimeTooSkewed",
         None => refusal.raw_response().is_some_and(|answer| answer.status().as_u16() == 403),

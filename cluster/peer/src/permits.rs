@@ -9,13 +9,13 @@ use crate::{
 };
 
 /// The permits of one request class for one peer.
-struct Share {
+struct ClassPermits {
     requests: Semaphore,
     bytes: Semaphore,
     refusal: LastRefusal,
 }
 
-impl Share {
+impl ClassPermits {
     fn new(requests: usize, limits: &Limits) -> Self {
         let (requests, bytes) = (Semaphore::new(requests), Semaphore::new(limits.request_bytes));
         Self { requests, bytes, refusal: LastRefusal::default() }
@@ -31,10 +31,10 @@ impl Share {
     }
 }
 
-pub(crate) struct Places {
-    moment: Share,
-    work: Share,
-    long: Share,
+pub(crate) struct RequestPermits {
+    moment: ClassPermits,
+    work: ClassPermits,
+    long: ClassPermits,
 }
 
 pub(crate) struct Permit<'a> {
@@ -42,12 +42,12 @@ pub(crate) struct Permit<'a> {
     _bytes: SemaphorePermit<'a>,
 }
 
-impl Places {
+impl RequestPermits {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
-            moment: Share::new(limits.asks_in_flight, limits),
-            work: Share::new(limits.works_in_flight, limits),
-            long: Share::new(limits.waits_in_flight, limits),
+            moment: ClassPermits::new(limits.asks_in_flight, limits),
+            work: ClassPermits::new(limits.works_in_flight, limits),
+            long: ClassPermits::new(limits.waits_in_flight, limits),
         }
     }
 
@@ -67,7 +67,7 @@ impl Places {
         [Lasts::Moment, Lasts::Work, Lasts::Long].into_iter().filter(|lasts| self.of(*lasts).is_full())
     }
 
-    fn of(&self, lasts: Lasts) -> &Share {
+    fn of(&self, lasts: Lasts) -> &ClassPermits {
         match lasts {
             Lasts::Moment => &self.moment,
             Lasts::Work => &self.work,
@@ -83,15 +83,15 @@ mod tests {
     #[test]
     fn request_classes_have_independent_limits() {
         let limits = Limits { asks_in_flight: 2, request_bytes: 10, ..Limits::default() };
-        let places = Places::new(&limits);
-        let first = places.take(Lasts::Moment, 6).unwrap();
-        assert!(places.take(Lasts::Moment, 5).is_err(), "too many bytes");
-        assert_eq!(places.full().collect::<Vec<_>>(), [Lasts::Moment], "a request was refused");
-        let _second = places.take(Lasts::Moment, 4).unwrap();
-        assert!(places.take(Lasts::Moment, 0).is_err(), "too many requests");
-        let _others = [places.take(Lasts::Work, 10).unwrap(), places.take(Lasts::Long, 10).unwrap()];
-        assert_eq!(places.full().collect::<Vec<_>>(), [Lasts::Moment]);
+        let permits = RequestPermits::new(&limits);
+        let first = permits.take(Lasts::Moment, 6).unwrap();
+        assert!(permits.take(Lasts::Moment, 5).is_err(), "too many bytes");
+        assert_eq!(permits.full().collect::<Vec<_>>(), [Lasts::Moment], "a request was refused");
+        let _second = permits.take(Lasts::Moment, 4).unwrap();
+        assert!(permits.take(Lasts::Moment, 0).is_err(), "too many requests");
+        let _others = [permits.take(Lasts::Work, 10).unwrap(), permits.take(Lasts::Long, 10).unwrap()];
+        assert_eq!(permits.full().collect::<Vec<_>>(), [Lasts::Moment]);
         drop(first);
-        places.take(Lasts::Moment, 6).unwrap();
+        permits.take(Lasts::Moment, 6).unwrap();
     }
 }

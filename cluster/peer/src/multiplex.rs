@@ -29,7 +29,7 @@ use tonic::{Status, Streaming};
 
 use crate::{
     error::{AskError, NotSent},
-    message::{Answer, AnswerBatch, AskBatch, AskReply, NumberedAsk},
+    message::{AnswerBatch, AskBatch, AskReply, NumberedAsk, NumberedReply},
     queue::BATCH_BYTES,
     refusal::Refusal,
     service::Declined,
@@ -41,18 +41,18 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 10;
 const OVERHEAD_BYTES: usize = 32;
 
 /// The client end of a stream. Its queue needs no bound, because every caller holds one of the peer's permits.
-pub(crate) struct Asks {
+pub(crate) struct RequestMux {
     next: AtomicU64,
-    queue: UnboundedSender<Item>,
+    queue: UnboundedSender<MuxItem>,
 }
 
-enum Item {
-    Ask(Ask),
+enum MuxItem {
+    Submission(Submission),
     /// The caller cancelled this request.
-    Leave(u64),
+    Cancel(u64),
 }
 
-struct Ask {
+struct Submission {
     number: u64,
     body: Bytes,
     answer: oneshot::Sender<Result<AskReply, Unsent>>,
@@ -62,28 +62,28 @@ struct Ask {
 struct Unsent;
 
 /// The waiting callers, by request number.
-type Waiting = Arc<Mutex<HashMap<u64, oneshot::Sender<Result<AskReply, Unsent>>>>>;
+type PendingCallers = Arc<Mutex<HashMap<u64, oneshot::Sender<Result<AskReply, Unsent>>>>>;
 
 fn lock<T>(waiting: &Mutex<T>) -> MutexGuard<'_, T> {
     waiting.lock().expect("the lock is not poisoned")
 }
 
-impl Asks {
-    pub(crate) fn new() -> (Self, Questions, Answered) {
+impl RequestMux {
+    pub(crate) fn new() -> (Self, RequestBatches, ResponseRouter) {
         let (queue, items) = unbounded_channel();
-        let waiting = Waiting::default();
-        let questions = Questions { items, waiting: waiting.clone() };
-        (Self { next: AtomicU64::new(0), queue }, questions, Answered(waiting))
+        let waiting = PendingCallers::default();
+        let requests = RequestBatches { items, waiting: waiting.clone() };
+        (Self { next: AtomicU64::new(0), queue }, requests, ResponseRouter(waiting))
     }
 
     /// Sends a request. Returns `None`, without sending it, if the stream is closed.
     pub(crate) async fn ask(&self, body: Bytes) -> Option<Result<Bytes, AskError>> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
-        self.queue.send(Item::Ask(Ask { number, body, answer })).ok()?;
-        let mut leaves = Leaves { queue: &self.queue, number: Some(number) };
+        self.queue.send(MuxItem::Submission(Submission { number, body, answer })).ok()?;
+        let mut guard = CancelGuard { queue: &self.queue, number: Some(number) };
         let answered = answered.await;
-        leaves.number = None;
+        guard.number = None;
         Some(match answered {
             Ok(Ok(reply)) => read(reply),
             Ok(Err(Unsent)) => Err(AskError::NotSent(NotSent::Lost)),
@@ -93,27 +93,27 @@ impl Asks {
 }
 
 /// Cancels the request when its caller is dropped.
-struct Leaves<'a> {
-    queue: &'a UnboundedSender<Item>,
+struct CancelGuard<'a> {
+    queue: &'a UnboundedSender<MuxItem>,
     number: Option<u64>,
 }
 
-impl Drop for Leaves<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         if let Some(number) = self.number {
             // A closed stream has no handlers to cancel.
-            let _ = self.queue.send(Item::Leave(number));
+            let _ = self.queue.send(MuxItem::Cancel(number));
         }
     }
 }
 
 /// Yields the queued requests in batches.
-pub(crate) struct Questions {
-    items: UnboundedReceiver<Item>,
-    waiting: Waiting,
+pub(crate) struct RequestBatches {
+    items: UnboundedReceiver<MuxItem>,
+    waiting: PendingCallers,
 }
 
-impl Stream for Questions {
+impl Stream for RequestBatches {
     type Item = AskBatch;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<AskBatch>> {
@@ -121,13 +121,13 @@ impl Stream for Questions {
         let (mut batch, mut bytes) = (AskBatch::default(), 0);
         while bytes < BATCH_BYTES {
             match this.items.poll_recv(cx) {
-                Poll::Ready(Some(Item::Ask(ask))) if ask.answer.is_closed() => {}
-                Poll::Ready(Some(Item::Ask(Ask { number, body, answer }))) => {
+                Poll::Ready(Some(MuxItem::Submission(ask))) if ask.answer.is_closed() => {}
+                Poll::Ready(Some(MuxItem::Submission(Submission { number, body, answer }))) => {
                     bytes += body.len() + OVERHEAD_BYTES;
                     lock(&this.waiting).insert(number, answer);
                     batch.asks.push(NumberedAsk { number, body });
                 }
-                Poll::Ready(Some(Item::Leave(number))) => {
+                Poll::Ready(Some(MuxItem::Cancel(number))) => {
                     if lock(&this.waiting).remove(&number).is_some() {
                         bytes += OVERHEAD_BYTES;
                         batch.left.push(number);
@@ -142,14 +142,14 @@ impl Stream for Questions {
     }
 }
 
-impl Drop for Questions {
+impl Drop for RequestBatches {
     /// Fails the queued requests as unsent, because the connection is closed.
     fn drop(&mut self) {
         self.items.close();
         loop {
             match self.items.try_recv() {
-                Ok(Item::Ask(ask)) => drop(ask.answer.send(Err(Unsent))),
-                Ok(Item::Leave(_)) => {}
+                Ok(MuxItem::Submission(ask)) => drop(ask.answer.send(Err(Unsent))),
+                Ok(MuxItem::Cancel(_)) => {}
                 Err(TryRecvError::Empty | TryRecvError::Disconnected) => return,
             }
         }
@@ -157,13 +157,13 @@ impl Drop for Questions {
 }
 
 /// Routes responses to callers. Dropping it ends the wait of all remaining callers.
-pub(crate) struct Answered(Waiting);
+pub(crate) struct ResponseRouter(PendingCallers);
 
-impl Answered {
+impl ResponseRouter {
     /// Passes each response to its caller.
-    pub(crate) fn give(&self, batch: AnswerBatch) {
+    pub(crate) fn dispatch(&self, batch: AnswerBatch) {
         let mut waiting = lock(&self.0);
-        for Answer { number, reply } in batch.answers {
+        for NumberedReply { number, reply } in batch.answers {
             if let Some(answer) = waiting.remove(&number) {
                 // The caller may have been dropped.
                 let _ = answer.send(Ok(reply.unwrap_or_default()));
@@ -172,20 +172,20 @@ impl Answered {
     }
 }
 
-impl Drop for Answered {
+impl Drop for ResponseRouter {
     fn drop(&mut self) {
         lock(&self.0).clear();
     }
 }
 
-type Handler = Abortable<Pin<Box<dyn Future<Output = (u64, AskReply)> + Send>>>;
+type RunningRequest = Abortable<Pin<Box<dyn Future<Output = (u64, AskReply)> + Send>>>;
 
 /// The server end of a stream. Polling it runs the handlers, and dropping it cancels them.
-pub(crate) struct Answers<F> {
+pub(crate) struct ResponseBatches<F> {
     /// Absent once no more requests come.
     batches: Option<Streaming<AskBatch>>,
     handle: F,
-    running: FuturesUnordered<Handler>,
+    running: FuturesUnordered<RunningRequest>,
     aborts: HashMap<u64, AbortHandle>,
     most: usize,
 }
@@ -193,14 +193,14 @@ pub(crate) struct Answers<F> {
 /// The peer exceeded its limit of pending requests.
 struct TooMany;
 
-impl<F> Answers<F> {
+impl<F> ResponseBatches<F> {
     /// Serves `batches` with `handle`. The stream fails if more than `most` requests are pending.
     pub(crate) fn new(batches: Streaming<AskBatch>, most: usize, handle: F) -> Self {
         Self { batches: Some(batches), handle, running: FuturesUnordered::new(), aborts: HashMap::new(), most }
     }
 }
 
-impl<F, R> Answers<F>
+impl<F, R> ResponseBatches<F>
 where
     F: Fn(Bytes) -> R,
     R: Future<Output = AskReply> + Send + 'static,
@@ -234,7 +234,7 @@ where
     }
 }
 
-impl<F, R> Stream for Answers<F>
+impl<F, R> Stream for ResponseBatches<F>
 where
     F: Fn(Bytes) -> R + Unpin,
     R: Future<Output = AskReply> + Send + 'static,
@@ -252,7 +252,7 @@ where
                 Poll::Ready(Some(Ok((number, reply)))) => {
                     this.aborts.remove(&number);
                     bytes += reply.body.len() + OVERHEAD_BYTES;
-                    batch.answers.push(Answer { number, reply: Some(reply) });
+                    batch.answers.push(NumberedReply { number, reply: Some(reply) });
                 }
                 // The request was cancelled.
                 Poll::Ready(Some(Err(_))) => {}
@@ -298,7 +298,7 @@ mod tests {
             }
             AskReply { body, ..AskReply::default() }
         };
-        Answers::new(batches, 2, handle).next().await
+        ResponseBatches::new(batches, 2, handle).next().await
     }
 
     fn asks(first: u64, bodies: &[&'static str], left: &[u64]) -> AskBatch {

@@ -22,10 +22,10 @@ pub(crate) struct Origin {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Book(Mutex<HashMap<NodeId, Arc<Member>>>);
+pub(crate) struct PeerRegistry(Mutex<HashMap<NodeId, Arc<InboundPeer>>>);
 
-impl Book {
-    pub(crate) fn member(&self, node: NodeId) -> Result<Arc<Member>, Refusal> {
+impl PeerRegistry {
+    pub(crate) fn member(&self, node: NodeId) -> Result<Arc<InboundPeer>, Refusal> {
         let mut members = self.0.lock().expect("the lock is not poisoned");
         if let Some(member) = members.get(&node) {
             return Ok(member.clone());
@@ -33,7 +33,7 @@ impl Book {
         if members.len() >= MEMBERS_MAX {
             return Err(Refusal::Overloaded);
         }
-        let member = Arc::new(Member::new(node));
+        let member = Arc::new(InboundPeer::new(node));
         members.insert(node, member.clone());
         Ok(member)
     }
@@ -41,13 +41,13 @@ impl Book {
 
 /// The inbound state of one peer.
 #[derive(Debug)]
-pub(crate) struct Member {
+pub(crate) struct InboundPeer {
     pub(crate) metrics: Incoming,
-    state: Mutex<State>,
+    state: Mutex<InboundState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct InboundState {
     banned: bool,
     /// The newest boot that was seen, and the newest stream of frames of that boot.
     newest: Option<Origin>,
@@ -57,12 +57,12 @@ struct State {
     stream: Option<CancellationToken>,
 }
 
-impl Member {
+impl InboundPeer {
     fn new(node: NodeId) -> Self {
         Self { metrics: Incoming::new(node), state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, InboundState> {
         // Delivery calls the service under this lock, and its panic must not stop the transport.
         self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
@@ -94,7 +94,7 @@ impl Member {
     /// Starts a frame stream and closes the previous one.
     pub(crate) fn begin(&self, origin: Origin, cut: &CancellationToken) -> Result<(), Refusal> {
         let mut state = self.state();
-        state.judge(origin.boot)?;
+        state.validate(origin.boot)?;
         if state.newest.is_some_and(|newest| origin.link <= newest.link) {
             return Err(Refusal::Superseded);
         }
@@ -108,7 +108,7 @@ impl Member {
     /// Calls `deliver` unless the stream was superseded.
     pub(crate) fn deliver(&self, origin: Origin, deliver: impl FnOnce()) -> Result<(), Refusal> {
         let state = self.state();
-        state.judge(origin.boot)?;
+        state.validate(origin.boot)?;
         if state.newest != Some(origin) {
             return Err(Refusal::Superseded);
         }
@@ -117,8 +117,8 @@ impl Member {
     }
 
     /// Refuses banned nodes and outdated boots.
-    pub(crate) fn judge(&self, boot: u64) -> Result<(), Refusal> {
-        self.state().judge(boot)
+    pub(crate) fn validate(&self, boot: u64) -> Result<(), Refusal> {
+        self.state().validate(boot)
     }
 
     pub(crate) fn ban(&self) {
@@ -130,8 +130,8 @@ impl Member {
     }
 }
 
-impl State {
-    fn judge(&self, boot: u64) -> Result<(), Refusal> {
+impl InboundState {
+    fn validate(&self, boot: u64) -> Result<(), Refusal> {
         match self.newest {
             _ if self.banned => Err(Refusal::Banned),
             Some(newest) if newest.boot == boot => Ok(()),
@@ -150,8 +150,8 @@ mod tests {
 
     #[test]
     fn newer_boot_closes_older_connections() {
-        let book = Book::default();
-        let member = book.member(1).unwrap();
+        let registry = PeerRegistry::default();
+        let member = registry.member(1).unwrap();
         let (old, new) = (CancellationToken::new(), CancellationToken::new());
         assert_eq!(member.admit(5, &old), Ok(true));
         assert_eq!(member.admit(5, &CancellationToken::new()), Ok(false));
@@ -161,16 +161,16 @@ mod tests {
         assert!(old.is_cancelled() && !new.is_cancelled());
         assert_eq!(member.deliver(origin(5, 1), || panic!("of an older boot")), Err(Refusal::OldBoot));
         assert_eq!(member.begin(origin(5, 2), &old), Err(Refusal::OldBoot));
-        assert_eq!(member.judge(5), Err(Refusal::OldBoot));
+        assert_eq!(member.validate(5), Err(Refusal::OldBoot));
         assert_eq!(member.admit(5, &old), Err(Refusal::OldBoot));
         // Link numbers restart in each process.
         member.begin(origin(6, 1), &new).unwrap();
-        assert!(Arc::ptr_eq(&member, &book.member(1).unwrap()));
+        assert!(Arc::ptr_eq(&member, &registry.member(1).unwrap()));
     }
 
     #[test]
     fn newer_stream_supersedes_older() {
-        let member = Member::new(1);
+        let member = InboundPeer::new(1);
         let (first, second) = (CancellationToken::new(), CancellationToken::new());
         member.admit(1, &first).unwrap();
         member.admit(1, &second).unwrap();
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn banned_node_is_refused() {
-        let member = Member::new(1);
+        let member = InboundPeer::new(1);
         let cut = CancellationToken::new();
         member.admit(1, &cut).unwrap();
         member.begin(origin(1, 1), &cut).unwrap();
@@ -196,11 +196,11 @@ mod tests {
 
     #[test]
     fn registry_full_refuses_new_nodes() {
-        let book = Book::default();
+        let registry = PeerRegistry::default();
         for node in 0..4_096 {
-            book.member(node).unwrap();
+            registry.member(node).unwrap();
         }
-        assert_eq!(book.member(5_000).unwrap_err(), Refusal::Overloaded);
-        book.member(7).unwrap();
+        assert_eq!(registry.member(5_000).unwrap_err(), Refusal::Overloaded);
+        registry.member(7).unwrap();
     }
 }

@@ -13,10 +13,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    context::Context,
+    context::PeerContext,
     error::{AskError, NotSent},
     identity::NodeId,
-    outbound::{ConnectError, Connection, connect},
+    outbound::{DialError, OutboundConnection, connect},
     wire::Wire,
 };
 
@@ -24,37 +24,37 @@ use crate::{
 pub(crate) const REQUESTS_MAX: usize = 4_096;
 
 #[derive(Default)]
-pub(crate) struct Lines {
-    open: Mutex<Vec<Line>>,
+pub(crate) struct ConnectionPool {
+    open: Mutex<Vec<PooledConnection>>,
     /// Held while a connection is being opened.
-    making: tokio::sync::Mutex<()>,
+    connecting: tokio::sync::Mutex<()>,
 }
 
-struct Line {
-    connection: Connection,
-    places: Arc<Semaphore>,
+struct PooledConnection {
+    connection: OutboundConnection,
+    permits: Arc<Semaphore>,
 }
 
-impl Line {
+impl PooledConnection {
     fn is_used(&self) -> bool {
-        self.places.available_permits() < REQUESTS_MAX
+        self.permits.available_permits() < REQUESTS_MAX
     }
 
-    fn seat(&self) -> Option<Seat> {
-        let place = self.places.clone().try_acquire_owned().ok()?;
-        let Connection { wire, over, .. } = &self.connection;
-        Some(Seat { wire: wire.clone(), over: over.clone(), _place: place })
+    fn lease(&self) -> Option<Lease> {
+        let permit = self.permits.clone().try_acquire_owned().ok()?;
+        let OutboundConnection { wire, over, .. } = &self.connection;
+        Some(Lease { wire: wire.clone(), over: over.clone(), _permit: permit })
     }
 }
 
 /// A permit for one request on a connection.
-pub(crate) struct Seat {
+pub(crate) struct Lease {
     wire: Wire,
     over: CancellationToken,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Seat {
+impl Lease {
     /// Sends one request and fails it if the connection is closed. HTTP/2 alone would keep the connection open while a request is
     /// pending.
     pub(crate) async fn ask(&self, request: Bytes) -> Result<Bytes, AskError> {
@@ -66,44 +66,44 @@ impl Seat {
     }
 }
 
-impl Lines {
+impl ConnectionPool {
     /// Acquires a permit, and opens a connection on `runtime` if all are full.
-    pub(crate) async fn seat(
+    pub(crate) async fn lease(
         &self,
         node: NodeId,
         address: impl FnOnce() -> Result<String, NotSent>,
-        context: &Arc<Context>,
+        context: &Arc<PeerContext>,
         runtime: &Handle,
-    ) -> Result<Seat, NotSent> {
-        if let Some(seat) = self.free() {
-            return Ok(seat);
+    ) -> Result<Lease, NotSent> {
+        if let Some(lease) = self.free() {
+            return Ok(lease);
         }
-        let _making = self.making.lock().await;
+        let _connecting = self.connecting.lock().await;
         // Another task may have opened a connection meanwhile, or found the peer unreachable.
-        if let Some(seat) = self.free() {
-            return Ok(seat);
+        if let Some(lease) = self.free() {
+            return Ok(lease);
         }
         let (addr, context) = (address()?, context.clone());
         let connecting = runtime.spawn(async move {
             let connection = connect(&context, &addr, Some(node), 0).await?;
             connection.wire.share(&context.tasks, connection.over.clone());
-            Ok::<_, ConnectError>(connection)
+            Ok::<_, DialError>(connection)
         });
         let connection = connecting.await.map_err(|_| NotSent::NotConnected)??;
-        let line = Line { connection, places: Arc::new(Semaphore::new(REQUESTS_MAX)) };
-        let seat = line.seat().ok_or(NotSent::Full)?;
-        self.open().push(line);
-        Ok(seat)
+        let pooled = PooledConnection { connection, permits: Arc::new(Semaphore::new(REQUESTS_MAX)) };
+        let lease = pooled.lease().ok_or(NotSent::Full)?;
+        self.open().push(pooled);
+        Ok(lease)
     }
 
     /// Uses the first connection with capacity, so that later ones drain and close.
-    fn free(&self) -> Option<Seat> {
+    fn free(&self) -> Option<Lease> {
         let mut open = self.open();
         let mut first = true;
-        open.retain(|line| {
-            !line.connection.over.is_cancelled() && (std::mem::replace(&mut first, false) || line.is_used())
+        open.retain(|pooled| {
+            !pooled.connection.over.is_cancelled() && (std::mem::replace(&mut first, false) || pooled.is_used())
         });
-        open.iter().find_map(Line::seat)
+        open.iter().find_map(PooledConnection::lease)
     }
 
     /// Closes all connections and fails their requests.
@@ -111,7 +111,7 @@ impl Lines {
         self.open().clear();
     }
 
-    fn open(&self) -> MutexGuard<'_, Vec<Line>> {
+    fn open(&self) -> MutexGuard<'_, Vec<PooledConnection>> {
         self.open.lock().expect("the lock is not poisoned")
     }
 }
