@@ -13,37 +13,35 @@ use prost::Message;
 
 use crate::clock;
 
-/// Bounds of the duration histograms in seconds: a step alone takes some 100 µs, a request under load a few ms.
+/// Bucket bounds of the duration histograms. A single step takes about 100 µs, a request under load a few ms.
 pub const SECONDS_BUCKETS: &[f64] =
     &[50e-6, 100e-6, 200e-6, 500e-6, 1e-3, 2e-3, 5e-3, 10e-3, 20e-3, 50e-3, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
 
-/// How long a slot is.
 const SLOT: Duration = Duration::from_secs(10);
-/// How many there are.
 const SLOTS: usize = 30;
-/// Classes of times to an answer: up to each bound, and above the last.
+/// One latency class per bucket bound, plus one above the last.
 const CLASSES: usize = SECONDS_BUCKETS.len() + 1;
 
 /// Recent statistics of all handlers of a node. Clones share them.
 #[derive(Clone, Default)]
-pub struct Activity(Arc<Mutex<Handlers>>);
+pub struct Activity(Arc<Mutex<RecentByHandler>>);
 
-/// By service and name.
-type Handlers = BTreeMap<(String, String), Arc<Recent>>;
+/// Keyed by service and handler.
+type RecentByHandler = BTreeMap<(String, String), Arc<Recent>>;
 
 /// Recent statistics of one handler.
 #[derive(Default)]
-pub struct Recent(Mutex<Window>);
+pub struct Recent(Mutex<SlotRing>);
 
 #[derive(Default)]
-struct Window {
-    slots: [Slot; SLOTS],
-    /// The number of the slot that was written last, counted from when the clock began.
+struct SlotRing {
+    slots: [ActivitySlot; SLOTS],
+    /// The slot that was written last, counted from the clock's origin.
     last: u64,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Slot {
+struct ActivitySlot {
     ended: u32,
     failed: u32,
     answers: [u32; CLASSES],
@@ -59,38 +57,36 @@ pub(crate) struct HandlerActivity {
     /// Invocations that ended in each slot, the oldest first.
     #[prost(uint32, repeated, tag = "3")]
     pub(crate) ended: Vec<u32>,
-    /// How many of them failed.
+    /// Failed invocations in each slot.
     #[prost(uint32, repeated, tag = "4")]
     pub(crate) failed: Vec<u32>,
-    /// Requests by how long they took, by the bounds of [`SECONDS_BUCKETS`].
+    /// Request counts per bucket of [`SECONDS_BUCKETS`].
     #[prost(uint32, repeated, tag = "5")]
     pub(crate) answers: Vec<u32>,
 }
 
 impl Activity {
-    fn all(&self) -> MutexGuard<'_, Handlers> {
+    fn all(&self) -> MutexGuard<'_, RecentByHandler> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where to count what a bound handler does.
     pub fn of(&self, service: &str, handler: &str) -> Arc<Recent> {
         Arc::clone(self.all().entry((service.to_owned(), handler.to_owned())).or_default())
     }
 
     /// Returns the statistics of all handlers with recent activity.
-    pub(crate) fn told(&self) -> Vec<HandlerActivity> {
+    pub(crate) fn report(&self) -> Vec<HandlerActivity> {
         let now = clock::steady();
         let all = self.all();
-        let told = all.iter().filter_map(|((service, handler), recent)| {
-            let told = recent.told(now)?;
-            Some(HandlerActivity { service: service.clone(), handler: handler.clone(), ..told })
+        let report = all.iter().filter_map(|((service, handler), recent)| {
+            let report = recent.report(now)?;
+            Some(HandlerActivity { service: service.clone(), handler: handler.clone(), ..report })
         });
-        told.collect()
+        report.collect()
     }
 }
 
 impl Recent {
-    /// An invocation ended.
     pub(crate) fn ended(&self, success: bool) {
         let mut window = self.at(clock::steady());
         let slot = window.current();
@@ -98,57 +94,56 @@ impl Recent {
         slot.failed += u32::from(!success);
     }
 
-    /// A request was answered.
     pub(crate) fn answered(&self, took: Duration) {
         let seconds = took.as_secs_f64();
         let class = SECONDS_BUCKETS.iter().position(|bound| seconds <= *bound).unwrap_or(CLASSES - 1);
         self.at(clock::steady()).current().answers[class] += 1;
     }
 
-    /// The window, with the slots emptied that were passed by.
-    fn at(&self, now: Millis) -> MutexGuard<'_, Window> {
+    /// Locks the window and clears its expired slots.
+    fn at(&self, now: Millis) -> MutexGuard<'_, SlotRing> {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let number = now.0 / Millis::of(SLOT);
         let passed = number.saturating_sub(window.last).min(SLOTS as u64);
         for slot in 0..passed {
-            window.slots[place(number - slot)] = Slot::default();
+            window.slots[slot_index(number - slot)] = ActivitySlot::default();
         }
         window.last = window.last.max(number);
         window
     }
 
-    fn told(&self, now: Millis) -> Option<HandlerActivity> {
+    fn report(&self, now: Millis) -> Option<HandlerActivity> {
         let window = self.at(now);
         let slots: Vec<_> =
-            (0..SLOTS as u64).rev().map(|age| window.slots[place(window.last + SLOTS as u64 - age)]).collect();
+            (0..SLOTS as u64).rev().map(|age| window.slots[slot_index(window.last + SLOTS as u64 - age)]).collect();
         drop(window);
         let mut answers = vec![0; CLASSES];
         for slot in &slots {
             answers.iter_mut().zip(slot.answers).for_each(|(all, some)| *all += some);
         }
-        let told = HandlerActivity {
+        let report = HandlerActivity {
             ended: slots.iter().map(|slot| slot.ended).collect(),
             failed: slots.iter().map(|slot| slot.failed).collect(),
             answers,
             ..HandlerActivity::default()
         };
-        let did = told.ended.iter().chain(&told.answers).any(|count| *count > 0);
-        did.then_some(told)
+        let is_active = report.ended.iter().chain(&report.answers).any(|count| *count > 0);
+        is_active.then_some(report)
     }
 }
 
-fn place(number: u64) -> usize {
+fn slot_index(number: u64) -> usize {
     usize::try_from(number % SLOTS as u64).unwrap_or_default()
 }
 
-impl Window {
-    fn current(&mut self) -> &mut Slot {
-        &mut self.slots[place(self.last)]
+impl SlotRing {
+    fn current(&mut self) -> &mut ActivitySlot {
+        &mut self.slots[slot_index(self.last)]
     }
 }
 
 impl HandlerActivity {
-    /// Adds what another node tells of the same handler. One of another build may tell more or less.
+    /// Adds another node's statistics. Other builds may report lists of different lengths.
     pub(crate) fn add(&mut self, other: &Self) {
         let sum = |all: &mut Vec<u32>, more: &[u32]| {
             all.resize(all.len().max(more.len()), 0);
@@ -159,7 +154,6 @@ impl HandlerActivity {
         sum(&mut self.answers, &other.answers);
     }
 
-    /// As a document.
     pub(crate) fn document(self) -> Document {
         Document {
             slot_ms: Millis::of(SLOT),
@@ -171,15 +165,14 @@ impl HandlerActivity {
     }
 }
 
-/// The time in ms within which this part of the requests was answered; within a class they are taken to be spread evenly. `None`
-/// without requests.
+/// Estimates a latency quantile in ms by linear interpolation. Returns `None` if there were no requests.
 fn quantile(answers: &[u32], part: f64) -> Option<f64> {
     let wanted = part * f64::from(answers.iter().sum::<u32>());
     let (mut below, mut from) = (0.0, 0.0);
     for (class, count) in answers.iter().enumerate().filter(|(_, count)| **count > 0) {
         let count = f64::from(*count);
         from = class.checked_sub(1).map_or(0.0, |before| SECONDS_BUCKETS[before.min(CLASSES - 2)]);
-        // Nothing is known of those above the last bound but that.
+        // The last class has no upper bound, so use its lower bound.
         let to = SECONDS_BUCKETS.get(class).copied().unwrap_or(from);
         if below + count >= wanted {
             return Some(1_000.0 * (from + (to - from) * (wanted - below) / count));
@@ -194,13 +187,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_old_is_forgotten() {
+    fn expired_slots_are_cleared() {
         let recent = Recent::default();
         let slot = |number: u64| Millis(number * 10_000 + 5);
         for number in [100, 101, 101, 129] {
             recent.at(slot(number)).current().ended += 1;
         }
-        let ended = |number| recent.told(slot(number)).map(|told| told.ended);
+        let ended = |number| recent.report(slot(number)).map(|report| report.ended);
         let mut expected = vec![0; SLOTS];
         (expected[0], expected[1], expected[29]) = (1, 2, 1);
         assert_eq!(ended(129), Some(expected));
@@ -210,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn most_answers_are_within_the_quantile() {
+    fn quantile_falls_in_matching_bucket() {
         let mut answers = vec![0; CLASSES];
         assert_eq!(quantile(&answers, 0.5), None);
         // 99 within 1 ms, and one that took a minute.

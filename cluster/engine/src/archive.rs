@@ -47,16 +47,16 @@ use tokio::sync::{OnceCell, mpsc, oneshot};
 
 use crate::clock;
 use crate::cluster::wire::SavedPartition;
-use crate::cluster::{Cluster, Saved};
+use crate::cluster::{Cluster, Route, Saved};
 use crate::config;
-use crate::driver::{DriverHandle, Unsaved};
+use crate::driver::{DriverHandle, PeerInput, Unsaved};
 use crate::metrics::ArchiveMetrics;
 
 pub use ages::{export_ages, whole_cut_at};
 
-/// Most orders that wait for the one that is carried out.
-const ORDERS_MAX: usize = 16;
-/// Attempts at what the store cannot do at once: a longer outage is for the next round.
+/// Maximum number of queued save requests.
+const SAVE_REQUESTS_MAX: usize = 16;
+/// Retries cover brief store failures. The next round handles a longer outage.
 const RETRY: RetryPolicy = RetryPolicy {
     attempts: 4,
     attempt_timeout: Duration::from_secs(60),
@@ -64,41 +64,37 @@ const RETRY: RetryPolicy = RetryPolicy {
     pause_max: Duration::from_secs(4),
 };
 
-/// An order to save partitions that this node leads.
+/// A request to save partitions that this node leads.
 struct SaveRequest {
     partitions: Vec<PartitionId>,
-    /// For which cut, or a later one; 0 for the next one.
+    /// The lowest acceptable cut, or 0 for the next one.
     cut: u64,
     done: oneshot::Sender<Vec<SavedPartition>>,
 }
 
-/// Why an order was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NotTaken {
-    /// Too many wait.
-    #[error("other snapshots are to be made before; try again later")]
+pub(crate) enum SaveRefusal {
+    #[error("too many snapshot requests are queued; try again later")]
     Busy,
-    /// The node ends.
     #[error("the node is stopping")]
     Stopping,
 }
 
 /// The archive of a node. Clones share it.
 #[derive(Clone)]
-pub struct Archive(Arc<Inner>);
+pub struct Archive(Arc<ArchiveInner>);
 
-struct Inner {
-    place: SnapshotLocation,
+struct ArchiveInner {
+    target: SnapshotLocation,
     cluster: Cluster,
     driver: DriverHandle,
     metrics: ArchiveMetrics,
-    orders: mpsc::Sender<SaveRequest>,
+    requests: mpsc::Sender<SaveRequest>,
     /// States that the driver captured for cuts and that await upload.
     unsaved: Unsaved,
     repository: OnceCell<Repository>,
 }
 
-/// Where snapshots lie, and of which cluster.
 pub struct SnapshotLocation {
     location: Location,
     credentials: S3Credentials,
@@ -107,9 +103,9 @@ pub struct SnapshotLocation {
 }
 
 impl SnapshotLocation {
-    /// Where the configuration says; `None` when it names no place.
+    /// Returns `None` if `snapshot.to` is empty.
     pub fn of(config: &config::Snapshot, cluster_id: &str, partitions: u32) -> Option<Self> {
-        // A place that is none was a fault of the configuration.
+        // `Config::validate` has rejected invalid locations.
         let location = config.to.parse().ok()?;
         let credentials = if config.access_key_id.is_empty() {
             S3Credentials::Chain
@@ -129,43 +125,54 @@ impl SnapshotLocation {
     }
 }
 
-/// Orders on their way to [`Archive::keep`].
 pub struct SaveRequests(mpsc::Receiver<SaveRequest>);
 
 impl Archive {
-    /// The archive at a place, and the orders that [`Archive::keep`] carries out.
+    /// Returns the archive and the request queue to pass to [`Archive::keep`].
     pub fn new(
-        place: SnapshotLocation,
+        target: SnapshotLocation,
         cluster: Cluster,
         driver: DriverHandle,
         unsaved: Unsaved,
     ) -> (Self, SaveRequests) {
-        let (orders, receiver) = mpsc::channel(ORDERS_MAX);
-        let metrics = ArchiveMetrics::new(place.partitions);
+        let (requests, receiver) = mpsc::channel(SAVE_REQUESTS_MAX);
+        let metrics = ArchiveMetrics::new(target.partitions);
         cluster.backup().saves_since = Some(clock::wall().0);
-        let inner = Inner { place, cluster, driver, metrics, orders, unsaved, repository: OnceCell::new() };
+        let inner = ArchiveInner { target, cluster, driver, metrics, requests, unsaved, repository: OnceCell::new() };
         (Self(Arc::new(inner)), SaveRequests(receiver))
     }
 
-    /// The snapshots of the cluster; opened when they are needed for the first time, since the store may be down.
+    /// Opens the repository on first use, because the store may be down at startup.
     pub async fn repository(&self) -> Result<&Repository, SnapshotError> {
-        self.0.repository.get_or_try_init(|| self.0.place.open()).await
+        self.0.repository.get_or_try_init(|| self.0.target.open()).await
     }
 
-    /// Saves partitions, of which this node should lead all, as of a cut or a later one; 0 is the next one. Waits for what is
-    /// being saved already.
-    pub(crate) async fn save(&self, partitions: Vec<PartitionId>, cut: u64) -> Result<Vec<SavedPartition>, NotTaken> {
+    /// Saves partitions that this node leads, after any uploads in progress. See [`SaveRequest::cut`].
+    pub(crate) async fn save(
+        &self,
+        partitions: Vec<PartitionId>,
+        cut: u64,
+    ) -> Result<Vec<SavedPartition>, SaveRefusal> {
         let (done, made) = oneshot::channel();
-        self.0.orders.try_send(SaveRequest { partitions, cut, done }).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => NotTaken::Busy,
-            mpsc::error::TrySendError::Closed(_) => NotTaken::Stopping,
+        self.0.requests.try_send(SaveRequest { partitions, cut, done }).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => SaveRefusal::Busy,
+            mpsc::error::TrySendError::Closed(_) => SaveRefusal::Stopping,
         })?;
-        made.await.map_err(|_| NotTaken::Stopping)
+        made.await.map_err(|_| SaveRefusal::Stopping)
     }
 
-    /// All groups that can be saved.
     pub fn groups(&self) -> impl Iterator<Item = PartitionId> + use<> {
-        groups(self.0.place.partitions)
+        groups(self.0.target.partitions)
+    }
+
+    /// Returns the groups that this node leads.
+    fn led(&self) -> Vec<PartitionId> {
+        self.groups().filter(|id| self.0.cluster.route(*id) == Route::Here).collect()
+    }
+
+    /// Begins a cut on all nodes. If the driver's queue is full, the cut soon becomes due again.
+    fn begin_cut(&self, number: u64) {
+        self.0.driver.mail(PeerInput::Cut { number });
     }
 }
 
@@ -180,7 +187,7 @@ async fn newest(repository: &Repository, partition: PartitionId) -> Result<Optio
         by_index.entry(listed.id.index).or_default().push(listed.id);
     }
     for (_, ids) in by_index.into_iter().rev() {
-        // Several of one index are those of a partition that stands still.
+        // An idle partition has several snapshots with the same index.
         let mut newest: Option<Saved> = None;
         for id in ids {
             match repository.manifest(id).await {

@@ -10,38 +10,36 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::Notify;
 
 /// The sending half. Dropping it notifies watchers that no more changes follow.
-pub(crate) struct Changes(Arc<Shared>);
+pub(crate) struct Changes(Arc<ChangeState>);
 
 #[derive(Default)]
-struct Shared {
+struct ChangeState {
     count: AtomicU64,
-    is_over: AtomicBool,
-    told: Notify,
+    is_closed: AtomicBool,
+    notify: Notify,
 }
 
 /// The receiving half.
 pub struct Watcher {
-    shared: Arc<Shared>,
-    /// Changes that it knows of.
+    shared: Arc<ChangeState>,
     seen: u64,
 }
 
-/// Nothing will change any more.
+/// The sending half was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Over;
+pub struct NotifierClosed;
 
 impl Changes {
     pub(crate) fn new() -> Self {
         Self(Arc::default())
     }
 
-    /// Something has changed.
     pub(crate) fn tell(&self) {
         self.0.count.fetch_add(1, Ordering::SeqCst);
-        self.0.told.notify_waiters();
+        self.0.notify.notify_waiters();
     }
 
-    /// Hears of every change from now on.
+    /// Returns a watcher of future changes.
     pub(crate) fn watch(&self) -> Watcher {
         Watcher { seen: self.0.count.load(Ordering::SeqCst), shared: Arc::clone(&self.0) }
     }
@@ -49,30 +47,27 @@ impl Changes {
 
 impl Drop for Changes {
     fn drop(&mut self) {
-        self.0.is_over.store(true, Ordering::SeqCst);
-        self.0.told.notify_waiters();
+        self.0.is_closed.store(true, Ordering::SeqCst);
+        self.0.notify.notify_waiters();
     }
 }
 
 impl Watcher {
-    /// Returns as soon as something has changed since it last returned.
-    ///
-    /// # Errors
-    /// [`Over`] when nothing will.
-    pub async fn changed(&mut self) -> Result<(), Over> {
+    /// Waits for a change since the previous call. Fails if the sending half was dropped.
+    pub async fn changed(&mut self) -> Result<(), NotifierClosed> {
         loop {
-            let mut told = pin!(self.shared.told.notified());
+            let mut notify = pin!(self.shared.notify.notified());
             // Register before reading the count, so that no notification is missed.
-            told.as_mut().enable();
+            notify.as_mut().enable();
             let count = self.shared.count.load(Ordering::SeqCst);
             if count != self.seen {
                 self.seen = count;
                 return Ok(());
             }
-            if self.shared.is_over.load(Ordering::SeqCst) {
-                return Err(Over);
+            if self.shared.is_closed.load(Ordering::SeqCst) {
+                return Err(NotifierClosed);
             }
-            told.await;
+            notify.await;
         }
     }
 }
@@ -84,7 +79,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_waits_first_is_told_first() {
+    async fn watchers_wake_in_waiting_order() {
         let (changes, order) = (Changes::new(), Arc::new(Mutex::new(Vec::new())));
         let tasks: Vec<_> = (0..50)
             .map(|number| {
@@ -104,13 +99,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_is_heard_once_by_who_was_busy() {
+    async fn missed_changes_wake_watcher_once() {
         let changes = Changes::new();
         let mut watcher = changes.watch();
         changes.tell();
         changes.tell();
         assert_eq!(watcher.changed().await, Ok(()));
         drop(changes);
-        assert_eq!(watcher.changed().await, Err(Over));
+        assert_eq!(watcher.changed().await, Err(NotifierClosed));
     }
 }

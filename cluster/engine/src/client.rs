@@ -12,14 +12,12 @@ use bytes::Bytes;
 use crate::engine::{Engine, Order};
 use crate::request::{EngineError, InvokeRequest};
 
-/// Carries requests of [`abide_sdk::client::Client`] to the engine of this process.
 #[derive(Clone)]
 pub struct LocalTransport {
     engine: Engine,
 }
 
 impl LocalTransport {
-    /// Over the given engine.
     #[must_use]
     pub fn new(engine: Engine) -> Self {
         Self { engine }

@@ -13,16 +13,16 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use abide_model::id::Millis;
 
-/// Clocks that differ by less agree, in ms: what a node tells may wait that long before it is heard.
+/// Maximum difference between clocks that agree. It allows for the delay of status reports.
 pub const TOLERANCE_MS: u64 = 5_000;
 
-static CLOCK: OnceLock<(Instant, Clock)> = OnceLock::new();
+static CLOCK: OnceLock<(Instant, ProcessClock)> = OnceLock::new();
 
 #[cfg(feature = "testing")]
 thread_local! {
-    /// When the virtual clock of this thread was started, and what it showed.
+    /// The start of this thread's virtual clock, and its reading then.
     static VIRTUAL: std::cell::Cell<Option<(tokio::time::Instant, Millis)>> = const { std::cell::Cell::new(None) };
-    /// The clocks of the simulated node whose code runs.
+    /// The clocks of the simulated node that is running.
     static NODE: std::cell::RefCell<Option<std::sync::Arc<NodeClocks>>> = const { std::cell::RefCell::new(None) };
 }
 
@@ -34,26 +34,24 @@ pub(crate) fn follow_tokio(epoch: Millis) -> Virtual {
     Virtual
 }
 
-/// Moves this thread's virtual clock forward, beside the time that its timers see.
+/// Advances this thread's virtual clock without advancing tokio's timers.
 #[cfg(feature = "testing")]
 pub(crate) fn skip(span: std::time::Duration) {
     let span = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
     VIRTUAL.set(VIRTUAL.get().map(|(start, epoch)| (start, epoch.plus(span))));
 }
 
-/// The clocks of a simulated process, so that several nodes on one thread have their own: the system's, which goes as fast
-/// as tokio's and may show something wrong, and what the process makes of it.
+/// The clocks of one simulated process. Its system clock runs at tokio's speed and may have an offset.
 #[cfg(feature = "testing")]
 pub(crate) struct NodeClocks {
     start: tokio::time::Instant,
     /// The simulation's time when the process started.
     began: Millis,
-    /// How far the system's clock is ahead of that.
+    /// The system clock's offset from the simulation's time.
     ahead_ms: std::sync::atomic::AtomicU64,
-    clock: Clock,
+    clock: ProcessClock,
 }
 
-/// Whether the code that runs is that of a simulated node.
 #[cfg(feature = "testing")]
 pub(crate) fn is_simulated() -> bool {
     NODE.with_borrow(Option::is_some)
@@ -61,10 +59,10 @@ pub(crate) fn is_simulated() -> bool {
 
 #[cfg(feature = "testing")]
 impl NodeClocks {
-    /// The clocks of a process that starts now, while its system's clock is ahead of this thread's.
+    /// Creates the clocks of a process that starts now.
     pub(crate) fn new(ahead_ms: u64) -> std::sync::Arc<Self> {
         let (start, began) = (tokio::time::Instant::now(), now());
-        let clock = Clock::new(began.plus(ahead_ms));
+        let clock = ProcessClock::new(began.plus(ahead_ms));
         std::sync::Arc::new(Self { start, began, ahead_ms: ahead_ms.into(), clock })
     }
 
@@ -77,7 +75,7 @@ impl NodeClocks {
         self.began.plus(Millis::of(self.start.elapsed())).plus(self.ahead_ms.load(Ordering::Relaxed))
     }
 
-    /// Runs `step` by these clocks.
+    /// Runs `step` with these clocks.
     pub(crate) fn show<T>(self: &std::sync::Arc<Self>, step: impl FnOnce() -> T) -> T {
         let outside = NODE.replace(Some(std::sync::Arc::clone(self)));
         let result = step();
@@ -97,7 +95,7 @@ impl Drop for Virtual {
     }
 }
 
-/// The virtual time of this thread, which stands for all clocks: a simulated node has none that is wrong.
+/// Returns this thread's virtual time, which replaces all clocks. Simulated nodes use their own clocks instead.
 #[cfg(feature = "testing")]
 fn virtual_time() -> Option<Millis> {
     if is_simulated() {
@@ -112,22 +110,21 @@ fn virtual_time() -> Option<Millis> {
     None
 }
 
-/// Milliseconds since the Unix epoch, for everything that enters a log or is compared with one. Does not go back while this
-/// node leads a partition.
+/// Returns the log time in ms since the Unix epoch. It never decreases while this node leads a partition.
 #[must_use]
 pub fn now() -> Millis {
-    virtual_time().unwrap_or_else(|| read(Clock::now))
+    virtual_time().unwrap_or_else(|| read(ProcessClock::now))
 }
 
-/// The time of day, in ms since the Unix epoch: for calendars, and for what is compared with the clocks of others, such as a
-/// store's. It may go back.
+/// Returns the time of day in ms since the Unix epoch, for calendars and comparisons with external clocks. It may
+/// decrease.
 pub fn wall() -> Millis {
-    virtual_time().unwrap_or_else(|| read(Clock::wall))
+    virtual_time().unwrap_or_else(|| read(ProcessClock::wall))
 }
 
 /// Returns monotonic time in milliseconds, for rates. The origin is arbitrary.
 pub(crate) fn steady() -> Millis {
-    virtual_time().unwrap_or_else(|| read(Clock::steady))
+    virtual_time().unwrap_or_else(|| read(ProcessClock::steady))
 }
 
 /// Returns the system time in ms since the Unix epoch. Other nodes compare their clocks with it.
@@ -140,38 +137,37 @@ pub fn system() -> Millis {
     Millis(Millis::of(since))
 }
 
-/// How far a clock is ahead of [`steady`] that shows `time` now, in ms.
+/// Returns the offset from [`steady`] of a clock that currently reads `time`, in ms.
 pub(crate) fn ahead_of_steady(time: Millis) -> i64 {
     signed(time).saturating_sub(signed(steady()))
 }
 
-/// How far the logs are ahead of the time of day, in ms.
+/// Returns the lead of log time over the time of day, in ms.
 pub fn ahead() -> u64 {
     now().0.saturating_sub(wall().0)
 }
 
-/// How far the system's clock is ahead of the time of day that the clocks of most nodes show, in ms; 0 while they do not
-/// contradict it.
+/// Returns the system clock's offset from the majority of nodes in ms, or 0 within the tolerance.
 pub fn off() -> i64 {
     let off = signed(system()).saturating_sub(signed(wall()));
     if virtual_time().is_some() || is_near(off, 0) { 0 } else { off }
 }
 
-/// This node leads a partition whose log has reached `time`: its clock goes on from there.
+/// Raises the log time to `time`, which a partition led by this node has reached.
 pub(crate) fn raise(time: Millis) {
     if virtual_time().is_some() {
-        // It stands still while a simulated node restarts; nothing can be ahead of it.
+        // No log can be ahead of the virtual clock.
         return;
     }
     let ahead_ms = time.0.saturating_sub(now().0);
     if ahead_ms >= TOLERANCE_MS {
-        tracing::warn!(ahead_ms, "a log is ahead of this node's clock; the clock goes on from there, at half speed");
+        tracing::warn!(ahead_ms, "a log is ahead of this node's clock; log time continues from there at half speed");
     }
     with(|clock, elapsed| clock.raise(time, elapsed));
 }
 
-/// Takes over what the system's clock shows now, or the clocks of most nodes where they contradict it. `others` are those of
-/// other nodes, as [`ahead_of_steady`] has them; `leads` is whether this node leads a partition.
+/// Sets the time of day from the system clock, or from the majority of nodes if they contradict it. `others` holds
+/// offsets from [`ahead_of_steady`]. `leads` is whether this node leads a partition.
 pub(crate) fn follow(others: &[i64], leads: bool) {
     if virtual_time().is_none() {
         let own = ahead_of_steady(system());
@@ -179,7 +175,7 @@ pub(crate) fn follow(others: &[i64], leads: bool) {
     }
 }
 
-/// The clock that a node goes by: its own, unless most clocks agree with each other and not with it.
+/// Returns `own`, unless a majority of clocks agree on another reading.
 fn agreed(own: i64, others: &[i64]) -> i64 {
     let mut all = others.to_vec();
     all.push(own);
@@ -189,46 +185,45 @@ fn agreed(own: i64, others: &[i64]) -> i64 {
 /// Returns the reading on which a majority of `clocks` agree within the tolerance, if any.
 pub fn majority(mut clocks: Vec<i64>) -> Option<i64> {
     clocks.sort_unstable();
-    // One that a majority agrees with is in the middle.
+    // Any majority includes the median.
     let middle = *clocks.get(clocks.len().checked_sub(1)? / 2)?;
     let near = clocks.iter().filter(|clock| is_near(**clock, middle)).count();
     (2 * near > clocks.len()).then_some(middle)
 }
 
-/// Whether two clocks agree.
 pub fn is_near(one: i64, other: i64) -> bool {
     one.abs_diff(other) <= TOLERANCE_MS
 }
 
-fn read(show: impl FnOnce(&Clock, i64) -> i64) -> Millis {
+fn read(show: impl FnOnce(&ProcessClock, i64) -> i64) -> Millis {
     Millis(u64::try_from(with(show)).unwrap_or(0))
 }
 
-/// Hands out the clock, with the time since it was started in ms.
-fn with<T>(use_it: impl FnOnce(&Clock, i64) -> T) -> T {
+/// Passes the clock and its elapsed time in ms to a closure.
+fn with<T>(f: impl FnOnce(&ProcessClock, i64) -> T) -> T {
     #[cfg(feature = "testing")]
     if let Some(node) = NODE.with_borrow(Clone::clone) {
-        return use_it(&node.clock, signed(Millis(Millis::of(node.start.elapsed()))));
+        return f(&node.clock, signed(Millis(Millis::of(node.start.elapsed()))));
     }
-    let (start, clock) = CLOCK.get_or_init(|| (Instant::now(), Clock::new(system())));
-    use_it(clock, signed(Millis(Millis::of(start.elapsed()))))
+    let (start, clock) = CLOCK.get_or_init(|| (Instant::now(), ProcessClock::new(system())));
+    f(clock, signed(Millis(Millis::of(start.elapsed()))))
 }
 
 fn signed(time: Millis) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
 }
 
-/// The clock of a process. It reads none itself: everything is told the time that has `elapsed` since its start, in ms.
-struct Clock {
+/// The clock arithmetic of a process. Methods receive the ms `elapsed` since its start and read no clock.
+struct ProcessClock {
     /// The system time at startup.
     start: i64,
-    /// How far the time of day is ahead of the steady time.
+    /// Offset of the time of day from the steady time.
     shift: AtomicI64,
     /// The latest log time, projected back to startup. Log time advances from it at half speed or faster.
     reached: AtomicI64,
 }
 
-impl Clock {
+impl ProcessClock {
     fn new(start: Millis) -> Self {
         Self { start: signed(start), shift: AtomicI64::new(0), reached: AtomicI64::new(0) }
     }
@@ -251,7 +246,7 @@ impl Clock {
 
     fn follow(&self, shift: i64, leads: bool, elapsed: i64) {
         if leads {
-            // Handlers have seen this time, and what they wait for is reckoned from it.
+            // Handlers have seen this time and computed deadlines from it.
             self.raise(Millis(u64::try_from(self.now(elapsed)).unwrap_or(0)), elapsed);
         }
         self.shift.store(shift, Ordering::Relaxed);
@@ -266,24 +261,24 @@ mod tests {
     const HOUR: i64 = 3_600 * SECOND;
     const START: i64 = 500_000 * HOUR;
 
-    fn clock() -> Clock {
-        Clock::new(Millis(START as u64))
+    fn clock() -> ProcessClock {
+        ProcessClock::new(Millis(START as u64))
     }
 
     #[test]
-    fn a_log_that_is_ahead_is_caught_up_with() {
+    fn log_time_ahead_runs_at_half_speed() {
         let clock = clock();
         clock.raise(Millis((START + 2 * HOUR) as u64), 0);
         clock.raise(Millis((START + HOUR) as u64), 0);
-        assert_eq!(clock.now(0), START + 2 * HOUR, "what is due in an hour of the log's time does not run at once");
+        assert_eq!(clock.now(0), START + 2 * HOUR, "log time starts at the highest value");
         assert_eq!(clock.now(HOUR), START + 2 * HOUR + HOUR / 2);
         assert_eq!(clock.now(4 * HOUR), START + 4 * HOUR);
-        assert_eq!(clock.now(5 * HOUR), clock.wall(5 * HOUR), "it is over");
-        assert_eq!(clock.wall(HOUR), START + HOUR, "the time of day never was another one");
+        assert_eq!(clock.now(5 * HOUR), clock.wall(5 * HOUR), "the time of day has caught up");
+        assert_eq!(clock.wall(HOUR), START + HOUR, "the time of day is unaffected");
     }
 
     #[test]
-    fn steps_of_the_system_are_followed_and_never_back_while_logs_depend_on_it() {
+    fn system_clock_step_never_rewinds_leader() {
         let clock = clock();
         clock.follow(HOUR, true, 10 * SECOND);
         assert_eq!(clock.now(10 * SECOND), START + HOUR + 10 * SECOND);
@@ -296,18 +291,18 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_leads_nothing_has_the_time_of_the_others_at_once() {
+    fn follower_adopts_majority_time_at_once() {
         let clock = clock();
         clock.follow(-2 * HOUR, false, SECOND);
         assert_eq!(clock.now(SECOND), START - 2 * HOUR + SECOND);
     }
 
     #[test]
-    fn most_clocks_are_right() {
+    fn majority_overrides_own_clock() {
         let (right, ahead, behind) = (-2 * HOUR, 0, -9_000 * HOUR);
         assert_eq!(agreed(ahead, &[right, right - SECOND]), right);
         assert_eq!(agreed(behind, &[right, right + SECOND]), right);
-        assert_eq!(agreed(right, &[ahead, right + SECOND]), right, "its own is near enough");
+        assert_eq!(agreed(right, &[ahead, right + SECOND]), right, "the own clock is within the tolerance");
         assert_eq!(agreed(ahead, &[ahead + HOUR, right, right, right]), right);
         // Without a majority, the node keeps its own clock.
         for others in [&[][..], &[right], &[right, behind], &[ahead, right, right]] {
@@ -316,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_goes_on_from_where_the_log_is() {
+    fn raise_never_lowers_log_time() {
         let reached = now().plus(50);
         raise(reached);
         assert!(now() >= reached);

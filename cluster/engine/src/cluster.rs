@@ -24,24 +24,22 @@ use crate::changes::{Changes, Watcher};
 use crate::clock;
 use crate::health::{Health, Phase};
 use crate::shutdown::Stop;
-use addresses::Addresses;
+use addresses::AddressBook;
 pub use space::DiskSpace;
-use wire::{BackupStatus, FullStatus, NodeAddress, NodeStatus};
+use wire::{BackupStatus, FullStatus, NodeAddress, NodeStatus, SavedStatus};
 
-/// After this long without a word a node is taken for dead.
+/// Time without a status report after which a node counts as dead.
 pub const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// Time after which a claim expires. The claiming node repeats it every second.
 const CLAIM_MAX: Duration = Duration::from_secs(10);
 
-/// How long a node that starts waits for news of all leaders.
-const KNOWN_PATIENCE: Duration = Duration::from_secs(5);
-/// How often it looks.
-const KNOWN_PAUSE: Duration = Duration::from_millis(5);
+/// Maximum time a starting node waits to learn all leaders.
+const KNOWN_TIMEOUT: Duration = Duration::from_secs(5);
+const KNOWN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The way to other nodes.
 pub trait FrameSender: Send + Sync {
-    /// Hands a frame over, to be sent in order; may lose it, never waits.
+    /// Queues a frame without blocking. Frames arrive in order but may be lost.
     fn send(&self, to: NodeId, frame: Bytes);
 
     /// Returns the outgoing queues that were recently full.
@@ -50,20 +48,18 @@ pub trait FrameSender: Send + Sync {
     }
 }
 
-/// Why another node gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AskFailed {
-    /// The request never got there.
+    /// The node did not receive the request.
     #[error("node not reached: {0}")]
     NotSent(String),
-    /// It may have got there, and may have been carried out.
+    /// The node may have executed the request.
     #[error("no answer: {0}")]
     Unknown(String),
 }
 
-/// Asks other nodes.
+/// Sends requests to other nodes.
 pub(crate) trait Asker: Send + Sync {
-    /// Asks a node, and waits for its answer for at most `patience`.
     fn ask(
         &self,
         to: NodeId,
@@ -72,7 +68,6 @@ pub(crate) trait Asker: Send + Sync {
     ) -> Pin<Box<dyn Future<Output = Result<wire::PeerResponse, AskFailed>> + Send + '_>>;
 }
 
-/// Where requests for a partition go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
     /// This node leads.
@@ -83,30 +78,28 @@ pub(crate) enum Route {
     Nobody,
 }
 
-/// Shared knowledge of a node. Clones share it.
+/// This node's view of the cluster. Clones share it.
 #[derive(Clone)]
-pub struct Cluster(Arc<Inner>);
+pub struct Cluster(Arc<ClusterInner>);
 
-struct Inner {
+struct ClusterInner {
     node: NodeId,
-    leaders: RwLock<BTreeMap<PartitionId, Leader>>,
+    leaders: RwLock<BTreeMap<PartitionId, TermLeader>>,
     /// Highest index of each partition that is known to be applied somewhere.
     applied: Mutex<BTreeMap<PartitionId, u64>>,
     wanted: RwLock<Arc<Wanted>>,
     saved: Mutex<BTreeMap<PartitionId, Saved>>,
     backup: Mutex<BackupStatus>,
-    /// The last cut that was heard of.
+    /// The latest known cut.
     cut: AtomicU64,
-    told: Mutex<BTreeMap<NodeId, LastStatus>>,
+    statuses: Mutex<BTreeMap<NodeId, LastStatus>>,
     /// Groups of which this node has a replica.
     hosted: RwLock<BTreeSet<PartitionId>>,
-    /// The other nodes that this one talks to.
     contacts: RwLock<BTreeSet<NodeId>>,
-    addresses: Mutex<Addresses>,
-    /// Nodes to which no connection can be made, and why.
+    addresses: Mutex<AddressBook>,
     unreached: Mutex<BTreeMap<NodeId, Unreached>>,
     claim: Mutex<Option<Claim>>,
-    /// The last replica of each group that was on this node and is gone for ever.
+    /// The last replica of each group that was permanently removed from this node.
     removed_replicas: Mutex<BTreeMap<PartitionId, u64>>,
     space: space::SpaceState,
     changes: Changes,
@@ -114,28 +107,38 @@ struct Inner {
 
 /// The leader of a partition in one term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Leader {
+struct TermLeader {
     term: u64,
     node: Option<NodeId>,
 }
 
-/// The newest snapshot of a partition outside of the nodes, as far as is known.
+/// The newest known snapshot of a partition in the snapshot store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Saved {
     /// The last index that it covers.
     pub(crate) index: u64,
-    /// When it was made.
     pub(crate) created_at: Millis,
     /// Stored bytes of its parts.
     pub(crate) bytes: u64,
 }
 
-/// Why no connection to a node can be made.
+impl From<Saved> for SavedStatus {
+    fn from(saved: Saved) -> Self {
+        Self { index: saved.index, created_at: saved.created_at.0, bytes: saved.bytes }
+    }
+}
+
+impl From<SavedStatus> for Saved {
+    fn from(saved: SavedStatus) -> Self {
+        Self { index: saved.index, created_at: Millis(saved.created_at), bytes: saved.bytes }
+    }
+}
+
+/// The reason why connecting to a node fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreached {
-    /// Why one of the two nodes refuses the other, if that is what happens.
+    /// Set if either node refused the handshake.
     pub refusal: Option<Refusal>,
-    /// For people.
     pub reason: String,
 }
 
@@ -146,48 +149,45 @@ pub struct Claim {
     pub cluster_id: String,
     /// The node that was refused.
     pub by: NodeId,
-    /// Where it is, as far as it says.
+    /// The address that the refused node reported.
     pub address: Option<String>,
-    /// The number that this node had there.
+    /// This node's id in the other cluster.
     pub meant: NodeId,
-    /// When it last said so.
+    /// The time of the latest claim.
     pub at: Instant,
 }
 
-/// The last that a node said of itself.
+/// A node's latest status report.
 #[derive(Clone, Debug)]
 pub struct LastStatus {
     pub(crate) at: Instant,
-    /// The node's last status report.
     pub status: Arc<NodeStatus>,
-    /// Whether it can be told something as well: otherwise it is away, however short a time ago it said this.
+    /// Whether this node can send to it. A disconnected node is not alive, however recent its report.
     pub(crate) connected: bool,
-    /// How far its system's clock is ahead of this process's steady time, in ms, if it tells.
+    /// Offset of its system clock from this process's steady time in ms, if reported.
     pub clock: Option<i64>,
-    /// How each of its replicas gets on.
-    pace: BTreeMap<PartitionId, Pace>,
+    pace: BTreeMap<PartitionId, ReplicaPace>,
 }
 
 /// The last time a replica applied an entry or was fully caught up.
 #[derive(Clone, Copy, Debug)]
-struct Pace {
+struct ReplicaPace {
     replica: u64,
     applied: u64,
     at: Instant,
 }
 
 impl LastStatus {
-    /// For how long nothing was heard of the node.
+    /// Returns the age of the report.
     pub fn silent(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.at)
     }
 
-    /// Whether the node is there to be counted on.
     pub fn is_alive(&self, now: Instant) -> bool {
         self.connected && self.silent(now) < SILENCE_MAX
     }
 
-    /// For how long its replica of a partition has lacked something and not moved, as of what it last said.
+    /// Returns how long the node's replica had lagged without progress at the time of the report.
     pub fn stands_still(&self, partition: PartitionId) -> Duration {
         self.pace.get(&partition).map_or(Duration::ZERO, |pace| self.at.saturating_duration_since(pace.at))
     }
@@ -197,7 +197,7 @@ impl Cluster {
     /// Creates the empty view with which `node` starts.
     #[must_use]
     pub fn new(node: NodeId) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(ClusterInner {
             node,
             leaders: RwLock::default(),
             applied: Mutex::default(),
@@ -205,7 +205,7 @@ impl Cluster {
             saved: Mutex::default(),
             backup: Mutex::default(),
             cut: AtomicU64::new(0),
-            told: Mutex::default(),
+            statuses: Mutex::default(),
             hosted: RwLock::default(),
             contacts: RwLock::default(),
             addresses: Mutex::default(),
@@ -217,12 +217,11 @@ impl Cluster {
         }))
     }
 
-    /// This node.
     pub fn node(&self) -> NodeId {
         self.0.node
     }
 
-    /// Whether this node is the only one, as far as it knows. One that knows nothing yet has joined others.
+    /// Returns whether this node is the only member. A node with empty meta tables has joined others and is not alone.
     pub(crate) fn is_alone(&self) -> bool {
         self.wanted().nodes.keys().eq([&self.0.node])
     }
@@ -241,11 +240,11 @@ impl Cluster {
         let changed = {
             let mut leaders = self.0.leaders.write().unwrap_or_else(PoisonError::into_inner);
             let known = leaders.entry(partition).or_default();
-            let news = Leader { term, node };
-            // Within a term there is one leader: that it is not known here is no news.
+            let reported = TermLeader { term, node };
+            // A term has at most one leader, so `None` never replaces a known one.
             let better = term > known.term || (term == known.term && node.is_some());
-            if better && *known != news {
-                *known = news;
+            if better && *known != reported {
+                *known = reported;
                 true
             } else {
                 false
@@ -256,7 +255,7 @@ impl Cluster {
         }
     }
 
-    /// The node that was thought to lead does not (any more), as it says itself.
+    /// Forgets `node` as the leader of `partition`.
     pub(crate) fn leads_not(&self, partition: PartitionId, node: NodeId) {
         let mut leaders = self.0.leaders.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = leaders.get_mut(&partition).filter(|known| known.node == Some(node)) {
@@ -273,12 +272,10 @@ impl Cluster {
         self.0.changes.tell();
     }
 
-    /// Whether this node has a replica of the group.
     pub(crate) fn hosts(&self, partition: PartitionId) -> bool {
         self.0.hosted.read().unwrap_or_else(PoisonError::into_inner).contains(&partition)
     }
 
-    /// Takes note of whether this node has a replica of the group.
     pub(crate) fn set_hosted(&self, partition: PartitionId, hosted: bool) {
         let mut all = self.0.hosted.write().unwrap_or_else(PoisonError::into_inner);
         if hosted {
@@ -297,16 +294,15 @@ impl Cluster {
         *self.0.contacts.write().unwrap_or_else(PoisonError::into_inner) = nodes;
     }
 
-    /// Where this node is, by the boot id of its process.
     pub fn set_own_address(&self, address: &str, boot: u64) {
         let own = NodeAddress { node: self.0.node.0, address: address.to_owned(), boot };
         self.all_addresses().note(&own);
     }
 
-    /// Takes note of where other nodes are. Only nodes of the cluster are, so that their number has a bound.
-    pub(crate) fn locate(&self, told: &[NodeAddress]) {
+    /// Records the addresses of other members. Unknown nodes are ignored to bound memory.
+    pub(crate) fn locate(&self, report: &[NodeAddress]) {
         let wanted = self.wanted();
-        let others = told.iter().filter(|of| of.node != self.0.node.0 && wanted.nodes.contains_key(&NodeId(of.node)));
+        let others = report.iter().filter(|of| of.node != self.0.node.0 && wanted.nodes.contains_key(&NodeId(of.node)));
         let moved = {
             let mut addresses = self.all_addresses();
             others.filter(|of| addresses.note(of)).count()
@@ -316,30 +312,28 @@ impl Cluster {
         }
     }
 
-    /// Where a node is: as its latest process said, or else as the tables of meta do.
+    /// Returns the address that a node last reported, or else the one in the meta tables.
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
-        let told = self.all_addresses().of(node).map(str::to_owned);
-        told.or_else(|| self.wanted().nodes.get(&node).map(|row| row.address().to_owned()))
+        let report = self.all_addresses().of(node).map(str::to_owned);
+        report.or_else(|| self.wanted().nodes.get(&node).map(|row| row.address().to_owned()))
     }
 
-    /// Where nodes are, as their processes said.
     pub(crate) fn told_addresses(&self) -> Vec<NodeAddress> {
-        self.all_addresses().told().collect()
+        self.all_addresses().iter().collect()
     }
 
-    /// Where this node is, and where others are that moved, as long as the tables of meta do not say so.
+    /// Returns this node's address and the reported addresses that the meta tables lack.
     pub(crate) fn news_of_addresses(&self) -> Vec<NodeAddress> {
         let wanted = self.wanted();
         let listed =
             |of: &NodeAddress| wanted.nodes.get(&NodeId(of.node)).is_some_and(|row| row.address() == of.address);
-        self.all_addresses().told().filter(|of| of.node == self.0.node.0 || !listed(of)).collect()
+        self.all_addresses().iter().filter(|of| of.node == self.0.node.0 || !listed(of)).collect()
     }
 
-    fn all_addresses(&self) -> MutexGuard<'_, Addresses> {
+    fn all_addresses(&self) -> MutexGuard<'_, AddressBook> {
         self.0.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A connection to the node was made.
     pub fn reached(&self, node: NodeId) {
         self.all_unreached().remove(&node);
     }
@@ -350,7 +344,6 @@ impl Cluster {
         self.silent(node);
     }
 
-    /// The nodes to which no connection can be made.
     pub fn unreached(&self) -> BTreeMap<NodeId, Unreached> {
         self.all_unreached().clone()
     }
@@ -359,7 +352,7 @@ impl Cluster {
         self.0.unreached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A node of another cluster takes this one for one of its own. Whether that is news.
+    /// Records a claim and returns whether it comes from a new cluster.
     pub fn claimed(&self, claim: Claim) -> bool {
         let mut last = self.0.claim.lock().unwrap_or_else(PoisonError::into_inner);
         let known = last.as_ref().is_some_and(|last| last.cluster_id == claim.cluster_id);
@@ -369,18 +362,17 @@ impl Cluster {
         !known
     }
 
-    /// The last claim of another cluster, unless it was given up.
+    /// Returns the latest claim unless it has expired.
     pub fn claim(&self) -> Option<Claim> {
         let last = self.0.claim.lock().unwrap_or_else(PoisonError::into_inner).clone();
         last.filter(|claim| claim.at.elapsed() < CLAIM_MAX)
     }
 
-    /// A replica of this node is gone for ever.
     pub(crate) fn note_removed_replica(&self, partition: PartitionId, replica: u64) {
         self.0.removed_replicas.lock().unwrap_or_else(PoisonError::into_inner).insert(partition, replica);
     }
 
-    /// Replicas that are wanted on this node, and are gone for ever.
+    /// Returns the permanently removed replicas that the placement still wants on this node.
     pub(crate) fn missing(&self) -> Vec<(PartitionId, ReplicaId)> {
         let removed_replicas = self.0.removed_replicas.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let wanted = self.wanted();
@@ -390,7 +382,7 @@ impl Cluster {
         removed_replicas.into_iter().map(|(id, replica)| (id, ReplicaId::from_u64(replica))).filter(is_wanted).collect()
     }
 
-    /// An index that is applied at least: what is asked for now is not in the log up to there.
+    /// Returns a lower bound of the applied index. A request sent now enters the log after it.
     pub(crate) fn applied(&self, partition: PartitionId) -> u64 {
         self.indexes().get(&partition).copied().unwrap_or(0)
     }
@@ -405,7 +397,7 @@ impl Cluster {
         self.0.applied.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of the last cut that was heard of: one state of every partition, as of one moment.
+    /// Returns the number of the latest known cut.
     pub(crate) fn cut(&self) -> u64 {
         self.0.cut.load(Ordering::Relaxed)
     }
@@ -414,12 +406,11 @@ impl Cluster {
         self.0.cut.fetch_max(number, Ordering::Relaxed);
     }
 
-    /// The newest snapshot of a partition outside of the nodes.
     pub(crate) fn saved(&self, partition: PartitionId) -> Option<Saved> {
         self.all_saved().get(&partition).copied()
     }
 
-    /// Takes note of a snapshot. A later one that is known stays.
+    /// Records a snapshot unless a later one is known.
     pub(crate) fn note_saved(&self, partition: PartitionId, saved: Saved) {
         let mut all = self.all_saved();
         let known = all.entry(partition).or_insert(saved);
@@ -442,13 +433,11 @@ impl Cluster {
         Arc::clone(&self.0.wanted.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The tables of the meta group say something else now.
     pub fn set_wanted(&self, wanted: Wanted) {
         *self.0.wanted.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(wanted);
         self.changed();
     }
 
-    /// A node told something of itself.
     pub fn told(&self, node: NodeId, status: NodeStatus) {
         self.locate(&status.addresses);
         let connected = !self.all_unreached().contains_key(&node);
@@ -468,14 +457,14 @@ impl Cluster {
         let clock = (status.clock > 0).then(|| clock::ahead_of_steady(Millis(status.clock)));
         let complete: Vec<bool> =
             status.replicas.iter().map(|of| of.applied >= self.applied(PartitionId(of.partition))).collect();
-        let mut all = self.all_told();
+        let mut all = self.all_statuses();
         // Restart tracking for a node that was away, because it may have had no chance to progress.
-        let before = all.get(&node).filter(|told| told.is_alive(at)).map(|told| &told.pace);
+        let before = all.get(&node).filter(|report| report.is_alive(at)).map(|report| &report.pace);
         let pace = status.replicas.iter().zip(complete).map(|(of, complete)| {
             let partition = PartitionId(of.partition);
-            let same = |pace: &&Pace| !complete && (pace.replica, pace.applied) == (of.replica, of.applied);
+            let same = |pace: &&ReplicaPace| !complete && (pace.replica, pace.applied) == (of.replica, of.applied);
             let stands = before.and_then(|before| before.get(&partition)).filter(same).copied();
-            (partition, stands.unwrap_or(Pace { replica: of.replica, applied: of.applied, at }))
+            (partition, stands.unwrap_or(ReplicaPace { replica: of.replica, applied: of.applied, at }))
         });
         let pace = pace.collect();
         all.insert(node, LastStatus { at, status: Arc::new(status), connected, clock, pace });
@@ -484,25 +473,25 @@ impl Cluster {
 
     /// Returns the last status report of every node.
     pub fn statuses(&self) -> BTreeMap<NodeId, LastStatus> {
-        self.all_told().clone()
+        self.all_statuses().clone()
     }
 
-    /// The clocks of the other nodes, as [`LastStatus::clock`] has them. One that has fallen silent still goes on.
+    /// Returns [`LastStatus::clock`] of the other nodes. The offset of a silent node remains valid.
     pub(crate) fn clocks(&self) -> Vec<i64> {
         let contacts = self.contacts();
-        let told = self.all_told();
-        told.iter().filter(|(node, _)| contacts.contains(node)).filter_map(|(_, told)| told.clock).collect()
+        let report = self.all_statuses();
+        report.iter().filter(|(node, _)| contacts.contains(node)).filter_map(|(_, report)| report.clock).collect()
     }
 
     /// Marks `node` as disconnected, so that it does not count as alive. Keeps its last status and the time of that status.
     pub fn silent(&self, node: NodeId) {
-        if let Some(told) = self.all_told().get_mut(&node) {
-            told.connected = false;
+        if let Some(report) = self.all_statuses().get_mut(&node) {
+            report.connected = false;
         }
     }
 
-    fn all_told(&self) -> MutexGuard<'_, BTreeMap<NodeId, LastStatus>> {
-        self.0.told.lock().unwrap_or_else(PoisonError::into_inner)
+    fn all_statuses(&self) -> MutexGuard<'_, BTreeMap<NodeId, LastStatus>> {
+        self.0.statuses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -517,7 +506,7 @@ pub async fn roster(cluster: Cluster, peers: Peers, seeds: Vec<NodeAddress>, hea
         for (node, row) in &wanted.nodes {
             if row.state() == NodeState::Removed {
                 if *node == cluster.node() {
-                    tracing::error!("this node was removed from its cluster; it takes no requests any more");
+                    tracing::error!("this node was removed from its cluster and no longer accepts requests");
                     health.enter(Phase::Removed);
                     return;
                 }
@@ -550,14 +539,13 @@ pub async fn roster(cluster: Cluster, peers: Peers, seeds: Vec<NodeAddress>, hea
 /// out, so a leaderless partition does not block the others.
 pub async fn until_known(cluster: &Cluster, partitions: u32) {
     let known = |partition| cluster.route(partition) != Route::Nobody && cluster.applied(partition) > 0;
-    let until = Instant::now() + KNOWN_PATIENCE;
+    let until = Instant::now() + KNOWN_TIMEOUT;
     while Instant::now() < until && !(0..partitions).map(PartitionId).all(known) {
-        // Most is told by the statuses of other nodes, of which each is no news.
-        tokio::time::sleep(KNOWN_PAUSE).await;
+        // Poll, because status reports do not wake watchers.
+        tokio::time::sleep(KNOWN_POLL_INTERVAL).await;
     }
 }
 
-/// The node on which a replica is.
 pub(crate) fn node_of(replica: u64) -> NodeId {
     ReplicaId::from_u64(replica).node
 }
@@ -570,7 +558,7 @@ mod tests {
     use wire::ReplicaStatus;
 
     #[test]
-    fn a_later_term_is_believed() {
+    fn route_follows_highest_term() {
         let cluster = Cluster::new(NodeId(1));
         let route = || cluster.route(PartitionId(0));
         assert_eq!(route(), Route::Nobody);
@@ -590,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_saved_is_known() {
+    fn newest_reported_snapshot_wins() {
         let (cluster, p1) = (Cluster::new(NodeId(1)), PartitionId(1));
         let saved = |index, created_at| Saved { index, created_at: Millis(created_at), bytes: 9 };
         cluster.note_saved(p1, saved(7, 100));
@@ -602,48 +590,48 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_starts_waits_for_all_leaders_but_not_for_ever() {
+    async fn until_known_waits_for_leaders_with_timeout() {
         let (cluster, begun) = (Cluster::new(NodeId(1)), Instant::now());
         let leads =
             |partition| ReplicaStatus { partition, term: 1, leads: true, applied: 5, ..ReplicaStatus::default() };
-        let told = |replicas| NodeStatus { replicas, ..NodeStatus::default() };
-        cluster.told(NodeId(2), told(vec![leads(0)]));
+        let report = |replicas| NodeStatus { replicas, ..NodeStatus::default() };
+        cluster.told(NodeId(2), report(vec![leads(0)]));
         until_known(&cluster, 1).await;
         assert_eq!(begun.elapsed(), Duration::ZERO);
-        // Another one is led, but how far it is was not told.
+        // The second partition has a leader but no known applied index.
         cluster.leads(PartitionId(1), 1, Some(NodeId(2)));
         let speaker = cluster.clone();
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(50)).await;
-            speaker.told(NodeId(2), told(vec![leads(1)]));
+            speaker.told(NodeId(2), report(vec![leads(1)]));
         });
         until_known(&cluster, 2).await;
         assert!((50..60).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
         until_known(&cluster, 3).await;
-        assert!(begun.elapsed() > KNOWN_PATIENCE);
+        assert!(begun.elapsed() > KNOWN_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_is_not_connected_is_away_since_it_was_last_heard() {
+    async fn disconnected_node_is_dead_and_keeps_last_status() {
         let (cluster, n2) = (Cluster::new(NodeId(1)), NodeId(2));
         cluster.silent(n2);
-        assert!(!cluster.statuses().contains_key(&n2), "nothing was ever heard of it");
+        assert!(!cluster.statuses().contains_key(&n2), "the node never reported");
         cluster.told(n2, NodeStatus { boot: 7, ..NodeStatus::default() });
         tokio::time::advance(Duration::from_millis(300)).await;
         assert!(cluster.statuses()[&n2].is_alive(Instant::now()));
         cluster.silent(n2);
         tokio::time::advance(Duration::from_millis(200)).await;
-        let told = cluster.statuses()[&n2].clone();
-        assert!(!told.is_alive(Instant::now()), "at once");
-        assert_eq!((told.silent(Instant::now()), told.status.boot), (Duration::from_millis(500), 7));
+        let report = cluster.statuses()[&n2].clone();
+        assert!(!report.is_alive(Instant::now()), "at once");
+        assert_eq!((report.silent(Instant::now()), report.status.boot), (Duration::from_millis(500), 7));
         cluster.told(n2, NodeStatus { boot: 8, ..NodeStatus::default() });
         assert!(cluster.statuses()[&n2].is_alive(Instant::now()));
         tokio::time::advance(SILENCE_MAX).await;
-        assert!(!cluster.statuses()[&n2].is_alive(Instant::now()), "a connection that says nothing is none");
+        assert!(!cluster.statuses()[&n2].is_alive(Instant::now()), "a silent node is not alive");
     }
 
     #[test]
-    fn nodes_are_where_they_say_until_the_tables_do() {
+    fn reported_address_overrides_meta_tables() {
         let cluster = Cluster::new(NodeId(1));
         let listed = |address: &str| NodeRow {
             info: Some(NodeInfo { address: address.into(), ..NodeInfo::default() }),
@@ -659,7 +647,7 @@ mod tests {
         assert_eq!(cluster.address(NodeId(2)).as_deref(), Some("b:1"));
         cluster.locate(&[at(2, 5, "b:2"), at(3, 5, "c:1"), at(1, 9, "x:1"), at(9, 9, "x:1")]);
         assert_eq!(cluster.address(NodeId(2)).as_deref(), Some("b:2"));
-        assert_eq!(cluster.address(NodeId(1)).as_deref(), Some("a:1"), "nobody else says where this node is");
+        assert_eq!(cluster.address(NodeId(1)).as_deref(), Some("a:1"), "peers cannot change this node's address");
         assert_eq!(cluster.address(NodeId(9)), None, "no node of the cluster");
         assert_eq!(cluster.news_of_addresses(), [at(1, 7, "a:1"), at(2, 5, "b:2")]);
         want("b:2");
@@ -668,7 +656,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_replica_that_lacks_something_and_does_not_move_is_noticed() {
+    async fn lagging_replica_without_progress_counts_as_stalled() {
         let (cluster, n2, p0) = (Cluster::new(NodeId(1)), NodeId(2), PartitionId(0));
         let still = async |applied| {
             tokio::time::advance(Duration::from_secs(1)).await;

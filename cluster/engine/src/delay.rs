@@ -1,5 +1,4 @@
-//! Delays and times as people write them: the `delay` and `at` parameters of sends (service protocol §4.2; `at` is not in
-//! the reference) and of operators, and `Retry-After`.
+//! Parses the `delay` and `at` parameters, and formats `Retry-After`. `at` extends Restate's ingress API.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -8,7 +7,7 @@ use abide_api::input;
 use abide_model::id::Millis;
 use percent_encoding::percent_decode_str;
 
-/// The longest delay: a hundred years. Longer ones are mistakes, and every point in time stays printable.
+/// A hundred years, which keeps every due time printable.
 pub(crate) const DELAY_MAX: Duration = Duration::from_secs(36_500 * 86_400);
 
 /// Returns the decoded value of the first parameter `name`. Invalid UTF-8 is replaced, so it never looks like an absent parameter.
@@ -70,7 +69,7 @@ fn bounded(duration: Duration) -> Result<Duration, String> {
     Ok(duration)
 }
 
-/// Whole milliseconds of a delay that was read here.
+/// Converts a delay that this module parsed to whole milliseconds.
 pub fn ms(delay: Duration) -> u64 {
     u64::try_from(delay.as_millis()).expect("delays are bounded to a hundred years")
 }
@@ -87,7 +86,7 @@ pub fn parse_time(text: &str, now: Millis) -> Result<Millis, String> {
     Ok(at)
 }
 
-/// The form of `Retry-After`: rounded up, because a request that comes too early is refused again.
+/// Rounds up for `Retry-After`, because an early retry would be refused again.
 pub fn whole_seconds(wait: Duration) -> u64 {
     (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).max(1)
 }
@@ -98,7 +97,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn delays_that_clients_send() {
+    fn delay_in_client_formats_is_parsed() {
         for (text, ms) in [
             ("10s", 10_000),
             ("1000ms", 1_000),
@@ -121,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_delay_is_refused_with_example() {
         for text in [
             "",
             " ",
@@ -203,23 +202,23 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in ".{0,40}") {
+        fn delay_parser_never_panics(text in ".{0,40}") {
             let _ = parse(&text);
         }
 
         #[test]
-        fn any_text_is_a_time_or_refused(text in ".{0,40}", like in "[0-9TZ:. +-]{0,30}") {
+        fn time_parser_never_panics(text in ".{0,40}", like in "[0-9TZ:. +-]{0,30}") {
             let _ = parse_time(&text, Millis(0));
             let _ = parse_time(&like, Millis(0));
         }
 
         #[test]
-        fn any_iso_like_text_is_read_or_refused(text in "[PT0-9WDHMS.,]{0,24}") {
+        fn delay_parser_on_iso_like_text_never_panics(text in "[PT0-9WDHMS.,]{0,24}") {
             let _ = parse(&text);
         }
 
         #[test]
-        fn any_query_is_searched(query in ".{0,60}") {
+        fn parameter_lookup_never_panics(query in ".{0,60}") {
             let _ = parameter(&query, "delay");
         }
     }

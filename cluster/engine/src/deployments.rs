@@ -12,25 +12,25 @@ use tokio::runtime::Handle;
 
 /// Publishes deployments in the node's registry. Clones share it.
 #[derive(Clone)]
-pub struct Deployments(Arc<Inner>);
+pub struct Deployments(Arc<DeploymentsInner>);
 
-struct Inner {
+struct DeploymentsInner {
     registry: Registry,
-    /// Carries their attempts.
+    /// Runs the attempts.
     runtime: Handle,
     caller: Caller,
     /// Options for services that do not set their own.
     defaults: Defaults,
-    /// Those that are published, by id.
-    known: Mutex<BTreeMap<String, Known>>,
+    /// Published deployments by id.
+    known: Mutex<BTreeMap<String, PublishedDeployment>>,
 }
 
-struct Known {
+struct PublishedDeployment {
     edition: Edition,
     services: Vec<Arc<dyn Executable>>,
 }
 
-/// Its place among the registrations, and how often it was changed since.
+/// A deployment's registration number and its count of later changes.
 type Edition = (u64, u64);
 
 fn edition(row: &DeploymentRow) -> Edition {
@@ -38,10 +38,9 @@ fn edition(row: &DeploymentRow) -> Edition {
 }
 
 impl Deployments {
-    /// Attempts are carried by `runtime`, as requests of `caller`.
     #[must_use]
     pub fn new(registry: Registry, runtime: Handle, caller: Caller, defaults: Defaults) -> Self {
-        Self(Arc::new(Inner { registry, runtime, caller, defaults, known: Mutex::default() }))
+        Self(Arc::new(DeploymentsInner { registry, runtime, caller, defaults, known: Mutex::default() }))
     }
 
     /// Returns the client for requests to deployments.
@@ -61,7 +60,7 @@ impl Deployments {
         for (id, row) in &wanted.deployments {
             known
                 .entry(id.clone())
-                .or_insert_with(|| Known { edition: edition(row), services: self.services(id, row) });
+                .or_insert_with(|| PublishedDeployment { edition: edition(row), services: self.services(id, row) });
         }
         let mut by_revision: Vec<_> = known.values().collect();
         by_revision.sort_by_key(|known| std::cmp::Reverse(known.edition));

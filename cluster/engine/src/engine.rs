@@ -51,7 +51,7 @@ use crate::transport::Transport;
 pub use deployments::{DeploymentChange, DeploymentError, NewDeployment, Registered};
 pub use schedules::{Declared, SCHEDULES_PER_PAGE_MAX};
 
-/// The way into a running node. Clones share it.
+/// The entry point of a running node. Clones share it.
 #[derive(Clone)]
 pub struct Engine(Arc<Inner>);
 
@@ -63,13 +63,11 @@ struct Inner {
     retention: Retention,
     limiter: Limiter,
     cluster: Cluster,
-    /// The way to other nodes, where there can be any.
+    /// `None` for an engine that can have no peers.
     others: Option<Others>,
     /// Forwarded invocations in flight on this node.
     serving: Serving,
-    /// Where the state of partitions is saved, if anywhere.
     archive: OnceLock<Archive>,
-    /// The services of deployments, where this node takes any.
     deployments: OnceLock<Deployments>,
     /// Selects the rules that a simulation breaks.
     #[cfg(feature = "testing")]
@@ -79,28 +77,24 @@ struct Inner {
 /// The resources for sending requests to other nodes.
 #[derive(Clone)]
 pub struct Others {
-    /// Asks them.
     pub(crate) asker: Arc<dyn Asker>,
-    /// Where requests wait for their answers.
+    /// Runs the tasks that await responses.
     pub(crate) runtime: Tasks,
     /// Time a request waits for its partition to have a leader.
     pub(crate) leader_patience: Duration,
 }
 
 impl Others {
-    /// They are reached by `transport`; requests wait for their answers on `runtime`, and for a leader of their partition no longer
-    /// than `leader_patience`.
     #[must_use]
     pub fn new(transport: Transport, runtime: Handle, leader_patience: Duration) -> Self {
         Self { asker: Arc::new(transport), runtime: runtime.into(), leader_patience }
     }
 }
 
-/// The handler name of edits of a state. Handlers of this name are told apart by the form.
+/// The handler name of state edits. The form distinguishes them from a user's handler of this name.
 const EDIT: &str = "edit";
 
 impl Engine {
-    /// The way into a node; `others` is the way to other nodes, if there can be any.
     #[must_use]
     pub fn new(
         registry: Registry,
@@ -135,41 +129,32 @@ impl Engine {
         &self.0.cluster
     }
 
-    /// The way to the driver.
     #[must_use]
     pub fn driver(&self) -> &DriverHandle {
         &self.0.driver
     }
 
-    /// From now on deployments may be registered.
     pub fn set_deployments(&self, deployments: Deployments) {
-        // It is set once, when the node starts.
         let _ = self.0.deployments.set(deployments);
     }
 
-    /// Returns the registry of services.
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.0.registry
     }
 
-    /// The node's clock.
     #[must_use]
     pub fn clock(&self) -> Millis {
         clock::now()
     }
 
-    /// Number of partitions of the cluster.
     #[must_use]
     pub fn partitions(&self) -> u32 {
         self.0.partitions
     }
 
-    /// Hands in an invocation and returns its id and where its result will be told. The result is durable when it is
-    /// told. A receiver whose sender is gone means that the outcome is unknown.
-    ///
-    /// # Errors
-    /// [`EngineError`] when it was not accepted; nothing changed.
+    /// Submits a call and returns its id and the receiver of its durable result. An error means that nothing was
+    /// accepted.
     pub fn call(&self, request: InvokeRequest) -> Result<(InvocationId, Pending), EngineError> {
         if request.execute_at.is_some() {
             return Err(EngineError::invalid("a call cannot be delayed; use send"));
@@ -184,10 +169,10 @@ impl Engine {
         Ok((id, receiver))
     }
 
-    /// Puts an invocation into the log and returns when it is durable there.
+    /// Submits a one-way invocation and returns once it is durable.
     ///
     /// # Errors
-    /// [`EngineError`]; with [`EngineError::Unknown`] it may or may not have been accepted.
+    /// After [`EngineError::Unknown`], the invocation may or may not have been accepted.
     pub async fn send(&self, request: InvokeRequest) -> Result<Accepted, EngineError> {
         let Prepared { id: invocation, partition, invoke, .. } = self.prepare(request, true)?;
         self.route_send(partition, invoke).await.map_err(|refusal| match refusal {
@@ -196,26 +181,17 @@ impl Engine {
         })
     }
 
-    /// Waits for the result of an invocation.
-    ///
-    /// # Errors
-    /// [`EngineError::NotFound`] when nothing of it is known.
+    /// Waits for the result of an invocation. Fails with [`EngineError::NotFound`] for an unknown id.
     pub async fn attach(&self, id: InvocationId) -> Result<Completion, EngineError> {
         found(id, self.route_attach(self.partition(id), id).await)
     }
 
-    /// The result of an invocation; `None` while it has none.
-    ///
-    /// # Errors
-    /// [`EngineError::NotFound`] when nothing of it is known.
+    /// Like [`Engine::attach`], but returns `None` instead of waiting.
     pub async fn output(&self, id: InvocationId) -> Result<Option<Completion>, EngineError> {
         found(id, self.route_output(self.partition(id), id).await)
     }
 
-    /// Gives an invocation the signal of this name.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`].
+    /// Sends a named signal to an invocation.
     pub async fn signal(
         &self,
         target: InvocationId,
@@ -225,10 +201,10 @@ impl Engine {
         self.answer(target, SignalId::Name(name), result).await
     }
 
-    /// Gives an invocation what it waits for, as an operator: an awakeable is completed by its number, without its token.
+    /// Sends a signal for an operator, who may complete an awakeable by number without its token.
     ///
     /// # Errors
-    /// As [`Engine::complete_awakeable`].
+    /// Fails like [`Engine::complete_awakeable`].
     pub async fn answer(
         &self,
         target: InvocationId,
@@ -247,20 +223,17 @@ impl Engine {
         self.control_with(target.partition_key, body).await
     }
 
-    /// Completes an awakeable. [`Answer::NotFound`] when its id was not given out by the invocation it names.
+    /// Completes an awakeable. Returns [`Answer::NotFound`] if the invocation did not issue this id.
     ///
     /// # Errors
-    /// [`EngineError::Invalid`] when the flow could not read the value, which leaves the awakeable open; [`EngineError::Refused`].
+    /// Returns [`EngineError::Invalid`] if the flow cannot decode the value. The awakeable then stays open.
     pub async fn complete_awakeable(&self, id: AwakeableId, mut result: SignalResult) -> Result<Answer, EngineError> {
         self.check_awakeable(id.invocation, id.signal, Some(id.token_bytes()), &mut result).await?;
         let body = Body::Signal(Signal::completing(id, Some(result)));
         self.control_with(id.invocation.partition_key, body).await
     }
 
-    /// Carries out an operator's order.
-    ///
-    /// # Errors
-    /// [`EngineError::Invalid`] when the order names a version of the code that is not bound; [`EngineError::Refused`].
+    /// Applies an operator's order. Fails with [`EngineError::Invalid`] if it names a version that is not bound.
     pub async fn control(&self, target: InvocationId, order: Order) -> Result<Answer, EngineError> {
         if let Some(version) = order.named_version() {
             let known = self.target(target).await?;
@@ -277,11 +250,7 @@ impl Engine {
         self.control_with(target.partition_key, Body::Control(order.into_command(target, fresh))).await
     }
 
-    /// Changes the state of an object as soon as its exclusive invocations before are completed. Returns the invocation
-    /// that does it and where its end will be told.
-    ///
-    /// # Errors
-    /// [`EngineError`] when it was not accepted; nothing changed.
+    /// Queues a state edit after the object's earlier exclusive invocations. Returns like [`Engine::call`].
     pub fn edit(
         &self,
         object: ObjectId,
@@ -316,10 +285,7 @@ impl Engine {
         Ok((id, self.invoke(self.partition(id), Form::Edit, invoke)?))
     }
 
-    /// Invokes what a dead letter says again, under a new id, and drops the letter.
-    ///
-    /// # Errors
-    /// [`EngineError::Invalid`] for the run of a workflow, whose id cannot be another; [`EngineError::Refused`].
+    /// Invokes a dead letter again under a new id and drops the letter. Refuses a workflow run, whose id is fixed.
     pub async fn redrive(&self, at: &LetterAddress) -> Result<Answer, EngineError> {
         let Some(letter) = self.letter(at).await? else { return Ok(Answer::NotFound) };
         if letter.row.target.is_some_and(|target| target.access() == Access::Workflow) {
@@ -331,10 +297,6 @@ impl Engine {
         self.letter_order(at, redrive_as, random::awakeable_token()).await
     }
 
-    /// Drops a dead letter.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`].
     pub async fn drop_letter(&self, at: &LetterAddress) -> Result<Answer, EngineError> {
         if at.partition.0 >= self.0.partitions {
             return Ok(Answer::NotFound);
@@ -357,10 +319,7 @@ impl Engine {
         self.order_in(PartitionId::of(target, self.0.partitions), body).await
     }
 
-    /// Gives an order to the leader of a partition.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`].
+    /// Sends a command to the partition's leader and waits for its answer.
     pub async fn order_in(&self, partition: PartitionId, body: Body) -> Result<Answer, EngineError> {
         Ok(self.route_control(partition, body).await?)
     }
@@ -404,8 +363,8 @@ impl Engine {
         let admitted = self.0.limiter.admit(&service, index, key, clock::steady());
         admitted.map_err(|retry_after| Refusal::RateLimited { retry_after })?;
         if access == Access::Workflow && !one_way {
-            // Only the request that gets a workflow going is told its result. All have the same id, so this tells its copies, which are
-            // made when leadership moves, from other calls.
+            // Only the call that starts a workflow receives its result. All calls share one id, so this key
+            // distinguishes retries of this call from other calls.
             invoke.idempotency_key = Some(format!("{:032x}", random::u128()));
         }
         Ok(Prepared { id, partition: self.partition(id), invoke, form })

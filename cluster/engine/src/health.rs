@@ -5,21 +5,21 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use crate::shutdown::Stop;
 
-/// The phases of a node's life, in their order.
+/// The phases of a node, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// The databases are being opened and leaders elected.
     Starting,
     /// Requests are served.
     Ready,
-    /// The node was removed from its cluster for ever: all requests are refused, and it can only be stopped.
+    /// The node was permanently removed from its cluster and refuses all requests.
     Removed,
     /// Requests in flight are finished; new ones should go elsewhere.
     Stopping,
 }
 
 impl Phase {
-    /// The word for it in answers and logs.
+    /// Returns the name used in responses and logs.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -46,7 +46,6 @@ impl Default for Health {
 }
 
 impl Health {
-    /// The present phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
         match self.phase.load(Ordering::Acquire) {
@@ -57,7 +56,7 @@ impl Health {
         }
     }
 
-    /// Enters `phase`; without effect when a later one is reached already.
+    /// Enters `phase` unless a later one has been reached.
     pub fn enter(&self, phase: Phase) {
         self.phase.fetch_max(phase as u8, Ordering::AcqRel);
         if phase == Phase::Removed {
@@ -65,7 +64,7 @@ impl Health {
         }
     }
 
-    /// Waits until the node was removed from its cluster; at once when it was already.
+    /// Waits until the node has been removed from its cluster.
     pub async fn removed(&self) {
         self.removed.requested().await;
     }
@@ -91,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_learns_that_the_node_was_removed() {
+    async fn removal_wakes_waiters() {
         let health = Health::default();
         health.enter(Phase::Ready);
         let mut removed = std::pin::pin!(health.removed());

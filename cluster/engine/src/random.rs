@@ -1,4 +1,4 @@
-//! Random numbers for ids, one source a thread, seeded by the operating system.
+//! Random numbers for ids. Each thread has a generator that the operating system seeds.
 
 use std::cell::RefCell;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -12,12 +12,10 @@ thread_local! {
     static SOURCE: RefCell<ChaCha8Rng> = RefCell::new(ChaCha8Rng::from_seed(seed()));
 }
 
-/// 64 random bits.
 pub(crate) fn u64() -> u64 {
     SOURCE.with_borrow_mut(Rng::next_u64)
 }
 
-/// 128 random bits.
 pub fn u128() -> u128 {
     (u128::from(u64()) << 64) | u128::from(u64())
 }
@@ -28,7 +26,7 @@ pub(crate) fn awakeable_token() -> Bytes {
     Bytes::copy_from_slice(&token)
 }
 
-/// From now on this thread's numbers follow from `seed`.
+/// Makes this thread's numbers deterministic.
 #[cfg(feature = "testing")]
 pub(crate) fn reseed(seed: u64) {
     SOURCE.set(ChaCha8Rng::seed_from_u64(seed));

@@ -13,7 +13,7 @@ use crate::config;
 pub use abide_host::Retention;
 pub use freshness::{Freshness, UnknownFreshness};
 
-/// Where the result of a call arrives. A dropped sender means that the outcome is unknown.
+/// Receives the result of a call. A dropped sender means that the outcome is unknown.
 pub type Pending = oneshot::Receiver<Result<Completion, Refusal>>;
 
 /// A request to invoke a handler.
@@ -21,15 +21,13 @@ pub type Pending = oneshot::Receiver<Result<Completion, Refusal>>;
 pub struct InvokeRequest {
     /// Service, object or workflow.
     pub service: String,
-    /// Handler.
     pub handler: String,
     /// Key, for keyed targets.
     pub key: Option<String>,
-    /// Argument, as the handler takes it: JSON for native ones.
+    /// The encoded argument, which is JSON for native handlers.
     pub input: Bytes,
-    /// Headers for the handler.
     pub headers: Vec<Header>,
-    /// Makes repetitions of the request one invocation.
+    /// Requests with the same key share one invocation.
     pub idempotency_key: Option<String>,
     /// Earliest start, for sends.
     pub execute_at: Option<Millis>,
@@ -38,7 +36,6 @@ pub struct InvokeRequest {
 /// The answer to a send: the invocation is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// Its id.
     pub invocation: InvocationId,
     /// Whether an earlier request created it.
     pub known: bool,
@@ -46,7 +43,7 @@ pub struct Accepted {
     pub execute_at: Option<Millis>,
 }
 
-/// Why a request was not carried out.
+/// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum EngineError {
     /// Nothing is bound under this name.
@@ -63,19 +60,19 @@ pub enum EngineError {
         /// The name.
         handler: String,
     },
-    /// The request is wrong; nothing changed.
+    /// The request is invalid and had no effect.
     #[error("{reason}")]
     Invalid {
         /// Describes the problem and how to fix it.
         reason: String,
     },
-    /// There is no such invocation, or nothing of it is kept any more.
+    /// The invocation does not exist or is no longer retained.
     #[error("invocation `{0}` not found")]
     NotFound(InvocationId),
-    /// Whether an invocation was accepted is not known. It keeps its id, by which this can be learned.
+    /// The invocation may or may not have been accepted. Query its id to find out.
     #[error(
-        "it is not known whether `{invocation}` was accepted: ask for its result, or repeat the request with the same idempotency \
-         key"
+        "it is not known whether `{invocation}` was accepted: query its result, or repeat the request with the same \
+         idempotency key"
     )]
     Unknown {
         /// The invocation.
@@ -93,7 +90,7 @@ pub enum EngineError {
         /// The name.
         name: String,
     },
-    /// The node could not take the request, or lost its say over it.
+    /// The node refused the request, or lost leadership while it was in flight.
     #[error(transparent)]
     Refused(#[from] Refusal),
 }

@@ -18,7 +18,7 @@ pub(crate) use run::{Runner, order};
 pub use state::{ScheduleSettings, ScheduleState};
 pub use write::ScheduleWrite;
 
-/// A schedule as its owner describes it. Checked when it is handed in.
+/// The definition of a schedule. It is validated when it is submitted.
 ///
 /// ```
 /// # use abide_engine::schedule::Schedule;
@@ -31,17 +31,17 @@ pub struct Schedule {
     pub name: String,
     /// When it is due.
     pub when: When,
-    /// The time zone of a cron expression; UTC when it is absent.
+    /// The time zone of a cron expression. Defaults to UTC.
     pub zone: Option<String>,
     /// The start of a period, as an RFC 3339 time. Defaults to now, or to the stored start if the period is unchanged.
     pub from: Option<String>,
     /// The service to invoke.
     pub service: String,
-    /// Handler.
+    /// The handler to invoke.
     pub handler: String,
     /// Key, for keyed services.
     pub key: Option<String>,
-    /// Argument, as the handler takes it: JSON for native ones.
+    /// The encoded argument, which is JSON for native handlers.
     pub input: Bytes,
     /// Headers for the handler.
     pub headers: Vec<Header>,
@@ -49,43 +49,43 @@ pub struct Schedule {
     pub catch_up: CatchUp,
     /// The policy for a run that is due while an earlier one is active.
     pub overlap: Overlap,
-    /// Created paused. A schedule that exists stays as it is.
+    /// Whether a new schedule starts paused. An existing one keeps its pause state.
     pub paused: bool,
     /// Why the input could not be encoded.
     fault: Option<String>,
 }
 
-/// When a schedule is due, as its owner writes it.
+/// The rule for a schedule's due times.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum When {
     /// A cron expression; see [`abide_schedule::Cron::new`].
     Cron(String),
-    /// Again and again after a period such as `90s` or `1h30m`.
+    /// A repeating period such as `90s` or `1h30m`.
     Every(String),
     /// Once, at an RFC 3339 time.
     At(String),
 }
 
 impl Schedule {
-    /// By a cron expression, in UTC unless [`Schedule::zone`] says otherwise.
+    /// Creates a schedule from a cron expression, in UTC unless [`Schedule::zone`] is set.
     #[must_use]
     pub fn cron(name: impl Into<String>, expression: impl Into<String>) -> Self {
         Self::new(name.into(), When::Cron(expression.into()))
     }
 
-    /// After each `period`, such as `90s` or `1h30m`.
+    /// Creates a schedule that repeats after `period`, such as `90s` or `1h30m`.
     #[must_use]
     pub fn every(name: impl Into<String>, period: impl Into<String>) -> Self {
         Self::new(name.into(), When::Every(period.into()))
     }
 
-    /// Once, at an RFC 3339 time.
+    /// Creates a schedule that runs once, at an RFC 3339 time.
     #[must_use]
     pub fn at(name: impl Into<String>, time: impl Into<String>) -> Self {
         Self::new(name.into(), When::At(time.into()))
     }
 
-    /// A schedule that invokes nothing yet.
+    /// Creates a schedule without a target. Set one with [`Schedule::call`].
     #[must_use]
     pub fn new(name: String, when: When) -> Self {
         Self {
@@ -105,14 +105,14 @@ impl Schedule {
         }
     }
 
-    /// The time zone of a cron expression: a name of the IANA database.
+    /// Sets the IANA time zone of a cron expression.
     #[must_use]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = Some(zone.into());
         self
     }
 
-    /// Where a period begins: an RFC 3339 time.
+    /// Sets the start of a period, as an RFC 3339 time.
     #[must_use]
     pub fn starting(mut self, from: impl Into<String>) -> Self {
         self.from = Some(from.into());
@@ -127,7 +127,7 @@ impl Schedule {
         self
     }
 
-    /// Which object it invokes.
+    /// Sets the key of the object to invoke.
     #[must_use]
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.key = Some(key.into());
@@ -165,14 +165,14 @@ impl Schedule {
         self
     }
 
-    /// Creates it paused.
+    /// Makes a new schedule start paused.
     #[must_use]
     pub fn paused(mut self) -> Self {
         self.paused = true;
         self
     }
 
-    /// A schedule that exists; a rule that cannot be read is empty.
+    /// Converts stored settings into an editable schedule. An unparsable rule becomes an empty cron expression.
     pub fn of(definition: impl Into<ScheduleSettings>) -> Self {
         let definition = definition.into();
         let mut schedule = Self::new(definition.name.clone(), When::Cron(String::new()));
@@ -209,13 +209,13 @@ pub struct ScheduleChange {
     pub when: Option<When>,
     /// Time zone.
     pub zone: Option<String>,
-    /// Where a period begins.
+    /// The start of a period.
     pub from: Option<String>,
     /// The service to invoke.
     pub service: Option<String>,
-    /// Handler.
+    /// The handler to invoke.
     pub handler: Option<String>,
-    /// Key; `Some(None)` takes it away.
+    /// The key. `Some(None)` removes it.
     pub key: Option<Option<String>>,
     /// Argument.
     pub input: Option<Bytes>,
@@ -253,7 +253,7 @@ impl ScheduleChange {
     }
 }
 
-/// Everything known about a schedule.
+/// A stored schedule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ScheduleDetails {
     /// Its id.
@@ -263,14 +263,14 @@ pub struct ScheduleDetails {
 }
 
 impl ScheduleDetails {
-    /// As its owner described it.
+    /// Returns the rule and target.
     #[must_use]
     pub fn definition(&self) -> ScheduleSettings {
         self.row.definition.clone().unwrap_or_default()
     }
 
-    /// The times after `now` at which it is due, at most `count`; none while it is paused, or when its rule cannot be
-    /// read.
+    /// Returns up to `count` due times after `now`. There are none if the schedule is paused or its rule cannot be
+    /// parsed.
     #[must_use]
     pub fn upcoming(&self, now: Millis, count: usize) -> Vec<Millis> {
         let spec = self.row.definition.as_ref().and_then(|definition| definition.spec.parse::<Spec>().ok());
@@ -280,7 +280,7 @@ impl ScheduleDetails {
         due.into_iter().chain(spec.upcoming(after)).take(count).collect()
     }
 
-    /// Where it is: `paused`, `over` when it is never due again, otherwise `waiting`.
+    /// Returns `paused`, `over` (never due again) or `waiting`.
     #[must_use]
     pub fn status(&self) -> &'static str {
         match &self.row {

@@ -4,12 +4,11 @@ use std::future::Future;
 
 use tokio::runtime::Handle;
 
-/// Runs futures beside each other. Clones run them in the same place.
+/// The executor of a node's tasks.
 #[derive(Clone)]
 pub(crate) enum Tasks {
-    /// On a runtime of the process.
     Runtime(Handle),
-    /// In a simulated process: they end with it, and see its clock.
+    /// A simulated process. Its tasks use its clock and end with it.
     #[cfg(feature = "testing")]
     Simulated(crate::testing::cluster::ProcessTasks),
 }
@@ -30,8 +29,8 @@ impl From<Handle> for Tasks {
     }
 }
 
-/// Runs work that blocks, beside everything else; `None` when the node ends meanwhile. In a simulated process it runs at once,
-/// so that equal seeds give equal runs.
+/// Runs blocking work on another thread. Returns `None` if the node stops first. A simulated process runs the work
+/// inline, so equal seeds give equal runs.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     #[cfg(feature = "testing")]
     if crate::clock::is_simulated() {

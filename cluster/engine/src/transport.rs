@@ -18,14 +18,12 @@ use bytes::Bytes;
 use crate::cluster::wire::{Forwarded, FullStatus, PeerRequest, PeerResponse, Reply, Request};
 use crate::cluster::{AskFailed, Asker, FrameSender};
 
-/// The transport, once it is started; everything before is lost.
+/// The connection to other nodes. Frames sent before [`Transport::set`] are dropped.
 #[derive(Clone, Default)]
 pub struct Transport(Arc<OnceLock<Peers>>);
 
 impl Transport {
-    /// From now on there is a way to other nodes.
     pub fn set(&self, peers: Peers) {
-        // It is started once.
         let _ = self.0.set(peers);
     }
 
@@ -37,9 +35,9 @@ impl Transport {
 impl FrameSender for Transport {
     fn send(&self, to: NodeId, frame: Bytes) {
         if let Some(peers) = self.peers() {
-            // Lost frames are counted by the transport, and raft sends again. One that is too large would be lost each time.
+            // The transport counts lost frames, and raft resends them. An oversized frame would be lost every time.
             if let Err(error @ SendError::TooLarge { .. }) = peers.send(to.0, frame) {
-                tracing::error!(%to, %error, "what a node is to be told can never be sent; report this as a bug");
+                tracing::error!(%to, %error, "a frame is too large to send; report this as a bug");
             }
         }
     }
@@ -68,13 +66,13 @@ impl Asker for Transport {
 
 fn answered(reply: Result<Bytes, AskError>) -> Result<PeerResponse, AskFailed> {
     match reply {
-        // As many wait for the node as may: it would say the same of itself.
+        // The queue for the node is full, which callers treat like an overloaded node.
         Err(AskError::NotSent(NotSent::Full)) => Ok(PeerResponse::Refused(Refusal::Overloaded.into())),
         reply => read_reply(&reply.map_err(failed)?),
     }
 }
 
-/// How long the answer to a request may take.
+/// Classifies a request by its expected duration. Each class has its own queue limit.
 fn lasts(ask: &PeerRequest) -> Lasts {
     match ask {
         PeerRequest::Call(Forwarded { invoke: Some(Invoke { target: Some(target), .. }), .. })
@@ -98,13 +96,11 @@ fn lasts(ask: &PeerRequest) -> Lasts {
     }
 }
 
-/// The answer in a reply.
 pub(crate) fn read_reply(reply: &Bytes) -> Result<PeerResponse, AskFailed> {
     let reply: Reply = codec::decode("a reply", reply).map_err(|error| AskFailed::Unknown(error.to_string()))?;
-    reply.told.ok_or_else(|| AskFailed::Unknown("the reply is of a kind that this build does not know".into()))
+    reply.told.ok_or_else(|| AskFailed::Unknown("this build does not know the response type".into()))
 }
 
-/// Why there is no reply.
 pub(crate) fn failed(error: AskError) -> AskFailed {
     match error {
         AskError::NotSent(reason) => AskFailed::NotSent(reason.to_string()),
@@ -122,9 +118,8 @@ mod tests {
     use super::*;
     use crate::cluster::wire::InvocationRef;
 
-    /// It was taken for a leader that does not lead: 503 after 30 s.
     #[test]
-    fn a_full_queue_is_no_missing_leader() {
+    fn full_queue_is_reported_as_overload() {
         let full = answered(Err(AskError::NotSent(NotSent::Full)));
         assert_eq!(full, Ok(PeerResponse::Refused(Refusal::Overloaded.into())));
         let away = answered(Err(AskError::NotSent(NotSent::NotConnected)));
@@ -132,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_an_invocation_takes_no_place_of_others() {
+    fn requests_are_classified_by_duration() {
         let call = |form: Form| {
             let target = Some(Target { form: form.into(), ..Target::default() });
             PeerRequest::Call(Forwarded {

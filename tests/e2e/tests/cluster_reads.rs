@@ -72,7 +72,7 @@ async fn a_read_is_as_new_as_it_asks_for() {
             for sent in [read(door, how), increment(door, 2).header("x-abide-read", how)] {
                 let answer = sent.expect().await;
                 assert_eq!(answer.status, 400, "{how}: {}", answer.text());
-                assert!(answer.text().contains("`linear`, `stale` and `bounded=500ms`"), "{}", answer.text());
+                assert!(answer.text().contains("`linear`, `stale` or `bounded=500ms`"), "{}", answer.text());
             }
         }
     }

@@ -97,7 +97,7 @@ async fn only_nodes_with_certificates_of_the_cluster_are_part_of_it() {
     for (says, (program, process)) in &mut running {
         wait::until("the stranger says why it stays outside", || async {
             let said = process.said();
-            if said.contains("takes this node in yet") && said.contains(*says) { Ok(()) } else { Err(said) }
+            if said.contains("cannot join the cluster yet") && said.contains(*says) { Ok(()) } else { Err(said) }
         })
         .await;
         assert_eq!(process.has_ended(), None);

@@ -20,7 +20,8 @@ pub async fn export_ages(cluster: Cluster, partitions: u32, stop: Stop) {
     let mut exported = None;
     loop {
         let statuses = cluster.statuses();
-        let saves = |told: &LastStatus| told.status.backup.as_ref().is_some_and(|backup| backup.saves_since.is_some());
+        let saves =
+            |report: &LastStatus| report.status.backup.as_ref().is_some_and(|backup| backup.saves_since.is_some());
         if exported.is_none()
             && (cluster.backup().saves_since.is_some()
                 || statuses.values().any(saves)
@@ -45,8 +46,8 @@ pub async fn export_ages(cluster: Cluster, partitions: u32, stop: Stop) {
 pub fn whole_cut_at<'a>(statuses: impl Iterator<Item = &'a LastStatus>) -> Option<Millis> {
     let now = Instant::now();
     statuses
-        .filter(|told| told.is_alive(now))
-        .filter_map(|told| told.status.backup.as_ref()?.whole_cut_at)
+        .filter(|report| report.is_alive(now))
+        .filter_map(|report| report.status.backup.as_ref()?.whole_cut_at)
         .max()
         .map(Millis)
 }

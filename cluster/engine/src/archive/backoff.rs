@@ -6,19 +6,18 @@ use tokio::time::Instant;
 
 use crate::random;
 
-/// Longest pause behind the first failure.
+/// Maximum backoff after the first failure.
 const PAUSE: Duration = Duration::from_secs(2);
 /// Maximum backoff. It bounds the delay before uploads resume after the store recovers.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// When the next attempt may be made.
 #[derive(Debug, Default)]
-pub(super) struct Backoff {
+pub(super) struct StoreBackoff {
     failures: u32,
     until: Option<Instant>,
 }
 
-impl Backoff {
+impl StoreBackoff {
     pub(super) fn is_over(&self, now: Instant) -> bool {
         self.until.is_none_or(|until| now >= until)
     }
@@ -27,7 +26,7 @@ impl Backoff {
         *self = Self::default();
     }
 
-    /// The pause doubles with each failure, and is drawn between half of it and all: nodes do not come back as one.
+    /// Doubles the backoff. Jitter shortens it by up to half, so nodes do not retry together.
     pub(super) fn failed(&mut self, now: Instant) {
         let full = PAUSE.saturating_mul(1 << self.failures.min(10)).min(PAUSE_MAX);
         self.failures += 1;
@@ -42,8 +41,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_a_bound_and_end_with_a_success() {
-        let (mut backoff, now) = (Backoff::default(), Instant::now());
+    fn backoff_is_capped_and_resets_on_success() {
+        let (mut backoff, now) = (StoreBackoff::default(), Instant::now());
         assert!(backoff.is_over(now));
         backoff.failed(now);
         assert!(!backoff.is_over(now + PAUSE / 4) && backoff.is_over(now + PAUSE));

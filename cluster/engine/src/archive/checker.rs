@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Archive;
 use super::ages::{INTERVAL, age};
-use super::backoff::Backoff;
+use super::backoff::StoreBackoff;
 use crate::clock;
 use crate::cluster::Saved;
 
@@ -22,7 +22,6 @@ const CHECK_PERIOD_MAX: Duration = Duration::from_hours(24);
 /// The pause after listing the store, as a multiple of the listing's duration. Limits the cost with many partitions.
 const LISTING_PAUSE_FACTOR: u32 = 10;
 
-/// The results so far.
 #[derive(Default)]
 struct Findings {
     whole: Option<WholeCut>,
@@ -58,7 +57,7 @@ impl Checker<'_> {
 
     /// Lists the store whenever any node has saved a snapshot.
     async fn track_whole_cut(&self) {
-        let (mut listed_for, mut backoff) = (Vec::new(), Backoff::default());
+        let (mut listed_for, mut backoff) = (Vec::new(), StoreBackoff::default());
         loop {
             let begun = Instant::now();
             let saved: Vec<_> = self.archive.groups().map(|id| self.archive.0.cluster.saved(id)).collect();
@@ -79,7 +78,7 @@ impl Checker<'_> {
     }
 
     async fn check_led(&self) {
-        let mut backoffs: BTreeMap<PartitionId, Backoff> = BTreeMap::new();
+        let mut backoffs: BTreeMap<PartitionId, StoreBackoff> = BTreeMap::new();
         loop {
             sleep(INTERVAL).await;
             for id in self.archive.led() {
@@ -94,7 +93,7 @@ impl Checker<'_> {
         }
     }
 
-    fn fail(&self, error: &SnapshotError, backoff: &mut Backoff) {
+    fn fail(&self, error: &SnapshotError, backoff: &mut StoreBackoff) {
         tracing::warn!(code = error.code(), %error, "the snapshot store cannot be checked");
         self.archive.0.metrics.failed();
         backoff.failed(Instant::now());

@@ -10,28 +10,25 @@ use abide_storage::paged_rows;
 use tokio::time::Instant;
 
 use super::Archive;
-use super::keeper::KeeperState;
 use crate::clock;
 use crate::cluster::Saved;
 use crate::cluster::wire::SavedPartition;
 use crate::driver::Exported;
 
-/// Bytes of rows that are read at once.
 const PAGE_BYTES: usize = 1 << 20;
-/// Parts that no snapshot names are removed when they are older: far more than any upload takes, and than the age up to
-/// which an upload relies on them ([`abide_snapshot::REUSE_AGE`]).
+/// Age at which unreferenced parts are removed. It far exceeds the duration of an upload and
+/// [`abide_snapshot::REUSE_AGE`].
 const GRACE: Duration = Duration::from_hours(24);
 
 const _: () = assert!(GRACE.as_secs() > 8 * abide_snapshot::REUSE_AGE.as_secs());
 
-/// Why a partition was not saved.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotSaved {
-    #[error("this node does not lead it (any more)")]
+    #[error("this node does not lead the partition")]
     NotHere,
-    #[error("its state was not to be had in time")]
+    #[error("timed out waiting for the partition's state")]
     NoState,
-    #[error("the one before failed: {0}")]
+    #[error("an earlier upload failed: {0}")]
     StoreDown(String),
     #[error("{0} ({code})", code = .0.code())]
     Snapshot(#[from] SnapshotError),
@@ -44,9 +41,9 @@ impl NotSaved {
 }
 
 impl Archive {
-    /// Saves the states that wait. `None` when there are none, otherwise whether the store has taken them all; those that it
-    /// has not go on waiting.
-    pub(super) async fn upload_waiting(&self, keeper: &mut KeeperState) -> Option<bool> {
+    /// Uploads the queued states and reports each cut and outcome. Failed states stay queued. Returns whether all were
+    /// saved, or `None` if the queue was empty.
+    pub(super) async fn upload_waiting(&self, mut report: impl FnMut(u64, SavedPartition)) -> Option<bool> {
         let (mut down, mut failed, mut any) = (None::<String>, Vec::new(), false);
         let mut advanced = Vec::new();
         while let Some(state) = self.0.unsaved.take() {
@@ -54,7 +51,7 @@ impl Archive {
             let partition = state.partition;
             let made = match &down {
                 Some(reason) => Err(NotSaved::StoreDown(reason.clone())),
-                None => self.make(&state).await,
+                None => self.upload(&state).await,
             };
             if made.as_ref().is_ok_and(|created| created.pointer == PointerMove::Moved) {
                 // Uploads that are slower than the cuts never leave this loop, so collect when a partition comes round again.
@@ -67,7 +64,7 @@ impl Archive {
                 if let NotSaved::Snapshot(error) = &error
                     && error.is_retryable()
                 {
-                    // It was tried several times: the others would wait as long for nothing.
+                    // The upload has used up its retries, so skip the remaining states.
                     down = Some(error.to_string());
                 }
                 if !self.is_overtaken(partition, &error) {
@@ -75,7 +72,7 @@ impl Archive {
                 }
                 error.outcome(partition)
             });
-            keeper.note(state.cut, outcome);
+            report(state.cut, outcome);
         }
         let all_saved = failed.is_empty();
         for state in failed {
@@ -85,22 +82,21 @@ impl Archive {
         any.then_some(all_saved)
     }
 
-    /// Takes note that a state was not saved. Whether another leader has saved a later one.
+    /// Logs a failed upload. Returns whether another leader has saved a later state.
     fn is_overtaken(&self, partition: PartitionId, error: &NotSaved) -> bool {
-        // A leader has everything that was ever saved of its log: what is newer in the store is then of another log.
+        // A leader has every saved entry of its log. If it finds a newer snapshot, that one belongs to another log.
         let is_superseded = matches!(error, NotSaved::Snapshot(SnapshotError::Superseded { .. }));
         let is_overtaken = is_superseded && !self.led().contains(&partition);
         if is_overtaken {
             tracing::info!(%partition, %error, "saved by another leader");
         } else {
-            tracing::warn!(%partition, %error, "a snapshot was not made");
+            tracing::warn!(%partition, %error, "snapshot failed");
             self.0.metrics.failed();
         }
         is_overtaken
     }
 
-    /// Uploads one state.
-    async fn make(&self, exported: &Arc<Exported>) -> Result<Created, NotSaved> {
+    async fn upload(&self, exported: &Arc<Exported>) -> Result<Created, NotSaved> {
         let started = Instant::now();
         let repository = self.repository().await?;
         let partition = exported.partition;
@@ -113,7 +109,7 @@ impl Archive {
         let bytes = created.manifest.stored_bytes();
         self.0.cluster.note_saved(partition, Saved { index: meta.index, created_at: meta.created_at, bytes });
         self.0.metrics.made(started.elapsed(), &created);
-        tracing::info!(snapshot = %created.id, bytes, uploaded = created.uploaded_bytes, "a snapshot is made");
+        tracing::info!(snapshot = %created.id, bytes, uploaded = created.uploaded_bytes, "snapshot saved");
         Ok(created)
     }
 
@@ -128,7 +124,7 @@ impl Archive {
             state_hash: *state_hash,
             node_id: u64::from(self.0.cluster.node().0),
             features: self.0.cluster.wanted().cluster.features,
-            // It is compared with the store's clock and with those of other nodes.
+            // Use the time of day, because the store's clock and other nodes are compared with it.
             created_at: *taken_at,
             cut: *cut,
         }
@@ -154,7 +150,7 @@ impl Archive {
             Ok(collected) => {
                 self.0.metrics.removed(collected.removed.len());
                 if !collected.damaged.is_empty() {
-                    tracing::warn!(%partition, damaged = ?collected.damaged, "there are snapshots that are not sound");
+                    tracing::warn!(%partition, damaged = ?collected.damaged, "found damaged snapshots");
                 }
             }
             Err(error) => tracing::warn!(%partition, code = error.code(), %error, "old snapshots were not removed"),

@@ -46,7 +46,8 @@ pub(super) struct SpaceState {
 
 impl SpaceState {
     pub(super) fn note(&self, statuses: &BTreeMap<NodeId, LastStatus>) {
-        self.any_low.store(statuses.values().any(|told| told.connected && told.status.disk_low), Ordering::Relaxed);
+        self.any_low
+            .store(statuses.values().any(|report| report.connected && report.status.disk_low), Ordering::Relaxed);
     }
 }
 
@@ -77,7 +78,7 @@ impl Cluster {
         if self.is_low(leader) == Some(true) {
             return Some(leader);
         }
-        let status = Arc::clone(&self.all_told().get(&leader)?.status);
+        let status = Arc::clone(&self.all_statuses().get(&leader)?.status);
         let group = status.replicas.iter().find(|replica| replica.partition == partition.0)?;
         self.full_voter(group.members.as_ref()?)
     }
@@ -96,7 +97,10 @@ impl Cluster {
         if node == self.node() {
             return Some(self.space().is_low());
         }
-        self.all_told().get(&node).filter(|told| told.is_alive(Instant::now())).map(|told| told.status.disk_low)
+        self.all_statuses()
+            .get(&node)
+            .filter(|report| report.is_alive(Instant::now()))
+            .map(|report| report.status.disk_low)
     }
 
     /// Refuses with 507 if `partition` has no room for a new invocation.

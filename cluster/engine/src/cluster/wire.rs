@@ -18,20 +18,17 @@ pub use backup::BackupStatus;
 pub use full::FullStatus;
 pub(crate) use loan::{AttemptCommands, AttemptNews, CodeStatus, WireAttempt, WireNews};
 
-use super::Saved;
 use crate::activity::HandlerActivity;
 use crate::request::Accepted;
 
-/// One way, in order, may be lost.
+/// A one-way message. Frames arrive in order but may be lost.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Frame {
-    /// Messages between replicas.
     #[prost(message, repeated, tag = "1")]
     pub(crate) letters: Vec<RaftMessage>,
     /// Commands for the log of a partition that the receiver leads.
     #[prost(message, repeated, tag = "2")]
     pub(crate) proposals: Vec<Proposal>,
-    /// The sender's status.
     #[prost(message, optional, tag = "3")]
     pub(crate) status: Option<NodeStatus>,
     /// Changes requested for groups that the receiver leads.
@@ -48,7 +45,7 @@ pub(crate) struct RaftMessage {
     pub(crate) message: Option<abide_partition::Message>,
 }
 
-/// A command of another partition: a delivery, or an acknowledgement of one. Lost ones are made again.
+/// A delivery or acknowledgement from another partition. The sender repeats lost ones.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Proposal {
     #[prost(uint32, tag = "1")]
@@ -57,10 +54,9 @@ pub(crate) struct Proposal {
     pub(crate) command: Option<Command>,
 }
 
-/// A change of a group, carried out if the receiver leads it.
+/// A membership change or leadership transfer. Only the group's leader applies it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct GroupChange {
-    /// The group.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
     /// Wanted voters; empty for a transfer.
@@ -69,7 +65,7 @@ pub struct GroupChange {
     /// Wanted learners; empty for a transfer.
     #[prost(uint64, repeated, tag = "3")]
     pub learners: Vec<u64>,
-    /// The replica that is to lead; 0 for a change of members.
+    /// The next leader, or 0 for a membership change.
     #[prost(uint64, tag = "4")]
     pub transfer_to: u64,
 }
@@ -77,31 +73,29 @@ pub struct GroupChange {
 /// A node's periodic status report.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeStatus {
-    /// Tells this process from earlier ones of the node.
+    /// Distinguishes this process from earlier ones of the node.
     #[prost(uint64, tag = "1")]
     pub boot: u64,
-    /// All of its replicas.
     #[prost(message, repeated, tag = "2")]
     pub replicas: Vec<ReplicaStatus>,
-    /// Whether it is stopping, and gives its leaderships away.
+    /// Whether it is stopping and transferring its leaderships.
     #[prost(bool, tag = "3")]
     pub stopping: bool,
-    /// The code that it has.
     #[prost(message, repeated, tag = "5")]
     pub code: Vec<CodeStatus>,
-    /// How long syncs of its log take, in ms, while its disk is not healthy; 0 while it is, and of builds that do not look.
+    /// Duration of log syncs while the disk is slow. It is 0 for a healthy disk and for builds that do not measure it.
     #[prost(uint64, tag = "4")]
     pub disk_delay_ms: u64,
     /// Its system time in ms since the Unix epoch; 0 for builds that do not report it.
     #[prost(uint64, tag = "6")]
     pub clock: u64,
-    /// How far the time of its logs is ahead of the time of day, in ms.
+    /// Lead of its log time over the time of day.
     #[prost(uint64, tag = "7")]
     pub logs_ahead_ms: u64,
-    /// Where it is, and where others are whose addresses the tables of meta do not have yet.
+    /// Its own address, and other addresses that the meta tables lack.
     #[prost(message, repeated, tag = "8")]
     pub addresses: Vec<NodeAddress>,
-    /// The last cut that it has heard of.
+    /// The latest cut that it knows.
     #[prost(uint64, tag = "9")]
     pub cut: u64,
     /// Its outgoing queues that were recently full.
@@ -121,16 +115,13 @@ pub struct NodeStatus {
 /// The part of a node's status that describes one replica.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReplicaStatus {
-    /// The replica's partition.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// Which one, as a number ([`abide_model::id::ReplicaId::to_u64`]).
+    /// Encoded by [`abide_model::id::ReplicaId::to_u64`].
     #[prost(uint64, tag = "2")]
     pub replica: u64,
-    /// Its term.
     #[prost(uint64, tag = "3")]
     pub term: u64,
-    /// Whether it leads in that term.
     #[prost(bool, tag = "4")]
     pub leads: bool,
     /// Index of the first entry of its log.
@@ -139,28 +130,25 @@ pub struct ReplicaStatus {
     /// Index of the last entry of its log.
     #[prost(uint64, tag = "6")]
     pub last: u64,
-    /// Index up to which it knows that entries are committed.
     #[prost(uint64, tag = "7")]
     pub committed: u64,
-    /// Index up to which its tables have them.
     #[prost(uint64, tag = "8")]
     pub applied: u64,
     /// Applied index that is synced in the tables.
     #[prost(uint64, tag = "9")]
     pub durable: u64,
-    /// The members as of `applied`, said by leaders.
+    /// The members as of `applied`. Only leaders report them.
     #[prost(message, optional, tag = "10")]
     pub members: Option<abide_partition::Members>,
-    /// How far the others are, said by leaders.
+    /// Only leaders report it.
     #[prost(message, repeated, tag = "11")]
     pub progress: Vec<FollowerStatus>,
     /// The last points at which state hashes can be compared.
     #[prost(message, repeated, tag = "12")]
     pub hashes: Vec<HashPoint>,
-    /// Since when it leads, in ms.
     #[prost(uint64, tag = "13")]
     pub leads_for_ms: u64,
-    /// Its newest snapshot outside of the nodes, as far as the node knows.
+    /// The newest known snapshot in the snapshot store.
     #[prost(message, optional, tag = "14")]
     pub saved: Option<SavedStatus>,
     /// The replica whose snapshot it was built from, until it has applied entries on which all voters agree.
@@ -168,12 +156,11 @@ pub struct ReplicaStatus {
     pub copy_of: Option<u64>,
 }
 
-/// A snapshot outside of the nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct SavedStatus {
     #[prost(uint64, tag = "1")]
     pub(crate) index: u64,
-    /// When it was made, in ms since the Unix epoch.
+    /// In ms since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub created_at: u64,
     /// Stored bytes of its parts.
@@ -181,31 +168,19 @@ pub struct SavedStatus {
     pub bytes: u64,
 }
 
-impl From<Saved> for SavedStatus {
-    fn from(saved: Saved) -> Self {
-        Self { index: saved.index, created_at: saved.created_at.0, bytes: saved.bytes }
-    }
-}
-
-impl From<SavedStatus> for Saved {
-    fn from(saved: SavedStatus) -> Self {
-        Self { index: saved.index, created_at: Millis(saved.created_at), bytes: saved.bytes }
-    }
-}
-
-/// How far a follower is, as its leader knows it.
+/// A leader's view of a follower's progress.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct FollowerStatus {
     /// As [`ReplicaStatus::replica`].
     #[prost(uint64, tag = "1")]
     pub replica: u64,
-    /// Index up to which its log is the leader's.
+    /// The highest index that matches the leader's log.
     #[prost(uint64, tag = "2")]
     pub matched: u64,
-    /// Whether it answered of late.
+    /// Whether it responded recently.
     #[prost(bool, tag = "3")]
     pub active: bool,
-    /// Whether it is being sent a whole state.
+    /// Whether it is receiving a snapshot.
     #[prost(bool, tag = "4")]
     pub snapshot: bool,
 }
@@ -213,92 +188,82 @@ pub struct FollowerStatus {
 /// The chained hash of all writes up to an index.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct HashPoint {
-    /// The log index.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// The hash at that index.
     #[prost(fixed64, tag = "2")]
     pub hash: u64,
 }
 
-/// A request that is answered.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Request {
     #[prost(oneof = "PeerRequest", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17")]
     pub(crate) ask: Option<PeerRequest>,
 }
 
-/// A request to another node.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum PeerRequest {
-    /// To belong to the cluster.
     #[prost(message, tag = "1")]
     Join(Join),
-    /// To invoke, and wait for the result.
+    /// Invokes a handler and waits for the result.
     #[prost(message, tag = "2")]
     Call(Forwarded),
-    /// To invoke, and wait for the acceptance.
+    /// Invokes a handler and waits until the invocation is accepted.
     #[prost(message, tag = "3")]
     Send(Forwarded),
-    /// To wait for a result.
+    /// Waits for a result.
     #[prost(message, tag = "4")]
     Attach(InvocationRef),
-    /// For a result that is there.
+    /// Reads a result without waiting.
     #[prost(message, tag = "5")]
     Output(InvocationRef),
-    /// To carry out a signal or an order.
+    /// Applies a signal or an operator's order.
     #[prost(message, tag = "6")]
     Control(Proposal),
-    /// For rows of a partition.
     #[prost(message, tag = "7")]
     Rows(Rows),
-    /// To save the state of partitions outside of the nodes.
     #[prost(message, tag = "8")]
     Save(Save),
-    /// To run an attempt; answered when it is over.
+    /// Runs a lent attempt. The response follows when the attempt ends.
     #[prost(message, tag = "9")]
     Run(WireAttempt),
-    /// To pass news on to an attempt that runs here.
+    /// Delivers events to a lent attempt.
     #[prost(message, tag = "10")]
     AttemptEvent(AttemptNews),
-    /// To put what an attempt did into the log.
+    /// Proposes the commands of a lent attempt.
     #[prost(message, tag = "11")]
     Deeds(AttemptCommands),
-    /// Where nodes are; the sender is one of them.
+    /// Exchanges node addresses, including the sender's.
     #[prost(message, tag = "14")]
     Meet(Addresses),
-    /// As `Send`, of an invocation that may have been accepted already and leaves no record of its end.
+    /// Retries a send that may have been accepted and whose result is not retained.
     #[prost(message, tag = "15")]
     SendAgain(Forwarded),
-    /// For what the code of a flow waits for whose attempt runs here.
+    /// Queries the events that a running flow awaits.
     #[prost(message, tag = "16")]
     Waiting(InvocationRef),
-    /// For what handlers did there of late.
+    /// Queries recent handler statistics.
     #[prost(bool, tag = "17")]
     Activity(bool),
 }
 
-/// A node that wants to belong to the cluster.
+/// A request to join the cluster.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Join {
     /// The id of the node's data folder.
     #[prost(string, tag = "1")]
     pub store_uuid: String,
-    /// Where the others reach it.
     #[prost(string, tag = "2")]
     pub address: String,
-    /// Where it stands; empty when it does not say.
     #[prost(string, tag = "3")]
     pub zone: String,
-    /// Its version.
     #[prost(string, tag = "4")]
     pub build: String,
-    /// The highest level of features that it has.
+    /// The highest feature level of the node's build.
     #[prost(uint32, tag = "5")]
     pub features: u32,
 }
 
-/// An invocation on its way to the node that leads its partition.
+/// An invocation forwarded to its partition's leader.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Forwarded {
     #[prost(uint32, tag = "1")]
@@ -313,14 +278,13 @@ pub(crate) struct Forwarded {
     pub(crate) since: u64,
 }
 
-/// An invocation that is thought to be known.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct InvocationRef {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) id: Bytes,
 }
 
-/// Rows of a partition's tables, as of a moment in which the answering replica had everything acknowledged before.
+/// A linearizable read of a partition's rows.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Rows {
     #[prost(uint32, tag = "1")]
@@ -328,19 +292,19 @@ pub(crate) struct Rows {
     /// First key.
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) from: Bytes,
-    /// Behind the last key; empty for the one row at `from`.
+    /// Exclusive end of the range. If empty, only the row at `from` is read.
     #[prost(bytes = "bytes", tag = "3")]
     pub(crate) to: Bytes,
     #[prost(uint32, tag = "4")]
     pub(crate) limit: u32,
 }
 
-/// Partitions that the receiver leads, and is to save outside of the nodes.
+/// A request to save snapshots of partitions that the receiver leads.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Save {
     #[prost(uint32, repeated, tag = "1")]
     pub(crate) partitions: Vec<u32>,
-    /// The cut for which, or a later one; 0 of builds that do not know of cuts.
+    /// The lowest acceptable cut. Builds without cuts send 0.
     #[prost(uint64, tag = "2")]
     pub(crate) cut: u64,
 }
@@ -355,49 +319,39 @@ pub(crate) struct SavedAll {
 /// The outcome of saving one partition: a snapshot, or the reason for the failure.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SavedPartition {
-    /// The partition.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// Why there is none; empty when there is one.
+    /// Empty on success.
     #[prost(string, tag = "2")]
     pub failure: String,
-    /// Its name.
     #[prost(string, tag = "3")]
     pub id: String,
-    /// The state as of this index.
     #[prost(uint64, tag = "4")]
     pub index: u64,
-    /// When it was made, in ms since the Unix epoch.
+    /// In ms since the Unix epoch.
     #[prost(uint64, tag = "5")]
     pub created_at: u64,
-    /// How many rows it has.
     #[prost(uint64, tag = "6")]
     pub rows: u64,
     /// Stored bytes of its parts.
     #[prost(uint64, tag = "7")]
     pub bytes: u64,
-    /// Stored bytes of those that were not there before.
     #[prost(uint64, tag = "8")]
     pub uploaded_bytes: u64,
-    /// Parts that were not there before.
     #[prost(uint64, tag = "9")]
     pub uploaded_parts: u64,
-    /// Parts that were.
     #[prost(uint64, tag = "10")]
     pub reused_parts: u64,
-    /// The node that made it.
     #[prost(uint32, tag = "11")]
     pub node: u32,
 }
 
-/// The answer to a [`Request`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Reply {
     #[prost(oneof = "PeerResponse", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16")]
     pub(crate) told: Option<PeerResponse>,
 }
 
-/// A response from another node.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum PeerResponse {
     #[prost(message, tag = "1")]
@@ -418,13 +372,13 @@ pub(crate) enum PeerResponse {
     /// The outcome of saving each partition.
     #[prost(message, tag = "8")]
     Saved(SavedAll),
-    /// A first copy was not taken, since it may have been overtaken by a second one. Begin again from this index.
+    /// The leader rejected a first copy that a retry may have overtaken. The sender starts over from this index.
     #[prost(uint64, tag = "9")]
     Overtaken(u64),
     /// Acknowledges a request that has no result.
     #[prost(bool, tag = "10")]
     Noted(bool),
-    /// Where nodes are; the answer to [`PeerRequest::Meet`].
+    /// The response to [`PeerRequest::Meet`].
     #[prost(message, tag = "14")]
     Met(Addresses),
     /// The events that a flow's code awaits.
@@ -442,43 +396,38 @@ pub(crate) struct Activities {
     pub(crate) handlers: Vec<HandlerActivity>,
 }
 
-/// Welcome.
+/// The response to a successful [`Join`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Joined {
-    /// The id of the cluster that admitted the node.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
     /// The number of the new node.
     #[prost(uint32, tag = "2")]
     pub node: u32,
-    /// How many partitions the cluster has.
     #[prost(uint32, tag = "3")]
     pub partitions: u32,
-    /// The other nodes, by which the new one finds the cluster again.
+    /// The other members.
     #[prost(message, repeated, tag = "4")]
     pub nodes: Vec<NodeAddress>,
 }
 
-/// Where a node is reached.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeAddress {
     #[prost(uint32, tag = "1")]
     pub(crate) node: u32,
     #[prost(string, tag = "2")]
     pub(crate) address: String,
-    /// The boot id of the process that says so; 0 when it is from the tables of meta.
+    /// The boot id of the reporting process, or 0 for an address from the meta tables.
     #[prost(fixed64, tag = "3")]
     pub(crate) boot: u64,
 }
 
-/// Where several nodes are reached.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Addresses {
     #[prost(message, repeated, tag = "1")]
     pub(crate) nodes: Vec<NodeAddress>,
 }
 
-/// The end of an invocation.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct WireCompletion {
     #[prost(bytes = "bytes", tag = "1")]
@@ -489,7 +438,6 @@ pub(crate) struct WireCompletion {
     pub(crate) expires_at: Option<u64>,
 }
 
-/// An invocation is in the log.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct WireAccepted {
     #[prost(bytes = "bytes", tag = "1")]
@@ -519,7 +467,7 @@ pub(crate) struct WireAnswer {
 pub(crate) struct RowsFound {
     #[prost(message, repeated, tag = "1")]
     pub(crate) rows: Vec<Row>,
-    /// Whether there are more behind the last one.
+    /// Whether more rows follow.
     #[prost(bool, tag = "2")]
     pub(crate) more: bool,
 }
@@ -532,7 +480,6 @@ pub(crate) struct Row {
     pub(crate) value: Bytes,
 }
 
-/// Why there is no answer.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct WireRefusal {
     /// 1 overloaded, 2 mailbox full, 3 rate limited, 4 shutting down, 5 outcome unknown, 6 not leader, 7 not found,
@@ -550,7 +497,7 @@ pub(crate) struct WireRefusal {
 pub(crate) struct SnapshotHeader {
     #[prost(uint32, tag = "1")]
     pub(crate) partition: u32,
-    /// The message behind which the rows stand.
+    /// The raft message that announces the snapshot.
     #[prost(message, optional, tag = "2")]
     pub(crate) message: Option<abide_partition::Message>,
 }
@@ -643,7 +590,7 @@ impl From<Refusal> for WireRefusal {
 }
 
 impl WireRefusal {
-    /// An unknown kind is unknown.
+    /// Maps an unknown kind to [`Refusal::OutcomeUnknown`].
     pub(crate) fn read(self) -> Refusal {
         match self.kind {
             1 => Refusal::Overloaded,
@@ -719,7 +666,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_golden_and_come_back() {
+    fn replies_are_golden_and_round_trip() {
         for (told, bytes) in [
             (PeerResponse::NoResult(true), &[1, 32, 1][..]),
             (PeerResponse::Refused(Refusal::NotLeader.into()), &[1, 58, 2, 8, 6]),
@@ -733,7 +680,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_and_refusals_survive() {
+    fn answers_and_refusals_round_trip() {
         let id = InvocationId { partition_key: PartitionKey(1), unique: 2 };
         for answer in [
             Answer::Done,

@@ -19,113 +19,91 @@ use tokio::time::timeout;
 use super::Engine;
 use crate::request::EngineError;
 
-/// How long a registration waits until this node offers the new services. Others have them at about the same time.
+/// Maximum time a registration waits for this node to publish the new services.
 const PUBLISH_TIME: Duration = Duration::from_secs(5);
 
-/// A deployment to be registered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewDeployment {
-    /// Where it is: `http://host:9080`.
+    /// For example `http://host:9080`.
     pub uri: String,
-    /// Headers of every request to it.
+    /// Sent with every request to the deployment.
     pub headers: Vec<Header>,
-    /// Whether it speaks HTTP/1.1 only.
+    /// Whether it supports only HTTP/1.1.
     pub http1: bool,
-    /// Asks one that is registered again, and takes what it offers now.
+    /// Repeats discovery for a deployment that is already registered.
     pub force: bool,
-    /// Services may become ones of another kind.
+    /// Allows services to change their kind.
     pub breaking: bool,
     /// Whether its handlers receive all credential headers or none. `None` passes `authorization` and `cookie`.
     pub credentials: Option<bool>,
-    /// For tools.
     pub metadata: BTreeMap<String, String>,
-    /// Only says what would be registered.
+    /// Returns the result without storing it.
     pub dry_run: bool,
 }
 
 /// Changes to a registered deployment. `None` keeps the current value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeploymentChange {
-    /// Where it is now.
     pub uri: Option<String>,
-    /// Headers of every request to it.
     pub headers: Option<Vec<Header>>,
-    /// Whether it speaks HTTP/1.1 only.
     pub http1: Option<bool>,
     /// See [`NewDeployment::credentials`].
     pub credentials: Option<bool>,
-    /// It may lack what was there: whatever needs that fails until it is back.
+    /// Accepts a manifest that lacks existing services or handlers. Their invocations fail until they return.
     pub overwrite: bool,
-    /// Only says what would be.
     pub dry_run: bool,
 }
 
-/// Why a deployment was not registered or changed. Nothing changed.
+/// A failure to register or change a deployment. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum DeploymentError {
-    /// This is no address, or no header.
+    /// The address or a header is invalid.
     #[error(transparent)]
     Address(#[from] InvalidUri),
-    /// It did not say what it offers, or that cannot be.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
-    /// A service would become one of another kind.
     #[error(
-        "`{service}` is {before} and would become {after}, which loses sight of its state: say `breaking` to do it"
+        "`{service}` is {before} and would become {after}, which makes its state unreachable: set `breaking` to allow this"
     )]
-    Kind {
-        /// Its name.
-        service: String,
-        /// The current kind, as text.
-        before: &'static str,
-        /// The new kind, as text.
-        after: &'static str,
-    },
+    Kind { service: String, before: &'static str, after: &'static str },
     /// Existing invocations could not continue with the deployment's new manifest.
-    #[error("{0}: what runs with it could not go on; say `overwrite` to do it all the same")]
+    #[error("{0}: existing invocations could not continue; set `overwrite` to allow this")]
     Incomplete(ManifestError),
-    /// The cluster refused it.
     #[error(transparent)]
     Engine(#[from] EngineError),
 }
 
-/// A deployment that is registered, or would be.
+/// The result of a registration or its dry run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Registered {
-    /// Its id.
     pub id: String,
-    /// Its row in the meta tables.
     pub row: DeploymentRow,
     /// Whether it was registered before.
     pub known: bool,
 }
 
 impl Engine {
-    /// The deployments of the cluster, by id.
     #[must_use]
     pub fn deployments(&self) -> Vec<(String, DeploymentRow)> {
         let wanted = self.0.cluster.wanted();
         wanted.deployments.iter().map(|(id, row)| (id.clone(), row.clone())).collect()
     }
 
-    /// The public half of the key that signs requests to deployments, if there is one.
+    /// Returns the public key with which deployments verify requests.
     #[must_use]
     pub fn deployments_identity(&self) -> Option<String> {
         let identity = self.0.deployments.get()?.caller().identity?;
         Some(identity.public_key().to_owned())
     }
 
-    /// The how-manieth registration of the cluster a deployment is.
+    /// Returns the sequence number of a deployment's registration.
     #[must_use]
     pub fn revision_of(&self, deployment: &str) -> Option<u64> {
         self.0.cluster.wanted().deployments.get(deployment).map(|row| row.revision)
     }
 
-    /// Registers a deployment. One that is known is left as it is unless `force` says otherwise. When this returns, this node offers its
-    /// services.
-    ///
-    /// # Errors
-    /// [`DeploymentError`].
+    /// Registers a deployment and waits until this node offers its services. A known deployment changes only with
+    /// `force`.
     pub async fn register(&self, new: NewDeployment) -> Result<Registered, DeploymentError> {
         let wanted = self.0.cluster.wanted();
         self.check_features(match &new {
@@ -164,10 +142,7 @@ impl Engine {
         self.deploy(id, row, known, false, new.dry_run).await
     }
 
-    /// Changes what is known of a deployment, which keeps its place among the registrations.
-    ///
-    /// # Errors
-    /// [`DeploymentError`].
+    /// Changes a deployment and keeps its revision.
     pub async fn change_deployment(&self, id: &str, change: DeploymentChange) -> Result<Registered, DeploymentError> {
         self.check_features(if change.credentials == Some(false) { LEVEL_9 } else { DEPLOYMENT_CHANGES })?;
         let before = self.deployment(id)?;
@@ -192,35 +167,34 @@ impl Engine {
         self.deploy(id.to_owned(), row, Some(before), true, change.dry_run).await
     }
 
-    /// Overrides the options of a deployment's service. Options absent from `wish` keep their values. A new registration resets
+    /// Overrides the options of a deployment's service. Options absent from `overrides` keep their values. A new registration resets
     /// all overrides.
     ///
     /// # Errors
     /// Returns [`EngineError::UnknownService`], or [`EngineError::Refused`] for a native service, whose options are set in code.
-    pub async fn configure(&self, wish: ServiceWish) -> Result<(), DeploymentError> {
+    pub async fn configure(&self, overrides: ServiceWish) -> Result<(), DeploymentError> {
         self.check_features(DEPLOYMENT_CHANGES)?;
-        let service = self.0.registry.get(&wish.service);
-        let service = service.ok_or_else(|| EngineError::UnknownService { service: wish.service.clone() })?;
+        let service = self.0.registry.get(&overrides.service);
+        let service = service.ok_or_else(|| EngineError::UnknownService { service: overrides.service.clone() })?;
         let id = &service.descriptor().version;
-        if self.is_bound(&wish.service) {
-            let text =
-                format!("`{}` is a part of the program that is this node: its options are in its code", wish.service);
+        if self.is_bound(&overrides.service) {
+            let text = format!("`{}` is a native service: set its options in its code", overrides.service);
             return Err(refused(UNSUPPORTED.0, text).into());
         }
         let before = self.deployment(id)?;
         let mut row = before.clone();
-        let place = row.wishes.iter().position(|known| known.service == wish.service).unwrap_or_else(|| {
-            row.wishes.push(ServiceWish { service: wish.service.clone(), ..ServiceWish::default() });
+        let index = row.wishes.iter().position(|known| known.service == overrides.service).unwrap_or_else(|| {
+            row.wishes.push(ServiceWish { service: overrides.service.clone(), ..ServiceWish::default() });
             row.wishes.len() - 1
         });
-        let known = &mut row.wishes[place];
-        known.public = wish.public.or(known.public);
-        known.idempotency_retention = wish.idempotency_retention.or(known.idempotency_retention);
+        let known = &mut row.wishes[index];
+        known.public = overrides.public.or(known.public);
+        known.idempotency_retention = overrides.idempotency_retention.or(known.idempotency_retention);
         known.workflow_completion_retention =
-            wish.workflow_completion_retention.or(known.workflow_completion_retention);
-        known.journal_retention = wish.journal_retention.or(known.journal_retention);
-        known.inactivity_timeout = wish.inactivity_timeout.or(known.inactivity_timeout);
-        known.abort_timeout = wish.abort_timeout.or(known.abort_timeout);
+            overrides.workflow_completion_retention.or(known.workflow_completion_retention);
+        known.journal_retention = overrides.journal_retention.or(known.journal_retention);
+        known.inactivity_timeout = overrides.inactivity_timeout.or(known.inactivity_timeout);
+        known.abort_timeout = overrides.abort_timeout.or(known.abort_timeout);
         self.deploy(id.clone(), row, Some(before), true, false).await.map(drop)
     }
 
@@ -231,26 +205,26 @@ impl Engine {
 
     fn check_features(&self, needed: u8) -> Result<(), EngineError> {
         if self.0.cluster.wanted().cluster.features < u32::from(needed) {
-            return Err(refused(CONFLICT.0, "some nodes run a build that does not know this: upgrade them first"));
+            return Err(refused(CONFLICT.0, "some nodes run a build without this feature: upgrade them first"));
         }
         Ok(())
     }
 
     async fn discover(&self, uri: &str, http1: bool, headers: &[Header]) -> Result<Discovered, DeploymentError> {
         let Some(deployments) = self.0.deployments.get() else {
-            return Err(refused(UNSUPPORTED.0, "this node takes no deployments").into());
+            return Err(refused(UNSUPPORTED.0, "this node does not support deployments").into());
         };
         let endpoint = Endpoint::new(uri, http1, headers, deployments.caller())?;
         Ok(discover(&endpoint).await?)
     }
 
-    /// Tells the cluster, and waits until this node has heard of it. `keeps` its place among the registrations.
+    /// Stores the deployment in the meta group and waits until this node has applied it.
     async fn deploy(
         &self,
         id: String,
         row: DeploymentRow,
         before: Option<DeploymentRow>,
-        keeps: bool,
+        keeps_revision: bool,
         dry_run: bool,
     ) -> Result<Registered, DeploymentError> {
         let known = before.is_some();
@@ -259,30 +233,27 @@ impl Engine {
         }
         let edition = |row: &DeploymentRow| (row.revision, row.changes);
         let before = before.as_ref().map_or((0, 0), edition);
-        let after = keeps.then_some(before.1);
-        self.about_deployments(MetaAction::Deploy(Deploy { id: id.clone(), row: Some(row), after })).await?;
+        let after = keeps_revision.then_some(before.1);
+        self.order_meta(MetaAction::Deploy(Deploy { id: id.clone(), row: Some(row), after })).await?;
         let row = self.until(|rows| rows.get(&id).filter(|row| edition(row) > before).cloned()).await;
-        let row =
-            row.ok_or_else(|| refused(CONFLICT.0, "it is done, but this node does not say so yet: look again"))?;
+        let row = row.ok_or_else(|| {
+            refused(CONFLICT.0, "the change is stored, but this node has not applied it yet: check again later")
+        })?;
         Ok(Registered { id, row, known })
     }
 
-    /// Forgets a deployment. Flows that can go on only there wait until it is registered again.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`] when there is none, or the cluster does not answer.
+    /// Removes a deployment. Flows that are pinned to it wait until it is registered again.
     pub async fn unregister(&self, id: &str) -> Result<(), EngineError> {
-        self.about_deployments(MetaAction::Undeploy(Undeploy { id: id.to_owned() })).await?;
+        self.order_meta(MetaAction::Undeploy(Undeploy { id: id.to_owned() })).await?;
         self.until(|rows| (!rows.contains_key(id)).then_some(())).await;
         Ok(())
     }
 
-    /// Whether what a deployment offers can stand beside what there is.
+    /// Checks the manifest for conflicts with existing services.
     fn check(&self, manifest: &Manifest, breaking: bool) -> Result<(), DeploymentError> {
         for (name, kind, _) in manifest.services() {
             if self.is_bound(name) {
-                let text =
-                    format!("`{name}` is a service of the program that is this node: give one of them another name");
+                let text = format!("`{name}` is already a native service of this node: rename one of them");
                 return Err(refused(CONFLICT.0, text).into());
             }
             let before = self.0.registry.get(name).map(|known| known.descriptor().kind);
@@ -294,22 +265,22 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether a service is a part of the program that is this node.
+    /// Returns whether `name` is a native service.
     fn is_bound(&self, name: &str) -> bool {
         self.0.registry.bound().any(|bound| bound.descriptor().name == name)
     }
 
-    async fn about_deployments(&self, action: MetaAction) -> Result<(), EngineError> {
+    async fn order_meta(&self, action: MetaAction) -> Result<(), EngineError> {
         match self.order_in(PartitionId::META, Body::Meta(MetaOrder::new(action))).await? {
             Answer::Refused(failure) => Err(EngineError::Refused(Refusal::Invalid(failure))),
             _ => Ok(()),
         }
     }
 
-    /// Waits until this node's tables say so; `None` when they do not in time.
+    /// Waits until `found` matches this node's deployments, for at most [`PUBLISH_TIME`].
     async fn until<T>(&self, found: impl Fn(&BTreeMap<String, DeploymentRow>) -> Option<T>) -> Option<T> {
         let mut changes = self.0.cluster.changes();
-        let look = async {
+        let wait = async {
             loop {
                 if let Some(found) = found(&self.0.cluster.wanted().deployments) {
                     return Some(found);
@@ -319,7 +290,7 @@ impl Engine {
                 }
             }
         };
-        timeout(PUBLISH_TIME, look).await.ok().flatten()
+        timeout(PUBLISH_TIME, wait).await.ok().flatten()
     }
 }
 

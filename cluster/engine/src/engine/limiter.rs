@@ -1,7 +1,7 @@
 //! Rate limits of requests from outside, per service, handler and key.
 //!
-//! Each limit is a token bucket that holds `count` requests and fills up in `per`: a pause allows a burst of `count`. It
-//! is kept as one number, the time at which it will be full again (the generic cell rate algorithm).
+//! Each limit is a token bucket that holds `count` requests and refills in `per`. It is stored as the time at which it
+//! will be full again (the generic cell rate algorithm).
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -12,30 +12,28 @@ use abide_sdk::Registry;
 use abide_sdk::service::Rate;
 use metrics::{Counter, counter};
 
-/// Keys whose buckets are remembered are between this number and twice as many. Past that the ones that were not asked
-/// for longest are forgotten, and begin with a full bucket.
+/// Size of each of the two generations of key buckets. An evicted key starts with a full bucket.
 const KEYS_MAX: usize = 50_000;
 
 /// The limits of all bound handlers.
 pub(super) struct Limiter {
     /// By service, then by number of the handler. Services without any limit are absent.
-    services: HashMap<String, Vec<Limits>>,
+    services: HashMap<String, Vec<HandlerLimits>>,
     buckets: Mutex<Buckets>,
 }
 
-/// The limits of one handler. Those that its service says for all its handlers share a bucket.
-struct Limits {
+/// The limits of one handler. Handlers that inherit a limit from their service share its bucket.
+struct HandlerLimits {
     rate: Option<(usize, Spacing)>,
     key_rate: Option<(usize, Spacing)>,
     refused: Counter,
 }
 
-/// A rate as its bucket needs it.
 #[derive(Clone, Copy)]
 struct Spacing {
-    /// Nanoseconds that one request takes to be made up for.
+    /// Nanoseconds to refill one token.
     interval: u64,
-    /// How far ahead of the time a bucket may be and still admit.
+    /// Nanoseconds by which a bucket may be ahead of the clock and still admit.
     tolerance: u64,
 }
 
@@ -60,21 +58,21 @@ impl Spacing {
 
 struct Buckets {
     rates: Vec<u64>,
-    /// Buckets of keys, by number of the limit and hash of the key: those asked for lately, and those before.
+    /// Two generations of buckets, by limit number and key hash.
     young: HashMap<(usize, u64), u64>,
     old: HashMap<(usize, u64), u64>,
 }
 
 impl Buckets {
-    fn of_key(&self, place: &(usize, u64)) -> u64 {
-        self.young.get(place).or_else(|| self.old.get(place)).copied().unwrap_or(0)
+    fn of_key(&self, bucket_key: &(usize, u64)) -> u64 {
+        self.young.get(bucket_key).or_else(|| self.old.get(bucket_key)).copied().unwrap_or(0)
     }
 
-    fn set_key(&mut self, place: (usize, u64), bucket: u64) {
-        if self.young.len() >= KEYS_MAX && !self.young.contains_key(&place) {
+    fn set_key(&mut self, bucket_key: (usize, u64), bucket: u64) {
+        if self.young.len() >= KEYS_MAX && !self.young.contains_key(&bucket_key) {
             self.old = std::mem::take(&mut self.young);
         }
-        self.young.insert(place, bucket);
+        self.young.insert(bucket_key, bucket);
     }
 }
 
@@ -94,7 +92,7 @@ impl Limiter {
             let limits: Vec<_> = descriptor
                 .handlers
                 .iter()
-                .map(|handler| Limits {
+                .map(|handler| HandlerLimits {
                     rate: handler.options.rate.map(|rate| (number(), rate.into())).or(shared),
                     key_rate: handler.options.key_rate.map(|rate| (number(), rate.into())).or(shared_by_key),
                     refused: counter!("abide_requests_rate_limited_total",
@@ -109,8 +107,7 @@ impl Limiter {
         Self { services, buckets: Mutex::new(buckets) }
     }
 
-    /// Takes a request for handler number `handler` into account, or says when one will be admitted. A request that is
-    /// not admitted takes nothing from any limit.
+    /// Admits a request, or returns the time to wait. A refused request consumes no tokens.
     pub(super) fn admit(&self, service: &str, handler: usize, key: Option<&str>, now: Millis) -> Result<(), Duration> {
         let Some(limits) = self.services.get(service).map(|handlers| &handlers[handler]) else { return Ok(()) };
         let by_key = limits.key_rate.zip(key).map(|((number, rate), key)| ((number, PartitionKey::of(key).0), rate));
@@ -118,17 +115,17 @@ impl Limiter {
             return Ok(());
         }
         let now = now.0.saturating_mul(1_000_000);
-        // Nothing below can panic half-way, so what a poisoned lock guards is whole.
+        // No update below can panic halfway, so a poisoned lock still guards consistent data.
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         let rate = limits.rate.map(|(number, rate)| rate.admit(buckets.rates[number], now)).transpose();
-        let of_key = by_key.map(|(place, rate)| rate.admit(buckets.of_key(&place), now)).transpose();
+        let of_key = by_key.map(|(bucket_key, rate)| rate.admit(buckets.of_key(&bucket_key), now)).transpose();
         match (rate, of_key) {
             (Ok(rate), Ok(of_key)) => {
                 if let Some(((number, _), bucket)) = limits.rate.zip(rate) {
                     buckets.rates[number] = bucket;
                 }
-                if let Some(((place, _), bucket)) = by_key.zip(of_key) {
-                    buckets.set_key(place, bucket);
+                if let Some(((bucket_key, _), bucket)) = by_key.zip(of_key) {
+                    buckets.set_key(bucket_key, bucket);
                 }
                 Ok(())
             }
@@ -148,13 +145,13 @@ mod tests {
     use abide_sdk::service::{HandlerDescriptor, Kind, Options, Payload, ServiceDescriptor};
 
     use super::*;
-    use crate::engine::tests::Bound;
+    use crate::engine::tests::StubService;
 
     fn per_second(count: u32) -> Option<Rate> {
         Some(Rate { count, per: Duration::from_secs(1) })
     }
 
-    /// A service with three handlers: two of which say nothing, and one with `own` options.
+    /// Builds a service with three handlers. The third has its `own` options.
     fn limiter(service: Options, own: Options) -> Limiter {
         let handler = |name: &str, options| HandlerDescriptor {
             name: name.to_owned(),
@@ -174,49 +171,49 @@ mod tests {
             handlers: vec![handler("a", Options::default()), handler("b", Options::default()), handler("c", own)],
             documentation: None,
         };
-        Limiter::new(&Registry::builder().with(Arc::new(Bound(descriptor))).build())
+        Limiter::new(&Registry::builder().with(Arc::new(StubService(descriptor))).build())
     }
 
     #[test]
-    fn a_burst_is_admitted_and_then_the_rate() {
+    fn limiter_admits_burst_then_rate() {
         let limiter = limiter(Options { rate: per_second(4), ..Options::default() }, Options::default());
-        let ask = |ms: u64| limiter.admit("S", 0, None, Millis(1_000_000 + ms));
+        let admit = |ms: u64| limiter.admit("S", 0, None, Millis(1_000_000 + ms));
         for _ in 0..4 {
-            assert_eq!(ask(0), Ok(()));
+            assert_eq!(admit(0), Ok(()));
         }
-        assert_eq!(ask(0), Err(Duration::from_millis(250)));
-        assert_eq!(ask(100), Err(Duration::from_millis(150)));
-        assert_eq!(ask(250), Ok(()));
-        assert_eq!(ask(250), Err(Duration::from_millis(250)));
-        assert_eq!((0..10).filter(|_| ask(60_000).is_ok()).count(), 4, "a pause fills the bucket, not more");
+        assert_eq!(admit(0), Err(Duration::from_millis(250)));
+        assert_eq!(admit(100), Err(Duration::from_millis(150)));
+        assert_eq!(admit(250), Ok(()));
+        assert_eq!(admit(250), Err(Duration::from_millis(250)));
+        assert_eq!((0..10).filter(|_| admit(60_000).is_ok()).count(), 4, "a pause fills the bucket, not more");
     }
 
     #[test]
-    fn handlers_share_the_limit_of_their_service_unless_they_have_one() {
+    fn handlers_without_own_limit_share_service_limit() {
         let own = Options { rate: per_second(2), ..Options::default() };
         let limiter = limiter(Options { rate: per_second(1), ..Options::default() }, own);
-        let ask = |handler| limiter.admit("S", handler, None, Millis(5_000)).is_ok();
-        assert!(ask(0));
-        assert!(!ask(1) && !ask(0));
-        assert!(ask(2) && ask(2) && !ask(2));
+        let admit = |handler| limiter.admit("S", handler, None, Millis(5_000)).is_ok();
+        assert!(admit(0));
+        assert!(!admit(1) && !admit(0));
+        assert!(admit(2) && admit(2) && !admit(2));
         assert!(limiter.admit("Unlimited", 0, None, Millis(5_000)).is_ok());
     }
 
     #[test]
-    fn keys_have_limits_of_their_own_and_a_refusal_takes_nothing() {
+    fn key_limit_refusal_consumes_no_tokens() {
         let options = Options { rate: per_second(3), key_rate: per_second(1), ..Options::default() };
         let limiter = limiter(options, Options::default());
-        let ask = |key| limiter.admit("S", 0, Some(key), Millis(5_000)).is_ok();
-        assert!(ask("a"));
+        let admit = |key| limiter.admit("S", 0, Some(key), Millis(5_000)).is_ok();
+        assert!(admit("a"));
         for _ in 0..10 {
-            assert!(!ask("a"));
+            assert!(!admit("a"));
         }
-        assert!(ask("b") && ask("c"), "what was refused for `a` did not count for all");
-        assert!(!ask("d"), "all keys together are three");
+        assert!(admit("b") && admit("c"), "refusals for `a` consumed no shared tokens");
+        assert!(!admit("d"), "the shared limit is three");
     }
 
     #[test]
-    fn the_memory_for_keys_is_bounded() {
+    fn key_buckets_are_bounded() {
         let limiter = limiter(Options { key_rate: per_second(1), ..Options::default() }, Options::default());
         assert!(limiter.admit("S", 0, Some("first"), Millis(5_000)).is_ok());
         for n in 0..3 * KEYS_MAX {

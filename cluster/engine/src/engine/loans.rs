@@ -9,8 +9,8 @@ use crate::cluster::wire::{AttemptCommands, AttemptNews, PeerResponse, WireAttem
 use crate::driver::{AttemptEvent, LoanEvent, attempt_of};
 use crate::transport::loan;
 
-/// Commands of one attempt that wait for their way.
-const DEEDS_MAX: usize = 4_096;
+/// Maximum number of an attempt's commands queued for the leader.
+const COMMANDS_MAX: usize = 4_096;
 
 impl Engine {
     /// Runs an attempt for a leader and responds when it ends. Drops the attempt if the leader stops waiting.
@@ -19,21 +19,21 @@ impl Engine {
         let start = attempt.read().ok_or(Refusal::NotFound)?;
         let others = self.0.others.as_ref().ok_or(Refusal::NotLeader)?;
         let (id, partition, number) = (start.work.id, start.partition, start.attempt);
-        let (sender, deeds) = mpsc::channel(DEEDS_MAX);
+        let (sender, deeds) = mpsc::channel(COMMANDS_MAX);
         self.0.driver.loan(LoanEvent::Borrow { start: Box::new(start), deeds: sender })?;
-        loan::give_back(&*others.asker, lender, partition, id, number, deeds).await;
+        loan::forward_commands(&*others.asker, lender, partition, id, number, deeds).await;
         Ok(PeerResponse::Noted(true))
     }
 
-    pub(super) async fn serve_news(&self, told: AttemptNews) -> Result<PeerResponse, Refusal> {
-        let id = InvocationId::from_bytes(&told.id).ok_or(Refusal::NotFound)?;
+    pub(super) async fn serve_news(&self, events: AttemptNews) -> Result<PeerResponse, Refusal> {
+        let id = InvocationId::from_bytes(&events.id).ok_or(Refusal::NotFound)?;
         let read = |news: crate::cluster::wire::WireNews| match news.entry {
             Some(entry) => AttemptEvent::Entry { index: news.index, entry },
             None => AttemptEvent::Durable,
         };
-        let news = told.news.into_iter().map(read).collect();
+        let news = events.news.into_iter().map(read).collect();
         let (responder, noted) = oneshot::channel();
-        self.0.driver.loan(LoanEvent::AttemptEvent { id, attempt: told.attempt, news, responder })?;
+        self.0.driver.loan(LoanEvent::AttemptEvent { id, attempt: events.attempt, news, responder })?;
         noted.await.unwrap_or(Err(Refusal::NotFound))?;
         Ok(PeerResponse::Noted(true))
     }
@@ -42,7 +42,7 @@ impl Engine {
         let id = InvocationId::from_bytes(&deeds.id).ok_or(Refusal::NotFound)?;
         let mut bodies = Vec::with_capacity(deeds.commands.len());
         for command in deeds.commands {
-            // An attempt speaks for itself only.
+            // Reject commands that belong to another attempt.
             let own = |body: &_| attempt_of(body) == Some((id, deeds.attempt));
             let body = command.body.filter(own).ok_or(Refusal::NotFound)?;
             bodies.push(body);

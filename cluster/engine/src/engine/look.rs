@@ -28,30 +28,25 @@ use crate::cluster::wire::{PeerRequest, PeerResponse, Rows, RowsFound};
 use crate::driver::Query;
 use crate::request::EngineError;
 
-/// Rows that are asked of another node at once.
+/// Rows per request to another node.
 const REMOTE_ROWS: u32 = 200;
-/// How long a look waits for a quorum.
-const LOOK_PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum time a query waits for a quorum.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of each query that explains a wait. It is short because operators use these queries on unhealthy clusters.
-const WHY_PATIENCE: Duration = Duration::from_secs(1);
-/// Flows of a page whose nodes are asked what they wait for.
+const WHY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of running flows per page whose leaders are queried for the awaited events.
 const IN_MEMORY_MAX: usize = 100;
 /// Largest journal that is recorded for a test.
 const RECORDING_BYTES_MAX: usize = 64 << 20;
-/// A page of a list that finds little ends after so many rows, and not before so much time has passed: it is short then, and names
-/// where to go on.
+/// A sparse page ends early, with a cursor, once it has scanned this many rows and [`PAGE_TIME`] has passed.
 const PAGE_ROWS: usize = 50_000;
 /// Time budget for one page: a tolerable wait when an operator searches a million rows.
 const PAGE_TIME: Duration = Duration::from_secs(2);
 
-/// A look through a partition behind a place, for at most so many.
-type Take<T> = fn(&dyn RawView, &Plan, &ListCursor, usize) -> Result<Step<T>, ReadError>;
+/// Scans one partition after a cursor, up to a limit.
+type ScanFn<T> = fn(&dyn RawView, &Plan, &ListCursor, usize) -> Result<Step<T>, ReadError>;
 
 impl Engine {
-    /// Everything known about an invocation, or `None`.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`].
     pub async fn describe(&self, id: InvocationId) -> Result<Option<InvocationDetails>, EngineError> {
         self.look(self.partition(id), move |view| inspect::describe(view, id)).await
     }
@@ -61,7 +56,8 @@ impl Engine {
         self.look(self.partition(id), move |view| inspect::target(view, id)).await
     }
 
-    /// Why an invocation waits, down to the last thing; `None` when it has ended. Partitions that do not answer end the chain.
+    /// Returns the chain of causes for an invocation's wait, or `None` if it has ended. An unresponsive partition ends
+    /// the chain.
     pub async fn why(&self, id: InvocationId) -> Option<Why> {
         let (mut walk, mut silent) = (Walk::new(id), BTreeSet::new());
         while let Some(next) = walk.next() {
@@ -78,33 +74,33 @@ impl Engine {
         walk.finish()
     }
 
-    /// Asks the nodes that run flows what their code waits for, where the tables do not say.
-    async fn ask_those_in_memory(&self, found: &mut [Invocation]) {
+    /// Adds the events that running flows await, which the tables do not record.
+    async fn add_awaited_events(&self, found: &mut [Invocation]) {
         let runs = |found: &&mut Invocation| {
             let first = found.why.as_ref().and_then(|why| why.links.first());
             matches!(first.map(|link| &link.cause), Some(Cause::Code { .. }))
         };
-        let asked = found.iter_mut().filter(runs).take(IN_MEMORY_MAX).map(|found| async move {
+        let queries = found.iter_mut().filter(runs).take(IN_MEMORY_MAX).map(|found| async move {
             let Ok(id) = found.id.parse::<InvocationId>() else { return };
             if let Some(Some(wait)) = self.wait(self.partition(id), id).await {
                 found.why = Some(Why::new(vec![wait.link]));
             }
         });
-        join_all(asked).await;
+        join_all(queries).await;
     }
 
     /// Returns the reason why an invocation waits. The outer `None` means that its partition did not answer in time.
     async fn wait(&self, partition: PartitionId, id: InvocationId) -> Option<Option<Wait>> {
-        let look = |told: Option<Awaiting>| async move {
-            let seen = self.look(partition, move |view| inspect::waits(view, id, told.as_ref()));
-            timeout(WHY_PATIENCE, seen).await.ok()?.ok()
+        let look = |awaiting: Option<Awaiting>| async move {
+            let seen = self.look(partition, move |view| inspect::waits(view, id, awaiting.as_ref()));
+            timeout(WHY_TIMEOUT, seen).await.ok()?.ok()
         };
         let seen = look(None).await?;
         if !seen.as_ref().is_some_and(|wait| wait.in_memory) {
             return Some(seen);
         }
         // Only the node that runs the code knows what it awaits. Fall back to the tables if that node does not answer.
-        match timeout(WHY_PATIENCE, self.waiting(partition, id)).await {
+        match timeout(WHY_TIMEOUT, self.waiting(partition, id)).await {
             Ok(Some(awaiting)) => look(Some(awaiting)).await,
             Ok(None) | Err(_) => Some(seen),
         }
@@ -114,7 +110,7 @@ impl Engine {
     async fn waiting(&self, partition: PartitionId, id: InvocationId) -> Option<Awaiting> {
         match self.0.cluster.route(partition) {
             Route::Here => self.0.host.waiting(id).await,
-            Route::There(node) => match self.ask(node, PeerRequest::Waiting(known(id)), WHY_PATIENCE).await {
+            Route::There(node) => match self.ask(node, PeerRequest::Waiting(known(id)), WHY_TIMEOUT).await {
                 Ok(PeerResponse::Waits(awaiting)) => Some(awaiting),
                 _ => None,
             },
@@ -122,10 +118,7 @@ impl Engine {
         }
     }
 
-    /// At most `limit` entries of a journal from index `from` on, or `None` when there is no such invocation.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`].
+    /// Returns up to `limit` journal entries from index `from`, or `None` for an unknown invocation.
     pub async fn journal(&self, id: InvocationId, from: u32, limit: usize) -> Result<Option<Journal>, EngineError> {
         self.look(self.partition(id), move |view| inspect::journal(view, id, from, limit)).await
     }
@@ -157,11 +150,11 @@ impl Engine {
         Ok(Some(recording))
     }
 
-    /// At most `limit` (at least 1) invocations that match, behind `after`. The tables change between two pages: what ends
-    /// meanwhile may be seen twice, or not at all.
+    /// Returns up to `limit` matching invocations. A limit of 0 counts as 1. An invocation that completes between two
+    /// pages may appear twice or not at all.
     ///
     /// # Errors
-    /// [`EngineError::Refused`]; [`EngineError::Invalid`] for a cursor of another cluster.
+    /// Returns [`EngineError::Invalid`] for a cursor of another filter or cluster.
     pub async fn list(
         &self,
         filter: Filter,
@@ -170,14 +163,11 @@ impl Engine {
     ) -> Result<Page<Invocation, Cursor>, EngineError> {
         let plan = Plan::new(filter, self.clock());
         let mut page = self.pages(plan, limit, after, inspect::step).await?;
-        self.ask_those_in_memory(&mut page.items).await;
+        self.add_awaited_events(&mut page.items).await;
         Ok(page)
     }
 
-    /// As [`Engine::list`], when nothing but the ids matters; always in their order.
-    ///
-    /// # Errors
-    /// As [`Engine::list`].
+    /// Like [`Engine::list`], but returns only the ids, in order.
     pub async fn ids(
         &self,
         filter: Filter,
@@ -187,20 +177,20 @@ impl Engine {
         self.pages(Plan::new(filter, self.clock()).by_id(), limit, after, inspect::ids).await
     }
 
-    /// Takes steps through the partitions until there is a page.
+    /// Scans the partitions until a page is full.
     async fn pages<T: Send + 'static>(
         &self,
         plan: Plan,
         limit: usize,
         after: Option<Cursor>,
-        take: Take<T>,
+        take: ScanFn<T>,
     ) -> Result<Page<T, Cursor>, EngineError> {
         let plan = Arc::new(plan);
         let only = plan.partition(self.partitions());
         let first = only.unwrap_or(PartitionId(0));
         let mut at = after.unwrap_or(Cursor { partition: first, place: ListCursor::Start });
         if !plan.continues(&at, self.partitions()) {
-            return Err(EngineError::invalid("the page before had another filter; begin again without `after`"));
+            return Err(EngineError::invalid("the cursor belongs to another filter; start again without `after`"));
         }
         let mut items = Vec::new();
         let (mut rows, begun) = (0, Instant::now());
@@ -220,19 +210,13 @@ impl Engine {
         }
     }
 
-    /// The applied state of an object; empty when it has none.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`].
+    /// Returns the applied state of an object, which is empty for an unknown key.
     pub async fn state(&self, object: ObjectId) -> Result<ObjectState, EngineError> {
         let partition = PartitionId::of(PartitionKey::of(&object.key), self.partitions());
         self.look(partition, move |view| inspect::object_state(view, &object)).await
     }
 
-    /// At most `limit` keys of `service` that have state and begin with `prefix`, behind the cursor `after`.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`]; [`EngineError::Invalid`] for a text that is no cursor.
+    /// Returns up to `limit` keys of `service` that have state and start with `prefix`.
     pub async fn keys(
         &self,
         service: &str,
@@ -262,17 +246,14 @@ impl Engine {
                     None => return Ok(Page { items, next: None }),
                 }
             }
-            // There may be many objects without state between two that have any.
+            // The scan may skip many objects without state, so limit its time too.
             if items.len() >= limit || begun.elapsed() >= PAGE_TIME {
                 return Ok(Page { items, next: Some(at.to_string()) });
             }
         }
     }
 
-    /// At most `limit` dead letters, of `service` or of all, behind the cursor `after`; oldest first within a partition.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`]; [`EngineError::Invalid`] for a text that is no cursor.
+    /// Returns up to `limit` dead letters, oldest first within each partition.
     pub async fn letters(
         &self,
         service: Option<&str>,
@@ -304,10 +285,6 @@ impl Engine {
         }
     }
 
-    /// The dead letter at this address.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`].
     pub async fn letter(&self, at: &LetterAddress) -> Result<Option<Letter>, EngineError> {
         if at.partition.0 >= self.partitions() {
             return Ok(None);
@@ -316,7 +293,7 @@ impl Engine {
         self.look(at.partition, move |view| inspect::letter(view, &address)).await
     }
 
-    /// Looks at the tables of a partition: at the replica of this node, or else through another node.
+    /// Reads a partition's tables from the local replica, or else through its leader.
     pub(super) async fn look<T: Send + 'static>(
         &self,
         partition: PartitionId,
@@ -335,7 +312,7 @@ impl Engine {
         Ok(seen.map_err(|_| Refusal::NotLeader)?)
     }
 
-    /// Looks at the replica of this node, on the driver's thread, when it has everything that was acknowledged before.
+    /// Reads the local replica on the driver's thread, once it has applied all acknowledged writes.
     pub(super) async fn look_here<T: Send + 'static>(
         &self,
         partition: PartitionId,
@@ -353,14 +330,14 @@ impl Engine {
         });
         let waiting = Arc::new(());
         self.0.driver.query(Query::Look { partition, look, caller: Arc::downgrade(&waiting) })?;
-        match timeout(LOOK_PATIENCE, receiver).await {
+        match timeout(READ_TIMEOUT, receiver).await {
             Ok(seen) => seen.unwrap_or(Err(Refusal::OutcomeUnknown)),
-            // No quorum says that the tables are new enough.
+            // No quorum confirmed the read.
             Err(_) => Err(Refusal::NotLeader),
         }
     }
 
-    /// The partition behind this one in a list; `only` when no other is read.
+    /// Returns the next partition to scan, unless the scan is restricted to `only`.
     fn next_partition(&self, partition: PartitionId, only: Option<PartitionId>) -> Option<PartitionId> {
         let next = PartitionId(partition.0 + 1);
         (only.is_none() && next.0 < self.partitions()).then_some(next)
@@ -371,7 +348,7 @@ impl Engine {
             return Ok(());
         }
         Err(EngineError::invalid(format!(
-            "the page begins in partition {partition}, and there are {}",
+            "the cursor names partition {partition}, but the cluster has {} partitions",
             self.partitions()
         )))
     }
@@ -387,7 +364,7 @@ struct RemoteView {
 
 impl RemoteView {
     fn rows(&self, from: &[u8], to: &[u8], limit: u32) -> Result<RowsFound, ReadError> {
-        let failed = |reason: String| ReadError(format!("{} is not read: {reason}", self.partition));
+        let failed = |reason: String| ReadError(format!("cannot read {}: {reason}", self.partition));
         let rows = Rows {
             partition: self.partition.0,
             from: Bytes::copy_from_slice(from),
@@ -396,13 +373,13 @@ impl RemoteView {
         };
         let found = self.runtime.block_on(async {
             match self.engine.0.cluster.route(self.partition) {
-                Route::There(node) => self.engine.ask(node, PeerRequest::Rows(rows), LOOK_PATIENCE).await,
+                Route::There(node) => self.engine.ask(node, PeerRequest::Rows(rows), READ_TIMEOUT).await,
                 Route::Here | Route::Nobody => Err(Refusal::NotLeader),
             }
         });
         match found {
             Ok(PeerResponse::Rows(found)) => Ok(found),
-            Ok(_) => Err(failed("the answer is of another kind".into())),
+            Ok(_) => Err(failed("unexpected response type".into())),
             Err(refusal) => Err(failed(refusal.to_string())),
         }
     }
@@ -428,7 +405,7 @@ impl RawView for RemoteView {
                 }
             }
             match found.rows.last() {
-                // The smallest key behind another one is that key and a zero byte.
+                // Appending a zero byte yields the next possible key.
                 Some(last) if found.more => from = [&last.key, &[0][..]].concat(),
                 _ => return Ok(()),
             }

@@ -15,13 +15,11 @@ use super::Engine;
 use crate::activity::HandlerActivity;
 use crate::cluster::wire::{PeerRequest, PeerResponse};
 
-/// Causes that are told.
 const CAUSES_MAX: usize = 50;
-/// Keys with a queue whose holder is looked at.
+/// Maximum number of contended keys to inspect.
 const QUEUES_MAX: usize = 20;
-/// How long others are waited for that tell what their handlers did.
-const ACTIVITY_PATIENCE: Duration = Duration::from_millis(500);
-/// A holder whose code runs for longer than this has others wait for longer than they should.
+const ACTIVITY_TIMEOUT: Duration = Duration::from_millis(500);
+/// Running time after which the holder of a contended key is reported.
 const RUNS_MAX_MS: u64 = 10_000;
 
 impl Engine {
@@ -73,17 +71,17 @@ impl Engine {
             .cluster()
             .statuses()
             .into_iter()
-            .filter(|(node, told)| *node != self.cluster().node() && told.is_alive(now));
-        let asked = alive.map(|(node, _)| self.ask(node, PeerRequest::Activity(true), ACTIVITY_PATIENCE));
-        let told = join_all(asked).await.into_iter().filter_map(|told| match told {
-            Ok(PeerResponse::Activity(told)) => Some(told.handlers),
-            // Those of earlier builds do not know.
+            .filter(|(node, report)| *node != self.cluster().node() && report.is_alive(now));
+        let requests = alive.map(|(node, _)| self.ask(node, PeerRequest::Activity(true), ACTIVITY_TIMEOUT));
+        let report = join_all(requests).await.into_iter().filter_map(|report| match report {
+            Ok(PeerResponse::Activity(report)) => Some(report.handlers),
+            // Older builds do not support this request.
             Ok(_) | Err(_) => None,
         });
-        told.flatten().chain(self.driver().activity().told()).collect()
+        report.flatten().chain(self.driver().activity().report()).collect()
     }
 
-    /// How many invocations a partition has; `None` when it does not answer, or counts none before all nodes are upgraded.
+    /// Counts a partition's invocations. Returns `None` if it does not respond or its feature level has no counts.
     async fn tally(&self, partition: PartitionId) -> Option<Tally> {
         let (mut all, mut last) = (Tally::default(), None);
         loop {
@@ -103,7 +101,7 @@ impl Engine {
         }
     }
 
-    /// The trouble of some; `None` when the one that is told of is out of it meanwhile.
+    /// Describes a cause by its oldest invocation. Returns `None` if that invocation has ended meanwhile.
     async fn trouble(&self, cause: inspect::Cause, affected: Affected) -> Option<Trouble> {
         let why = self.why(affected.oldest).await?;
         let status = if cause.kind == TroubleKind::Paused { "paused" } else { "backing-off" };
@@ -148,13 +146,12 @@ impl Engine {
     }
 }
 
-/// Adds what handlers did to how many invocations they have.
-fn with_activity(counted: Vec<HandlerNow>, told: Vec<HandlerActivity>) -> Vec<HandlerNow> {
+fn with_activity(counted: Vec<HandlerNow>, report: Vec<HandlerActivity>) -> Vec<HandlerNow> {
     let mut all: BTreeMap<(String, String), (HandlerNow, Option<HandlerActivity>)> = BTreeMap::new();
     for handler in counted {
         all.insert((handler.service.clone(), handler.handler.clone()), (handler, None));
     }
-    for more in told {
+    for more in report {
         let name = (more.service.clone(), more.handler.clone());
         let (_, known) = all.entry(name).or_insert_with(|| {
             let (service, handler) = (more.service.clone(), more.handler.clone());
@@ -165,14 +162,14 @@ fn with_activity(counted: Vec<HandlerNow>, told: Vec<HandlerActivity>) -> Vec<Ha
             None => *known = Some(more),
         }
     }
-    let whole = |(handler, did): (HandlerNow, Option<HandlerActivity>)| HandlerNow {
-        activity: did.map(HandlerActivity::document),
+    let whole = |(handler, activity): (HandlerNow, Option<HandlerActivity>)| HandlerNow {
+        activity: activity.map(HandlerActivity::document),
         ..handler
     };
     all.into_values().map(whole).collect()
 }
 
-/// A value as filters take it.
+/// Quotes a value for a filter expression.
 fn quoted(value: &str) -> String {
     format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
 }

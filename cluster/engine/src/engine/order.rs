@@ -4,7 +4,7 @@ use abide_model::command::{Control, Verb};
 use abide_model::id::{InvocationId, Millis};
 use bytes::Bytes;
 
-/// Which code an invocation goes on with.
+/// The code version with which an invocation continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Deployment {
     /// The version it is pinned to.
@@ -16,7 +16,6 @@ pub enum Deployment {
 }
 
 impl Deployment {
-    /// As a command says it.
     fn version(self) -> Option<String> {
         match self {
             Self::Keep => None,
@@ -29,37 +28,30 @@ impl Deployment {
 /// An order for one invocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Ask it to stop; its compensation runs.
+    /// Requests a stop and lets compensation run.
     Cancel,
-    /// End it now, with all that it called.
+    /// Ends the invocation and its callees immediately.
     Kill,
-    /// Make no further attempts until it is resumed.
+    /// Stops further attempts until the invocation is resumed.
     Pause,
-    /// Try a paused or backing-off one again now.
-    Resume {
-        /// With which code.
-        deployment: Deployment,
-    },
-    /// Forget a completed one.
+    /// Retries a paused or backing-off invocation now.
+    Resume { deployment: Deployment },
+    /// Removes a completed invocation.
     Purge,
-    /// Forget the journal of a completed one; the result stays.
+    /// Removes the journal of a completed invocation and keeps its result.
     PurgeJournal,
-    /// Run a completed one again as a new invocation.
+    /// Runs a completed invocation again under a new id.
     Restart {
-        /// The last journal entry that the new one takes over; 0, the Input, starts from the beginning.
+        /// The last journal entry to copy. 0 copies only the input.
         from: u32,
-        /// With which code.
         deployment: Deployment,
     },
-    /// Give a scheduled one another time.
-    Reschedule {
-        /// The new time.
-        at: Millis,
-    },
+    /// Changes the start time of a scheduled invocation.
+    Reschedule { at: Millis },
 }
 
 impl Order {
-    /// The command for `target`. A restart gets the id `fresh`, which is in the partition of the target.
+    /// A restart gets the id `fresh`, which must be in the target's partition.
     pub(super) fn into_command(self, target: InvocationId, fresh: InvocationId) -> Control {
         match self {
             Self::Cancel => Control::new(target, Verb::Cancel),
@@ -80,12 +72,10 @@ impl Order {
         }
     }
 
-    /// Whether it is for invocations that have ended, and not for those that have not.
     pub fn is_for_completed(&self) -> bool {
         matches!(self, Self::Purge | Self::PurgeJournal | Self::Restart { .. })
     }
 
-    /// The version of the code that the order names.
     pub(super) fn named_version(&self) -> Option<&str> {
         match self {
             Self::Resume { deployment: Deployment::Version(version) }

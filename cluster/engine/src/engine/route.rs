@@ -25,23 +25,23 @@ use crate::driver::{Query, Rule, SendCopy};
 use crate::random;
 use crate::request::{Accepted, Freshness};
 
-/// How long an answer may take: a call takes as long as its handler.
+/// Effectively unlimited, because a call takes as long as its handler.
 const CALL_PATIENCE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// How long the answer to anything else may take.
+/// Timeout of requests that do not wait for a handler.
 const ASK_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a read waits for the leader's word before it goes to the leader itself.
+/// Time a local read waits for the leader's confirmation before it is forwarded.
 const READ_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a call waits until the node knows how far its partition is. Nodes tell each other several times as often.
+/// Maximum wait for a partition's applied index. It spans several status reports.
 const INDEX_PATIENCE: Duration = Duration::from_secs(2);
-/// Arguments of flows from this length on leave the memory of requests that wait.
+/// Size from which a waiting call releases its flow's argument.
 const LARGE_BYTES_MIN: usize = 64 << 10;
-/// How long the results of such flows are kept at least.
+/// Minimum retention of the results of such flows.
 const LARGE_RETENTION: Duration = Duration::from_secs(10 * 60);
 /// Retention that must remain for a retry to rely on the tables. It covers a delayed copy and differences between clocks.
 const RETENTION_MARGIN: Duration = Duration::from_secs(5 * 60);
-/// How long a leader may still answer when another one was heard of.
+/// Time an old leader has to respond after a new one is known.
 const GRACE: Duration = Duration::from_millis(100);
-/// Pause before a leader is asked again, unless one makes itself known before.
+/// Delay before retrying the same leader.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Maximum backoff before retrying an overloaded leader. The backoff doubles, so the retries after a failover do not swamp the
 /// new leader.
@@ -51,7 +51,6 @@ const BUSY_PAUSE_MAX: Duration = Duration::from_secs(1);
 const HELD: Duration = Duration::from_millis(100);
 
 impl Engine {
-    /// Hands in an invocation; its result arrives in the receiver.
     pub(super) fn invoke(
         &self,
         partition: PartitionId,
@@ -60,16 +59,16 @@ impl Engine {
     ) -> Result<oneshot::Receiver<Result<Completion, Refusal>>, Refusal> {
         let (responder, receiver) = oneshot::channel();
         let is_large = invoke.input.len() >= LARGE_BYTES_MIN;
-        // All calls of a workflow's run have one id: its copies are told from the others on the longer way.
+        // All calls of a workflow run share one id, and only `route_call` distinguishes retries from other calls.
         let is_run = invoke.target.as_ref().is_some_and(|target| target.run_object().is_some());
         match &self.0.others {
             Some(others) if form == Form::Flow && is_large && !is_run => {
                 others.runtime.spawn(self.clone().route_large(partition, invoke, responder));
             }
-            // A turn is over before leadership could move to a node that is not there yet; a flow may last longer.
+            // On a lone node, a turn ends before leadership can move to a new member. A flow may last longer.
             Some(others) if form != Form::Turn || !self.0.cluster.is_alone() => {
                 let invoke = match is_large {
-                    // It waits for its result, and others for the memory that the body of its request counts as.
+                    // Copy the input, so that the waiting call releases its share of the ingress's body budget.
                     true => Invoke { input: Bytes::copy_from_slice(&invoke.input), ..invoke },
                     false => invoke,
                 };
@@ -110,7 +109,7 @@ impl Engine {
         Ok(receiver)
     }
 
-    /// Hands an invocation to this node's handlers or log. `leadership` is as in [`DirectCall::leadership`].
+    /// Submits an invocation to this node's handlers or log. See [`DirectCall::leadership`].
     pub(super) fn call_here(
         &self,
         partition: PartitionId,
@@ -127,7 +126,7 @@ impl Engine {
         }
     }
 
-    /// As [`Engine::call_here`], until there is a result.
+    /// Like [`Engine::call_here`], but waits for the result.
     pub(super) async fn result_here(
         &self,
         partition: PartitionId,
@@ -140,7 +139,7 @@ impl Engine {
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 
-    /// The result of an invocation of which a copy may have been taken since the partition was applied up to `since`.
+    /// Retries a call whose earlier copy may have entered the log after index `since`.
     pub(super) async fn result_again(
         &self,
         partition: PartitionId,
@@ -168,7 +167,7 @@ impl Engine {
     async fn route_large(self, partition: PartitionId, invoke: Invoke, mut responder: Responder) {
         let routed = async {
             let id = invoke.id().ok_or(Refusal::NotFound)?;
-            // It may end before it is asked for.
+            // The flow may complete before the attach arrives.
             let retention_ms = invoke.retention_ms.max(Millis::of(LARGE_RETENTION));
             self.route_send(partition, Invoke { retention_ms, ..invoke }).await?;
             self.route_attach(partition, id).await
@@ -194,7 +193,7 @@ impl Engine {
                 Route::Nobody => return Err(self.after(repeated.is_some(), Refusal::NotLeader)),
                 Route::Here => match repeated {
                     Some(since) => self.result_again(partition, invoke.clone(), since).await,
-                    // Copies that were sent before were not taken, and the next one is made when this one has ended.
+                    // No earlier copy was accepted, and no later one is sent while this one is in flight.
                     None => self.result_here(partition, form, invoke.clone(), None).await,
                 },
                 Route::There(node) => {
@@ -234,9 +233,8 @@ impl Engine {
         Invoke { request_token: random::u64().max(1), ..invoke }
     }
 
-    /// The highest index of a partition that this node knows of, before it passes a call on for the first time. One that
-    /// has just come waits until it was told: without an index, no later leader could say of a copy that it was not
-    /// executed.
+    /// Returns the highest known applied index, and waits briefly if none is known. Without it, a later leader cannot
+    /// prove that a copy has not run.
     async fn index_before(&self, partition: PartitionId) -> u64 {
         let until = Instant::now() + INDEX_PATIENCE;
         loop {
@@ -248,10 +246,10 @@ impl Engine {
         }
     }
 
-    /// Hands in an invocation, again and again until it is known to be accepted or not.
+    /// Submits a send and retries until its outcome is known.
     pub(super) async fn route_send(&self, partition: PartitionId, invoke: Invoke) -> Result<Accepted, Refusal> {
         let invoke = self.with_token(invoke);
-        // Leaders take index 0 for a send without an index. No request is in the first entry of a log.
+        // Index 0 means "no index" to leaders. Using 1 is safe, because the first entry of a log holds no request.
         let since = if self.0.others.is_none() { 0 } else { self.index_before(partition).await.max(1) };
         let since = Arc::new(AtomicU64::new(since));
         let (shared, begun) = (shares_its_id(&invoke), Instant::now());
@@ -334,8 +332,7 @@ impl Engine {
         .await
     }
 
-    /// An order is carried out once for each time it is given, so one whose outcome is not known is not repeated. An awakeable is
-    /// completed by the first completion, and further ones that say the same change nothing.
+    /// Orders are not idempotent, so an unknown outcome is not retried. Completing an awakeable is the exception.
     pub(super) async fn route_control(&self, partition: PartitionId, body: Body) -> Result<Answer, Refusal> {
         let copies = if completes_awakeable(&body) { Copies::InvocationRef } else { Copies::Anew };
         self.route(partition, copies, move |engine, route, repeated| {
@@ -352,7 +349,7 @@ impl Engine {
                     }
                     Route::Nobody => Err(Refusal::NotLeader),
                 }?;
-                // The first copy may be why this one was not taken: the invocation went on, and is over.
+                // The first copy may have caused this refusal by letting the invocation complete.
                 if repeated && answer != Answer::Appended { Err(Refusal::OutcomeUnknown) } else { Ok(answer) }
             })
         })
@@ -392,7 +389,8 @@ impl Engine {
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 
-    /// Asks leader after leader until one answers. `ask` learns whether an earlier one may have taken the request.
+    /// Tries successive leaders until one answers. The callback's flag is set if an earlier leader may have accepted
+    /// the request.
     async fn route<T>(
         &self,
         partition: PartitionId,
@@ -408,7 +406,7 @@ impl Engine {
             }
             let asked = ask(self.clone(), route, interrupted).await;
             if matches!(asked, Err(Refusal::Interrupted)) {
-                // Without others, what interrupted it is the end of this node.
+                // Without peers, an interruption means that this node is stopping.
                 if copies == Copies::Anew || self.0.others.is_none() {
                     return Err(Refusal::OutcomeUnknown);
                 }
@@ -434,8 +432,8 @@ impl Engine {
         }
     }
 
-    /// As [`Engine::ask`], of the leader of a partition. When another one is heard of, the answer is not waited for: a node
-    /// that hangs, or is cut off, would never give it.
+    /// Like [`Engine::ask`], but gives up once the partition has another leader. A hung or isolated node would never
+    /// respond.
     async fn ask_leader(
         &self,
         partition: PartitionId,
@@ -484,7 +482,7 @@ impl Engine {
 enum Copies {
     /// It runs again.
     Anew,
-    /// It is known by its id, adds nothing to what the first one did, and is answered as that was.
+    /// The leader recognizes it and repeats the first answer.
     InvocationRef,
     /// It changes nothing.
     Look,
@@ -492,7 +490,7 @@ enum Copies {
     Wait,
 }
 
-/// Whether an invocation changes nothing and leaves no record, so that any number of copies does no harm.
+/// Returns whether an invocation changes nothing and leaves no record, so that it is safe to repeat.
 pub(super) fn is_read(invoke: &Invoke) -> bool {
     let reads =
         |target: &Target| target.form() == Form::Turn && target.access() == Access::Shared && target.key.is_some();
@@ -511,7 +509,7 @@ fn completes_awakeable(body: &Body) -> bool {
     matches!(body, Body::Signal(signal) if signal.awakeable_token.is_some())
 }
 
-/// Whether other requests may ask for the same invocation.
+/// Returns whether other requests may use the same invocation id.
 fn shares_its_id(invoke: &Invoke) -> bool {
     invoke.idempotency_key.is_some() || invoke.target.as_ref().is_some_and(|target| target.run_object().is_some())
 }
@@ -529,11 +527,11 @@ struct Search<'a> {
     /// The time since which no leader could answer. The leader timeout counts from here, however long the request has awaited its
     /// result.
     lost: Instant,
-    /// When the last route was given.
+    /// The start of the latest try.
     asked: Instant,
-    /// The route that failed last, and until when it is not tried again.
+    /// The route that failed last, and the earliest time to retry it.
     failed: Option<(Route, Instant)>,
-    /// The last pause for a leader that had too much to do.
+    /// The current backoff for an overloaded leader.
     busy: Duration,
 }
 

@@ -17,19 +17,16 @@ use crate::clock;
 use crate::request::EngineError;
 use crate::schedule::{Runner, Schedule, ScheduleChange, ScheduleDetails, ScheduleWrite, check_name};
 
-/// Most schedules that one page lists.
 pub const SCHEDULES_PER_PAGE_MAX: usize = 100;
 
 /// The outcome of declaring a schedule in the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Declared {
-    /// There was none of this name.
     Created,
-    /// There was another one; it is replaced, and paused if it was.
+    /// A different definition was replaced. A paused schedule stays paused.
     Replaced,
-    /// It was there already.
     Unchanged,
-    /// Its only time has passed: nothing is to be made.
+    /// Its only due time has passed, so nothing was stored.
     Over,
 }
 
@@ -44,12 +41,10 @@ const EDIT_TRIES: u32 = 32;
 const DELIVERY_TIME: Duration = Duration::from_secs(1);
 
 impl Engine {
-    /// Creates a schedule, or replaces the one of this name, which keeps its counters and stays paused if it is. With
-    /// `create_only` nothing is replaced.
+    /// Creates or replaces a schedule. A replaced schedule keeps its counters and its pause state.
     ///
     /// # Errors
-    /// [`EngineError::Invalid`] points at what is wrong; [`EngineError::ScheduleExists`] with `create_only`;
-    /// [`EngineError::UnknownService`] and [`EngineError::UnknownHandler`] when there is nothing to invoke.
+    /// Fails if the schedule is invalid, its handler is unknown, or it exists and `create_only` is set.
     pub async fn schedules_put(&self, schedule: Schedule, create_only: bool) -> Result<(), EngineError> {
         let name = schedule.name.clone();
         self.schedules_write(&name, ScheduleWrite::Put { schedule, create_only, paused: None }, None).await
@@ -94,8 +89,8 @@ impl Engine {
         self.look(partition, move |view| view.get::<Schedules>(&id)).await
     }
 
-    /// Makes sure that the schedule is there as described; for programs that declare their schedules when they start. One
-    /// that is there already is not touched, so that nothing it missed is forgotten.
+    /// Stores a schedule that a program declares at startup. An identical schedule is left untouched, so it keeps its
+    /// missed runs.
     ///
     /// # Errors
     /// As [`Engine::schedules_put`].
@@ -111,16 +106,12 @@ impl Engine {
         {
             return Ok(Declared::Unchanged);
         }
-        // A program that declares one says so at each of its starts.
+        // A program declares its schedules at every start, so a past time is not an error.
         if schedule.definition(now)?.0.next_after(now).is_none() {
             return Ok(Declared::Over);
         }
-        if known.is_none() {
-            self.schedules_put(schedule, false).await?;
-            return Ok(Declared::Created);
-        }
         self.schedules_put(schedule, false).await?;
-        Ok(Declared::Replaced)
+        Ok(if known.is_none() { Declared::Created } else { Declared::Replaced })
     }
 
     /// Like [`Engine::schedules_declare`], for a starting node. Retries for at least a minute until the schedule's partition has
@@ -135,17 +126,14 @@ impl Engine {
                 Err(EngineError::Refused(Refusal::NotLeader | Refusal::Interrupted | Refusal::OutcomeUnknown)) => {
                     tokio::time::sleep(DECLARE_PAUSE).await;
                 }
-                told => return told,
+                result => return result,
             }
         }
         self.schedules_declare(schedule).await
     }
 
-    /// At most `limit` schedules after the one named `after`, in an order of the platform's own that does not change.
-    /// There may be more when `limit` are returned; at most [`SCHEDULES_PER_PAGE_MAX`] are.
-    ///
-    /// # Errors
-    /// [`EngineError::Refused`].
+    /// Returns the schedules after the one named `after`, in a stable order. `limit` is capped at
+    /// [`SCHEDULES_PER_PAGE_MAX`].
     pub async fn schedules_list(&self, after: Option<&str>, limit: usize) -> Result<Vec<ScheduleDetails>, EngineError> {
         let after = after.map(ScheduleId::of);
         let limit = limit.clamp(1, SCHEDULES_PER_PAGE_MAX);
@@ -161,28 +149,18 @@ impl Engine {
         Ok(found)
     }
 
-    /// Everything known about a schedule.
-    ///
-    /// # Errors
-    /// [`EngineError::UnknownSchedule`].
     pub async fn schedules_describe(&self, name: &str) -> Result<ScheduleDetails, EngineError> {
         let (id, found) = (ScheduleId::of(name), self.schedule_row(name).await?);
         let row = found.ok_or_else(|| EngineError::UnknownSchedule { name: name.to_owned() })?;
         Ok(ScheduleDetails { id, row: row.into() })
     }
 
-    /// Skips everything that becomes due until the schedule is resumed.
-    ///
-    /// # Errors
-    /// [`EngineError::UnknownSchedule`].
+    /// Skips all due times until the schedule is resumed.
     pub async fn schedules_pause(&self, name: &str) -> Result<(), EngineError> {
         self.order_schedule(name, ScheduleAction::Pause(true)).await
     }
 
-    /// Goes on with the first time to come.
-    ///
-    /// # Errors
-    /// [`EngineError::UnknownSchedule`]; [`EngineError::Invalid`] when its rule cannot be read.
+    /// Resumes a schedule at its next due time. Fails if its rule cannot be parsed.
     pub async fn schedules_resume(&self, name: &str) -> Result<(), EngineError> {
         let known = self.schedules_describe(name).await?.definition();
         let spec: Spec = known.spec.parse().map_err(|error: abide_schedule::SpecError| EngineError::Invalid {
@@ -192,10 +170,7 @@ impl Engine {
         self.order_schedule(name, ScheduleAction::Resume(ScheduleNext { due })).await
     }
 
-    /// Runs a schedule now, beside its times, also while it is paused. Returns the id of the run.
-    ///
-    /// # Errors
-    /// [`EngineError::UnknownSchedule`], or why its handler cannot be invoked.
+    /// Starts an extra run now, even if the schedule is paused, and returns its id.
     pub async fn schedules_trigger(&self, name: &str) -> Result<InvocationId, EngineError> {
         let known = self.schedules_describe(name).await?.definition();
         let now = clock::wall();
@@ -215,18 +190,12 @@ impl Engine {
         Ok(())
     }
 
-    /// Changes a schedule; it keeps its counters and stays paused if it is.
-    ///
-    /// # Errors
-    /// As [`Engine::schedules_put`], and [`EngineError::UnknownSchedule`].
+    /// Changes a schedule, which keeps its counters and its pause state.
     pub async fn schedules_reschedule(&self, name: &str, change: ScheduleChange) -> Result<(), EngineError> {
         self.schedules_write(name, ScheduleWrite::Change(change), None).await
     }
 
     /// Deletes a schedule. Active runs continue.
-    ///
-    /// # Errors
-    /// [`EngineError::UnknownSchedule`].
     pub async fn schedules_delete(&self, name: &str) -> Result<(), EngineError> {
         self.order_schedule(name, ScheduleAction::Delete(true)).await
     }
@@ -257,7 +226,6 @@ impl Engine {
     }
 }
 
-/// The next `limit` schedules of a partition behind `after`.
 fn scan(view: &dyn RawView, after: Option<ScheduleId>, limit: usize) -> Result<Vec<ScheduleDetails>, ReadError> {
     let (mut from, to) = Schedules::whole();
     if let Some(after) = &after {

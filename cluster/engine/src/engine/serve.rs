@@ -18,35 +18,30 @@ use crate::cluster::wire::{
 };
 use crate::driver::{Query, SendCopy};
 
-/// Rows that one answer carries at most.
 const ROWS_MAX: u32 = 2_000;
-/// Once the rows of an answer have this many bytes it ends.
+/// A response ends after the row that reaches this size.
 const ROW_BYTES_SOFT_MAX: usize = 4 << 20;
 
-type Waiting = Vec<oneshot::Sender<Result<Served, Refusal>>>;
+type CallWaiters = Vec<oneshot::Sender<Result<Served, Refusal>>>;
 
 /// The state of a call that another node forwarded.
 enum Served {
-    /// It is over.
     PeerResponse(PeerResponse),
     /// The driver has accepted the call. A retry finds it there for as long as it is remembered.
-    Taken(Taken),
+    SubmittedCall(SubmittedCall),
 }
 
-/// A call that the driver has.
-struct Taken {
-    /// Where its result is told.
+struct SubmittedCall {
     result: oneshot::Receiver<Result<Completion, Refusal>>,
-    /// The index from which to begin again, if a later copy may have overtaken this one, and the call is not carried out.
+    /// Receives the index to start over from, if the driver rejects the call because a retry may have overtaken it.
     forgotten: Option<oneshot::Receiver<u64>>,
 }
 
 impl Served {
-    /// Waits for the result.
-    async fn told(self) -> Result<PeerResponse, Refusal> {
+    async fn response(self) -> Result<PeerResponse, Refusal> {
         match self {
-            Self::PeerResponse(told) => Ok(told),
-            Self::Taken(Taken { result, forgotten }) => match result.await {
+            Self::PeerResponse(response) => Ok(response),
+            Self::SubmittedCall(SubmittedCall { result, forgotten }) => match result.await {
                 Ok(completion) => Ok(PeerResponse::Completed((&completion?).into())),
                 Err(_) => {
                     let now = forgotten.and_then(|mut forgotten| forgotten.try_recv().ok());
@@ -60,7 +55,7 @@ impl Served {
 /// Forwarded requests in flight on this node. A retry after a broken connection joins the first copy here, because no other
 /// component can recognize a turn before it has run.
 #[derive(Default)]
-pub(super) struct Serving(Mutex<HashMap<RequestName, Waiting>>);
+pub(super) struct Serving(Mutex<HashMap<RequestName, CallWaiters>>);
 
 /// The id, idempotency key and request token, which all copies of a request share. Older nodes send no token, but they give
 /// each call of a workflow's run its own key.
@@ -68,7 +63,7 @@ pub(super) struct Serving(Mutex<HashMap<RequestName, Waiting>>);
 struct RequestName(InvocationId, Option<String>, u64);
 
 impl Serving {
-    fn all(&self) -> MutexGuard<'_, HashMap<RequestName, Waiting>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<RequestName, CallWaiters>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -89,26 +84,25 @@ impl Serving {
     /// Passes a call's outcome to all waiters. A sole waiter awaits the result itself, so no state remains here if it leaves.
     async fn end(&self, name: &RequestName, result: Result<Served, Refusal>) {
         let mut waiting = self.all().remove(name).unwrap_or_default();
-        let told = match result {
-            Ok(Served::Taken(taken)) if waiting.len() == 1 => {
-                let _ = waiting.remove(0).send(Ok(Served::Taken(taken)));
+        let response = match result {
+            Ok(Served::SubmittedCall(submitted)) if waiting.len() == 1 => {
+                let _ = waiting.remove(0).send(Ok(Served::SubmittedCall(submitted)));
                 return;
             }
-            Ok(served) => served.told().await,
+            Ok(served) => served.response().await,
             Err(refusal) => Err(refusal),
         };
         for sender in waiting {
             // The caller may have stopped waiting.
-            let _ = sender.send(told.clone().map(Served::PeerResponse));
+            let _ = sender.send(response.clone().map(Served::PeerResponse));
         }
     }
 }
 
 impl Engine {
-    /// Answers a member of the cluster. This node is asked because it is thought to lead; if it does not, it says so, and
-    /// passes nothing on.
-    pub(crate) async fn serve(&self, ask: PeerRequest) -> PeerResponse {
-        let told = match ask {
+    /// Serves a member's request. A node that does not lead refuses it and never forwards it.
+    pub(crate) async fn serve(&self, request: PeerRequest) -> PeerResponse {
+        let response = match request {
             PeerRequest::Call(forwarded) => self.serve_call(forwarded).await,
             PeerRequest::Send(forwarded) => self.serve_send(forwarded, true).await,
             PeerRequest::SendAgain(forwarded) => self.serve_send(forwarded, false).await,
@@ -128,15 +122,15 @@ impl Engine {
                 None => Err(Refusal::NotFound),
             },
             PeerRequest::Activity(_) => {
-                Ok(PeerResponse::Activity(Activities { handlers: self.0.driver.activity().told() }))
+                Ok(PeerResponse::Activity(Activities { handlers: self.0.driver.activity().report() }))
             }
             PeerRequest::Run(attempt) => self.serve_run(attempt).await,
             PeerRequest::AttemptEvent(news) => self.serve_news(news).await,
             PeerRequest::Deeds(deeds) => self.serve_deeds(deeds).await,
-            // Answered before: they are about nodes, not about what these run.
+            // `PeerService` handles these itself.
             PeerRequest::Join(_) | PeerRequest::Meet(_) => Err(Refusal::NotFound),
         };
-        told.unwrap_or_else(|refusal| PeerResponse::Refused(WireRefusal::from(refusal)))
+        response.unwrap_or_else(|refusal| PeerResponse::Refused(WireRefusal::from(refusal)))
     }
 
     async fn serve_call(&self, forwarded: Forwarded) -> Result<PeerResponse, Refusal> {
@@ -150,14 +144,14 @@ impl Engine {
             let engine = self.clone();
             // The task outlives a broken connection, so that a retry can join it.
             others.runtime.spawn(async move {
-                let result = engine.take(PartitionId(partition), invoke, repeated, since).await;
+                let result = engine.submit(PartitionId(partition), invoke, repeated, since).await;
                 engine.0.serving.end(&name, result).await;
             });
         }
-        receiver.await.unwrap_or(Err(Refusal::Interrupted))?.told().await
+        receiver.await.unwrap_or(Err(Refusal::Interrupted))?.response().await
     }
 
-    async fn take(
+    async fn submit(
         &self,
         partition: PartitionId,
         invoke: Invoke,
@@ -166,20 +160,20 @@ impl Engine {
     ) -> Result<Served, Refusal> {
         let form = invoke.target.as_ref().map_or(Form::Turn, Target::form);
         let (responder, result) = oneshot::channel();
-        let mut taken = Taken { result, forgotten: None };
+        let mut submitted = SubmittedCall { result, forgotten: None };
         if is_read(&invoke) {
             self.call_here(partition, form, invoke, None, responder)?;
         } else if repeated {
             self.0.driver.query(Query::Again { partition, invoke, since, responder })?;
         } else {
-            let (forgotten, told) = oneshot::channel();
-            taken.forgotten = Some(told);
+            let (forgotten, response) = oneshot::channel();
+            submitted.forgotten = Some(response);
             self.0.driver.query(Query::PassedOn { partition, invoke, since, forgotten, responder })?;
         }
-        let taken = Served::Taken(taken);
+        let submitted = Served::SubmittedCall(submitted);
         // Wait for a turn here, because only this table knows it until it has run. Other forms leave no state here once their
         // callers leave.
-        if form == Form::Turn { taken.told().await.map(Served::PeerResponse) } else { Ok(taken) }
+        if form == Form::Turn { submitted.response().await.map(Served::PeerResponse) } else { Ok(submitted) }
     }
 
     /// `retained` is as in [`SendCopy::Retry`].

@@ -1,4 +1,4 @@
-//! Snapshots on demand: each is made by the node that leads the partition.
+//! Snapshots on demand. Each partition's leader saves its own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,22 +11,19 @@ use crate::archive::Archive;
 use crate::cluster::Route;
 use crate::cluster::wire::{PeerRequest, PeerResponse, Save, SavedAll, SavedPartition};
 
-/// How long a round of another node may take.
-const SAVE_PATIENCE: Duration = Duration::from_secs(30 * 60);
+/// Time another node has to save its partitions.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl Engine {
-    /// From now on there is a place to save the state at.
     pub fn set_archive(&self, archive: Archive) {
-        // It is set once.
         let _ = self.0.archive.set(archive);
     }
 
-    /// Where the state of partitions is saved, if anywhere.
     pub fn archive(&self) -> Option<&Archive> {
         self.0.archive.get()
     }
 
-    /// Saves partitions, on all nodes as of one cut; what became of each.
+    /// Saves the partitions as one cut and returns the outcome of each.
     pub async fn save(&self, partitions: &[PartitionId]) -> Vec<SavedPartition> {
         let cut = self.cluster().cut() + 1;
         let (mut saved, mut here, mut there) = (Vec::new(), Vec::new(), BTreeMap::<NodeId, Vec<PartitionId>>::new());
@@ -34,7 +31,7 @@ impl Engine {
             match self.cluster().route(*id) {
                 Route::Here => here.push(*id),
                 Route::There(node) => there.entry(node).or_default().push(*id),
-                Route::Nobody => saved.push(failed(*id, "nobody leads it at the moment")),
+                Route::Nobody => saved.push(failed(*id, "the partition has no leader")),
             }
         }
         let others = join_all(there.into_iter().map(|(node, partitions)| self.save_there(node, partitions, cut)));
@@ -60,15 +57,14 @@ impl Engine {
 
     async fn save_there(&self, node: NodeId, partitions: Vec<PartitionId>, cut: u64) -> Vec<SavedPartition> {
         let save = Save { partitions: partitions.iter().map(|id| id.0).collect(), cut };
-        let reason = match self.ask(node, PeerRequest::Save(save), SAVE_PATIENCE).await {
+        let reason = match self.ask(node, PeerRequest::Save(save), SAVE_TIMEOUT).await {
             Ok(PeerResponse::Saved(saved)) => return saved.partitions,
-            Ok(_) => format!("{node} does not know how"),
+            Ok(_) => format!("{node} does not support this request"),
             Err(refusal) => format!("{node}: {refusal}"),
         };
         partitions.into_iter().map(|id| failed(id, &reason)).collect()
     }
 
-    /// Saves what another node thinks that this one leads.
     pub(super) async fn serve_save(&self, save: &Save) -> SavedAll {
         let ids = save.partitions.iter().copied().map(PartitionId);
         let (led, others): (Vec<_>, Vec<_>) = ids.partition(|id| self.cluster().route(*id) == Route::Here);

@@ -15,10 +15,10 @@ use crossbeam_channel::Receiver;
 use super::*;
 use crate::driver::{Event, Query};
 
-/// A service of which nothing is ever run.
-pub(super) struct Bound(pub(super) ServiceDescriptor);
+/// A service that never runs.
+pub(super) struct StubService(pub(super) ServiceDescriptor);
 
-impl Executable for Bound {
+impl Executable for StubService {
     fn descriptor(&self) -> &ServiceDescriptor {
         &self.0
     }
@@ -44,13 +44,13 @@ fn handler(name: &str, access: Access, options: Options) -> HandlerDescriptor {
 }
 
 /// An engine whose driver is this test.
-struct Desk {
+struct EngineFixture {
     engine: Engine,
     events: Receiver<Event>,
     _host: Host,
 }
 
-impl Desk {
+impl EngineFixture {
     fn new() -> Self {
         let second = Some(Duration::from_secs(1));
         let own = Options {
@@ -61,7 +61,7 @@ impl Desk {
         };
         let service = |name: &str, kind, options, handlers| {
             let name = name.to_owned();
-            Arc::new(Bound(ServiceDescriptor {
+            Arc::new(StubService(ServiceDescriptor {
                 name,
                 kind,
                 version: "v1".into(),
@@ -105,7 +105,6 @@ impl Desk {
         let (driver, events) = DriverHandle::new(16);
         let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
         let engine = Engine::new(registry, driver, host.handle(), 4, RETENTION, Cluster::new(NodeId(1)), None);
-        // A partition that leads, as far as the engine can see.
         for partition in (0..4).map(PartitionId) {
             engine.cluster().leads(partition, 1, Some(NodeId(1)));
         }
@@ -149,78 +148,78 @@ fn request(service: &str, key: Option<&str>, handler: &str) -> InvokeRequest {
 }
 
 #[test]
-fn options_hold_from_the_handler_outwards() {
-    let desk = Desk::new();
+fn handler_options_override_service_and_node() {
+    let fixture = EngineFixture::new();
     let with_key =
         |handler: &str| InvokeRequest { idempotency_key: Some("i".into()), ..request("Object", Some("k"), handler) };
-    let plain = desk.call(with_key("plain")).unwrap();
-    // Its idempotency key is free again after 7 ms, so nothing of it may be kept for longer.
+    let plain = fixture.call(with_key("plain")).unwrap();
+    // The idempotency key expires after 7 ms, so the journal must too.
     assert_eq!((plain.retention_ms, plain.journal_retention_ms, plain.state_ttl_ms), (7, 7, 1_000));
     assert!(!plain.one_way);
-    let own = desk.call(with_key("own")).unwrap();
+    let own = fixture.call(with_key("own")).unwrap();
     assert_eq!((own.retention_ms, own.journal_retention_ms), (1_000, 0));
-    let unkept = desk.call(request("Object", Some("k"), "own")).unwrap();
-    assert_eq!(unkept.retention_ms, 0, "nobody can ask for it again");
-    let sent = desk.send(request("Plain", None, "hi"));
+    let unkept = fixture.call(request("Object", Some("k"), "own")).unwrap();
+    assert_eq!(unkept.retention_ms, 0, "no caller can attach later");
+    let sent = fixture.send(request("Plain", None, "hi"));
     assert_eq!((sent.retention_ms, sent.state_ttl_ms, sent.one_way), (1_000, 0, true));
 }
 
 #[test]
-fn the_request_says_the_priority_or_the_handler_or_the_service() {
-    let desk = Desk::new();
-    let class = |request| desk.call(request).unwrap().target.unwrap().class();
+fn request_priority_overrides_handler_and_service() {
+    let fixture = EngineFixture::new();
+    let class = |request| fixture.call(request).unwrap().target.unwrap().class();
     assert_eq!(class(request("Object", Some("k"), "plain")), Priority::Low);
     assert_eq!(class(request("Object", Some("k"), "own")), Priority::High);
     assert_eq!(class(request("Plain", None, "hi")), Priority::Normal);
-    let wish = |word: &str| {
+    let with_priority = |word: &str| {
         let headers = vec![Header { key: Priority::HEADER.into(), value: word.into() }];
         InvokeRequest { headers, ..request("Object", Some("k"), "own") }
     };
     for priority in Priority::ORDER {
-        assert_eq!(class(wish(priority.word())), priority);
+        assert_eq!(class(with_priority(priority.word())), priority);
     }
-    let refused = desk.call(wish("urgent")).unwrap_err();
+    let refused = fixture.call(with_priority("urgent")).unwrap_err();
     assert_eq!(refused.code(), error::INVALID_REQUEST);
-    assert!(desk.events.is_empty());
+    assert!(fixture.events.is_empty());
 }
 
 #[test]
-fn a_workflow_runs_under_the_id_of_its_key() {
-    let desk = Desk::new();
+fn workflow_run_id_derives_from_key() {
+    let fixture = EngineFixture::new();
     let id = InvocationId::workflow("Signup", "anna");
-    let called = desk.call(request("Signup", Some("anna"), "run")).unwrap();
+    let called = fixture.call(request("Signup", Some("anna"), "run")).unwrap();
     assert_eq!((called.id(), called.retention_ms), (Some(id), 3_000));
-    let sent = desk.send(request("Signup", Some("anna"), "run"));
+    let sent = fixture.send(request("Signup", Some("anna"), "run"));
     assert_eq!((sent.id(), sent.one_way), (Some(id), true));
     assert_eq!(sent.target.unwrap().access(), Access::Workflow);
-    let status = desk.call(request("Signup", Some("anna"), "status")).unwrap();
+    let status = fixture.call(request("Signup", Some("anna"), "status")).unwrap();
     assert_ne!(status.id(), Some(id));
     assert_eq!(status.id().unwrap().partition_key, id.partition_key);
     let keyed = InvokeRequest { idempotency_key: Some("i".into()), ..request("Signup", Some("anna"), "run") };
-    let refused = desk.call(keyed).unwrap_err();
+    let refused = fixture.call(keyed).unwrap_err();
     assert_eq!(refused.code(), error::INVALID_REQUEST);
     assert!(refused.to_string().contains("takes no idempotency key"), "{refused}");
 }
 
 #[test]
-fn a_rate_limit_refuses_before_anything_is_accepted() {
-    let desk = Desk::new();
-    desk.call(request("Plain", None, "rare")).unwrap();
-    let refused = desk.call(request("Plain", None, "rare")).unwrap_err();
+fn rate_limited_call_never_reaches_driver() {
+    let fixture = EngineFixture::new();
+    fixture.call(request("Plain", None, "rare")).unwrap();
+    let refused = fixture.call(request("Plain", None, "rare")).unwrap_err();
     assert_eq!(refused.code(), error::RATE_LIMITED);
     let EngineError::Refused(Refusal::RateLimited { retry_after }) = refused else { panic!("{refused}") };
     assert!(retry_after > Duration::from_secs(3_590), "{retry_after:?}");
-    assert!(desk.events.is_empty());
-    desk.call(request("Plain", None, "hi")).unwrap();
+    assert!(fixture.events.is_empty());
+    fixture.call(request("Plain", None, "hi")).unwrap();
 }
 
 #[test]
-fn an_edit_takes_its_place_in_the_mailbox() {
-    let desk = Desk::new();
+fn state_edit_queues_as_exclusive_invocation() {
+    let fixture = EngineFixture::new();
     let object = ObjectId { service: "Signup".into(), key: "k".into() };
     let edit = StateEdit { replace: true, ..StateEdit::default() };
-    let (id, _) = desk.engine.edit(object, &edit).unwrap();
-    let Ok(Event::Query(query)) = desk.events.try_recv() else { panic!("nothing reached the driver") };
+    let (id, _) = fixture.engine.edit(object, &edit).unwrap();
+    let Ok(Event::Query(query)) = fixture.events.try_recv() else { panic!("nothing reached the driver") };
     let Query::Call { invoke, .. } = *query else { panic!("another query") };
     assert_eq!((invoke.id(), invoke.input.as_ref()), (Some(id), edit.encode_to_vec().as_slice()));
     let target = invoke.target.unwrap();
@@ -230,6 +229,6 @@ fn an_edit_takes_its_place_in_the_mailbox() {
     );
     for (service, code) in [("Plain", error::INVALID_REQUEST), ("Nobody", error::NOT_FOUND)] {
         let object = ObjectId { service: service.into(), key: "k".into() };
-        assert_eq!(desk.engine.edit(object, &edit).unwrap_err().code(), code);
+        assert_eq!(fixture.engine.edit(object, &edit).unwrap_err().code(), code);
     }
 }

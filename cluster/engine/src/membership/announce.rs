@@ -18,18 +18,18 @@ use crate::cluster::wire::{Addresses, NodeAddress, PeerRequest, PeerResponse, Re
 use crate::engine::Engine;
 use crate::transport::read_reply;
 
-/// How long another node may take to say which cluster it is of.
-const MEET_PATIENCE: Duration = Duration::from_secs(1);
+/// Time another node has to identify its cluster.
+const MEET_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The kind of node found at an address of `cluster.join`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Met {
-    /// A node of the same cluster; where it knows others to be, once it is ready to say.
+    /// A node of the same cluster, with the addresses that it knows.
     Member(Vec<NodeAddress>),
     /// A node of another cluster.
     Stranger,
     /// No node answered, or the answer was inconclusive.
-    Nobody,
+    Unknown,
     /// This node.
     Ourselves,
 }
@@ -61,7 +61,7 @@ pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: Nod
     let refused = async move {
         tokio::select! {
             refused = tell_meta(&engine, node, info) => refused,
-            () = tell_others(&engine, &peers, &join, &own) => None,
+            () = announce_to_peers(&engine, &peers, &join, &own) => None,
         }
     };
     tokio::select! {
@@ -90,8 +90,8 @@ pub(crate) async fn tell_meta(engine: &Engine, node: NodeId, info: NodeInfo) -> 
     }
 }
 
-/// Tells the nodes of `join` again and again, and learns from them where others are.
-async fn tell_others(engine: &Engine, peers: &Peers, join: &[String], own: &str) {
+/// Exchanges addresses with the nodes of `join` until the future is dropped.
+async fn announce_to_peers(engine: &Engine, peers: &Peers, join: &[String], own: &str) {
     loop {
         for met in meet(peers, join, &engine.cluster().told_addresses(), own).await {
             if let Met::Member(addresses) = met {
@@ -103,27 +103,27 @@ async fn tell_others(engine: &Engine, peers: &Peers, join: &[String], own: &str)
 }
 
 /// Sends the known node addresses to every address of `join` except `own`.
-async fn meet(peers: &Peers, join: &[String], told: &[NodeAddress], own: &str) -> Vec<Met> {
-    let ask = PeerRequest::Meet(Addresses { nodes: told.to_vec() });
+async fn meet(peers: &Peers, join: &[String], known: &[NodeAddress], own: &str) -> Vec<Met> {
+    let ask = PeerRequest::Meet(Addresses { nodes: known.to_vec() });
     let request = codec::encode(&Request { ask: Some(ask) });
     let others = join.iter().filter(|address| *address != own);
     let found = join_all(others.map(|address| resolve(address))).await.into_iter().flatten();
-    let asked = found.map(|address| {
+    let requests = found.map(|address| {
         let request = request.clone();
-        async move { met(peers.ask_addr(&address, request, MEET_PATIENCE).await) }
+        async move { met(peers.ask_addr(&address, request, MEET_TIMEOUT).await) }
     });
-    join_all(asked).await
+    join_all(requests).await
 }
 
 fn met(answer: Result<bytes::Bytes, AskError>) -> Met {
     match answer {
         Ok(reply) => match read_reply(&reply) {
             Ok(PeerResponse::Met(addresses)) => Met::Member(addresses.nodes),
-            _ => Met::Nobody,
+            _ => Met::Unknown,
         },
         Err(AskError::NotSent(NotSent::Refused(Refusal::OtherCluster))) => Met::Stranger,
         Err(AskError::NotSent(NotSent::Refused(Refusal::Ourselves))) => Met::Ourselves,
-        Err(_) => Met::Nobody,
+        Err(_) => Met::Unknown,
     }
 }
 
@@ -132,14 +132,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_foreign_when_all_say_so() {
+    fn folder_is_foreign_only_if_all_nodes_are_strangers() {
         let member = || Met::Member(Vec::new());
         for (met, foreign) in [
             (vec![], false),
             (vec![Met::Ourselves], false),
             (vec![Met::Stranger], true),
             (vec![Met::Ourselves, Met::Stranger, Met::Stranger], true),
-            (vec![Met::Stranger, Met::Nobody], false),
+            (vec![Met::Stranger, Met::Unknown], false),
             (vec![Met::Stranger, member()], false),
         ] {
             assert_eq!(are_strangers(&met), foreign, "{met:?}");

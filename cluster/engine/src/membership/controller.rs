@@ -18,12 +18,11 @@ use crate::driver::PeerInput;
 use crate::engine::Engine;
 use crate::shutdown::Stop;
 
-/// How often.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Looks and acts until the node stops.
-pub async fn run(engine: Engine, post: Arc<dyn FrameSender>, stop: Stop) {
-    let mut witness = Witness::default();
+/// Runs the controller until the node stops.
+pub async fn run(engine: Engine, sender: Arc<dyn FrameSender>, stop: Stop) {
+    let mut tracker = LivenessTracker::default();
     loop {
         tokio::select! {
             biased;
@@ -32,21 +31,20 @@ pub async fn run(engine: Engine, post: Arc<dyn FrameSender>, stop: Stop) {
         }
         renew(&engine).await;
         let cluster = engine.cluster();
-        let seen = witness.look(cluster, Instant::now());
+        let seen = tracker.observe(cluster, Instant::now());
         if cluster.route(PartitionId::META) != Route::Here {
             continue;
         }
         let wanted = cluster.wanted();
         for action in plan(&wanted, &seen, &Limits::default()) {
-            tracing::debug!(?action, "a step");
-            carry_out(&engine, &*post, action).await;
+            tracing::debug!(?action, "placement step");
+            execute(&engine, &*sender, action).await;
         }
         raise_features(&engine, &wanted, &seen).await;
     }
 }
 
-/// Asks for other replicas in place of those of this node that are gone for ever: the group removes the old one, and
-/// takes the new one in.
+/// Requests a new incarnation for each replica that was permanently removed from this node.
 async fn renew(engine: &Engine) {
     let wanted = engine.cluster().wanted();
     for (partition, gone) in engine.cluster().missing() {
@@ -55,7 +53,7 @@ async fn renew(engine: &Engine) {
         let replicas = row.wanted().map(|replica| if replica == gone { next } else { replica });
         let replicas = replicas.map(ReplicaId::to_u64).collect();
         let order = PlaceReplicas { partition: partition.0, replicas, version: row.version };
-        tracing::info!(%partition, %gone, %next, "a replica is to be rebuilt");
+        tracing::info!(%partition, %gone, %next, "rebuilding replica");
         let order = Body::Meta(MetaOrder::new(MetaAction::Place(order)));
         if let Err(error) = engine.order_in(PartitionId::META, order).await {
             tracing::debug!(%error, "the new replica is not placed yet");
@@ -63,31 +61,31 @@ async fn renew(engine: &Engine) {
     }
 }
 
-async fn carry_out(engine: &Engine, post: &dyn FrameSender, action: Action) {
+async fn execute(engine: &Engine, sender: &dyn FrameSender, action: Action) {
     match action {
         Action::Meta(order) => {
             // A refused or lost step is planned again.
             if let Err(error) = engine.order_in(PartitionId::META, Body::Meta(order)).await {
-                tracing::debug!(%error, "a step was not taken");
+                tracing::debug!(%error, "placement step failed");
             }
         }
         Action::ChangeMembers { partition, leader, voters, learners } => {
-            let wish = GroupChange { partition: partition.0, voters, learners, transfer_to: 0 };
-            send_wish(engine, post, leader, wish);
+            let change = GroupChange { partition: partition.0, voters, learners, transfer_to: 0 };
+            send_wish(engine, sender, leader, change);
         }
         Action::Transfer { partition, leader, to } => {
-            let wish = GroupChange { partition: partition.0, transfer_to: to.to_u64(), ..GroupChange::default() };
-            send_wish(engine, post, leader, wish);
+            let change = GroupChange { partition: partition.0, transfer_to: to.to_u64(), ..GroupChange::default() };
+            send_wish(engine, sender, leader, change);
         }
     }
 }
 
-/// Tells the leader of a group, wherever it is. A wish that is lost is made again.
-pub fn send_wish(engine: &Engine, post: &dyn FrameSender, leader: NodeId, wish: GroupChange) {
+/// Sends a change to the group's leader. The message may be lost.
+pub fn send_wish(engine: &Engine, sender: &dyn FrameSender, leader: NodeId, change: GroupChange) {
     if leader == engine.cluster().node() {
-        engine.driver().mail(PeerInput::GroupChange(wish));
+        engine.driver().mail(PeerInput::GroupChange(change));
     } else {
-        post.send(leader, codec::encode(&Frame { wishes: vec![wish], ..Frame::default() }));
+        sender.send(leader, codec::encode(&Frame { wishes: vec![change], ..Frame::default() }));
     }
 }
 
@@ -104,42 +102,42 @@ async fn raise_features(engine: &Engine, wanted: &Wanted, seen: &Seen) {
     }
 }
 
-/// For how long nodes have been silent, as far as this one has listened.
+/// Tracks how long each node has been silent since this node started.
 #[derive(Default)]
-pub(crate) struct Witness {
-    heard: BTreeMap<NodeId, Instant>,
+pub(crate) struct LivenessTracker {
+    last_seen: BTreeMap<NodeId, Instant>,
 }
 
-impl Witness {
+impl LivenessTracker {
     /// Returns the observed state of the cluster at `now`.
-    pub(crate) fn look(&mut self, cluster: &Cluster, now: Instant) -> Seen {
-        let told = cluster.statuses();
+    pub(crate) fn observe(&mut self, cluster: &Cluster, now: Instant) -> Seen {
+        let report = cluster.statuses();
         let mut seen = Seen::default();
         for node in cluster.wanted().nodes.keys() {
-            let heard = self.heard.entry(*node).or_insert(now);
-            if let Some(told) = told.get(node) {
-                *heard = (*heard).max(told.at);
+            let last_seen = self.last_seen.entry(*node).or_insert(now);
+            if let Some(report) = report.get(node) {
+                *last_seen = (*last_seen).max(report.at);
             }
-            let silent = now.duration_since(*heard);
-            let alive = told.get(node).is_some_and(|told| told.is_alive(now));
+            let silent = now.duration_since(*last_seen);
+            let alive = report.get(node).is_some_and(|report| report.is_alive(now));
             // These nodes would give a leadership away again.
-            let slow = told
-                .get(node)
-                .is_some_and(|told| told.status.disk_delay_ms > 0 || told.status.disk_low || told.status.stopping);
+            let slow = report.get(node).is_some_and(|report| {
+                report.status.disk_delay_ms > 0 || report.status.disk_low || report.status.stopping
+            });
             seen.alive.insert(*node, Liveness { alive, silent_ms: if alive { 0 } else { Millis::of(silent) }, slow });
         }
-        for (node, told) in &told {
+        for (node, report) in &report {
             if seen.alive.get(node).is_some_and(|of| of.alive) {
-                groups(told, &mut seen);
+                groups(report, &mut seen);
             }
         }
         seen
     }
 }
 
-/// Takes in what a node tells of the groups that it leads; of several, the one of the latest term.
-pub fn groups(told: &LastStatus, seen: &mut Seen) {
-    for replica in told.status.replicas.iter().filter(|replica| replica.leads) {
+/// Adds the groups that a node leads to `seen`. The highest term wins.
+pub fn groups(report: &LastStatus, seen: &mut Seen) {
+    for replica in report.status.replicas.iter().filter(|replica| replica.leads) {
         let known = seen.groups.entry(PartitionId(replica.partition)).or_default();
         if replica.term >= known.term {
             *known = group(replica);
@@ -147,22 +145,22 @@ pub fn groups(told: &LastStatus, seen: &mut Seen) {
     }
 }
 
-fn group(told: &ReplicaStatus) -> GroupSeen {
-    let members = told.members.clone().unwrap_or_default();
+fn group(report: &ReplicaStatus) -> GroupSeen {
+    let members = report.members.clone().unwrap_or_default();
     let ids = |numbers: &[u64]| numbers.iter().map(|number| ReplicaId::from_u64(*number)).collect();
-    let progress = told.progress.iter().map(|of| {
+    let progress = report.progress.iter().map(|of| {
         let progress = Progress { matched: of.matched, active: of.active, snapshot: of.snapshot };
         (ReplicaId::from_u64(of.replica), progress)
     });
     GroupSeen {
-        leader: Some(ReplicaId::from_u64(told.replica)),
-        leader_since_ms: told.leads_for_ms,
-        term: told.term,
+        leader: Some(ReplicaId::from_u64(report.replica)),
+        leader_since_ms: report.leads_for_ms,
+        term: report.term,
         voters: ids(&members.voters),
         learners: ids(&members.learners),
         joint: members.is_joint(),
-        first_index: told.first,
-        last_index: told.last,
+        first_index: report.first,
+        last_index: report.last,
         progress: progress.collect(),
     }
 }
@@ -188,19 +186,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_latest_leader_of_those_who_are_heard_is_seen() {
+    async fn observed_leader_is_live_node_with_highest_term() {
         let cluster = Cluster::new(NodeId(1));
         let nodes = [1, 2, 3].map(|node| (NodeId(node), NodeRow::default())).into();
         cluster.set_wanted(Wanted { nodes, ..Wanted::default() });
-        let mut witness = Witness::default();
+        let mut tracker = LivenessTracker::default();
         cluster.told(NodeId(1), status(0, 3, 1));
         cluster.told(NodeId(2), status(0, 4, 2));
-        let seen = witness.look(&cluster, Instant::now());
+        let seen = tracker.observe(&cluster, Instant::now());
         assert_eq!(seen.groups[&PartitionId(0)].leader, Some(ReplicaId::first(NodeId(2))));
         assert!(seen.alive[&NodeId(1)].alive && !seen.alive[&NodeId(3)].alive);
         tokio::time::advance(SILENCE_MAX).await;
         cluster.told(NodeId(1), status(0, 3, 1));
-        let seen = witness.look(&cluster, Instant::now());
+        let seen = tracker.observe(&cluster, Instant::now());
         assert_eq!(seen.groups[&PartitionId(0)].leader, Some(ReplicaId::first(NodeId(1))));
         assert_eq!(seen.alive[&NodeId(2)], Liveness { silent_ms: 2_000, ..Liveness::default() });
     }

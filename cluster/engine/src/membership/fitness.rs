@@ -33,8 +33,8 @@ pub(super) async fn until_too_old(cluster: &Cluster) -> JoinError {
 #[must_use]
 pub fn level_bound(cluster: &Cluster) -> u32 {
     let (now, unreported) = (Instant::now(), u32::from(codec::LEVEL_9 - 1));
-    let alive = cluster.statuses().into_values().filter(|told| told.is_alive(now));
-    let lowest = alive.map(|told| told.status.features.max(unreported)).fold(codec::features(), u32::min);
+    let alive = cluster.statuses().into_values().filter(|report| report.is_alive(now));
+    let lowest = alive.map(|report| report.status.features.max(unreported)).fold(codec::features(), u32::min);
     lowest.max(cluster.wanted().cluster.features)
 }
 

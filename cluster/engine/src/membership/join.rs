@@ -15,35 +15,32 @@ use abide_peer::{AskError, Declined, Peers};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::service::EMPTY;
 use crate::cluster::wire::{Join, Joined, NodeAddress, PeerRequest, PeerResponse, Request};
 use crate::engine::Engine;
 use crate::request::EngineError;
 use crate::transport::{failed, read_reply};
 
-/// How long an answer to a joining node may take.
-const JOIN_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a node tries to join before it gives up.
+/// The code with which a node declines requests while its own folder is empty.
+pub(super) const EMPTY: u32 = 4;
+
+/// Timeout of one join request.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Total time a node tries to join.
 const JOIN_TIME: Duration = Duration::from_secs(60);
-/// Pause between two attempts.
 pub(super) const PAUSE: Duration = Duration::from_millis(300);
 
 /// How long a node with an empty folder listens before it founds a cluster. Nodes that know its address call at least once a
 /// second.
 pub const LISTEN_TIME: Duration = Duration::from_millis(1_500);
-/// Addresses of callers that are remembered; one is enough to join.
+/// Maximum number of remembered callers. One is enough to join.
 const CALLERS_MAX: usize = 16;
 
-/// Why a node could not join a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The cluster does not take it.
     #[error("the cluster refused this node: {0}")]
     Refused(String),
-    /// No node that it was told of answered.
-    #[error("no node of `cluster.join` took this node in: {0}")]
+    #[error("no node of `cluster.join` admitted this node: {0}")]
     Nobody(String),
-    /// The data folder is of another cluster than the nodes that it was told of.
     #[error(
         "the data folder belongs to another cluster than the nodes of `cluster.join` ({0}): start with an empty folder to join \
          them, or correct `cluster.join` (DD002)"
@@ -51,7 +48,7 @@ pub enum JoinError {
     OtherCluster(String),
 }
 
-/// Where nodes are that belong to a cluster, and take this node, whose folder is empty, for one of theirs.
+/// Addresses of nodes that expect a member of their cluster here, although this node's folder is empty.
 #[derive(Clone)]
 pub struct Callers(Arc<watch::Sender<BTreeSet<String>>>);
 
@@ -62,7 +59,6 @@ impl Default for Callers {
 }
 
 impl Callers {
-    /// Takes note of one.
     pub(crate) fn add(&self, address: String) {
         self.0.send_if_modified(|callers| callers.len() < CALLERS_MAX && callers.insert(address));
     }
@@ -71,42 +67,40 @@ impl Callers {
         self.0.borrow().clone()
     }
 
-    /// Waits for the first one.
+    /// Waits for the first caller.
     async fn called(&self) {
         // The sender is part of `self`, so the channel cannot close while this waits.
         let _ = self.0.subscribe().wait_for(|callers| !callers.is_empty()).await;
     }
 }
 
-/// A node that looks for a cluster that takes it in.
+/// Searches for a cluster that admits this node.
 pub struct Seeker<'a> {
-    /// The way to other nodes.
     pub peers: &'a Peers,
     /// `cluster.join`.
     pub addresses: &'a [String],
-    /// Nodes that take this one for one of theirs.
     pub callers: &'a Callers,
     /// The join request that describes this node.
     pub join: &'a Join,
 }
 
 /// The result of a round in which no contacted node admitted this one.
-struct Round {
+struct JoinRound {
     /// Addresses of `cluster.join` at which there are only nodes with empty folders.
     empty: BTreeSet<String>,
-    /// The last reason, for people.
+    /// The reason for the last failure.
     reason: String,
 }
 
 /// One node's response to a join request.
-enum Asked {
+enum JoinReply {
     Joined(Joined),
     Empty,
     Other(String),
 }
 
 impl Seeker<'_> {
-    /// Asks members until one takes this node in.
+    /// Sends join requests until a member admits this node.
     pub async fn join(&self) -> Result<Joined, JoinError> {
         let joined = self.seek(None).await?;
         joined.ok_or_else(|| JoinError::Nobody("there is no cluster".to_owned()))
@@ -120,9 +114,9 @@ impl Seeker<'_> {
 
     async fn seek(&self, listen: Option<Duration>) -> Result<Option<Joined>, JoinError> {
         let begun = Instant::now();
-        let mut said = String::new();
+        let mut logged = String::new();
         loop {
-            let round = match self.ask_all().await? {
+            let round = match self.try_all().await? {
                 Ok(joined) => return Ok(Some(joined)),
                 Err(round) => round,
             };
@@ -142,23 +136,23 @@ impl Seeker<'_> {
                 return Err(JoinError::Nobody(round.reason));
             }
             // Log why the node cannot join, each time the reason changes.
-            if said != round.reason {
-                tracing::warn!(reason = round.reason, "no node takes this node in yet; they are asked again");
-                said = round.reason;
+            if logged != round.reason {
+                tracing::warn!(reason = round.reason, "cannot join the cluster yet; retrying");
+                logged = round.reason;
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
     /// Queries each node that may know a cluster, one at a time.
-    async fn ask_all(&self) -> Result<Result<Joined, Round>, JoinError> {
-        let mut round = Round { empty: BTreeSet::new(), reason: "it was told of none".to_owned() };
+    async fn try_all(&self) -> Result<Result<Joined, JoinRound>, JoinError> {
+        let mut round = JoinRound { empty: BTreeSet::new(), reason: "`cluster.join` lists no other node".to_owned() };
         let others = self.addresses.iter().filter(|address| **address != self.join.address).cloned();
         for address in others.chain(self.callers.all()) {
             let mut empty = true;
             for found in resolve(&address).await {
                 match self.ask(&found).await? {
-                    Asked::Joined(joined) => {
+                    JoinReply::Joined(joined) => {
                         if !self.addresses.contains(&address) {
                             tracing::warn!(
                                 address,
@@ -168,11 +162,11 @@ impl Seeker<'_> {
                         }
                         return Ok(Ok(joined));
                     }
-                    Asked::Empty => {
+                    JoinReply::Empty => {
                         let text = "its folder is empty as well; the first node of `cluster.join` founds the cluster";
                         round.reason = format!("{address}: {text}");
                     }
-                    Asked::Other(reason) => {
+                    JoinReply::Other(reason) => {
                         empty = false;
                         round.reason = format!("{address}: {reason}");
                     }
@@ -185,20 +179,20 @@ impl Seeker<'_> {
         Ok(Err(round))
     }
 
-    async fn ask(&self, address: &str) -> Result<Asked, JoinError> {
+    async fn ask(&self, address: &str) -> Result<JoinReply, JoinError> {
         let request = codec::encode(&Request { ask: Some(PeerRequest::Join(self.join.clone())) });
-        let reply = match self.peers.ask_addr(address, request, JOIN_PATIENCE).await {
-            Err(AskError::Declined(Declined { code: EMPTY, .. })) => return Ok(Asked::Empty),
+        let reply = match self.peers.ask_addr(address, request, JOIN_TIMEOUT).await {
+            Err(AskError::Declined(Declined { code: EMPTY, .. })) => return Ok(JoinReply::Empty),
             reply => reply.map_err(failed).and_then(|reply| read_reply(&reply)),
         };
         Ok(match reply {
-            Ok(PeerResponse::Joined(joined)) => Asked::Joined(joined),
+            Ok(PeerResponse::Joined(joined)) => JoinReply::Joined(joined),
             Ok(PeerResponse::Refused(refusal)) => match refusal.read() {
                 Refusal::Invalid(failure) => return Err(JoinError::Refused(failure.message)),
-                refusal => Asked::Other(refusal.to_string()),
+                refusal => JoinReply::Other(refusal.to_string()),
             },
-            Ok(_) => Asked::Other("the answer is of another kind".to_owned()),
-            Err(error) => Asked::Other(error.to_string()),
+            Ok(_) => JoinReply::Other("unexpected response type".to_owned()),
+            Err(error) => JoinReply::Other(error.to_string()),
         })
     }
 }
@@ -210,14 +204,14 @@ fn founds(own: &str, addresses: &[String], empty: &BTreeSet<String>) -> bool {
     addresses.first().is_none_or(|first| first == own) && others.all(|address| empty.contains(address))
 }
 
-/// All addresses that a host name stands for; the name itself while it stands for none.
+/// Resolves a host name to all its addresses. Returns the name itself if it does not resolve.
 pub(super) async fn resolve(address: &str) -> Vec<String> {
     let found = tokio::net::lookup_host(address).await.map(|found| found.map(|found| found.to_string()).collect());
     found.ok().filter(|found: &Vec<_>| !found.is_empty()).unwrap_or_else(|| vec![address.to_owned()])
 }
 
 /// Admits a node: obtains its id from the meta group and returns the members.
-pub(crate) async fn welcome(engine: &Engine, join: Join) -> Result<Joined, Refusal> {
+pub(crate) async fn admit_node(engine: &Engine, join: Join) -> Result<Joined, Refusal> {
     if engine.cluster().wanted().cluster.cluster_id.is_empty() {
         // The cluster is being founded, or this node has not learned of it yet. The joining node retries after this refusal.
         return Err(Refusal::NotLeader);
@@ -255,12 +249,11 @@ fn refusal_of(error: EngineError) -> Refusal {
     }
 }
 
-/// Gives an order to the meta group.
 pub(crate) async fn meta(engine: &Engine, action: MetaAction) -> Result<Answer, EngineError> {
     engine.order_in(PartitionId::META, Body::Meta(MetaOrder::new(action))).await
 }
 
-/// Makes the cluster of a founding node known to its meta group; nothing happens when it is.
+/// Records a new cluster in its meta group. Repeating the call has no effect.
 pub async fn found(
     engine: &Engine,
     cluster_id: &str,
@@ -293,7 +286,7 @@ mod tests {
 
     /// The refusal must be retryable, because a final one would stop the joining node.
     #[tokio::test]
-    async fn who_asks_before_the_cluster_is_founded_may_ask_again() {
+    async fn join_before_founding_gets_retryable_refusal() {
         let registry = Registry::builder().build();
         let (driver, events) = DriverHandle::new(16);
         let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
@@ -301,13 +294,13 @@ mod tests {
         let cluster = Cluster::new(NodeId(1));
         cluster.leads(PartitionId::META, 1, Some(NodeId(1)));
         let engine = Engine::new(registry, driver, host.handle(), 1, retention, cluster, None);
-        assert_eq!(welcome(&engine, Join::default()).await.unwrap_err(), Refusal::NotLeader);
-        assert!(events.events.try_recv().is_err(), "there is nobody to ask");
+        assert_eq!(admit_node(&engine, Join::default()).await.unwrap_err(), Refusal::NotLeader);
+        assert!(events.events.try_recv().is_err(), "the request must not reach the driver");
     }
 
-    /// A node that was killed between its first two orders forgot how many replicas it was told to keep.
+    /// A founder may be killed between founding the cluster and storing the setting.
     #[tokio::test]
-    async fn the_founder_sets_the_replication_factor_until_it_is_set() {
+    async fn founder_sets_replication_factor_if_missing() {
         let registry = Registry::builder().build();
         let (driver, events) = DriverHandle::new(16);
         let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
@@ -344,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_founds_and_only_when_there_is_no_cluster() {
+    fn first_node_founds_only_if_all_are_empty() {
         let list = |addresses: &[&str]| addresses.iter().map(|address| (*address).to_owned()).collect::<Vec<_>>();
         let all = list(&["a:1", "b:1", "c:1"]);
         for (own, addresses, empty, expected) in [
@@ -352,7 +345,7 @@ mod tests {
             ("a:1", all.clone(), list(&["b:1", "c:1"]), true),
             ("b:1", all.clone(), list(&["a:1", "c:1"]), false),
             ("d:1", all.clone(), all.clone(), false),
-            // One that does not answer may be of a cluster.
+            // A silent node may belong to a cluster.
             ("a:1", all.clone(), list(&["b:1"]), false),
             ("a:1", all, list(&[]), false),
             ("a:1", list(&["a:1"]), list(&[]), true),
@@ -364,14 +357,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn names_are_looked_up() {
+    async fn resolve_returns_addresses_or_name() {
         assert_eq!(resolve("127.0.0.7:9").await, ["127.0.0.7:9"]);
         assert!(resolve("localhost:9").await.iter().all(|found| found.ends_with(":9") && !found.starts_with("local")));
         assert_eq!(resolve("nowhere").await, ["nowhere"]);
     }
 
     #[tokio::test]
-    async fn callers_are_remembered_up_to_a_bound() {
+    async fn callers_are_bounded() {
         let callers = Callers::default();
         for number in 0..2 * CALLERS_MAX {
             callers.add(format!("a:{number}"));

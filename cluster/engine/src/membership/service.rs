@@ -12,7 +12,7 @@ use bytes::Bytes;
 use metrics::{Counter, counter};
 use tokio::time::Instant;
 
-use super::join::{self, Callers};
+use super::join::{self, Callers, EMPTY};
 use crate::cluster::wire::{Addresses, PeerRequest, PeerResponse, Reply, Request, WireRefusal};
 use crate::cluster::{Claim, Unreached};
 use crate::driver::{DriverHandle, PeerInput, decode_frame};
@@ -20,21 +20,17 @@ use crate::engine::Engine;
 use crate::health::{Health, Phase};
 use crate::transport::transfer;
 
-/// A request that is not understood: of a build that this one does not know.
+/// Codes of declined requests. [`EMPTY`] is the fourth.
 const NOT_UNDERSTOOD: u32 = 1;
-/// Only members may ask this.
 const NOT_A_MEMBER: u32 = 2;
-/// The node is starting.
 const NOT_READY: u32 = 3;
-/// The folder of the node is empty: it looks for a cluster itself.
-pub(super) const EMPTY: u32 = 4;
 
 /// Handles incoming traffic from other nodes.
 #[derive(Clone)]
 pub struct PeerService {
     driver: DriverHandle,
     health: Health,
-    /// Whether the folder of this node is of no cluster yet.
+    /// Whether this node's folder belongs to no cluster yet.
     empty: Arc<AtomicBool>,
     callers: Callers,
     /// Set when the node is ready.
@@ -44,26 +40,23 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    /// For a node whose folder is `empty` until [`PeerService::settle`].
     pub fn new(driver: DriverHandle, health: Health, empty: bool) -> Self {
         let empty = Arc::new(AtomicBool::new(empty));
         let dropped = counter!("abide_raft_messages_dropped_total", "reason" => Dropped::Full.label());
         Self { driver, health, empty, callers: Callers::default(), engine: Arc::default(), dropped }
     }
 
-    /// Nodes of a cluster that take this one for one of theirs, although its folder is empty.
     pub fn callers(&self) -> &Callers {
         &self.callers
     }
 
-    /// From now on the folder is one of a cluster.
+    /// Records that the folder now belongs to a cluster.
     pub fn settle(&self) {
         self.empty.store(false, Ordering::Release);
     }
 
-    /// From now on requests are answered.
+    /// Starts serving requests.
     pub fn open(&self, engine: Engine) {
-        // It is opened once.
         let _ = self.engine.set(engine);
     }
 
@@ -71,16 +64,16 @@ impl PeerService {
         let decline = |code, message: &str| Declined { code, message: message.to_owned() };
         let request: Request =
             codec::decode("a request", &request).map_err(|error| decline(NOT_UNDERSTOOD, &error.to_string()))?;
-        let ask = request.ask.ok_or_else(|| decline(NOT_UNDERSTOOD, "the request is of an unknown kind"))?;
+        let ask = request.ask.ok_or_else(|| decline(NOT_UNDERSTOOD, "unknown request type"))?;
         if self.empty.load(Ordering::Acquire) {
             return Err(decline(EMPTY, "the node belongs to no cluster yet"));
         }
         let engine = self.engine.get().ok_or_else(|| decline(NOT_READY, "the node is starting"))?;
         match ask {
-            PeerRequest::Join(join) => Ok(join::welcome(engine, join)
+            PeerRequest::Join(join) => Ok(join::admit_node(engine, join)
                 .await
                 .map_or_else(|refusal| PeerResponse::Refused(WireRefusal::from(refusal)), PeerResponse::Joined)),
-            _ if !from.member => Err(decline(NOT_A_MEMBER, "only members of the cluster may ask this")),
+            _ if !from.member => Err(decline(NOT_A_MEMBER, "only members of the cluster may send this request")),
             PeerRequest::Meet(Addresses { nodes }) => {
                 engine.cluster().locate(&nodes);
                 Ok(PeerResponse::Met(Addresses { nodes: engine.cluster().told_addresses() }))
@@ -114,7 +107,7 @@ impl Service for PeerService {
         match transfer::receive(&self.driver, header, parts).await {
             Ok(()) => Ok(Bytes::new()),
             Err(reason) => {
-                tracing::warn!(%reason, "a snapshot was not taken");
+                tracing::warn!(%reason, "rejected a snapshot");
                 Err(Declined { code: NOT_UNDERSTOOD, message: reason.to_string() })
             }
         }
@@ -143,7 +136,7 @@ impl Service for PeerService {
 
     fn banned(&self, by: u32) {
         if self.health.phase() < Phase::Removed {
-            tracing::error!(by = %NodeId(by), "this node was removed from its cluster; it takes no requests any more");
+            tracing::error!(by = %NodeId(by), "this node was removed from its cluster and no longer accepts requests");
             self.health.enter(Phase::Removed);
         }
     }
@@ -161,7 +154,7 @@ impl Service for PeerService {
                 if engine.cluster().claimed(Claim { cluster_id, by, address, meant, at }) {
                     tracing::error!(
                         cluster, %by, %remote, %meant,
-                        "a node of another cluster takes this one for one of its own; `abide cluster status` says what to do"
+                        "a node of another cluster expects one of its members here; see `abide cluster status`"
                     );
                 }
             }

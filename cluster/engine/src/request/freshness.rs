@@ -4,25 +4,22 @@ use std::time::Duration;
 
 use abide_model::protocol::Header;
 
-/// How new.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// It sees everything that was acknowledged before it began: the leader is asked how far that is.
+    /// Sees all writes acknowledged before the read began. The leader confirms the index.
     Linear,
-    /// It sees everything that was acknowledged up to so long before it began; asks the leader when the replica is not
-    /// known to be that new.
+    /// Sees all writes acknowledged at least this long before the read began. Contacts the leader only if the replica
+    /// may be older.
     Bounded(Duration),
-    /// It sees some state that once was, however old.
+    /// Sees the replica's current state, however old.
     Stale,
 }
 
-/// A header value that says nothing of the kind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` does not say how new a read has to be; `linear`, `stale` and `bounded=500ms` do")]
+#[error("`{0}` is not a read mode; use `linear`, `stale` or `bounded=500ms`")]
 pub struct UnknownFreshness(String);
 
 impl Freshness {
-    /// The request header.
     pub const HEADER: &'static str = "x-abide-read";
 
     /// Parses the requested freshness. Returns `None` if the header is absent, in which case the leader answers.
@@ -50,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_say_how_new() {
+    fn freshness_header_is_parsed() {
         let of = |value: &str| Freshness::of_headers(&[Header { key: "X-Abide-Read".into(), value: value.into() }]);
         assert_eq!(of("linear"), Ok(Some(Freshness::Linear)));
         assert_eq!(of("stale"), Ok(Some(Freshness::Stale)));

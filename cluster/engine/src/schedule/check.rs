@@ -11,10 +11,10 @@ use super::{Schedule, When};
 use crate::request::EngineError;
 
 impl Schedule {
-    /// The definition that is persisted, without the time at which it is due first.
+    /// Returns the rule and the definition to store, without its first due time.
     ///
     /// # Errors
-    /// [`EngineError::Invalid`] that points at what is wrong. Whether the handler exists is not looked at.
+    /// Returns [`EngineError::Invalid`] with the cause. It does not check that the handler exists.
     pub fn definition(&self, now: Millis) -> Result<(Spec, ScheduleDefinition), EngineError> {
         check_name(&self.name)?;
         if let Some(fault) = &self.fault {
@@ -48,7 +48,7 @@ impl Schedule {
         Ok((spec, definition))
     }
 
-    /// Whether `known` is what this describes, however it is written. A period without a beginning agrees with any.
+    /// Returns whether this schedule is equivalent to `known`. A period without a start matches any start.
     pub(crate) fn describes(&self, known: &ScheduleDefinition, now: Millis) -> Result<bool, EngineError> {
         let (_, own) = self.continuing(known, now)?.definition(now)?;
         let ScheduleDefinition { first_due, create_only, paused, .. } = *known;
@@ -67,7 +67,7 @@ impl Schedule {
     }
 
     fn spec(&self, now: Millis) -> Result<Spec, EngineError> {
-        let only = |field: &str, of: &str| invalid(format!("`{field}` goes with `{of}` only; leave it out"));
+        let only = |field: &str, of: &str| invalid(format!("`{field}` requires `{of}`; leave it out"));
         if self.zone.is_some() && !matches!(self.when, When::Cron(_)) {
             return Err(only("zone", "cron"));
         }
@@ -92,7 +92,7 @@ impl Schedule {
 
     fn check_headers(&self) -> Result<(), EngineError> {
         let bytes: usize = self.headers.iter().map(|header| header.key.len() + header.value.len()).sum();
-        // Each run gets headers of its own.
+        // Leave room for the headers that each run adds.
         let count = self.headers.len() + PLATFORM_HEADERS.len();
         if count > limits::HEADERS_MAX || bytes > limits::HEADER_BYTES_MAX / 2 {
             return Err(invalid(format!(
@@ -105,27 +105,24 @@ impl Schedule {
             let name = &header.key;
             if http::HeaderName::from_lowercase(name.as_bytes()).is_err() {
                 return Err(invalid(format!(
-                    "`{name}` is not a name of a header: write lower-case letters, digits and -"
+                    "`{name}` is not a valid header name: use lower-case letters, digits and -"
                 )));
             }
             if PLATFORM_HEADERS.contains(&name.as_str()) {
                 return Err(invalid(format!("the header `{name}` is set for each run; leave it out")));
             }
             if http::HeaderValue::from_str(&header.value).is_err() {
-                return Err(invalid(format!(
-                    "the value of the header `{name}` has characters that headers cannot have"
-                )));
+                return Err(invalid(format!("the value of the header `{name}` contains invalid characters")));
             }
         }
         Ok(())
     }
 }
 
-/// # Errors
-/// When no schedule can have this name.
+/// Checks that a schedule's name is printable, not blank and not too long.
 pub fn check_name(name: &str) -> Result<(), EngineError> {
     if name.trim().is_empty() || name.chars().any(char::is_control) {
-        return Err(invalid("the name of a schedule has printable characters, and at least one"));
+        return Err(invalid("the name of a schedule must be printable and not blank"));
     }
     check_length("name", name.len(), limits::NAME_BYTES_MAX)
 }

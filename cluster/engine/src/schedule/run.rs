@@ -1,4 +1,4 @@
-//! The invocations that schedules make.
+//! Builds the invocations of schedules.
 
 use abide_api::Time;
 use abide_host::admission::{HandlerRequest, admit};
@@ -16,13 +16,12 @@ use bytes::Bytes;
 use crate::random;
 use crate::request::{EngineError, Retention};
 
-/// Headers of a run that the platform sets: the name of its schedule, and the time for which it runs.
+/// Headers that carry each run's schedule name and due time.
 pub(super) const PLATFORM_HEADERS: [&str; 2] = ["x-abide-schedule", "x-abide-scheduled-at"];
 
-/// Makes the invocations of schedules.
 pub(crate) struct Runner {
     registry: Registry,
-    /// How long results are kept where the handler does not say.
+    /// The default for handlers that set none.
     retention: Retention,
 }
 
@@ -31,10 +30,7 @@ impl Runner {
         Self { registry, retention }
     }
 
-    /// The run of a schedule for the time `at`.
-    ///
-    /// # Errors
-    /// [`EngineError`] when there is no such handler, or it cannot be invoked in this way.
+    /// Builds the invocation for the due time `at`. Fails if the handler is unknown or cannot be scheduled.
     pub(crate) fn run(
         &self,
         definition: &ScheduleDefinition,
@@ -58,9 +54,9 @@ impl Runner {
             headers.push(Header { key: key.into(), value });
         }
         let (key, input) = (key.clone(), input.clone());
-        let wish = HandlerRequest { key, input, headers, attachable: true, ..HandlerRequest::default() };
+        let request = HandlerRequest { key, input, headers, attachable: true, ..HandlerRequest::default() };
         let options = descriptor.options_of(index);
-        let admitted = admit(&*executable, index, &options, wish, self.retention, now, random::u128);
+        let admitted = admit(&*executable, index, &options, request, self.retention, now, random::u128);
         let (id, invoke) = admitted.map_err(|error| EngineError::Invalid { reason: error.to_string() })?;
         let invoke = Invoke { schedule: name.clone(), ..invoke };
         Ok((id, invoke))
@@ -72,9 +68,9 @@ impl Runner {
         let definition = row.definition.clone().unwrap_or_default();
         let due = Millis(row.due);
         let fire = match definition.spec.parse::<Spec>() {
-            Ok(spec) => self.carry_out(&definition, due, now, plan(&spec, due, now, definition.catch_up())),
+            Ok(spec) => self.build_runs(&definition, due, now, plan(&spec, due, now, definition.catch_up())),
             Err(error) => {
-                let fault = format!("it cannot be told when the schedule is due: {error}; give it another time");
+                let fault = format!("the schedule's rule is invalid: {error}; set a new time");
                 ScheduleFire { due: due.0, skipped: 1, fault, ..ScheduleFire::default() }
             }
         };
@@ -84,7 +80,7 @@ impl Runner {
         fire
     }
 
-    fn carry_out(&self, definition: &ScheduleDefinition, due: Millis, now: Millis, plan: Plan) -> ScheduleFire {
+    fn build_runs(&self, definition: &ScheduleDefinition, due: Millis, now: Millis, plan: Plan) -> ScheduleFire {
         let next = plan.next.map_or(0, |next| next.0);
         let runs: Result<Vec<Invoke>, EngineError> =
             plan.runs.iter().map(|at| self.run(definition, *at, now).map(|(_, invoke)| invoke)).collect();
@@ -98,7 +94,6 @@ impl Runner {
     }
 }
 
-/// An order about a schedule.
 pub(crate) fn order(id: ScheduleId, action: ScheduleAction) -> Command {
     let id = Bytes::copy_from_slice(&id.to_bytes());
     Command::new(Body::Schedule(Box::new(ScheduleOrder { id, action: Some(action), edit: None })))

@@ -52,7 +52,7 @@ fn fire(row: &ScheduleRow, now: Millis) -> ScheduleFire {
 }
 
 #[test]
-fn a_run_is_a_complete_invocation() {
+fn fire_builds_complete_invocation() {
     let due = Millis(NOW.0 - 100);
     let fire = fire(&row(&nightly().header("X-Tenant", "a"), due), NOW);
     assert_eq!((fire.due, fire.skipped, fire.fault.as_str()), (due.0, 0, ""));
@@ -71,7 +71,7 @@ fn a_run_is_a_complete_invocation() {
 }
 
 #[test]
-fn a_run_has_the_priority_of_its_headers() {
+fn run_takes_priority_from_headers() {
     let class = |schedule: &Schedule| {
         let run = fire(&row(schedule, NOW), NOW).runs.pop()?;
         Some(run.target.unwrap().class())
@@ -97,7 +97,7 @@ fn missed_runs_have_their_own_ids_and_times() {
 
 /// The failed run is reported, and the schedule continues.
 #[test]
-fn a_handler_that_is_gone_is_a_fault() {
+fn fire_with_invalid_target_reports_fault() {
     for (schedule, fault) in [
         (nightly().call("Raport", "make"), "service `Raport` not found"),
         (nightly().call("Report", "mak"), "handler `mak` not found in service `Report`"),
@@ -111,25 +111,25 @@ fn a_handler_that_is_gone_is_a_fault() {
 }
 
 #[test]
-fn a_rule_that_cannot_be_read_is_a_fault() {
+fn fire_with_invalid_rule_reports_fault() {
     let mut row = row(&nightly(), NOW);
     for spec in ["", "cron", "every 0s from 0", "at never", "moon full", "\u{0}"] {
         row.definition.as_mut().unwrap().spec = spec.into();
         let fire = fire(&row, NOW);
         assert_eq!((fire.due, fire.runs.len(), fire.next), (NOW.0, 0, 0), "{spec}");
-        assert!(fire.fault.contains("it cannot be told when the schedule is due"), "{spec}: {}", fire.fault);
+        assert!(fire.fault.contains("the schedule's rule is invalid"), "{spec}: {}", fire.fault);
     }
     row.definition = None;
     assert!(!fire(&row, NOW).fault.is_empty());
 }
 
 #[test]
-fn a_schedule_is_known_again_however_it_is_written() {
+fn describes_ignores_spelling() {
     let known = |schedule: &Schedule| schedule.definition(NOW).unwrap().1;
     let later = NOW.plus(1_000);
     let same = nightly().zone("europe/berlin");
     assert!(same.describes(&known(&nightly()), later).unwrap());
-    assert!(nightly().paused().describes(&known(&nightly()), later).unwrap(), "pausing is an operator's");
+    assert!(nightly().paused().describes(&known(&nightly()), later).unwrap(), "the pause state is ignored");
     for other in [nightly().zone("UTC"), nightly().input(&3), nightly().key("other"), nightly().overlap(Overlap::Skip)]
     {
         assert!(!other.describes(&known(&nightly()), later).unwrap(), "{other:?}");
@@ -142,7 +142,7 @@ fn a_schedule_is_known_again_however_it_is_written() {
 }
 
 #[test]
-fn a_definition_can_be_taken_apart_and_put_together() {
+fn definition_round_trips() {
     let header = nightly().header("X-A", "b").catch_up(CatchUp::One).paused();
     let single = Schedule::at("once", "2027-01-01T00:00:00Z").call("Sweeper", "sweep").overlap(Overlap::CancelOther);
     for schedule in [header, single, Schedule::every("e", "1h30m").call("Sweeper", "sweep")] {
@@ -153,7 +153,7 @@ fn a_definition_can_be_taken_apart_and_put_together() {
 }
 
 #[test]
-fn faults_of_a_declaration() {
+fn invalid_definition_names_cause() {
     struct Broken;
     impl Serialize for Broken {
         fn serialize<S: serde::Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
@@ -163,9 +163,9 @@ fn faults_of_a_declaration() {
     for (schedule, message) in [
         (nightly().input(&Broken), "the input cannot be encoded as JSON: no bytes"),
         (Schedule::cron("a", "@daily"), "a schedule needs a `service` and a `handler` to invoke"),
-        (Schedule::cron(" ", "@daily").call("a", "b"), "the name of a schedule has printable characters"),
+        (Schedule::cron(" ", "@daily").call("a", "b"), "the name of a schedule must be printable"),
         (Schedule::cron("n".repeat(300), "@daily").call("a", "b"), "the name of the schedule is longer than 256 bytes"),
-        (Schedule::every("a", "1s").zone("UTC").call("a", "b"), "`zone` goes with `cron` only"),
+        (Schedule::every("a", "1s").zone("UTC").call("a", "b"), "`zone` requires `cron`"),
         (Schedule::cron("a", "* * * *").call("a", "b"), "there are 4 fields"),
     ] {
         match schedule.definition(NOW) {
@@ -176,7 +176,7 @@ fn faults_of_a_declaration() {
 }
 
 #[test]
-fn the_times_to_come_begin_with_the_one_that_is_due() {
+fn upcoming_starts_with_stored_due_time() {
     let details = |row: ScheduleRow| ScheduleDetails { id: ScheduleId::of("nightly"), row: row.into() };
     let mut row = row(&nightly(), Millis(NOW.0 + 500));
     let times = |row: &ScheduleRow| -> Vec<String> {

@@ -15,7 +15,6 @@ use crate::request::EngineError;
 pub enum ScheduleWrite {
     /// Creates or replaces the schedule.
     Put {
-        /// The whole schedule.
         schedule: Schedule,
         /// Refuses to replace a schedule.
         create_only: bool,

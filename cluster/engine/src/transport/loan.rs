@@ -22,11 +22,11 @@ use crate::driver::{AttemptEvent, Lender, Loan};
 use crate::tasks::Tasks;
 
 /// An attempt may take as long as its flow.
-const RUN_PATIENCE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// How long the other end may take to note what it is told.
-const NOTE_PATIENCE: Duration = Duration::from_secs(10);
-/// News may arrive before the attempt does: how often they are told again, and how long after.
-const EARLY_TIMES: u32 = 50;
+const RUN_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// Time the other node has to acknowledge a batch.
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum retries for events that arrive before their attempt.
+const EARLY_RETRIES_MAX: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(20);
 /// Bytes after which a batch is closed.
 const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
@@ -36,7 +36,6 @@ pub fn over(transport: Transport, runtime: Handle, node: NodeId) -> Lender {
     lender(runtime.into(), Arc::new(transport), node)
 }
 
-/// Lends attempts in tasks of `runtime`, for the leader `node`.
 pub(crate) fn lender(runtime: Tasks, asker: Arc<dyn Asker>, node: NodeId) -> Lender {
     Arc::new(move |to, Loan { start, mut news }| {
         let asker = Arc::clone(&asker);
@@ -45,36 +44,36 @@ pub(crate) fn lender(runtime: Tasks, asker: Arc<dyn Asker>, node: NodeId) -> Len
         runtime.spawn(async move {
             tokio::select! {
                 biased;
-                ended = asker.ask(to, run, RUN_PATIENCE) => {
+                ended = asker.ask(to, run, RUN_TIMEOUT) => {
                     if let Err(error) = ended {
-                        tracing::warn!(invocation = %id, node = %to, %error, "an attempt that was lent is lost");
+                        tracing::warn!(invocation = %id, node = %to, %error, "lost a lent attempt");
                     }
                 }
-                () = pass_on(&*asker, to, id, attempt, &mut news) => {}
+                () = forward_events(&*asker, to, id, attempt, &mut news) => {}
             }
         });
     })
 }
 
-/// Passes news on until the attempt is over, or its borrower does not take them.
-async fn pass_on(
+/// Forwards events until the attempt ends or its borrower refuses them.
+async fn forward_events(
     asker: &dyn Asker,
     to: NodeId,
     id: InvocationId,
     attempt: u32,
     news: &mut mpsc::Receiver<AttemptEvent>,
 ) {
-    let mut early = EARLY_TIMES;
-    while let Some(batch) = gather(news, wire_news).await {
-        let told = AttemptNews { id: Bytes::copy_from_slice(&id.to_bytes()), attempt, news: batch };
+    let mut early = EARLY_RETRIES_MAX;
+    while let Some(batch) = gather(news, wire_event).await {
+        let events = AttemptNews { id: Bytes::copy_from_slice(&id.to_bytes()), attempt, news: batch };
         loop {
-            match asker.ask(to, Request { ask: Some(PeerRequest::AttemptEvent(told.clone())) }, NOTE_PATIENCE).await {
+            match asker.ask(to, Request { ask: Some(PeerRequest::AttemptEvent(events.clone())) }, ACK_TIMEOUT).await {
                 Ok(PeerResponse::Noted(_)) => break,
                 Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::NotFound && early > 0 => {
                     early -= 1;
                     tokio::time::sleep(PAUSE).await;
                 }
-                // It never got there.
+                // The batch was not delivered, so retrying is safe.
                 Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::Overloaded => {
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -85,7 +84,7 @@ async fn pass_on(
     }
 }
 
-fn wire_news(news: AttemptEvent) -> (WireNews, usize) {
+fn wire_event(news: AttemptEvent) -> (WireNews, usize) {
     match news {
         AttemptEvent::Entry { index, entry } => {
             let bytes = entry.payload.len();
@@ -95,8 +94,8 @@ fn wire_news(news: AttemptEvent) -> (WireNews, usize) {
     }
 }
 
-/// Passes on what a borrowed attempt does until it ends on either side.
-pub(crate) async fn give_back(
+/// Forwards a borrowed attempt's commands until either side ends it.
+pub(crate) async fn forward_commands(
     asker: &dyn Asker,
     lender: NodeId,
     partition: PartitionId,
@@ -113,9 +112,9 @@ pub(crate) async fn give_back(
         let id = Bytes::copy_from_slice(&id.to_bytes());
         let deeds = AttemptCommands { partition: partition.0, id, attempt, commands };
         loop {
-            match asker.ask(lender, Request { ask: Some(PeerRequest::Deeds(deeds.clone())) }, NOTE_PATIENCE).await {
+            match asker.ask(lender, Request { ask: Some(PeerRequest::Deeds(deeds.clone())) }, ACK_TIMEOUT).await {
                 Ok(PeerResponse::Noted(_)) => break,
-                // It never got there.
+                // The batch was not delivered, so retrying is safe.
                 Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::Overloaded => {
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -154,14 +153,14 @@ mod tests {
     const ID: InvocationId = InvocationId { partition_key: PartitionKey(0), unique: 7 };
     const OTHER: NodeId = NodeId(2);
 
-    /// A node that answers as it is told to, and notes everything else.
+    /// A node that returns scripted responses and then acknowledges everything.
     #[derive(Default)]
-    struct Other {
+    struct ScriptedPeer {
         answers: Mutex<VecDeque<Result<PeerResponse, AskFailed>>>,
         asked: Mutex<Vec<PeerRequest>>,
     }
 
-    impl Asker for Other {
+    impl Asker for ScriptedPeer {
         fn ask(
             &self,
             _: NodeId,
@@ -174,13 +173,13 @@ mod tests {
         }
     }
 
-    impl Other {
+    impl ScriptedPeer {
         fn answering(answers: impl Into<VecDeque<Result<PeerResponse, AskFailed>>>) -> Self {
             Self { answers: Mutex::new(answers.into()), ..Self::default() }
         }
 
-        /// Indexes of the entries in each batch that it was told.
-        fn told(&self) -> Vec<Vec<u32>> {
+        /// Returns the entry indexes of each received batch.
+        fn events(&self) -> Vec<Vec<u32>> {
             let asked = self.asked.lock().unwrap();
             let batches = asked.iter().map(|ask| match ask {
                 PeerRequest::AttemptEvent(news) => news.news.iter().map(|news| news.index).collect(),
@@ -202,22 +201,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn news_that_come_too_early_are_told_again_and_the_order_stays() {
+    async fn early_events_are_resent_in_order() {
         let (sender, mut news) = mpsc::channel(8);
         for (index, bytes) in [(1, 1), (2, BATCH_BYTES_SOFT_MAX), (3, 1)] {
             sender.try_send(entry(index, bytes)).unwrap();
         }
         drop(sender);
-        let other = Other::answering([refused(Refusal::NotFound), refused(Refusal::Overloaded)]);
-        pass_on(&other, OTHER, ID, 1, &mut news).await;
-        assert_eq!(other.told(), [vec![1, 2], vec![1, 2], vec![1, 2], vec![3]], "batches end by their bytes");
+        let other = ScriptedPeer::answering([refused(Refusal::NotFound), refused(Refusal::Overloaded)]);
+        forward_events(&other, OTHER, ID, 1, &mut news).await;
+        assert_eq!(other.events(), [vec![1, 2], vec![1, 2], vec![1, 2], vec![3]], "batches end by their bytes");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_attempt_that_is_not_known_any_more_ends_the_loan() {
+    async fn loan_ends_when_borrower_lost_attempt() {
         let (sender, mut news) = mpsc::channel(8);
         sender.try_send(entry(1, 1)).unwrap();
-        let other = Other::answering([Ok(PeerResponse::Noted(true)), refused(Refusal::NotFound)]);
+        let other = ScriptedPeer::answering([Ok(PeerResponse::Noted(true)), refused(Refusal::NotFound)]);
         let later = async {
             tokio::time::sleep(PAUSE).await;
             sender.try_send(entry(2, 1)).unwrap();
@@ -225,23 +224,23 @@ mod tests {
         };
         tokio::join!(
             async {
-                pass_on(&other, OTHER, ID, 1, &mut news).await;
+                forward_events(&other, OTHER, ID, 1, &mut news).await;
                 news.close();
             },
             later
         );
-        assert_eq!(other.told(), [vec![1], vec![2]]);
+        assert_eq!(other.events(), [vec![1], vec![2]]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn deeds_wait_for_room_and_end_with_the_connection() {
+    async fn commands_retry_on_overload_and_stop_on_disconnect() {
         let append =
             |attempt| Body::Append(Append { id: Bytes::copy_from_slice(&ID.to_bytes()), attempt, ..Append::default() });
         let (sender, deeds) = mpsc::channel(8);
         sender.try_send(append(1)).unwrap();
         let lost = Err(AskFailed::Unknown("the connection is gone".into()));
-        let other = Other::answering([refused(Refusal::Overloaded), Ok(PeerResponse::Noted(true)), lost]);
-        let giving = give_back(&other, NodeId(1), PartitionId(0), ID, 1, deeds);
+        let other = ScriptedPeer::answering([refused(Refusal::Overloaded), Ok(PeerResponse::Noted(true)), lost]);
+        let giving = forward_commands(&other, NodeId(1), PartitionId(0), ID, 1, deeds);
         let doing = async {
             tokio::time::sleep(2 * PAUSE).await;
             sender.try_send(append(1)).unwrap();

@@ -19,14 +19,12 @@ use crate::cluster::wire::SnapshotHeader;
 use crate::driver::{DriverHandle, Exported, Load, Loaded, PeerInput, Sending, SnapshotSender};
 use crate::tasks;
 
-/// Bytes of rows that are read at once.
 const PAGE_BYTES: usize = 1 << 20;
-/// Parts that are made ahead of the network.
+/// Parts that are built ahead of sending.
 const PARTS_AHEAD: usize = 2;
-/// How long it takes until a snapshot that did not arrive is sent again: it may be large, and the reason may last.
+/// Delay before a failed transfer is repeated. The snapshot may be large, and the cause may persist.
 pub(crate) const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-/// A part on its way.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct WirePart {
     #[prost(string, tag = "1")]
@@ -41,22 +39,19 @@ struct WirePart {
     content: Bytes,
 }
 
-/// Why a snapshot did not arrive.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TransferError {
-    #[error("it does not decode: {0}")]
+    #[error("malformed snapshot: {0}")]
     Malformed(String),
-    #[error(
-        "it is of no use here, or an earlier one is still being loaded or removed; it is sent again if it is needed"
-    )]
+    #[error("the snapshot is not needed, or an earlier one is still being loaded or removed")]
     NotWanted,
-    #[error("the node has too much to do; it is sent again")]
+    #[error("the node is overloaded; the leader will retry")]
     Busy,
-    #[error("it was cut off: {0}")]
+    #[error("the transfer was interrupted: {0}")]
     Cut(String),
     #[error("a part is damaged: {0}")]
     Damaged(#[from] abide_snapshot::PartError),
-    #[error("its rows cannot be written: {0}")]
+    #[error("cannot write the rows: {0}")]
     Storage(#[from] abide_storage::StorageError),
     #[error("the node is stopping")]
     Stopping,
@@ -71,10 +66,10 @@ pub fn sender(runtime: tokio::runtime::Handle, transport: Transport) -> Snapshot
             let (partition, replica) = (exported.partition, message.to);
             let sent = send(&transport, message, exported).await;
             if let Err(reason) = &sent {
-                tracing::warn!(%partition, to = %ReplicaId::from_u64(replica), reason, "a snapshot did not arrive");
+                tracing::warn!(%partition, to = %ReplicaId::from_u64(replica), reason, "snapshot transfer failed");
                 tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
             }
-            // A replica that does not lead any more does not listen.
+            // The receiver is gone if the replica lost leadership.
             let _ = arrived.send(sent.is_ok());
         });
     })
@@ -97,7 +92,7 @@ async fn send(transport: &Transport, message: abide_partition::Message, exported
     sent.map(drop).map_err(|error| error.to_string())
 }
 
-/// A snapshot as it travels, whole: its header and its parts.
+/// Encodes a whole snapshot as its header and parts.
 #[cfg(feature = "testing")]
 pub(crate) fn packed(message: abide_partition::Message, exported: &Exported) -> (Bytes, Result<Vec<Bytes>, String>) {
     let header = codec::encode(&SnapshotHeader { partition: exported.partition.0, message: Some(message) });
@@ -109,7 +104,7 @@ pub(crate) fn packed(message: abide_partition::Message, exported: &Exported) -> 
     (header, read.map(|()| parts))
 }
 
-/// Cuts the exported rows into parts until `give` wants no more.
+/// Splits the exported rows into parts. Fails if `give` returns `false`.
 pub(crate) fn read_parts(exported: &Exported, mut give: impl FnMut(Part) -> bool) -> Result<(), String> {
     // The lock is held for one page only: `give` waits for the network, and other followers read the same export.
     let rows = || exported.rows.lock().unwrap_or_else(PoisonError::into_inner);
@@ -120,13 +115,13 @@ pub(crate) fn read_parts(exported: &Exported, mut give: impl FnMut(Part) -> bool
         if let Some(part) = builder.push(key, &value).map_err(|error| error.to_string())?
             && !give(part)
         {
-            return Err("nobody takes the parts any more".into());
+            return Err("the receiver stopped reading".into());
         }
     }
     if let Some(part) = builder.finish().map_err(|error| error.to_string())?
         && !give(part)
     {
-        return Err("nobody takes the parts any more".into());
+        return Err("the receiver stopped reading".into());
     }
     Ok(())
 }
@@ -145,8 +140,7 @@ fn encode_part(part: Part) -> Bytes {
 fn decode_part(bytes: &Bytes) -> Result<PartReader, TransferError> {
     let part: WirePart =
         codec::decode("a part of a snapshot", bytes).map_err(|error| TransferError::Malformed(error.to_string()))?;
-    let hash: PartHash =
-        part.hash.parse().map_err(|_| TransferError::Malformed("the name of a part is not one".into()))?;
+    let hash: PartHash = part.hash.parse().map_err(|_| TransferError::Malformed("invalid part hash".into()))?;
     let descriptor = PartDescriptor {
         hash,
         raw_bytes: part.raw_bytes,
@@ -198,10 +192,10 @@ pub(crate) async fn receive(driver: &DriverHandle, header: Bytes, mut parts: Par
         loading = blocking(move || loading.add(&part)).await?;
     }
     let Loading { load, .. } = blocking(move || loading.sync()).await?;
-    let (installed, told) = oneshot::channel();
+    let (installed, installation) = oneshot::channel();
     let loaded = Loaded { message: Box::new(message), installed };
     load.loaded.send(loaded).map_err(|_| TransferError::Stopping)?;
-    told.await.map_err(|_| TransferError::NotWanted)
+    installation.await.map_err(|_| TransferError::NotWanted)
 }
 
 async fn blocking<T: Send + 'static>(

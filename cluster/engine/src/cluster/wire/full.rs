@@ -4,19 +4,17 @@ use abide_model::id::NodeId;
 use abide_peer::{Bound, Lasts};
 use prost::Message;
 
-/// A bound that was reached a moment ago, for what the node has for another one.
+/// A queue to `node` that was recently full.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct FullStatus {
-    /// The other one.
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// 1: frames, 2: requests that are answered at once, 3: soon, 4: in a long time.
+    /// 1: frames, 2: immediate requests, 3: short requests, 4: long requests.
     #[prost(uint32, tag = "2")]
     pub kind: u32,
 }
 
 impl FullStatus {
-    /// As much waits for `node` as `bound` lets.
     #[must_use]
     pub fn new(node: NodeId, bound: Bound) -> Self {
         let kind = match bound {
@@ -28,7 +26,7 @@ impl FullStatus {
         Self { node: node.0, kind }
     }
 
-    /// `None` for one of a build that has more of them.
+    /// Returns `None` for a kind from a newer build.
     pub fn bound(self) -> Option<Bound> {
         Some(match self.kind {
             1 => Bound::Frames,
@@ -47,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_are_golden_and_come_back() {
+    fn bounds_are_golden_and_round_trip() {
         let requests = [Lasts::Moment, Lasts::Work, Lasts::Long].map(Bound::Requests);
         for (bound, kind) in [Bound::Frames].into_iter().chain(requests).zip(1..) {
             let full = FullStatus::new(NodeId(3), bound);

@@ -15,18 +15,17 @@ use prost::Message;
 /// A version of a service's code that a node has.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CodeStatus {
-    /// The service.
     #[prost(string, tag = "1")]
     pub service: String,
     /// The version; empty for code without versions.
     #[prost(string, tag = "2")]
     pub version: String,
-    /// Whether new invocations start on it there.
+    /// Whether the node starts new invocations on this version.
     #[prost(bool, tag = "3")]
     pub current: bool,
 }
 
-/// An attempt with everything that it takes to run it.
+/// An attempt with all inputs that the borrower needs.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct WireAttempt {
     /// The node that leads its partition.
@@ -77,7 +76,7 @@ pub(crate) struct AttemptNews {
     pub(crate) news: Vec<WireNews>,
 }
 
-/// One thing that happened to an attempt: an entry that the machine appended, or else the attempt's own is durable.
+/// A journal entry that the machine appended. Without an entry, it reports that the attempt's own entry is durable.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct WireNews {
     #[prost(uint32, tag = "1")]
@@ -125,7 +124,7 @@ impl WireAttempt {
         }
     }
 
-    /// `None` when it is malformed.
+    /// Returns `None` if the message is malformed.
     pub(crate) fn read(self) -> Option<StartAttempt> {
         let Self {
             partition,
@@ -173,7 +172,7 @@ mod tests {
     use abide_model::id::PartitionKey;
 
     #[test]
-    fn an_attempt_survives_the_way() {
+    fn attempt_round_trips() {
         let target = Target {
             service: "Order".into(),
             key: Some("k".into()),
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_numbers_are_golden() {
+    fn loan_messages_are_golden() {
         let wire = WireAttempt {
             lender: 1,
             partition: 2,

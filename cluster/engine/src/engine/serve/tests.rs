@@ -19,33 +19,33 @@ use crate::engine::Others;
 use crate::request::{Accepted, Retention};
 
 /// A stub for tests that send no requests to peers.
-struct Silence;
+struct NoPeers;
 
-impl Asker for Silence {
+impl Asker for NoPeers {
     fn ask(
         &self,
         _: NodeId,
         _: Request,
         _: Duration,
     ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
-        panic!("this node passes nothing on")
+        panic!("this node forwards nothing")
     }
 }
 
 /// A node whose driver is this test.
-struct Desk {
+struct ServeFixture {
     engine: Engine,
     events: Receiver<Event>,
     _host: Host,
 }
 
-impl Desk {
+impl ServeFixture {
     fn new() -> Self {
         let registry = Registry::builder().build();
         let (driver, events) = DriverHandle::new(16);
         let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
         let runtime = tokio::runtime::Handle::current().into();
-        let others = Others { asker: Arc::new(Silence), runtime, leader_patience: Duration::from_secs(30) };
+        let others = Others { asker: Arc::new(NoPeers), runtime, leader_patience: Duration::from_secs(30) };
         let retention = Retention { completed_ms: 0, journal_ms: 0, workflow_ms: 0 };
         let engine = Engine::new(registry, driver, host.handle(), 1, retention, Cluster::new(NodeId(1)), Some(others));
         Self { engine, events: events.events, _host: host }
@@ -70,7 +70,7 @@ impl Desk {
     }
 }
 
-/// A call of a workflow, with the key that the engine of the first node gave to it.
+/// Builds a workflow call with the key that the forwarding node assigned.
 fn run(caller: &str) -> Invoke {
     let id = InvocationId::workflow("Signup", "anna");
     let target = Target {
@@ -86,13 +86,13 @@ fn run(caller: &str) -> Invoke {
 }
 
 #[tokio::test]
-async fn copies_of_a_call_join_and_other_callers_of_a_workflow_do_not() {
-    let desk = Desk::new();
-    let served = [desk.serve(&run("one")), desk.serve(&run("one")), desk.serve(&run("two"))];
-    let calls = desk.queries().await;
+async fn workflow_call_retries_merge_only_per_caller() {
+    let fixture = ServeFixture::new();
+    let served = [fixture.serve(&run("one")), fixture.serve(&run("one")), fixture.serve(&run("two"))];
+    let calls = fixture.queries().await;
     assert_eq!(calls.len(), 2, "one for each caller");
     for call in calls {
-        let Query::PassedOn { since: 5, invoke, responder, .. } = call else { panic!("no look for other copies") };
+        let Query::PassedOn { since: 5, invoke, responder, .. } = call else { panic!("expected a forwarded call") };
         let outcome = Outcome::success(invoke.idempotency_key.clone().unwrap().into());
         responder.send(Ok(Completion { invocation: invoke.id().unwrap(), outcome, expires_at: None })).unwrap();
     }
@@ -102,47 +102,45 @@ async fn copies_of_a_call_join_and_other_callers_of_a_workflow_do_not() {
     }
 }
 
-/// It begins again from the index that it is told, instead of being taken for one that was interrupted.
 #[tokio::test]
-async fn a_call_that_may_have_been_overtaken_is_told_so() {
-    let desk = Desk::new();
-    let served = desk.serve(&run("one"));
-    let Some(Query::PassedOn { forgotten, responder, .. }) = desk.queries().await.pop() else { panic!("no call") };
+async fn overtaken_call_returns_newer_index() {
+    let fixture = ServeFixture::new();
+    let served = fixture.serve(&run("one"));
+    let Some(Query::PassedOn { forgotten, responder, .. }) = fixture.queries().await.pop() else { panic!("no call") };
     forgotten.send(70).unwrap();
     drop(responder);
     assert_eq!(served.await.unwrap(), PeerResponse::Overtaken(70));
 }
 
-/// A leader that took every copy for a first one carried them all out.
 #[tokio::test]
-async fn a_send_that_comes_again_is_looked_for_and_told_as_it_is() {
-    let desk = Desk::new();
+async fn repeated_send_reaches_driver_as_retry() {
+    let fixture = ServeFixture::new();
     let invoke = Invoke { idempotency_key: None, ..run("") };
     let forwarded = Forwarded { partition: 2, invoke: Some(invoke.clone()), repeated: true, since: 5 };
     let accepted = Accepted { invocation: invoke.id().unwrap(), known: true, execute_at: None };
-    for (ask, trusts_tables, told) in [
+    for (ask, trusts_tables, expected) in [
         (PeerRequest::Send(forwarded.clone()), true, Ok(accepted)),
         (PeerRequest::SendAgain(forwarded.clone()), false, Ok(accepted)),
         (PeerRequest::SendAgain(forwarded), false, Err(Refusal::OutcomeUnknown)),
     ] {
-        let engine = desk.engine.clone();
+        let engine = fixture.engine.clone();
         let served = tokio::spawn(async move { engine.serve(ask).await });
         let Some(Query::Send {
             partition: PartitionId(2),
             invoke: sent,
             copy: SendCopy::Retry { since: 5, retained },
             responder,
-        }) = desk.queries().await.pop()
+        }) = fixture.queries().await.pop()
         else {
             panic!("no send")
         };
         assert_eq!((sent, retained), (invoke.clone(), trusts_tables));
-        responder.send(told.clone()).unwrap();
-        let heard = match served.await.unwrap() {
+        responder.send(expected.clone()).unwrap();
+        let response = match served.await.unwrap() {
             PeerResponse::Accepted(accepted) => Ok(accepted.read().unwrap()),
             PeerResponse::Refused(refusal) => Err(refusal.read()),
             other => panic!("{other:?}"),
         };
-        assert_eq!(heard, told);
+        assert_eq!(response, expected);
     }
 }
