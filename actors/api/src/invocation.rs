@@ -2,7 +2,6 @@
 //!
 //! Fields have the names of the matching columns in Restate's `sys_invocation`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 
@@ -10,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{JournalEntry, Signal, Spent, Time, Why, is_default, understood};
+use crate::{Content, Failure, JournalEntry, Signal, Spent, Time, Why, is_default, understood};
 
 /// The status of an invocation, in lifecycle order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
@@ -300,24 +299,6 @@ impl Deref for InvocationDetails {
     }
 }
 
-/// An error with its code.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Failure {
-    /// An HTTP status, or a stable code of Abide without its letters.
-    pub code: u32,
-    /// A human-readable description.
-    pub message: String,
-    /// Additional key-value details.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub metadata: BTreeMap<String, String>,
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "[{}] {}", self.code, self.message)
-    }
-}
-
 /// How an invocation ended, with the value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "result", rename_all = "kebab-case")]
@@ -335,20 +316,6 @@ pub enum Outcome {
         /// The failure.
         failure: Failure,
     },
-}
-
-/// A user value, as text or else as base64. Long values are truncated.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Content {
-    /// The text.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub value: Option<String>,
-    /// The value in base64, if it is not text.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub value_base64: Option<String>,
-    /// Whether the value is truncated.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub value_cut: bool,
 }
 
 /// An invocation that waits and holds a key meanwhile.

@@ -25,6 +25,7 @@ mod letter;
 mod node;
 mod now;
 pub mod openapi;
+mod order;
 mod recording;
 mod route;
 mod schedule;
@@ -33,6 +34,7 @@ mod snapshot;
 mod spent;
 mod state;
 mod time;
+mod value;
 mod why;
 
 pub use abide_model::id::Millis;
@@ -48,6 +50,7 @@ pub use journal::*;
 pub use letter::*;
 pub use node::*;
 pub use now::*;
+pub use order::InvocationOrder;
 pub use recording::*;
 pub use route::*;
 pub use schedule::*;
@@ -56,6 +59,7 @@ pub use snapshot::*;
 pub use spent::*;
 pub use state::*;
 pub use time::{Time, span};
+pub use value::{Content, Failure};
 pub use why::*;
 
 /// An error response.

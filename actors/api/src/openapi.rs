@@ -18,10 +18,16 @@ pub fn admin(version: &str) -> Value {
     let refused = content(schemas.subschema_for::<Refused>().to_value());
     let mut paths = Map::new();
     for route in ROUTES {
-        let mut responses =
-            json!({ "200": { "description": "Done" }, "default": { "description": "Refused", "content": refused } });
-        if let Some(answer) = route.answer {
-            responses["200"]["content"] = content(answer(&mut schemas).to_value());
+        let mut responses = json!({ "default": { "description": "Error", "content": refused } });
+        for (status, about) in route.statuses {
+            let response = &mut responses[status.to_string()];
+            response["description"] = (*about).into();
+            if let Some(answer) = route.answer {
+                response["content"] = content(answer(&mut schemas).to_value());
+            }
+        }
+        if let Some((status, about)) = route.empty_status {
+            responses[status.to_string()] = json!({ "description": about });
         }
         let mut operation = json!({
             "operationId": name(route),
@@ -47,7 +53,13 @@ fn name(route: &Route) -> String {
 fn parameters(route: &Route) -> Vec<Value> {
     let segments = route.path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
     let parameter = |name: &str, place: &str| json!({ "name": name, "in": place, "required": place == "path", "schema": { "type": "string" } });
-    let path = segments.map(|name| parameter(name, "path"));
+    let path = segments.map(|name| {
+        let mut parameter = parameter(name, "path");
+        if name == "order" && !route.orders.is_empty() {
+            parameter["schema"]["enum"] = route.orders.iter().map(|order| order.word()).collect();
+        }
+        parameter
+    });
     let query = route.query.iter().map(|(name, about)| {
         let mut parameter = parameter(name, "query");
         parameter["description"] = (*about).into();
@@ -182,6 +194,22 @@ mod tests {
         }
         let known = std::fs::read_to_string(path).unwrap_or_default();
         assert!(known == text, "ops/openapi.json is out of date: run this test with BLESS=1");
+    }
+
+    #[test]
+    fn operations_list_their_success_statuses() {
+        let document = admin("1");
+        for (method, path, statuses) in [
+            ("post", "/deployments", &["200", "201"][..]),
+            ("delete", "/deployments/{id}", &["202"]),
+            ("patch", "/invocations/{id}/{order}", &["200", "202"]),
+            ("patch", "/services/{name}/state/{key}", &["200", "202"]),
+            ("post", "/cluster/nodes/{id}/replace", &["200", "202"]),
+        ] {
+            let listed = document["paths"][path][method]["responses"].as_object().unwrap().keys();
+            assert_eq!(listed.filter(|status| *status != "default").collect::<Vec<_>>(), statuses, "{method} {path}");
+        }
+        assert!(document["paths"]["/deployments"]["post"]["responses"]["201"]["content"].is_object());
     }
 
     #[test]

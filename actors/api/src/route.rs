@@ -1,14 +1,14 @@
 //! The route table of the admin API. It generates the OpenAPI description and lists the known query parameters.
 
-use schemars::{JsonSchema, Schema, SchemaGenerator};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::{
     AnswerBody, Batch, BatchDone, Cluster, Deployment, DeploymentBody, DeploymentChange, Deployments, Edited, Handler,
-    Handlers, Hashes, Health, InvocationDetails, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails,
-    Letters, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, Recording, Redriven, Renewed,
-    ScheduleBody, ScheduleDetails, Schedules, Service, ServiceChange, Services, Setting, SettingBody, Settings,
-    SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StateReplacement, Transfers, Verified, VerifyBody,
-    Version,
+    Handlers, Hashes, Health, InvocationDetails, InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys,
+    LetterDetails, Letters, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, Recording,
+    Redriven, Renewed, ScheduleBody, ScheduleDetails, Schedules, Service, ServiceChange, Services, Setting,
+    SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StateReplacement, Transfers,
+    Verified, VerifyBody, Version,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +25,12 @@ pub struct Route {
     pub body: Option<Document>,
     /// The schema of the response body.
     pub answer: Option<Document>,
+    /// The success statuses that carry `answer`, with their meanings.
+    pub statuses: &'static [(u16, &'static str)],
+    /// A further success status that has no body.
+    pub empty_status: Option<(u16, &'static str)>,
+    /// The values of the path parameter `order`, for routes that take invocation orders.
+    pub orders: &'static [InvocationOrder],
 }
 
 /// Generates the schema of a body.
@@ -34,6 +40,8 @@ const LIMIT: (&str, &str) = ("limit", "The page size, 1 to 1,000");
 const AFTER: (&str, &str) = ("after", "The `next` cursor of the previous page");
 const FILTER: (&str, &str) =
     ("filter", "Conditions that must all match, such as `status=paused service=Account older=1h`");
+
+const EDIT_STATUSES: &[(u16, &str)] = &[(200, "The edit is applied"), (202, "The edit is still queued")];
 
 /// All routes, by topic.
 pub const ROUTES: &[Route] = &[
@@ -57,6 +65,7 @@ pub const ROUTES: &[Route] = &[
     // Deployments.
     get("/deployments", "List deployments, newest first").answers(of::<Deployments>),
     post("/deployments", "Register a deployment and route new invocations to it")
+        .statuses(&[(200, "Already registered"), (201, "Registered, or would be in a dry run")])
         .takes(of::<DeploymentBody>)
         .answers(of::<Deployment>),
     get("/deployments/{id}", "Get a deployment").answers(of::<Deployment>),
@@ -64,6 +73,7 @@ pub const ROUTES: &[Route] = &[
         .takes(of::<DeploymentChange>)
         .answers(of::<Deployment>),
     delete("/deployments/{id}", "Remove a deployment")
+        .statuses(&[(202, "Removed")])
         .query(&[("force", "`true` removes it even if invocations need it")]),
     post("/query", "Count a deployment's unfinished invocations for Restate's CLI; other SQL is refused"),
     get("/subscriptions", "An empty list for Restate's tools: Abide has no Kafka subscriptions"),
@@ -72,12 +82,16 @@ pub const ROUTES: &[Route] = &[
     get("/invocations", "List matching invocations").query(&[FILTER, LIMIT, AFTER]).answers(of::<Invocations>),
     get("/invocations/{id}", "Get an invocation").answers(of::<InvocationDetails>),
     delete("/invocations/{id}", "Cancel, kill or purge an invocation")
+        .statuses(&[(202, "Accepted")])
         .query(&[("mode", "`cancel` (default), `kill` or `purge`")]),
     get("/invocations/{id}/journal", "Get a page of an invocation's journal")
         .query(&[("from", "The index of the first entry"), LIMIT])
         .answers(of::<Journal>),
     get("/invocations/{id}/recording", "Export an unfinished flow for replay in a test").answers(of::<Recording>),
     patch("/invocations/{id}/{order}", "Send an order to an invocation")
+        .invocation_orders()
+        .statuses(&[(200, "Applied; only `restart-as-new` returns a body")])
+        .or_empty(202, "The invocation will receive the order later")
         .query(&[
             ("deployment", "For `resume` and `restart-as-new`: `keep`, `latest`, or a code version"),
             ("from", "For `restart-as-new`: the last journal entry to copy"),
@@ -88,6 +102,7 @@ pub const ROUTES: &[Route] = &[
     post("/invocations/{id}/awakeables/{number}", "Complete an awakeable").takes(of::<AnswerBody>),
     post("/invocations/{id}/signals/{name}", "Send a signal to an invocation").takes(of::<AnswerBody>),
     post("/internal/invocations_batch_operations/{order}", "Send an order to many invocations")
+        .invocation_orders()
         .takes(of::<Batch>)
         .answers(of::<BatchDone>),
     // State.
@@ -95,11 +110,16 @@ pub const ROUTES: &[Route] = &[
         .query(&[("prefix", "List only keys with this prefix"), LIMIT, AFTER])
         .answers(of::<Keys>),
     get("/services/{name}/state/{key}", "Get the state of an object").answers(of::<State>),
-    patch("/services/{name}/state/{key}", "Set or clear state fields").takes(of::<StateChange>).answers(of::<Edited>),
+    patch("/services/{name}/state/{key}", "Set or clear state fields")
+        .statuses(EDIT_STATUSES)
+        .takes(of::<StateChange>)
+        .answers(of::<Edited>),
     delete("/services/{name}/state/{key}", "Clear the state of an object")
+        .statuses(EDIT_STATUSES)
         .query(&[("version", "Fail unless the state still has this version")])
         .answers(of::<Edited>),
     post("/services/{name}/state", "Replace the state of an object")
+        .statuses(&[(202, "The edit is applied or queued")])
         .takes(of::<StateReplacement>)
         .answers(of::<Edited>),
     // Dead letters.
@@ -120,8 +140,9 @@ pub const ROUTES: &[Route] = &[
         .takes(of::<ScheduleBody>)
         .answers(of::<ScheduleDetails>),
     patch("/schedules/{name}", "Change a schedule").takes(of::<ScheduleBody>).answers(of::<ScheduleDetails>),
-    patch("/schedules/{name}/{order}", "Pause, resume or trigger a schedule").answers(of::<ScheduleDetails>),
-    delete("/schedules/{name}", "Delete a schedule; active runs continue"),
+    patch("/schedules/{name}/{order}", "Pause, resume or trigger a schedule")
+        .answers(either::<ScheduleDetails, Invoked>),
+    delete("/schedules/{name}", "Delete a schedule; active runs continue").statuses(&[(204, "Deleted")]),
     // The cluster.
     get("/cluster", "Get nodes, partitions, settings and problems").answers(of::<Cluster>),
     get("/cluster/nodes", "List nodes").answers(of::<Nodes>),
@@ -132,6 +153,7 @@ pub const ROUTES: &[Route] = &[
         .query(&[("force", "`true` abandons the replicas of a dead node")])
         .answers(of::<NodeDetails>),
     post("/cluster/nodes/{id}/replace", "Rebuild a dead node's replicas on other nodes, then remove it")
+        .statuses(&[(200, "Removed"), (202, "Replicas remain; repeat the request")])
         .answers(of::<NodeDetails>),
     get("/cluster/partitions", "List partitions").answers(of::<Partitions>),
     post("/cluster/partitions/{id}/leader", "Transfer leadership to another node")
@@ -161,6 +183,10 @@ fn of<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
     schemas.subschema_for::<T>()
 }
 
+fn either<A: JsonSchema, B: JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "anyOf": [of::<A>(schemas), of::<B>(schemas)] })
+}
+
 const fn get(path: &'static str, about: &'static str) -> Route {
     route("get", path, about)
 }
@@ -182,12 +208,34 @@ const fn delete(path: &'static str, about: &'static str) -> Route {
 }
 
 const fn route(method: &'static str, path: &'static str, about: &'static str) -> Route {
-    Route { method, path, about, query: &[], body: None, answer: None }
+    Route {
+        method,
+        path,
+        about,
+        query: &[],
+        body: None,
+        answer: None,
+        statuses: &[(200, "Success")],
+        empty_status: None,
+        orders: &[],
+    }
 }
 
 impl Route {
     const fn query(self, query: &'static [(&'static str, &'static str)]) -> Self {
         Self { query, ..self }
+    }
+
+    const fn statuses(self, statuses: &'static [(u16, &'static str)]) -> Self {
+        Self { statuses, ..self }
+    }
+
+    const fn or_empty(self, status: u16, about: &'static str) -> Self {
+        Self { empty_status: Some((status, about)), ..self }
+    }
+
+    const fn invocation_orders(self) -> Self {
+        Self { orders: &InvocationOrder::ALL, ..self }
     }
 
     const fn takes(self, body: Document) -> Self {

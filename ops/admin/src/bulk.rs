@@ -2,21 +2,21 @@
 
 use std::borrow::Cow;
 use std::collections::HashSet;
-use std::sync::Arc;
 
-use abide_api::{Batch, BatchDone, Failed, Succeeded};
+use abide_api::{Batch, BatchDone, Failed, InvocationOrder, Succeeded};
 use abide_inspect::{Cursor, Filter};
 use abide_model::id::InvocationId;
+use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::Response;
+use axum::routing::post;
 use futures_util::StreamExt;
 
 use super::answer::{self, AdminError};
 use super::orders::{self, Carried, Details};
-use super::{AdminState, Shared, request};
-use crate::backend::Backend;
-use abide_engine::engine::Order;
+use super::request;
+use abide_engine::engine::{Engine, Order};
 
 /// The maximum number of invocations per request.
 pub(super) const BATCH_MAX: usize = 1_000;
@@ -27,11 +27,11 @@ const COUNT_STEP: usize = 10_000;
 /// The maximum number of orders in flight. They share the driver's fsyncs and leave room in its queue for other requests.
 const CONCURRENT: usize = 64;
 
-pub(super) async fn run<E: Backend>(
-    State(admin): Shared<E>,
-    Path(name): Path<String>,
-    body: Bytes,
-) -> Result<Response, AdminError> {
+pub(super) fn routes() -> Router<Engine> {
+    Router::new().route("/internal/invocations_batch_operations/{order}", post(run))
+}
+
+async fn run(State(engine): State<Engine>, Path(name): Path<String>, body: Bytes) -> Result<Response, AdminError> {
     let batch: Batch = request::json(&body)?;
     let details = Details {
         deployment: batch.deployment.as_deref().map(Cow::Borrowed),
@@ -39,7 +39,8 @@ pub(super) async fn run<E: Backend>(
         at: batch.at.as_deref().map(Cow::Borrowed),
         delay: batch.delay.as_deref().map(Cow::Borrowed),
     };
-    let order = orders::order(&name, &details, admin.engine.clock())?;
+    let kind: InvocationOrder = name.parse().map_err(AdminError::not_found)?;
+    let order = orders::order(kind, &details, engine.clock())?;
     match (batch.invocation_ids, batch.filter) {
         (Some(ids), None) => {
             if ids.len() > BATCH_MAX {
@@ -49,7 +50,7 @@ pub(super) async fn run<E: Backend>(
             if batch.dry_run {
                 return Err(AdminError::invalid("`dry_run` needs a `filter` instead of `invocation_ids`"));
             }
-            let (succeeded, failed) = all(&admin, ids, &order).await;
+            let (succeeded, failed) = all(&engine, ids, &order).await;
             Ok(answer::json(&BatchDone { succeeded, failed, ..BatchDone::default() }))
         }
         (None, Some(text)) => {
@@ -58,7 +59,7 @@ pub(super) async fn run<E: Backend>(
                 let reason = "an empty filter matches every invocation; add a condition, such as `status=paused`";
                 return Err(AdminError::invalid(reason));
             }
-            let filter = filter.ordered(order.is_for_completed());
+            let filter = filter.ordered(kind.is_for_completed());
             let limit = batch.limit.unwrap_or(BATCH_MAX);
             let most = if batch.dry_run { COUNT_MAX } else { BATCH_MAX };
             if !(1..=most).contains(&limit) {
@@ -66,11 +67,11 @@ pub(super) async fn run<E: Backend>(
             }
             let after = batch.after.as_deref().map(request::cursor).transpose()?;
             if batch.dry_run {
-                return Ok(answer::json(&tried(&admin, &filter, limit, after).await?));
+                return Ok(answer::json(&tried(&engine, &filter, limit, after).await?));
             }
-            let (ids, next) = find(&admin, &filter, limit, after).await?;
+            let (ids, next) = find(&engine, &filter, limit, after).await?;
             let (matched, more) = (Some(ids.len()), Some(next.is_some()));
-            let (succeeded, failed) = all(&admin, ids, &order).await;
+            let (succeeded, failed) = all(&engine, ids, &order).await;
             let next = next.map(|next| next.to_string());
             Ok(answer::json(&BatchDone {
                 matched,
@@ -87,15 +88,15 @@ pub(super) async fn run<E: Backend>(
 }
 
 /// Returns the first `limit` matches after the cursor, and the next cursor if there are more. The scan ends before any order is sent.
-async fn find<E: Backend>(
-    admin: &Arc<AdminState<E>>,
+pub(super) async fn find(
+    engine: &Engine,
     filter: &Filter,
     limit: usize,
     mut after: Option<Cursor>,
 ) -> Result<(Vec<InvocationId>, Option<Cursor>), AdminError> {
     let mut ids = Vec::new();
     loop {
-        let page = admin.engine.ids(filter.clone(), limit - ids.len(), after).await?;
+        let page = engine.ids(filter.clone(), limit - ids.len(), after).await?;
         ids.extend(page.items);
         after = page.next;
         if after.is_none() {
@@ -103,7 +104,7 @@ async fn find<E: Backend>(
         }
         if ids.len() >= limit {
             // A cursor does not guarantee further matches, so check for one.
-            let more = admin.engine.ids(filter.clone(), 1, after.clone()).await?;
+            let more = engine.ids(filter.clone(), 1, after.clone()).await?;
             let none = more.items.is_empty() && more.next.is_none();
             return Ok((ids, after.filter(|_| !none)));
         }
@@ -111,8 +112,8 @@ async fn find<E: Backend>(
 }
 
 /// Counts the matches and returns the first `limit` ids.
-async fn tried<E: Backend>(
-    admin: &Arc<AdminState<E>>,
+async fn tried(
+    engine: &Engine,
     filter: &Filter,
     limit: usize,
     mut after: Option<Cursor>,
@@ -120,7 +121,7 @@ async fn tried<E: Backend>(
     let (mut matched, mut first) = (0, Vec::new());
     let mut seen = HashSet::new();
     loop {
-        let mut page = admin.engine.ids(filter.clone(), COUNT_STEP, after).await?;
+        let mut page = engine.ids(filter.clone(), COUNT_STEP, after).await?;
         // An invocation whose status changes during the scan can be on two pages.
         page.items.retain(|id| seen.insert(*id));
         matched += page.items.len();
@@ -141,12 +142,8 @@ async fn tried<E: Backend>(
 }
 
 /// Sends the order to each invocation. Returns the successes, and the failures with their reasons.
-async fn all<E: Backend>(
-    admin: &Arc<AdminState<E>>,
-    ids: Vec<InvocationId>,
-    order: &Order,
-) -> (Vec<Succeeded>, Vec<Failed>) {
-    let orders = ids.into_iter().map(|id| async move { (id, orders::carry_out(admin, id, order.clone()).await) });
+async fn all(engine: &Engine, ids: Vec<InvocationId>, order: &Order) -> (Vec<Succeeded>, Vec<Failed>) {
+    let orders = ids.into_iter().map(|id| async move { (id, orders::carry_out(engine, id, order.clone()).await) });
     let mut answers = futures_util::stream::iter(orders).buffered(CONCURRENT);
     let (mut succeeded, mut failed) = (Vec::new(), Vec::new());
     while let Some((id, carried)) = answers.next().await {

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use abide_api::{
     DeployedService, Deployment, DeploymentBody, DeploymentChange, DeploymentNotice, Deployments, NATIVE_DEPLOYMENT,
-    ServiceChange, Time,
+    Time,
 };
-use abide_engine::delay;
 use abide_engine::engine::{DeploymentChange as Change, Engine, NewDeployment, Registered};
 use abide_model::id::Millis;
 use abide_model::protocol::Header;
 use abide_model::protocol::credentials::MASK;
-use abide_model::table::{DeploymentRow, ServiceWish};
+use abide_model::table::DeploymentRow;
 use abide_remote::{Manifest, PROTOCOL_MAX, PROTOCOL_MIN, ProtocolMode};
 use axum::Router;
 use axum::extract::{OriginalUri, Path, RawQuery, State};
@@ -21,8 +20,9 @@ use axum::routing::get;
 use bytes::Bytes;
 
 use super::answer::{self, AdminError};
+use super::bulk;
+use super::metadata::{self, Defaults, Reader};
 use super::request::{self, Parameters};
-use super::services::{self, Defaults, Reader};
 
 const CREDENTIALS_NOTICE: &str = "Handlers receive the `authorization` and `cookie` headers, which are stored with each request. \
                                   `abide deployments update ID --credentials false` removes them.";
@@ -127,22 +127,6 @@ async fn change(
     Ok(answer::json(&admin.document(&id, &row, reader)))
 }
 
-/// Parses an operator's overrides for a service.
-pub(super) fn wish(service: String, body: &[u8]) -> Result<ServiceWish, AdminError> {
-    let body: ServiceChange = request::json(body)?;
-    let ms = |text: Option<String>| text.map(|text| delay::parse_with_unit(&text).map(delay::ms)).transpose();
-    let ms = |text| ms(text).map_err(AdminError::invalid);
-    Ok(ServiceWish {
-        service,
-        public: body.public,
-        idempotency_retention: ms(body.idempotency_retention)?,
-        workflow_completion_retention: ms(body.workflow_completion_retention)?,
-        journal_retention: ms(body.journal_retention)?,
-        inactivity_timeout: ms(body.inactivity_timeout)?,
-        abort_timeout: ms(body.abort_timeout)?,
-    })
-}
-
 /// Removes a deployment. A deployment that is in use requires `force`.
 async fn remove(
     State(admin): State<Registrar>,
@@ -165,8 +149,8 @@ async fn remove(
             return Err(AdminError::conflict(text));
         }
         let started = request::filter(&format!("version={id}"))?.ordered(false);
-        if let Some(found) = engine.list(started, 1, None).await?.items.first() {
-            let text = format!("{} started on this deployment and has not ended: wait, or pass `force=true`", found.id);
+        if let Some(found) = bulk::find(engine, &started, 1, None).await?.0.first() {
+            let text = format!("{found} started on this deployment and has not ended: wait, or pass `force=true`");
             return Err(AdminError::conflict(text));
         }
     }
@@ -192,7 +176,7 @@ impl Registrar {
     /// service and require the fields of an HTTP deployment.
     fn native(&self, reader: Reader) -> Option<Deployment> {
         let services = self.engine.registry().bound().map(|service| DeployedService {
-            service: services::metadata(service.descriptor(), &self.defaults, reader, |_| None),
+            service: metadata::service(service.descriptor(), &self.defaults, reader, |_| None),
             current: Some(NATIVE_DEPLOYMENT.to_owned()),
         });
         let services: Vec<_> = services.collect();
@@ -219,7 +203,7 @@ impl Registrar {
         });
         let found = |manifest: &Manifest| manifest.descriptors(id, row.credentials_choice(), self.defaults.deployments);
         let services = manifest.as_ref().map(found).unwrap_or_default().into_iter().map(|service| DeployedService {
-            service: services::metadata(&service, &self.defaults, reader, |_| Some(row.revision)),
+            service: metadata::service(&service, &self.defaults, reader, |_| Some(row.revision)),
             current: self.engine.registry().get(&service.name).map(|current| current.descriptor().version.clone()),
         });
         let is_open = manifest.as_ref().is_none_or(|manifest| manifest.protocol_mode == ProtocolMode::BidiStream);

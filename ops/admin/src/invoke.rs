@@ -1,31 +1,40 @@
 //! Lets operators invoke handlers, complete awakeables and send signals. Restate's admin API has no such routes.
 
 use abide_api::{AnswerBody, InvokeBody, Invoked};
+use abide_engine::engine::Engine;
 use abide_model::effect::Answer as Verdict;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::AwakeableId;
 use abide_model::limits;
 use abide_model::protocol::{Failure, SignalId, SignalResult, Value, Void};
+use axum::Router;
 use axum::body::Bytes as Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::routing::post;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use super::answer::{self, AdminError};
-use super::{Shared, request};
-use crate::backend::Backend;
+use super::request;
 use abide_engine::request::InvokeRequest;
 
+pub(super) fn routes() -> Router<Engine> {
+    Router::new()
+        .route("/services/{name}/handlers/{handler}/invoke", post(invoke))
+        .route("/invocations/{id}/awakeables/{number}", post(complete))
+        .route("/invocations/{id}/signals/{name}", post(send))
+}
+
 /// Invokes a public or private handler, and responds once the invocation is accepted.
-pub(super) async fn invoke<E: Backend>(
-    State(admin): Shared<E>,
+async fn invoke(
+    State(engine): State<Engine>,
     Path((service, handler)): Path<(String, String)>,
     body: Body,
 ) -> Result<Response, AdminError> {
     let InvokeBody { key, input, delay } = request::json(&body)?;
-    let now = admin.engine.clock();
+    let now = engine.clock();
     let execute_at = delay.map(|delay| request::time(None, Some(&delay), now)).transpose()?;
     let input = input.map_or_else(Bytes::new, bytes);
     if input.len() > limits::BODY_BYTES_MAX {
@@ -33,39 +42,34 @@ pub(super) async fn invoke<E: Backend>(
         return Err(AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, TOO_LARGE, text));
     }
     let request = InvokeRequest { service, handler, key, input, execute_at, ..InvokeRequest::default() };
-    let accepted = admin.engine.send(request).await?;
+    let accepted = engine.send(request).await?;
     Ok(answer::json(&Invoked { invocation_id: accepted.invocation.to_string() }))
 }
 
 /// Completes an awakeable of an invocation, by its number.
-pub(super) async fn complete<E: Backend>(
-    State(admin): Shared<E>,
+async fn complete(
+    State(engine): State<Engine>,
     Path((id, number)): Path<(String, String)>,
     body: Body,
 ) -> Result<Response, AdminError> {
     let number = number.parse().ok().filter(|number| *number >= AwakeableId::FIRST_SIGNAL);
     let number = number
         .ok_or_else(|| AdminError::invalid(format!("awakeable numbers start at {}", AwakeableId::FIRST_SIGNAL)))?;
-    signal(State(admin), &id, SignalId::Index(number), &body).await
+    signal(State(engine), &id, SignalId::Index(number), &body).await
 }
 
-pub(super) async fn send<E: Backend>(
-    State(admin): Shared<E>,
+async fn send(
+    State(engine): State<Engine>,
     Path((id, name)): Path<(String, String)>,
     body: Body,
 ) -> Result<Response, AdminError> {
     if name.len() > limits::NAME_BYTES_MAX {
         return Err(AdminError::invalid(format!("a signal name must not exceed {} bytes", limits::NAME_BYTES_MAX)));
     }
-    signal(State(admin), &id, SignalId::Name(name), &body).await
+    signal(State(engine), &id, SignalId::Name(name), &body).await
 }
 
-async fn signal<E: Backend>(
-    State(admin): Shared<E>,
-    id: &str,
-    signal: SignalId,
-    body: &Body,
-) -> Result<Response, AdminError> {
+async fn signal(State(engine): State<Engine>, id: &str, signal: SignalId, body: &Body) -> Result<Response, AdminError> {
     let id = request::id(id)?;
     let AnswerBody { value, failure } = if body.is_empty() { AnswerBody::default() } else { request::json(body)? };
     let result = match (value, failure) {
@@ -74,7 +78,7 @@ async fn signal<E: Backend>(
         (None, Some(reason)) => SignalResult::Failure(Failure::new(500, reason)),
         (Some(_), Some(_)) => return Err(AdminError::invalid("pass either `value` or `failure`, not both")),
     };
-    match admin.engine.answer(id, signal, result).await? {
+    match engine.answer(id, signal, result).await? {
         Verdict::Done | Verdict::Appended | Verdict::Created(_) | Verdict::Node(_) => {
             Ok(StatusCode::OK.into_response())
         }

@@ -1,74 +1,78 @@
 //! Dead letters: one-way invocations that failed. Restate's admin API has no such routes.
 
-use std::sync::Arc;
-
 use abide_api::{Letters, Redriven, RedrivenLetter, RefusedLetter, Renewed};
+use abide_engine::engine::Engine;
 use abide_inspect::{Letter, LetterAddress};
 use abide_model::effect::Answer as Verdict;
 use abide_model::id::{InvocationId, PartitionId};
+use axum::Router;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
 use futures_util::StreamExt;
 
 use super::answer::{self, AdminError};
 use super::request::Parameters;
-use super::{AdminState, Shared};
-use crate::backend::Backend;
 
 /// The maximum number of redrives in flight.
 const CONCURRENT: usize = 64;
 
-pub(super) async fn list<E: Backend>(
-    State(admin): Shared<E>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, AdminError> {
+pub(super) fn routes() -> Router<Engine> {
+    Router::new()
+        .route("/deadletters", get(list))
+        .route("/deadletters/{service}/redrive", post(redrive_all))
+        .route("/deadletters/{service}/{partition}/{seq}", get(describe).delete(drop))
+        .route("/deadletters/{service}/{partition}/{seq}/redrive", post(redrive))
+}
+
+async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
     let parameters = Parameters(query);
     let (service, after) = (parameters.get("service"), parameters.get("after"));
     let limit = parameters.limit()?;
-    let page = admin.engine.letters(service.as_deref(), limit, after.as_deref()).await?;
+    let page = engine.letters(service.as_deref(), limit, after.as_deref()).await?;
     Ok(answer::json(&Letters { deadletters: page.items.iter().map(Letter::summary).collect(), next: page.next }))
 }
 
-pub(super) async fn describe<E: Backend>(
-    State(admin): Shared<E>,
+async fn describe(
+    State(engine): State<Engine>,
     Path(path): Path<(String, String, String)>,
 ) -> Result<Response, AdminError> {
     let at = address(path)?;
-    let letter = admin.engine.letter(&at).await?.ok_or_else(|| unknown(&at))?;
+    let letter = engine.letter(&at).await?.ok_or_else(|| unknown(&at))?;
     Ok(answer::json(&letter.details()))
 }
 
-pub(super) async fn redrive<E: Backend>(
-    State(admin): Shared<E>,
+async fn redrive(
+    State(engine): State<Engine>,
     Path(path): Path<(String, String, String)>,
 ) -> Result<Response, AdminError> {
-    match again(&admin, &address(path)?).await? {
+    match again(&engine, &address(path)?).await? {
         Some(id) => Ok(answer::json(&Renewed { new_invocation_id: id.to_string() })),
         None => Ok(StatusCode::OK.into_response()),
     }
 }
 
-pub(super) async fn drop<E: Backend>(
-    State(admin): Shared<E>,
+async fn drop(
+    State(engine): State<Engine>,
     Path(path): Path<(String, String, String)>,
 ) -> Result<Response, AdminError> {
     let at = address(path)?;
-    settled(&at, admin.engine.drop_letter(&at).await?)?;
+    settled(&at, engine.drop_letter(&at).await?)?;
     Ok(StatusCode::OK.into_response())
 }
 
 /// Redrives up to `limit` dead letters of a service.
-pub(super) async fn redrive_all<E: Backend>(
-    State(admin): Shared<E>,
+async fn redrive_all(
+    State(engine): State<Engine>,
     Path(service): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
     let limit = Parameters(query).limit()?;
-    let page = admin.engine.letters(Some(&service), limit, None).await?;
-    let admin = &admin;
+    let page = engine.letters(Some(&service), limit, None).await?;
+    let engine = &engine;
     let matched = page.items.len();
-    let orders = page.items.into_iter().map(|letter| async move { (again(admin, &letter.at).await, letter) });
+    let orders = page.items.into_iter().map(|letter| async move { (again(engine, &letter.at).await, letter) });
     let mut answers = futures_util::stream::iter(orders).buffered(CONCURRENT);
     let (mut succeeded, mut failed) = (Vec::new(), Vec::new());
     while let Some((answer, letter)) = answers.next().await {
@@ -85,8 +89,8 @@ pub(super) async fn redrive_all<E: Backend>(
 }
 
 /// Redrives a dead letter and returns the new invocation id, if the engine reports one.
-async fn again<E: Backend>(admin: &Arc<AdminState<E>>, at: &LetterAddress) -> Result<Option<InvocationId>, AdminError> {
-    settled(at, admin.engine.redrive(at).await?)
+async fn again(engine: &Engine, at: &LetterAddress) -> Result<Option<InvocationId>, AdminError> {
+    settled(at, engine.redrive(at).await?)
 }
 
 fn settled(at: &LetterAddress, answer: Verdict) -> Result<Option<InvocationId>, AdminError> {

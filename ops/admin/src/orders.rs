@@ -1,20 +1,23 @@
 //! Orders for single invocations (service protocol §5.3). `reschedule` is specific to Abide.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
-use abide_api::{NATIVE_DEPLOYMENT, Renewed};
+use abide_api::{InvocationOrder, NATIVE_DEPLOYMENT, Renewed};
 use abide_model::effect::Answer as Verdict;
 use abide_model::id::{InvocationId, Millis};
+use axum::Router;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::routing::{delete, patch};
 
 use super::answer::{self, AdminError};
 use super::request::{self, Parameters};
-use super::{AdminState, Shared};
-use crate::backend::Backend;
-use abide_engine::engine::{Deployment, Order};
+use abide_engine::engine::{Deployment, Engine, Order};
+
+pub(super) fn routes() -> Router<Engine> {
+    Router::new().route("/invocations/{id}", delete(end)).route("/invocations/{id}/{order}", patch(control))
+}
 
 /// The optional parameters of an order.
 #[derive(Default)]
@@ -25,24 +28,20 @@ pub(super) struct Details<'a> {
     pub(super) delay: Option<Cow<'a, str>>,
 }
 
-pub(super) fn order(name: &str, details: &Details<'_>, now: Millis) -> Result<Order, AdminError> {
+pub(super) fn order(kind: InvocationOrder, details: &Details<'_>, now: Millis) -> Result<Order, AdminError> {
     let deployment = |default| deployment(details.deployment.as_deref(), default);
-    Ok(match name {
-        "cancel" => Order::Cancel,
-        "kill" => Order::Kill,
-        "pause" => Order::Pause,
-        "purge" => Order::Purge,
-        "purge-journal" => Order::PurgeJournal,
-        "resume" => Order::Resume { deployment: deployment(Deployment::Keep)? },
-        "restart-as-new" => {
+    Ok(match kind {
+        InvocationOrder::Cancel => Order::Cancel,
+        InvocationOrder::Kill => Order::Kill,
+        InvocationOrder::Pause => Order::Pause,
+        InvocationOrder::Purge => Order::Purge,
+        InvocationOrder::PurgeJournal => Order::PurgeJournal,
+        InvocationOrder::Resume => Order::Resume { deployment: deployment(Deployment::Keep)? },
+        InvocationOrder::Restart => {
             Order::Restart { from: details.from.unwrap_or(0), deployment: deployment(Deployment::Latest)? }
         }
-        "reschedule" => Order::Reschedule { at: request::time(details.at.as_deref(), details.delay.as_deref(), now)? },
-        _ => {
-            return Err(AdminError::not_found(format!(
-                "'{name}' is not an order for invocations; there are cancel, kill, pause, resume, purge, purge-journal, \
-                 restart-as-new and reschedule"
-            )));
+        InvocationOrder::Reschedule => {
+            Order::Reschedule { at: request::time(details.at.as_deref(), details.delay.as_deref(), now)? }
         }
     })
 }
@@ -59,44 +58,48 @@ fn deployment(text: Option<&str>, default: Deployment) -> Result<Deployment, Adm
     }
 }
 
-pub(super) async fn control<E: Backend>(
-    State(admin): Shared<E>,
+async fn control(
+    State(engine): State<Engine>,
     Path((id, name)): Path<(String, String)>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
-    let details = Details {
-        deployment: parameters.get("deployment"),
-        from: parameters.number("from")?,
-        at: parameters.get("at"),
-        delay: parameters.get("delay"),
-    };
-    let order = order(&name, &details, admin.engine.clock())?;
-    match carry_out(&admin, request::id(&id)?, order).await? {
+    let order = parse(&name, &Parameters(query), engine.clock())?;
+    match carry_out(&engine, request::id(&id)?, order).await? {
         Carried::Out => Ok(StatusCode::OK.into_response()),
         Carried::Later => Ok(StatusCode::ACCEPTED.into_response()),
         Carried::As(id) => Ok(answer::json(&Renewed { new_invocation_id: id.to_string() })),
     }
 }
 
+pub(super) fn parse(name: &str, parameters: &Parameters, now: Millis) -> Result<Order, AdminError> {
+    let details = Details {
+        deployment: parameters.get("deployment"),
+        from: parameters.number("from")?,
+        at: parameters.get("at"),
+        delay: parameters.get("delay"),
+    };
+    order(name.parse().map_err(AdminError::not_found)?, &details, now)
+}
+
 /// The older route for cancel, kill and purge. It also responds with 202 for an invocation that has already completed.
-pub(super) async fn end<E: Backend>(
-    State(admin): Shared<E>,
+async fn end(
+    State(engine): State<Engine>,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
     let id = request::id(&id)?;
     let parameters = Parameters(query);
-    let order = match parameters.get("mode").as_deref().unwrap_or("cancel") {
-        "cancel" => Order::Cancel,
-        "kill" => Order::Kill,
-        "purge" => Order::Purge,
-        mode => {
+    let mode = parameters.get("mode").unwrap_or(InvocationOrder::Cancel.word().into());
+    let order = match mode.parse() {
+        Ok(InvocationOrder::Cancel) => Order::Cancel,
+        Ok(InvocationOrder::Kill) => Order::Kill,
+        Ok(InvocationOrder::Purge) => Order::Purge,
+        _ => {
             let text = format!("unknown mode '{mode}'; expected cancel, kill or purge");
             return Err(AdminError::invalid(text));
         }
     };
-    match admin.engine.control(id, order).await? {
+    match engine.control(id, order).await? {
         Verdict::Done | Verdict::Appended | Verdict::Created(_) | Verdict::Node(_) | Verdict::AlreadyCompleted => {
             Ok(StatusCode::ACCEPTED.into_response())
         }
@@ -105,7 +108,6 @@ pub(super) async fn end<E: Backend>(
     }
 }
 
-/// How an order was carried out.
 pub(super) enum Carried {
     /// The order took effect immediately.
     Out,
@@ -115,12 +117,8 @@ pub(super) enum Carried {
     As(InvocationId),
 }
 
-pub(super) async fn carry_out<E: Backend>(
-    admin: &Arc<AdminState<E>>,
-    id: InvocationId,
-    order: Order,
-) -> Result<Carried, AdminError> {
-    match admin.engine.control(id, order).await? {
+pub(super) async fn carry_out(engine: &Engine, id: InvocationId, order: Order) -> Result<Carried, AdminError> {
+    match engine.control(id, order).await? {
         Verdict::Done | Verdict::Node(_) => Ok(Carried::Out),
         Verdict::Appended => Ok(Carried::Later),
         Verdict::Created(new) => Ok(Carried::As(new)),

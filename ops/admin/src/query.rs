@@ -30,8 +30,8 @@ struct QueryBody {
     query: String,
 }
 
-pub(super) fn router(engine: Engine) -> Router {
-    Router::new().route("/query", post(query)).with_state(engine)
+pub(super) fn routes() -> Router<Engine> {
+    Router::new().route("/query", post(query))
 }
 
 async fn query(State(engine): State<Engine>, headers: HeaderMap, body: Bytes) -> Result<Response, AdminError> {

@@ -3,11 +3,13 @@
 use std::borrow::Cow;
 
 use abide_api::{ROUTES, Route, input};
+use abide_engine::engine::Engine;
 use abide_inspect::{Cursor, Filter, FilterError};
 use abide_model::error;
 use abide_model::id::{InvocationId, Millis};
+use abide_sdk::service::ServiceDescriptor;
 use axum::extract::Request;
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::error::Category;
 
@@ -42,19 +44,25 @@ impl Parameters {
 /// Refuses a request with a misspelt query parameter, which would otherwise run without its filter or condition.
 pub(super) fn check_spelling(request: Request) -> Result<Request, AdminError> {
     let Some(query) = request.uri().query() else { return Ok(request) };
-    let segments = request.uri().path().split('/');
-    let matches = |route: &&Route| {
-        route.method.eq_ignore_ascii_case(request.method().as_str())
-            && route.path.split('/').count() == segments.clone().count()
-            && route
-                .path
-                .split('/')
-                .zip(segments.clone())
-                .all(|(known, given)| known == given || known.starts_with('{'))
-    };
-    let known: Vec<_> = ROUTES.iter().filter(matches).flat_map(|route| route.query).map(|(name, _)| *name).collect();
+    let known: Vec<_> =
+        routes(request.method(), request.uri().path()).flat_map(|route| route.query).map(|(name, _)| *name).collect();
     delay::check_spelling(query, &known).map_err(AdminError::invalid)?;
     Ok(request)
+}
+
+/// Returns the entries of the route table that match a request.
+pub(super) fn routes(method: &Method, path: &str) -> impl Iterator<Item = &'static Route> {
+    ROUTES.iter().filter(move |route| {
+        let (known, given) = (route.path.split('/'), path.split('/'));
+        route.method.eq_ignore_ascii_case(method.as_str())
+            && known.clone().count() == given.clone().count()
+            && known.zip(given).all(|(known, given)| known == given || known.starts_with('{'))
+    })
+}
+
+pub(super) fn service(engine: &Engine, name: &str) -> Result<ServiceDescriptor, AdminError> {
+    let found = engine.registry().get(name).map(|service| service.descriptor().clone());
+    found.ok_or_else(|| AdminError::not_found(format!("The requested service '{name}' does not exist")))
 }
 
 pub(super) fn id(text: &str) -> Result<InvocationId, AdminError> {

@@ -3,11 +3,8 @@
 mod body;
 mod render;
 
-use std::sync::Arc;
-
 use abide_api::Invoked;
 use abide_model::error::TOO_LARGE;
-use abide_model::id::{InvocationId, Millis};
 use abide_model::limits;
 use abide_model::protocol::Header;
 use abide_model::protocol::credentials::{MASK, is_credential};
@@ -24,88 +21,21 @@ use super::request::Parameters;
 use abide_engine::clock;
 use abide_engine::engine::{Engine, SCHEDULES_PER_PAGE_MAX};
 use abide_engine::request::EngineError;
-use abide_engine::schedule::{ScheduleDetails, ScheduleWrite};
+use abide_engine::schedule::ScheduleWrite;
 
 const PER_PAGE_DEFAULT: usize = 100;
 /// Largest body: the input, headers, and room for the rest with its escapes.
 const BODY_BYTES_MAX: usize = 2 * (limits::SCHEDULE_INPUT_BYTES_MAX + limits::HEADER_BYTES_MAX);
 
-/// The engine operations that the schedule routes use. [`Engine`] documents each method.
-pub(super) trait Schedules: Clone + Send + Sync + 'static {
-    fn write(
-        &self,
-        name: &str,
-        write: ScheduleWrite,
-        version: Option<&str>,
-    ) -> impl Future<Output = Result<(), EngineError>> + Send;
-    fn list(
-        &self,
-        after: Option<&str>,
-        limit: usize,
-    ) -> impl Future<Output = Result<Vec<ScheduleDetails>, EngineError>> + Send;
-    fn describe(&self, name: &str) -> impl Future<Output = Result<ScheduleDetails, EngineError>> + Send;
-    fn pause(&self, name: &str) -> impl Future<Output = Result<(), EngineError>> + Send;
-    fn resume(&self, name: &str) -> impl Future<Output = Result<(), EngineError>> + Send;
-    fn trigger(&self, name: &str) -> impl Future<Output = Result<InvocationId, EngineError>> + Send;
-    fn delete(&self, name: &str) -> impl Future<Output = Result<(), EngineError>> + Send;
-    fn now(&self) -> Millis;
-}
-
-impl Schedules for Engine {
-    fn write(
-        &self,
-        name: &str,
-        write: ScheduleWrite,
-        version: Option<&str>,
-    ) -> impl Future<Output = Result<(), EngineError>> + Send {
-        self.schedules_write(name, write, version)
-    }
-
-    fn list(
-        &self,
-        after: Option<&str>,
-        limit: usize,
-    ) -> impl Future<Output = Result<Vec<ScheduleDetails>, EngineError>> + Send {
-        self.schedules_list(after, limit)
-    }
-
-    fn describe(&self, name: &str) -> impl Future<Output = Result<ScheduleDetails, EngineError>> + Send {
-        self.schedules_describe(name)
-    }
-
-    fn pause(&self, name: &str) -> impl Future<Output = Result<(), EngineError>> + Send {
-        self.schedules_pause(name)
-    }
-
-    fn resume(&self, name: &str) -> impl Future<Output = Result<(), EngineError>> + Send {
-        self.schedules_resume(name)
-    }
-
-    fn trigger(&self, name: &str) -> impl Future<Output = Result<InvocationId, EngineError>> + Send {
-        self.schedules_trigger(name)
-    }
-
-    fn delete(&self, name: &str) -> impl Future<Output = Result<(), EngineError>> + Send {
-        self.schedules_delete(name)
-    }
-
-    fn now(&self) -> Millis {
-        clock::wall()
-    }
-}
-
-pub(super) fn router<S: Schedules>(schedules: S) -> Router {
-    let one = get(describe::<S>).put(put::<S>).patch(reschedule::<S>).delete(delete::<S>);
+pub(super) fn routes() -> Router<Engine> {
+    let one = get(describe).put(put).patch(reschedule).delete(delete);
     Router::new()
-        .route("/schedules", get(list::<S>))
+        .route("/schedules", get(list))
         .route("/schedules/{name}", one)
-        .route("/schedules/{name}/{verb}", patch(order::<S>))
-        .with_state(Arc::new(schedules))
+        .route("/schedules/{name}/{order}", patch(order))
 }
 
-type Shared<S> = State<Arc<S>>;
-
-async fn list<S: Schedules>(State(schedules): Shared<S>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
+async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
     let limit = match Parameters(query.clone()).get("limit") {
         None => PER_PAGE_DEFAULT,
         Some(text) => {
@@ -116,19 +46,19 @@ async fn list<S: Schedules>(State(schedules): Shared<S>, RawQuery(query): RawQue
     };
     let parameters = Parameters(query);
     let after = parameters.get("after");
-    let found = schedules.list(after.as_deref(), limit).await?;
+    let found = engine.schedules_list(after.as_deref(), limit).await?;
     // A full page always has a cursor, so the last page may be empty.
     let next = found.last().filter(|_| found.len() == limit).map(|last| last.definition().name);
-    let page = found.iter().map(|details| render::summary(details, schedules.now())).collect();
+    let page = found.iter().map(|details| render::summary(details, clock::wall())).collect();
     Ok(answer::json(&abide_api::Schedules { schedules: page, next }))
 }
 
-async fn describe<S: Schedules>(State(schedules): Shared<S>, Path(name): Path<String>) -> Result<Response, AdminError> {
-    described(&*schedules, &name).await
+async fn describe(State(engine): State<Engine>, Path(name): Path<String>) -> Result<Response, AdminError> {
+    described(&engine, &name).await
 }
 
-async fn put<S: Schedules>(
-    State(schedules): Shared<S>,
+async fn put(
+    State(engine): State<Engine>,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
     body: Body,
@@ -141,18 +71,18 @@ async fn put<S: Schedules>(
     let mut body = body::read(&read(body).await?)?;
     let (paused, version) = (body.paused, body.version.take());
     let mut schedule = body::schedule(body, name.clone())?;
-    unmask(&*schedules, &name, &mut schedule.headers).await?;
-    schedules.write(&name, ScheduleWrite::Put { schedule, create_only, paused }, version.as_deref()).await?;
-    described(&*schedules, &name).await
+    unmask(&engine, &name, &mut schedule.headers).await?;
+    engine.schedules_write(&name, ScheduleWrite::Put { schedule, create_only, paused }, version.as_deref()).await?;
+    described(&engine, &name).await
 }
 
 /// Replaces masked credentials with their stored values, so that a client can read a schedule and write it back.
-async fn unmask<S: Schedules>(schedules: &S, name: &str, headers: &mut [Header]) -> Result<(), AdminError> {
+async fn unmask(engine: &Engine, name: &str, headers: &mut [Header]) -> Result<(), AdminError> {
     for header in headers {
         if header.value != MASK || !is_credential(&header.key) {
             continue;
         }
-        let stored = match schedules.describe(name).await {
+        let stored = match engine.schedules_describe(name).await {
             Err(EngineError::UnknownSchedule { .. }) => Vec::new(),
             found => found?.definition().headers,
         };
@@ -164,28 +94,28 @@ async fn unmask<S: Schedules>(schedules: &S, name: &str, headers: &mut [Header])
     Ok(())
 }
 
-async fn reschedule<S: Schedules>(
-    State(schedules): Shared<S>,
+async fn reschedule(
+    State(engine): State<Engine>,
     Path(name): Path<String>,
     body: Body,
 ) -> Result<Response, AdminError> {
     let mut body = body::read(&read(body).await?)?;
     let version = body.version.take();
     let mut change = body::change(body)?;
-    unmask(&*schedules, &name, change.headers.as_deref_mut().unwrap_or_default()).await?;
-    schedules.write(&name, ScheduleWrite::Change(change), version.as_deref()).await?;
-    described(&*schedules, &name).await
+    unmask(&engine, &name, change.headers.as_deref_mut().unwrap_or_default()).await?;
+    engine.schedules_write(&name, ScheduleWrite::Change(change), version.as_deref()).await?;
+    described(&engine, &name).await
 }
 
-async fn order<S: Schedules>(
-    State(schedules): Shared<S>,
+async fn order(
+    State(engine): State<Engine>,
     Path((name, verb)): Path<(String, String)>,
 ) -> Result<Response, AdminError> {
     match verb.as_str() {
-        "pause" => schedules.pause(&name).await?,
-        "resume" => schedules.resume(&name).await?,
+        "pause" => engine.schedules_pause(&name).await?,
+        "resume" => engine.schedules_resume(&name).await?,
         "trigger" => {
-            let id = schedules.trigger(&name).await?;
+            let id = engine.schedules_trigger(&name).await?;
             return Ok(answer::json(&Invoked { invocation_id: id.to_string() }));
         }
         _ => {
@@ -194,16 +124,16 @@ async fn order<S: Schedules>(
             )));
         }
     }
-    described(&*schedules, &name).await
+    described(&engine, &name).await
 }
 
-async fn delete<S: Schedules>(State(schedules): Shared<S>, Path(name): Path<String>) -> Result<StatusCode, AdminError> {
-    schedules.delete(&name).await?;
+async fn delete(State(engine): State<Engine>, Path(name): Path<String>) -> Result<StatusCode, AdminError> {
+    engine.schedules_delete(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn described<S: Schedules>(schedules: &S, name: &str) -> Result<Response, AdminError> {
-    Ok(answer::json(&render::details(&schedules.describe(name).await?, schedules.now())))
+async fn described(engine: &Engine, name: &str) -> Result<Response, AdminError> {
+    Ok(answer::json(&render::details(&engine.schedules_describe(name).await?, clock::wall())))
 }
 
 async fn read(body: Body) -> Result<Bytes, AdminError> {

@@ -1,12 +1,9 @@
 //! The `/cluster/snapshots` routes.
 
-use abide_api::{
-    Snapshot, SnapshotBody, SnapshotFailed, SnapshotFault, SnapshotMade, SnapshotManifest, Snapshots, SnapshotsMade,
-    Time, Verified, VerifyBody,
-};
+use abide_api::{SnapshotBody, SnapshotFailed, SnapshotMade, SnapshotsMade, Time, VerifyBody};
 use abide_model::error;
 use abide_model::id::{Millis, PartitionId};
-use abide_snapshot::{Listed, Manifest, Repository, SnapshotError, SnapshotId};
+use abide_snapshot::{SnapshotError, SnapshotId};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{RawQuery, State};
@@ -16,6 +13,7 @@ use axum::routing::{get, post};
 
 use super::answer::{self, AdminError};
 use super::request::{self, Parameters};
+use super::snapshot_report;
 use abide_engine::archive::Archive;
 use abide_engine::cluster::wire::SavedPartition;
 use abide_engine::engine::Engine;
@@ -23,11 +21,10 @@ use abide_engine::engine::Engine;
 /// The default number of snapshots listed per partition.
 const LIMIT_DEFAULT: u32 = 10;
 
-pub(super) fn router(engine: Engine) -> Router {
+pub(super) fn routes() -> Router<Engine> {
     Router::new()
         .route("/cluster/snapshots", get(list).merge(post(create)))
         .route("/cluster/snapshots/verify", post(verify))
-        .with_state(engine)
 }
 
 /// Saves one partition or all, and responds when done. Each node saves the partitions that it leads.
@@ -51,14 +48,7 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
     let archive = archive(&engine)?;
     let partitions = chosen(archive, parameters.get("partition").as_deref())?;
     let repository = archive.repository().await.map_err(refuse)?;
-    let mut snapshots = Vec::new();
-    for id in partitions {
-        for listed in repository.list(id).await.map_err(refuse)?.into_iter().take(limit) {
-            snapshots.push(render_listed(repository, listed).await?);
-        }
-    }
-    let (cluster_id, place) = (repository.cluster().cluster_id.clone(), repository.describe().to_string());
-    Ok(answer::json(&Snapshots { cluster_id, place, snapshots }))
+    Ok(answer::json(&snapshot_report::list(repository, &partitions, limit).await.map_err(refuse)?))
 }
 
 /// Verifies a snapshot. Damage is reported in a successful response.
@@ -74,13 +64,7 @@ async fn verify(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
         Err(error) if error.is_about_snapshot() => (None, vec![error]),
         Err(error) => return Err(refuse(error)),
     };
-    Ok(answer::json(&Verified {
-        id: id.to_string(),
-        deep,
-        sound: faults.is_empty(),
-        faults: faults.iter().map(fault).collect(),
-        snapshot: manifest.map(|manifest| render(id, &manifest)),
-    }))
+    Ok(answer::json(&snapshot_report::verification(id, deep, manifest.as_ref(), &faults)))
 }
 
 fn archive(engine: &Engine) -> Result<&Archive, AdminError> {
@@ -100,39 +84,6 @@ fn chosen(archive: &Archive, named: Option<&str>) -> Result<Vec<PartitionId>, Ad
 fn refuse(error: SnapshotError) -> AdminError {
     let status = if error.is_retryable() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::BAD_GATEWAY };
     AdminError::new(status, error::SNAPSHOT_STORE, format!("{error} ({})", error.code()))
-}
-
-fn fault(error: &SnapshotError) -> SnapshotFault {
-    SnapshotFault { code: error.code().to_string(), message: error.to_string() }
-}
-
-async fn render_listed(repository: &Repository, listed: Listed) -> Result<Snapshot, AdminError> {
-    match repository.manifest(listed.id).await {
-        Ok(manifest) => Ok(render(listed.id, &manifest)),
-        Err(error) if error.is_about_snapshot() => Ok(Snapshot { fault: Some(fault(&error)), ..named(listed.id) }),
-        Err(error) => Err(refuse(error)),
-    }
-}
-
-/// Returns a document with only the fields that the snapshot id contains.
-fn named(id: SnapshotId) -> Snapshot {
-    let (partition, index) = (id.partition.to_string(), id.index);
-    Snapshot { id: id.to_string(), partition, index, manifest: None, fault: None }
-}
-
-fn render(id: SnapshotId, manifest: &Manifest) -> Snapshot {
-    let meta = &manifest.meta;
-    let read = SnapshotManifest {
-        term: meta.term,
-        created_at: Time(meta.created_at),
-        log_time: Time(meta.log_time),
-        node: format!("n{}", meta.node_id),
-        rows: manifest.rows(),
-        parts: manifest.parts.len(),
-        bytes: manifest.stored_bytes(),
-        state_bytes: manifest.raw_bytes(),
-    };
-    Snapshot { index: meta.index, manifest: Some(read), ..named(id) }
 }
 
 fn render_saved(saved: &SavedPartition) -> SnapshotMade {

@@ -1,20 +1,22 @@
 //! Reads and edits object state. Edits queue like exclusive invocations.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use abide_api::{Edited, Keys, StateChange, StateReplacement, Time};
+use abide_engine::engine::Engine;
 use abide_host::port::Refusal;
 use abide_model::command::{FieldChange, OutcomeKind, StateEdit, StateVersion};
 use abide_model::error;
-use abide_model::id::ObjectId;
+use abide_model::id::{InvocationId, ObjectId};
 use abide_model::limits;
 use abide_model::protocol::scope::Scope;
+use axum::Router;
 use axum::body::Bytes as Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -23,19 +25,24 @@ use tokio::time::timeout;
 
 use super::answer::{self, AdminError};
 use super::request::{self, Parameters};
-use super::{AdminState, Shared};
-use crate::backend::Backend;
-use abide_engine::request::EngineError;
+use abide_engine::request::{EngineError, Pending};
 
 /// How long a request waits for its edit, which waits for the object's exclusive invocations.
 const EDIT_WAIT: Duration = Duration::from_secs(5);
 
-pub(super) async fn read<E: Backend>(
-    State(admin): Shared<E>,
+pub(super) fn routes() -> Router<Engine> {
+    Router::new()
+        .route("/services/{name}/keys", get(keys))
+        .route("/services/{name}/state", post(replace))
+        .route("/services/{name}/state/{key}", get(read).patch(change).delete(clear))
+}
+
+async fn read(
+    State(engine): State<Engine>,
     Path((service, key)): Path<(String, String)>,
 ) -> Result<Response, AdminError> {
-    let object = object(&admin, service, key)?;
-    let state = admin.engine.state(object.clone()).await?;
+    let object = object(&engine, service, key)?;
+    let state = engine.state(object.clone()).await?;
     let (mut fields, mut binary) = (BTreeMap::new(), BTreeMap::new());
     for (name, value) in state.fields {
         match serde_json::from_slice::<Box<RawValue>>(&value) {
@@ -54,23 +61,23 @@ pub(super) async fn read<E: Backend>(
     }))
 }
 
-pub(super) async fn keys<E: Backend>(
-    State(admin): Shared<E>,
+async fn keys(
+    State(engine): State<Engine>,
     Path(service): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
     let parameters = Parameters(query);
-    let object = object(&admin, service, String::new())?;
+    let object = object(&engine, service, String::new())?;
     let (prefix, after) = (parameters.get("prefix"), parameters.get("after"));
     let limit = parameters.limit()?;
     let prefix = prefix.as_deref().unwrap_or_default();
-    let page = admin.engine.keys(&object.service, prefix, limit, after.as_deref()).await?;
+    let page = engine.keys(&object.service, prefix, limit, after.as_deref()).await?;
     Ok(answer::json(&Keys { keys: page.items, next: page.next }))
 }
 
 /// Replaces the whole state.
-pub(super) async fn replace<E: Backend>(
-    State(admin): Shared<E>,
+async fn replace(
+    State(engine): State<Engine>,
     Path(service): Path<String>,
     body: Body,
 ) -> Result<Response, AdminError> {
@@ -80,12 +87,12 @@ pub(super) async fn replace<E: Backend>(
     }
     let changes = new_state.into_iter().map(|(field, value)| change_of(field, Some(value.into())));
     let edit = StateEdit { expected: expected(version.as_deref())?, replace: true, changes: changes.collect() };
-    carry_out(&admin, object(&admin, service, object_key)?, edit, StatusCode::ACCEPTED).await
+    carry_out(&engine, object(&engine, service, object_key)?, edit, StatusCode::ACCEPTED).await
 }
 
 /// Sets or clears some fields.
-pub(super) async fn change<E: Backend>(
-    State(admin): Shared<E>,
+async fn change(
+    State(engine): State<Engine>,
     Path((service, key)): Path<(String, String)>,
     body: Body,
 ) -> Result<Response, AdminError> {
@@ -102,29 +109,37 @@ pub(super) async fn change<E: Backend>(
     });
     let changes = set.chain(clear.into_iter().map(|field| change_of(field, None))).collect();
     let edit = StateEdit { expected: expected(version.as_deref())?, replace: false, changes };
-    carry_out(&admin, object(&admin, service, key)?, edit, StatusCode::OK).await
+    carry_out(&engine, object(&engine, service, key)?, edit, StatusCode::OK).await
 }
 
-pub(super) async fn clear<E: Backend>(
-    State(admin): Shared<E>,
+async fn clear(
+    State(engine): State<Engine>,
     Path((service, key)): Path<(String, String)>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
     let expected = expected(Parameters(query).get("version").as_deref())?;
     let edit = StateEdit { expected, replace: true, changes: Vec::new() };
-    carry_out(&admin, object(&admin, service, key)?, edit, StatusCode::OK).await
+    carry_out(&engine, object(&engine, service, key)?, edit, StatusCode::OK).await
 }
 
-/// Submits the edit and waits for a limited time. Responds with `applied` if it took effect, or with 202 if it is still queued.
-async fn carry_out<E: Backend>(
-    admin: &Arc<AdminState<E>>,
+async fn carry_out(
+    engine: &Engine,
     object: ObjectId,
     edit: StateEdit,
     applied: StatusCode,
 ) -> Result<Response, AdminError> {
     check(&edit)?;
-    admin.engine.check_edit(&object, &edit).await?;
-    let (id, pending) = admin.engine.edit(object, &edit)?;
+    engine.check_edit(&object, &edit).await?;
+    let (id, pending) = engine.edit(object, &edit)?;
+    wait_for_edit(id, pending, applied).await
+}
+
+/// Responds with `applied` if the edit takes effect in time, or with 202 if it is still queued.
+pub(super) async fn wait_for_edit(
+    id: InvocationId,
+    pending: Pending,
+    applied: StatusCode,
+) -> Result<Response, AdminError> {
     let completion = match timeout(EDIT_WAIT, pending).await {
         Ok(told) => told.unwrap_or(Err(Refusal::OutcomeUnknown)).map_err(EngineError::from)?,
         Err(_) => {
@@ -158,8 +173,8 @@ fn change_of(field: String, value: Option<Bytes>) -> FieldChange {
     FieldChange { field, value }
 }
 
-fn object<E: Backend>(admin: &Arc<AdminState<E>>, service: String, key: String) -> Result<ObjectId, AdminError> {
-    if !admin.find(&service)?.kind.is_keyed() {
+fn object(engine: &Engine, service: String, key: String) -> Result<ObjectId, AdminError> {
+    if !request::service(engine, &service)?.kind.is_keyed() {
         return Err(AdminError::invalid(format!("'{service}' is a service without keys: it has no state")));
     }
     Ok(ObjectId { service, key })

@@ -12,10 +12,12 @@ use abide_api::{Cluster, Nodes, Partitions};
 use clap::Subcommand;
 
 use crate::api::{Path, Told};
+use crate::context::Context;
 use crate::error::CliError;
 use crate::output::Output;
+use crate::paging::Watch;
 use crate::text::{Style, clean};
-use crate::{Context, Watch, restore, snapshots};
+use crate::{restore, snapshots};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

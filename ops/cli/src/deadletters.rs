@@ -6,10 +6,11 @@ use serde_json::json;
 use ureq::http::Method;
 
 use crate::api::Path;
+use crate::context::Context;
 use crate::error::CliError;
+use crate::paging::{Page, rest};
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, failure};
-use crate::{Context, Page, rest};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

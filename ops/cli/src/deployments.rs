@@ -7,10 +7,11 @@ use clap::{Args, Subcommand};
 use ureq::http::Method;
 
 use crate::api::Path;
+use crate::context::Context;
 use crate::error::CliError;
+use crate::paging::Watch;
 use crate::table::{Column, Field, render};
 use crate::text::{Style, Tone, clean};
-use crate::{Context, Watch};
 
 /// The polling interval while a deployment drains.
 const DRAIN_LOOK: Duration = Duration::from_secs(1);

@@ -8,15 +8,16 @@ mod results;
 
 use std::time::Duration;
 
-use abide_api::{InvocationDetails, Invocations, Recording};
+use abide_api::{InvocationDetails, InvocationOrder, Invocations, Recording};
 use clap::Subcommand;
 
 use self::filter::Selection;
 pub(crate) use self::list::tone;
-use self::orders::{Chosen, Order, Verb};
+use self::orders::{Chosen, Order};
 use crate::api::Path;
+use crate::context::Context;
 use crate::error::{CliError, Exit};
-use crate::{Context, Page};
+use crate::paging::Page;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -117,19 +118,19 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
             context.output.result(&invocation, |style| describe::render(&invocation, style))
         }
         Command::Record { selection, limit } => record(context, &selection, limit),
-        Command::Cancel(chosen) => orders::run(context, &chosen, &Order::new(Verb::Cancel)),
-        Command::Kill(chosen) => orders::run(context, &chosen, &Order::new(Verb::Kill)),
-        Command::Pause(chosen) => orders::run(context, &chosen, &Order::new(Verb::Pause)),
+        Command::Cancel(chosen) => orders::run(context, &chosen, &Order::new(InvocationOrder::Cancel)),
+        Command::Kill(chosen) => orders::run(context, &chosen, &Order::new(InvocationOrder::Kill)),
+        Command::Pause(chosen) => orders::run(context, &chosen, &Order::new(InvocationOrder::Pause)),
         Command::Resume { chosen, deployment } => {
-            orders::run(context, &chosen, &Order { deployment, ..Order::new(Verb::Resume) })
+            orders::run(context, &chosen, &Order { deployment, ..Order::new(InvocationOrder::Resume) })
         }
-        Command::Purge(chosen) => orders::run(context, &chosen, &Order::new(Verb::Purge)),
-        Command::PurgeJournal(chosen) => orders::run(context, &chosen, &Order::new(Verb::PurgeJournal)),
+        Command::Purge(chosen) => orders::run(context, &chosen, &Order::new(InvocationOrder::Purge)),
+        Command::PurgeJournal(chosen) => orders::run(context, &chosen, &Order::new(InvocationOrder::PurgeJournal)),
         Command::Restart { chosen, from, deployment } => {
-            orders::run(context, &chosen, &Order { from, deployment, ..Order::new(Verb::Restart) })
+            orders::run(context, &chosen, &Order { from, deployment, ..Order::new(InvocationOrder::Restart) })
         }
         Command::Reschedule { chosen, when: When { at, delay } } => {
-            orders::run(context, &chosen, &Order { at, delay, ..Order::new(Verb::Reschedule) })
+            orders::run(context, &chosen, &Order { at, delay, ..Order::new(InvocationOrder::Reschedule) })
         }
         Command::Attach { id, timeout } => results::attach(context, &id, timeout),
         Command::Output { id } => results::output(context, &id),

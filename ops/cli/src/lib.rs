@@ -5,12 +5,14 @@
 
 mod api;
 mod cluster;
+mod context;
 mod deadletters;
 mod deployments;
 mod editor;
 mod error;
 mod invocations;
 mod output;
+mod paging;
 mod restore;
 mod schedules;
 mod services;
@@ -30,6 +32,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::api::{Client, Door};
+use crate::context::Context;
 use crate::error::CliError;
 use crate::output::Output;
 
@@ -119,20 +122,6 @@ enum Command {
     },
 }
 
-/// The client and options that all commands share.
-struct Context {
-    admin: Client,
-    ingress: Vec<String>,
-    patience: Duration,
-    output: Output,
-}
-
-impl Context {
-    fn ingress(&self, patience: Option<Duration>) -> Result<Client, CliError> {
-        Client::new(Door::Ingress, &self.ingress, patience)
-    }
-}
-
 /// Runs the command line of this process and prints the result.
 ///
 /// Exits the process directly on a usage error (2), and after printing the help or the version (0).
@@ -188,49 +177,6 @@ fn serve(settings: Vec<OsString>) -> ExitCode {
         )
     };
     abide::Server::builder().hint(hint).serve_with(settings)
-}
-
-/// The paging options of a list.
-#[derive(Args, Clone)]
-struct Page {
-    /// Show at most this many rows.
-    #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    limit: u32,
-    /// Continue after the page that ended with this token.
-    #[arg(long, value_name = "TOKEN")]
-    after: Option<String>,
-    #[command(flatten)]
-    watch: Watch,
-}
-
-#[derive(Args, Clone)]
-struct Watch {
-    /// Refresh at this interval. A bare number means seconds.
-    #[arg(
-        long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "2s",
-        value_parser = interval
-    )]
-    watch: Option<Duration>,
-}
-
-/// Parses a duration. A bare number means seconds.
-fn interval(text: &str) -> Result<Duration, String> {
-    let seconds = text.parse().ok().map(Duration::from_secs);
-    seconds.map_or_else(|| abide_api::input::duration(text), Ok)
-}
-
-impl Page {
-    fn of(&self, path: api::Path) -> api::Path {
-        path.with("limit", Some(self.limit)).with("after", self.after.as_deref())
-    }
-}
-
-/// Returns a hint on how to fetch the next page, if there is one.
-fn rest(next: Option<&str>, style: &text::Style) -> String {
-    next.map_or_else(String::new, |next| {
-        let how = format!("Next page: --after {}", text::clean(next));
-        format!("{}\n", style.paint(text::Tone::Faint, &how))
-    })
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use abide_restore::{Gap, PassedOver, Report, RestoreOrder, Restored, open_cluste
 use abide_snapshot::Location;
 use serde_json::{Value, json};
 
-use crate::Context;
+use crate::context::Context;
 use crate::error::CliError;
 use crate::store::{location, now, open, wait_for};
 use crate::table::{self, Column, Field};

@@ -10,11 +10,12 @@ use serde_json::value::to_raw_value;
 use ureq::http::Method;
 
 use crate::api::{Path, Told};
+use crate::context::Context;
 use crate::editor::{Document, difference, edit};
 use crate::error::CliError;
+use crate::paging::Page;
 use crate::target::{self, Target};
 use crate::text::clean;
-use crate::{Context, Page};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

@@ -5,10 +5,11 @@ use clap::{Args, Subcommand};
 use ureq::http::Method;
 
 use crate::api::Path;
+use crate::context::Context;
 use crate::error::CliError;
+use crate::paging::Watch;
 use crate::table::{Column, Field, render};
 use crate::text::{Style, Tone, clean, count, yes_no};
-use crate::{Context, Watch};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

@@ -2,24 +2,23 @@
 
 use std::path::PathBuf;
 
-use abide_api::{
-    Snapshot, SnapshotBody, SnapshotFault, SnapshotMade, SnapshotManifest, Snapshots, SnapshotsMade, Time, Verified,
-    VerifyBody,
-};
+use abide_admin::snapshot_report;
+use abide_api::{Snapshot, SnapshotBody, SnapshotMade, Snapshots, SnapshotsMade, Time, Verified, VerifyBody};
 use abide_model::codec;
 use abide_model::id::PartitionId;
 use abide_restore::{CopyOrder, copy, open_cluster};
-use abide_snapshot::{Created, Location, Manifest, Repository, SnapshotError, SnapshotId};
+use abide_snapshot::{Created, Location, Repository, SnapshotId};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use ureq::http::Method;
 
 use crate::api::Path;
+use crate::context::Context;
 use crate::error::CliError;
+use crate::restore;
 use crate::store::{location, now, open, wait_for};
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, size};
-use crate::{Context, restore};
 
 /// The subcommands that need a running node.
 #[derive(Subcommand)]
@@ -219,29 +218,13 @@ fn created(context: &Context, document: &impl Serialize, made: &SnapshotsMade) -
 }
 
 async fn list_offline(repository: &Repository, limit: u32) -> Result<Snapshots, CliError> {
-    let mut snapshots = Vec::new();
-    for id in groups(repository) {
-        for listed in repository.list(id).await?.into_iter().take(limit as usize) {
-            snapshots.push(match repository.manifest(listed.id).await {
-                Ok(manifest) => snapshot(listed.id, &manifest),
-                Err(error) if error.is_about_snapshot() => Snapshot { fault: Some(fault(&error)), ..named(listed.id) },
-                Err(error) => return Err(error.into()),
-            });
-        }
-    }
-    let cluster_id = repository.cluster().cluster_id.clone();
-    Ok(Snapshots { cluster_id, place: repository.describe(), snapshots })
-}
-
-fn groups(repository: &Repository) -> impl Iterator<Item = PartitionId> {
-    (0..repository.cluster().partitions).map(PartitionId).chain([PartitionId::META])
+    let partitions: Vec<_> = (0..repository.cluster().partitions).map(PartitionId).chain([PartitionId::META]).collect();
+    Ok(snapshot_report::list(repository, &partitions, limit as usize).await?)
 }
 
 async fn verify_offline(repository: &Repository, id: SnapshotId, deep: bool) -> Result<Verified, CliError> {
     let checked = repository.verify(id, deep).await?;
-    let faults: Vec<_> = checked.faults.iter().map(fault).collect();
-    let snapshot = Some(snapshot(id, &checked.manifest));
-    Ok(Verified { id: id.to_string(), deep, sound: faults.is_empty(), faults, snapshot })
+    Ok(snapshot_report::verification(id, deep, Some(&checked.manifest), &checked.faults))
 }
 
 fn verified(context: &Context, document: &impl Serialize, checked: &Verified) -> Result<(), CliError> {
@@ -260,31 +243,6 @@ fn verified(context: &Context, document: &impl Serialize, checked: &Verified) ->
         out
     })?;
     if checked.sound { Ok(()) } else { Err(CliError::Partly { failed: 1, total: 1 }) }
-}
-
-/// Returns a document with only the fields that the snapshot id contains.
-fn named(id: SnapshotId) -> Snapshot {
-    Snapshot { id: id.to_string(), partition: id.partition.to_string(), index: id.index, ..Snapshot::default() }
-}
-
-/// Converts a manifest to the admin API's document.
-fn snapshot(id: SnapshotId, manifest: &Manifest) -> Snapshot {
-    let meta = &manifest.meta;
-    let read = SnapshotManifest {
-        term: meta.term,
-        created_at: Time(meta.created_at),
-        log_time: Time(meta.log_time),
-        node: format!("n{}", meta.node_id),
-        rows: manifest.rows(),
-        parts: manifest.parts.len(),
-        bytes: manifest.stored_bytes(),
-        state_bytes: manifest.raw_bytes(),
-    };
-    Snapshot { index: meta.index, manifest: Some(read), ..named(id) }
-}
-
-fn fault(error: &SnapshotError) -> SnapshotFault {
-    SnapshotFault { code: error.code().to_owned(), message: error.to_string() }
 }
 
 const MADE: &[Column] = &[
@@ -353,6 +311,8 @@ fn row(snapshot: &Snapshot, style: &Style) -> Vec<Field> {
 
 #[cfg(test)]
 mod tests {
+    use abide_api::{SnapshotFault, SnapshotManifest};
+
     use super::*;
 
     #[test]
@@ -373,6 +333,7 @@ mod tests {
             ..SnapshotManifest::default()
         };
         let fault = SnapshotFault { code: "SN016".into(), message: "it is damaged".into() };
+        let named = |id: SnapshotId| Snapshot { id: id.to_string(), partition: "p0".into(), ..Snapshot::default() };
         let mut listed = Snapshots {
             snapshots: vec![
                 Snapshot { manifest: Some(manifest), ..named(id(12)) },

@@ -9,11 +9,12 @@ use serde_json::value::RawValue;
 use ureq::http::Method;
 
 use crate::api::{Path, Told};
+use crate::context::Context;
 use crate::editor::{difference, edit};
 use crate::error::CliError;
+use crate::paging::{Page, rest};
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, count};
-use crate::{Context, Page, rest};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {

@@ -8,8 +8,8 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use ureq::http::Method;
 
-use crate::Context;
 use crate::api::{Path, Told};
+use crate::context::Context;
 use crate::error::CliError;
 use crate::invocations::tone;
 use crate::text::{Style, Tone, clean, count};

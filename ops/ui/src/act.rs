@@ -1,21 +1,23 @@
 //! Handles submitted forms. Each form names an order, its target and the page to return to.
 //!
 //! The listener has already checked the origin of the request, as it does for the API. The form itself asks for confirmation of
-//! irreversible orders ([`confirmed`]).
+//! irreversible orders ([`crate::controls::confirmed`]).
 
 use abide_api::input::{self, quote};
-use abide_api::{AnswerBody, Batch, BatchDone, Handler, InvokeBody, Invoked, Renewed, StateChange};
+use abide_api::{AnswerBody, Batch, BatchDone, Handler, InvocationOrder, InvokeBody, Invoked, Renewed, StateChange};
 use axum::extract::{RawForm, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use maud::html;
 use serde_json::value::RawValue;
 
 use crate::api::{Api, Fault, escaped};
+use crate::controls::hidden;
 use crate::page::{Page, refused};
 use crate::place::{PageAddress, parameter};
 use crate::selection::{SELECTED_MAX, Selection};
-use crate::{form, frame, html as answer, text};
+use crate::state::UiState;
+use crate::{form, frame, text};
 
 /// A URL-encoded form body.
 struct Form(String);
@@ -23,6 +25,10 @@ struct Form(String);
 impl Form {
     fn get(&self, name: &str) -> String {
         parameter(&self.0, name).unwrap_or_default()
+    }
+
+    fn invocation_order(&self) -> Result<InvocationOrder, Fault> {
+        self.get("order").parse().map_err(|error: String| wrong(&error))
     }
 
     /// Returns the page to go back to. It is always a page of this UI, whatever the form contains.
@@ -34,18 +40,18 @@ impl Form {
 }
 
 /// Executes an order, then shows the page again or an error.
-pub(crate) async fn act(State(api): State<Api>, RawForm(form): RawForm) -> Response {
+pub(crate) async fn act(State(ui): State<UiState>, RawForm(form): RawForm) -> Response {
     let form = Form(String::from_utf8_lossy(&form).into_owned());
-    match carry_out(&api, &form).await {
+    match carry_out(&ui, &form).await {
         Ok(Done::Back) => Redirect::to(&form.back()).into_response(),
         Ok(Done::To(place)) => Redirect::to(&place.address()).into_response(),
-        Ok(Done::Said(page)) => show(&api, page).await,
-        Err(fault) => show(&api, refused(&fault, Some(&form.back()))).await,
+        Ok(Done::Said(page)) => show(&ui.api, page).await,
+        Err(fault) => show(&ui.api, refused(&fault, Some(&form.back()))).await,
     }
 }
 
 async fn show(api: &Api, page: Page) -> Response {
-    answer(page.status, frame::whole(api, None, page).await)
+    frame::response(page.status, frame::whole(api, None, page).await)
 }
 
 enum Done {
@@ -57,27 +63,12 @@ enum Done {
     Said(Page),
 }
 
-async fn carry_out(api: &Api, form: &Form) -> Result<Done, Fault> {
+async fn carry_out(ui: &UiState, form: &Form) -> Result<Done, Fault> {
     let (order, id) = (form.get("order"), form.get("id"));
+    let api = &ui.api;
     let segment = escaped(&id);
     match form.get("of").as_str() {
-        "invocation" if order == "restart-as-new" => {
-            let path = format!("/invocations/{segment}/restart-as-new?from={}", escaped(&form.get("from")));
-            let path = path.trim_end_matches("?from=");
-            let renewed: Renewed = api.ask(Method::PATCH, path, &()).await?;
-            Ok(Done::To(PageAddress::Invocation { id: renewed.new_invocation_id }))
-        }
-        "invocation" if order == "reschedule" => {
-            // The API would take a bare number for milliseconds.
-            input::duration(&form.get("delay")).map_err(|error| wrong(&error))?;
-            let delay = escaped(&form.get("delay"));
-            api.order(Method::PATCH, &format!("/invocations/{segment}/reschedule?delay={delay}")).await?;
-            Ok(Done::Back)
-        }
-        "invocation" => {
-            api.order(Method::PATCH, &format!("/invocations/{segment}/{}", escaped(&order))).await?;
-            Ok(Done::Back)
-        }
+        "invocation" => invocation(api, form).await,
         "answer" => {
             let body = AnswerBody { value: json(&form.get("value"))?, failure: None };
             api.send(Method::POST, &format!("/invocations/{segment}/{order}"), &body).await?;
@@ -96,7 +87,7 @@ async fn carry_out(api: &Api, form: &Form) -> Result<Done, Fault> {
             let made: Invoked = api.ask(Method::POST, &(path + "/invoke"), &body).await?;
             Ok(Done::To(PageAddress::Invocation { id: made.invocation_id }))
         }
-        "invocations" => batch(api, form, &order).await,
+        "invocations" => batch(ui, form).await,
         "schedule" if order == "delete" => {
             api.order(Method::DELETE, &format!("/schedules/{segment}")).await?;
             Ok(Done::Back)
@@ -118,20 +109,40 @@ async fn carry_out(api: &Api, form: &Form) -> Result<Done, Fault> {
     }
 }
 
+async fn invocation(api: &Api, form: &Form) -> Result<Done, Fault> {
+    let order = form.invocation_order()?;
+    let path = format!("/invocations/{}/{order}", escaped(&form.get("id")));
+    match order {
+        InvocationOrder::Restart => {
+            let path = format!("{path}?from={}", escaped(&form.get("from")));
+            let renewed: Renewed = api.ask(Method::PATCH, path.trim_end_matches("?from="), &()).await?;
+            return Ok(Done::To(PageAddress::Invocation { id: renewed.new_invocation_id }));
+        }
+        InvocationOrder::Reschedule => {
+            let delay = form.get("delay");
+            // The API would read a bare number as milliseconds.
+            input::duration(&delay).map_err(|error| wrong(&error))?;
+            api.order(Method::PATCH, &format!("{path}?delay={}", escaped(&delay))).await?;
+        }
+        _ => api.order(Method::PATCH, &path).await?,
+    }
+    Ok(Done::Back)
+}
+
 /// Handles an order for all matches of a filter. It first shows their number and asks for confirmation.
-async fn batch(api: &Api, form: &Form, order: &str) -> Result<Done, Fault> {
-    let filter = form.get("filter");
+async fn batch(ui: &UiState, form: &Form) -> Result<Done, Fault> {
+    let (api, order, filter) = (&ui.api, form.invocation_order()?, form.get("filter"));
     if !form.get("sure").is_empty() {
-        let selection = api.selections().take(&form.get("sure")).ok_or_else(|| {
+        let selection = ui.selections.take(&form.get("sure")).ok_or_else(|| {
             wrong(
                 "this confirmation was already used, has expired or is from another node; select the invocations again",
             )
         })?;
-        let number = api.jobs().begin(api, selection);
+        let number = ui.jobs.begin(api, selection);
         let number = number.ok_or_else(|| wrong("too many batch orders are running; wait for one to finish"))?;
         return Ok(Done::To(PageAddress::Job { number }));
     }
-    let path = format!("/internal/invocations_batch_operations/{}", escaped(order));
+    let path = format!("/internal/invocations_batch_operations/{order}");
     let body = Batch { filter: Some(filter.clone()), dry_run: true, limit: Some(SELECTED_MAX), ..Batch::default() };
     let tried: BatchDone = api.ask(Method::POST, &path, &body).await?;
     let matched = tried.matched.unwrap_or_default();
@@ -139,12 +150,12 @@ async fn batch(api: &Api, form: &Form, order: &str) -> Result<Done, Fault> {
     let selected = ids.len();
     let many = text::count(selected as u64, "invocation");
     let back = PageAddress::list(&filter).address();
-    let token = api.selections().insert(Selection { order: order.to_owned(), filter: filter.clone(), ids });
-    let fields = [("of", "invocations"), ("order", order), ("sure", &token), ("back", &back)];
+    let token = ui.selections.insert(Selection { order, filter: filter.clone(), ids });
+    let fields = [("of", "invocations"), ("order", order.word()), ("sure", &token), ("back", &back)];
     let body = html! {
         h1 { "Do you want to " (order) " " (many) "?" }
         p { code { (filter) } }
-        p { "As a command: " code { "abide invocations " (quote(order)) " --filter " (quote(&filter)) } }
+        p { "As a command: " code { "abide invocations " (order) " --filter " (quote(&filter)) } }
         @if matched > selected {
             p { (matched) " match, but one order takes at most " (SELECTED_MAX) ". Repeat it for the rest." }
         }
@@ -156,7 +167,7 @@ async fn batch(api: &Api, form: &Form, order: &str) -> Result<Done, Fault> {
         }
         p { a href=(back) { "No, go back" } }
     };
-    Ok(Done::Said(Page { status: StatusCode::OK, title: order.to_owned(), body }))
+    Ok(Done::Said(Page { status: StatusCode::OK, title: order.to_string(), body }))
 }
 
 /// Sets or clears one field. Fails if the state has changed since the page was rendered.
@@ -186,27 +197,4 @@ fn json(text: &str) -> Result<Option<Box<RawValue>>, Fault> {
 fn wrong(message: &str) -> Fault {
     let refused = abide_api::Refused { message: message.to_owned(), ..abide_api::Refused::default() };
     Fault { status: StatusCode::BAD_REQUEST, refused }
-}
-
-/// Renders hidden form fields.
-pub(crate) fn hidden(fields: &[(&str, &str)]) -> Markup {
-    html! { @for (name, value) in fields { input type="hidden" name=(name) value=(value); } }
-}
-
-pub(crate) fn button(word: &str, fields: &[(&str, &str)]) -> Markup {
-    html! { form method="post" action="/ui/do" class="act" { (hidden(fields)) button { (word) } } }
-}
-
-/// Renders a button for an irreversible order. It opens a confirmation that contains the submit button.
-pub(crate) fn confirmed(word: &str, question: &str, fields: &[(&str, &str)]) -> Markup {
-    html! {
-        details class="sure" {
-            summary { (word) }
-            form method="post" action="/ui/do" {
-                (hidden(fields))
-                p { (question) }
-                button class="strong" { "Yes, " (word.to_lowercase()) }
-            }
-        }
-    }
 }

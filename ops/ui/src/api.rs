@@ -10,9 +10,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tower::ServiceExt as _;
 
-use crate::job::Jobs;
-use crate::selection::Selections;
-
 /// The characters to escape in a path segment: all but the unreserved ones of RFC 3986.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~').remove(b'.');
 
@@ -20,12 +17,9 @@ pub(crate) fn escaped(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).to_string()
 }
 
-/// The client. Clones share its router, jobs and selections.
 #[derive(Clone)]
 pub(crate) struct Api {
     router: Router,
-    jobs: Jobs,
-    selections: Selections,
 }
 
 /// A failed API request.
@@ -37,16 +31,7 @@ pub(crate) struct Fault {
 
 impl Api {
     pub(crate) fn new(admin: Router) -> Self {
-        Self { router: admin, jobs: Jobs::default(), selections: Selections::default() }
-    }
-
-    pub(crate) fn selections(&self) -> &Selections {
-        &self.selections
-    }
-
-    /// Returns the batch jobs started on this node.
-    pub(crate) fn jobs(&self) -> &Jobs {
-        &self.jobs
+        Self { router: admin }
     }
 
     /// Fetches a document.

@@ -1,11 +1,28 @@
 //! The layout that all pages share.
 
 use abide_api::{Cluster, Severity, Version};
+use axum::http::{HeaderName, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 
 use crate::api::Api;
 use crate::page::Page;
 use crate::place::PageAddress;
+
+/// The content security policy. It forbids inline scripts and styles, other hosts and framing.
+const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
+                      form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+
+pub(crate) fn response(status: StatusCode, page: Markup) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, "text/html; charset=utf-8"),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CACHE_CONTROL, "no-store"),
+        (header::REFERRER_POLICY, "same-origin"),
+        (HeaderName::from_static("x-content-type-options"), "nosniff"),
+    ];
+    (status, headers, page.into_string()).into_response()
+}
 
 /// Renders a complete page. The response to an order has no address and gets no live updates.
 pub(crate) async fn whole(api: &Api, place: Option<&PageAddress>, page: Page) -> Markup {

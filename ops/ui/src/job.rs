@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use abide_api::{Batch, BatchDone, Failed};
+use abide_api::{Batch, BatchDone, Failed, InvocationOrder};
 use axum::http::Method;
 
-use crate::api::{Api, Fault, escaped};
+use crate::api::{Api, Fault};
 use crate::selection::Selection;
 
 /// The number of invocations per batch request.
@@ -26,9 +26,9 @@ const FAILED_MAX: usize = 20;
 pub(crate) struct Jobs(Arc<Mutex<BTreeMap<u64, Job>>>);
 
 /// An order for the invocations that the user confirmed.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Job {
-    pub(crate) order: String,
+    pub(crate) order: InvocationOrder,
     pub(crate) filter: String,
     /// The number of selected invocations.
     pub(crate) wanted: usize,
@@ -38,9 +38,8 @@ pub(crate) struct Job {
     pub(crate) state: State,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) enum State {
-    #[default]
     Running,
     Done,
     /// A request failed, and the remaining invocations were skipped.
@@ -59,14 +58,17 @@ impl Jobs {
     /// Starts a job and returns its number, or `None` if too many jobs are running.
     pub(crate) fn begin(&self, api: &Api, selection: Selection) -> Option<u64> {
         let Selection { order, filter, ids } = selection;
-        let path = format!("/internal/invocations_batch_operations/{}", escaped(&order));
+        let path = format!("/internal/invocations_batch_operations/{order}");
         let number = {
             let mut all = self.all();
             if all.values().filter(|job| matches!(job.state, State::Running)).count() >= RUNNING_MAX {
                 return None;
             }
             let number = all.last_key_value().map_or(1, |(last, _)| last + 1);
-            all.insert(number, Job { order, filter, wanted: ids.len(), ..Job::default() });
+            all.insert(
+                number,
+                Job { order, filter, wanted: ids.len(), succeeded: 0, refused: (0, Vec::new()), state: State::Running },
+            );
             let old = all.iter().find(|(_, job)| !matches!(job.state, State::Running)).map(|(number, _)| *number);
             if let Some(old) = old.filter(|_| all.len() > KEPT_MAX) {
                 all.remove(&old);

@@ -16,13 +16,14 @@
 //! | [`form`] | forms for handler inputs |
 //! | [`job`] | runs batch orders in the background |
 //! | [`live`] | sends updates to open pages |
-//! | [`frame`], [`text`] | shared layout and formatting |
+//! | [`frame`], [`controls`], [`text`] | shared layout and formatting |
 //!
 //! Names, keys and values come from users, and `maud` escapes all of them. The content security policy allows only resources that this node
 //! serves.
 
 mod act;
 mod api;
+mod controls;
 mod form;
 mod frame;
 mod job;
@@ -30,24 +31,22 @@ mod live;
 mod page;
 mod place;
 mod selection;
+mod state;
 mod text;
 
 use axum::Router;
 use axum::extract::{RawQuery, State};
-use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 
 use self::api::Api;
 use self::place::PageAddress;
+use self::state::UiState;
 
 const STYLE: &str = include_str!("style.css");
 const ICON: &str = include_str!("icon.svg");
 const SCRIPT: &str = include_str!("live.js");
-
-/// The content security policy. It forbids inline scripts and styles, other hosts and framing.
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
-                      form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
 /// Returns the router of the UI, for `/` and `/ui`.
 ///
@@ -62,37 +61,26 @@ pub fn router(admin: Router) -> Router {
         .route("/ui/style.css", get(|| async { asset("text/css; charset=utf-8", STYLE) }))
         .route("/ui/icon.svg", get(|| async { asset("image/svg+xml", ICON) }))
         .route("/ui/live.js", get(|| async { asset("text/javascript; charset=utf-8", SCRIPT) }))
-        .with_state(Api::new(admin))
+        .with_state(UiState::new(Api::new(admin)))
 }
 
 /// Serves a page, or its stream of updates if the script requests that.
-async fn show(State(api): State<Api>, uri: Uri, RawQuery(query): RawQuery, headers: HeaderMap) -> Response {
+async fn show(State(ui): State<UiState>, uri: Uri, RawQuery(query): RawQuery, headers: HeaderMap) -> Response {
     let Some(place) = PageAddress::read(uri.path(), query.as_deref().unwrap_or_default()) else {
-        return html(StatusCode::NOT_FOUND, frame::nothing(uri.path()));
+        return frame::response(StatusCode::NOT_FOUND, frame::nothing(uri.path()));
     };
     let accepts = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     if accepts.starts_with("text/event-stream") {
-        return live::changes(api, place);
+        return live::changes(ui, place);
     }
-    let page = page::render(&api, &place).await;
-    html(page.status, frame::whole(&api, Some(&place), page).await)
+    let page = page::render(&ui, &place).await;
+    frame::response(page.status, frame::whole(&ui.api, Some(&place), page).await)
 }
 
 /// Redirects a search to the matching page.
 async fn find(RawQuery(query): RawQuery) -> Redirect {
     let text = place::parameter(query.as_deref().unwrap_or_default(), "q").unwrap_or_default();
     Redirect::to(&PageAddress::find(&text).address())
-}
-
-fn html(status: StatusCode, page: maud::Markup) -> Response {
-    let headers = [
-        (header::CONTENT_TYPE, "text/html; charset=utf-8"),
-        (header::CONTENT_SECURITY_POLICY, POLICY),
-        (header::CACHE_CONTROL, "no-store"),
-        (header::REFERRER_POLICY, "same-origin"),
-        (HeaderName::from_static("x-content-type-options"), "nosniff"),
-    ];
-    (status, headers, page.into_string()).into_response()
 }
 
 /// Serves an embedded asset. It changes only with the build, whose version is in the URL.

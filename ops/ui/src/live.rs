@@ -11,28 +11,28 @@ use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use tokio::time::{Instant, sleep_until};
 
-use crate::api::Api;
 use crate::page;
 use crate::place::PageAddress;
+use crate::state::UiState;
 
 /// The interval between checks for changes.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// Streams the updates of a page until the client disconnects or the node stops.
-pub(crate) fn changes(api: Api, place: PageAddress) -> Response {
-    let begin = (api, place, String::new(), Instant::now());
-    let changes = stream::unfold(begin, |(api, place, last, due)| async move {
+pub(crate) fn changes(ui: UiState, place: PageAddress) -> Response {
+    let begin = (ui, place, String::new(), Instant::now());
+    let changes = stream::unfold(begin, |(ui, place, last, due)| async move {
         let mut due = due;
         loop {
             sleep_until(due).await;
             due = Instant::now() + EVERY;
             // End the stream when the node stops, because shutdown waits for open responses.
-            api.get::<abide_api::Health>("/health").await.ok()?;
-            let page = page::render(&api, &place).await.body.into_string();
+            ui.api.get::<abide_api::Health>("/health").await.ok()?;
+            let page = page::render(&ui, &place).await.body.into_string();
             if page != last {
                 // As JSON it has no line breaks, which would end an event.
                 let text = serde_json::to_string(&page).ok()?;
-                return Some((Ok::<_, Infallible>(Event::default().data(text)), (api, place, page, due)));
+                return Some((Ok::<_, Infallible>(Event::default().data(text)), (ui, place, page, due)));
             }
         }
     });

@@ -13,8 +13,9 @@ mod timeline;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 
-use crate::api::{Api, Fault};
+use crate::api::Fault;
 use crate::place::PageAddress;
+use crate::state::UiState;
 
 /// A page without its frame.
 pub(crate) struct Page {
@@ -30,12 +31,13 @@ impl Page {
 }
 
 /// Renders the page at `place`.
-pub(crate) async fn render(api: &Api, place: &PageAddress) -> Page {
+pub(crate) async fn render(ui: &UiState, place: &PageAddress) -> Page {
+    let api = &ui.api;
     let page = match place {
         PageAddress::Now => now::page(api).await,
         PageAddress::Invocations { filter, after } => invocations::page(api, filter, after.as_deref()).await,
         PageAddress::Invocation { id } => invocation::page(api, id).await,
-        PageAddress::Job { number } => job::page(api, *number),
+        PageAddress::Job { number } => job::page(&ui.jobs, *number),
         PageAddress::Objects { service, prefix, after } => {
             objects::list(api, service.as_deref(), prefix, after.as_deref()).await
         }

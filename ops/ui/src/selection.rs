@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use abide_api::InvocationOrder;
+
 /// Most invocations of one confirmation.
 pub(crate) const SELECTED_MAX: usize = 250_000;
 /// Most unanswered confirmations, and most ids in all of them. The oldest confirmations expire first.
@@ -12,7 +14,7 @@ const OPEN_IDS_MAX: usize = 2 * SELECTED_MAX;
 
 /// An order and its invocations.
 pub(crate) struct Selection {
-    pub(crate) order: String,
+    pub(crate) order: InvocationOrder,
     pub(crate) filter: String,
     pub(crate) ids: Vec<String>,
 }

@@ -10,8 +10,8 @@ use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_model::setting::SNAPSHOT_INTERVAL;
 
 use super::picture::Picture;
-use super::problems::span;
 use super::render::last_snapshot;
+use super::text::span;
 
 /// Snapshot intervals after which a snapshot is overdue.
 const INTERVALS_MAX: u64 = 3;

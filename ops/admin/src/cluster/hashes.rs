@@ -9,15 +9,22 @@ use std::time::Duration;
 
 use abide_api::{HashPoint, Hashes, PartitionHashes, ReplicaHashes, Verdict};
 use abide_model::id::{PartitionId, ReplicaId};
+use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
+use axum::routing::{get, post};
 
 use super::super::answer;
+use super::control::ClusterControl;
+use super::orders;
 use super::picture::Picture;
-use super::{ClusterControl, Shared, orders};
 
 /// The maximum wait for replicas to report a common point.
 const CHECK_TIME: Duration = Duration::from_secs(2);
+
+pub(super) fn routes<H: ClusterControl>() -> Router<H> {
+    Router::new().route("/cluster/hashes", get(show::<H>)).route("/cluster/hashes/check", post(check::<H>))
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Comparison {
@@ -31,12 +38,12 @@ pub(super) struct Comparison {
     pub(super) waiting: BTreeSet<ReplicaId>,
 }
 
-pub(super) async fn show<H: ClusterControl>(State(control): Shared<H>) -> Response {
+async fn show<H: ClusterControl>(State(control): State<H>) -> Response {
     answer::json(&render(&Picture::of(control.cluster())))
 }
 
 /// Compares the replicas, and waits briefly for those that share no point yet.
-pub(super) async fn check<H: ClusterControl>(State(control): Shared<H>) -> Response {
+async fn check<H: ClusterControl>(State(control): State<H>) -> Response {
     let complete = |cluster: &abide_engine::cluster::Cluster| {
         let picture = Picture::of(cluster);
         picture.partitions().iter().all(|partition| compare(&picture, *partition).verdict != Verdict::Waiting)

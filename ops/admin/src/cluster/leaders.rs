@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use abide_api::{NodeBody, PartitionMoved, Transfer, Transfers};
 use abide_model::command::{MetaAction, PinLeader};
-use abide_model::error::CONFLICT;
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::NodeState;
 use abide_placement::{Action, Limits, plan};
+use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::response::Response;
+use axum::routing::{post, put};
 
 use super::super::answer::{self, AdminError};
+use super::control::ClusterControl;
 use super::picture::Picture;
-use super::{ClusterControl, Shared, orders, render};
+use super::{orders, render};
 use abide_engine::cluster::wire::GroupChange;
 
 /// The timeout of a transfer, including the time until this node learns of it.
@@ -23,9 +24,16 @@ const TRANSFER_TIME: Duration = Duration::from_secs(3);
 /// The interval for resending a transfer request, which may be lost.
 const AGAIN: Duration = Duration::from_secs(1);
 
+pub(super) fn routes<H: ClusterControl>() -> Router<H> {
+    Router::new()
+        .route("/cluster/partitions/{id}/leader", post(transfer::<H>))
+        .route("/cluster/partitions/{id}/pin", put(pin::<H>).delete(unpin::<H>))
+        .route("/cluster/leaders/balance", post(balance::<H>))
+}
+
 /// Transfers leadership to another node.
-pub(super) async fn transfer<H: ClusterControl>(
-    State(control): Shared<H>,
+async fn transfer<H: ClusterControl>(
+    State(control): State<H>,
     Path(id): Path<String>,
     body: Body,
 ) -> Result<Response, AdminError> {
@@ -43,7 +51,7 @@ pub(super) async fn transfer<H: ClusterControl>(
         waited += AGAIN;
     }
     if !done {
-        return Err(conflict(format!(
+        return Err(AdminError::conflict(format!(
             "{from} did not transfer {partition} to {to} within {TRANSFER_TIME:?}; check the leader and retry"
         )));
     }
@@ -55,7 +63,7 @@ pub(super) async fn transfer<H: ClusterControl>(
 fn heir(picture: &Picture, partition: PartitionId, to: NodeId) -> Result<(NodeId, ReplicaId), AdminError> {
     let placement = picture.placement(partition)?;
     let state = picture.row(to)?.state();
-    let refuse = |why: &str| Err(conflict(format!("{to} cannot lead {partition}: {why}")));
+    let refuse = |why: &str| Err(AdminError::conflict(format!("{to} cannot lead {partition}: {why}")));
     if state != NodeState::Active {
         return refuse(&format!("it is {}, and only active nodes can lead", state.word()));
     }
@@ -79,21 +87,18 @@ fn heir(picture: &Picture, partition: PartitionId, to: NodeId) -> Result<(NodeId
 }
 
 /// Makes a node the leader whenever it is able to lead.
-pub(super) async fn pin<H: ClusterControl>(
-    State(control): Shared<H>,
+async fn pin<H: ClusterControl>(
+    State(control): State<H>,
     Path(id): Path<String>,
     body: Body,
 ) -> Result<Response, AdminError> {
     let partition = orders::partition(&id)?;
     let node = orders::node(&orders::body::<NodeBody>(body).await?.node)?;
-    set_pin(&*control, partition, Some(node)).await
+    set_pin(&control, partition, Some(node)).await
 }
 
-pub(super) async fn unpin<H: ClusterControl>(
-    State(control): Shared<H>,
-    Path(id): Path<String>,
-) -> Result<Response, AdminError> {
-    set_pin(&*control, orders::partition(&id)?, None).await
+async fn unpin<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
+    set_pin(&control, orders::partition(&id)?, None).await
 }
 
 async fn set_pin<H: ClusterControl>(
@@ -110,7 +115,7 @@ async fn set_pin<H: ClusterControl>(
 }
 
 /// Balances all leaders now. The controller otherwise moves them gradually.
-pub(super) async fn balance<H: ClusterControl>(State(control): Shared<H>) -> Response {
+async fn balance<H: ClusterControl>(State(control): State<H>) -> Response {
     let picture = Picture::of(control.cluster());
     let limits = Limits { settle_ms: 0, transfers_max: usize::MAX, ..Limits::default() };
     let mut transfers = Vec::new();
@@ -125,8 +130,4 @@ pub(super) async fn balance<H: ClusterControl>(State(control): Shared<H>) -> Res
         }
     }
     answer::json(&Transfers { transfers })
-}
-
-fn conflict(text: String) -> AdminError {
-    AdminError::new(StatusCode::CONFLICT, CONFLICT, text)
 }

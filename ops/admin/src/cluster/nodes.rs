@@ -4,43 +4,45 @@ use abide_api::{NodeDetails, Nodes};
 use abide_model::command::{MetaAction, SetNodeState};
 use abide_model::id::NodeId;
 use abide_model::table::NodeState;
+use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
+use axum::routing::{get, post};
 
 use super::super::answer::{self, AdminError};
+use super::control::ClusterControl;
 use super::picture::Picture;
-use super::{ClusterControl, Shared, orders, render};
+use super::{orders, render};
 
-pub(super) async fn list<H: ClusterControl>(State(control): Shared<H>) -> Response {
+pub(super) fn routes<H: ClusterControl>() -> Router<H> {
+    Router::new()
+        .route("/cluster/nodes", get(list::<H>))
+        .route("/cluster/nodes/{id}", get(describe::<H>))
+        .route("/cluster/nodes/{id}/drain", post(drain::<H>))
+        .route("/cluster/nodes/{id}/activate", post(activate::<H>))
+}
+
+async fn list<H: ClusterControl>(State(control): State<H>) -> Response {
     answer::json(&Nodes { nodes: render::nodes(&Picture::of(control.cluster())) })
 }
 
-pub(super) async fn describe<H: ClusterControl>(
-    State(control): Shared<H>,
-    Path(id): Path<String>,
-) -> Result<Response, AdminError> {
+async fn describe<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let (node, picture) = (orders::node(&id)?, Picture::of(control.cluster()));
     picture.row(node)?;
     Ok(answer::json(&ordered(&picture, node)))
 }
 
 /// Drains a node. Leaders move immediately, and replicas leave as other nodes take over. The node keeps serving requests.
-pub(super) async fn drain<H: ClusterControl>(
-    State(control): Shared<H>,
-    Path(id): Path<String>,
-) -> Result<Response, AdminError> {
+async fn drain<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let node = orders::node(&id)?;
-    set_state(&*control, node, NodeState::Draining).await?;
+    set_state(&control, node, NodeState::Draining).await?;
     Ok(answer::json(&ordered(&Picture::of(control.cluster()), node)))
 }
 
 /// Cancels a drain.
-pub(super) async fn activate<H: ClusterControl>(
-    State(control): Shared<H>,
-    Path(id): Path<String>,
-) -> Result<Response, AdminError> {
+async fn activate<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let node = orders::node(&id)?;
-    set_state(&*control, node, NodeState::Active).await?;
+    set_state(&control, node, NodeState::Active).await?;
     Ok(answer::json(&ordered(&Picture::of(control.cluster()), node)))
 }
 

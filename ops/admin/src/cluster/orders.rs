@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::super::answer::AdminError;
 use super::super::request;
-use super::ClusterControl;
+use super::control::ClusterControl;
 use abide_engine::cluster::Cluster;
 use abide_engine::request::EngineError;
 

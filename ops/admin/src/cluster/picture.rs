@@ -12,10 +12,10 @@ use abide_placement::{GroupSeen, Limits, Liveness, Seen, Wanted};
 use tokio::time::Instant;
 
 use super::super::answer::AdminError;
-use super::controller;
 use abide_engine::clock;
 use abide_engine::cluster::wire::ReplicaStatus;
 use abide_engine::cluster::{Claim, Cluster, LastStatus, Unreached};
+use abide_engine::membership::controller;
 
 /// The desired and the reported state of the cluster.
 pub(super) struct Picture {

@@ -12,8 +12,8 @@ use abide_placement::{GroupSeen, Limits};
 
 use super::hashes::compare;
 use super::picture::Picture;
-use super::remove::named;
 use super::render::lag;
+use super::text::{named, short, span};
 use abide_engine::clock;
 use abide_engine::cluster::{Claim, Cluster, SILENCE_MAX, Unreached};
 use abide_engine::config::units::friendly;
@@ -318,15 +318,4 @@ fn not_where_pinned(
         _ => "that node has no replica that can lead",
     };
     Some((Severity::Note, format!("pinned to {pinned}, led by {}: {why}", leader.node)))
-}
-
-fn short(names: &[String]) -> String {
-    const NAMED_MAX: usize = 8;
-    let shown = names.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join(", ");
-    if names.len() > NAMED_MAX { format!("{shown} and {} more", names.len() - NAMED_MAX) } else { shown }
-}
-
-/// Formats a duration in whole seconds.
-pub(super) fn span(time: Duration) -> String {
-    friendly(Duration::from_secs(time.as_secs()))
 }

@@ -11,26 +11,33 @@
 //! makes the final decision and never removes the last active node.
 
 use abide_model::command::{MetaAction, PlaceReplicas};
-use abide_model::error::CONFLICT;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{NodeState, PlacementRow};
+use axum::Router;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use axum::routing::post;
 
 use super::super::answer::{self, AdminError};
 use super::super::request::Parameters;
+use super::control::ClusterControl;
 use super::nodes::{ordered, set_state};
+use super::orders;
 use super::picture::Picture;
-use super::{ClusterControl, Shared, orders};
+use super::text::named;
 
 /// The maximum number of attempts to remove a dead node from the placements. The meta leader may change them concurrently.
 const ATTEMPTS: usize = 5;
-/// The maximum number of partitions named in a message.
-const NAMED_MAX: usize = 8;
 
-pub(super) async fn remove<H: ClusterControl>(
-    State(control): Shared<H>,
+pub(super) fn routes<H: ClusterControl>() -> Router<H> {
+    Router::new()
+        .route("/cluster/nodes/{id}/remove", post(remove::<H>))
+        .route("/cluster/nodes/{id}/replace", post(replace::<H>))
+}
+
+async fn remove<H: ClusterControl>(
+    State(control): State<H>,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
@@ -44,30 +51,27 @@ pub(super) async fn remove<H: ClusterControl>(
     let gone = picture.row(node)?.state() == NodeState::Removed;
     if !gone && !picture.is_empty(node) {
         may_be_forced(&picture, node, force)?;
-        abandon(&*control, node).await?;
+        abandon(&control, node).await?;
     }
-    set_state(&*control, node, NodeState::Removed).await?;
+    set_state(&control, node, NodeState::Removed).await?;
     Ok(answer::json(&ordered(&Picture::of(control.cluster()), node)))
 }
 
 /// Moves a dead node's replicas to other nodes, and removes it once it is empty. The client must repeat the request until then.
-pub(super) async fn replace<H: ClusterControl>(
-    State(control): Shared<H>,
-    Path(id): Path<String>,
-) -> Result<Response, AdminError> {
+async fn replace<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let node = orders::node(&id)?;
     let picture = Picture::of(control.cluster());
     let state = picture.row(node)?.state();
     if state != NodeState::Removed && picture.is_alive(node) {
-        return Err(conflict(format!(
+        return Err(AdminError::conflict(format!(
             "{node} is alive, and only a dead node can be replaced; drain it, then remove it"
         )));
     }
     let empty = state != NodeState::Removed && picture.is_empty(node);
     match state {
         NodeState::Removed => {}
-        _ if empty => set_state(&*control, node, NodeState::Removed).await?,
-        NodeState::Active => set_state(&*control, node, NodeState::Draining).await?,
+        _ if empty => set_state(&control, node, NodeState::Removed).await?,
+        NodeState::Active => set_state(&control, node, NodeState::Draining).await?,
         NodeState::Draining => {}
     }
     let picture = Picture::of(control.cluster());
@@ -86,10 +90,10 @@ fn may_be_forced(picture: &Picture, node: NodeId, force: bool) -> Result<(), Adm
         } else {
             format!("{node} is alive and has {}; drain it first, and remove it when it is empty", named(&left))
         };
-        return Err(conflict(text));
+        return Err(AdminError::conflict(text));
     }
     if !force {
-        return Err(conflict(format!(
+        return Err(AdminError::conflict(format!(
             "{node} is dead and had {}. Restart it, or `replace` it to rebuild its replicas first. `force=true` \
              abandons them, and the partitions continue with their remaining replicas",
             named(&left)
@@ -97,7 +101,7 @@ fn may_be_forced(picture: &Picture, node: NodeId, force: bool) -> Result<(), Adm
     }
     let leaderless: Vec<_> = left.iter().copied().filter(|partition| picture.group(*partition).is_none()).collect();
     if !leaderless.is_empty() {
-        return Err(conflict(format!(
+        return Err(AdminError::conflict(format!(
             "{node} cannot be removed: {} without a leader. Data that only {node} holds would be lost; restart it, \
              or restore the cluster from a snapshot",
             named(&leaderless)
@@ -123,7 +127,9 @@ async fn abandon<H: ClusterControl>(control: &H, node: NodeId) -> Result<(), Adm
             let replicas: Vec<u64> =
                 row.wanted().filter(|replica| replica.node != node).map(|replica| replica.to_u64()).collect();
             if replicas.is_empty() {
-                return Err(conflict(format!("{node} cannot be removed: it has the only replica of {partition}")));
+                return Err(AdminError::conflict(format!(
+                    "{node} cannot be removed: it has the only replica of {partition}"
+                )));
             }
             let order = MetaAction::Place(PlaceReplicas { partition: partition.0, replicas, version });
             let shows = |wanted: &abide_placement::Wanted| {
@@ -137,20 +143,5 @@ async fn abandon<H: ClusterControl>(control: &H, node: NodeId) -> Result<(), Adm
             }
         }
     }
-    Err(refused.unwrap_or_else(|| conflict(format!("replicas were placed on {node} again; retry"))))
-}
-
-/// Formats partitions as `2 partitions (p0, p1)`.
-pub(super) fn named(partitions: &[PartitionId]) -> String {
-    let names: Vec<_> = partitions.iter().take(NAMED_MAX).map(ToString::to_string).collect();
-    match partitions.len() {
-        0 => "no partitions".to_owned(),
-        1 => format!("partition {}", names[0]),
-        all if all <= NAMED_MAX => format!("{all} partitions ({})", names.join(", ")),
-        all => format!("{all} partitions ({} and {} more)", names.join(", "), all - NAMED_MAX),
-    }
-}
-
-fn conflict(text: String) -> AdminError {
-    AdminError::new(StatusCode::CONFLICT, CONFLICT, text)
+    Err(refused.unwrap_or_else(|| AdminError::conflict(format!("replicas were placed on {node} again; retry"))))
 }

@@ -6,33 +6,39 @@ use abide_api::{SettingBody, Settings};
 use abide_model::command::{MetaAction, SetSetting};
 use abide_model::setting::{REPLACE_AFTER, SETTINGS, SNAPSHOT_INTERVAL, Setting};
 use abide_placement::Wanted;
+use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
+use axum::routing::get;
 use serde_json::Value;
 
 use super::super::answer::{self, AdminError};
-use super::{ClusterControl, Shared, orders};
+use super::control::ClusterControl;
+use super::orders;
+
+pub(super) fn routes<H: ClusterControl>() -> Router<H> {
+    Router::new()
+        .route("/cluster/settings", get(list::<H>))
+        .route("/cluster/settings/{name}", get(one::<H>).put(set::<H>).delete(unset::<H>))
+}
 
 /// Returns the effective values by name. `None` means that each node uses its own configuration.
 pub(super) fn values(wanted: &Wanted) -> BTreeMap<String, Option<String>> {
     SETTINGS.iter().map(|setting| (setting.name.to_owned(), value(setting, wanted))).collect()
 }
 
-pub(super) async fn list<H: ClusterControl>(State(control): Shared<H>) -> Response {
+async fn list<H: ClusterControl>(State(control): State<H>) -> Response {
     let wanted = control.cluster().wanted();
     answer::json(&Settings { settings: SETTINGS.iter().map(|setting| describe(setting, &wanted)).collect() })
 }
 
-pub(super) async fn one<H: ClusterControl>(
-    State(control): Shared<H>,
-    Path(name): Path<String>,
-) -> Result<Response, AdminError> {
+async fn one<H: ClusterControl>(State(control): State<H>, Path(name): Path<String>) -> Result<Response, AdminError> {
     Ok(answer::json(&describe(named(&name)?, &control.cluster().wanted())))
 }
 
-pub(super) async fn set<H: ClusterControl>(
-    State(control): Shared<H>,
+async fn set<H: ClusterControl>(
+    State(control): State<H>,
     Path(name): Path<String>,
     body: Body,
 ) -> Result<Response, AdminError> {
@@ -42,7 +48,7 @@ pub(super) async fn set<H: ClusterControl>(
         Value::Number(number) => number.to_string(),
         other => return Err(AdminError::invalid(format!("`value` must be {}, not {other}", setting.expected()))),
     };
-    change(&*control, setting, Some(stored_form(setting, value).map_err(AdminError::invalid)?)).await
+    change(&control, setting, Some(stored_form(setting, value).map_err(AdminError::invalid)?)).await
 }
 
 /// Converts a duration with units to milliseconds, for the settings that are durations.
@@ -53,11 +59,8 @@ fn stored_form(setting: &Setting, value: String) -> Result<String, String> {
     Ok(value)
 }
 
-pub(super) async fn unset<H: ClusterControl>(
-    State(control): Shared<H>,
-    Path(name): Path<String>,
-) -> Result<Response, AdminError> {
-    change(&*control, named(&name)?, None).await
+async fn unset<H: ClusterControl>(State(control): State<H>, Path(name): Path<String>) -> Result<Response, AdminError> {
+    change(&control, named(&name)?, None).await
 }
 
 async fn change<H: ClusterControl>(

@@ -7,8 +7,13 @@ mod looks;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use abide_engine::cluster::Cluster;
+use abide_engine::cluster::wire::GroupChange;
+use abide_engine::request::EngineError;
 use abide_model::command::{MetaAction, NodeInfo};
+use abide_model::effect::Answer;
 use abide_model::error::{self, ErrorCode};
+use abide_model::id::{NodeId, PartitionId};
 use abide_model::protocol::Failure;
 use abide_model::table::{ClusterRow, NodeRow, NodeState, PlacementRow};
 use abide_partition::Members;

@@ -1,81 +1,116 @@
 use super::*;
-use abide_engine::engine::Deployment;
 
 const PATH: &str = "/internal/invocations_batch_operations";
 
-#[tokio::test]
-async fn ids_are_ordered_one_by_one() {
-    let api = Api::new(Fake::default());
-    let ids: Vec<_> = (0..4).map(|unique| id(unique).to_string()).collect();
-    let body = json!({ "invocation_ids": ids }).to_string();
-    let (status, answer) = api.send(Method::POST, &format!("/v3{PATH}/kill"), &body).await;
-    assert_eq!(status, 200);
-    assert_eq!(answer["succeeded"], json!([ids[0], ids[1]]));
-    assert_eq!(answer["failed"][0]["invocation_id"], json!(ids[2]));
-    assert_eq!(answer["failed"][1]["error"], json!(format!("The invocation '{}' was already completed.", id(3))));
-    assert_eq!(api.orders().len(), 4);
-    let body = json!({ "invocation_ids": [id(6).to_string()], "from": 1, "deployment": "keep" }).to_string();
-    let (_, answer) = api.send(Method::POST, &format!("{PATH}/restart-as-new"), &body).await;
-    let pair = json!({ "old_invocation_id": id(6).to_string(), "new_invocation_id": id(60).to_string() });
-    assert_eq!(answer["succeeded"], json!([pair]));
-    assert_eq!(api.orders(), [(id(6), Order::Restart { from: 1, deployment: Deployment::Keep })]);
+async fn batch(api: &TestApi, order: &str, body: Value) -> Value {
+    let (status, done) = api.send(Method::POST, &format!("/v3{PATH}/{order}"), &body.to_string()).await;
+    assert_eq!(status, 200, "{done}");
+    done
 }
 
 #[tokio::test]
-async fn a_filter_is_tried_and_carried_out() {
-    let api = Api::new(Fake { listed: vec![0, 1, 2, 10], ..Fake::default() });
-    let ask = |limit: u32, dry_run: bool| {
-        json!({ "filter": "status=paused older=1h", "dry_run": dry_run, "limit": limit }).to_string()
-    };
-    let (status, tried) = api.send(Method::POST, &format!("{PATH}/resume"), &ask(3, true)).await;
-    assert_eq!(status, 200);
-    let ids: Vec<_> = [0, 1, 2].map(|unique| id(unique).to_string()).into();
-    let expected =
-        json!({ "matched": 4, "dry_run": true, "more": true, "invocation_ids": ids, "succeeded": [], "failed": [] });
-    assert_eq!(tried, expected);
-    assert!(api.orders().is_empty(), "a dry run gives no order");
-    let (_, done) = api.send(Method::POST, &format!("{PATH}/resume"), &ask(4, false)).await;
-    assert_eq!((&done["matched"], &done["more"], &done["dry_run"]), (&json!(4), &json!(false), &json!(false)));
-    assert_eq!(done["succeeded"], json!(ids[..2]));
-    assert_eq!(done["failed"].as_array().unwrap().len(), 2);
-    assert_eq!(api.orders().len(), 4);
-    // A large batch takes several requests. Each continues from the cursor of the previous one.
-    let (_, first) = api.send(Method::POST, &format!("{PATH}/resume"), &ask(3, false)).await;
-    let rest = json!({ "filter": "status=paused older=1h", "after": first["next"] }).to_string();
-    let (_, last) = api.send(Method::POST, &format!("{PATH}/resume"), &rest).await;
-    assert_eq!((&first["matched"], &last["matched"], &last["next"]), (&json!(3), &json!(1), &json!(null)));
+async fn batch_of_ids_reports_each_result() {
+    let api = TestApi::default();
+    let ids = [api.scheduled().await, UNKNOWN, api.completed().await].map(|id| id.to_string());
+    let done = batch(&api, "kill", json!({ "invocation_ids": ids })).await;
+    assert_eq!(done["succeeded"], json!([ids[0]]));
+    assert_fields(&done["failed"][0], &json!({ "invocation_id": ids[1], "abide_code": "AB0404" }));
+    assert_eq!(done["failed"][1]["error"], format!("The invocation '{}' was already completed.", ids[2]));
+
+    let restart = |from: u32| json!({ "invocation_ids": [ids[2]], "from": from, "deployment": "keep" });
+    assert_eq!(batch(&api, "restart-as-new", restart(99)).await["failed"][0]["abide_code"], "AB0400");
+    let done = batch(&api, "restart-as-new", restart(2)).await;
+    assert_eq!(done["succeeded"][0]["old_invocation_id"], ids[2]);
+    let new = done["succeeded"][0]["new_invocation_id"].as_str().unwrap();
+    assert_eq!(api.get(&format!("/invocations/{new}")).await["restarted_from"], ids[2]);
 }
 
 #[tokio::test]
-async fn what_cannot_be_meant_is_refused_whole() {
-    let api = Api::new(Fake { listed: vec![0], ..Fake::default() });
-    let many = json!({ "invocation_ids": vec![id(0).to_string(); 1_001] }).to_string();
+async fn batch_with_a_filter_supports_dry_runs_and_cursors() {
+    let api = TestApi::default();
+    api.completed().await;
+    for _ in 0..4 {
+        api.scheduled().await;
+    }
+    let filter = "service=Counter";
+    assert_eq!(batch(&api, "purge", json!({ "filter": filter, "dry_run": true })).await["matched"], 1);
+    let dry = batch(&api, "kill", json!({ "filter": filter, "dry_run": true, "limit": 3 })).await;
+    assert_fields(&dry, &json!({ "matched": 4, "dry_run": true, "more": true, "succeeded": [], "failed": [] }));
+
+    let first = batch(&api, "reschedule", json!({ "filter": filter, "delay": "2h", "limit": 3 })).await;
+    assert_fields(&first, &json!({ "matched": 3, "succeeded": dry["invocation_ids"] }));
+    let last = batch(&api, "reschedule", json!({ "filter": filter, "delay": "2h", "after": first["next"] })).await;
+    assert_fields(&last, &json!({ "matched": 1, "next": null }));
+
+    let refused = batch(&api, "resume", json!({ "filter": filter, "limit": 4 })).await;
+    assert_fields(&refused, &json!({ "matched": 4, "more": false, "dry_run": false }));
+    assert_eq!(refused["failed"].as_array().unwrap().len(), 4);
+}
+
+#[tokio::test]
+async fn invalid_batch_changes_nothing() {
+    let api = TestApi::default();
+    let id = api.scheduled().await;
+    let many = json!({ "invocation_ids": vec![id.to_string(); 1_001] }).to_string();
     for (verb, body, status) in [
         ("kill", "{", 400),
         ("kill", "[]", 422),
         ("kill", "{\"ids\":[]}", 422),
         ("kill", "{}", 400),
-        ("kill", "{\"invocation_ids\":[],\"filter\":\"key=a\"}", 400),
+        ("kill", "{\"invocation_ids\":[],\"filter\":\"key=later\"}", 400),
         ("kill", "{\"invocation_ids\":[\"inv_x\"]}", 400),
         ("kill", "{\"filter\":\" \"}", 400),
         ("kill", "{\"filter\":\"colour=red\"}", 400),
-        ("kill", "{\"filter\":\"key=a\",\"limit\":0}", 400),
+        ("kill", "{\"filter\":\"key=later\",\"limit\":0}", 400),
         ("kill", &many, 400),
-        ("kill", &json!({ "invocation_ids": [id(0).to_string()], "dry_run": true }).to_string(), 400),
-        ("explode", "{\"filter\":\"key=a\"}", 404),
-        ("reschedule", "{\"filter\":\"key=a\"}", 400),
+        ("kill", &json!({ "invocation_ids": [id.to_string()], "dry_run": true }).to_string(), 400),
+        ("explode", "{\"filter\":\"key=later\"}", 404),
+        ("reschedule", "{\"filter\":\"key=later\"}", 400),
     ] {
         let (answered, body) = api.send(Method::POST, &format!("{PATH}/{verb}"), body).await;
         assert_eq!(answered, status, "{body}");
     }
-    assert!(api.orders().is_empty());
+    api.listed("status=scheduled", 1).await;
 }
 
 #[tokio::test]
 async fn dry_run_with_a_large_limit_lists_more_than_one_batch() {
-    let api = Api::new(Fake { listed: (0..1_200).collect(), ..Fake::default() });
-    let body = |dry_run: bool| json!({ "filter": "status=paused", "dry_run": dry_run, "limit": 5_000 }).to_string();
-    let (_, tried) = api.send(Method::POST, &format!("{PATH}/resume"), &body(true)).await;
-    assert_eq!(tried["invocation_ids"].as_array().unwrap().len(), 1_200);
-    assert_eq!(api.send(Method::POST, &format!("{PATH}/resume"), &body(false)).await.0, 400);
+    let api = TestApi::default();
+    for _ in 0..12 {
+        futures_util::future::join_all((0..100).map(|_| api.scheduled())).await;
+    }
+    let body = |dry_run: bool| json!({ "filter": "status=scheduled", "dry_run": dry_run, "limit": 5_000 });
+    assert_eq!(batch(&api, "kill", body(true)).await["invocation_ids"].as_array().unwrap().len(), 1_200);
+    assert_eq!(api.send(Method::POST, &format!("{PATH}/kill"), &body(false).to_string()).await.0, 400);
+}
+
+#[tokio::test]
+async fn waiting_flows_are_found_signalled_and_killed() {
+    let api = TestApi::default();
+    let engine = &api.engine;
+    let mut ids = Vec::new();
+    for n in 0..10 {
+        let accepted = engine.send(Headless::request(&format!("k{n}"), "wait", "", None)).await.unwrap();
+        ids.push(accepted.invocation);
+    }
+    api.listed("service=Counter handler=wait status=running,suspended", 10).await;
+    assert_eq!(api.listed("key=k3", 1).await, [ids[3].to_string()]);
+    assert_eq!(api.listed(&format!("id={}", ids[4]), 1).await, [ids[4].to_string()]);
+    assert_eq!(api.listed("older=1h", 0).await, [""; 0]);
+
+    let value = SignalResult::Value(Content { content: Bytes::from_static(b"\"now\"") });
+    engine.signal(ids[3], "go".into(), value).await.unwrap();
+    let done = engine.attach(ids[3]).await.unwrap();
+    assert_eq!(done.outcome, Outcome::success("\"now\"".into()));
+    let (_, details) = api.send(Method::GET, &format!("/invocations/{}", ids[3]), "").await;
+    assert_eq!((&details["status"], &details["outcome"]["value"]), (&json!("completed"), &json!("\"now\"")));
+
+    let path = "/internal/invocations_batch_operations/kill";
+    let tried = json!({ "filter": "handler=wait status=running,suspended", "limit": 4, "dry_run": true }).to_string();
+    let (_, tried) = api.send(Method::POST, path, &tried).await;
+    assert_eq!((&tried["matched"], &tried["more"]), (&json!(9), &json!(true)));
+    let kill = json!({ "filter": "handler=wait status=running,suspended" }).to_string();
+    let (_, killed) = api.send(Method::POST, path, &kill).await;
+    assert_eq!((killed["succeeded"].as_array().unwrap().len(), &killed["failed"]), (9, &json!([])));
+    api.listed("handler=wait status=running,suspended", 0).await;
 }

@@ -1,6 +1,7 @@
-use abide_api::{Attempt, Cause, Failure, Holder, JournalEntry, Next, Outcome, Time, WhyLink};
-use abide_model::protocol::{Call, Notification, NotificationId, NotificationResult, Sleep};
-use abide_model::table::{Awaiting, Status};
+use abide_api::{Invocation, JournalEntry};
+use abide_model::command::{Access, Form, Target};
+use abide_model::protocol::{Call, Code, Input, Notification, NotificationId, NotificationResult, RawMessage, Sleep};
+use abide_model::table::{Awaiting, InvocationRow, JournalRow, Status};
 
 use super::*;
 
@@ -15,7 +16,7 @@ fn target() -> Target {
     }
 }
 
-pub(super) fn entries() -> Vec<JournalEntry> {
+fn entries() -> Vec<JournalEntry> {
     let value = |bytes: &'static [u8]| Content { content: Bytes::from_static(bytes) };
     let input = Input { value: Some(value(b"5")), ..Input::default() };
     let call = Call {
@@ -46,7 +47,7 @@ pub(super) fn entries() -> Vec<JournalEntry> {
     .collect()
 }
 
-pub(super) fn active(id: InvocationId) -> Invocation {
+fn active(id: InvocationId) -> Invocation {
     let row = InvocationRow {
         target: Some(target()),
         status: Some(Status::Suspended(Awaiting { completions: vec![3], signals: vec![1], names: vec!["go".into()] })),
@@ -59,74 +60,11 @@ pub(super) fn active(id: InvocationId) -> Invocation {
     abide_inspect::active(id, row)
 }
 
-pub(super) fn why(id: InvocationId) -> Why {
-    let cause = Cause::Signal { name: "go".into() };
-    Why::new(vec![WhyLink { invocation_id: id.to_string(), target: "Counter/k/add".into(), cause, others: 0 }])
-}
-
-pub(super) fn described(id: InvocationId) -> InvocationDetails {
-    let once = Failure { code: 500, message: "once".into(), ..Failure::default() };
-    let summary = Invocation { attempt: 2, retry_count: 1, last_failure: Some(once.clone()), ..active(id) };
-    InvocationDetails {
-        summary,
-        outcome: Some(Outcome::Success { bytes: 2, value: abide_inspect::content(b"70") }),
-        journal: entries(),
-        journal_next: None,
-        spent: Vec::new(),
-        waiting_for_result: 3,
-        chain: vec![Holder {
-            service: "Account".into(),
-            key: "a".into(),
-            invocation_id: Some(super::id(98).to_string()),
-        }],
-        attempts: vec![Attempt {
-            attempt: 1,
-            failed_at: Time(Millis(1_000)),
-            failure: Some(once),
-            journal_size: 2,
-            next: Some(Next::RetryAfterMs(500)),
-        }],
-        attempts_failed: 11,
-    }
-}
-
-#[tokio::test]
-async fn invocations_are_described_with_their_journal() {
-    let (status, details) = ask(Method::GET, &format!("/invocations/{}", id(0))).await;
-    assert_eq!(status, 200);
-    for (field, value) in [
-        ("id", json!(id(0).to_string())),
-        ("status", json!("suspended")),
-        (
-            "why",
-            json!({ "text": "waits for signal `go`", "links": [{ "invocation_id": id(0).to_string(),
-                        "target": "Counter/k/add", "cause": "signal", "name": "go" }] }),
-        ),
-        ("target", json!("Counter/k/add")),
-        ("target_service_key", json!("k")),
-        ("journal_retention", json!("PT1.500S")),
-        ("last_failure", json!({ "code": 500, "message": "once" })),
-        ("outcome", json!({ "result": "success", "bytes": 2, "value": "70" })),
-        ("invoked_by", json!("schedule")),
-        ("version", json!("v1")),
-        ("schedule", json!("nightly")),
-        ("journal_size", json!(5)),
-        ("last_failure_error_code", json!(500)),
-        ("failures", details["retry_count"].clone()),
-        ("waiting_for_result", json!(3)),
-        ("attempts_failed", json!(11)),
-        (
-            "attempts",
-            json!([{ "attempt": 1, "failed_at": "1970-01-01T00:00:01Z", "failure": { "code": 500, "message": "once" },
-                     "journal_size": 2, "next": { "retry_after_ms": 500 } }]),
-        ),
-        ("chain", json!([{ "service": "Account", "key": "a", "invocation_id": id(98).to_string() }])),
-    ] {
-        assert_eq!(details[field], value, "{field}");
-    }
+#[test]
+fn journal_entries_serialize_with_their_decoded_fields() {
     let at = "1970-01-01T00:00:01Z";
     assert_eq!(
-        details["journal"],
+        json!(entries()),
         json!([
             { "index": 0, "code": "0400", "type": "Input", "appended_at": at, "bytes": 5, "headers": 0, "value": "5" },
             { "index": 1, "code": "040d", "type": "Call", "appended_at": at, "bytes": 32, "name": "first",
@@ -138,60 +76,98 @@ async fn invocations_are_described_with_their_journal() {
             { "index": 4, "code": "040c", "type": "Sleep", "appended_at": at, "bytes": 1 },
         ])
     );
-    let (status, unknown) = ask(Method::GET, &format!("/invocations/{}", id(2))).await;
+}
+
+#[test]
+fn suspended_invocation_serializes_with_its_waits() {
+    let expected = json!({
+        "status": "suspended", "invoked_by": "schedule", "schedule": "nightly", "version": "v1", "journal_size": 5,
+        "journal_retention": "PT1.500S", "suspended_waiting_for_completions": [3], "suspended_waiting_for_signals": [1],
+        "suspended_waiting_for_named_signals": ["go"],
+    });
+    assert_fields(&json!(active(UNKNOWN)), &expected);
+}
+
+#[tokio::test]
+async fn details_include_failures_cause_and_outcome() {
+    let api = TestApi::default();
+    let id = api.invoke("Counter", "stumble", json!({ "key": "k" })).await;
+    api.listed("status=paused", 1).await;
+    let details = api.get(&format!("/invocations/{id}")).await;
+    let expected = json!({
+        "id": id.to_string(), "target": "Counter/k/stumble", "target_service_key": "k", "attempts_failed": 1,
+        "failures": details["retry_count"], "last_failure_error_code": 500, "waiting_for_result": 0,
+    });
+    assert_fields(&details, &expected);
+    assert_fields(&details["why"]["links"][0], &json!({ "invocation_id": id.to_string(), "cause": "operator" }));
+    assert_fields(
+        &details["attempts"][0],
+        &json!({ "attempt": 1, "failure": details["last_failure"], "next": "pause" }),
+    );
+    assert_eq!(api.get(&format!("/invocations/{id}/recording")).await["handler"], "stumble");
+
+    let completed = api.get(&format!("/invocations/{}", api.completed().await)).await;
+    assert_eq!(completed["outcome"], json!({ "result": "success", "bytes": 2, "value": "70" }));
+
+    let (status, unknown) = api.send(Method::GET, &format!("/invocations/{UNKNOWN}"), "").await;
     assert_eq!(status, 404);
-    assert_eq!(unknown["message"], format!("The requested invocation '{}' does not exist", id(2)));
-    let (status, malformed) = ask(Method::GET, "/invocations/inv_x").await;
+    assert_eq!(unknown["message"], format!("The requested invocation '{UNKNOWN}' does not exist"));
+    let (status, malformed) = api.send(Method::GET, "/invocations/inv_x", "").await;
     assert_eq!(status, 400);
     assert!(malformed["message"].as_str().unwrap().contains("'invocation_id' is invalid. Reason: bad format"));
 }
 
 #[tokio::test]
-async fn journals_have_pages() {
-    let path = format!("/invocations/{}/journal", id(0));
-    let (status, first) = ask(Method::GET, &format!("{path}?limit=2")).await;
-    assert_eq!((status, &first["journal_size"], &first["next"]), (200, &json!(5), &json!(2)));
-    let (_, last) = ask(Method::GET, &format!("{path}?from=3&limit=2")).await;
-    assert_eq!((&last["journal"][0]["index"], &last["next"]), (&json!(3), &Value::Null));
-    let (_, behind) = ask(Method::GET, &format!("{path}?from=9")).await;
-    assert_eq!((&behind["journal"], &behind["next"]), (&json!([]), &Value::Null));
-    assert_eq!(ask(Method::GET, &format!("{path}?from=x")).await.0, 400);
-    assert_eq!(ask(Method::GET, &format!("/invocations/{}/journal", id(2))).await.0, 404);
+async fn journal_is_paged() {
+    let api = TestApi::default();
+    let path = format!("/invocations/{}/journal", api.completed().await);
+    let size = api.get(&path).await["journal"].as_array().unwrap().len();
+    assert_fields(&api.get(&format!("{path}?limit=2")).await, &json!({ "journal_size": size, "next": 2 }));
+    let last = api.get(&format!("{path}?from={}&limit=2", size - 2)).await;
+    assert_eq!((&last["journal"][0]["index"], &last["next"]), (&json!(size - 2), &Value::Null));
+    assert_fields(&api.get(&format!("{path}?from=99")).await, &json!({ "journal": [], "next": null }));
+    assert_eq!(api.send(Method::GET, &format!("{path}?from=x"), "").await.0, 400);
+    assert_eq!(api.send(Method::GET, &format!("/invocations/{UNKNOWN}/journal"), "").await.0, 404);
 }
 
 #[tokio::test]
-async fn lists_have_filters_and_pages() {
-    let api = Api::new(Fake { listed: vec![1, 2, 3], ..Fake::default() });
-    let path = "/invocations?filter=status%3Dsuspended+service%3DCounter&limit=2";
-    let (status, first) = api.send(Method::GET, path, "").await;
-    assert_eq!(status, 200, "{first}");
-    assert_eq!(first["invocations"].as_array().unwrap().len(), 2);
-    let one = &first["invocations"][0];
-    for (field, value) in [
-        ("id", json!(id(1).to_string())),
-        ("status", json!("suspended")),
-        ("invoked_by", json!("schedule")),
-        ("suspended_waiting_for_completions", json!([3])),
-        ("suspended_waiting_for_signals", json!([1])),
-        ("suspended_waiting_for_named_signals", json!(["go"])),
-        ("journal", Value::Null),
-    ] {
-        assert_eq!(one[field], value, "{field}");
+async fn list_is_filtered_and_paged() {
+    let api = TestApi::default();
+    api.completed().await;
+    for _ in 0..3 {
+        api.scheduled().await;
     }
-    let next = first["next"].as_str().unwrap();
-    let (_, last) = api.send(Method::GET, &format!("/invocations?limit=2&after={next}"), "").await;
-    assert_eq!(last["invocations"][0]["id"], id(3).to_string());
-    assert_eq!(last["next"], Value::Null);
-    let filters = std::mem::take(&mut *api.engine().filters.lock().unwrap());
-    assert_eq!(filters, [Filter::parse("status=suspended service=Counter").unwrap(), Filter::default()]);
+    let ids = api.listed("status=scheduled", 3).await;
+    let path = "/invocations?filter=status%3Dscheduled+service%3DCounter&limit=2";
+    let first = api.get(path).await;
+    assert_eq!(first["invocations"].as_array().unwrap().len(), 2);
+    assert_fields(&first["invocations"][0], &json!({ "id": ids[0], "status": "scheduled", "journal": null }));
+    let last = api.get(&format!("{path}&after={}", first["next"].as_str().unwrap())).await;
+    assert_eq!((&last["invocations"][0]["id"], &last["next"]), (&json!(ids[2]), &Value::Null));
+
     for (query, message) in [
         ("filter=status%3Dsuspended+colour%3Dred", "filter, at character 18, `colour=red`"),
         ("limit=0", "between 1 and 1000"),
         ("limit=1001", "between 1 and 1000"),
-        ("after=x", "pass `next` of the page before"),
+        ("after=x", "`next`"),
     ] {
         let (status, body) = api.send(Method::GET, &format!("/invocations?{query}"), "").await;
         assert_eq!((status, &body["abide_code"]), (400, &json!("AB0400")), "{query}");
         assert!(body["message"].as_str().unwrap().contains(message), "{body}");
     }
+}
+
+#[tokio::test]
+async fn scheduled_invocations_are_listed_by_start_time() {
+    let api = TestApi::default();
+    let engine = &api.engine;
+    let mut ids = Vec::new();
+    for seconds in [30, 10, 20] {
+        let mut request = Headless::request("same", "add", "1", None);
+        request.execute_at = Some(engine.clock().plus(seconds * 1_000));
+        ids.push(engine.send(request).await.unwrap().invocation.to_string());
+    }
+    assert_eq!(api.listed("status=scheduled", 3).await, [ids[1].as_str(), &ids[2], &ids[0]]);
+    assert_eq!(api.send(Method::PATCH, &format!("/invocations/{}/cancel", ids[1]), "").await.0, 200);
+    api.listed("status=scheduled", 2).await;
 }

@@ -1,54 +1,51 @@
-use abide_model::protocol::Void;
+use abide_api::Time;
 
 use super::*;
 
 #[tokio::test]
-async fn an_operator_invokes_a_handler() {
-    let api = Api::new(Fake::default());
-    let path = "/services/Counter/handlers/add/invoke";
-    let (status, invoked) = api.send(Method::POST, path, "{\"key\":\"k\",\"input\":5,\"delay\":\"10s\"}").await;
-    assert_eq!((status, invoked), (200, json!({ "invocation_id": id(80).to_string() })));
-    let expected = InvokeRequest {
-        service: "Counter".into(),
-        handler: "add".into(),
-        key: Some("k".into()),
-        input: Bytes::from_static(b"5"),
-        execute_at: Some(NOW.plus(10_000)),
-        ..InvokeRequest::default()
-    };
-    assert_eq!(*api.engine().sent.lock().unwrap(), [expected]);
-    for (path, body, status) in [
-        (path, "{\"keys\":1}", 422),
-        (path, "{\"delay\":\"soon\"}", 400),
-        ("/services/Counter/handlers/nothing/invoke", "{}", 404),
-    ] {
-        assert_eq!(api.send(Method::POST, path, body).await.0, status, "{body}");
+async fn invoke_passes_key_input_and_delay() {
+    let api = TestApi::with_desk();
+    let id = api.invoke("Greeter", "hi", json!({ "input": "Ada" })).await;
+    assert_eq!(api.engine.attach(id).await.unwrap().outcome, Outcome::success("\"Ada\"".into()));
+
+    let earliest = api.engine.clock().plus(3_600_000);
+    let id = api.invoke("Desk", "hidden", json!({ "key": "k", "delay": "1h" })).await;
+    let details = api.get(&format!("/invocations/{id}")).await;
+    assert_eq!(details["target"], "Desk/k/hidden");
+    let Time(start) = details["scheduled_start_at"].as_str().unwrap().parse().unwrap();
+    assert!((earliest..=api.engine.clock().plus(3_600_000)).contains(&start), "{details}");
+
+    for (handler, body, status) in
+        [("hi", r#"{"keys":1}"#, 422), ("hi", r#"{"delay":"soon"}"#, 400), ("nothing", "{}", 404)]
+    {
+        let path = format!("/services/Greeter/handlers/{handler}/invoke");
+        assert_eq!(api.send(Method::POST, &path, body).await.0, status, "{body}");
     }
 }
 
 #[tokio::test]
-async fn an_operator_answers_in_the_place_of_somebody() {
-    let api = Api::new(Fake::default());
-    let path = |unique, rest: &str| format!("/invocations/{}/{rest}", id(unique));
-    for (rest, body, status) in [
-        ("awakeables/17", "{\"value\":\"yes\"}", 200),
-        ("signals/go", "", 200),
-        ("signals/go", "{\"failure\":\"no\"}", 200),
-        ("signals/go", "{\"failure\":\"no\",\"value\":1}", 400),
+async fn signals_and_awakeables_reach_the_flow() {
+    let api = TestApi::with_desk();
+    let post = async |id: InvocationId, route: &str, body: &str| {
+        api.send(Method::POST, &format!("/invocations/{id}/{route}"), body).await.0
+    };
+    for (handler, route, body, outcome) in [
+        ("approve", "awakeables/17", r#"{"value":"yes"}"#, Outcome::success("\"yes\"".into())),
+        ("wait", "signals/go", "", Outcome::success(Bytes::new())),
+        ("wait", "signals/go", r#"{"failure":"no"}"#, Outcome::failure(Failure::new(500, "no"))),
+    ] {
+        let id = api.invoke("Desk", handler, json!({ "key": "k" })).await;
+        api.listed("status=running,suspended", 1).await;
+        assert_eq!(post(id, route, body).await, 200, "{route} {body}");
+        assert_eq!(api.engine.attach(id).await.unwrap().outcome, outcome);
+        assert_eq!(post(id, route, body).await, 409, "{route} {body}");
+    }
+    for (route, body, status) in [
+        ("signals/go", r#"{"failure":"no","value":1}"#, 400),
         ("awakeables/1", "", 400),
         ("awakeables/x", "", 400),
+        ("signals/go", "", 404),
     ] {
-        assert_eq!(api.send(Method::POST, &path(1, rest), body).await.0, status, "{rest} {body}");
+        assert_eq!(post(UNKNOWN, route, body).await, status, "{route} {body}");
     }
-    let answers = std::mem::take(&mut *api.engine().answers.lock().unwrap());
-    let value = SignalResult::Value(Content { content: Bytes::from_static(b"\"yes\"") });
-    let go = || SignalId::Name("go".into());
-    let expected = [
-        (id(1), SignalId::Index(17), value),
-        (id(1), go(), SignalResult::Void(Void {})),
-        (id(1), go(), SignalResult::Failure(Failure::new(500, "no"))),
-    ];
-    assert_eq!(answers, expected);
-    assert_eq!(api.send(Method::POST, &path(2, "signals/go"), "").await.0, 404);
-    assert_eq!(api.send(Method::POST, &path(3, "awakeables/17"), "").await.0, 409);
 }

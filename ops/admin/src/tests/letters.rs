@@ -1,69 +1,85 @@
+use abide_model::protocol::Header;
+
 use super::*;
 
-pub(super) fn letter(seq: u64) -> Letter {
-    let row = LetterRow {
-        invocation: Bytes::copy_from_slice(&id(5).to_bytes()),
-        target: Some(Target { service: "Mail".into(), handler: "send".into(), ..Target::default() }),
-        input: Bytes::from_static(b"\"hi\""),
-        headers: vec![abide_model::protocol::Header { key: "x".into(), value: "1".into() }],
-        failure: Some(Failure::new(500, "no route")),
-        created_at: 1_000,
-        failed_at: 2_000,
-        attempt: 3,
-        ..LetterRow::default()
-    };
-    Letter { at: LetterAddress { service: "Mail".into(), partition: PartitionId(3), seq }, input_len: 4, row }
-}
-
-pub(super) fn stored(service: Option<&str>, limit: usize, after: Option<&str>) -> Page<Letter, String> {
-    if service == Some("Nobody") {
-        return Page { items: Vec::new(), next: None };
+/// Polls the dead letters until there are `count`.
+async fn letters(api: &TestApi, count: usize) -> Vec<Value> {
+    for _ in 0..500 {
+        let (_, list) = api.send(Method::GET, "/deadletters?service=Counter", "").await;
+        let found = list["deadletters"].as_array().unwrap();
+        if found.len() == count {
+            return found.clone();
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let first = after.map_or(0, |_| 1);
-    let items: Vec<_> = (first..3).map(letter).take(limit).collect();
-    let next = (items.len() == limit).then(|| "p3.0.Mail".to_owned());
-    Page { items, next }
+    panic!("there are never {count} dead letters");
 }
 
 #[tokio::test]
-async fn letters_are_listed_and_read() {
-    let (status, list) = ask(Method::GET, "/deadletters?service=Mail&limit=1").await;
-    assert_eq!((status, &list["next"]), (200, &json!("p3.0.Mail")));
-    let first = json!({
-        "service": "Mail", "partition": "p3", "seq": 0, "invocation_id": id(5).to_string(), "target": "Mail/send",
-        "target_service_name": "Mail", "target_handler_name": "send",
-        "failure": { "code": 500, "message": "no route" }, "created_at": "1970-01-01T00:00:01Z",
-        "failed_at": "1970-01-01T00:00:02Z", "attempt": 3, "input_bytes": 4,
+async fn letters_are_paged_and_described() {
+    let api = TestApi::default();
+    let mut request = Headless::request("k", "refuse", "\"no\"", None);
+    request.headers.push(Header { key: "x".into(), value: "1".into() });
+    let id = api.engine.send(request).await.unwrap().invocation;
+    for _ in 0..2 {
+        api.invoke("Counter", "refuse", json!({ "key": "k", "input": "no" })).await;
+    }
+    let all = letters(&api, 3).await;
+    let expected = json!({
+        "service": "Counter", "invocation_id": id.to_string(), "target": "Counter/k/refuse", "input_bytes": 4,
+        "target_service_name": "Counter", "target_handler_name": "refuse", "failure": { "code": 418, "message": "no" },
     });
-    assert_eq!(list["deadletters"], json!([first]));
-    let (_, all) = ask(Method::GET, "/deadletters?after=p3.0.Mail").await;
-    assert_eq!((all["deadletters"].as_array().unwrap().len(), &all["next"]), (2, &Value::Null));
-    for partition in ["p3", "3"] {
-        let (status, one) = ask(Method::GET, &format!("/deadletters/Mail/{partition}/7")).await;
-        assert_eq!((status, &one["input"], &one["seq"]), (200, &json!("\"hi\""), &json!(7)));
-        assert_eq!(one["headers"], json!([{ "key": "x", "value": "1" }]));
+    assert_fields(&all[0], &expected);
+    let first = api.get("/deadletters?limit=1").await;
+    let rest = api.get(&format!("/deadletters?after={}", first["next"].as_str().unwrap())).await;
+    assert_eq!((&first["deadletters"], rest), (&json!(all[..1]), json!({ "deadletters": all[1..] })));
+
+    let partition = all[0]["partition"].as_str().unwrap();
+    for partition in [partition, &partition[1..]] {
+        let letter = api.get(&format!("/deadletters/Counter/{partition}/{}", all[0]["seq"])).await;
+        assert_fields(&letter, &json!({ "input": "\"no\"", "headers": [{ "key": "x", "value": "1" }] }));
     }
-    let (status, unknown) = ask(Method::GET, "/deadletters/Mail/p3/2").await;
+    let (status, unknown) = api.send(Method::GET, "/deadletters/Counter/p3/99", "").await;
     assert_eq!(status, 404);
-    assert_eq!(unknown["message"], "The requested dead letter 'Mail/p3/2' does not exist");
-    for path in ["/deadletters/Mail/x/1", "/deadletters/Mail/p3/x", "/deadletters?limit=x"] {
-        assert_eq!(ask(Method::GET, path).await.0, 400, "{path}");
+    assert_eq!(unknown["message"], "The requested dead letter 'Counter/p3/99' does not exist");
+    for path in ["/deadletters/Counter/x/1", "/deadletters/Counter/p3/x", "/deadletters?limit=x"] {
+        assert_eq!(api.send(Method::GET, path, "").await.0, 400, "{path}");
     }
+
+    let (_, some) = api.send(Method::POST, "/deadletters/Counter/redrive?limit=2", "").await;
+    assert_fields(&some, &json!({ "matched": 2, "more": true }));
+    let (_, none) = api.send(Method::POST, "/deadletters/Signup/redrive", "").await;
+    assert_eq!(none, json!({ "matched": 0, "succeeded": [], "failed": [], "more": false }));
 }
 
 #[tokio::test]
-async fn letters_are_redriven_and_dropped() {
-    let (status, created) = ask(Method::POST, "/deadletters/Mail/p3/6/redrive").await;
-    assert_eq!((status, created), (200, json!({ "new_invocation_id": id(60).to_string() })));
-    assert_eq!(ask(Method::DELETE, "/deadletters/Mail/p3/0").await, (200, "".into()));
-    for (seq, status) in [(2, 404), (9, 422), (5, 429)] {
-        assert_eq!(ask(Method::POST, &format!("/deadletters/Mail/p3/{seq}/redrive")).await.0, status);
-        assert_eq!(ask(Method::DELETE, &format!("/deadletters/Mail/p3/{seq}")).await.0, status);
+async fn failed_sends_are_dead_letters_until_redriven() {
+    let api = TestApi::default();
+    let engine = &api.engine;
+    for key in ["a", "b", "c"] {
+        engine.send(Headless::request(key, "refuse", "\"not today\"", None)).await.unwrap();
     }
-    let (status, all) = ask(Method::POST, "/deadletters/Mail/redrive?limit=3").await;
-    assert_eq!((status, &all["matched"], &all["more"]), (200, &json!(3), &json!(true)));
-    assert_eq!(all["succeeded"].as_array().unwrap().len(), 2);
-    assert_eq!(all["failed"][0]["abide_code"], "AB0404");
-    let (_, none) = ask(Method::POST, "/deadletters/Nobody/redrive").await;
-    assert_eq!(none, json!({ "matched": 0, "succeeded": [], "failed": [], "more": false }));
+    let (_, called) = engine.call(Headless::request("d", "refuse", "\"at once\"", None)).unwrap();
+    called.await.unwrap().unwrap();
+    let found = letters(&api, 3).await;
+    let place =
+        |letter: &Value| format!("/deadletters/Counter/{}/{}", letter["partition"].as_str().unwrap(), letter["seq"]);
+    let (status, one) = api.send(Method::GET, &place(&found[0]), "").await;
+    assert_eq!((status, &one["input"]), (200, &json!("\"not today\"")));
+    assert_eq!(one["failure"]["code"], 418);
+    let (status, again) = api.send(Method::POST, &format!("{}/redrive", place(&found[0])), "").await;
+    assert_eq!(status, 200, "{again}");
+    let new: InvocationId = again["new_invocation_id"].as_str().unwrap().parse().unwrap();
+    assert_ne!(again["new_invocation_id"], one["invocation_id"]);
+    // The new invocation fails too, and leaves its own dead letter.
+    engine.attach(new).await.ok();
+    let found = letters(&api, 3).await;
+    assert!(found.iter().any(|letter| letter["invocation_id"] == new.to_string()), "{found:?}");
+    let (_, all) = api.send(Method::POST, "/deadletters/Counter/redrive?limit=1000", "").await;
+    assert_eq!((&all["matched"], &all["failed"], &all["more"]), (&json!(3), &json!([]), &json!(false)));
+    for letter in letters(&api, 3).await {
+        assert_eq!(api.send(Method::DELETE, &place(&letter), "").await.0, 200);
+        assert_eq!(api.send(Method::DELETE, &place(&letter), "").await.0, 404);
+    }
+    letters(&api, 0).await;
 }

@@ -4,8 +4,8 @@ use abide_api::{Setting, SettingBody, Settings};
 use clap::Subcommand;
 use ureq::http::Method;
 
-use crate::Context;
 use crate::api::Path;
+use crate::context::Context;
 use crate::error::CliError;
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean};

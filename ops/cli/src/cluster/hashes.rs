@@ -5,8 +5,8 @@ use clap::Subcommand;
 use ureq::http::Method;
 
 use super::names;
-use crate::Context;
 use crate::api::Path;
+use crate::context::Context;
 use crate::error::{CliError, Exit};
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean};

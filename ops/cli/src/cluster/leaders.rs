@@ -4,8 +4,8 @@ use abide_api::{NodeBody, Partition, PartitionMoved, Transfer, Transfers};
 use clap::Subcommand;
 use ureq::http::Method;
 
-use crate::Context;
 use crate::api::Path;
+use crate::context::Context;
 use crate::error::CliError;
 use crate::text::{Style, Tone, clean};
 

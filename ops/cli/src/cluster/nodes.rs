@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use ureq::http::Method;
 
 use super::names;
-use crate::Context;
 use crate::api::{Path, Told};
+use crate::context::Context;
 use crate::error::CliError;
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, count};

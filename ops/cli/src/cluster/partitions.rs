@@ -6,8 +6,8 @@ use abide_api::{Partition, Replica, span};
 use serde::{Deserialize, Serialize};
 
 use super::names;
-use crate::Context;
 use crate::api::{Path, Told};
+use crate::context::Context;
 use crate::error::CliError;
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, size};

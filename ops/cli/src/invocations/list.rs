@@ -2,7 +2,7 @@
 
 use abide_api::{Cause, Column as Kind, Fact, Finish, Invocation, Invocations, Status};
 
-use crate::rest;
+use crate::paging::rest;
 use crate::table::{self, Column, Field};
 use crate::text::{Style, Tone, clean, failure};
 

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use abide_api::{Batch, BatchDone, InvocationDetails, Invocations, Status, Succeeded};
+use abide_api::{Batch, BatchDone, InvocationDetails, InvocationOrder, Invocations, Status, Succeeded};
 use clap::Args;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
 use super::filter::Selection;
 use super::list;
-use crate::Context;
 use crate::api::{Path, Told};
+use crate::context::Context;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::table;
@@ -45,76 +45,49 @@ impl Chosen {
     }
 }
 
-/// The kind of an order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verb {
-    Cancel,
-    Kill,
-    Pause,
-    Resume,
-    Purge,
-    PurgeJournal,
-    Restart,
-    Reschedule,
+/// Returns the confirmation prompt for `target`.
+fn prompt(verb: InvocationOrder, target: &str) -> String {
+    match verb {
+        InvocationOrder::Cancel => format!("Cancel {target}?"),
+        InvocationOrder::Kill => format!("Kill {target} and all callees?"),
+        InvocationOrder::Pause => format!("Pause {target}?"),
+        InvocationOrder::Resume => format!("Resume {target}?"),
+        InvocationOrder::Purge => format!("Delete the result and journal of {target}?"),
+        InvocationOrder::PurgeJournal => format!("Delete the journal of {target}?"),
+        InvocationOrder::Restart => format!("Restart {target}?"),
+        InvocationOrder::Reschedule => format!("Reschedule {target}?"),
+    }
 }
 
-impl Verb {
-    /// Returns the verb's path segment in the admin API.
-    fn path(self) -> &'static str {
-        match self {
-            Self::Cancel => "cancel",
-            Self::Kill => "kill",
-            Self::Pause => "pause",
-            Self::Resume => "resume",
-            Self::Purge => "purge",
-            Self::PurgeJournal => "purge-journal",
-            Self::Restart => "restart-as-new",
-            Self::Reschedule => "reschedule",
-        }
+/// Returns the past-tense phrase that follows the invocation in the report.
+fn past_tense(verb: InvocationOrder) -> &'static str {
+    match verb {
+        InvocationOrder::Cancel => "cancelled",
+        InvocationOrder::Kill => "killed",
+        InvocationOrder::Pause => "paused",
+        InvocationOrder::Resume => "resumed",
+        InvocationOrder::Purge => "purged",
+        InvocationOrder::PurgeJournal => "journal purged",
+        InvocationOrder::Restart => "restarted",
+        InvocationOrder::Reschedule => "rescheduled",
     }
+}
 
-    /// Returns the confirmation prompt for `whom`.
-    fn ask(self, whom: &str) -> String {
-        match self {
-            Self::Cancel => format!("Cancel {whom}?"),
-            Self::Kill => format!("Kill {whom} and all callees?"),
-            Self::Pause => format!("Pause {whom}?"),
-            Self::Resume => format!("Resume {whom}?"),
-            Self::Purge => format!("Delete the result and journal of {whom}?"),
-            Self::PurgeJournal => format!("Delete the journal of {whom}?"),
-            Self::Restart => format!("Restart {whom}?"),
-            Self::Reschedule => format!("Reschedule {whom}?"),
-        }
-    }
+/// Returns whether a running invocation receives the order asynchronously.
+fn takes_time(verb: InvocationOrder) -> bool {
+    matches!(verb, InvocationOrder::Cancel | InvocationOrder::Pause)
+}
 
-    /// Returns the past-tense phrase that follows the invocation in the report.
-    fn done(self) -> &'static str {
-        match self {
-            Self::Cancel => "cancelled",
-            Self::Kill => "killed",
-            Self::Pause => "paused",
-            Self::Resume => "resumed",
-            Self::Purge => "purged",
-            Self::PurgeJournal => "journal purged",
-            Self::Restart => "restarted",
-            Self::Reschedule => "rescheduled",
-        }
-    }
-
-    /// Returns whether a running invocation receives the order asynchronously.
-    fn takes_time(self) -> bool {
-        matches!(self, Self::Cancel | Self::Pause)
-    }
-
-    /// Returns whether the order is irreversible.
-    fn destroys(self) -> bool {
-        matches!(self, Self::Cancel | Self::Kill | Self::Purge | Self::PurgeJournal)
-    }
+fn is_irreversible(verb: InvocationOrder) -> bool {
+    matches!(
+        verb,
+        InvocationOrder::Cancel | InvocationOrder::Kill | InvocationOrder::Purge | InvocationOrder::PurgeJournal
+    )
 }
 
 /// A verb with its parameters.
 pub(super) struct Order {
-    pub(super) verb: Verb,
+    pub(super) verb: InvocationOrder,
     /// The version of the code to continue on.
     pub(super) deployment: Option<String>,
     /// The last journal entry to copy.
@@ -124,7 +97,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    pub(super) fn new(verb: Verb) -> Self {
+    pub(super) fn new(verb: InvocationOrder) -> Self {
         Self { verb, deployment: None, from: None, at: None, delay: None }
     }
 
@@ -141,7 +114,7 @@ impl Order {
 
     /// Returns the path of this order for one invocation.
     fn path(&self, id: &str) -> Path {
-        let path = Path::of(["invocations", id, self.verb.path()]).with("from", self.from);
+        let path = Path::of(["invocations", id, self.verb.word()]).with("from", self.from);
         path.with("deployment", self.deployment.as_ref())
             .with("at", self.at.as_ref())
             .with("delay", self.delay.as_ref())
@@ -175,7 +148,7 @@ pub(super) fn run(context: &Context, chosen: &Chosen, order: &Order) -> Result<(
     if chosen.ids.is_empty() && filter.is_none() {
         return Err(CliError::Usage(format!(
             "no invocations selected to be {}: pass ids or a filter, for example --filter 'status=paused service=Account'",
-            order.verb.done()
+            past_tense(order.verb)
         )));
     }
     let matched = filter.as_deref().map(|filter| preview(context, chosen, order, filter)).transpose()?;
@@ -186,7 +159,7 @@ pub(super) fn run(context: &Context, chosen: &Chosen, order: &Order) -> Result<(
     let selected = matched.as_ref().and_then(|matched| matched.invocation_ids.as_deref()).unwrap_or_default();
     let bulk = chosen.taken(selected.len());
     let total = bulk + chosen.ids.len();
-    if total > 0 && (bulk > 0 || order.verb.destroys()) {
+    if total > 0 && (bulk > 0 || is_irreversible(order.verb)) {
         context.output.confirm(&question(order.verb, &chosen.ids, bulk))?;
     }
     let mut outcome = Outcome::default();
@@ -203,10 +176,10 @@ fn count_of(done: &BatchDone) -> usize {
     done.matched.unwrap_or_default()
 }
 
-fn question(verb: Verb, ids: &[String], bulk: usize) -> String {
+fn question(verb: InvocationOrder, ids: &[String], bulk: usize) -> String {
     match (ids, bulk) {
-        ([id], 0) => verb.ask(id),
-        _ => verb.ask(&invocations(bulk + ids.len())),
+        ([id], 0) => prompt(verb, id),
+        _ => prompt(verb, &invocations(bulk + ids.len())),
     }
 }
 
@@ -255,8 +228,8 @@ fn sample_table(sample: &Invocations, matched: usize, style: &Style) -> String {
 }
 
 /// Collects up to `most` ids from the list of invocations, which is slower than a dry run.
-fn list_ids(context: &Context, verb: Verb, filter: &str, most: usize) -> Result<Vec<String>, CliError> {
-    let completed = matches!(verb, Verb::Purge | Verb::PurgeJournal | Verb::Restart);
+fn list_ids(context: &Context, verb: InvocationOrder, filter: &str, most: usize) -> Result<Vec<String>, CliError> {
+    let completed = verb.is_for_completed();
     let (mut ids, mut after) = (BTreeSet::new(), None);
     loop {
         let path =
@@ -283,7 +256,7 @@ fn give_in_batches(context: &Context, order: &Order, ids: &[String], outcome: &m
 }
 
 fn give(context: &Context, order: &Order, batch: &Batch) -> Result<BatchDone, CliError> {
-    let path = Path::of(["internal", "invocations_batch_operations", order.verb.path()]);
+    let path = Path::of(["internal", "invocations_batch_operations", order.verb.word()]);
     context.admin.ask_with(&Method::POST, &path, batch).map(Told::read)
 }
 
@@ -297,7 +270,7 @@ fn dry_run(context: &Context, chosen: &Chosen, order: &Order, matched: Option<Ba
         would.push(id.clone());
     }
     let document = json!({
-        "verb": order.verb.path(),
+        "verb": order.verb.word(),
         "dry_run": true,
         "matched": total,
         "more": matched.more.unwrap_or_default(),
@@ -306,13 +279,13 @@ fn dry_run(context: &Context, chosen: &Chosen, order: &Order, matched: Option<Ba
         "failed": [],
     });
     context.output.result(&document, |_| {
-        format!("Dry run: {} would be {}; nothing was changed.\n", invocations(total), order.verb.done())
+        format!("Dry run: {} would be {}; nothing was changed.\n", invocations(total), past_tense(order.verb))
     })
 }
 
 impl Outcome {
     /// Merges the response to a batch request.
-    fn add_bulk(&mut self, verb: Verb, answer: BatchDone) {
+    fn add_bulk(&mut self, verb: InvocationOrder, answer: BatchDone) {
         for done in answer.succeeded {
             let id = match done {
                 Succeeded::Invocation(id) => id,
@@ -321,7 +294,7 @@ impl Outcome {
                     old_invocation_id
                 }
             };
-            if verb.takes_time() {
+            if takes_time(verb) {
                 self.requested.push(id.clone());
             }
             self.succeeded.push(id);
@@ -360,11 +333,11 @@ impl Outcome {
         }
     }
 
-    fn document(&self, verb: Verb) -> Value {
+    fn document(&self, verb: InvocationOrder) -> Value {
         let failed: Vec<_> =
             self.failed.iter().map(|(id, error)| json!({ "invocation_id": id, "error": error })).collect();
         json!({
-            "verb": verb.path(),
+            "verb": verb.word(),
             "dry_run": false,
             "matched": self.matched,
             "more": self.more,
@@ -375,11 +348,11 @@ impl Outcome {
         })
     }
 
-    fn text(&self, verb: Verb) -> String {
+    fn text(&self, verb: InvocationOrder) -> String {
         let mut out = String::new();
         for id in &self.succeeded {
             let done = if self.requested.contains(id) { "requested to be " } else { "" };
-            out.push_str(&format!("{id} {done}{}", verb.done()));
+            out.push_str(&format!("{id} {done}{}", past_tense(verb)));
             if let Some(new) = self.created.get(id) {
                 out.push_str(&format!(" as {new}"));
             }
@@ -407,9 +380,9 @@ mod tests {
 
     #[test]
     fn prompt_names_the_id_or_the_count() {
-        assert_eq!(question(Verb::Cancel, &["inv_1a".into()], 0), "Cancel inv_1a?");
-        assert_eq!(question(Verb::Kill, &["inv_1a".into()], 4), "Kill 5 invocations and all callees?");
-        assert_eq!(question(Verb::Resume, &[], 1), "Resume 1 invocation?");
+        assert_eq!(question(InvocationOrder::Cancel, &["inv_1a".into()], 0), "Cancel inv_1a?");
+        assert_eq!(question(InvocationOrder::Kill, &["inv_1a".into()], 4), "Kill 5 invocations and all callees?");
+        assert_eq!(question(InvocationOrder::Resume, &[], 1), "Resume 1 invocation?");
     }
 
     #[test]
@@ -419,10 +392,10 @@ mod tests {
             "matched": 3, "more": true, "succeeded": ["inv_1a", {"old_invocation_id": "inv_1b", "new_invocation_id": "inv_1n"}],
             "failed": [{"invocation_id": "inv_1c", "error": "no\u{7}"}],
         });
-        outcome.add_bulk(Verb::Restart, serde_json::from_value(answer).unwrap());
+        outcome.add_bulk(InvocationOrder::Restart, serde_json::from_value(answer).unwrap());
         assert_eq!(outcome.succeeded, ["inv_1a", "inv_1b"]);
         assert_eq!(outcome.created["inv_1b"], "inv_1n");
         assert_eq!(outcome.failed, [("inv_1c".to_owned(), "no\\u{7}".to_owned())]);
-        assert_eq!(outcome.text(Verb::Restart), "inv_1a restarted\ninv_1b restarted as inv_1n\n");
+        assert_eq!(outcome.text(InvocationOrder::Restart), "inv_1a restarted\ninv_1b restarted as inv_1n\n");
     }
 }

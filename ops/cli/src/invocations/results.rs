@@ -6,8 +6,8 @@ use serde_json::Value;
 use serde_json::value::to_raw_value;
 use ureq::http::Method;
 
-use crate::Context;
 use crate::api::{Answer, Client, Path};
+use crate::context::Context;
 use crate::editor::Document;
 use crate::error::CliError;
 

@@ -2,7 +2,7 @@
 
 use abide_api::{Schedule, ScheduleStatus, Schedules};
 
-use crate::rest;
+use crate::paging::rest;
 use crate::table::{self, Column, Field};
 use crate::target;
 use crate::text::{Style, Tone, clean};

@@ -4,8 +4,8 @@ use abide_api::{Cluster, Node, NodeState, Partition, Severity, span};
 use maud::{Markup, html};
 
 use super::Page;
-use crate::act::{button, confirmed};
 use crate::api::{Api, Fault};
+use crate::controls::{button, confirmed};
 use crate::text::{self, As};
 
 pub(super) async fn page(api: &Api) -> Result<Page, Fault> {

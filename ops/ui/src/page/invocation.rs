@@ -1,12 +1,14 @@
 //! The page of one invocation: its wait chain, timeline, failures and available orders.
 
-use abide_api::{Attempt, Cause, Column, Fact, Finish, InvocationDetails, Next, Outcome, Status, WhyLink};
+use abide_api::{
+    Attempt, Cause, Column, Fact, Finish, InvocationDetails, InvocationOrder, Next, Outcome, Status, WhyLink,
+};
 use axum::http::StatusCode;
 use maud::{Markup, html};
 
 use super::{Page, timeline};
-use crate::act::{button, confirmed, hidden};
 use crate::api::{Api, Fault, escaped};
+use crate::controls::{button, confirmed, hidden};
 use crate::place::PageAddress;
 use crate::text::{self, As};
 
@@ -99,31 +101,32 @@ fn outcome(found: &InvocationDetails) -> Markup {
 fn orders(found: &InvocationDetails) -> Markup {
     let id = found.id.as_str();
     let back = PageAddress::Invocation { id: id.to_owned() }.address();
-    let order = |order| [("of", "invocation"), ("order", order), ("id", id), ("back", back.as_str())];
+    let order =
+        |order: InvocationOrder| [("of", "invocation"), ("order", order.word()), ("id", id), ("back", back.as_str())];
     let over = found.status == Status::Completed;
     html! {
         div class="acts" {
             @match found.status {
-                Status::BackingOff => (button("Retry now", &order("resume"))),
-                Status::Paused => (button("Resume", &order("resume"))),
+                Status::BackingOff => (button("Retry now", &order(InvocationOrder::Resume))),
+                Status::Paused => (button("Resume", &order(InvocationOrder::Resume))),
                 Status::Scheduled => {
                     form method="post" action="/ui/do" class="act" {
-                        (hidden(&order("reschedule")))
+                        (hidden(&order(InvocationOrder::Reschedule)))
                         label { "Start in " input name="delay" value="1m" size="5"; }
                         button { "Reschedule" }
                     }
                 }
-                Status::Running | Status::Suspended => (button("Pause", &order("pause"))),
+                Status::Running | Status::Suspended => (button("Pause", &order(InvocationOrder::Pause))),
                 Status::Pending | Status::Completed | Status::Unknown => {}
             }
             @if over {
                 @if found.journal_size > 0 && !found.remembered {
-                    (confirmed("Run again", "Start a new invocation with the same input?", &order("restart-as-new")))
+                    (confirmed("Run again", "Start a new invocation with the same input?", &order(InvocationOrder::Restart)))
                 }
-                @if found.expires_at.is_some() { (confirmed("Delete record", "Delete the result and the journal?", &order("purge"))) }
+                @if found.expires_at.is_some() { (confirmed("Delete record", "Delete the result and the journal?", &order(InvocationOrder::Purge))) }
             } @else {
-                (confirmed("Cancel", "Stop this invocation? Its handler can still undo its work.", &order("cancel")))
-                (confirmed("Kill", "End this invocation immediately? Its work is not undone.", &order("kill")))
+                (confirmed("Cancel", "Stop this invocation? Its handler can still undo its work.", &order(InvocationOrder::Cancel)))
+                (confirmed("Kill", "End this invocation immediately? Its work is not undone.", &order(InvocationOrder::Kill)))
             }
         }
     }

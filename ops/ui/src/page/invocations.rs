@@ -1,16 +1,22 @@
 //! Invocations that match a filter, each with the reason why it waits, and orders for all of them.
 
 use abide_api::input::quote;
-use abide_api::{Finish, Invocation, Invocations, Status};
+use abide_api::{Finish, Invocation, InvocationOrder, Invocations, Status};
 use maud::{Markup, html};
 
 use super::Page;
-use crate::act::button;
 use crate::api::{Api, Fault, escaped};
+use crate::controls::button;
 use crate::place::PageAddress;
 use crate::text::{self, As};
 
 const PER_PAGE: usize = 100;
+const BATCH_ORDERS: [(&str, InvocationOrder); 4] = [
+    ("Resume", InvocationOrder::Resume),
+    ("Pause", InvocationOrder::Pause),
+    ("Cancel", InvocationOrder::Cancel),
+    ("Kill", InvocationOrder::Kill),
+];
 /// Shortcuts for common filters.
 const QUICK: [(&str, &str); 6] = [
     ("all", ""),
@@ -69,8 +75,8 @@ fn orders(filter: &str) -> Markup {
     html! {
         div class="acts" {
             span class="faint" { "All matches:" }
-            @for (word, order) in [("Resume", "resume"), ("Pause", "pause"), ("Cancel", "cancel"), ("Kill", "kill")] {
-                (button(&format!("{word}…"), &[("of", "invocations"), ("order", order), ("filter", filter)]))
+            @for (word, order) in BATCH_ORDERS {
+                (button(&format!("{word}…"), &[("of", "invocations"), ("order", order.word()), ("filter", filter)]))
             }
         }
     }

@@ -5,13 +5,13 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 
 use super::{Page, said};
-use crate::api::{Api, Fault};
-use crate::job::{Job, State};
+use crate::api::Fault;
+use crate::job::{Job, Jobs, State};
 use crate::place::PageAddress;
 use crate::text;
 
-pub(super) fn page(api: &Api, number: u64) -> Result<Page, Fault> {
-    let job = api.jobs().get(number).ok_or_else(|| {
+pub(super) fn page(jobs: &Jobs, number: u64) -> Result<Page, Fault> {
+    let job = jobs.get(number).ok_or_else(|| {
         let message = "this node does not know the job: the node has restarted, or the job runs on another node";
         Fault { status: StatusCode::NOT_FOUND, refused: Refused { message: message.to_owned(), ..Refused::default() } }
     })?;

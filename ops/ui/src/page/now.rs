@@ -1,11 +1,11 @@
 //! The overview page: problems grouped by cause, most severe first, followed by current activity.
 
-use abide_api::{Activity, Cause, Cluster, HandlerNow, Now, Severity, Status, Trouble, TroubleKind};
+use abide_api::{Activity, Cause, Cluster, HandlerNow, InvocationOrder, Now, Severity, Status, Trouble, TroubleKind};
 use maud::{Markup, html};
 
 use super::{Page, part};
-use crate::act::{button, confirmed};
 use crate::api::{Api, Fault};
+use crate::controls::{button, confirmed};
 use crate::place::{PageAddress, quoted};
 use crate::text::{self, As};
 
@@ -84,17 +84,19 @@ fn trouble(trouble: &Trouble) -> Markup {
 /// Renders the orders that can resolve a trouble.
 fn acts(trouble: &Trouble) -> Markup {
     let id = trouble.invocation_id.as_str();
-    let one = |order| [("of", "invocation"), ("order", order), ("id", id), ("back", "/ui")];
-    let many = |order| [("of", "invocations"), ("order", order), ("filter", trouble.filter.as_str()), ("back", "/ui")];
+    let one = |order: InvocationOrder| [("of", "invocation"), ("order", order.word()), ("id", id), ("back", "/ui")];
+    let many = |order: InvocationOrder| {
+        [("of", "invocations"), ("order", order.word()), ("filter", trouble.filter.as_str()), ("back", "/ui")]
+    };
     let waits = matches!(trouble.why.links.first().map(|link| &link.cause), Some(Cause::Retry { .. }));
     let resume = if waits { "Retry now" } else { "Resume" };
     html! {
         @match trouble.kind {
             TroubleKind::Held => {}
-            _ if trouble.count > 1 => (button(&format!("{resume}: all {}", trouble.count), &many("resume"))),
-            _ => (button(resume, &one("resume"))),
+            _ if trouble.count > 1 => (button(&format!("{resume}: all {}", trouble.count), &many(InvocationOrder::Resume))),
+            _ => (button(resume, &one(InvocationOrder::Resume))),
         }
-        (confirmed("Cancel", &format!("Stop {}? Its handler can still undo its work.", trouble.target), &one("cancel")))
+        (confirmed("Cancel", &format!("Stop {}? Its handler can still undo its work.", trouble.target), &one(InvocationOrder::Cancel)))
     }
 }
 

@@ -4,8 +4,8 @@ use abide_api::{Invocations, Keys, Service, Services, State};
 use maud::{Markup, html};
 
 use super::{Page, invocations, part};
-use crate::act::{confirmed, hidden};
 use crate::api::{Api, Fault, escaped};
+use crate::controls::{confirmed, hidden};
 use crate::place::{PageAddress, quoted};
 use crate::text::{self, As};
 

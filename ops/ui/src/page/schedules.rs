@@ -1,11 +1,11 @@
 //! The page of schedules and scheduled invocations.
 
-use abide_api::{Invocation, Invocations, Schedule, ScheduleStatus, Schedules, Time};
+use abide_api::{Invocation, InvocationOrder, Invocations, Schedule, ScheduleStatus, Schedules, Time};
 use maud::{Markup, html};
 
 use super::{Page, part};
-use crate::act::{button, confirmed, hidden};
 use crate::api::{Api, Fault};
+use crate::controls::{button, confirmed, hidden};
 use crate::place::PageAddress;
 use crate::text::{self, As};
 
@@ -109,19 +109,20 @@ fn by_time(invocations: &[Invocation]) -> Vec<&Invocation> {
 }
 
 fn later(invocation: &Invocation) -> Markup {
-    let about =
-        |order| [("of", "invocation"), ("order", order), ("id", invocation.id.as_str()), ("back", "/ui/schedules")];
+    let about = |order: InvocationOrder| {
+        [("of", "invocation"), ("order", order.word()), ("id", invocation.id.as_str()), ("back", "/ui/schedules")]
+    };
     html! {
         tr id=(invocation.id) {
             td { @if let Some(at) = invocation.scheduled_start_at { (text::time(at, As::Due)) } }
             td { (text::target(&invocation.id, &invocation.target)) }
             td class="acts" {
                 form method="post" action="/ui/do" class="act" {
-                    (hidden(&about("reschedule")))
+                    (hidden(&about(InvocationOrder::Reschedule)))
                     label { "Start in " input name="delay" value="1m" size="5"; }
                     button { "Reschedule" }
                 }
-                (confirmed("Cancel", "Cancel this call before it starts?", &about("cancel")))
+                (confirmed("Cancel", "Cancel this call before it starts?", &about(InvocationOrder::Cancel)))
             }
         }
     }

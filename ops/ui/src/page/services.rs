@@ -4,8 +4,8 @@ use abide_api::{Deployments, Handler, Limits, NATIVE_DEPLOYMENT, RetryPolicy, Se
 use maud::{Markup, html};
 
 use super::{Page, part};
-use crate::act::hidden;
 use crate::api::{Api, Fault, escaped};
+use crate::controls::hidden;
 use crate::place::{PageAddress, quoted};
 use crate::text::As;
 use crate::{form, text};

@@ -1,21 +1,13 @@
-//! Edits of schedules on a real engine.
+//! Edits of schedules.
 
 use std::time::Duration;
 
-use abide_engine::headless::Headless;
-
 use super::*;
 
-async fn send(world: &Headless, method: Method, body: impl Into<Body>) -> (u16, String) {
-    let request = Request::builder().method(method).uri("/schedules/s").body(body.into()).unwrap();
-    let (head, body) = router(world.engine.clone()).oneshot(request).await.unwrap().into_parts();
-    (head.status.as_u16(), String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap())
-}
-
-async fn write(world: &Headless, method: Method, body: impl Into<Body>) -> Value {
+async fn write(api: &TestApi, method: Method, body: impl Into<Body>) -> Value {
     // Lets the clock move, so a restarted period has another start.
     tokio::time::sleep(Duration::from_millis(3)).await;
-    let (status, text) = send(world, method, body).await;
+    let (status, text) = api.send_raw(method, "/schedules/s", body).await;
     assert_eq!(status, 200, "{text}");
     serde_json::from_str(&text).unwrap()
 }
@@ -26,60 +18,55 @@ fn hourly(more: &str) -> String {
 
 #[tokio::test]
 async fn put_with_the_same_period_keeps_the_next_run() {
-    let world = Headless::default();
-    let first = write(&world, Method::PUT, hourly("")).await;
-    assert_eq!(write(&world, Method::PUT, hourly("")).await, first);
-    let changed = write(&world, Method::PUT, hourly(r#", "input": 2"#)).await;
+    let api = TestApi::default();
+    let first = write(&api, Method::PUT, hourly("")).await;
+    assert_eq!(write(&api, Method::PUT, hourly("")).await, first);
+    let changed = write(&api, Method::PUT, hourly(r#", "input": 2"#)).await;
     assert_eq!((&changed["next_at"], &changed["input"]), (&first["next_at"], &json!(2)));
-    world.stop().unwrap();
 }
 
 #[tokio::test]
 async fn patch_of_the_period_keeps_from() {
-    let world = Headless::default();
-    write(&world, Method::PUT, hourly(r#", "from": "2026-01-01T00:15:00Z""#)).await;
-    assert_eq!(write(&world, Method::PATCH, r#"{"every": "2h"}"#).await["spec"], "every 2h from 2026-01-01T00:15:00Z");
-    world.stop().unwrap();
+    let api = TestApi::default();
+    write(&api, Method::PUT, hourly(r#", "from": "2026-01-01T00:15:00Z""#)).await;
+    assert_eq!(write(&api, Method::PATCH, r#"{"every": "2h"}"#).await["spec"], "every 2h from 2026-01-01T00:15:00Z");
 }
 
 #[tokio::test]
 async fn put_with_paused_changes_an_existing_schedule() {
-    let world = Headless::default();
+    let api = TestApi::default();
     for (more, status) in
         [("", "waiting"), (r#", "paused": true"#, "paused"), ("", "paused"), (r#", "paused": false"#, "waiting")]
     {
-        assert_eq!(write(&world, Method::PUT, hourly(more)).await["status"], status, "{more}");
+        assert_eq!(write(&api, Method::PUT, hourly(more)).await["status"], status, "{more}");
     }
-    world.stop().unwrap();
 }
 
 #[tokio::test]
 async fn write_with_a_stale_version_is_a_conflict() {
-    let world = Headless::default();
-    let version = write(&world, Method::PUT, hourly("")).await["version"].clone();
+    let api = TestApi::default();
+    let version = write(&api, Method::PUT, hourly("")).await["version"].clone();
     let edit = |input: u32| json!({ "input": input, "version": version }).to_string();
-    write(&world, Method::PATCH, edit(1)).await;
-    assert_eq!(send(&world, Method::PATCH, edit(2)).await.0, 409);
-    assert_eq!(send(&world, Method::PUT, hourly(&format!(r#", "version": {version}"#))).await.0, 409);
-    assert_eq!(write(&world, Method::GET, "").await["input"], 1);
-    world.stop().unwrap();
+    write(&api, Method::PATCH, edit(1)).await;
+    assert_eq!(api.send_raw(Method::PATCH, "/schedules/s", edit(2)).await.0, 409);
+    assert_eq!(api.send_raw(Method::PUT, "/schedules/s", hourly(&format!(r#", "version": {version}"#))).await.0, 409);
+    assert_eq!(write(&api, Method::GET, "").await["input"], 1);
 }
 
 #[tokio::test]
 async fn input_with_large_numbers_keeps_its_text() {
-    let world = Headless::default();
+    let api = TestApi::default();
     let input = r#"{"z":123456789012345678901234567890,"a":1.10}"#;
-    let (_, text) = send(&world, Method::PUT, hourly(&format!(r#", "input": {input}"#))).await;
+    let (_, text) = api.send_raw(Method::PUT, "/schedules/s", hourly(&format!(r#", "input": {input}"#))).await;
     assert!(text.contains(input), "{text}");
-    world.stop().unwrap();
 }
 
 #[tokio::test]
 async fn schedule_saved_in_other_ways_is_equal_or_names_the_cause() {
-    let world = Headless::default();
+    let api = TestApi::default();
     let from = "2026-01-01T00:00:00Z";
     let text = hourly(&format!(r#", "from": "{from}""#));
-    let spec = write(&world, Method::PUT, text.clone()).await["spec"].clone();
+    let spec = write(&api, Method::PUT, text.clone()).await["spec"].clone();
     for (old, new) in [
         ("{", "\u{feff}{"),
         (", ", ",\r\n\t"),
@@ -88,7 +75,7 @@ async fn schedule_saved_in_other_ways_is_equal_or_names_the_cause() {
         (from, "1767225600"),
         (from, "2026-01-01 01:00:00 +0100"),
     ] {
-        assert_eq!(write(&world, Method::PUT, text.replace(old, new)).await["spec"], spec, "{new}");
+        assert_eq!(write(&api, Method::PUT, text.replace(old, new)).await["spec"], spec, "{new}");
     }
     for (body, cause) in [
         (text.replace("1h", "3600").into_bytes(), "`3600s`"),
@@ -97,8 +84,7 @@ async fn schedule_saved_in_other_ways_is_equal_or_names_the_cause() {
         (text.replace(from, "2026-01-01 00:00").into_bytes(), "no offset"),
         (format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(), "UTF-16"),
     ] {
-        let (status, answer) = send(&world, Method::PUT, body).await;
+        let (status, answer) = api.send_raw(Method::PUT, "/schedules/s", body).await;
         assert!(status == 400 && answer.contains(cause), "{cause}: {answer}");
     }
-    world.stop().unwrap();
 }

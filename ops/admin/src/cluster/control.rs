@@ -1,0 +1,40 @@
+//! The node operations behind the cluster routes. Tests replace them to describe clusters with failed nodes.
+
+use abide_engine::cluster::Cluster;
+use abide_engine::cluster::wire::GroupChange;
+use abide_engine::engine::Engine;
+use abide_engine::membership::controller::send_wish;
+use abide_engine::request::EngineError;
+use abide_engine::transport::Transport;
+use abide_model::command::{Body as Order, MetaAction, MetaOrder};
+use abide_model::effect::Answer;
+use abide_model::id::{NodeId, PartitionId};
+
+pub(crate) trait ClusterControl: Clone + Send + Sync + 'static {
+    /// Returns this node's view of the cluster.
+    fn cluster(&self) -> &Cluster;
+    /// Sends an order to the meta group.
+    fn order(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send;
+    /// Sends a group change to a leader. The message may be lost.
+    fn wish(&self, leader: NodeId, wish: GroupChange);
+}
+
+#[derive(Clone)]
+pub(crate) struct NodeControl {
+    pub(crate) engine: Engine,
+    pub(crate) transport: Transport,
+}
+
+impl ClusterControl for NodeControl {
+    fn cluster(&self) -> &Cluster {
+        self.engine.cluster()
+    }
+
+    fn order(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send {
+        self.engine.order_in(PartitionId::META, Order::Meta(MetaOrder::new(action)))
+    }
+
+    fn wish(&self, leader: NodeId, wish: GroupChange) {
+        send_wish(&self.engine, &self.transport, leader, wish);
+    }
+}
