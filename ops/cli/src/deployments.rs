@@ -158,17 +158,28 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
 fn drain(context: &Context, id: &str) -> Result<(), CliError> {
     let open: Vec<_> = Status::ALL.iter().filter(|it| **it != Status::Completed).map(|it| it.word()).collect();
     let filter = format!("version={id} status={}", open.join(","));
-    let path = Path::of(["invocations"]).with("filter", Some(filter)).with("limit", Some(1));
     let mut told = String::new();
-    loop {
-        let left = context.admin.get::<Invocations>(&path)?;
-        let Some(first) = left.invocations.first() else { return Ok(()) };
-        let now = format!("waiting for invocations that started on this deployment, such as {}", clean(&first.id));
+    while let Some(first) = first_match(context, &filter)? {
+        let now = format!("waiting for invocations that started on this deployment, such as {}", clean(&first));
         if now != told {
             context.output.note(&now);
             told = now;
         }
         std::thread::sleep(DRAIN_LOOK);
+    }
+    Ok(())
+}
+
+/// Returns the id of the first matching invocation. A long scan returns empty pages before its end.
+fn first_match(context: &Context, filter: &str) -> Result<Option<String>, CliError> {
+    let mut after = None;
+    loop {
+        let path = Path::of(["invocations"]).with("after", after).with("filter", Some(filter)).with("limit", Some(1));
+        let mut page = context.admin.get::<Invocations>(&path)?.read();
+        if !page.invocations.is_empty() || page.next.is_none() {
+            return Ok(page.invocations.pop().map(|invocation| invocation.id));
+        }
+        after = page.next;
     }
 }
 

@@ -8,10 +8,10 @@ mod results;
 
 use std::time::Duration;
 
-use abide_api::{InvocationDetails, InvocationOrder, Invocations, Recording};
+use abide_api::{InvocationDetails, InvocationOrder, Invocations, Recording, Status};
 use clap::Subcommand;
 
-use self::filter::Selection;
+use self::filter::{Selection, with_default_statuses};
 pub(crate) use self::list::tone;
 use self::orders::{Chosen, Order};
 use crate::api::Path;
@@ -139,9 +139,8 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
 
 /// Prints recordings of the selected flows. Skips turns, which have no journal, and flows that have ended since the listing.
 fn record(context: &Context, selection: &Selection, limit: u32) -> Result<(), CliError> {
-    let chosen = selection.compose().unwrap_or_default();
-    let under_way = if chosen.contains("status=") { "" } else { " status=running,suspended,backing-off,paused" };
-    let filter = format!("{chosen}{under_way}");
+    let started = [Status::Running, Status::Suspended, Status::BackingOff, Status::Paused];
+    let filter = with_default_statuses(&selection.compose().unwrap_or_default(), started);
     let (mut after, mut found) = (None::<String>, 0);
     loop {
         let path = Path::of(["invocations"]).with("filter", Some(filter.trim())).with("after", after.as_deref());

@@ -1,5 +1,7 @@
 //! Builds the server's invocation filter from command-line flags.
 
+use abide_api::Status;
+use abide_inspect::Filter;
 use clap::Args;
 
 /// Conditions that must all match.
@@ -34,6 +36,15 @@ impl Selection {
         }
         (!words.is_empty()).then(|| words.join(" "))
     }
+}
+
+/// Restricts `filter` to `statuses` unless it has a status condition. A filter that does not parse is left for the node to judge.
+pub(super) fn with_default_statuses(filter: &str, statuses: impl IntoIterator<Item = Status>) -> String {
+    if !Filter::parse(filter).is_ok_and(|parsed| parsed.statuses.is_empty()) {
+        return filter.to_owned();
+    }
+    let words: Vec<_> = statuses.into_iter().map(Status::word).collect();
+    format!("{filter} status={}", words.join(","))
 }
 
 /// Quotes a filter value if needed.

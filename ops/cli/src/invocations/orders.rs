@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use super::filter::Selection;
+use super::filter::{Selection, with_default_statuses};
 use super::list;
 use crate::api::{Path, Told};
 use crate::context::Context;
@@ -210,6 +210,9 @@ fn preview(context: &Context, chosen: &Chosen, order: &Order, filter: &str) -> R
         let less = if taken < matched { format!("; --limit selects {taken}") } else { String::new() };
         context.output.note(&format!("{} {verb} `{filter}`{less}.", invocations(matched)));
         if matched > 0 {
+            // Show only invocations that the order applies to, as the dry run counts them.
+            let applies = |status: &Status| (*status == Status::Completed) == order.verb.is_for_completed();
+            let filter = with_default_statuses(filter, Status::ALL.into_iter().filter(applies));
             let path = Path::of(["invocations"]).with("filter", Some(filter)).with("limit", Some(SAMPLE));
             let sample = context.admin.get(&path)?;
             context.output.note(sample_table(&sample, matched, &context.output.style()).trim_end());

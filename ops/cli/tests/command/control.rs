@@ -175,3 +175,34 @@ fn delay_without_a_clear_unit_is_not_sent() {
     }
     assert_eq!(fake.lines(), [""; 0]);
 }
+
+#[test]
+fn record_adds_default_statuses_unless_the_filter_has_a_status_condition() {
+    for (filter, has_default) in
+        [("key=status=new", true), (r#"error="got status=500""#, true), ("status=paused", false)]
+    {
+        let fake = Fake::start(&[("GET /invocations?", 200, r#"{"invocations":[]}"#)]);
+        assert_eq!(fake.run(&["inv", "record", "--filter", filter]).code, 0);
+        assert_eq!(fake.lines()[0].contains("%20status%3Drunning"), has_default, "{filter}");
+    }
+}
+
+#[test]
+fn preview_samples_only_invocations_that_the_order_applies_to() {
+    for (verb, status) in [("kill", "scheduled"), ("purge", "completed")] {
+        let fake = Fake::start(&[("POST /internal", 200, MATCHED), ("GET /invocations?", 200, SAMPLE)]);
+        assert_eq!(fake.run(&["inv", verb, "--service", "A", "--dry-run"]).code, 0);
+        assert!(fake.lines()[1].contains(&format!("service%3DA%20status%3D{status}")), "{:?}", fake.lines());
+    }
+}
+
+#[test]
+fn deployment_drain_continues_after_an_empty_page() {
+    let fake = Fake::start(&[
+        ("GET /invocations?after=p1.s", 200, r#"{"invocations":[]}"#),
+        ("GET /invocations?", 200, r#"{"invocations":[],"next":"p1.s"}"#),
+        ("DELETE /deployments/dp_1", 202, ""),
+    ]);
+    assert_eq!(fake.run(&["dp", "remove", "dp_1", "--wait", "-y"]).code, 0);
+    assert!(fake.lines()[1].contains("after=p1.s"), "{:?}", fake.lines());
+}
