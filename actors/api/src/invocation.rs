@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{Content, Failure, JournalEntry, Signal, Spent, Time, Why, is_default, understood};
+use crate::{Content, Failure, JournalEntry, Signal, Spent, Time, Why, is_default, lenient};
 
 /// The status of an invocation, in lifecycle order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
@@ -167,7 +167,7 @@ pub struct Invocation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<Failure>,
     /// How it ended.
-    #[serde(default, deserialize_with = "understood", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
     pub completion_result: Option<Finish>,
     /// How it failed: `[code] message`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -259,7 +259,7 @@ pub struct InvocationDetails {
     #[serde(flatten)]
     pub summary: Invocation,
     /// How it ended, with the value.
-    #[serde(default, deserialize_with = "understood", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
     /// Callers that wait for its result.
     pub waiting_for_result: usize,
@@ -341,7 +341,7 @@ pub struct Attempt {
     /// The number of journal entries at the time of the failure.
     pub journal_size: u32,
     /// The action after a failed attempt.
-    #[serde(default, deserialize_with = "understood")]
+    #[serde(default, deserialize_with = "lenient")]
     pub next: Option<Next>,
 }
 

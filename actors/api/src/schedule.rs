@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{Time, understood};
+use crate::{Time, lenient};
 
 /// The status of a schedule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -121,10 +121,10 @@ pub struct Schedule {
     /// The handler to invoke.
     pub handler: String,
     /// The policy for missed runs.
-    #[serde(default, deserialize_with = "understood")]
+    #[serde(default, deserialize_with = "lenient")]
     pub catch_up: Option<CatchUp>,
     /// The policy for a run that is due while an earlier run is active.
-    #[serde(default, deserialize_with = "understood")]
+    #[serde(default, deserialize_with = "lenient")]
     pub overlap: Option<Overlap>,
     /// When it is due next.
     pub next_at: Option<Time>,

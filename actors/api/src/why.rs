@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Failure, Time, is_default};
 
 /// The maximum number of links described in full. The middle of a longer chain is omitted.
-const TOLD_MAX: usize = 4;
+const LINKS_SHOWN_MAX: usize = 4;
 /// The maximum number of characters shown of a failure.
 const FAILURE_MAX: usize = 200;
 
@@ -165,7 +165,7 @@ impl Why {
         let count = self.links.len();
         let mut joint = String::new();
         for (place, link) in self.links.iter().enumerate() {
-            if count > TOLD_MAX && place >= TOLD_MAX - 1 {
+            if count > LINKS_SHOWN_MAX && place >= LINKS_SHOWN_MAX - 1 {
                 // Always describe the last link, which is the root cause.
                 if place + 1 < count {
                     continue;
@@ -217,11 +217,11 @@ impl WhyLink {
             Cause::Awakeable { .. } => write!(out, "waits for an awakeable to be completed from outside"),
             Cause::Signal { name } => write!(out, "waits for signal `{name}`"),
             Cause::Retry { at, failures, failure } => {
-                write!(out, "failed{}, and retries {}", told(*failures, failure.as_ref()), due(*at))
+                write!(out, "failed{}, and retries {}", describe_failures(*failures, failure.as_ref()), due(*at))
             }
             Cause::Operator { failures: 0, failure: None } => write!(out, "is paused until an operator resumes it"),
             Cause::Operator { failures, failure } => {
-                write!(out, "is paused after it failed{}", told(*failures, failure.as_ref()))
+                write!(out, "is paused after it failed{}", describe_failures(*failures, failure.as_ref()))
             }
             Cause::Version { version } => write!(out, "waits for a node that has version `{version}` of its code"),
             Cause::Cycle => write!(out, "is deadlocked in a cycle of waits"),
@@ -239,7 +239,7 @@ fn others(count: u64) -> String {
 }
 
 /// Formats failures as ` 3 times, last with “…” [500]`.
-fn told(failures: u32, failure: Option<&Failure>) -> String {
+fn describe_failures(failures: u32, failure: Option<&Failure>) -> String {
     let times = match failures {
         0 | 1 => String::new(),
         more => format!(" {more} times"),

@@ -95,8 +95,8 @@ impl AdminError {
         };
         let status = StatusCode::from_u16(status).expect("the status is valid");
         // Refused cluster orders carry their stable code in the metadata.
-        let said = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).map(|fact| fact.value.as_str());
-        let known = error::CODES.iter().map(|(code, _)| *code).find(|code| said == Some(code.to_string().as_str()));
+        let stated = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).map(|fact| fact.value.as_str());
+        let known = error::CODES.iter().map(|(code, _)| *code).find(|code| stated == Some(code.to_string().as_str()));
         Self::new(status, known.unwrap_or(code), failure.message.clone())
     }
 }

@@ -14,7 +14,7 @@ use axum::routing::post;
 use futures_util::StreamExt;
 
 use super::answer::{self, AdminError};
-use super::orders::{self, Carried, Details};
+use super::orders::{self, Details, OrderEffect};
 use super::request;
 use abide_engine::engine::{Engine, Order};
 
@@ -50,7 +50,7 @@ async fn run(State(engine): State<Engine>, Path(name): Path<String>, body: Bytes
             if batch.dry_run {
                 return Err(AdminError::invalid("`dry_run` needs a `filter` instead of `invocation_ids`"));
             }
-            let (succeeded, failed) = all(&engine, ids, &order).await;
+            let (succeeded, failed) = apply_all(&engine, ids, &order).await;
             Ok(answer::json(&BatchDone { succeeded, failed, ..BatchDone::default() }))
         }
         (None, Some(text)) => {
@@ -67,11 +67,11 @@ async fn run(State(engine): State<Engine>, Path(name): Path<String>, body: Bytes
             }
             let after = batch.after.as_deref().map(request::cursor).transpose()?;
             if batch.dry_run {
-                return Ok(answer::json(&tried(&engine, &filter, limit, after).await?));
+                return Ok(answer::json(&dry_run(&engine, &filter, limit, after).await?));
             }
             let (ids, next) = find(&engine, &filter, limit, after).await?;
             let (matched, more) = (Some(ids.len()), Some(next.is_some()));
-            let (succeeded, failed) = all(&engine, ids, &order).await;
+            let (succeeded, failed) = apply_all(&engine, ids, &order).await;
             let next = next.map(|next| next.to_string());
             Ok(answer::json(&BatchDone {
                 matched,
@@ -112,7 +112,7 @@ pub(super) async fn find(
 }
 
 /// Counts the matches and returns the first `limit` ids.
-async fn tried(
+async fn dry_run(
     engine: &Engine,
     filter: &Filter,
     limit: usize,
@@ -142,15 +142,15 @@ async fn tried(
 }
 
 /// Sends the order to each invocation. Returns the successes, and the failures with their reasons.
-async fn all(engine: &Engine, ids: Vec<InvocationId>, order: &Order) -> (Vec<Succeeded>, Vec<Failed>) {
-    let orders = ids.into_iter().map(|id| async move { (id, orders::carry_out(engine, id, order.clone()).await) });
+async fn apply_all(engine: &Engine, ids: Vec<InvocationId>, order: &Order) -> (Vec<Succeeded>, Vec<Failed>) {
+    let orders = ids.into_iter().map(|id| async move { (id, orders::apply(engine, id, order.clone()).await) });
     let mut answers = futures_util::stream::iter(orders).buffered(CONCURRENT);
     let (mut succeeded, mut failed) = (Vec::new(), Vec::new());
-    while let Some((id, carried)) = answers.next().await {
+    while let Some((id, effect)) = answers.next().await {
         let id = id.to_string();
-        match carried {
-            Ok(Carried::Out | Carried::Later) => succeeded.push(Succeeded::Invocation(id)),
-            Ok(Carried::As(new)) => {
+        match effect {
+            Ok(OrderEffect::Applied | OrderEffect::Deferred) => succeeded.push(Succeeded::Invocation(id)),
+            Ok(OrderEffect::Created(new)) => {
                 succeeded.push(Succeeded::Restarted { old_invocation_id: id, new_invocation_id: new.to_string() });
             }
             Err(error) => {

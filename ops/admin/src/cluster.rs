@@ -9,12 +9,12 @@ mod hashes;
 mod leaders;
 mod nodes;
 mod orders;
-mod picture;
 pub(super) mod problems;
 mod remove;
 mod render;
 mod settings;
 mod text;
+mod view;
 
 use abide_api::Partitions;
 use axum::Router;
@@ -24,7 +24,7 @@ use axum::routing::get;
 
 use self::control::ClusterControl;
 pub(super) use self::control::NodeControl;
-use self::picture::Picture;
+use self::view::ClusterView;
 use super::answer;
 
 pub(super) fn router<H: ClusterControl>(control: H) -> Router {
@@ -40,22 +40,22 @@ pub(super) fn router<H: ClusterControl>(control: H) -> Router {
 }
 
 async fn all<H: ClusterControl>(State(control): State<H>) -> Response {
-    let picture = Picture::of(control.cluster());
-    let cluster = &picture.wanted.cluster;
+    let view = ClusterView::of(control.cluster());
+    let cluster = &view.wanted.cluster;
     answer::json(&abide_api::Cluster {
         cluster_id: Some(cluster.cluster_id.clone()).filter(|id| !id.is_empty()),
-        asked: picture.asked.to_string(),
+        asked: view.asked.to_string(),
         features: cluster.features,
-        settings: settings::values(&picture.wanted),
-        nodes: render::nodes(&picture),
-        partitions: render::partitions(&picture),
-        backups: Some(backups::summary(&picture)),
-        problems: problems::find(&picture),
+        settings: settings::values(&view.wanted),
+        nodes: render::nodes(&view),
+        partitions: render::partitions(&view),
+        backups: Some(backups::summary(&view)),
+        problems: problems::find(&view),
     })
 }
 
 async fn partitions<H: ClusterControl>(State(control): State<H>) -> Response {
-    answer::json(&Partitions { partitions: render::partitions(&Picture::of(control.cluster())) })
+    answer::json(&Partitions { partitions: render::partitions(&ClusterView::of(control.cluster())) })
 }
 
 #[cfg(test)]

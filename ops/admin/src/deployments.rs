@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::answer::{self, AdminError};
 use super::bulk;
-use super::metadata::{self, Defaults, Reader};
+use super::metadata::{self, ClientKind, ServiceDefaults};
 use super::request::{self, Parameters};
 
 const CREDENTIALS_NOTICE: &str = "Handlers receive the `authorization` and `cookie` headers, which are stored with each request. \
@@ -30,23 +30,23 @@ const CREDENTIALS_NOTICE: &str = "Handlers receive the `authorization` and `cook
 #[derive(Clone)]
 struct Registrar {
     engine: Engine,
-    defaults: Defaults,
+    defaults: ServiceDefaults,
     /// The start of this node, shown as the creation time of the native deployment.
     started_at: Millis,
 }
 
-pub(super) fn router(engine: Engine, defaults: Defaults) -> Router {
+pub(super) fn router(engine: Engine, defaults: ServiceDefaults) -> Router {
     Router::new()
         .route("/deployments", get(list).post(register))
         .route("/deployments/{id}", get(describe).patch(change).delete(remove))
         .with_state(Registrar { started_at: engine.clock(), engine, defaults })
 }
 
-async fn list(State(admin): State<Registrar>, reader: Reader) -> Response {
+async fn list(State(admin): State<Registrar>, client: ClientKind) -> Response {
     let mut deployments = admin.engine.deployments();
     deployments.sort_by_key(|(_, row)| std::cmp::Reverse(row.revision));
-    let mut deployments: Vec<_> = deployments.iter().map(|(id, row)| admin.document(id, row, reader)).collect();
-    deployments.extend(admin.native(reader));
+    let mut deployments: Vec<_> = deployments.iter().map(|(id, row)| admin.document(id, row, client)).collect();
+    deployments.extend(admin.native(client));
     let services = deployments.iter_mut().flat_map(|deployment| &mut deployment.services);
     for handler in services.flat_map(|deployed| &mut deployed.service.handlers) {
         (handler.input_json_schema, handler.output_json_schema) = (None, None);
@@ -56,20 +56,20 @@ async fn list(State(admin): State<Registrar>, reader: Reader) -> Response {
 
 async fn describe(
     State(admin): State<Registrar>,
-    reader: Reader,
+    client: ClientKind,
     Path(id): Path<String>,
 ) -> Result<Response, AdminError> {
     if id == NATIVE_DEPLOYMENT {
-        return Ok(answer::json(&admin.native(reader).ok_or_else(|| unknown(&id))?));
+        return Ok(answer::json(&admin.native(client).ok_or_else(|| unknown(&id))?));
     }
     let found = admin.engine.deployments().into_iter().find(|(known, _)| *known == id);
     let (id, row) = found.ok_or_else(|| unknown(&id))?;
-    Ok(answer::json(&admin.document(&id, &row, reader)))
+    Ok(answer::json(&admin.document(&id, &row, client)))
 }
 
 async fn register(
     State(admin): State<Registrar>,
-    reader: Reader,
+    client: ClientKind,
     OriginalUri(uri): OriginalUri,
     body: Bytes,
 ) -> Result<Response, AdminError> {
@@ -93,7 +93,7 @@ async fn register(
             row.uri
         )));
     }
-    let mut document = admin.document(&id, &row, reader);
+    let mut document = admin.document(&id, &row, client);
     if document.credentials {
         document.info.push(DeploymentNotice { message: CREDENTIALS_NOTICE.to_owned() });
     }
@@ -109,7 +109,7 @@ fn headers(given: BTreeMap<String, String>) -> Vec<Header> {
 
 async fn change(
     State(admin): State<Registrar>,
-    reader: Reader,
+    client: ClientKind,
     Path(id): Path<String>,
     body: Bytes,
 ) -> Result<Response, AdminError> {
@@ -124,13 +124,13 @@ async fn change(
         dry_run: body.dry_run,
     };
     let Registered { id, row, .. } = admin.engine.change_deployment(&id, change).await?;
-    Ok(answer::json(&admin.document(&id, &row, reader)))
+    Ok(answer::json(&admin.document(&id, &row, client)))
 }
 
 /// Removes a deployment. A deployment that is in use requires `force`.
 async fn remove(
     State(admin): State<Registrar>,
-    reader: Reader,
+    client: ClientKind,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
@@ -139,7 +139,7 @@ async fn remove(
     let found = engine.deployments().into_iter().find(|(known, _)| *known == id);
     let (id, row) = found.ok_or_else(|| unknown(&id))?;
     if Parameters(query).get("force").as_deref() != Some("true") {
-        let current = admin.document(&id, &row, reader).services.into_iter();
+        let current = admin.document(&id, &row, client).services.into_iter();
         let names: Vec<_> = current.filter(|it| it.current.as_deref() == Some(&id)).map(|it| it.service.name).collect();
         if !names.is_empty() {
             let text = format!(
@@ -174,9 +174,9 @@ fn refuse_native(id: &str) -> Result<(), AdminError> {
 impl Registrar {
     /// Describes the services that are compiled into this node, if there are any. Restate's tools look up the deployment of every
     /// service and require the fields of an HTTP deployment.
-    fn native(&self, reader: Reader) -> Option<Deployment> {
+    fn native(&self, client: ClientKind) -> Option<Deployment> {
         let services = self.engine.registry().bound().map(|service| DeployedService {
-            service: metadata::service(service.descriptor(), &self.defaults, reader, |_| None),
+            service: metadata::service(service.descriptor(), &self.defaults, client, |_| None),
             current: Some(NATIVE_DEPLOYMENT.to_owned()),
         });
         let services: Vec<_> = services.collect();
@@ -196,14 +196,14 @@ impl Registrar {
         })
     }
 
-    fn document(&self, id: &str, row: &DeploymentRow, reader: Reader) -> Deployment {
+    fn document(&self, id: &str, row: &DeploymentRow, client: ClientKind) -> Deployment {
         let manifest = Manifest::parse(&row.manifest).ok().map(|mut manifest| {
             manifest.obey(&row.wishes);
             manifest
         });
         let found = |manifest: &Manifest| manifest.descriptors(id, row.credentials_choice(), self.defaults.deployments);
         let services = manifest.as_ref().map(found).unwrap_or_default().into_iter().map(|service| DeployedService {
-            service: metadata::service(&service, &self.defaults, reader, |_| Some(row.revision)),
+            service: metadata::service(&service, &self.defaults, client, |_| Some(row.revision)),
             current: self.engine.registry().get(&service.name).map(|current| current.descriptor().version.clone()),
         });
         let is_open = manifest.as_ref().is_none_or(|manifest| manifest.protocol_mode == ProtocolMode::BidiStream);

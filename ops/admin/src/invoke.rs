@@ -2,7 +2,7 @@
 
 use abide_api::{AnswerBody, InvokeBody, Invoked};
 use abide_engine::engine::Engine;
-use abide_model::effect::Answer as Verdict;
+use abide_model::effect::Answer;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::AwakeableId;
 use abide_model::limits;
@@ -79,12 +79,10 @@ async fn signal(State(engine): State<Engine>, id: &str, signal: SignalId, body: 
         (Some(_), Some(_)) => return Err(AdminError::invalid("pass either `value` or `failure`, not both")),
     };
     match engine.answer(id, signal, result).await? {
-        Verdict::Done | Verdict::Appended | Verdict::Created(_) | Verdict::Node(_) => {
-            Ok(StatusCode::OK.into_response())
-        }
-        Verdict::NotFound => Err(AdminError::unknown_invocation(id)),
-        Verdict::AlreadyCompleted => Err(AdminError::already_completed(id)),
-        Verdict::Refused(failure) => Err(AdminError::refused(&failure)),
+        Answer::Done | Answer::Appended | Answer::Created(_) | Answer::Node(_) => Ok(StatusCode::OK.into_response()),
+        Answer::NotFound => Err(AdminError::unknown_invocation(id)),
+        Answer::AlreadyCompleted => Err(AdminError::already_completed(id)),
+        Answer::Refused(failure) => Err(AdminError::refused(&failure)),
     }
 }
 

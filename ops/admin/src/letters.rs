@@ -3,7 +3,7 @@
 use abide_api::{Letters, Redriven, RedrivenLetter, RefusedLetter, Renewed};
 use abide_engine::engine::Engine;
 use abide_inspect::{Letter, LetterAddress};
-use abide_model::effect::Answer as Verdict;
+use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId};
 use axum::Router;
 use axum::extract::{Path, RawQuery, State};
@@ -47,7 +47,7 @@ async fn redrive(
     State(engine): State<Engine>,
     Path(path): Path<(String, String, String)>,
 ) -> Result<Response, AdminError> {
-    match again(&engine, &address(path)?).await? {
+    match redrive_one(&engine, &address(path)?).await? {
         Some(id) => Ok(answer::json(&Renewed { new_invocation_id: id.to_string() })),
         None => Ok(StatusCode::OK.into_response()),
     }
@@ -72,7 +72,7 @@ async fn redrive_all(
     let page = engine.letters(Some(&service), limit, None).await?;
     let engine = &engine;
     let matched = page.items.len();
-    let orders = page.items.into_iter().map(|letter| async move { (again(engine, &letter.at).await, letter) });
+    let orders = page.items.into_iter().map(|letter| async move { (redrive_one(engine, &letter.at).await, letter) });
     let mut answers = futures_util::stream::iter(orders).buffered(CONCURRENT);
     let (mut succeeded, mut failed) = (Vec::new(), Vec::new());
     while let Some((answer, letter)) = answers.next().await {
@@ -89,16 +89,16 @@ async fn redrive_all(
 }
 
 /// Redrives a dead letter and returns the new invocation id, if the engine reports one.
-async fn again(engine: &Engine, at: &LetterAddress) -> Result<Option<InvocationId>, AdminError> {
+async fn redrive_one(engine: &Engine, at: &LetterAddress) -> Result<Option<InvocationId>, AdminError> {
     settled(at, engine.redrive(at).await?)
 }
 
-fn settled(at: &LetterAddress, answer: Verdict) -> Result<Option<InvocationId>, AdminError> {
+fn settled(at: &LetterAddress, answer: Answer) -> Result<Option<InvocationId>, AdminError> {
     match answer {
-        Verdict::Created(id) => Ok(Some(id)),
-        Verdict::Done | Verdict::Appended | Verdict::Node(_) => Ok(None),
-        Verdict::NotFound | Verdict::AlreadyCompleted => Err(unknown(at)),
-        Verdict::Refused(failure) => Err(AdminError::refused(&failure)),
+        Answer::Created(id) => Ok(Some(id)),
+        Answer::Done | Answer::Appended | Answer::Node(_) => Ok(None),
+        Answer::NotFound | Answer::AlreadyCompleted => Err(unknown(at)),
+        Answer::Refused(failure) => Err(AdminError::refused(&failure)),
     }
 }
 

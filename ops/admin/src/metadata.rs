@@ -18,7 +18,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The options that apply unless a service overrides them.
 #[derive(Clone)]
-pub(super) struct Defaults {
+pub(super) struct ServiceDefaults {
     retention: config::Retention,
     suspend_after: Duration,
     retry: retry::RetryPolicy,
@@ -27,7 +27,7 @@ pub(super) struct Defaults {
     pub(super) credentials: bool,
 }
 
-impl From<&Config> for Defaults {
+impl From<&Config> for ServiceDefaults {
     fn from(config: &Config) -> Self {
         Self {
             retention: config.retention.clone(),
@@ -41,14 +41,14 @@ impl From<&Config> for Defaults {
 
 /// The program that reads a service's description.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reader {
+pub(super) enum ClientKind {
     /// The `abide` command. Its earlier releases fail on a handler without `journal_retention`.
     AbideCommand,
     /// Any other program. Restate's tools show each retention of a handler as an override.
     Other,
 }
 
-impl<S: Sync> FromRequestParts<S> for Reader {
+impl<S: Sync> FromRequestParts<S> for ClientKind {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
@@ -60,8 +60,8 @@ impl<S: Sync> FromRequestParts<S> for Reader {
 /// Describes a service. `revision` returns the revision of a deployment.
 pub(super) fn service(
     service: &ServiceDescriptor,
-    defaults: &Defaults,
-    reader: Reader,
+    defaults: &ServiceDefaults,
+    client: ClientKind,
     revision: impl FnOnce(&str) -> Option<u64>,
 ) -> Service {
     let options = &service.options;
@@ -77,7 +77,7 @@ pub(super) fn service(
             Kind::Object => ServiceKind::VirtualObject,
             Kind::Workflow => ServiceKind::Workflow,
         },
-        handlers: (0..service.handlers.len()).map(|number| handler(service, number, defaults, reader)).collect(),
+        handlers: (0..service.handlers.len()).map(|number| handler(service, number, defaults, client)).collect(),
         deployment_id: deployment.unwrap_or(NATIVE_DEPLOYMENT).to_owned(),
         revision: deployment.and_then(revision).unwrap_or(1),
         public: service.handlers.iter().any(|handler| handler.public),
@@ -96,14 +96,19 @@ pub(super) fn service(
     }
 }
 
-pub(super) fn handler(service: &ServiceDescriptor, number: usize, defaults: &Defaults, reader: Reader) -> Handler {
+pub(super) fn handler(
+    service: &ServiceDescriptor,
+    number: usize,
+    defaults: &ServiceDefaults,
+    client: ClientKind,
+) -> Handler {
     let handler = &service.handlers[number];
     let (options, own, runs) = (service.options_of(number), &handler.options, handler.access == Access::Workflow);
     // A deployment's `run` handler carries the node's default unless it sets a retention.
     let kept = own.retention.filter(|kept| !runs || *kept != defaults.deployments.workflow).map(friendly);
-    let journal = match reader {
-        Reader::AbideCommand => options.journal_retention.or(Some(defaults.retention.journal)),
-        Reader::Other => own.journal_retention,
+    let journal = match client {
+        ClientKind::AbideCommand => options.journal_retention.or(Some(defaults.retention.journal)),
+        ClientKind::Other => own.journal_retention,
     };
     Handler {
         name: handler.name.clone(),

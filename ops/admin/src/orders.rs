@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use abide_api::{InvocationOrder, NATIVE_DEPLOYMENT, Renewed};
-use abide_model::effect::Answer as Verdict;
+use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};
 use axum::Router;
 use axum::extract::{Path, RawQuery, State};
@@ -64,10 +64,10 @@ async fn control(
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
     let order = parse(&name, &Parameters(query), engine.clock())?;
-    match carry_out(&engine, request::id(&id)?, order).await? {
-        Carried::Out => Ok(StatusCode::OK.into_response()),
-        Carried::Later => Ok(StatusCode::ACCEPTED.into_response()),
-        Carried::As(id) => Ok(answer::json(&Renewed { new_invocation_id: id.to_string() })),
+    match apply(&engine, request::id(&id)?, order).await? {
+        OrderEffect::Applied => Ok(StatusCode::OK.into_response()),
+        OrderEffect::Deferred => Ok(StatusCode::ACCEPTED.into_response()),
+        OrderEffect::Created(id) => Ok(answer::json(&Renewed { new_invocation_id: id.to_string() })),
     }
 }
 
@@ -100,30 +100,30 @@ async fn end(
         }
     };
     match engine.control(id, order).await? {
-        Verdict::Done | Verdict::Appended | Verdict::Created(_) | Verdict::Node(_) | Verdict::AlreadyCompleted => {
+        Answer::Done | Answer::Appended | Answer::Created(_) | Answer::Node(_) | Answer::AlreadyCompleted => {
             Ok(StatusCode::ACCEPTED.into_response())
         }
-        Verdict::NotFound => Err(AdminError::unknown_invocation(id)),
-        Verdict::Refused(failure) => Err(AdminError::refused(&failure)),
+        Answer::NotFound => Err(AdminError::unknown_invocation(id)),
+        Answer::Refused(failure) => Err(AdminError::refused(&failure)),
     }
 }
 
-pub(super) enum Carried {
+pub(super) enum OrderEffect {
     /// The order took effect immediately.
-    Out,
+    Applied,
     /// The invocation will receive the order later.
-    Later,
+    Deferred,
     /// The order created this invocation.
-    As(InvocationId),
+    Created(InvocationId),
 }
 
-pub(super) async fn carry_out(engine: &Engine, id: InvocationId, order: Order) -> Result<Carried, AdminError> {
+pub(super) async fn apply(engine: &Engine, id: InvocationId, order: Order) -> Result<OrderEffect, AdminError> {
     match engine.control(id, order).await? {
-        Verdict::Done | Verdict::Node(_) => Ok(Carried::Out),
-        Verdict::Appended => Ok(Carried::Later),
-        Verdict::Created(new) => Ok(Carried::As(new)),
-        Verdict::NotFound => Err(AdminError::unknown_invocation(id)),
-        Verdict::AlreadyCompleted => Err(AdminError::already_completed(id)),
-        Verdict::Refused(failure) => Err(AdminError::refused(&failure)),
+        Answer::Done | Answer::Node(_) => Ok(OrderEffect::Applied),
+        Answer::Appended => Ok(OrderEffect::Deferred),
+        Answer::Created(new) => Ok(OrderEffect::Created(new)),
+        Answer::NotFound => Err(AdminError::unknown_invocation(id)),
+        Answer::AlreadyCompleted => Err(AdminError::already_completed(id)),
+        Answer::Refused(failure) => Err(AdminError::refused(&failure)),
     }
 }

@@ -13,23 +13,23 @@ use bytes::Bytes;
 use serde_json::json;
 
 use super::answer::{self, AdminError};
-use super::metadata::{self, Defaults, Reader};
+use super::metadata::{self, ClientKind, ServiceDefaults};
 use super::request;
 
 #[derive(Clone)]
 struct ServicesState {
     engine: Engine,
-    defaults: Defaults,
+    defaults: ServiceDefaults,
     ingress_url: String,
 }
 
 impl ServicesState {
-    fn metadata(&self, service: &ServiceDescriptor, reader: Reader) -> Service {
-        metadata::service(service, &self.defaults, reader, |deployment| self.engine.revision_of(deployment))
+    fn metadata(&self, service: &ServiceDescriptor, client: ClientKind) -> Service {
+        metadata::service(service, &self.defaults, client, |deployment| self.engine.revision_of(deployment))
     }
 }
 
-pub(super) fn router(engine: Engine, defaults: Defaults, ingress_url: String) -> Router {
+pub(super) fn router(engine: Engine, defaults: ServiceDefaults, ingress_url: String) -> Router {
     Router::new()
         .route("/services", get(services))
         .route("/services/{name}", get(service).patch(configure))
@@ -42,48 +42,48 @@ pub(super) fn router(engine: Engine, defaults: Defaults, ingress_url: String) ->
         .with_state(ServicesState { engine, defaults, ingress_url })
 }
 
-async fn services(reader: Reader, State(admin): State<ServicesState>) -> Response {
+async fn services(client: ClientKind, State(admin): State<ServicesState>) -> Response {
     let services =
-        admin.engine.registry().services().map(|service| admin.metadata(service.descriptor(), reader)).collect();
+        admin.engine.registry().services().map(|service| admin.metadata(service.descriptor(), client)).collect();
     answer::json(&Services { services })
 }
 
 async fn service(
-    reader: Reader,
+    client: ClientKind,
     State(admin): State<ServicesState>,
     Path(name): Path<String>,
 ) -> Result<Response, AdminError> {
-    Ok(answer::json(&admin.metadata(&request::service(&admin.engine, &name)?, reader)))
+    Ok(answer::json(&admin.metadata(&request::service(&admin.engine, &name)?, client)))
 }
 
 async fn configure(
-    reader: Reader,
+    client: ClientKind,
     State(admin): State<ServicesState>,
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<Response, AdminError> {
     admin.engine.configure(overrides(name.clone(), &body)?).await?;
-    Ok(answer::json(&admin.metadata(&request::service(&admin.engine, &name)?, reader)))
+    Ok(answer::json(&admin.metadata(&request::service(&admin.engine, &name)?, client)))
 }
 
 async fn service_openapi(State(admin): State<ServicesState>, Path(name): Path<String>) -> Result<Response, AdminError> {
-    let service = admin.metadata(&request::service(&admin.engine, &name)?, Reader::Other);
+    let service = admin.metadata(&request::service(&admin.engine, &name)?, ClientKind::Other);
     Ok(answer::json(&abide_api::openapi::service(&service, &admin.ingress_url)))
 }
 
 async fn handlers(
-    reader: Reader,
+    client: ClientKind,
     State(admin): State<ServicesState>,
     Path(name): Path<String>,
 ) -> Result<Response, AdminError> {
     let service = request::service(&admin.engine, &name)?;
     let numbers = 0..service.handlers.len();
-    let handlers = numbers.map(|number| metadata::handler(&service, number, &admin.defaults, reader)).collect();
+    let handlers = numbers.map(|number| metadata::handler(&service, number, &admin.defaults, client)).collect();
     Ok(answer::json(&Handlers { handlers }))
 }
 
 async fn handler(
-    reader: Reader,
+    client: ClientKind,
     State(admin): State<ServicesState>,
     Path((name, handler)): Path<(String, String)>,
 ) -> Result<Response, AdminError> {
@@ -91,7 +91,7 @@ async fn handler(
     let found = service.handlers.iter().position(|known| known.name == handler).ok_or_else(|| {
         AdminError::not_found(format!("The requested handler '{handler}' of service '{name}' does not exist"))
     })?;
-    Ok(answer::json(&metadata::handler(&service, found, &admin.defaults, reader)))
+    Ok(answer::json(&metadata::handler(&service, found, &admin.defaults, client)))
 }
 
 /// Parses an operator's overrides for a service.

@@ -87,7 +87,7 @@ async fn replace(
     }
     let changes = new_state.into_iter().map(|(field, value)| change_of(field, Some(value.into())));
     let edit = StateEdit { expected: expected(version.as_deref())?, replace: true, changes: changes.collect() };
-    carry_out(&engine, object(&engine, service, object_key)?, edit, StatusCode::ACCEPTED).await
+    apply(&engine, object(&engine, service, object_key)?, edit, StatusCode::ACCEPTED).await
 }
 
 /// Sets or clears some fields.
@@ -109,7 +109,7 @@ async fn change(
     });
     let changes = set.chain(clear.into_iter().map(|field| change_of(field, None))).collect();
     let edit = StateEdit { expected: expected(version.as_deref())?, replace: false, changes };
-    carry_out(&engine, object(&engine, service, key)?, edit, StatusCode::OK).await
+    apply(&engine, object(&engine, service, key)?, edit, StatusCode::OK).await
 }
 
 async fn clear(
@@ -119,10 +119,10 @@ async fn clear(
 ) -> Result<Response, AdminError> {
     let expected = expected(Parameters(query).get("version").as_deref())?;
     let edit = StateEdit { expected, replace: true, changes: Vec::new() };
-    carry_out(&engine, object(&engine, service, key)?, edit, StatusCode::OK).await
+    apply(&engine, object(&engine, service, key)?, edit, StatusCode::OK).await
 }
 
-async fn carry_out(
+async fn apply(
     engine: &Engine,
     object: ObjectId,
     edit: StateEdit,
@@ -141,7 +141,7 @@ pub(super) async fn wait_for_edit(
     applied: StatusCode,
 ) -> Result<Response, AdminError> {
     let completion = match timeout(EDIT_WAIT, pending).await {
-        Ok(told) => told.unwrap_or(Err(Refusal::OutcomeUnknown)).map_err(EngineError::from)?,
+        Ok(response) => response.unwrap_or(Err(Refusal::OutcomeUnknown)).map_err(EngineError::from)?,
         Err(_) => {
             let queued = Edited { invocation_id: id.to_string(), applied: false };
             return Ok(answer::json_with(StatusCode::ACCEPTED, &queued));

@@ -29,12 +29,12 @@ const UNPRINTABLE: &AsciiSet = CONTROLS;
 
 /// A listener of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Door {
+pub(crate) enum ListenerKind {
     Admin,
     Ingress,
 }
 
-impl Door {
+impl ListenerKind {
     fn what(self) -> &'static str {
         match self {
             Self::Admin => "the admin API",
@@ -58,46 +58,50 @@ impl Door {
 }
 
 /// A client of one listener.
-pub(crate) struct Client {
+pub(crate) struct HttpClient {
     agent: Agent,
     bases: Vec<String>,
     /// The index of the address that answered last.
     current: Cell<usize>,
-    door: Door,
+    listener: ListenerKind,
 }
 
 /// An HTTP response with any status.
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     /// The body, with invalid UTF-8 replaced.
     pub(crate) body: String,
 }
 
-impl Client {
-    /// Creates a client for `addresses`, each `http://host:port` or `host:port`. `patience` is the request timeout, if any.
+impl HttpClient {
+    /// Creates a client for `addresses`, each `http://host:port` or `host:port`. `timeout` is the request timeout, if any.
     ///
     /// # Errors
     /// Returns [`CliError::Usage`] if an address is invalid.
-    pub(crate) fn new(door: Door, addresses: &[String], patience: Option<Duration>) -> Result<Self, CliError> {
-        let bases = addresses.iter().map(|address| base(door, address)).collect::<Result<Vec<_>, _>>()?;
+    pub(crate) fn new(
+        listener: ListenerKind,
+        addresses: &[String],
+        timeout: Option<Duration>,
+    ) -> Result<Self, CliError> {
+        let bases = addresses.iter().map(|address| base(listener, address)).collect::<Result<Vec<_>, _>>()?;
         let config = Agent::config_builder()
             .http_status_as_error(false)
             // Nodes are local or on a private network, so ignore the proxy of the environment.
             .proxy(None)
             .max_redirects(0)
             .timeout_connect(Some(CONNECT_TIME))
-            .timeout_global(patience)
+            .timeout_global(timeout)
             .user_agent(concat!("abide-cli/", env!("CARGO_PKG_VERSION")))
             .build();
-        Ok(Self { agent: config.into(), bases, current: Cell::new(0), door })
+        Ok(Self { agent: config.into(), bases, current: Cell::new(0), listener })
     }
 
     /// Returns a copy of this client without a timeout, for slow operations.
     ///
     /// # Errors
     /// Never fails, because the addresses were already validated.
-    pub(crate) fn patient(&self) -> Result<Self, CliError> {
-        Self::new(self.door, &self.bases, None)
+    pub(crate) fn without_timeout(&self) -> Result<Self, CliError> {
+        Self::new(self.listener, &self.bases, None)
     }
 
     /// The address that answered last.
@@ -108,38 +112,38 @@ impl Client {
     /// Fetches the document at `path`.
     ///
     /// # Errors
-    /// As [`Self::ask`].
-    pub(crate) fn get<T: DeserializeOwned>(&self, path: &Path) -> Result<Told<T>, CliError> {
-        self.ask(&Method::GET, path)
+    /// As [`Self::request`].
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &Path) -> Result<Parsed<T>, CliError> {
+        self.request(&Method::GET, path)
     }
 
     /// Sends a request without a body and parses the response.
     ///
     /// # Errors
     /// Fails if no node responds, the status is an error, or the response cannot be parsed.
-    pub(crate) fn ask<T: DeserializeOwned>(&self, method: &Method, path: &Path) -> Result<Told<T>, CliError> {
+    pub(crate) fn request<T: DeserializeOwned>(&self, method: &Method, path: &Path) -> Result<Parsed<T>, CliError> {
         self.read(path, &self.send(method, path)?.success()?)
     }
 
     /// Sends a request with a JSON body and parses the response.
     ///
     /// # Errors
-    /// As [`Self::ask`].
-    pub(crate) fn ask_with<T: DeserializeOwned>(
+    /// As [`Self::request`].
+    pub(crate) fn request_with<T: DeserializeOwned>(
         &self,
         method: &Method,
         path: &Path,
         body: &impl Serialize,
-    ) -> Result<Told<T>, CliError> {
+    ) -> Result<Parsed<T>, CliError> {
         let body = serde_json::to_string(body).expect("API types serialize to JSON");
         self.read(path, &self.send_body(method, path, Some(&body))?.success()?)
     }
 
-    fn read<T: DeserializeOwned>(&self, path: &Path, answer: &Answer) -> Result<Told<T>, CliError> {
+    fn read<T: DeserializeOwned>(&self, path: &Path, answer: &HttpResponse) -> Result<Parsed<T>, CliError> {
         serde_json::from_str(&answer.body).map_err(|error| {
             CliError::Local(format!(
                 "{} at {} sent an invalid response to {} ({error}); is it an Abide node?",
-                self.door.what(),
+                self.listener.what(),
                 self.base(),
                 path.0
             ))
@@ -150,11 +154,11 @@ impl Client {
     ///
     /// # Errors
     /// Fails if no node responds.
-    pub(crate) fn send(&self, method: &Method, path: &Path) -> Result<Answer, CliError> {
+    pub(crate) fn send(&self, method: &Method, path: &Path) -> Result<HttpResponse, CliError> {
         self.send_body(method, path, None)
     }
 
-    fn send_body(&self, method: &Method, path: &Path, body: Option<&str>) -> Result<Answer, CliError> {
+    fn send_body(&self, method: &Method, path: &Path, body: Option<&str>) -> Result<HttpResponse, CliError> {
         let first = self.current.get();
         let mut last = None;
         for offset in 0..self.bases.len() {
@@ -165,22 +169,28 @@ impl Client {
                     self.current.set(number);
                     return Ok(answer);
                 }
-                Err(Lost::Address(error)) => return Err(error),
+                Err(SendFailure::Address(error)) => return Err(error),
                 // Do not retry a request that may have taken effect.
-                Err(Lost::Answer(error)) if *method != Method::GET && !not_sent(&error) => {
+                Err(SendFailure::Transport(error)) if *method != Method::GET && !not_sent(&error) => {
                     return Err(self.unreachable(base.clone(), &error));
                 }
-                Err(Lost::Answer(error)) => last = Some(error),
+                Err(SendFailure::Transport(error)) => last = Some(error),
             }
         }
         let error = last.expect("there is at least one address");
         Err(self.unreachable(self.bases.join(", "), &error))
     }
 
-    fn send_to(&self, base: &str, method: &Method, path: &Path, body: Option<&str>) -> Result<Answer, Lost> {
+    fn send_to(
+        &self,
+        base: &str,
+        method: &Method,
+        path: &Path,
+        body: Option<&str>,
+    ) -> Result<HttpResponse, SendFailure> {
         let bad = |error: ureq::http::Error| {
-            let text = format!("`{base}` is not an address for {}: {error}", self.door.what());
-            Lost::Address(CliError::Usage(text))
+            let text = format!("`{base}` is not an address for {}: {error}", self.listener.what());
+            SendFailure::Address(CliError::Usage(text))
         };
         let request = Request::builder().method(method).uri(format!("{base}{}", path.0));
         let request = request.header("accept", "application/json");
@@ -191,28 +201,28 @@ impl Client {
             }
             None => self.agent.run(request.body(()).map_err(bad)?),
         };
-        let mut response = sent.map_err(Lost::Answer)?;
+        let mut response = sent.map_err(SendFailure::Transport)?;
         let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).lossy_utf8(true).read_to_string();
-        Ok(Answer { status: response.status().as_u16(), body: body.map_err(Lost::Answer)? })
+        Ok(HttpResponse { status: response.status().as_u16(), body: body.map_err(SendFailure::Transport)? })
     }
 
     fn unreachable(&self, address: String, error: &ureq::Error) -> CliError {
         CliError::Unreachable {
-            what: self.door.what(),
+            what: self.listener.what(),
             address,
             cause: error.to_string(),
-            flag: self.door.flag(),
-            variable: self.door.variable(),
+            flag: self.listener.flag(),
+            variable: self.listener.variable(),
         }
     }
 }
 
 /// The reason why a request got no response.
-enum Lost {
+enum SendFailure {
     /// The address is invalid.
     Address(CliError),
     /// The connection failed or timed out.
-    Answer(ureq::Error),
+    Transport(ureq::Error),
 }
 
 /// Returns whether the request failed before it reached a node.
@@ -225,7 +235,7 @@ fn not_sent(error: &ureq::Error) -> bool {
     }
 }
 
-impl Answer {
+impl HttpResponse {
     /// Returns the response if its status is a success.
     ///
     /// # Errors
@@ -256,19 +266,19 @@ impl Answer {
 
 /// A response, both parsed and raw. `--json` prints the raw document, which includes the fields of later builds.
 #[derive(Clone, Debug)]
-pub(crate) struct Told<T> {
+pub(crate) struct Parsed<T> {
     text: Box<RawValue>,
     read: T,
 }
 
-impl<T> Told<T> {
+impl<T> Parsed<T> {
     /// Returns the parsed document.
     pub(crate) fn read(self) -> T {
         self.read
     }
 }
 
-impl<T> Deref for Told<T> {
+impl<T> Deref for Parsed<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -276,13 +286,13 @@ impl<T> Deref for Told<T> {
     }
 }
 
-impl<T> Serialize for Told<T> {
+impl<T> Serialize for Parsed<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.text.serialize(serializer)
     }
 }
 
-impl<'de, T: DeserializeOwned> Deserialize<'de> for Told<T> {
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Parsed<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Box::<RawValue>::deserialize(deserializer)?;
         let read = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
@@ -291,13 +301,13 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Told<T> {
 }
 
 /// Normalizes an address to `http://host:port`.
-fn base(door: Door, address: &str) -> Result<String, CliError> {
+fn base(listener: ListenerKind, address: &str) -> Result<String, CliError> {
     let bad = |reason: &str| {
         CliError::Usage(format!(
             "`{address}` is not an address for {}: {reason}; expected http://HOST:PORT (from {} or {})",
-            door.what(),
-            door.flag(),
-            door.variable()
+            listener.what(),
+            listener.flag(),
+            listener.variable()
         ))
     };
     let address = address.trim().trim_matches(['"', '\'']).trim_end_matches('/');
@@ -358,39 +368,42 @@ mod tests {
     #[test]
     fn addresses_are_normalized() {
         for address in ["http://localhost:9070", "http://localhost:9070/", "localhost:9070", " localhost:9070 "] {
-            assert_eq!(base(Door::Admin, address).unwrap(), "http://localhost:9070");
+            assert_eq!(base(ListenerKind::Admin, address).unwrap(), "http://localhost:9070");
         }
         for address in ["", "https://x", "ftp://x", "a b"] {
-            assert!(base(Door::Admin, address).unwrap_err().to_string().contains("ABIDE_ADMIN"), "{address}");
+            assert!(base(ListenerKind::Admin, address).unwrap_err().to_string().contains("ABIDE_ADMIN"), "{address}");
         }
     }
 
     #[test]
     fn errors_are_json_or_text() {
-        let told = |status, body: &str| Answer { status, body: body.into() }.error().to_string();
-        assert_eq!(told(404, r#"{"message":"no such","restate_code":null,"abide_code":"AB0404"}"#), "no such [AB0404]");
-        assert_eq!(told(400, r#"{"message":"no","restate_code":"META0003"}"#), "no [META0003]");
-        assert_eq!(told(400, "bad\u{1b}[31m"), "the server answered with status 400: bad%1B[31m");
-        assert_eq!(told(500, ""), "the server answered with status 500");
+        let parsed = |status, body: &str| HttpResponse { status, body: body.into() }.error().to_string();
+        assert_eq!(
+            parsed(404, r#"{"message":"no such","restate_code":null,"abide_code":"AB0404"}"#),
+            "no such [AB0404]"
+        );
+        assert_eq!(parsed(400, r#"{"message":"no","restate_code":"META0003"}"#), "no [META0003]");
+        assert_eq!(parsed(400, "bad\u{1b}[31m"), "the server answered with status 400: bad%1B[31m");
+        assert_eq!(parsed(500, ""), "the server answered with status 500");
     }
 
     #[test]
     fn response_keeps_unknown_fields() {
         let text = r#"{"keys":["a"],"next":null,"colour":"red"}"#;
-        let told: Told<abide_api::Keys> = serde_json::from_str(text).unwrap();
-        assert_eq!((told.keys.len(), serde_json::to_string(&told).unwrap().as_str()), (1, text));
-        let error = serde_json::from_str::<Told<abide_api::Keys>>(r#"{"colour":"red"}"#).unwrap_err();
+        let parsed: Parsed<abide_api::Keys> = serde_json::from_str(text).unwrap();
+        assert_eq!((parsed.keys.len(), serde_json::to_string(&parsed).unwrap().as_str()), (1, text));
+        let error = serde_json::from_str::<Parsed<abide_api::Keys>>(r#"{"colour":"red"}"#).unwrap_err();
         assert!(error.to_string().contains("missing field `keys`"), "{error}");
     }
 
     #[test]
     fn address_that_is_a_number_is_a_local_port() {
         for address in ["29081", ":29081", "http://29081/", "\"29081\"\r", "'127.0.0.1:29081'"] {
-            assert_eq!(base(Door::Admin, address).unwrap(), "http://127.0.0.1:29081");
+            assert_eq!(base(ListenerKind::Admin, address).unwrap(), "http://127.0.0.1:29081");
         }
         for address in ["290810", "0", ":", "29081:80", "29081/v2"] {
-            assert!(base(Door::Admin, address).is_err(), "{address}");
+            assert!(base(ListenerKind::Admin, address).is_err(), "{address}");
         }
-        assert_eq!(base(Door::Admin, "[::1]:9070").unwrap(), "http://[::1]:9070");
+        assert_eq!(base(ListenerKind::Admin, "[::1]:9070").unwrap(), "http://[::1]:9070");
     }
 }

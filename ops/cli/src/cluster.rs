@@ -11,28 +11,28 @@ mod status;
 use abide_api::{Cluster, Nodes, Partitions};
 use clap::Subcommand;
 
-use crate::api::{Path, Told};
-use crate::context::Context;
+use crate::api::{Parsed, Path};
+use crate::context::CliContext;
 use crate::error::CliError;
 use crate::output::Output;
-use crate::paging::Watch;
+use crate::paging::WatchArgs;
 use crate::text::{Style, clean};
 use crate::{restore, snapshots};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum ClusterCommand {
     /// Show nodes, leaders and problems on one screen.
     Status {
         #[command(flatten)]
-        watch: Watch,
+        watch: WatchArgs,
     },
     /// List, drain, remove and replace nodes.
     #[command(args_conflicts_with_subcommands = true)]
     Nodes {
         #[command(flatten)]
-        watch: Watch,
+        watch: WatchArgs,
         #[command(subcommand)]
-        command: Option<nodes::Command>,
+        command: Option<nodes::NodesCommand>,
     },
     /// List partitions with their replicas and replication lag.
     Partitions {
@@ -40,20 +40,20 @@ pub(crate) enum Command {
         #[arg(value_name = "PARTITION")]
         ids: Vec<String>,
         #[command(flatten)]
-        watch: Watch,
+        watch: WatchArgs,
     },
     /// Move, pin and balance partition leaders.
     #[command(subcommand)]
-    Leader(leaders::Command),
+    Leader(leaders::LeaderCommand),
     /// Read and change cluster settings without a restart.
     #[command(subcommand)]
-    Config(config::Command),
+    Config(config::ConfigCommand),
     /// Check that replicas have the same state.
     #[command(subcommand)]
-    Hash(hashes::Command),
+    Hash(hashes::HashCommand),
     /// Create certificates for connections between nodes. Runs locally.
     #[command(subcommand)]
-    Certs(certs::Command),
+    Certs(certs::CertsCommand),
     /// Create, list and verify snapshots of partitions.
     #[command(subcommand)]
     Snapshots(snapshots::Online),
@@ -64,32 +64,33 @@ pub(crate) enum Command {
     Restore(restore::Args),
 }
 
-pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext, command: ClusterCommand) -> Result<(), CliError> {
     match command {
-        Command::Status { watch } => {
+        ClusterCommand::Status { watch } => {
             let fetch = || context.admin.get::<Cluster>(&Path::of(["cluster"]));
-            let render = |cluster: &Told<Cluster>, style: &Style| status::render(cluster, context.admin.base(), style);
+            let render =
+                |cluster: &Parsed<Cluster>, style: &Style| status::render(cluster, context.admin.base(), style);
             context.output.watch(watch.watch, fetch, render)
         }
-        Command::Nodes { watch, command: None } => {
+        ClusterCommand::Nodes { watch, command: None } => {
             let fetch = || context.admin.get::<Nodes>(&Path::of(["cluster", "nodes"]));
             context.output.watch(watch.watch, fetch, |all, style| nodes::list(&all.nodes, style))
         }
-        Command::Nodes { command: Some(command), .. } => nodes::run(context, command),
-        Command::Partitions { ids, watch } if ids.is_empty() => {
+        ClusterCommand::Nodes { command: Some(command), .. } => nodes::run(context, command),
+        ClusterCommand::Partitions { ids, watch } if ids.is_empty() => {
             let fetch = || context.admin.get::<Partitions>(&Path::of(["cluster", "partitions"]));
             context.output.watch(watch.watch, fetch, |all, style| partitions::list(&all.partitions, style))
         }
-        Command::Partitions { ids, watch } => {
+        ClusterCommand::Partitions { ids, watch } => {
             let fetch = || partitions::chosen(context, &ids);
             context.output.watch(watch.watch, fetch, |chosen, style| chosen.describe(style))
         }
-        Command::Leader(command) => leaders::run(context, &command),
-        Command::Config(command) => config::run(context, command),
-        Command::Hash(hashes::Command::Check) => hashes::check(context),
-        Command::Certs(command) => certs(&context.output, &command),
-        Command::Snapshots(command) => snapshots::online(context, command),
-        Command::Restore(args) => restore::run(context, &args),
+        ClusterCommand::Leader(command) => leaders::run(context, &command),
+        ClusterCommand::Config(command) => config::run(context, command),
+        ClusterCommand::Hash(hashes::HashCommand::Check) => hashes::check(context),
+        ClusterCommand::Certs(command) => certs(&context.output, &command),
+        ClusterCommand::Snapshots(command) => snapshots::online(context, command),
+        ClusterCommand::Restore(args) => restore::run(context, &args),
     }
 }
 
@@ -97,7 +98,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
 ///
 /// # Errors
 /// Fails if a file already exists or cannot be written.
-pub(crate) fn certs(output: &Output, command: &certs::Command) -> Result<(), CliError> {
+pub(crate) fn certs(output: &Output, command: &certs::CertsCommand) -> Result<(), CliError> {
     certs::run(output, command)
 }
 

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use crate::api::{Client, Door};
+use crate::api::{HttpClient, ListenerKind};
 use crate::error::CliError;
 use crate::output::Output;
 
-pub(crate) struct Context {
-    pub(crate) admin: Client,
+pub(crate) struct CliContext {
+    pub(crate) admin: HttpClient,
     pub(crate) ingress: Vec<String>,
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
     pub(crate) output: Output,
 }
 
-impl Context {
-    pub(crate) fn ingress(&self, patience: Option<Duration>) -> Result<Client, CliError> {
-        Client::new(Door::Ingress, &self.ingress, patience)
+impl CliContext {
+    pub(crate) fn ingress(&self, timeout: Option<Duration>) -> Result<HttpClient, CliError> {
+        HttpClient::new(ListenerKind::Ingress, &self.ingress, timeout)
     }
 }

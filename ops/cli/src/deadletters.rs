@@ -6,21 +6,21 @@ use serde_json::json;
 use ureq::http::Method;
 
 use crate::api::Path;
-use crate::context::Context;
+use crate::context::CliContext;
 use crate::error::CliError;
-use crate::paging::{Page, rest};
-use crate::table::{self, Column, Field};
+use crate::paging::{PageArgs, rest};
+use crate::table::{self, Column, TableCell};
 use crate::text::{Style, Tone, clean, failure};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum LettersCommand {
     /// List dead letters, oldest first.
     List {
         /// Show only the dead letters of this service.
         #[arg(long)]
         service: Option<String>,
         #[command(flatten)]
-        page: Page,
+        page: PageArgs,
     },
     /// Show a dead letter with its input.
     Describe {
@@ -31,7 +31,7 @@ pub(crate) enum Command {
     /// Invoke dead letters again and remove them from the list.
     Redrive {
         #[command(flatten)]
-        chosen: Chosen,
+        chosen: LetterArgs,
         /// Redrive at most this many dead letters of the service.
         #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
         limit: u32,
@@ -46,7 +46,7 @@ pub(crate) enum Command {
 
 #[derive(Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct Chosen {
+pub(crate) struct LetterArgs {
     /// The dead letters, as `list` shows them: SERVICE/PARTITION/NUMBER.
     #[arg(value_parser = address)]
     letters: Vec<Address>,
@@ -88,21 +88,21 @@ fn address(text: &str) -> Result<Address, String> {
     }
 }
 
-pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext, command: LettersCommand) -> Result<(), CliError> {
     match command {
-        Command::List { service, page } => {
+        LettersCommand::List { service, page } => {
             let path = || page.of(Path::of(["deadletters"]).with("service", service.as_deref()));
             let fetch = || context.admin.get::<Letters>(&path());
             context.output.watch(page.watch.watch, fetch, |page, style| list(page, style))
         }
-        Command::Describe { letter } => {
+        LettersCommand::Describe { letter } => {
             let letter = context.admin.get::<LetterDetails>(&letter.path())?;
             context.output.result(&letter, |style| describe(&letter, style))
         }
-        Command::Redrive { chosen: Chosen { service: Some(service), .. }, limit } => {
+        LettersCommand::Redrive { chosen: LetterArgs { service: Some(service), .. }, limit } => {
             context.output.confirm(&format!("Send all dead letters of {service} again?"))?;
             let path = Path::of(["deadletters", &service, "redrive"]).with("limit", Some(limit));
-            let answer = context.admin.ask::<Redriven>(&Method::POST, &path)?;
+            let answer = context.admin.request::<Redriven>(&Method::POST, &path)?;
             let (sent, failed) = (answer.succeeded.len(), answer.failed.len());
             context.output.result(&answer, |_| format!("{sent} sent again\n"))?;
             for letter in &answer.failed {
@@ -113,10 +113,10 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
             }
             if failed > 0 { Err(CliError::Partly { failed, total: failed + sent }) } else { Ok(()) }
         }
-        Command::Redrive { chosen: Chosen { letters, .. }, .. } => each(context, &letters, |letter| {
+        LettersCommand::Redrive { chosen: LetterArgs { letters, .. }, .. } => each(context, &letters, |letter| {
             Ok(context.admin.send(&Method::POST, &letter.redrive())?.success()?.renewed())
         }),
-        Command::Drop { letters } => {
+        LettersCommand::Drop { letters } => {
             let question = match letters.as_slice() {
                 [letter] => format!("Delete the dead letter {}?", letter.shown()),
                 letters => format!("Delete {} dead letters?", letters.len()),
@@ -136,7 +136,7 @@ fn place(place: &LetterPlace) -> String {
 
 /// Applies an operation to each dead letter. The operation returns the invocation that it created, if any.
 fn each(
-    context: &Context,
+    context: &CliContext,
     letters: &[Address],
     mut act: impl FnMut(&Address) -> Result<Option<String>, CliError>,
 ) -> Result<(), CliError> {
@@ -178,7 +178,7 @@ fn list(page: &Letters, style: &Style) -> String {
     table::render(COLUMNS, &rows, style) + &rest
 }
 
-fn row(letter: &Letter, style: &Style) -> Vec<Field> {
+fn row(letter: &Letter, style: &Style) -> Vec<TableCell> {
     vec![
         place(&letter.place).into(),
         letter.target.as_deref().map(clean).into(),

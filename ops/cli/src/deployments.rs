@@ -7,23 +7,23 @@ use clap::{Args, Subcommand};
 use ureq::http::Method;
 
 use crate::api::Path;
-use crate::context::Context;
+use crate::context::CliContext;
 use crate::error::CliError;
-use crate::paging::Watch;
-use crate::table::{Column, Field, render};
+use crate::paging::WatchArgs;
+use crate::table::{Column, TableCell, render};
 use crate::text::{Style, Tone, clean};
 
 /// The polling interval while a deployment drains.
-const DRAIN_LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum DeploymentsCommand {
     /// Register a deployment. Shows the changes and asks for confirmation.
     Register(Register),
     /// List deployments with their addresses and services, newest first.
     List {
         #[command(flatten)]
-        watch: Watch,
+        watch: WatchArgs,
     },
     /// Show the details of a deployment.
     Describe {
@@ -97,9 +97,9 @@ fn pair(text: &str) -> Result<(String, String), String> {
     pair.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or_else(|| "expected NAME=VALUE".to_owned())
 }
 
-pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext, command: DeploymentsCommand) -> Result<(), CliError> {
     match command {
-        Command::Register(register) => {
+        DeploymentsCommand::Register(register) => {
             let path = Path::of(["deployments"]);
             let body = DeploymentBody {
                 uri: register.uri,
@@ -111,7 +111,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
                 credentials: (register.credentials || register.no_credentials).then_some(register.credentials),
                 dry_run: true,
             };
-            let found = context.admin.ask_with::<Deployment>(&Method::POST, &path, &body)?;
+            let found = context.admin.request_with::<Deployment>(&Method::POST, &path, &body)?;
             if found.created_at.is_some() {
                 let text =
                     format!("already registered as {}; use --force to discover its services again\n", clean(&found.id));
@@ -120,29 +120,29 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
             context.output.note(preview(&found, &context.output.style()).trim_end());
             context.output.confirm("Register these services?")?;
             let body = DeploymentBody { dry_run: false, ..body };
-            let made = context.admin.ask_with::<Deployment>(&Method::POST, &path, &body)?;
+            let made = context.admin.request_with::<Deployment>(&Method::POST, &path, &body)?;
             context.output.result(&made, |_| format!("registered as {}\n", clean(&made.id)))
         }
-        Command::List { watch } => {
+        DeploymentsCommand::List { watch } => {
             let fetch = || context.admin.get::<Deployments>(&Path::of(["deployments"]));
             context.output.watch(watch.watch, fetch, |found, style| list(found, style))
         }
-        Command::Describe { id } => {
+        DeploymentsCommand::Describe { id } => {
             let found = context.admin.get::<Deployment>(&Path::of(["deployments", &id]))?;
             context.output.result(&found, |style| describe(&found, style))
         }
-        Command::Update(Update { id, uri, header, use_http_11, credentials, overwrite }) => {
+        DeploymentsCommand::Update(Update { id, uri, header, use_http_11, credentials, overwrite }) => {
             let path = Path::of(["deployments", &id]);
             let additional_headers = (!header.is_empty()).then(|| header.into_iter().collect());
             let body = DeploymentChange { uri, additional_headers, use_http_11, credentials, overwrite, dry_run: true };
-            let found = context.admin.ask_with::<Deployment>(&Method::PATCH, &path, &body)?;
+            let found = context.admin.request_with::<Deployment>(&Method::PATCH, &path, &body)?;
             context.output.note(preview(&found, &context.output.style()).trim_end());
             context.output.confirm("Apply this change?")?;
             let body = DeploymentChange { dry_run: false, ..body };
-            let made = context.admin.ask_with::<Deployment>(&Method::PATCH, &path, &body)?;
+            let made = context.admin.request_with::<Deployment>(&Method::PATCH, &path, &body)?;
             context.output.result(&made, |_| format!("changed {}\n", clean(&made.id)))
         }
-        Command::Remove { id, force, wait } => {
+        DeploymentsCommand::Remove { id, force, wait } => {
             context.output.confirm(&format!("Remove the deployment {}?", clean(&id)))?;
             if wait {
                 drain(context, &id)?;
@@ -155,23 +155,23 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
 }
 
 /// Waits until all invocations that started on a deployment have ended.
-fn drain(context: &Context, id: &str) -> Result<(), CliError> {
+fn drain(context: &CliContext, id: &str) -> Result<(), CliError> {
     let open: Vec<_> = Status::ALL.iter().filter(|it| **it != Status::Completed).map(|it| it.word()).collect();
     let filter = format!("version={id} status={}", open.join(","));
-    let mut told = String::new();
+    let mut last_note = String::new();
     while let Some(first) = first_match(context, &filter)? {
         let now = format!("waiting for invocations that started on this deployment, such as {}", clean(&first));
-        if now != told {
+        if now != last_note {
             context.output.note(&now);
-            told = now;
+            last_note = now;
         }
-        std::thread::sleep(DRAIN_LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
 /// Returns the id of the first matching invocation. A long scan returns empty pages before its end.
-fn first_match(context: &Context, filter: &str) -> Result<Option<String>, CliError> {
+fn first_match(context: &CliContext, filter: &str) -> Result<Option<String>, CliError> {
     let mut after = None;
     loop {
         let path = Path::of(["invocations"]).with("after", after).with("filter", Some(filter)).with("limit", Some(1));
@@ -216,7 +216,7 @@ fn list(found: &Deployments, style: &Style) -> String {
     if found.deployments.is_empty() {
         return format!("No deployments are registered.\n{identity}");
     }
-    let row = |deployment: &Deployment| -> Vec<Field> {
+    let row = |deployment: &Deployment| -> Vec<TableCell> {
         let names = deployment.services.iter().map(|service| match service.current.as_deref() {
             Some(current) if current == deployment.id => clean(&service.service.name),
             _ => format!("({})", clean(&service.service.name)),

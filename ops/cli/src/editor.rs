@@ -12,15 +12,15 @@ use crate::error::CliError;
 use crate::output::{json, lay_out};
 
 /// A JSON object whose values stay text, because parsing would round large numbers.
-pub(crate) type Document = BTreeMap<String, Box<RawValue>>;
+pub(crate) type JsonObject = BTreeMap<String, Box<RawValue>>;
 
 /// An edited document, and the file it was edited in.
-pub(crate) struct Edited {
-    pub(crate) document: Document,
+pub(crate) struct EditedFile {
+    pub(crate) document: JsonObject,
     file: tempfile::NamedTempFile,
 }
 
-impl Edited {
+impl EditedFile {
     /// Keeps the file so that the edits are not lost, and returns its location for the operator.
     pub(crate) fn keep(self) -> String {
         kept(self.file)
@@ -31,7 +31,7 @@ impl Edited {
 ///
 /// # Errors
 /// Fails if the editor is missing or fails. Also fails if the text is not a JSON object, and keeps the file in that case.
-pub(crate) fn edit(name: &str, document: &Document) -> Result<Edited, CliError> {
+pub(crate) fn edit(name: &str, document: &JsonObject) -> Result<EditedFile, CliError> {
     let failed = |error: std::io::Error| CliError::Local(format!("cannot create a temporary file: {error}"));
     let mut file =
         tempfile::Builder::new().prefix(&format!("abide-{name}-")).suffix(".json").tempfile().map_err(failed)?;
@@ -56,7 +56,7 @@ pub(crate) fn edit(name: &str, document: &Document) -> Result<Edited, CliError> 
         Err(error) => return Err(CliError::Usage(format!("cannot read the edited file: {error}. {}", kept(file)))),
     };
     match serde_json::from_str(&text) {
-        Ok(document) => Ok(Edited { document, file }),
+        Ok(document) => Ok(EditedFile { document, file }),
         Err(error) if error.is_data() => {
             Err(CliError::Usage(format!("the edited text is not a JSON object; nothing was changed. {}", kept(file))))
         }
@@ -76,8 +76,8 @@ fn kept(file: tempfile::NamedTempFile) -> String {
 }
 
 /// Returns the members that differ in more than white space, and the names of the removed ones.
-pub(crate) fn difference(before: &Document, after: &Document) -> (Document, Vec<String>) {
-    let mut set = Document::new();
+pub(crate) fn difference(before: &JsonObject, after: &JsonObject) -> (JsonObject, Vec<String>) {
+    let mut set = JsonObject::new();
     for (name, value) in after {
         let text = lay_out(value.get(), false);
         if before.get(name).is_none_or(|old| lay_out(old.get(), false) != text) {
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn difference_compares_digits_and_ignores_white_space() {
-        let object = |text| serde_json::from_str::<Document>(text).unwrap();
+        let object = |text| serde_json::from_str::<JsonObject>(text).unwrap();
         let before = object(r#"{"a": [1,2], "b": [100000000000000000000001], "c": null}"#);
         let after = object(r#"{"a": [ 1, 2 ], "b": [ 100000000000000000000002 ], "d": "x y"}"#);
         let (set, gone) = difference(&before, &after);

@@ -11,27 +11,27 @@ use std::time::Duration;
 use abide_api::{InvocationDetails, InvocationOrder, Invocations, Recording, Status};
 use clap::Subcommand;
 
-use self::filter::{Selection, with_default_statuses};
+use self::filter::{FilterArgs, with_default_statuses};
 pub(crate) use self::list::tone;
-use self::orders::{Chosen, Order};
+use self::orders::{OrderRequest, SelectionArgs};
 use crate::api::Path;
-use crate::context::Context;
+use crate::context::CliContext;
 use crate::error::{CliError, Exit};
-use crate::paging::Page;
+use crate::paging::PageArgs;
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum InvocationsCommand {
     /// List matching invocations, oldest first within each partition.
     List {
         #[command(flatten)]
-        selection: Selection,
+        selection: FilterArgs,
         /// Show these columns beside id and status: target, service, handler, key, accepted, started, changed, ended, due, result,
         /// attempts, invoked-by, caller, schedule, repeats, version, deployment, idempotency-key, priority, journal, expires,
         /// journal-expires.
         #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = list::column)]
         columns: Vec<&'static abide_api::Column>,
         #[command(flatten)]
-        page: Page,
+        page: PageArgs,
     },
     /// Show an invocation's status, reason for waiting, failures and journal.
     Describe {
@@ -42,34 +42,34 @@ pub(crate) enum Command {
     /// contains all inputs of the flows, including secrets.
     Record {
         #[command(flatten)]
-        selection: Selection,
+        selection: FilterArgs,
         /// Record at most this many flows.
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
         limit: u32,
     },
     /// Cancel invocations. Their compensation runs.
-    Cancel(Chosen),
+    Cancel(SelectionArgs),
     /// End invocations and their callees immediately. No compensation runs.
-    Kill(Chosen),
+    Kill(SelectionArgs),
     /// Pause invocations. No attempt starts until they are resumed.
-    Pause(Chosen),
+    Pause(SelectionArgs),
     /// Retry paused and backing-off invocations now.
     Resume {
         #[command(flatten)]
-        chosen: Chosen,
+        chosen: SelectionArgs,
         /// The code to run: `keep`, `latest`, or a version.
         #[arg(long, value_name = "WHICH")]
         deployment: Option<String>,
     },
     /// Delete completed invocations with their results and journals.
-    Purge(Chosen),
+    Purge(SelectionArgs),
     /// Delete the journals of completed invocations and keep their results.
-    PurgeJournal(Chosen),
+    PurgeJournal(SelectionArgs),
     /// Run completed invocations again as new invocations.
     #[command(visible_alias = "restart-as-new")]
     Restart {
         #[command(flatten)]
-        chosen: Chosen,
+        chosen: SelectionArgs,
         /// Copy the journal up to this entry. By default, only the input is copied.
         #[arg(long, value_name = "ENTRY")]
         from: Option<u32>,
@@ -80,9 +80,9 @@ pub(crate) enum Command {
     /// Change the start time of scheduled invocations.
     Reschedule {
         #[command(flatten)]
-        chosen: Chosen,
+        chosen: SelectionArgs,
         #[command(flatten)]
-        when: When,
+        when: StartTimeArgs,
     },
     /// Wait for an invocation's result and print it.
     Attach {
@@ -101,7 +101,7 @@ pub(crate) enum Command {
 
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct When {
+pub(crate) struct StartTimeArgs {
     /// Start at this time, such as 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
@@ -110,35 +110,41 @@ pub(crate) struct When {
     delay: Option<String>,
 }
 
-pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext, command: InvocationsCommand) -> Result<(), CliError> {
     match command {
-        Command::List { selection, columns, page } => list(context, &selection, &columns, &page),
-        Command::Describe { id } => {
+        InvocationsCommand::List { selection, columns, page } => list(context, &selection, &columns, &page),
+        InvocationsCommand::Describe { id } => {
             let invocation = context.admin.get::<InvocationDetails>(&Path::of(["invocations", &id]))?;
             context.output.result(&invocation, |style| describe::render(&invocation, style))
         }
-        Command::Record { selection, limit } => record(context, &selection, limit),
-        Command::Cancel(chosen) => orders::run(context, &chosen, &Order::new(InvocationOrder::Cancel)),
-        Command::Kill(chosen) => orders::run(context, &chosen, &Order::new(InvocationOrder::Kill)),
-        Command::Pause(chosen) => orders::run(context, &chosen, &Order::new(InvocationOrder::Pause)),
-        Command::Resume { chosen, deployment } => {
-            orders::run(context, &chosen, &Order { deployment, ..Order::new(InvocationOrder::Resume) })
+        InvocationsCommand::Record { selection, limit } => record(context, &selection, limit),
+        InvocationsCommand::Cancel(chosen) => {
+            orders::run(context, &chosen, &OrderRequest::new(InvocationOrder::Cancel))
         }
-        Command::Purge(chosen) => orders::run(context, &chosen, &Order::new(InvocationOrder::Purge)),
-        Command::PurgeJournal(chosen) => orders::run(context, &chosen, &Order::new(InvocationOrder::PurgeJournal)),
-        Command::Restart { chosen, from, deployment } => {
-            orders::run(context, &chosen, &Order { from, deployment, ..Order::new(InvocationOrder::Restart) })
+        InvocationsCommand::Kill(chosen) => orders::run(context, &chosen, &OrderRequest::new(InvocationOrder::Kill)),
+        InvocationsCommand::Pause(chosen) => orders::run(context, &chosen, &OrderRequest::new(InvocationOrder::Pause)),
+        InvocationsCommand::Resume { chosen, deployment } => {
+            orders::run(context, &chosen, &OrderRequest { deployment, ..OrderRequest::new(InvocationOrder::Resume) })
         }
-        Command::Reschedule { chosen, when: When { at, delay } } => {
-            orders::run(context, &chosen, &Order { at, delay, ..Order::new(InvocationOrder::Reschedule) })
+        InvocationsCommand::Purge(chosen) => orders::run(context, &chosen, &OrderRequest::new(InvocationOrder::Purge)),
+        InvocationsCommand::PurgeJournal(chosen) => {
+            orders::run(context, &chosen, &OrderRequest::new(InvocationOrder::PurgeJournal))
         }
-        Command::Attach { id, timeout } => results::attach(context, &id, timeout),
-        Command::Output { id } => results::output(context, &id),
+        InvocationsCommand::Restart { chosen, from, deployment } => orders::run(
+            context,
+            &chosen,
+            &OrderRequest { from, deployment, ..OrderRequest::new(InvocationOrder::Restart) },
+        ),
+        InvocationsCommand::Reschedule { chosen, when: StartTimeArgs { at, delay } } => {
+            orders::run(context, &chosen, &OrderRequest { at, delay, ..OrderRequest::new(InvocationOrder::Reschedule) })
+        }
+        InvocationsCommand::Attach { id, timeout } => results::attach(context, &id, timeout),
+        InvocationsCommand::Output { id } => results::output(context, &id),
     }
 }
 
 /// Prints recordings of the selected flows. Skips turns, which have no journal, and flows that have ended since the listing.
-fn record(context: &Context, selection: &Selection, limit: u32) -> Result<(), CliError> {
+fn record(context: &CliContext, selection: &FilterArgs, limit: u32) -> Result<(), CliError> {
     let started = [Status::Running, Status::Suspended, Status::BackingOff, Status::Paused];
     let filter = with_default_statuses(&selection.compose().unwrap_or_default(), started);
     let (mut after, mut found) = (None::<String>, 0);
@@ -164,10 +170,10 @@ fn record(context: &Context, selection: &Selection, limit: u32) -> Result<(), Cl
 }
 
 fn list(
-    context: &Context,
-    selection: &Selection,
+    context: &CliContext,
+    selection: &FilterArgs,
     columns: &[&'static abide_api::Column],
-    page: &Page,
+    page: &PageArgs,
 ) -> Result<(), CliError> {
     let filter = selection.compose();
     let path = || page.of(Path::of(["invocations"]).with("filter", filter.as_deref()));

@@ -31,8 +31,8 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
-use crate::api::{Client, Door};
-use crate::context::Context;
+use crate::api::{HttpClient, ListenerKind};
+use crate::context::CliContext;
 use crate::error::CliError;
 use crate::output::Output;
 
@@ -46,7 +46,7 @@ Exit codes:
   5    the server cannot be reached
   130  confirmation declined";
 
-const EVERYWHERE: &str = "Global options";
+const GLOBAL_HEADING: &str = "Global options";
 
 /// Inspect and control an Abide node or cluster.
 #[derive(Parser)]
@@ -55,59 +55,59 @@ struct Cli {
     #[command(flatten)]
     global: Global,
     #[command(subcommand)]
-    command: Command,
+    command: CliCommand,
 }
 
 #[derive(Args)]
 struct Global {
     /// Address of the admin API. With several, separated by commas, the first that responds is used.
-    #[arg(long, global = true, help_heading = EVERYWHERE, env = "ABIDE_ADMIN", hide_env_values = true, default_value = "http://127.0.0.1:9070", value_name = "URL", value_delimiter = ',')]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "ABIDE_ADMIN", hide_env_values = true, default_value = "http://127.0.0.1:9070", value_name = "URL", value_delimiter = ',')]
     admin: Vec<String>,
     /// Address of the ingress, or several. Only `attach` and `output` use it.
-    #[arg(long, global = true, help_heading = EVERYWHERE, env = "ABIDE_INGRESS", hide_env_values = true, default_value = "http://127.0.0.1:8080", value_name = "URL", value_delimiter = ',')]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "ABIDE_INGRESS", hide_env_values = true, default_value = "http://127.0.0.1:8080", value_name = "URL", value_delimiter = ',')]
     ingress: Vec<String>,
     /// The timeout of each request.
-    #[arg(long, global = true, help_heading = EVERYWHERE, default_value = "30s", value_name = "TIME", value_parser = abide_api::input::duration)]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, default_value = "30s", value_name = "TIME", value_parser = abide_api::input::duration)]
     request_timeout: Duration,
     /// Print one JSON document instead of text (with --watch, one line each time).
-    #[arg(long, global = true, help_heading = EVERYWHERE)]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING)]
     json: bool,
     /// Skip confirmation prompts.
-    #[arg(short, long, global = true, help_heading = EVERYWHERE)]
+    #[arg(short, long, global = true, help_heading = GLOBAL_HEADING)]
     yes: bool,
     /// Show dates instead of `3m ago`.
-    #[arg(long, global = true, help_heading = EVERYWHERE)]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING)]
     absolute: bool,
 }
 
 #[derive(Subcommand)]
-enum Command {
+enum CliCommand {
     /// Show health, version and unfinished invocations.
     Status,
     /// Manage nodes, partitions and leaders.
     #[command(subcommand)]
-    Cluster(cluster::Command),
+    Cluster(cluster::ClusterCommand),
     /// Inspect and configure services.
     #[command(subcommand, visible_alias = "svc")]
-    Services(services::Command),
+    Services(services::ServicesCommand),
     /// Manage deployments, which run services in other processes and languages.
     #[command(subcommand, visible_alias = "dp")]
-    Deployments(deployments::Command),
+    Deployments(deployments::DeploymentsCommand),
     /// Inspect and control invocations.
     #[command(subcommand, visible_alias = "inv")]
-    Invocations(invocations::Command),
+    Invocations(invocations::InvocationsCommand),
     /// Manage schedules.
     #[command(subcommand, visible_alias = "sched")]
-    Schedules(schedules::Command),
+    Schedules(schedules::SchedulesCommand),
     /// Read and edit the state of objects.
     #[command(subcommand)]
-    State(state::Command),
+    State(state::StateCommand),
     /// Manage one-way invocations that failed permanently.
     #[command(subcommand, visible_alias = "dl")]
-    Deadletters(deadletters::Command),
+    Deadletters(deadletters::LettersCommand),
     /// Create, list, verify and restore snapshots, with or without a running node.
     #[command(subcommand)]
-    Snapshot(snapshots::Command),
+    Snapshot(snapshots::SnapshotCommand),
     /// Run a node that gets all its services from deployments.
     #[command(disable_help_flag = true)]
     Serve {
@@ -127,7 +127,7 @@ enum Command {
 /// Exits the process directly on a usage error (2), and after printing the help or the version (0).
 pub fn main() -> ExitCode {
     let Cli { global, command } = Cli::parse();
-    if let Command::Serve { settings } = command {
+    if let CliCommand::Serve { settings } = command {
         return serve(settings);
     }
     let output = Output::new(global.json, global.yes, global.absolute);
@@ -141,30 +141,30 @@ pub fn main() -> ExitCode {
     ExitCode::from(error.exit() as u8)
 }
 
-fn run(global: Global, command: Command) -> Result<(), CliError> {
+fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
     let output = Output::new(global.json, global.yes, global.absolute);
     // Local commands need no client.
-    if let Command::Cluster(cluster::Command::Certs(command)) = &command {
+    if let CliCommand::Cluster(cluster::ClusterCommand::Certs(command)) = &command {
         return cluster::certs(&output, command);
     }
-    if let Command::Completions { shell } = command {
+    if let CliCommand::Completions { shell } = command {
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut Cli::command(), "abide", &mut script);
         return output.write(&String::from_utf8_lossy(&script));
     }
-    let admin = Client::new(Door::Admin, &global.admin, Some(global.request_timeout))?;
-    let context = Context { admin, ingress: global.ingress, patience: global.request_timeout, output };
+    let admin = HttpClient::new(ListenerKind::Admin, &global.admin, Some(global.request_timeout))?;
+    let context = CliContext { admin, ingress: global.ingress, timeout: global.request_timeout, output };
     match command {
-        Command::Status => status::run(&context),
-        Command::Cluster(command) => cluster::run(&context, command),
-        Command::Services(command) => services::run(&context, command),
-        Command::Deployments(command) => deployments::run(&context, command),
-        Command::Invocations(command) => invocations::run(&context, command),
-        Command::Schedules(command) => schedules::run(&context, command),
-        Command::State(command) => state::run(&context, command),
-        Command::Deadletters(command) => deadletters::run(&context, command),
-        Command::Snapshot(command) => snapshots::run(&context, command),
-        Command::Serve { .. } | Command::Completions { .. } => Ok(()),
+        CliCommand::Status => status::run(&context),
+        CliCommand::Cluster(command) => cluster::run(&context, command),
+        CliCommand::Services(command) => services::run(&context, command),
+        CliCommand::Deployments(command) => deployments::run(&context, command),
+        CliCommand::Invocations(command) => invocations::run(&context, command),
+        CliCommand::Schedules(command) => schedules::run(&context, command),
+        CliCommand::State(command) => state::run(&context, command),
+        CliCommand::Deadletters(command) => deadletters::run(&context, command),
+        CliCommand::Snapshot(command) => snapshots::run(&context, command),
+        CliCommand::Serve { .. } | CliCommand::Completions { .. } => Ok(()),
     }
 }
 

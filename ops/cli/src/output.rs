@@ -129,7 +129,7 @@ impl Output {
         if self.yes {
             return Ok(());
         }
-        ask(question, io::stdin().is_terminal(), &mut io::stdin().lock(), &mut io::stderr().lock())
+        prompt_yes_no(question, io::stdin().is_terminal(), &mut io::stdin().lock(), &mut io::stderr().lock())
     }
 }
 
@@ -211,7 +211,12 @@ fn over(text: &str) -> String {
     format!("\u{1b}[H{}\u{1b}[J", text.replace('\n', "\u{1b}[K\n"))
 }
 
-fn ask(question: &str, terminal: bool, answers: &mut impl BufRead, prompt: &mut impl Write) -> Result<(), CliError> {
+fn prompt_yes_no(
+    question: &str,
+    terminal: bool,
+    answers: &mut impl BufRead,
+    prompt: &mut impl Write,
+) -> Result<(), CliError> {
     if !terminal {
         return Err(CliError::Usage(format!(
             "{question}\nCannot ask for confirmation because standard input is not a terminal; add --yes to proceed. \
@@ -251,7 +256,7 @@ mod tests {
 
     fn answered(terminal: bool, answer: &str) -> (Result<(), CliError>, String) {
         let mut prompt = Vec::new();
-        let result = ask("Kill 3 invocations?", terminal, &mut answer.as_bytes(), &mut prompt);
+        let result = prompt_yes_no("Kill 3 invocations?", terminal, &mut answer.as_bytes(), &mut prompt);
         (result, String::from_utf8(prompt).unwrap())
     }
 

@@ -8,7 +8,7 @@ use crate::{api, text};
 
 /// The paging options of a list.
 #[derive(Args, Clone)]
-pub(crate) struct Page {
+pub(crate) struct PageArgs {
     /// Show at most this many rows.
     #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
@@ -16,17 +16,17 @@ pub(crate) struct Page {
     #[arg(long, value_name = "TOKEN")]
     after: Option<String>,
     #[command(flatten)]
-    pub(crate) watch: Watch,
+    pub(crate) watch: WatchArgs,
 }
 
-impl Page {
+impl PageArgs {
     pub(crate) fn of(&self, path: api::Path) -> api::Path {
         path.with("limit", Some(self.limit)).with("after", self.after.as_deref())
     }
 }
 
 #[derive(Args, Clone)]
-pub(crate) struct Watch {
+pub(crate) struct WatchArgs {
     /// Refresh at this interval. A bare number means seconds.
     #[arg(
         long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "2s",

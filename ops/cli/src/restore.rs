@@ -10,10 +10,10 @@ use abide_restore::{Gap, PassedOver, Report, RestoreOrder, Restored, open_cluste
 use abide_snapshot::Location;
 use serde_json::{Value, json};
 
-use crate::context::Context;
+use crate::context::CliContext;
 use crate::error::CliError;
 use crate::store::{location, now, open, wait_for};
-use crate::table::{self, Column, Field};
+use crate::table::{self, Column, TableCell};
 use crate::text::{Style, Tone, date};
 
 /// Snapshots further apart than this are reported as taken at different times.
@@ -60,7 +60,7 @@ fn time(text: &str) -> Result<Millis, String> {
 ///
 /// # Errors
 /// Fails if the store returns an error or the folder is not empty.
-pub(crate) fn run(context: &Context, args: &Args) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
     if args.keep_cluster_id {
         context.output.confirm("Keep the cluster id? No node of the old cluster may ever start again.")?;
     }
@@ -140,7 +140,7 @@ const COLUMNS: &[Column] = &[
 
 fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String {
     let age = |at: Millis| span(Duration::from_millis(now.0.saturating_sub(at.0)));
-    let row = |restored: &Restored| -> Vec<Field> {
+    let row = |restored: &Restored| -> Vec<TableCell> {
         vec![
             restored.id.partition.to_string().into(),
             restored.id.index.to_string().into(),

@@ -9,20 +9,20 @@ use serde_json::json;
 use serde_json::value::to_raw_value;
 use ureq::http::Method;
 
-use crate::api::{Path, Told};
-use crate::context::Context;
-use crate::editor::{Document, difference, edit};
+use crate::api::{Parsed, Path};
+use crate::context::CliContext;
+use crate::editor::{JsonObject, difference, edit};
 use crate::error::CliError;
-use crate::paging::Page;
-use crate::target::{self, Target};
+use crate::paging::PageArgs;
+use crate::target::{self, HandlerTarget};
 use crate::text::clean;
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum SchedulesCommand {
     /// List schedules.
     List {
         #[command(flatten)]
-        page: Page,
+        page: PageArgs,
     },
     /// Show a schedule with its upcoming runs.
     Describe {
@@ -35,11 +35,11 @@ pub(crate) enum Command {
         name: String,
         /// The handler to invoke: SERVICE/HANDLER or OBJECT/KEY/HANDLER.
         #[arg(value_parser = target::parse)]
-        target: Target,
+        target: HandlerTarget,
         #[command(flatten)]
-        rule: Rule,
+        rule: TimingArgs,
         #[command(flatten)]
-        options: Options,
+        options: RunArgs,
         /// Create it paused.
         #[arg(long)]
         paused: bool,
@@ -53,11 +53,11 @@ pub(crate) enum Command {
         name: String,
         /// The new handler to invoke.
         #[arg(long, value_parser = target::parse)]
-        target: Option<Target>,
+        target: Option<HandlerTarget>,
         #[command(flatten)]
-        rule: Rule,
+        rule: TimingArgs,
         #[command(flatten)]
-        options: Options,
+        options: RunArgs,
         /// Fail if the schedule no longer has this version, which `describe` shows.
         #[arg(long, value_name = "VERSION")]
         if_version: Option<String>,
@@ -86,7 +86,7 @@ pub(crate) enum Command {
 
 /// The timing of a schedule.
 #[derive(Args, Default, PartialEq)]
-pub(crate) struct Rule {
+pub(crate) struct TimingArgs {
     /// Run on a cron expression, such as '0 9 * * 1-5'.
     #[arg(long, value_name = "EXPRESSION", group = "rule")]
     cron: Option<String>,
@@ -106,7 +106,7 @@ pub(crate) struct Rule {
 
 /// The request and the policies of a schedule.
 #[derive(Args, Default, PartialEq)]
-pub(crate) struct Options {
+pub(crate) struct RunArgs {
     /// Argument of the handler, as JSON.
     #[arg(long, value_name = "JSON", allow_hyphen_values = true)]
     input: Option<String>,
@@ -115,14 +115,14 @@ pub(crate) struct Options {
     headers: Vec<String>,
     /// The policy for missed runs.
     #[arg(long, value_enum)]
-    catch_up: Option<CatchUp>,
+    catch_up: Option<CatchUpArg>,
     /// The policy for a run that is due while an earlier run is active.
     #[arg(long, value_enum)]
-    overlap: Option<Overlap>,
+    overlap: Option<OverlapArg>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
-enum CatchUp {
+enum CatchUpArg {
     /// Skip the missed runs.
     Skip,
     /// Run once for all missed runs.
@@ -132,7 +132,7 @@ enum CatchUp {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
-enum Overlap {
+enum OverlapArg {
     /// Allow concurrent runs.
     Allow,
     /// Skip the new run.
@@ -141,57 +141,57 @@ enum Overlap {
     CancelOther,
 }
 
-impl From<CatchUp> for abide_api::CatchUp {
-    fn from(chosen: CatchUp) -> Self {
+impl From<CatchUpArg> for abide_api::CatchUp {
+    fn from(chosen: CatchUpArg) -> Self {
         match chosen {
-            CatchUp::Skip => Self::Skip,
-            CatchUp::One => Self::One,
-            CatchUp::All => Self::All,
+            CatchUpArg::Skip => Self::Skip,
+            CatchUpArg::One => Self::One,
+            CatchUpArg::All => Self::All,
         }
     }
 }
 
-impl From<Overlap> for abide_api::Overlap {
-    fn from(chosen: Overlap) -> Self {
+impl From<OverlapArg> for abide_api::Overlap {
+    fn from(chosen: OverlapArg) -> Self {
         match chosen {
-            Overlap::Allow => Self::Allow,
-            Overlap::Skip => Self::Skip,
-            Overlap::CancelOther => Self::CancelOther,
+            OverlapArg::Allow => Self::Allow,
+            OverlapArg::Skip => Self::Skip,
+            OverlapArg::CancelOther => Self::CancelOther,
         }
     }
 }
 
-pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext, command: SchedulesCommand) -> Result<(), CliError> {
     match command {
-        Command::List { page } => {
+        SchedulesCommand::List { page } => {
             let fetch = || context.admin.get::<Schedules>(&page.of(Path::of(["schedules"])));
             context.output.watch(page.watch.watch, fetch, |page, style| list::render(page, style))
         }
-        Command::Describe { name } => show(context, &context.admin.get(&path(&name))?),
-        Command::Create { name, target, rule, options, paused, replace } => {
+        SchedulesCommand::Describe { name } => show(context, &context.admin.get(&path(&name))?),
+        SchedulesCommand::Create { name, target, rule, options, paused, replace } => {
             if rule.cron.is_none() && rule.every.is_none() && rule.at.is_none() {
                 return Err(CliError::Usage("a schedule needs one of --cron, --every and --at".to_owned()));
             }
             let body = ScheduleBody { paused: paused.then_some(true), ..body(Some(target), rule, options)? };
             let path = path(&name).with("create_only", (!replace).then_some("true"));
-            show(context, &context.admin.ask_with(&Method::PUT, &path, &body)?)
+            show(context, &context.admin.request_with(&Method::PUT, &path, &body)?)
         }
-        Command::Edit { name, target: None, rule, options, if_version }
-            if rule == Rule::default() && options == Options::default() =>
+        SchedulesCommand::Edit { name, target: None, rule, options, if_version }
+            if rule == TimingArgs::default() && options == RunArgs::default() =>
         {
             edit_in_editor(context, &name, if_version)
         }
-        Command::Edit { name, target, rule, options, if_version } => {
+        SchedulesCommand::Edit { name, target, rule, options, if_version } => {
             change(context, &name, &ScheduleBody { version: if_version, ..body(target, rule, options)? })
         }
-        Command::Pause { name } => order(context, &name, "pause", "paused"),
-        Command::Resume { name } => order(context, &name, "resume", "resumed"),
-        Command::Trigger { name } => {
+        SchedulesCommand::Pause { name } => order(context, &name, "pause", "paused"),
+        SchedulesCommand::Resume { name } => order(context, &name, "resume", "resumed"),
+        SchedulesCommand::Trigger { name } => {
             let path = Path::of(["schedules", &name, "trigger"]);
-            let answer = context.admin.ask::<Invoked>(&Method::PATCH, &path)?;
+            let answer = context.admin.request::<Invoked>(&Method::PATCH, &path)?;
             context.output.result(&answer, |_| format!("{name} runs now as {}\n", clean(&answer.invocation_id)))
         }
-        Command::Delete { name } => {
+        SchedulesCommand::Delete { name } => {
             context.output.confirm(&format!("Delete the schedule {name}?"))?;
             context.admin.send(&Method::DELETE, &path(&name))?.success()?;
             context.output.result(&json!({ "deleted": name }), |_| format!("{name} deleted\n"))
@@ -203,21 +203,21 @@ fn path(name: &str) -> Path {
     Path::of(["schedules", name])
 }
 
-fn show(context: &Context, schedule: &Told<ScheduleDetails>) -> Result<(), CliError> {
+fn show(context: &CliContext, schedule: &Parsed<ScheduleDetails>) -> Result<(), CliError> {
     context.output.result(schedule, |style| describe::render(schedule, style))
 }
 
-fn order(context: &Context, name: &str, verb: &str, done: &str) -> Result<(), CliError> {
-    let schedule = context.admin.ask::<ScheduleDetails>(&Method::PATCH, &Path::of(["schedules", name, verb]))?;
+fn order(context: &CliContext, name: &str, verb: &str, done: &str) -> Result<(), CliError> {
+    let schedule = context.admin.request::<ScheduleDetails>(&Method::PATCH, &Path::of(["schedules", name, verb]))?;
     context.output.result(&schedule, |_| format!("{name} {done}\n"))
 }
 
-fn change(context: &Context, name: &str, body: &ScheduleBody) -> Result<(), CliError> {
-    show(context, &context.admin.ask_with(&Method::PATCH, &path(name), body)?)
+fn change(context: &CliContext, name: &str, body: &ScheduleBody) -> Result<(), CliError> {
+    show(context, &context.admin.request_with(&Method::PATCH, &path(name), body)?)
 }
 
 /// Builds the request body from the options.
-fn body(target: Option<Target>, rule: Rule, options: Options) -> Result<ScheduleBody, CliError> {
+fn body(target: Option<HandlerTarget>, rule: TimingArgs, options: RunArgs) -> Result<ScheduleBody, CliError> {
     let input = options.input.map(|input| {
         serde_json::from_str(&input)
             .map_err(|error| CliError::Usage(format!("--input is not JSON: {error}; strings need quotes: '\"text\"'")))
@@ -241,14 +241,14 @@ fn body(target: Option<Target>, rule: Rule, options: Options) -> Result<Schedule
         ..ScheduleBody::default()
     };
     Ok(match target {
-        Some(Target { service, key, handler }) => {
+        Some(HandlerTarget { service, key, handler }) => {
             ScheduleBody { service: Some(service), key: Some(key), handler: Some(handler), ..body }
         }
         None => body,
     })
 }
 
-fn edit_in_editor(context: &Context, name: &str, if_version: Option<String>) -> Result<(), CliError> {
+fn edit_in_editor(context: &CliContext, name: &str, if_version: Option<String>) -> Result<(), CliError> {
     let schedule = context.admin.get::<ScheduleDetails>(&path(name))?;
     let before = editable(&schedule);
     let edited = edit("schedule", &before)?;
@@ -263,7 +263,7 @@ fn edit_in_editor(context: &Context, name: &str, if_version: Option<String>) -> 
 }
 
 /// Returns the editable fields of a schedule with their current values.
-fn editable(schedule: &ScheduleDetails) -> Document {
+fn editable(schedule: &ScheduleDetails) -> JsonObject {
     let ScheduleDetails { schedule, input, headers, .. } = schedule;
     let body = ScheduleBody {
         cron: schedule.cron.clone(),
@@ -285,7 +285,7 @@ fn editable(schedule: &ScheduleDetails) -> Document {
 }
 
 /// Builds the request body from the differences between two documents.
-fn changed(before: &Document, after: &Document) -> Result<ScheduleBody, CliError> {
+fn changed(before: &JsonObject, after: &JsonObject) -> Result<ScheduleBody, CliError> {
     let (mut set, gone) = difference(before, after);
     for name in gone {
         match name.as_str() {
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn edited_document_becomes_a_patch() {
-        let object = |value: Value| serde_json::from_value::<Document>(value).unwrap();
+        let object = |value: Value| serde_json::from_value::<JsonObject>(value).unwrap();
         let before =
             object(json!({"cron": "* * * * *", "zone": "UTC", "service": "A", "key": "k", "headers": {"a": "b"}}));
         let change = |after: Value| changed(&before, &object(after)).map(|body| serde_json::to_value(body).unwrap());

@@ -5,18 +5,18 @@ use clap::{Args, Subcommand};
 use ureq::http::Method;
 
 use crate::api::Path;
-use crate::context::Context;
+use crate::context::CliContext;
 use crate::error::CliError;
-use crate::paging::Watch;
-use crate::table::{Column, Field, render};
+use crate::paging::WatchArgs;
+use crate::table::{Column, TableCell, render};
 use crate::text::{Style, Tone, clean, count, yes_no};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum ServicesCommand {
     /// List services with their kinds and handlers.
     List {
         #[command(flatten)]
-        watch: Watch,
+        watch: WatchArgs,
     },
     /// Show a service with its handlers.
     Describe {
@@ -52,17 +52,17 @@ pub(crate) struct Configure {
     abort_timeout: Option<String>,
 }
 
-pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext, command: ServicesCommand) -> Result<(), CliError> {
     match command {
-        Command::List { watch } => {
+        ServicesCommand::List { watch } => {
             let fetch = || context.admin.get::<Services>(&Path::of(["services"]));
             context.output.watch(watch.watch, fetch, |services, style| list(services, style))
         }
-        Command::Describe { name } => {
+        ServicesCommand::Describe { name } => {
             let service = context.admin.get::<Service>(&Path::of(["services", &name]))?;
             context.output.result(&service, |style| describe(&service, style))
         }
-        Command::Configure(Configure {
+        ServicesCommand::Configure(Configure {
             name,
             public,
             idempotency_retention,
@@ -80,7 +80,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
                 abort_timeout,
             };
             let path = Path::of(["services", &name]);
-            let service = context.admin.ask_with::<Service>(&Method::PATCH, &path, &change)?;
+            let service = context.admin.request_with::<Service>(&Method::PATCH, &path, &change)?;
             context.output.result(&service, |style| describe(&service, style))
         }
     }
@@ -103,7 +103,7 @@ fn list(services: &Services, style: &Style) -> String {
     render(LIST, &rows, style)
 }
 
-fn row(service: &Service) -> Vec<Field> {
+fn row(service: &Service) -> Vec<TableCell> {
     let names: Vec<_> = service.handlers.iter().map(|handler| clean(&handler.name)).collect();
     vec![
         clean(&service.name).into(),
@@ -156,10 +156,10 @@ fn describe(service: &Service, style: &Style) -> String {
     out
 }
 
-fn handler(handler: &Handler) -> Vec<Field> {
+fn handler(handler: &Handler) -> Vec<TableCell> {
     vec![
         clean(&handler.name).into(),
-        handler.kind.map_or_else(Field::default, |kind| HandlerKind::word(kind).into()),
+        handler.kind.map_or_else(TableCell::default, |kind| HandlerKind::word(kind).into()),
         yes_no(handler.public).into(),
         policy(&handler.retry_policy).into(),
         about(handler.documentation.as_deref()).into(),

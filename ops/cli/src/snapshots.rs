@@ -13,11 +13,11 @@ use serde::Serialize;
 use ureq::http::Method;
 
 use crate::api::Path;
-use crate::context::Context;
+use crate::context::CliContext;
 use crate::error::CliError;
 use crate::restore;
 use crate::store::{location, now, open, wait_for};
-use crate::table::{self, Column, Field};
+use crate::table::{self, Column, TableCell};
 use crate::text::{Style, Tone, clean, size};
 
 /// The subcommands that need a running node.
@@ -49,7 +49,7 @@ pub(crate) enum Online {
 
 /// The subcommands that also work without a running node.
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum SnapshotCommand {
     /// Save the state of a running node, or of a stopped node with --data.
     Create {
         /// The data folder of a stopped node.
@@ -115,32 +115,32 @@ pub(crate) struct SnapshotSource {
 ///
 /// # Errors
 /// Returns the error of the server or the store.
-pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext, command: SnapshotCommand) -> Result<(), CliError> {
     match command {
-        Command::Create { data: Some(data), to: Some(to), allow_incomplete } => {
+        SnapshotCommand::Create { data: Some(data), to: Some(to), allow_incomplete } => {
             let order = CopyOrder { data, allow_incomplete, now: now(), features: codec::features() };
             create_offline(context, &to, &order)
         }
-        Command::Create { .. } => online(context, Online::Create { partition: None }),
-        Command::List { place: SnapshotSource { from: None, .. }, limit } => {
+        SnapshotCommand::Create { .. } => online(context, Online::Create { partition: None }),
+        SnapshotCommand::List { place: SnapshotSource { from: None, .. }, limit } => {
             online(context, Online::List { partition: None, limit })
         }
-        Command::List { place: SnapshotSource { from: Some(from), cluster }, limit } => {
+        SnapshotCommand::List { place: SnapshotSource { from: Some(from), cluster }, limit } => {
             let document = wait_for(async {
                 list_offline(&open_cluster(open(&from).await?, cluster.as_deref()).await?, limit).await
             })?;
             context.output.result(&document, |style| list(&document, style))
         }
-        Command::Verify { id, depth, place: SnapshotSource { from: None, .. } } => {
+        SnapshotCommand::Verify { id, depth, place: SnapshotSource { from: None, .. } } => {
             online(context, Online::Verify { id, depth })
         }
-        Command::Verify { id, depth, place: SnapshotSource { from: Some(from), cluster } } => {
+        SnapshotCommand::Verify { id, depth, place: SnapshotSource { from: Some(from), cluster } } => {
             let document = wait_for(async {
                 verify_offline(&open_cluster(open(&from).await?, cluster.as_deref()).await?, id, depth.is_deep()).await
             })?;
             verified(context, &document, &document)
         }
-        Command::Restore(args) => restore::run(context, &args),
+        SnapshotCommand::Restore(args) => restore::run(context, &args),
     }
 }
 
@@ -148,23 +148,23 @@ pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
 ///
 /// # Errors
 /// Returns the server's error.
-pub(crate) fn online(context: &Context, command: Online) -> Result<(), CliError> {
+pub(crate) fn online(context: &CliContext, command: Online) -> Result<(), CliError> {
     // Store operations can be slow, so use no timeout.
-    let patient = context.admin.patient()?;
+    let client = context.admin.without_timeout()?;
     let path = || Path::of(["cluster", "snapshots"]);
     match command {
         Online::Create { partition } => {
-            let made = patient.ask_with(&Method::POST, &path(), &SnapshotBody { partition })?;
+            let made = client.request_with(&Method::POST, &path(), &SnapshotBody { partition })?;
             created(context, &made, &made)
         }
         Online::List { partition, limit } => {
-            let snapshots = patient.get(&path().with("partition", partition).with("limit", Some(limit)))?;
+            let snapshots = client.get(&path().with("partition", partition).with("limit", Some(limit)))?;
             context.output.result(&snapshots, |style| list(&snapshots, style))
         }
         Online::Verify { id, depth } => {
             let path = Path::of(["cluster", "snapshots", "verify"]);
             let checked =
-                patient.ask_with(&Method::POST, &path, &VerifyBody { id: id.to_string(), deep: depth.is_deep() })?;
+                client.request_with(&Method::POST, &path, &VerifyBody { id: id.to_string(), deep: depth.is_deep() })?;
             verified(context, &checked, &checked)
         }
     }
@@ -172,18 +172,18 @@ pub(crate) fn online(context: &Context, command: Online) -> Result<(), CliError>
 
 /// The result of an offline snapshot: the admin API's document and the number of missing entries.
 #[derive(Serialize)]
-struct Copies {
+struct OfflineSnapshots {
     #[serde(flatten)]
     made: SnapshotsMade,
     /// Entries that are only in the log.
     missing_entries: u64,
 }
 
-fn create_offline(context: &Context, to: &Location, order: &CopyOrder) -> Result<(), CliError> {
+fn create_offline(context: &CliContext, to: &Location, order: &CopyOrder) -> Result<(), CliError> {
     let copied = wait_for(async { Ok(copy(open(to).await?, order).await?) })?;
     let missing_entries = copied.iter().map(|copied| copied.missing).sum();
     let snapshots = copied.iter().map(|copied| made(&copied.created)).collect();
-    let copies = Copies { made: SnapshotsMade { snapshots, failed: Vec::new() }, missing_entries };
+    let copies = OfflineSnapshots { made: SnapshotsMade { snapshots, failed: Vec::new() }, missing_entries };
     if missing_entries > 0 {
         context.output.note(&format!("{missing_entries} log entries are not in the copy"));
     }
@@ -208,7 +208,7 @@ fn made(created: &Created) -> SnapshotMade {
     }
 }
 
-fn created(context: &Context, document: &impl Serialize, made: &SnapshotsMade) -> Result<(), CliError> {
+fn created(context: &CliContext, document: &impl Serialize, made: &SnapshotsMade) -> Result<(), CliError> {
     context.output.result(document, |style| list_made(made, style))?;
     for failure in &made.failed {
         context.output.note(&clean(&format!("{}: {}", failure.partition, failure.error)));
@@ -227,7 +227,7 @@ async fn verify_offline(repository: &Repository, id: SnapshotId, deep: bool) -> 
     Ok(snapshot_report::verification(id, deep, Some(&checked.manifest), &checked.faults))
 }
 
-fn verified(context: &Context, document: &impl Serialize, checked: &Verified) -> Result<(), CliError> {
+fn verified(context: &CliContext, document: &impl Serialize, checked: &Verified) -> Result<(), CliError> {
     context.output.result(document, |style| {
         let id = clean(&checked.id);
         if checked.sound && !checked.deep {
@@ -257,7 +257,7 @@ const MADE: &[Column] = &[
 ];
 
 fn list_made(made: &SnapshotsMade, style: &Style) -> String {
-    let row = |snapshot: &SnapshotMade| -> Vec<Field> {
+    let row = |snapshot: &SnapshotMade| -> Vec<TableCell> {
         vec![
             clean(&snapshot.partition).into(),
             clean(&snapshot.id).into(),
@@ -294,16 +294,16 @@ fn list(snapshots: &Snapshots, style: &Style) -> String {
     table::render(COLUMNS, &rows, style)
 }
 
-fn row(snapshot: &Snapshot, style: &Style) -> Vec<Field> {
+fn row(snapshot: &Snapshot, style: &Style) -> Vec<TableCell> {
     let manifest = snapshot.manifest.as_ref();
-    let fault = snapshot.fault.as_ref().map(|fault| Field::toned(clean(&fault.message), Tone::Bad));
+    let fault = snapshot.fault.as_ref().map(|fault| TableCell::toned(clean(&fault.message), Tone::Bad));
     vec![
         clean(&snapshot.partition).into(),
         clean(&snapshot.id).into(),
         manifest.map(|of| style.time(of.created_at)).into(),
         manifest.map(|of| clean(&of.node)).into(),
-        Field::number(manifest.map(|of| of.rows)),
-        Field::number(manifest.map(|of| of.parts)),
+        TableCell::number(manifest.map(|of| of.rows)),
+        TableCell::number(manifest.map(|of| of.parts)),
         manifest.map(|of| size(of.bytes)).into(),
         fault.unwrap_or_default(),
     ]

@@ -8,16 +8,16 @@ use clap::{Args, Subcommand};
 use serde_json::value::RawValue;
 use ureq::http::Method;
 
-use crate::api::{Path, Told};
-use crate::context::Context;
+use crate::api::{Parsed, Path};
+use crate::context::CliContext;
 use crate::editor::{difference, edit};
 use crate::error::CliError;
-use crate::paging::{Page, rest};
-use crate::table::{self, Column, Field};
+use crate::paging::{PageArgs, rest};
+use crate::table::{self, Column, TableCell};
 use crate::text::{Style, Tone, clean, count};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum StateCommand {
     /// List the keys of a service that have state.
     Keys {
         /// Name of the object or workflow.
@@ -26,17 +26,17 @@ pub(crate) enum Command {
         #[arg(long)]
         prefix: Option<String>,
         #[command(flatten)]
-        page: Page,
+        page: PageArgs,
     },
     /// Show the state of one key.
     Get {
         #[command(flatten)]
-        object: Object,
+        object: ObjectArgs,
     },
     /// Set fields of one key and keep the others. The edit queues with the key's exclusive invocations.
     Set {
         #[command(flatten)]
-        object: Object,
+        object: ObjectArgs,
         /// Fields with their values as JSON: `balance=100 'owner="alice"'`.
         #[arg(value_name = "FIELD=JSON")]
         fields: Vec<String>,
@@ -50,7 +50,7 @@ pub(crate) enum Command {
     /// Delete fields of one key, or its whole state with --all.
     Clear {
         #[command(flatten)]
-        object: Object,
+        object: ObjectArgs,
         /// Names of fields.
         #[arg(required_unless_present = "all", conflicts_with = "all")]
         fields: Vec<String>,
@@ -64,20 +64,20 @@ pub(crate) enum Command {
     /// Edit the state of one key in an editor. Fails if the state changes in the meantime.
     Edit {
         #[command(flatten)]
-        object: Object,
+        object: ObjectArgs,
     },
 }
 
 /// The object to read or edit.
 #[derive(Args)]
-pub(crate) struct Object {
+pub(crate) struct ObjectArgs {
     /// Name of the object or workflow.
     service: String,
     /// The object's key.
     key: String,
 }
 
-impl Object {
+impl ObjectArgs {
     fn path(&self) -> Path {
         Path::of(["services", &self.service, "state", &self.key])
     }
@@ -87,62 +87,62 @@ impl Object {
     }
 }
 
-pub(crate) fn run(context: &Context, command: Command) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext, command: StateCommand) -> Result<(), CliError> {
     match command {
-        Command::Keys { service, prefix, page } => {
+        StateCommand::Keys { service, prefix, page } => {
             let path = || page.of(Path::of(["services", &service, "keys"]).with("prefix", prefix.as_deref()));
             let fetch = || context.admin.get::<Keys>(&path());
             context.output.watch(page.watch.watch, fetch, |page, style| keys(page, style))
         }
-        Command::Get { object } => {
+        StateCommand::Get { object } => {
             let state = context.admin.get::<State>(&object.path())?;
             context.output.result(&state, |style| describe(&object.shown(), &state, style))
         }
-        Command::Set { object, fields, from, if_version } => {
+        StateCommand::Set { object, fields, from, if_version } => {
             let set = members(&fields, from.as_deref())?;
             if set.is_empty() {
                 return Err(CliError::Usage("nothing to set: pass FIELD=JSON or --from FILE".to_owned()));
             }
-            let told = format!("{} set", count(set.len() as u64, "field"));
-            patch(context, &object, &StateChange { version: if_version, set, clear: Vec::new() }, &told)
+            let summary = format!("{} set", count(set.len() as u64, "field"));
+            patch(context, &object, &StateChange { version: if_version, set, clear: Vec::new() }, &summary)
         }
-        Command::Clear { object, all: true, if_version, .. } => {
+        StateCommand::Clear { object, all: true, if_version, .. } => {
             context.output.confirm(&format!("Delete the whole state of {}?", object.shown()))?;
             let path = object.path().with("version", if_version);
-            let answer = context.admin.ask(&Method::DELETE, &path)?;
+            let answer = context.admin.request(&Method::DELETE, &path)?;
             done(context, &object, &answer, "cleared")
         }
-        Command::Clear { object, fields, if_version, .. } => {
+        StateCommand::Clear { object, fields, if_version, .. } => {
             let names = fields.iter().map(|name| clean(name)).collect::<Vec<_>>().join(", ");
             context.output.confirm(&format!("Delete {names} of {}?", object.shown()))?;
-            let told = format!("{} cleared", count(fields.len() as u64, "field"));
-            patch(context, &object, &StateChange { version: if_version, set: BTreeMap::new(), clear: fields }, &told)
+            let summary = format!("{} cleared", count(fields.len() as u64, "field"));
+            patch(context, &object, &StateChange { version: if_version, set: BTreeMap::new(), clear: fields }, &summary)
         }
-        Command::Edit { object } => edit_object(context, &object),
+        StateCommand::Edit { object } => edit_object(context, &object),
     }
 }
 
-fn edit_object(context: &Context, object: &Object) -> Result<(), CliError> {
+fn edit_object(context: &CliContext, object: &ObjectArgs) -> Result<(), CliError> {
     let state = context.admin.get::<State>(&object.path())?;
     let edited = edit("state", &state.fields)?;
     let (set, clear) = difference(&state.fields, &edited.document);
     if set.is_empty() && clear.is_empty() {
         return context.output.result(&state, |_| format!("{} is unchanged\n", object.shown()));
     }
-    let told = format!("{} set, {} cleared", set.len(), clear.len());
+    let summary = format!("{} set, {} cleared", set.len(), clear.len());
     let body = StateChange { version: Some(state.version.clone()), set, clear };
-    patch(context, object, &body, &told).inspect_err(|_| context.output.note(&edited.keep()))
+    patch(context, object, &body, &summary).inspect_err(|_| context.output.note(&edited.keep()))
 }
 
-fn patch(context: &Context, object: &Object, body: &StateChange, told: &str) -> Result<(), CliError> {
-    let answer = context.admin.ask_with(&Method::PATCH, &object.path(), body)?;
-    done(context, object, &answer, told)
+fn patch(context: &CliContext, object: &ObjectArgs, body: &StateChange, summary: &str) -> Result<(), CliError> {
+    let answer = context.admin.request_with(&Method::PATCH, &object.path(), body)?;
+    done(context, object, &answer, summary)
 }
 
-fn done(context: &Context, object: &Object, answer: &Told<Edited>, told: &str) -> Result<(), CliError> {
+fn done(context: &CliContext, object: &ObjectArgs, answer: &Parsed<Edited>, summary: &str) -> Result<(), CliError> {
     context.output.result(answer, |_| {
         if answer.applied {
-            return format!("{}: {told}\n", object.shown());
+            return format!("{}: {summary}\n", object.shown());
         }
         let id = clean(&answer.invocation_id);
         format!("{}: accepted as {id}; it is queued after earlier invocations\n", object.shown())
@@ -186,7 +186,7 @@ fn keys(page: &Keys, style: &Style) -> String {
     if page.keys.is_empty() {
         return format!("No keys have state.\n{rest}");
     }
-    let rows: Vec<Vec<Field>> = page.keys.iter().map(|key| vec![clean(key).into()]).collect();
+    let rows: Vec<Vec<TableCell>> = page.keys.iter().map(|key| vec![clean(key).into()]).collect();
     table::render(KEYS, &rows, style) + &rest
 }
 
@@ -205,7 +205,7 @@ fn describe(object: &str, state: &State, style: &Style) -> String {
     }
     let fields = state.fields.iter().map(|(name, value)| (name, value.get().to_owned()));
     let binary = state.binary.iter().map(|(name, value)| (name, format!("base64 {value}")));
-    let rows: Vec<Vec<Field>> =
+    let rows: Vec<Vec<TableCell>> =
         fields.chain(binary).map(|(name, value)| vec![clean(name).into(), clean(&value).into()]).collect();
     if rows.is_empty() {
         return out + "It has no state.\n";

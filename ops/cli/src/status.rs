@@ -8,8 +8,8 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use ureq::http::Method;
 
-use crate::api::{Path, Told};
-use crate::context::Context;
+use crate::api::{Parsed, Path};
+use crate::context::CliContext;
 use crate::error::CliError;
 use crate::invocations::tone;
 use crate::text::{Style, Tone, clean, count};
@@ -30,7 +30,7 @@ struct CountedPage {
 
 /// The status of a node. An unhealthy node reports only some fields.
 #[derive(Serialize)]
-struct Known {
+struct StatusReport {
     address: String,
     healthy: bool,
     version: String,
@@ -41,17 +41,17 @@ struct Known {
     #[serde(skip_serializing_if = "Option::is_none")]
     invocations: Option<BTreeMap<Status, u64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    now: Option<Told<Now>>,
+    now: Option<Parsed<Now>>,
 }
 
 /// Prints the status.
 ///
 /// # Errors
 /// Returns the server's error. Also fails for an unhealthy node, after printing its status.
-pub(crate) fn run(context: &Context) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext) -> Result<(), CliError> {
     let version = context.admin.get::<Version>(&Path::of(["version"]))?.read();
     let health = context.admin.send(&Method::GET, &Path::of(["health"]))?.success();
-    let mut known = Known {
+    let mut report = StatusReport {
         address: context.admin.base().to_owned(),
         healthy: health.is_ok(),
         version: version.version,
@@ -61,22 +61,22 @@ pub(crate) fn run(context: &Context) -> Result<(), CliError> {
         now: None,
     };
     if health.is_ok() {
-        known.services = Some(context.admin.get::<CountedPage>(&Path::of(["services"]))?.items.len());
+        report.services = Some(context.admin.get::<CountedPage>(&Path::of(["services"]))?.items.len());
         match context.admin.get::<Now>(&Path::of(["now"])) {
-            Ok(now) => (known.invocations, known.now) = (Some(now.counts()), Some(now)),
-            Err(CliError::Answered { status: 404, .. }) => known.invocations = Some(count_by_listing(context)?),
+            Ok(now) => (report.invocations, report.now) = (Some(now.counts()), Some(now)),
+            Err(CliError::Answered { status: 404, .. }) => report.invocations = Some(count_by_listing(context)?),
             Err(error) => return Err(error),
         }
     }
     if context.output.is_json() && health.is_err() {
         return health.map(drop);
     }
-    context.output.result(&known, |style| render(&known, style))?;
+    context.output.result(&report, |style| render(&report, style))?;
     health.map(drop)
 }
 
 /// Counts the unfinished invocations of an older node, which has no `/now`.
-fn count_by_listing(context: &Context) -> Result<BTreeMap<Status, u64>, CliError> {
+fn count_by_listing(context: &CliContext) -> Result<BTreeMap<Status, u64>, CliError> {
     let mut counts = BTreeMap::new();
     for status in Status::ALL.into_iter().filter(|status| *status != Status::Completed) {
         let path = Path::of(["invocations"]).with("filter", Some(format!("status={status}")));
@@ -91,27 +91,27 @@ fn count_by_listing(context: &Context) -> Result<BTreeMap<Status, u64>, CliError
     Ok(counts)
 }
 
-fn render(known: &Known, style: &Style) -> String {
-    let (word, tone) = if known.healthy { ("healthy", Tone::Good) } else { ("not ready", Tone::Bad) };
-    let mut out = format!("{} is {}\n", clean(&known.address), style.paint(tone, word));
+fn render(report: &StatusReport, style: &Style) -> String {
+    let (word, tone) = if report.healthy { ("healthy", Tone::Good) } else { ("not ready", Tone::Bad) };
+    let mut out = format!("{} is {}\n", clean(&report.address), style.paint(tone, word));
     for (label, value) in [
-        ("version", Some(clean(&known.version))),
-        ("ingress", Some(clean(&known.ingress))),
-        ("services", known.services.map(|services| services.to_string())),
-        ("invocations", known.invocations.as_ref().map(|counts| under_way(counts, style))),
+        ("version", Some(clean(&report.version))),
+        ("ingress", Some(clean(&report.ingress))),
+        ("services", report.services.map(|services| services.to_string())),
+        ("invocations", report.invocations.as_ref().map(|counts| unfinished(counts, style))),
     ] {
         if let Some(value) = value {
             out.push_str(&format!("  {label:<13}{value}\n"));
         }
     }
-    if let Some(now) = &known.now {
+    if let Some(now) = &report.now {
         out.push_str(&troubles(now, style));
     }
     out
 }
 
 /// `12 running, 1 paused`.
-fn under_way(counts: &BTreeMap<Status, u64>, style: &Style) -> String {
+fn unfinished(counts: &BTreeMap<Status, u64>, style: &Style) -> String {
     if counts.is_empty() {
         return "none unfinished".to_owned();
     }
@@ -133,7 +133,7 @@ fn troubles(now: &Now, style: &Style) -> String {
         out.push_str(&format!("{} {}\n", style.paint(tone, "!"), clean(&mailbox.sentence())));
     }
     for trouble in now.troubles.iter().take(TROUBLES_MAX) {
-        out.push_str(&told(trouble, now, style));
+        out.push_str(&render_trouble(trouble, now, style));
     }
     let more = now.troubles.len().saturating_sub(TROUBLES_MAX);
     if more > 0 {
@@ -143,7 +143,7 @@ fn troubles(now: &Now, style: &Style) -> String {
 }
 
 /// Renders a trouble with its invocation id and a hint for finding similar invocations.
-fn told(trouble: &Trouble, now: &Now, style: &Style) -> String {
+fn render_trouble(trouble: &Trouble, now: &Now, style: &Style) -> String {
     let (tone, holds) = match trouble.kind {
         TroubleKind::Paused | TroubleKind::Version => (Tone::Bad, ""),
         TroubleKind::Failing => (Tone::Warning, ""),
@@ -194,8 +194,9 @@ mod tests {
         let invocations = Some(now.counts());
         let now = Some(serde_json::from_str(&serde_json::to_string(&now).unwrap()).unwrap());
         let (version, ingress) = ("0.1.0".into(), "http://127.0.0.1:8080/".into());
-        let known = Known { address: "x".into(), healthy: true, version, ingress, services: Some(3), invocations, now };
-        render(&known, &PLAIN)
+        let report =
+            StatusReport { address: "x".into(), healthy: true, version, ingress, services: Some(3), invocations, now };
+        render(&report, &PLAIN)
     }
 
     #[test]

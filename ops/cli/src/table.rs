@@ -43,12 +43,12 @@ impl<'a> Column<'a> {
 
 /// The content of a cell. The text is clean (see [`crate::text::clean`]).
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Field {
+pub(crate) struct TableCell {
     text: String,
     tone: Option<Tone>,
 }
 
-impl Field {
+impl TableCell {
     pub(crate) fn toned(text: impl Into<String>, tone: Tone) -> Self {
         Self { text: text.into(), tone: Some(tone) }
     }
@@ -58,19 +58,19 @@ impl Field {
     }
 }
 
-impl From<String> for Field {
+impl From<String> for TableCell {
     fn from(text: String) -> Self {
         Self { text, tone: None }
     }
 }
 
-impl From<&'static str> for Field {
+impl From<&'static str> for TableCell {
     fn from(text: &'static str) -> Self {
         text.to_owned().into()
     }
 }
 
-impl From<Option<String>> for Field {
+impl From<Option<String>> for TableCell {
     fn from(text: Option<String>) -> Self {
         text.unwrap_or_default().into()
     }
@@ -78,7 +78,7 @@ impl From<Option<String>> for Field {
 
 /// Renders a table. Each row must have one field per column. Optional columns that are empty in all
 /// rows are omitted.
-pub(crate) fn render(columns: &[Column<'_>], rows: &[Vec<Field>], style: &Style) -> String {
+pub(crate) fn render(columns: &[Column<'_>], rows: &[Vec<TableCell>], style: &Style) -> String {
     let shown = fit(columns, rows, style.width);
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled).force_no_tty();
@@ -128,7 +128,7 @@ fn toned(cell: Cell, tone: Tone) -> Cell {
 }
 
 /// Returns the index and width of each column to show.
-fn fit(columns: &[Column<'_>], rows: &[Vec<Field>], width: Option<usize>) -> Vec<(usize, usize)> {
+fn fit(columns: &[Column<'_>], rows: &[Vec<TableCell>], width: Option<usize>) -> Vec<(usize, usize)> {
     let mut shown: Vec<(usize, usize)> = Vec::new();
     for (index, column) in columns.iter().enumerate() {
         let content = rows.iter().map(|row| row[index].text.width()).max().unwrap_or(0);
@@ -171,8 +171,8 @@ mod tests {
         Column::new("NONE").optional(3),
     ];
 
-    fn rows() -> Vec<Vec<Field>> {
-        let row = |cells: [&str; 6]| cells.into_iter().map(|cell| Field::from(cell.to_owned())).collect();
+    fn rows() -> Vec<Vec<TableCell>> {
+        let row = |cells: [&str; 6]| cells.into_iter().map(|cell| TableCell::from(cell.to_owned())).collect();
         vec![
             row(["inv_1a", "1", "Account/alice", "3m", "something went wrong", ""]),
             row(["inv_1bcd", "20", "B", "4m", "", ""]),
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn colours_follow_the_style() {
         let style = Style { width: None, colors: true, absolute: false, now: SystemTime::UNIX_EPOCH };
-        let rows = vec![vec![Field::toned("paused", Tone::Bad)]];
+        let rows = vec![vec![TableCell::toned("paused", Tone::Bad)]];
         assert!(render(&[Column::new("S")], &rows, &style).contains("\u{1b}["));
         let plain = Style { colors: false, ..style };
         assert_eq!(render(&[Column::new("S")], &rows, &plain), "S\npaused\n");

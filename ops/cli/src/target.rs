@@ -1,10 +1,10 @@
-//! Invocation targets as text: `Service/handler` or `Object/key/handler`.
+//! Invocation targets as text: `Service/handler` or `ObjectArgs/key/handler`.
 
 use crate::text::clean;
 
 /// The handler to invoke.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct HandlerTarget {
     /// Name of the service, object or workflow.
     pub(crate) service: String,
     /// Key of the object or workflow.
@@ -16,14 +16,14 @@ pub(crate) struct Target {
 ///
 /// # Errors
 /// Fails if there is no slash or a name is empty.
-pub(crate) fn parse(text: &str) -> Result<Target, String> {
+pub(crate) fn parse(text: &str) -> Result<HandlerTarget, String> {
     let split = text.split_once('/').map(|(service, rest)| match rest.rsplit_once('/') {
         Some((key, handler)) => (service, Some(key), handler),
         None => (service, None, rest),
     });
     match split {
         Some((service, key, handler)) if !service.is_empty() && !handler.is_empty() => {
-            Ok(Target { service: service.into(), key: key.map(str::to_owned), handler: handler.into() })
+            Ok(HandlerTarget { service: service.into(), key: key.map(str::to_owned), handler: handler.into() })
         }
         _ => Err("expected SERVICE/HANDLER or OBJECT/KEY/HANDLER".to_owned()),
     }

@@ -11,24 +11,24 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::html;
 use serde_json::value::RawValue;
 
-use crate::api::{Api, Fault, escaped};
+use crate::address::{PageAddress, parameter};
+use crate::api::{AdminClient, ApiError, escaped};
 use crate::controls::hidden;
-use crate::page::{Page, refused};
-use crate::place::{PageAddress, parameter};
-use crate::selection::{SELECTED_MAX, Selection};
+use crate::page::{PageContent, refused};
+use crate::selection::{PendingOrder, SELECTED_MAX};
 use crate::state::UiState;
 use crate::{form, frame, text};
 
 /// A URL-encoded form body.
-struct Form(String);
+struct SubmittedForm(String);
 
-impl Form {
+impl SubmittedForm {
     fn get(&self, name: &str) -> String {
         parameter(&self.0, name).unwrap_or_default()
     }
 
-    fn invocation_order(&self) -> Result<InvocationOrder, Fault> {
-        self.get("order").parse().map_err(|error: String| wrong(&error))
+    fn invocation_order(&self) -> Result<InvocationOrder, ApiError> {
+        self.get("order").parse().map_err(|error: String| bad_request(&error))
     }
 
     /// Returns the page to go back to. It is always a page of this UI, whatever the form contains.
@@ -41,29 +41,29 @@ impl Form {
 
 /// Executes an order, then shows the page again or an error.
 pub(crate) async fn act(State(ui): State<UiState>, RawForm(form): RawForm) -> Response {
-    let form = Form(String::from_utf8_lossy(&form).into_owned());
-    match carry_out(&ui, &form).await {
-        Ok(Done::Back) => Redirect::to(&form.back()).into_response(),
-        Ok(Done::To(place)) => Redirect::to(&place.address()).into_response(),
-        Ok(Done::Said(page)) => show(&ui.api, page).await,
+    let form = SubmittedForm(String::from_utf8_lossy(&form).into_owned());
+    match execute(&ui, &form).await {
+        Ok(NextPage::Back) => Redirect::to(&form.back()).into_response(),
+        Ok(NextPage::To(place)) => Redirect::to(&place.address()).into_response(),
+        Ok(NextPage::Show(page)) => show(&ui.api, page).await,
         Err(fault) => show(&ui.api, refused(&fault, Some(&form.back()))).await,
     }
 }
 
-async fn show(api: &Api, page: Page) -> Response {
+async fn show(api: &AdminClient, page: PageContent) -> Response {
     frame::response(page.status, frame::whole(api, None, page).await)
 }
 
-enum Done {
+enum NextPage {
     /// Redirect to the page of the form.
     Back,
     /// Redirect to another page.
     To(PageAddress),
     /// Respond with this page.
-    Said(Page),
+    Show(PageContent),
 }
 
-async fn carry_out(ui: &UiState, form: &Form) -> Result<Done, Fault> {
+async fn execute(ui: &UiState, form: &SubmittedForm) -> Result<NextPage, ApiError> {
     let (order, id) = (form.get("order"), form.get("id"));
     let api = &ui.api;
     let segment = escaped(&id);
@@ -72,7 +72,7 @@ async fn carry_out(ui: &UiState, form: &Form) -> Result<Done, Fault> {
         "answer" => {
             let body = AnswerBody { value: json(&form.get("value"))?, failure: None };
             api.send(Method::POST, &format!("/invocations/{segment}/{order}"), &body).await?;
-            Ok(Done::Back)
+            Ok(NextPage::Back)
         }
         "handler" => {
             let (service, handler) = (escaped(&form.get("service")), escaped(&form.get("handler")));
@@ -80,77 +80,77 @@ async fn carry_out(ui: &UiState, form: &Form) -> Result<Done, Fault> {
             let path = format!("/services/{service}/handlers/{handler}");
             let asked: Handler = api.get(&path).await?;
             let input = match &asked.input_json_schema {
-                Some(schema) => form::read(schema, |name| form.get(name)).map_err(|error| wrong(&error))?,
+                Some(schema) => form::read(schema, |name| form.get(name)).map_err(|error| bad_request(&error))?,
                 None => json(&form.get("value"))?,
             };
             let body = InvokeBody { key, input, delay: None };
-            let made: Invoked = api.ask(Method::POST, &(path + "/invoke"), &body).await?;
-            Ok(Done::To(PageAddress::Invocation { id: made.invocation_id }))
+            let made: Invoked = api.call(Method::POST, &(path + "/invoke"), &body).await?;
+            Ok(NextPage::To(PageAddress::Invocation { id: made.invocation_id }))
         }
         "invocations" => batch(ui, form).await,
         "schedule" if order == "delete" => {
             api.order(Method::DELETE, &format!("/schedules/{segment}")).await?;
-            Ok(Done::Back)
+            Ok(NextPage::Back)
         }
         "schedule" => {
             api.order(Method::PATCH, &format!("/schedules/{segment}/{}", escaped(&order))).await?;
-            Ok(Done::Back)
+            Ok(NextPage::Back)
         }
         "node" => {
             api.order(Method::POST, &format!("/cluster/nodes/{segment}/{}", escaped(&order))).await?;
-            Ok(Done::Back)
+            Ok(NextPage::Back)
         }
         "leaders" => {
             api.order(Method::POST, "/cluster/leaders/balance").await?;
-            Ok(Done::Back)
+            Ok(NextPage::Back)
         }
         "field" => edit(api, form).await,
-        _ => Err(wrong("the form is invalid; go back and reload the page")),
+        _ => Err(bad_request("the form is invalid; go back and reload the page")),
     }
 }
 
-async fn invocation(api: &Api, form: &Form) -> Result<Done, Fault> {
+async fn invocation(api: &AdminClient, form: &SubmittedForm) -> Result<NextPage, ApiError> {
     let order = form.invocation_order()?;
     let path = format!("/invocations/{}/{order}", escaped(&form.get("id")));
     match order {
         InvocationOrder::Restart => {
             let path = format!("{path}?from={}", escaped(&form.get("from")));
-            let renewed: Renewed = api.ask(Method::PATCH, path.trim_end_matches("?from="), &()).await?;
-            return Ok(Done::To(PageAddress::Invocation { id: renewed.new_invocation_id }));
+            let renewed: Renewed = api.call(Method::PATCH, path.trim_end_matches("?from="), &()).await?;
+            return Ok(NextPage::To(PageAddress::Invocation { id: renewed.new_invocation_id }));
         }
         InvocationOrder::Reschedule => {
             let delay = form.get("delay");
             // The API would read a bare number as milliseconds.
-            input::duration(&delay).map_err(|error| wrong(&error))?;
+            input::duration(&delay).map_err(|error| bad_request(&error))?;
             api.order(Method::PATCH, &format!("{path}?delay={}", escaped(&delay))).await?;
         }
         _ => api.order(Method::PATCH, &path).await?,
     }
-    Ok(Done::Back)
+    Ok(NextPage::Back)
 }
 
 /// Handles an order for all matches of a filter. It first shows their number and asks for confirmation.
-async fn batch(ui: &UiState, form: &Form) -> Result<Done, Fault> {
+async fn batch(ui: &UiState, form: &SubmittedForm) -> Result<NextPage, ApiError> {
     let (api, order, filter) = (&ui.api, form.invocation_order()?, form.get("filter"));
     if !form.get("sure").is_empty() {
         let selection = ui.selections.take(&form.get("sure")).ok_or_else(|| {
-            wrong(
+            bad_request(
                 "this confirmation was already used, has expired or is from another node; select the invocations again",
             )
         })?;
         let number = ui.jobs.begin(api, selection);
-        let number = number.ok_or_else(|| wrong("too many batch orders are running; wait for one to finish"))?;
-        return Ok(Done::To(PageAddress::Job { number }));
+        let number = number.ok_or_else(|| bad_request("too many batch orders are running; wait for one to finish"))?;
+        return Ok(NextPage::To(PageAddress::Job { number }));
     }
     let path = format!("/internal/invocations_batch_operations/{order}");
     let body = Batch { filter: Some(filter.clone()), dry_run: true, limit: Some(SELECTED_MAX), ..Batch::default() };
-    let tried: BatchDone = api.ask(Method::POST, &path, &body).await?;
+    let tried: BatchDone = api.call(Method::POST, &path, &body).await?;
     let matched = tried.matched.unwrap_or_default();
     let ids = tried.invocation_ids.unwrap_or_default();
     let selected = ids.len();
     let many = text::count(selected as u64, "invocation");
     let back = PageAddress::list(&filter).address();
-    let token = ui.selections.insert(Selection { order, filter: filter.clone(), ids });
+    let token = ui.selections.insert(PendingOrder { order, filter: filter.clone(), ids });
     let fields = [("of", "invocations"), ("order", order.word()), ("sure", &token), ("back", &back)];
     let body = html! {
         h1 { "Do you want to " (order) " " (many) "?" }
@@ -167,34 +167,34 @@ async fn batch(ui: &UiState, form: &Form) -> Result<Done, Fault> {
         }
         p { a href=(back) { "No, go back" } }
     };
-    Ok(Done::Said(Page { status: StatusCode::OK, title: order.to_string(), body }))
+    Ok(NextPage::Show(PageContent { status: StatusCode::OK, title: order.to_string(), body }))
 }
 
 /// Sets or clears one field. Fails if the state has changed since the page was rendered.
-async fn edit(api: &Api, form: &Form) -> Result<Done, Fault> {
+async fn edit(api: &AdminClient, form: &SubmittedForm) -> Result<NextPage, ApiError> {
     let (service, key, field, value) = (form.get("service"), form.get("key"), form.get("field"), form.get("value"));
     let mut change = StateChange { version: Some(form.get("version")), ..StateChange::default() };
     if form.get("order") == "clear" {
         change.clear.push(field);
     } else {
-        let value = json(&value)?.ok_or_else(|| wrong(&format!("there is no value for `{field}`")))?;
+        let value = json(&value)?.ok_or_else(|| bad_request(&format!("there is no value for `{field}`")))?;
         change.set.insert(field, value);
     }
     let path = format!("/services/{}/state/{}", escaped(&service), escaped(&key));
-    let _: abide_api::Edited = api.ask(Method::PATCH, &path, &change).await?;
-    Ok(Done::To(PageAddress::Object { service, key }))
+    let _: abide_api::Edited = api.call(Method::PATCH, &path, &change).await?;
+    Ok(NextPage::To(PageAddress::Object { service, key }))
 }
 
 /// Parses user input as JSON. Returns `None` for empty input.
-fn json(text: &str) -> Result<Option<Box<RawValue>>, Fault> {
+fn json(text: &str) -> Result<Option<Box<RawValue>>, ApiError> {
     let text = text.trim();
     if text.is_empty() {
         return Ok(None);
     }
-    form::parse(text).map(Some).map_err(|error| wrong(&error))
+    form::parse(text).map(Some).map_err(|error| bad_request(&error))
 }
 
-fn wrong(message: &str) -> Fault {
+fn bad_request(message: &str) -> ApiError {
     let refused = abide_api::Refused { message: message.to_owned(), ..abide_api::Refused::default() };
-    Fault { status: StatusCode::BAD_REQUEST, refused }
+    ApiError { status: StatusCode::BAD_REQUEST, refused }
 }

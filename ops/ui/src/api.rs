@@ -18,54 +18,54 @@ pub(crate) fn escaped(text: &str) -> String {
 }
 
 #[derive(Clone)]
-pub(crate) struct Api {
+pub(crate) struct AdminClient {
     router: Router,
 }
 
 /// A failed API request.
 #[derive(Clone, Debug)]
-pub(crate) struct Fault {
+pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
     pub(crate) refused: Refused,
 }
 
-impl Api {
+impl AdminClient {
     pub(crate) fn new(admin: Router) -> Self {
         Self { router: admin }
     }
 
     /// Fetches a document.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Fault> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
         let body = self.request(Method::GET, path, Body::empty()).await?;
         serde_json::from_slice(&body).map_err(|error| unreadable(path, &error))
     }
 
     /// Sends a request without a body and discards the response body.
-    pub(crate) async fn order(&self, method: Method, path: &str) -> Result<(), Fault> {
+    pub(crate) async fn order(&self, method: Method, path: &str) -> Result<(), ApiError> {
         self.request(method, path, Body::empty()).await.map(drop)
     }
 
     /// Sends a JSON request and discards the response body.
-    pub(crate) async fn send(&self, method: Method, path: &str, body: &impl Serialize) -> Result<(), Fault> {
+    pub(crate) async fn send(&self, method: Method, path: &str, body: &impl Serialize) -> Result<(), ApiError> {
         let body = serde_json::to_vec(body).map_err(|error| unreadable(path, &error))?;
         self.request(method, path, body.into()).await.map(drop)
     }
 
     /// Sends a JSON request and parses the response.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: &impl Serialize,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, ApiError> {
         let body = serde_json::to_vec(body).map_err(|error| unreadable(path, &error))?;
         let answer = self.request(method, path, body.into()).await?;
         serde_json::from_slice(&answer).map_err(|error| unreadable(path, &error))
     }
 
-    async fn request(&self, method: Method, path: &str, body: Body) -> Result<Vec<u8>, Fault> {
+    async fn request(&self, method: Method, path: &str, body: Body) -> Result<Vec<u8>, ApiError> {
         let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, "application/json");
-        let request = request.body(body).map_err(|error| Fault {
+        let request = request.body(body).map_err(|error| ApiError {
             status: StatusCode::BAD_REQUEST,
             refused: Refused { message: format!("`{path}` is not an address: {error}"), ..Refused::default() },
         })?;
@@ -77,11 +77,11 @@ impl Api {
             return Ok(body);
         }
         let told = || Refused { message: String::from_utf8_lossy(&body).into_owned(), ..Refused::default() };
-        Err(Fault { status, refused: serde_json::from_slice(&body).unwrap_or_else(|_| told()) })
+        Err(ApiError { status, refused: serde_json::from_slice(&body).unwrap_or_else(|_| told()) })
     }
 }
 
-fn unreadable(path: &str, error: &serde_json::Error) -> Fault {
+fn unreadable(path: &str, error: &serde_json::Error) -> ApiError {
     let message = format!("invalid response from `{path}`: {error}");
-    Fault { status: StatusCode::INTERNAL_SERVER_ERROR, refused: Refused { message, ..Refused::default() } }
+    ApiError { status: StatusCode::INTERNAL_SERVER_ERROR, refused: Refused { message, ..Refused::default() } }
 }

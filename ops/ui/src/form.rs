@@ -10,28 +10,28 @@ use serde_json::value::RawValue;
 /// Name of the whole argument in a form; its fields are `value.NAME`.
 const WHOLE: &str = "value";
 
-struct Field<'a> {
+struct InputField<'a> {
     /// Its name in the form.
     name: String,
     label: &'a str,
     about: Option<&'a str>,
-    kind: Kind<'a>,
+    kind: InputKind<'a>,
     optional: bool,
 }
 
 /// The input control for a value.
 #[derive(Clone, Debug, PartialEq)]
-enum Kind<'a> {
+enum InputKind<'a> {
     Text,
     Number,
-    Truth,
+    Boolean,
     Choice(Vec<&'a str>),
     Json,
 }
 
-impl<'a> Field<'a> {
+impl<'a> InputField<'a> {
     fn new(name: String, label: &'a str, schema: &'a Value, required: bool) -> Self {
-        let (kind, nullable) = Kind::of(schema);
+        let (kind, nullable) = InputKind::of(schema);
         let about = schema["description"].as_str();
         Self { name, label, about, kind, optional: nullable || !required }
     }
@@ -45,18 +45,18 @@ impl<'a> Field<'a> {
             return Ok(None);
         }
         let json = match self.kind {
-            Kind::Text | Kind::Choice(_) => quoted(),
-            Kind::Number if serde_json::from_str::<Value>(trimmed).is_ok_and(|value| value.is_number()) => {
+            InputKind::Text | InputKind::Choice(_) => quoted(),
+            InputKind::Number if serde_json::from_str::<Value>(trimmed).is_ok_and(|value| value.is_number()) => {
                 trimmed.to_owned()
             }
-            Kind::Number => return Err(format!("`{text}` is not a number, which {label} requires")),
-            Kind::Truth | Kind::Json => trimmed.to_owned(),
+            InputKind::Number => return Err(format!("`{text}` is not a number, which {label} requires")),
+            InputKind::Boolean | InputKind::Json => trimmed.to_owned(),
         };
         Ok(Some(json))
     }
 }
 
-impl<'a> Kind<'a> {
+impl<'a> InputKind<'a> {
     /// Returns the input control for a schema, and whether the value may be null.
     fn of(schema: &'a Value) -> (Self, bool) {
         let is_null = |schema: &Value| schema["type"] == "null";
@@ -86,7 +86,7 @@ impl<'a> Kind<'a> {
         let kind = match ty {
             Some("string") => Self::Text,
             Some("integer" | "number") => Self::Number,
-            Some("boolean") => Self::Truth,
+            Some("boolean") => Self::Boolean,
             _ => Self::Json,
         };
         (kind, nullable)
@@ -94,9 +94,9 @@ impl<'a> Kind<'a> {
 }
 
 /// Returns one field per property of an object, or a single field for any other argument.
-fn fields(schema: &Value) -> Vec<Field<'_>> {
+fn fields(schema: &Value) -> Vec<InputField<'_>> {
     let Some(properties) = schema["properties"].as_object().filter(|all| !all.is_empty()) else {
-        return vec![Field::new(WHOLE.to_owned(), "Argument", schema, true)];
+        return vec![InputField::new(WHOLE.to_owned(), "Argument", schema, true)];
     };
     let required = |name: &str| schema["required"].as_array().is_some_and(|all| all.iter().any(|one| one == name));
     let field = |(name, of): (&'_ String, _)| (format!("{WHOLE}.{name}"), of, required(name));
@@ -104,13 +104,13 @@ fn fields(schema: &Value) -> Vec<Field<'_>> {
         .iter()
         .map(|(name, of)| {
             let (full, of, required) = field((name, of));
-            Field::new(full, name, of, required)
+            InputField::new(full, name, of, required)
         })
         .collect()
 }
 
 /// Renders the input fields for an argument.
-pub(crate) fn ask(schema: &Value) -> Markup {
+pub(crate) fn render(schema: &Value) -> Markup {
     html! {
         @for field in fields(schema) {
             label {
@@ -118,18 +118,18 @@ pub(crate) fn ask(schema: &Value) -> Markup {
                 @if field.optional { " " span class="faint" { "optional" } }
                 @if let Some(about) = field.about { " " span class="faint" { (about) } }
                 @match &field.kind {
-                    Kind::Text => input name=(field.name) autocomplete="off";,
-                    Kind::Number => input name=(field.name) inputmode="decimal" required[!field.optional] autocomplete="off";,
-                    Kind::Truth => (choice(&field, &["false", "true"])),
-                    Kind::Choice(words) => (choice(&field, words)),
-                    Kind::Json => textarea name=(field.name) rows="3" spellcheck="false" placeholder="JSON" required[!field.optional] {},
+                    InputKind::Text => input name=(field.name) autocomplete="off";,
+                    InputKind::Number => input name=(field.name) inputmode="decimal" required[!field.optional] autocomplete="off";,
+                    InputKind::Boolean => (choice(&field, &["false", "true"])),
+                    InputKind::Choice(words) => (choice(&field, words)),
+                    InputKind::Json => textarea name=(field.name) rows="3" spellcheck="false" placeholder="JSON" required[!field.optional] {},
                 }
             }
         }
     }
 }
 
-fn choice(field: &Field<'_>, words: &[&str]) -> Markup {
+fn choice(field: &InputField<'_>, words: &[&str]) -> Markup {
     html! {
         select name=(field.name) {
             @if field.optional { option {} }
@@ -189,7 +189,7 @@ mod tests {
         })
     }
 
-    fn said<'a>(pairs: &'a [(&'a str, &'a str)]) -> impl Fn(&str) -> String + 'a {
+    fn submitted<'a>(pairs: &'a [(&'a str, &'a str)]) -> impl Fn(&str) -> String + 'a {
         |name| pairs.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned()).unwrap_or_default()
     }
 
@@ -202,11 +202,11 @@ mod tests {
             ("value.size", "large"),
             ("value.tags", "[1]"),
         ];
-        let value = read(&order(), said(&filled)).unwrap().unwrap();
+        let value = read(&order(), submitted(&filled)).unwrap().unwrap();
         let expected = json!({ "item": "5 \"lamps\"", "count": 2, "wrapped": true, "size": "large", "tags": [1] });
         assert_eq!(serde_json::from_str::<Value>(value.get()).unwrap(), expected);
         let text = |schema: Value, value| {
-            read(&schema, said(&[(WHOLE, value)])).map(|json| json.map(|json| json.get().to_owned()))
+            read(&schema, submitted(&[(WHOLE, value)])).map(|json| json.map(|json| json.get().to_owned()))
         };
         assert_eq!(text(json!({ "type": "string" }), "lamp"), Ok(Some("\"lamp\"".into())));
         assert_eq!(text(json!({ "type": ["integer", "null"] }), ""), Ok(None));
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn form_has_one_field_per_property() {
-        let form = ask(&order()).into_string();
+        let form = render(&order()).into_string();
         for part in [
             "name=\"value.item\"",
             "What is ordered",

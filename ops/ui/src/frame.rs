@@ -5,9 +5,9 @@ use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 
-use crate::api::Api;
-use crate::page::Page;
-use crate::place::PageAddress;
+use crate::address::PageAddress;
+use crate::api::AdminClient;
+use crate::page::PageContent;
 
 /// The content security policy. It forbids inline scripts and styles, other hosts and framing.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -25,7 +25,7 @@ pub(crate) fn response(status: StatusCode, page: Markup) -> Response {
 }
 
 /// Renders a complete page. The response to an order has no address and gets no live updates.
-pub(crate) async fn whole(api: &Api, place: Option<&PageAddress>, page: Page) -> Markup {
+pub(crate) async fn whole(api: &AdminClient, place: Option<&PageAddress>, page: PageContent) -> Markup {
     let (version, cluster) = (api.get::<Version>("/version").await.ok(), api.get::<Cluster>("/cluster").await.ok());
     let version = version.map(|version| version.version).unwrap_or_default();
     let search = match place {

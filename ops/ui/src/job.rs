@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use abide_api::{Batch, BatchDone, Failed, InvocationOrder};
 use axum::http::Method;
 
-use crate::api::{Api, Fault};
-use crate::selection::Selection;
+use crate::api::{AdminClient, ApiError};
+use crate::selection::PendingOrder;
 
 /// The number of invocations per batch request.
 const STEP: usize = 500;
@@ -23,11 +23,11 @@ const FAILED_MAX: usize = 20;
 
 /// The jobs of a node. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Jobs(Arc<Mutex<BTreeMap<u64, Job>>>);
+pub(crate) struct Jobs(Arc<Mutex<BTreeMap<u64, BatchJob>>>);
 
 /// An order for the invocations that the user confirmed.
 #[derive(Clone, Debug)]
-pub(crate) struct Job {
+pub(crate) struct BatchJob {
     pub(crate) order: InvocationOrder,
     pub(crate) filter: String,
     /// The number of selected invocations.
@@ -35,41 +35,48 @@ pub(crate) struct Job {
     pub(crate) succeeded: usize,
     /// The number of refusals, and the first few of them.
     pub(crate) refused: (usize, Vec<Failed>),
-    pub(crate) state: State,
+    pub(crate) state: JobState,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum State {
+pub(crate) enum JobState {
     Running,
     Done,
     /// A request failed, and the remaining invocations were skipped.
-    Stopped(Fault),
+    Stopped(ApiError),
 }
 
 impl Jobs {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Job>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, BatchJob>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn get(&self, number: u64) -> Option<Job> {
+    pub(crate) fn get(&self, number: u64) -> Option<BatchJob> {
         self.all().get(&number).cloned()
     }
 
     /// Starts a job and returns its number, or `None` if too many jobs are running.
-    pub(crate) fn begin(&self, api: &Api, selection: Selection) -> Option<u64> {
-        let Selection { order, filter, ids } = selection;
+    pub(crate) fn begin(&self, api: &AdminClient, selection: PendingOrder) -> Option<u64> {
+        let PendingOrder { order, filter, ids } = selection;
         let path = format!("/internal/invocations_batch_operations/{order}");
         let number = {
             let mut all = self.all();
-            if all.values().filter(|job| matches!(job.state, State::Running)).count() >= RUNNING_MAX {
+            if all.values().filter(|job| matches!(job.state, JobState::Running)).count() >= RUNNING_MAX {
                 return None;
             }
             let number = all.last_key_value().map_or(1, |(last, _)| last + 1);
             all.insert(
                 number,
-                Job { order, filter, wanted: ids.len(), succeeded: 0, refused: (0, Vec::new()), state: State::Running },
+                BatchJob {
+                    order,
+                    filter,
+                    wanted: ids.len(),
+                    succeeded: 0,
+                    refused: (0, Vec::new()),
+                    state: JobState::Running,
+                },
             );
-            let old = all.iter().find(|(_, job)| !matches!(job.state, State::Running)).map(|(number, _)| *number);
+            let old = all.iter().find(|(_, job)| !matches!(job.state, JobState::Running)).map(|(number, _)| *number);
             if let Some(old) = old.filter(|_| all.len() > KEPT_MAX) {
                 all.remove(&old);
             }
@@ -85,12 +92,12 @@ impl Jobs {
         Some(number)
     }
 
-    async fn run(&self, api: &Api, number: u64, path: &str, ids: &[String]) -> State {
+    async fn run(&self, api: &AdminClient, number: u64, path: &str, ids: &[String]) -> JobState {
         for ids in ids.chunks(STEP) {
             let batch = Batch { invocation_ids: Some(ids.to_vec()), ..Batch::default() };
-            let done: BatchDone = match api.ask(Method::POST, path, &batch).await {
+            let done: BatchDone = match api.call(Method::POST, path, &batch).await {
                 Ok(done) => done,
-                Err(fault) => return State::Stopped(fault),
+                Err(fault) => return JobState::Stopped(fault),
             };
             if let Some(job) = self.all().get_mut(&number) {
                 job.succeeded += done.succeeded.len();
@@ -99,6 +106,6 @@ impl Jobs {
                 job.refused.1.extend(done.failed.into_iter().take(room));
             }
         }
-        State::Done
+        JobState::Done
     }
 }

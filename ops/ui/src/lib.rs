@@ -10,7 +10,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`api`] | calls the admin API |
-//! | [`place`] | page URLs, which hold the view state |
+//! | [`address`] | page URLs, which hold the view state |
 //! | [`page`] | one file for each page |
 //! | [`act`] | handles submitted forms |
 //! | [`form`] | forms for handler inputs |
@@ -22,6 +22,7 @@
 //! serves.
 
 mod act;
+mod address;
 mod api;
 mod controls;
 mod form;
@@ -29,7 +30,6 @@ mod frame;
 mod job;
 mod live;
 mod page;
-mod place;
 mod selection;
 mod state;
 mod text;
@@ -40,8 +40,8 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 
-use self::api::Api;
-use self::place::PageAddress;
+use self::address::PageAddress;
+use self::api::AdminClient;
 use self::state::UiState;
 
 const STYLE: &str = include_str!("style.css");
@@ -61,7 +61,7 @@ pub fn router(admin: Router) -> Router {
         .route("/ui/style.css", get(|| async { asset("text/css; charset=utf-8", STYLE) }))
         .route("/ui/icon.svg", get(|| async { asset("image/svg+xml", ICON) }))
         .route("/ui/live.js", get(|| async { asset("text/javascript; charset=utf-8", SCRIPT) }))
-        .with_state(UiState::new(Api::new(admin)))
+        .with_state(UiState::new(AdminClient::new(admin)))
 }
 
 /// Serves a page, or its stream of updates if the script requests that.
@@ -79,7 +79,7 @@ async fn show(State(ui): State<UiState>, uri: Uri, RawQuery(query): RawQuery, he
 
 /// Redirects a search to the matching page.
 async fn find(RawQuery(query): RawQuery) -> Redirect {
-    let text = place::parameter(query.as_deref().unwrap_or_default(), "q").unwrap_or_default();
+    let text = address::parameter(query.as_deref().unwrap_or_default(), "q").unwrap_or_default();
     Redirect::to(&PageAddress::find(&text).address())
 }
 

@@ -11,8 +11,8 @@ use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use tokio::time::{Instant, sleep_until};
 
+use crate::address::PageAddress;
 use crate::page;
-use crate::place::PageAddress;
 use crate::state::UiState;
 
 /// The interval between checks for changes.

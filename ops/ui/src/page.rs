@@ -13,25 +13,25 @@ mod timeline;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 
-use crate::api::Fault;
-use crate::place::PageAddress;
+use crate::address::PageAddress;
+use crate::api::ApiError;
 use crate::state::UiState;
 
 /// A page without its frame.
-pub(crate) struct Page {
+pub(crate) struct PageContent {
     pub(crate) status: StatusCode,
     pub(crate) title: String,
     pub(crate) body: Markup,
 }
 
-impl Page {
+impl PageContent {
     fn new(title: impl Into<String>, body: Markup) -> Self {
         Self { status: StatusCode::OK, title: title.into(), body }
     }
 }
 
 /// Renders the page at `place`.
-pub(crate) async fn render(ui: &UiState, place: &PageAddress) -> Page {
+pub(crate) async fn render(ui: &UiState, place: &PageAddress) -> PageContent {
     let api = &ui.api;
     let page = match place {
         PageAddress::Now => now::page(api).await,
@@ -51,17 +51,17 @@ pub(crate) async fn render(ui: &UiState, place: &PageAddress) -> Page {
 }
 
 /// Renders an error page, with a link back if there is one.
-pub(crate) fn refused(fault: &Fault, back: Option<&str>) -> Page {
+pub(crate) fn refused(fault: &ApiError, back: Option<&str>) -> PageContent {
     let title = if fault.status == StatusCode::NOT_FOUND { "Not found" } else { "Request failed" };
     let body = html! {
         h1 { (title) }
-        (said(fault))
+        (error_line(fault))
         @if let Some(back) = back { p { a href=(back) { "Go back" } } }
     };
-    Page { status: fault.status, title: title.to_owned(), body }
+    PageContent { status: fault.status, title: title.to_owned(), body }
 }
 
-fn said(fault: &Fault) -> Markup {
+fn error_line(fault: &ApiError) -> Markup {
     html! {
         p class="fault" role="alert" {
             (fault.refused.message)
@@ -71,9 +71,9 @@ fn said(fault: &Fault) -> Markup {
 }
 
 /// Renders a section of a page, or its error.
-fn part<T>(found: Result<T, Fault>, show: impl FnOnce(T) -> Markup) -> Markup {
+fn part<T>(found: Result<T, ApiError>, show: impl FnOnce(T) -> Markup) -> Markup {
     match found {
         Ok(found) => show(found),
-        Err(fault) => said(&fault),
+        Err(fault) => error_line(&fault),
     }
 }

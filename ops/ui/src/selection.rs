@@ -13,7 +13,7 @@ const OPEN_MAX: usize = 64;
 const OPEN_IDS_MAX: usize = 2 * SELECTED_MAX;
 
 /// An order and its invocations.
-pub(crate) struct Selection {
+pub(crate) struct PendingOrder {
     pub(crate) order: InvocationOrder,
     pub(crate) filter: String,
     pub(crate) ids: Vec<String>,
@@ -21,11 +21,11 @@ pub(crate) struct Selection {
 
 /// The selections that wait for confirmation. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Selections(Arc<Mutex<VecDeque<(String, Selection)>>>);
+pub(crate) struct PendingOrders(Arc<Mutex<VecDeque<(String, PendingOrder)>>>);
 
-impl Selections {
+impl PendingOrders {
     /// Stores a selection and returns its token. Tokens are random, so a form of another process matches nothing.
-    pub(crate) fn insert(&self, selection: Selection) -> String {
+    pub(crate) fn insert(&self, selection: PendingOrder) -> String {
         let token = RandomState::new().hash_one(&selection.filter).to_string();
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         open.push_back((token.clone(), selection));
@@ -36,7 +36,7 @@ impl Selections {
     }
 
     /// Removes a selection, so a form that is sent twice acts once.
-    pub(crate) fn take(&self, token: &str) -> Option<Selection> {
+    pub(crate) fn take(&self, token: &str) -> Option<PendingOrder> {
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let position = open.iter().position(|(known, _)| known == token)?;
         open.remove(position).map(|(_, selection)| selection)

@@ -12,15 +12,15 @@ use tower::ServiceExt as _;
 use super::*;
 
 /// The requests that the API received: method, URL and body.
-type Asked = Arc<Mutex<Vec<(String, String, String)>>>;
+type RequestLog = Arc<Mutex<Vec<(String, String, String)>>>;
 
 fn json(document: &impl Serialize) -> String {
     serde_json::to_string(document).unwrap()
 }
 
 /// Returns a UI whose API has one invocation with a script in its key, and refuses cluster requests.
-fn ui() -> (Router, Asked) {
-    let asked = Asked::default();
+fn ui() -> (Router, RequestLog) {
+    let asked = RequestLog::default();
     let invocation = || Invocation {
         id: "inv_1a".into(),
         target: "Mail/<script>alert(1)</script>/send".into(),
@@ -48,14 +48,14 @@ fn ui() -> (Router, Asked) {
     (router(api), asked)
 }
 
-async fn ask(ui: &Router, request: Request<Body>) -> (StatusCode, HeaderMap, String) {
+async fn call(ui: &Router, request: Request<Body>) -> (StatusCode, HeaderMap, String) {
     let (head, body) = ui.clone().oneshot(request).await.unwrap().into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     (head.status, head.headers, String::from_utf8(body.to_vec()).unwrap())
 }
 
 async fn page(ui: &Router, path: &str) -> (StatusCode, HeaderMap, String) {
-    ask(ui, Request::get(path).body(Body::empty()).unwrap()).await
+    call(ui, Request::get(path).body(Body::empty()).unwrap()).await
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn forms_send_orders_and_redirect_only_within_the_ui() {
     let (ui, asked) = ui();
     let send = |form: &str| {
         let request = Request::post("/ui/do").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        ask(&ui, request.body(Body::from(form.to_owned())).unwrap())
+        call(&ui, request.body(Body::from(form.to_owned())).unwrap())
     };
     let (status, headers, _) = send("of=invocation&order=cancel&id=inv_1a&back=%2Fui%2Fschedules").await;
     assert_eq!((status, &headers[header::LOCATION]), (StatusCode::SEE_OTHER, &"/ui/schedules".parse().unwrap()));
@@ -127,7 +127,7 @@ async fn first_load_is_small() {
 
 async fn submit(ui: &Router, form: String) -> (StatusCode, HeaderMap, String) {
     let request = Request::post("/ui/do").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-    ask(ui, request.body(Body::from(form)).unwrap()).await
+    call(ui, request.body(Body::from(form)).unwrap()).await
 }
 
 /// Returns a UI whose dry runs match two invocations, and the orders that it gives.
@@ -164,7 +164,7 @@ async fn commands_with_user_text_are_quoted_for_the_shell() {
     for page in [list, question] {
         assert!(page.contains(r"--filter 'error=it'\''s;$(x)'</code>"), "{page}");
     }
-    let object = place::PageAddress::Object { service: "A".into(), key: "-k; x".into() };
+    let object = address::PageAddress::Object { service: "A".into(), key: "-k; x".into() };
     let object = page(&ui().0, &object.address()).await.2;
     assert!(object.contains("abide state get -- A '-k; x'</code>"), "{object}");
 }

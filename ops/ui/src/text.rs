@@ -3,7 +3,7 @@
 use abide_api::{Content, Failure, Millis, Status, Time, Why};
 use maud::{Markup, html};
 
-use crate::place::PageAddress;
+use crate::address::PageAddress;
 
 /// The maximum number of characters of a collapsed value.
 const LINE_MAX: usize = 80;
@@ -12,7 +12,7 @@ const MARKS: [char; 2] = ['\u{1}', '\u{2}'];
 
 /// The format of a time. The script rewrites times in the browser's time zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum As {
+pub(crate) enum TimeFormat {
     /// `3m ago`.
     Ago,
     /// `in 4s`, or `at 18:02`.
@@ -22,13 +22,13 @@ pub(crate) enum As {
 }
 
 /// Renders a time in UTC. An absolute time keeps the page unchanged between live updates.
-pub(crate) fn time(time: Time, form: As) -> Markup {
+pub(crate) fn time(time: Time, form: TimeFormat) -> Markup {
     let text = time.to_string();
     let (date, clock) = (text.get(..10).unwrap_or_default(), text.get(11..19).unwrap_or_default());
     let (form, shown) = match form {
-        As::Ago => ("ago", format!("{date} {clock} UTC")),
-        As::Due => ("due", format!("at {date} {clock} UTC")),
-        As::Clock => ("clock", format!("{clock} UTC")),
+        TimeFormat::Ago => ("ago", format!("{date} {clock} UTC")),
+        TimeFormat::Due => ("due", format!("at {date} {clock} UTC")),
+        TimeFormat::Clock => ("clock", format!("{clock} UTC")),
     };
     html! { time datetime=(text) data-as=(form) title=(text) { (shown) } }
 }
@@ -45,7 +45,7 @@ pub(crate) fn why(why: &Why) -> Markup {
     html! {
         @for part in text.split(begin) {
             @match marked(part) {
-                Some((at, rest)) => { (time(at, As::Due)) (rest) }
+                Some((at, rest)) => { (time(at, TimeFormat::Due)) (rest) }
                 None => (part),
             }
         }

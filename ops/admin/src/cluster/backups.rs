@@ -9,9 +9,9 @@ use abide_engine::cluster::wire::BackupStatus;
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_model::setting::SNAPSHOT_INTERVAL;
 
-use super::picture::Picture;
 use super::render::last_snapshot;
 use super::text::span;
+use super::view::ClusterView;
 
 /// Snapshot intervals after which a snapshot is overdue.
 const INTERVALS_MAX: u64 = 3;
@@ -19,25 +19,25 @@ const INTERVALS_MAX: u64 = 3;
 const INTERVAL_MS_MIN: u64 = 4_000;
 
 /// Returns the reports of the live nodes. Older builds send none.
-fn reports(picture: &Picture) -> impl Iterator<Item = (NodeId, &BackupStatus)> {
-    let alive = picture.told.iter().filter(|(node, _)| picture.is_alive(**node));
-    alive.filter_map(|(node, told)| Some((*node, told.status.backup.as_ref()?)))
+fn reports(view: &ClusterView) -> impl Iterator<Item = (NodeId, &BackupStatus)> {
+    let alive = view.reports.iter().filter(|(node, _)| view.is_alive(**node));
+    alive.filter_map(|(node, reported)| Some((*node, reported.status.backup.as_ref()?)))
 }
 
-fn nodes(picture: &Picture, saving: bool) -> Vec<String> {
-    let matching = reports(picture).filter(|(_, report)| report.saves_since.is_some() == saving);
+fn nodes(view: &ClusterView, saving: bool) -> Vec<String> {
+    let matching = reports(view).filter(|(_, report)| report.saves_since.is_some() == saving);
     matching.map(|(node, _)| node.to_string()).collect()
 }
 
-pub(super) fn summary(picture: &Picture) -> Backups {
-    Backups::new(nodes(picture, true), whole_cut_at(picture.told.values()).map(Time))
+pub(super) fn summary(view: &ClusterView) -> Backups {
+    Backups::new(nodes(view, true), whole_cut_at(view.reports.values()).map(Time))
 }
 
 /// Returns no problems for a cluster that has never had backups.
-pub(super) fn problems(picture: &Picture) -> Vec<Problem> {
-    let saved_at = |id: PartitionId| last_snapshot(picture, id).map(|saved| saved.created_at);
-    let partitions = picture.partitions();
-    let saves_since = reports(picture).filter_map(|(_, report)| report.saves_since).min();
+pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
+    let saved_at = |id: PartitionId| last_snapshot(view, id).map(|saved| saved.created_at);
+    let partitions = view.partitions();
+    let saves_since = reports(view).filter_map(|(_, report)| report.saves_since).min();
     let Some(since) = saves_since.or_else(|| partitions.iter().copied().filter_map(saved_at).min()) else {
         return Vec::new();
     };
@@ -48,12 +48,12 @@ pub(super) fn problems(picture: &Picture) -> Vec<Problem> {
         }
     };
     let text = "`snapshot.to` is not set, so the partitions led there are not saved; set it on every node";
-    report(Severity::Bad, nodes(picture, false), text);
-    let damaged = reports(picture).flat_map(|(_, report)| &report.damaged).map(|id| PartitionId(*id).to_string());
+    report(Severity::Bad, nodes(view, false), text);
+    let damaged = reports(view).flat_map(|(_, report)| &report.damaged).map(|id| PartitionId(*id).to_string());
     let text = "a snapshot in the store is damaged; the next snapshot uploads the damaged parts again";
     report(Severity::Bad, damaged.collect(), text);
 
-    let interval_ms = picture.wanted.number(&SNAPSHOT_INTERVAL);
+    let interval_ms = view.wanted.number(&SNAPSHOT_INTERVAL);
     let limit = Duration::from_millis(interval_ms.max(INTERVAL_MS_MIN) * INTERVALS_MAX);
     let now = clock::wall().0;
     let age = |at: u64| Duration::from_millis(now.saturating_sub(at));
@@ -64,7 +64,7 @@ pub(super) fn problems(picture: &Picture) -> Vec<Problem> {
     let unsaved = others.into_iter().filter(|id| saved_at(*id).is_none());
     report(Severity::Note, unsaved.map(|id| id.to_string()).collect(), "no snapshot yet");
 
-    let cut_at = whole_cut_at(picture.told.values()).map(|Millis(at)| at);
+    let cut_at = whole_cut_at(view.reports.values()).map(|Millis(at)| at);
     if saves_since.is_some() && is_overdue(cut_at) {
         let state = match cut_at {
             Some(at) => format!("the newest consistent backup is {} old", span(age(at))),

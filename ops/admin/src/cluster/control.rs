@@ -16,7 +16,7 @@ pub(crate) trait ClusterControl: Clone + Send + Sync + 'static {
     /// Sends an order to the meta group.
     fn order(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send;
     /// Sends a group change to a leader. The message may be lost.
-    fn wish(&self, leader: NodeId, wish: GroupChange);
+    fn change_group(&self, leader: NodeId, change: GroupChange);
 }
 
 #[derive(Clone)]
@@ -34,7 +34,7 @@ impl ClusterControl for NodeControl {
         self.engine.order_in(PartitionId::META, Order::Meta(MetaOrder::new(action)))
     }
 
-    fn wish(&self, leader: NodeId, wish: GroupChange) {
-        send_wish(&self.engine, &self.transport, leader, wish);
+    fn change_group(&self, leader: NodeId, change: GroupChange) {
+        send_wish(&self.engine, &self.transport, leader, change);
     }
 }

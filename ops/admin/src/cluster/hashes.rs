@@ -17,7 +17,7 @@ use axum::routing::{get, post};
 use super::super::answer;
 use super::control::ClusterControl;
 use super::orders;
-use super::picture::Picture;
+use super::view::ClusterView;
 
 /// The maximum wait for replicas to report a common point.
 const CHECK_TIME: Duration = Duration::from_secs(2);
@@ -39,31 +39,31 @@ pub(super) struct Comparison {
 }
 
 async fn show<H: ClusterControl>(State(control): State<H>) -> Response {
-    answer::json(&render(&Picture::of(control.cluster())))
+    answer::json(&render(&ClusterView::of(control.cluster())))
 }
 
 /// Compares the replicas, and waits briefly for those that share no point yet.
 async fn check<H: ClusterControl>(State(control): State<H>) -> Response {
     let complete = |cluster: &abide_engine::cluster::Cluster| {
-        let picture = Picture::of(cluster);
-        picture.partitions().iter().all(|partition| compare(&picture, *partition).verdict != Verdict::Waiting)
+        let view = ClusterView::of(cluster);
+        view.partitions().iter().all(|partition| compare(&view, *partition).verdict != Verdict::Waiting)
     };
-    orders::shown(control.cluster(), complete, CHECK_TIME).await;
-    answer::json(&render(&Picture::of(control.cluster())))
+    orders::wait_until(control.cluster(), complete, CHECK_TIME).await;
+    answer::json(&render(&ClusterView::of(control.cluster())))
 }
 
-pub(super) fn compare(picture: &Picture, partition: PartitionId) -> Comparison {
+pub(super) fn compare(view: &ClusterView, partition: PartitionId) -> Comparison {
     let members: BTreeSet<ReplicaId> =
-        picture.group(partition).map_or_else(|| picture.replicas(partition), |group| group.members().collect());
+        view.group(partition).map_or_else(|| view.replicas(partition), |group| group.members().collect());
     let mut points: BTreeMap<u64, BTreeMap<ReplicaId, u64>> = BTreeMap::new();
     for replica in &members {
-        for point in picture.status(partition, *replica).into_iter().flat_map(|status| &status.hashes) {
+        for point in view.status(partition, *replica).into_iter().flat_map(|status| &status.hashes) {
             points.entry(point.index).or_default().insert(*replica, point.hash);
         }
     }
-    points.retain(|_, told| told.len() > 1);
+    points.retain(|_, reported| reported.len() > 1);
     let compared: BTreeSet<ReplicaId> = points.values().flat_map(BTreeMap::keys).copied().collect();
-    let different: BTreeSet<ReplicaId> = points.values().flat_map(odd_ones).collect();
+    let different: BTreeSet<ReplicaId> = points.values().flat_map(outliers).collect();
     let waiting: BTreeSet<ReplicaId> = members.difference(&compared).copied().collect();
     let verdict = match () {
         () if !different.is_empty() => Verdict::Different,
@@ -76,37 +76,37 @@ pub(super) fn compare(picture: &Picture, partition: PartitionId) -> Comparison {
 }
 
 /// Returns the replicas that differ from the majority.
-fn odd_ones(told: &BTreeMap<ReplicaId, u64>) -> Vec<ReplicaId> {
+fn outliers(reported: &BTreeMap<ReplicaId, u64>) -> Vec<ReplicaId> {
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
-    for hash in told.values() {
+    for hash in reported.values() {
         *counts.entry(*hash).or_default() += 1;
     }
     if counts.len() < 2 {
         return Vec::new();
     }
-    let right = counts.iter().find(|(_, count)| **count * 2 > told.len()).map(|(hash, _)| *hash);
-    told.iter().filter(|(_, hash)| Some(**hash) != right).map(|(replica, _)| *replica).collect()
+    let right = counts.iter().find(|(_, count)| **count * 2 > reported.len()).map(|(hash, _)| *hash);
+    reported.iter().filter(|(_, hash)| Some(**hash) != right).map(|(replica, _)| *replica).collect()
 }
 
-fn render(picture: &Picture) -> Hashes {
+fn render(view: &ClusterView) -> Hashes {
     let partitions: Vec<_> =
-        picture.partitions().into_iter().map(|partition| (partition, compare(picture, partition))).collect();
+        view.partitions().into_iter().map(|partition| (partition, compare(view, partition))).collect();
     let any = |verdict| partitions.iter().any(|(_, of)| of.verdict == verdict);
     // The worst verdict of all partitions.
     let all = [Verdict::Different, Verdict::Waiting, Verdict::Equal].into_iter().find(|verdict| any(*verdict));
     Hashes {
         verdict: all.unwrap_or(Verdict::Alone),
-        partitions: partitions.iter().map(|(partition, of)| self::partition(picture, *partition, of)).collect(),
+        partitions: partitions.iter().map(|(partition, of)| self::partition(view, *partition, of)).collect(),
     }
 }
 
-fn partition(picture: &Picture, partition: PartitionId, of: &Comparison) -> PartitionHashes {
+fn partition(view: &ClusterView, partition: PartitionId, of: &Comparison) -> PartitionHashes {
     let names = |replicas: &BTreeSet<ReplicaId>| replicas.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let replicas: Vec<_> = picture
+    let replicas: Vec<_> = view
         .replicas(partition)
         .into_iter()
         .map(|replica| {
-            let points = picture.status(partition, replica).into_iter().flat_map(|status| &status.hashes);
+            let points = view.status(partition, replica).into_iter().flat_map(|status| &status.hashes);
             let points = points.map(|point| HashPoint { index: point.index, hash: format!("{:016x}", point.hash) });
             ReplicaHashes { node: replica.node.to_string(), replica: replica.to_string(), points: points.collect() }
         })

@@ -15,14 +15,14 @@ use axum::routing::{post, put};
 
 use super::super::answer::{self, AdminError};
 use super::control::ClusterControl;
-use super::picture::Picture;
+use super::view::ClusterView;
 use super::{orders, render};
 use abide_engine::cluster::wire::GroupChange;
 
 /// The timeout of a transfer, including the time until this node learns of it.
 const TRANSFER_TIME: Duration = Duration::from_secs(3);
 /// The interval for resending a transfer request, which may be lost.
-const AGAIN: Duration = Duration::from_secs(1);
+const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn routes<H: ClusterControl>() -> Router<H> {
     Router::new()
@@ -39,30 +39,31 @@ async fn transfer<H: ClusterControl>(
 ) -> Result<Response, AdminError> {
     let partition = orders::partition(&id)?;
     let to = orders::node(&orders::body::<NodeBody>(body).await?.node)?;
-    let picture = Picture::of(control.cluster());
-    let (from, heir) = heir(&picture, partition, to)?;
-    let leads = || Picture::of(control.cluster()).group(partition).and_then(|group| group.leader) == Some(heir);
-    let wish = GroupChange { partition: partition.0, transfer_to: heir.to_u64(), ..GroupChange::default() };
+    let view = ClusterView::of(control.cluster());
+    let (from, successor) = successor(&view, partition, to)?;
+    let leads =
+        || ClusterView::of(control.cluster()).group(partition).and_then(|group| group.leader) == Some(successor);
+    let change = GroupChange { partition: partition.0, transfer_to: successor.to_u64(), ..GroupChange::default() };
     let (mut done, mut waited) = (from == to, Duration::ZERO);
     while !done && waited < TRANSFER_TIME {
-        let leader = Picture::of(control.cluster()).group(partition).and_then(|group| group.leader);
-        control.wish(leader.map_or(from, |leader| leader.node), wish.clone());
-        done = orders::shown(control.cluster(), |_| leads(), AGAIN).await;
-        waited += AGAIN;
+        let leader = ClusterView::of(control.cluster()).group(partition).and_then(|group| group.leader);
+        control.change_group(leader.map_or(from, |leader| leader.node), change.clone());
+        done = orders::wait_until(control.cluster(), |_| leads(), RESEND_INTERVAL).await;
+        waited += RESEND_INTERVAL;
     }
     if !done {
         return Err(AdminError::conflict(format!(
             "{from} did not transfer {partition} to {to} within {TRANSFER_TIME:?}; check the leader and retry"
         )));
     }
-    let partition = render::partition(&Picture::of(control.cluster()), partition);
+    let partition = render::partition(&ClusterView::of(control.cluster()), partition);
     Ok(answer::json(&PartitionMoved { partition, from: from.to_string() }))
 }
 
 /// Returns the leading node and the replica on `to` that can take over. Fails with the reason if there is none.
-fn heir(picture: &Picture, partition: PartitionId, to: NodeId) -> Result<(NodeId, ReplicaId), AdminError> {
-    let placement = picture.placement(partition)?;
-    let state = picture.row(to)?.state();
+fn successor(view: &ClusterView, partition: PartitionId, to: NodeId) -> Result<(NodeId, ReplicaId), AdminError> {
+    let placement = view.placement(partition)?;
+    let state = view.row(to)?.state();
     let refuse = |why: &str| Err(AdminError::conflict(format!("{to} cannot lead {partition}: {why}")));
     if state != NodeState::Active {
         return refuse(&format!("it is {}, and only active nodes can lead", state.word()));
@@ -70,17 +71,17 @@ fn heir(picture: &Picture, partition: PartitionId, to: NodeId) -> Result<(NodeId
     if let Some(pinned) = placement.pinned_node().filter(|pinned| *pinned != to) {
         return refuse(&format!("the leader is pinned to {pinned}; unpin it first"));
     }
-    let Some((group, leader)) = picture.group(partition).and_then(|group| Some((group, group.leader?))) else {
+    let Some((group, leader)) = view.group(partition).and_then(|group| Some((group, group.leader?))) else {
         return refuse("the partition has no leader; an election is in progress, or a majority is unreachable");
     };
     let Some(replica) = group.voters.iter().copied().find(|voter| voter.node == to) else {
         let follows = group.learners.iter().any(|learner| learner.node == to);
         return refuse(if follows { "its replica has no vote yet" } else { "it has no replica of this partition" });
     };
-    if !picture.is_alive(to) {
+    if !view.is_alive(to) {
         return refuse("it is unreachable");
     }
-    if !picture.can_lead(group, replica) {
+    if !view.can_lead(group, replica) {
         return refuse("its replica has not caught up");
     }
     Ok((leader.node, replica))
@@ -110,18 +111,18 @@ async fn set_pin<H: ClusterControl>(
     let shows = |wanted: &abide_placement::Wanted| {
         wanted.placements.get(&partition).is_some_and(|row| row.pinned_node() == node)
     };
-    orders::carry_out(control, MetaAction::Pin(order), shows).await?;
-    Ok(answer::json(&render::partition(&Picture::of(control.cluster()), partition)))
+    orders::apply(control, MetaAction::Pin(order), shows).await?;
+    Ok(answer::json(&render::partition(&ClusterView::of(control.cluster()), partition)))
 }
 
 /// Balances all leaders now. The controller otherwise moves them gradually.
 async fn balance<H: ClusterControl>(State(control): State<H>) -> Response {
-    let picture = Picture::of(control.cluster());
+    let view = ClusterView::of(control.cluster());
     let limits = Limits { settle_ms: 0, transfers_max: usize::MAX, ..Limits::default() };
     let mut transfers = Vec::new();
-    for action in plan(&picture.wanted, &picture.seen, &limits) {
+    for action in plan(&view.wanted, &view.seen, &limits) {
         if let Action::Transfer { partition, leader, to } = action {
-            control.wish(
+            control.change_group(
                 leader,
                 GroupChange { partition: partition.0, transfer_to: to.to_u64(), ..GroupChange::default() },
             );

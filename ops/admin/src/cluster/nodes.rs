@@ -11,7 +11,7 @@ use axum::routing::{get, post};
 
 use super::super::answer::{self, AdminError};
 use super::control::ClusterControl;
-use super::picture::Picture;
+use super::view::ClusterView;
 use super::{orders, render};
 
 pub(super) fn routes<H: ClusterControl>() -> Router<H> {
@@ -23,27 +23,27 @@ pub(super) fn routes<H: ClusterControl>() -> Router<H> {
 }
 
 async fn list<H: ClusterControl>(State(control): State<H>) -> Response {
-    answer::json(&Nodes { nodes: render::nodes(&Picture::of(control.cluster())) })
+    answer::json(&Nodes { nodes: render::nodes(&ClusterView::of(control.cluster())) })
 }
 
 async fn describe<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
-    let (node, picture) = (orders::node(&id)?, Picture::of(control.cluster()));
-    picture.row(node)?;
-    Ok(answer::json(&ordered(&picture, node)))
+    let (node, view) = (orders::node(&id)?, ClusterView::of(control.cluster()));
+    view.row(node)?;
+    Ok(answer::json(&details(&view, node)))
 }
 
 /// Drains a node. Leaders move immediately, and replicas leave as other nodes take over. The node keeps serving requests.
 async fn drain<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let node = orders::node(&id)?;
     set_state(&control, node, NodeState::Draining).await?;
-    Ok(answer::json(&ordered(&Picture::of(control.cluster()), node)))
+    Ok(answer::json(&details(&ClusterView::of(control.cluster()), node)))
 }
 
 /// Cancels a drain.
 async fn activate<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let node = orders::node(&id)?;
     set_state(&control, node, NodeState::Active).await?;
-    Ok(answer::json(&ordered(&Picture::of(control.cluster()), node)))
+    Ok(answer::json(&details(&ClusterView::of(control.cluster()), node)))
 }
 
 /// Sets the desired state of a node.
@@ -53,13 +53,13 @@ pub(super) async fn set_state<H: ClusterControl>(
     state: NodeState,
 ) -> Result<(), AdminError> {
     let action = MetaAction::SetNodeState(SetNodeState { node: node.0, state: state as i32 });
-    orders::carry_out(control, action, |wanted| wanted.nodes.get(&node).is_some_and(|row| row.state() == state)).await
+    orders::apply(control, action, |wanted| wanted.nodes.get(&node).is_some_and(|row| row.state() == state)).await
 }
 
 /// Describes a node with its remaining partitions and any obstacle to draining it.
-pub(super) fn ordered(picture: &Picture, node: NodeId) -> NodeDetails {
-    let leaving = matches!(picture.state(node), Some(NodeState::Draining));
-    let left = leaving.then(|| picture.left_on(node).iter().map(ToString::to_string).collect());
-    let note = if leaving { picture.stuck(node) } else { None };
-    NodeDetails { node: render::node(picture, node), left, note }
+pub(super) fn details(view: &ClusterView, node: NodeId) -> NodeDetails {
+    let leaving = matches!(view.state(node), Some(NodeState::Draining));
+    let left = leaving.then(|| view.left_on(node).iter().map(ToString::to_string).collect());
+    let note = if leaving { view.stuck(node) } else { None };
+    NodeDetails { node: render::node(view, node), left, note }
 }

@@ -18,23 +18,23 @@ use abide_engine::cluster::Cluster;
 use abide_engine::request::EngineError;
 
 /// The time to wait for an order to take effect on this node, which may lag behind the leader.
-const SHOWN_TIME: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of attempts while an order's outcome is unknown. All orders are idempotent.
 const ATTEMPTS: usize = 3;
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// Sends an order and waits until this node's tables reflect it, so that the next read sees the change.
-pub(super) async fn carry_out<H: ClusterControl>(
+pub(super) async fn apply<H: ClusterControl>(
     control: &H,
     action: MetaAction,
     shows: impl Fn(&Wanted) -> bool,
 ) -> Result<(), AdminError> {
-    give(control, action).await?;
-    shown(control.cluster(), |cluster| shows(&cluster.wanted()), SHOWN_TIME).await;
+    submit(control, action).await?;
+    wait_until(control.cluster(), |cluster| shows(&cluster.wanted()), APPLY_TIMEOUT).await;
     Ok(())
 }
 
-async fn give<H: ClusterControl>(control: &H, action: MetaAction) -> Result<(), AdminError> {
+async fn submit<H: ClusterControl>(control: &H, action: MetaAction) -> Result<(), AdminError> {
     let mut left = ATTEMPTS;
     loop {
         left -= 1;
@@ -47,10 +47,10 @@ async fn give<H: ClusterControl>(control: &H, action: MetaAction) -> Result<(), 
     }
 }
 
-/// Waits up to `patience` for the condition, and returns whether it holds.
-pub(super) async fn shown(cluster: &Cluster, is: impl Fn(&Cluster) -> bool, patience: Duration) -> bool {
+/// Waits up to `timeout` for the condition, and returns whether it holds.
+pub(super) async fn wait_until(cluster: &Cluster, is: impl Fn(&Cluster) -> bool, timeout: Duration) -> bool {
     const PAUSE: Duration = Duration::from_millis(50);
-    let until = Instant::now() + patience;
+    let until = Instant::now() + timeout;
     let mut changes = cluster.changes();
     while !is(cluster) {
         if Instant::now() >= until {

@@ -11,61 +11,61 @@ use abide_peer::{Bound, Lasts, Refusal};
 use abide_placement::{GroupSeen, Limits};
 
 use super::hashes::compare;
-use super::picture::Picture;
 use super::render::lag;
 use super::text::{named, short, span};
+use super::view::ClusterView;
 use abide_engine::clock;
 use abide_engine::cluster::{Claim, Cluster, SILENCE_MAX, Unreached};
 use abide_engine::config::units::friendly;
 
 /// The time without progress after which a lagging replica counts as stalled. A snapshot that loads for longer also deserves attention.
-const STILL_MAX: Duration = Duration::from_secs(10);
+const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the descriptions of all problems that are more severe than a note.
 #[must_use]
 pub fn serious(cluster: &Cluster) -> Vec<String> {
-    let problems = find(&Picture::of(cluster)).into_iter().filter(|problem| problem.severity < Severity::Note);
+    let problems = find(&ClusterView::of(cluster)).into_iter().filter(|problem| problem.severity < Severity::Note);
     problems.map(|problem| problem.text).collect()
 }
 
-pub(super) fn find(picture: &Picture) -> Vec<Problem> {
-    if picture.wanted.cluster.cluster_id.is_empty() {
-        let text = format!("{} does not know the cluster yet: its meta replica has not started", picture.asked);
-        return vec![Problem { severity: Severity::Bad, about: vec![picture.asked.to_string()], text }];
+pub(super) fn find(view: &ClusterView) -> Vec<Problem> {
+    if view.wanted.cluster.cluster_id.is_empty() {
+        let text = format!("{} does not know the cluster yet: its meta replica has not started", view.asked);
+        return vec![Problem { severity: Severity::Bad, about: vec![view.asked.to_string()], text }];
     }
-    let mut found = Vec::from_iter(claimed(picture));
-    for node in picture.wanted.nodes.keys() {
-        found.extend(of_node(picture, *node));
-        found.extend(wrong_clock(picture, *node));
-        found.extend(logs_ahead(picture, *node));
-        found.extend(picture.full(*node).map(|(to, bound)| full(*node, to, bound)));
+    let mut found = Vec::from_iter(claimed(view));
+    for node in view.wanted.nodes.keys() {
+        found.extend(of_node(view, *node));
+        found.extend(wrong_clock(view, *node));
+        found.extend(logs_ahead(view, *node));
+        found.extend(view.full(*node).map(|(to, bound)| full(*node, to, bound)));
     }
-    found.extend(few_nodes(picture));
-    found.extend(builds(picture));
-    found.extend(super::backups::problems(picture));
-    found.extend(of_partitions(picture));
+    found.extend(few_nodes(view));
+    found.extend(builds(view));
+    found.extend(super::backups::problems(view));
+    found.extend(of_partitions(view));
     found.sort_by_key(|problem| problem.severity);
     found
 }
 
 /// Reports that another cluster claims this node. This happens when a node with an emptied data folder founds a second cluster.
-fn claimed(picture: &Picture) -> Option<Problem> {
-    let claim = picture.claim.as_ref()?;
+fn claimed(view: &ClusterView) -> Option<Problem> {
+    let claim = view.claim.as_ref()?;
     let Claim { cluster_id, by, meant, address, .. } = claim;
     let at = address.as_deref().unwrap_or("ADDR");
     let text = format!(
         "{by} of cluster {cluster_id} expects {} to be {meant} of that cluster. If its data folder was emptied or \
          replaced, this is a second cluster without the data of the first: stop {}, and start it with an empty folder \
          and `--join {at}`",
-        picture.asked, picture.asked
+        view.asked, view.asked
     );
-    Some(Problem { severity: Severity::Bad, about: vec![picture.asked.to_string()], text })
+    Some(Problem { severity: Severity::Bad, about: vec![view.asked.to_string()], text })
 }
 
 /// Returns the reason why a node is unreachable, unless it is simply down.
-fn unreached(picture: &Picture, node: NodeId) -> Option<String> {
-    let row = picture.wanted.nodes.get(&node)?;
-    let Unreached { refusal, reason } = picture.unreached.get(&node)?;
+fn unreached(view: &ClusterView, node: NodeId) -> Option<String> {
+    let row = view.wanted.nodes.get(&node)?;
+    let Unreached { refusal, reason } = view.unreached.get(&node)?;
     let address = row.address();
     match refusal {
         Some(Refusal::OtherCluster) => Some(format!(
@@ -73,51 +73,51 @@ fn unreached(picture: &Picture, node: NodeId) -> Option<String> {
              with an empty folder and `--join`"
         )),
         Some(Refusal::WrongNode) => Some(format!("another node answers at {address}")),
-        _ if picture.silent(node).is_some_and(|silent| silent < SILENCE_MAX) => {
+        _ if view.silent(node).is_some_and(|silent| silent < SILENCE_MAX) => {
             Some(format!("{node} sends reports, but cannot be reached at {address}: {reason}"))
         }
         _ => None,
     }
 }
 
-fn of_node(picture: &Picture, node: NodeId) -> Option<Problem> {
+fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
     let about = vec![node.to_string()];
-    let state = picture.state(node)?;
+    let state = view.state(node)?;
     if state == NodeState::Removed {
         return None;
     }
-    if !picture.is_alive(node) {
-        let since = picture.silent(node).map_or_else(String::new, |silent| format!(" for {}", span(silent)));
+    if !view.is_alive(node) {
+        let since = view.silent(node).map_or_else(String::new, |silent| format!(" for {}", span(silent)));
         let next = match state {
-            NodeState::Draining if picture.is_empty(node) => "it is empty: remove it".to_owned(),
-            NodeState::Draining => picture.stuck(node).unwrap_or_else(|| {
-                format!("its replicas are moving to other nodes: {} left", named(&picture.left_on(node)))
+            NodeState::Draining if view.is_empty(node) => "it is empty: remove it".to_owned(),
+            NodeState::Draining => view.stuck(node).unwrap_or_else(|| {
+                format!("its replicas are moving to other nodes: {} left", named(&view.left_on(node)))
             }),
             _ => format!(
                 "its replicas are rebuilt on other nodes after {} of downtime, if nodes are available; `abide \
                  cluster nodes replace {node}` does it now",
-                span(Duration::from_millis(picture.wanted.number(&REPLACE_AFTER)))
+                span(Duration::from_millis(view.wanted.number(&REPLACE_AFTER)))
             ),
         };
-        let text = match unreached(picture, node) {
+        let text = match unreached(view, node) {
             Some(why) => format!("{why}; {next}"),
             None => format!("{node} has been unreachable{since}; {next}"),
         };
         return Some(Problem { severity: Severity::Bad, about, text });
     }
-    if picture.is_stopping(node) {
+    if view.is_stopping(node) {
         let text = format!("{node} is stopping and transfers its leaderships");
         return Some(Problem { severity: Severity::Note, about, text });
     }
-    if picture.is_disk_low(node) {
+    if view.is_disk_low(node) {
         let text = format!(
             "the disk of {node} is almost full, and partitions that need the node refuse new invocations: free space or \
              enlarge the disk"
         );
         return Some(Problem { severity: Severity::Bad, about, text });
     }
-    if let Some(delay) = picture.disk_delay_ms(node) {
-        let led = picture.led_by(node).count();
+    if let Some(delay) = view.disk_delay_ms(node) {
+        let led = view.led_by(node).count();
         let next = match led {
             0 => "other nodes lead until it recovers".to_owned(),
             _ => format!("it still leads {led} of the partitions, and their requests wait for it"),
@@ -126,12 +126,12 @@ fn of_node(picture: &Picture, node: NodeId) -> Option<Problem> {
         return Some(Problem { severity: Severity::Warning, about, text });
     }
     if state == NodeState::Draining {
-        let stuck = picture.stuck(node);
+        let stuck = view.stuck(node);
         let severity = if stuck.is_some() { Severity::Warning } else { Severity::Note };
-        let text = if picture.is_empty(node) {
+        let text = if view.is_empty(node) {
             format!("{node} is empty and can be stopped and removed")
         } else {
-            stuck.unwrap_or_else(|| format!("{node} is draining: {} left", named(&picture.left_on(node))))
+            stuck.unwrap_or_else(|| format!("{node} is draining: {} left", named(&view.left_on(node))))
         };
         return Some(Problem { severity, about, text });
     }
@@ -139,21 +139,21 @@ fn of_node(picture: &Picture, node: NodeId) -> Option<Problem> {
 }
 
 /// Reports a system clock that differs from those of the other nodes.
-fn wrong_clock(picture: &Picture, node: NodeId) -> Option<Problem> {
-    let off = picture.clock_off_ms(node).filter(|off| !clock::is_near(*off, 0))?;
+fn wrong_clock(view: &ClusterView, node: NodeId) -> Option<Problem> {
+    let off = view.clock_off_ms(node).filter(|off| !clock::is_near(*off, 0))?;
     let by = span(Duration::from_millis(off.unsigned_abs() + 500));
     let way = if off > 0 { "ahead" } else { "behind" };
-    let text = if picture.majority_of_clocks().is_some() {
+    let text = if view.majority_of_clocks().is_some() {
         format!("the clock of {node} is {by} {way}; the node follows the other clocks until it is corrected")
     } else {
-        format!("the clock of {node} is {by} {way} compared to {}; correct the one that is wrong", picture.asked)
+        format!("the clock of {node} is {by} {way} compared to {}; correct the one that is wrong", view.asked)
     };
     Some(Problem { severity: Severity::Warning, about: vec![node.to_string()], text })
 }
 
 /// Reports log times that a fast clock has advanced.
-fn logs_ahead(picture: &Picture, node: NodeId) -> Option<Problem> {
-    let ahead = picture.logs_ahead_ms(node).filter(|ahead| *ahead > clock::TOLERANCE_MS)?;
+fn logs_ahead(view: &ClusterView, node: NodeId) -> Option<Problem> {
+    let ahead = view.logs_ahead_ms(node).filter(|ahead| *ahead > clock::TOLERANCE_MS)?;
     let ahead = Duration::from_millis(ahead);
     let text = format!(
         "the logs that {node} leads are {} ahead of the time of day because a clock was wrong; invocations with a \
@@ -191,24 +191,24 @@ fn full(from: NodeId, to: NodeId, bound: Bound) -> Problem {
 }
 
 /// Reports fewer active nodes than the replication factor.
-fn few_nodes(picture: &Picture) -> Option<Problem> {
-    let active = picture.wanted.nodes.keys().filter(|node| picture.state(**node) == Some(NodeState::Active)).count();
-    let factor = picture.factor();
+fn few_nodes(view: &ClusterView) -> Option<Problem> {
+    let active = view.wanted.nodes.keys().filter(|node| view.state(**node) == Some(NodeState::Active)).count();
+    let factor = view.factor();
     if active >= factor || active == 0 {
         return None;
     }
     let nodes = if active == 1 { "1 node is".to_owned() } else { format!("{active} nodes are") };
-    let votes = picture.seen.groups.values().map(|group| group.voters.len()).min();
+    let votes = view.seen.groups.values().map(|group| group.voters.len()).min();
     let alone = if votes == Some(1) { "; a partition with a single voter stops while that node is down" } else { "" };
     // A single-node cluster is assumed to be intentional.
-    let severity = if picture.wanted.nodes.len() == 1 { Severity::Note } else { Severity::Warning };
+    let severity = if view.wanted.nodes.len() == 1 { Severity::Note } else { Severity::Warning };
     let text = format!("{nodes} active of the {factor} that `replication_factor` requires{alone}");
     Some(Problem { severity, about: Vec::new(), text })
 }
 
 /// Reports nodes that hold back the feature level.
-fn builds(picture: &Picture) -> Option<Problem> {
-    let nodes = picture.wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
+fn builds(view: &ClusterView) -> Option<Problem> {
+    let nodes = view.wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
     let levels: BTreeMap<NodeId, u32> = nodes.map(|(node, row)| (*node, row.features())).collect();
     let (lowest, highest) = (*levels.values().min()?, *levels.values().max()?);
     let behind: Vec<_> =
@@ -218,17 +218,17 @@ fn builds(picture: &Picture) -> Option<Problem> {
         text: format!(
             "feature level {highest} needs newer builds on {}; the cluster runs at level {}",
             behind.join(", "),
-            picture.wanted.cluster.features
+            view.wanted.cluster.features
         ),
         about: behind,
     })
 }
 
 /// Returns the problems of all partitions, with identical problems merged.
-fn of_partitions(picture: &Picture) -> Vec<Problem> {
+fn of_partitions(view: &ClusterView) -> Vec<Problem> {
     let mut found: BTreeMap<(Severity, String), Vec<PartitionId>> = BTreeMap::new();
-    for partition in picture.partitions() {
-        for (severity, text) in of_partition(picture, partition) {
+    for partition in view.partitions() {
+        for (severity, text) in of_partition(view, partition) {
             found.entry((severity, text)).or_default().push(partition);
         }
     }
@@ -239,12 +239,12 @@ fn of_partitions(picture: &Picture) -> Vec<Problem> {
     problems.collect()
 }
 
-fn of_partition(picture: &Picture, partition: PartitionId) -> Vec<(Severity, String)> {
-    let Some((group, leader)) = picture.group(partition).and_then(|group| Some((group, group.leader?))) else {
-        return vec![(Severity::Bad, leaderless(picture, partition))];
+fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, String)> {
+    let Some((group, leader)) = view.group(partition).and_then(|group| Some((group, group.leader?))) else {
+        return vec![(Severity::Bad, leaderless(view, partition))];
     };
     let mut found = Vec::new();
-    let comparison = compare(picture, partition);
+    let comparison = compare(view, partition);
     if comparison.verdict == Verdict::Different {
         let odd = comparison.different.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         found.push((Severity::Bad, format!("the state of {odd} differs from the other replicas")));
@@ -252,17 +252,17 @@ fn of_partition(picture: &Picture, partition: PartitionId) -> Vec<(Severity, Str
     if group.joint {
         found.push((Severity::Note, "its members are changing".to_owned()));
     }
-    let wanted = picture.wanted.placements.get(&partition);
+    let wanted = view.wanted.placements.get(&partition);
     let wanted_replicas: Vec<ReplicaId> = wanted.map(|row| row.wanted().collect()).unwrap_or_default();
     let coming: Vec<_> = wanted_replicas
         .iter()
-        .filter(|replica| !group.contains(**replica) && picture.is_alive(replica.node))
+        .filter(|replica| !group.contains(**replica) && view.is_alive(replica.node))
         .map(ToString::to_string)
         .collect();
     if !coming.is_empty() {
         found.push((Severity::Note, format!("waiting for {} to join", coming.join(", "))));
     }
-    let away: Vec<_> = group.voters.iter().filter(|voter| !picture.is_alive(voter.node)).collect();
+    let away: Vec<_> = group.voters.iter().filter(|voter| !view.is_alive(voter.node)).collect();
     if !away.is_empty() {
         let (votes, left) = (group.voters.len(), group.voters.len() - away.len());
         let text = format!("{left} of {votes} voters are reachable");
@@ -270,11 +270,11 @@ fn of_partition(picture: &Picture, partition: PartitionId) -> Vec<(Severity, Str
         let text = if spare { text } else { format!("{text}; another failure stops requests") };
         found.push((Severity::Warning, text));
     }
-    for replica in group.members().filter(|replica| picture.is_alive(replica.node)) {
-        let committed = picture.leader_status(partition).map(|leader| leader.committed);
-        let behind = lag(committed, picture.status(partition, replica)).unwrap_or(0);
-        let still = picture.stands_still(partition, replica);
-        if behind > 0 && still >= STILL_MAX {
+    for replica in group.members().filter(|replica| view.is_alive(replica.node)) {
+        let committed = view.leader_status(partition).map(|leader| leader.committed);
+        let behind = lag(committed, view.status(partition, replica)).unwrap_or(0);
+        let still = view.stands_still(partition, replica);
+        if behind > 0 && still >= STALL_MAX {
             let (still, node) = (span(still), replica.node);
             let text = format!(
                 "{replica} has made no progress for {still} and is {behind} entries behind; check the logs of {node} \
@@ -286,14 +286,14 @@ fn of_partition(picture: &Picture, partition: PartitionId) -> Vec<(Severity, Str
             found.push((Severity::Warning, format!("{replica} is {behind} entries behind")));
         }
     }
-    found.extend(not_where_pinned(picture, partition, group, leader));
+    found.extend(not_where_pinned(view, partition, group, leader));
     found
 }
 
-fn leaderless(picture: &Picture, partition: PartitionId) -> String {
-    let wanted = picture.wanted.placements.get(&partition);
+fn leaderless(view: &ClusterView, partition: PartitionId) -> String {
+    let wanted = view.wanted.placements.get(&partition);
     let nodes: Vec<NodeId> = wanted.map(|row| row.wanted().map(|of| of.node).collect()).unwrap_or_default();
-    let away: Vec<_> = nodes.iter().filter(|node| !picture.is_alive(**node)).map(ToString::to_string).collect();
+    let away: Vec<_> = nodes.iter().filter(|node| !view.is_alive(**node)).map(ToString::to_string).collect();
     if away.is_empty() {
         "no leader; an election may be in progress".to_owned()
     } else {
@@ -302,17 +302,17 @@ fn leaderless(picture: &Picture, partition: PartitionId) -> String {
 }
 
 fn not_where_pinned(
-    picture: &Picture,
+    view: &ClusterView,
     partition: PartitionId,
     group: &GroupSeen,
     leader: ReplicaId,
 ) -> Option<(Severity, String)> {
-    let pinned = picture.wanted.placements.get(&partition)?.pinned_node()?;
+    let pinned = view.wanted.placements.get(&partition)?.pinned_node()?;
     if leader.node == pinned {
         return None;
     }
-    let can = group.voters.iter().any(|voter| voter.node == pinned && picture.can_lead(group, *voter));
-    let why = match picture.state(pinned) {
+    let can = group.voters.iter().any(|voter| voter.node == pinned && view.can_lead(group, *voter));
+    let why = match view.state(pinned) {
         Some(NodeState::Active) if can => "a transfer is pending",
         Some(NodeState::Draining) => "that node is draining",
         _ => "that node has no replica that can lead",

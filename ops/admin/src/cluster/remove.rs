@@ -22,10 +22,10 @@ use axum::routing::post;
 use super::super::answer::{self, AdminError};
 use super::super::request::Parameters;
 use super::control::ClusterControl;
-use super::nodes::{ordered, set_state};
+use super::nodes::{details, set_state};
 use super::orders;
-use super::picture::Picture;
 use super::text::named;
+use super::view::ClusterView;
 
 /// The maximum number of attempts to remove a dead node from the placements. The meta leader may change them concurrently.
 const ATTEMPTS: usize = 5;
@@ -47,45 +47,45 @@ async fn remove<H: ClusterControl>(
         Some("true") => true,
         Some(other) => return Err(AdminError::invalid(format!("`force` must be true or false, not '{other}'"))),
     };
-    let picture = Picture::of(control.cluster());
-    let gone = picture.row(node)?.state() == NodeState::Removed;
-    if !gone && !picture.is_empty(node) {
-        may_be_forced(&picture, node, force)?;
+    let view = ClusterView::of(control.cluster());
+    let gone = view.row(node)?.state() == NodeState::Removed;
+    if !gone && !view.is_empty(node) {
+        may_be_forced(&view, node, force)?;
         abandon(&control, node).await?;
     }
     set_state(&control, node, NodeState::Removed).await?;
-    Ok(answer::json(&ordered(&Picture::of(control.cluster()), node)))
+    Ok(answer::json(&details(&ClusterView::of(control.cluster()), node)))
 }
 
 /// Moves a dead node's replicas to other nodes, and removes it once it is empty. The client must repeat the request until then.
 async fn replace<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let node = orders::node(&id)?;
-    let picture = Picture::of(control.cluster());
-    let state = picture.row(node)?.state();
-    if state != NodeState::Removed && picture.is_alive(node) {
+    let view = ClusterView::of(control.cluster());
+    let state = view.row(node)?.state();
+    if state != NodeState::Removed && view.is_alive(node) {
         return Err(AdminError::conflict(format!(
             "{node} is alive, and only a dead node can be replaced; drain it, then remove it"
         )));
     }
-    let empty = state != NodeState::Removed && picture.is_empty(node);
+    let empty = state != NodeState::Removed && view.is_empty(node);
     match state {
         NodeState::Removed => {}
         _ if empty => set_state(&control, node, NodeState::Removed).await?,
         NodeState::Active => set_state(&control, node, NodeState::Draining).await?,
         NodeState::Draining => {}
     }
-    let picture = Picture::of(control.cluster());
+    let view = ClusterView::of(control.cluster());
     let done = empty || state == NodeState::Removed;
     let status = if done { StatusCode::OK } else { StatusCode::ACCEPTED };
-    Ok(answer::json_with(status, &ordered(&picture, node)))
+    Ok(answer::json_with(status, &details(&view, node)))
 }
 
 /// Checks that a node that still has replicas may be removed.
-fn may_be_forced(picture: &Picture, node: NodeId, force: bool) -> Result<(), AdminError> {
-    let left = picture.left_on(node);
-    if picture.is_alive(node) {
-        let text = if picture.state(node) == Some(NodeState::Draining) {
-            let why = picture.stuck(node).map_or_else(String::new, |why| format!(": {why}"));
+fn may_be_forced(view: &ClusterView, node: NodeId, force: bool) -> Result<(), AdminError> {
+    let left = view.left_on(node);
+    if view.is_alive(node) {
+        let text = if view.state(node) == Some(NodeState::Draining) {
+            let why = view.stuck(node).map_or_else(String::new, |why| format!(": {why}"));
             format!("{node} is not empty yet: {} left{why}", named(&left))
         } else {
             format!("{node} is alive and has {}; drain it first, and remove it when it is empty", named(&left))
@@ -99,7 +99,7 @@ fn may_be_forced(picture: &Picture, node: NodeId, force: bool) -> Result<(), Adm
             named(&left)
         )));
     }
-    let leaderless: Vec<_> = left.iter().copied().filter(|partition| picture.group(*partition).is_none()).collect();
+    let leaderless: Vec<_> = left.iter().copied().filter(|partition| view.group(*partition).is_none()).collect();
     if !leaderless.is_empty() {
         return Err(AdminError::conflict(format!(
             "{node} cannot be removed: {} without a leader. Data that only {node} holds would be lost; restart it, \
@@ -135,7 +135,7 @@ async fn abandon<H: ClusterControl>(control: &H, node: NodeId) -> Result<(), Adm
             let shows = |wanted: &abide_placement::Wanted| {
                 wanted.placements.get(partition).is_some_and(|row| row.version > version)
             };
-            match orders::carry_out(control, order, shows).await {
+            match orders::apply(control, order, shows).await {
                 Ok(()) => {}
                 // The placement changed concurrently.
                 Err(error) if error.status == StatusCode::CONFLICT => refused = Some(error),

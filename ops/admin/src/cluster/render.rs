@@ -6,66 +6,66 @@ use abide_api::{Members, Node, NodeState, Partition, PartitionSize, Replica, Tim
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
 use abide_model::table::{self, PlacementRow};
 
-use super::picture::Picture;
+use super::view::ClusterView;
 use abide_engine::cluster::wire::{ReplicaStatus, SavedStatus};
 
-pub(super) fn nodes(picture: &Picture) -> Vec<Node> {
-    picture.nodes().into_iter().map(|node| self::node(picture, node)).collect()
+pub(super) fn nodes(view: &ClusterView) -> Vec<Node> {
+    view.nodes().into_iter().map(|node| self::node(view, node)).collect()
 }
 
 /// Describes a node. Fields from the meta tables are absent until this node has those tables.
-pub(super) fn node(picture: &Picture, node: NodeId) -> Node {
-    let row = picture.wanted.nodes.get(&node);
+pub(super) fn node(view: &ClusterView, node: NodeId) -> Node {
+    let row = view.wanted.nodes.get(&node);
     let info = row.and_then(|row| row.info.as_ref());
     let text = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-    let alive = picture.is_alive(node);
-    let leads: Vec<_> = picture.led_by(node).map(|partition| partition.to_string()).collect();
+    let alive = view.is_alive(node);
+    let leads: Vec<_> = view.led_by(node).map(|partition| partition.to_string()).collect();
     Node {
         id: node.to_string(),
         address: info.and_then(|info| text(&info.address)),
         ingress: info.and_then(|info| text(&info.ingress)),
         admin: info.and_then(|info| text(&info.admin)),
         zone: info.and_then(|info| text(&info.zone)),
-        state: picture.state(node).map(|state| match state {
+        state: view.state(node).map(|state| match state {
             table::NodeState::Active => NodeState::Active,
             table::NodeState::Draining => NodeState::Draining,
             table::NodeState::Removed => NodeState::Removed,
         }),
         alive,
-        silent_ms: if alive { None } else { picture.silent(node).map(Millis::of) },
-        stopping: picture.is_stopping(node),
-        slow_disk_ms: picture.disk_delay_ms(node),
-        clock_off_ms: picture.clock_off_ms(node),
-        logs_ahead_ms: picture.logs_ahead_ms(node),
+        silent_ms: if alive { None } else { view.silent(node).map(Millis::of) },
+        stopping: view.is_stopping(node),
+        slow_disk_ms: view.disk_delay_ms(node),
+        clock_off_ms: view.clock_off_ms(node),
+        logs_ahead_ms: view.logs_ahead_ms(node),
         build: info.and_then(|info| text(&info.build)),
         features: info.map(|info| info.features),
-        boot: picture.told.get(&node).map(|told| told.status.boot),
+        boot: view.reports.get(&node).map(|reported| reported.status.boot),
         joined_at: row.map(|row| Time(Millis(row.joined_at))),
         leaders: leads.len(),
         leads,
-        replicas: picture.on(node).count(),
-        empty: picture.is_empty(node),
+        replicas: view.on(node).count(),
+        empty: view.is_empty(node),
     }
 }
 
-pub(super) fn partitions(picture: &Picture) -> Vec<Partition> {
-    picture.partitions().into_iter().map(|partition| self::partition(picture, partition)).collect()
+pub(super) fn partitions(view: &ClusterView) -> Vec<Partition> {
+    view.partitions().into_iter().map(|partition| self::partition(view, partition)).collect()
 }
 
-pub(super) fn partition(picture: &Picture, partition: PartitionId) -> Partition {
-    let group = picture.group(partition);
-    let row = picture.wanted.placements.get(&partition);
-    let leader = picture.leader_status(partition);
+pub(super) fn partition(view: &ClusterView, partition: PartitionId) -> Partition {
+    let group = view.group(partition);
+    let row = view.wanted.placements.get(&partition);
+    let leader = view.leader_status(partition);
     let members = leader.and_then(|leader| leader.members.as_ref());
     let names = |numbers: Option<&Vec<u64>>| -> Vec<String> {
         numbers.into_iter().flatten().map(|number| ReplicaId::from_u64(*number).to_string()).collect()
     };
-    let saved = last_snapshot(picture, partition);
+    let saved = last_snapshot(view, partition);
     Partition {
         id: partition.to_string(),
         leader: group.and_then(|group| group.leader).map(|leader| leader.node.to_string()),
         leads_for_ms: group.map(|group| group.leader_since_ms),
-        term: term(picture, partition),
+        term: term(view, partition),
         pinned: row.and_then(PlacementRow::pinned_node).map(|node| node.to_string()),
         members: Members {
             voters: names(members.map(|members| &members.voters)),
@@ -73,7 +73,7 @@ pub(super) fn partition(picture: &Picture, partition: PartitionId) -> Partition 
             outgoing: names(members.map(|members| &members.voters_outgoing)),
         },
         wanted: row.map(|row| row.wanted().map(|replica| replica.to_string()).collect()),
-        replicas: replicas(picture, partition),
+        replicas: replicas(view, partition),
         size: PartitionSize {
             log_entries: leader.map(|leader| (leader.last + 1).saturating_sub(leader.first)),
             snapshot_bytes: saved.map(|saved| saved.bytes),
@@ -83,27 +83,27 @@ pub(super) fn partition(picture: &Picture, partition: PartitionId) -> Partition 
 }
 
 /// Returns the newest stored snapshot that any node reports.
-pub(super) fn last_snapshot(picture: &Picture, partition: PartitionId) -> Option<SavedStatus> {
-    let told = picture.told.values().flat_map(|told| &told.status.replicas);
-    let told = told.filter(|replica| replica.partition == partition.0).filter_map(|replica| replica.saved);
-    told.max_by_key(|saved| saved.created_at)
+pub(super) fn last_snapshot(view: &ClusterView, partition: PartitionId) -> Option<SavedStatus> {
+    let reported = view.reports.values().flat_map(|reported| &reported.status.replicas);
+    let reported = reported.filter(|replica| replica.partition == partition.0).filter_map(|replica| replica.saved);
+    reported.max_by_key(|saved| saved.created_at)
 }
 
 /// Returns the highest term that any replica reports.
-fn term(picture: &Picture, partition: PartitionId) -> Option<u64> {
-    let told = picture.told.values().flat_map(|told| &told.status.replicas);
-    told.filter(|replica| replica.partition == partition.0).map(|replica| replica.term).max()
+fn term(view: &ClusterView, partition: PartitionId) -> Option<u64> {
+    let reported = view.reports.values().flat_map(|reported| &reported.status.replicas);
+    reported.filter(|replica| replica.partition == partition.0).map(|replica| replica.term).max()
 }
 
-fn replicas(picture: &Picture, partition: PartitionId) -> Vec<Replica> {
-    let all: BTreeSet<ReplicaId> = picture.replicas(partition);
-    let told = |replica: &ReplicaId| picture.status(partition, *replica);
-    let leader = picture.leader_status(partition);
+fn replicas(view: &ClusterView, partition: PartitionId) -> Vec<Replica> {
+    let all: BTreeSet<ReplicaId> = view.replicas(partition);
+    let reported = |replica: &ReplicaId| view.status(partition, *replica);
+    let leader = view.leader_status(partition);
     // Without a leader, measure the lag against the highest commit index.
-    let furthest = all.iter().filter_map(told).map(|status| status.committed).max();
+    let furthest = all.iter().filter_map(reported).map(|status| status.committed).max();
     let committed = leader.map(|leader| leader.committed).or(furthest);
     let replica = |replica: &ReplicaId| {
-        let status = told(replica);
+        let status = reported(replica);
         let number = |of: fn(&ReplicaStatus) -> u64| status.map(of);
         let sending = leader.and_then(|leader| leader.progress.iter().find(|of| of.replica == replica.to_u64()));
         Replica {
@@ -117,7 +117,7 @@ fn replicas(picture: &Picture, partition: PartitionId) -> Vec<Replica> {
             applied: number(|status| status.applied),
             durable: number(|status| status.durable),
             lag: lag(committed, status),
-            alive: picture.is_alive(replica.node),
+            alive: view.is_alive(replica.node),
             snapshot_in_progress: sending.is_some_and(|of| of.snapshot),
         }
     };

@@ -70,7 +70,7 @@ async fn change<H: ClusterControl>(
 ) -> Result<Response, AdminError> {
     let order = SetSetting { name: setting.name.to_owned(), value: value.clone() };
     let shows = |wanted: &Wanted| wanted.settings.get(setting.name) == value.as_ref();
-    orders::carry_out(control, MetaAction::SetSetting(order), shows).await?;
+    orders::apply(control, MetaAction::SetSetting(order), shows).await?;
     Ok(answer::json(&describe(setting, &control.cluster().wanted())))
 }
 

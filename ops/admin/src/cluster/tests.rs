@@ -2,7 +2,7 @@
 
 mod backups;
 mod changes;
-mod looks;
+mod views;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -29,15 +29,15 @@ use abide_engine::cluster::wire::{FollowerStatus, HashPoint, NodeStatus, Replica
 
 /// A fake node. Orders change its tables as the machine would, as far as these tests need.
 #[derive(Clone)]
-struct Fake {
+struct FakeNode {
     cluster: Cluster,
     orders: Arc<Mutex<Vec<MetaAction>>>,
-    wishes: Arc<Mutex<Vec<(NodeId, GroupChange)>>>,
+    group_changes: Arc<Mutex<Vec<(NodeId, GroupChange)>>>,
     /// The failure to return for the next order.
     refusal: Arc<Mutex<Option<Failure>>>,
 }
 
-impl ClusterControl for Fake {
+impl ClusterControl for FakeNode {
     fn cluster(&self) -> &Cluster {
         &self.cluster
     }
@@ -77,13 +77,13 @@ impl ClusterControl for Fake {
     }
 
     /// Applies the change immediately and reports it.
-    fn wish(&self, leader: NodeId, wish: GroupChange) {
-        let (partition, to) = (PartitionId(wish.partition), wish.transfer_to);
-        self.wishes.lock().unwrap().push((leader, wish));
+    fn change_group(&self, leader: NodeId, change: GroupChange) {
+        let (partition, to) = (PartitionId(change.partition), change.transfer_to);
+        self.group_changes.lock().unwrap().push((leader, change));
         let statuses = self.cluster.statuses();
         let term = statuses[&leader].status.replicas.iter().find(|of| of.partition == partition.0).unwrap().term + 1;
-        for (node, told) in statuses {
-            let mut status = NodeStatus::clone(&told.status);
+        for (node, reported) in statuses {
+            let mut status = NodeStatus::clone(&reported.status);
             for replica in status.replicas.iter_mut().filter(|of| of.partition == partition.0) {
                 *replica = replica_status(partition.0, replica.replica, to, term);
             }
@@ -128,7 +128,7 @@ fn node_row(node: u32) -> NodeRow {
 }
 
 /// Returns three nodes that each lead one partition. The first also leads meta.
-fn three() -> Fake {
+fn three() -> FakeNode {
     let cluster = Cluster::new(NodeId(1));
     let partitions = || (0..3).map(PartitionId).chain([PartitionId::META]);
     let placement = PlacementRow { replicas: vec![1, 2, 3], version: 1, ..PlacementRow::default() };
@@ -144,11 +144,11 @@ fn three() -> Fake {
         let replicas = partitions().map(|of| replica_status(of.0, u64::from(node), leader(of.0), 5)).collect();
         cluster.told(NodeId(node), NodeStatus { boot: 9, replicas, ..NodeStatus::default() });
     }
-    Fake { cluster, orders: Arc::default(), wishes: Arc::default(), refusal: Arc::default() }
+    FakeNode { cluster, orders: Arc::default(), group_changes: Arc::default(), refusal: Arc::default() }
 }
 
-impl Fake {
-    async fn ask(&self, method: Method, path: &str, body: &str) -> (u16, Value) {
+impl FakeNode {
+    async fn send(&self, method: Method, path: &str, body: &str) -> (u16, Value) {
         let request = Request::builder().method(method).uri(path).body(Body::from(body.to_owned())).unwrap();
         let response = router(self.clone()).oneshot(request).await.unwrap();
         let status = response.status().as_u16();
@@ -157,17 +157,17 @@ impl Fake {
     }
 
     async fn get(&self, path: &str) -> Value {
-        let (status, body) = self.ask(Method::GET, path, "").await;
+        let (status, body) = self.send(Method::GET, path, "").await;
         assert_eq!(status, 200, "{path}: {body}");
         body
     }
 
     async fn post(&self, path: &str) -> (u16, Value) {
-        self.ask(Method::POST, path, "").await
+        self.send(Method::POST, path, "").await
     }
 
     /// Changes a node's report.
-    fn tell(&self, node: u32, change: impl Fn(&mut NodeStatus)) {
+    fn report(&self, node: u32, change: impl Fn(&mut NodeStatus)) {
         let mut status = NodeStatus::clone(&self.cluster.statuses()[&NodeId(node)].status);
         change(&mut status);
         self.cluster.told(NodeId(node), status);
@@ -184,10 +184,10 @@ impl Fake {
     fn die(&self, node: u32) {
         self.cluster.silent(NodeId(node));
         for other in (1..=3).filter(|other| *other != node) {
-            let heir = u64::from(if node == 1 { 2_u32 } else { 1 });
-            self.tell(other, |status| {
+            let successor = u64::from(if node == 1 { 2_u32 } else { 1 });
+            self.report(other, |status| {
                 for replica in status.replicas.iter_mut().filter(|of| of.partition % 3 + 1 == node) {
-                    *replica = replica_status(replica.partition, replica.replica, heir, 6);
+                    *replica = replica_status(replica.partition, replica.replica, successor, 6);
                 }
             });
         }

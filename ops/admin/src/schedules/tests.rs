@@ -150,8 +150,8 @@ async fn invalid_schedule_error_names_the_cause() {
             body[field] = value.clone();
         }
         let (status, answer) = api.send_json(Method::PUT, "/schedules/s", body).await;
-        let told = answer["message"].as_str().unwrap_or_default();
-        assert!(status == 400 && told.contains(message), "{status} {told}, expected {message}");
+        let response = answer["message"].as_str().unwrap_or_default();
+        assert!(status == 400 && response.contains(message), "{status} {response}, expected {message}");
         assert_eq!(answer["abide_code"], "AB0400");
     }
     for (method, path, status) in [

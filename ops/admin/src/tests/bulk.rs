@@ -106,9 +106,10 @@ async fn waiting_flows_are_found_signalled_and_killed() {
     assert_eq!((&details["status"], &details["outcome"]["value"]), (&json!("completed"), &json!("\"now\"")));
 
     let path = "/internal/invocations_batch_operations/kill";
-    let tried = json!({ "filter": "handler=wait status=running,suspended", "limit": 4, "dry_run": true }).to_string();
-    let (_, tried) = api.send(Method::POST, path, &tried).await;
-    assert_eq!((&tried["matched"], &tried["more"]), (&json!(9), &json!(true)));
+    let dry_run_result =
+        json!({ "filter": "handler=wait status=running,suspended", "limit": 4, "dry_run": true }).to_string();
+    let (_, dry_run_result) = api.send(Method::POST, path, &dry_run_result).await;
+    assert_eq!((&dry_run_result["matched"], &dry_run_result["more"]), (&json!(9), &json!(true)));
     let kill = json!({ "filter": "handler=wait status=running,suspended" }).to_string();
     let (_, killed) = api.send(Method::POST, path, &kill).await;
     assert_eq!((killed["succeeded"].as_array().unwrap().len(), &killed["failed"]), (9, &json!([])));

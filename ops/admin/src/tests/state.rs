@@ -84,9 +84,9 @@ async fn malformed_edits_are_refused() {
         (Method::PATCH, "/services/Desk/state/a", "{\"clear\":[\"a\"],\"version\":\"4\"}", 400),
         (Method::DELETE, "/services/Desk/state/a?version=x.y", "", 400),
     ] {
-        let (answered, told) = api.send(method, path, body).await;
-        assert_eq!(answered, status, "{told}");
-        assert!(told["message"].is_string());
+        let (answered, response) = api.send(method, path, body).await;
+        assert_eq!(answered, status, "{response}");
+        assert!(response["message"].is_string());
     }
     assert_eq!(api.get("/services/Desk/keys").await, json!({ "keys": [] }));
 }

@@ -13,7 +13,7 @@ use crate::output::Output;
 use crate::text::{Style, Tone, clean};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum CertsCommand {
     /// Create node certificates, and a certificate authority if the folder has none.
     Create(Create),
 }
@@ -40,7 +40,7 @@ pub(crate) struct Create {
 
 /// The result of `certs create`.
 #[derive(Serialize)]
-struct Made {
+struct CreatedCerts {
     authority: Authority,
     nodes: Vec<Certificate>,
 }
@@ -73,24 +73,24 @@ fn node(text: &str) -> Result<u32, String> {
 ///
 /// # Errors
 /// Fails if a file already exists or cannot be written.
-pub(super) fn run(output: &Output, command: &Command) -> Result<(), CliError> {
-    let Command::Create(order) = command;
+pub(super) fn run(output: &Output, command: &CertsCommand) -> Result<(), CliError> {
+    let CertsCommand::Create(order) = command;
     let made = create(order)?;
     output.result(&made, |style| render(&made, style))
 }
 
-fn create(order: &Create) -> Result<Made, CliError> {
+fn create(order: &Create) -> Result<CreatedCerts, CliError> {
     let authority = order.dir.join("ca.pem");
     // Reuse an existing authority, because a new one would invalidate all earlier certificates.
     let created = !authority.exists();
     if created {
-        create_ca(&order.dir, Options::for_ca()).map_err(told)?;
+        create_ca(&order.dir, Options::for_ca()).map_err(cli_error)?;
     }
     let default = Options::for_node();
     let options = Options { validity: order.valid_for.unwrap_or(default.validity), force: order.force };
     let one = |node: Option<u32>| {
         let dir = order.dir.join(node.map_or_else(|| "node".to_owned(), |node| format!("n{node}")));
-        let files = create_node(&dir, &order.dir, node, &order.hosts, options).map_err(told)?;
+        let files = create_node(&dir, &order.dir, node, &order.hosts, options).map_err(cli_error)?;
         Ok::<_, CliError>(certificate(node, &dir, &files))
     };
     let nodes = if order.nodes.is_empty() {
@@ -99,10 +99,10 @@ fn create(order: &Create) -> Result<Made, CliError> {
         order.nodes.iter().map(|node| one(Some(*node))).collect::<Result<_, _>>()?
     };
     let key = order.dir.join("ca-key.pem");
-    Ok(Made { authority: Authority { certificate: text(&authority), key: text(&key), created }, nodes })
+    Ok(CreatedCerts { authority: Authority { certificate: text(&authority), key: text(&key), created }, nodes })
 }
 
-fn told(error: PeerError) -> CliError {
+fn cli_error(error: PeerError) -> CliError {
     let code = error.code();
     match error {
         PeerError::Exists { path } => CliError::Local(format!(
@@ -127,7 +127,7 @@ fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
-fn render(made: &Made, style: &Style) -> String {
+fn render(made: &CreatedCerts, style: &Style) -> String {
     let Authority { certificate, key, created } = &made.authority;
     let (certificate, key) = (clean(certificate), clean(key));
     let mut out = if *created {

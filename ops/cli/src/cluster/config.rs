@@ -5,13 +5,13 @@ use clap::Subcommand;
 use ureq::http::Method;
 
 use crate::api::Path;
-use crate::context::Context;
+use crate::context::CliContext;
 use crate::error::CliError;
-use crate::table::{self, Column, Field};
+use crate::table::{self, Column, TableCell};
 use crate::text::{Style, Tone, clean};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum ConfigCommand {
     /// Show all settings, or one.
     Get {
         /// The name of the setting.
@@ -31,23 +31,24 @@ pub(crate) enum Command {
     },
 }
 
-pub(super) fn run(context: &Context, command: Command) -> Result<(), CliError> {
+pub(super) fn run(context: &CliContext, command: ConfigCommand) -> Result<(), CliError> {
     let path = |name: &str| Path::of(["cluster", "settings", name]);
     match command {
-        Command::Get { name: None } => {
+        ConfigCommand::Get { name: None } => {
             let all = context.admin.get::<Settings>(&Path::of(["cluster", "settings"]))?;
             context.output.result(&all, |style| list(&all.settings, style))
         }
-        Command::Get { name: Some(name) } => {
+        ConfigCommand::Get { name: Some(name) } => {
             let setting = context.admin.get::<Setting>(&path(&name))?;
             context.output.result(&setting, |style| list(std::slice::from_ref(&setting), style))
         }
-        Command::Set { name, value } => {
-            let setting = context.admin.ask_with(&Method::PUT, &path(&name), &SettingBody { value: value.into() })?;
+        ConfigCommand::Set { name, value } => {
+            let setting =
+                context.admin.request_with(&Method::PUT, &path(&name), &SettingBody { value: value.into() })?;
             context.output.result(&setting, |_| holds(&setting))
         }
-        Command::Unset { name } => {
-            let setting = context.admin.ask(&Method::DELETE, &path(&name))?;
+        ConfigCommand::Unset { name } => {
+            let setting = context.admin.request(&Method::DELETE, &path(&name))?;
             context.output.result(&setting, |_| holds(&setting))
         }
     }
@@ -69,12 +70,12 @@ const COLUMNS: &[Column] = &[
 ];
 
 fn list(settings: &[Setting], style: &Style) -> String {
-    let row = |setting: &Setting| -> Vec<Field> {
+    let row = |setting: &Setting| -> Vec<TableCell> {
         let value = setting.value.as_deref().unwrap_or("set per node");
         let tone = if setting.set { Tone::Strong } else { Tone::Faint };
         vec![
             clean(&setting.name).into(),
-            Field::toned(clean(value), tone),
+            TableCell::toned(clean(value), tone),
             setting.default.as_deref().map(clean).into(),
             clean(&setting.expected).into(),
             clean(&setting.what).into(),

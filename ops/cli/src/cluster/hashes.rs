@@ -6,13 +6,13 @@ use ureq::http::Method;
 
 use super::names;
 use crate::api::Path;
-use crate::context::Context;
+use crate::context::CliContext;
 use crate::error::{CliError, Exit};
-use crate::table::{self, Column, Field};
+use crate::table::{self, Column, TableCell};
 use crate::text::{Style, Tone, clean};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum HashCommand {
     /// Compare the replicas. Exits with 1 if some differ, and with 4 if none could be compared.
     Check,
 }
@@ -21,8 +21,8 @@ pub(crate) enum Command {
 ///
 /// # Errors
 /// Returns [`CliError::Shown`] to set the exit code, or the server's error.
-pub(super) fn check(context: &Context) -> Result<(), CliError> {
-    let answer = context.admin.ask::<Hashes>(&Method::POST, &Path::of(["cluster", "hashes", "check"]))?;
+pub(super) fn check(context: &CliContext) -> Result<(), CliError> {
+    let answer = context.admin.request::<Hashes>(&Method::POST, &Path::of(["cluster", "hashes", "check"]))?;
     context.output.result(&answer, |style| render(&answer, style))?;
     verdict(&answer)
 }
@@ -57,11 +57,11 @@ const COLUMNS: &[Column] = &[
 ];
 
 fn render(answer: &Hashes, style: &Style) -> String {
-    let rows: Vec<Vec<Field>> = answer.partitions.iter().map(row).collect();
+    let rows: Vec<Vec<TableCell>> = answer.partitions.iter().map(row).collect();
     table::render(COLUMNS, &rows, style)
 }
 
-fn row(of: &PartitionHashes) -> Vec<Field> {
+fn row(of: &PartitionHashes) -> Vec<TableCell> {
     let (word, tone) = match of.verdict {
         Verdict::Equal => ("equal", Tone::Good),
         Verdict::Different => ("different", Tone::Bad),
@@ -70,8 +70,8 @@ fn row(of: &PartitionHashes) -> Vec<Field> {
     };
     vec![
         clean(&of.partition).into(),
-        Field::toned(word, tone),
-        Field::number(of.index),
+        TableCell::toned(word, tone),
+        TableCell::number(of.index),
         names(&of.compared).into(),
         names(&of.different).into(),
         names(&of.waiting).into(),

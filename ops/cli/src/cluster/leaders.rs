@@ -5,12 +5,12 @@ use clap::Subcommand;
 use ureq::http::Method;
 
 use crate::api::Path;
-use crate::context::Context;
+use crate::context::CliContext;
 use crate::error::CliError;
 use crate::text::{Style, Tone, clean};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum LeaderCommand {
     /// Transfer leadership to another node. Balancing may move it again.
     Transfer {
         /// The partition, such as p0.
@@ -34,24 +34,24 @@ pub(crate) enum Command {
     },
 }
 
-pub(super) fn run(context: &Context, command: &Command) -> Result<(), CliError> {
+pub(super) fn run(context: &CliContext, command: &LeaderCommand) -> Result<(), CliError> {
     let path = |partition: &str, what: &str| Path::of(["cluster", "partitions", partition, what]);
     let to = |node: &String| NodeBody { node: node.clone() };
     match command {
-        Command::Transfer { partition, node } => {
-            let moved = context.admin.ask_with(&Method::POST, &path(partition, "leader"), &to(node))?;
+        LeaderCommand::Transfer { partition, node } => {
+            let moved = context.admin.request_with(&Method::POST, &path(partition, "leader"), &to(node))?;
             context.output.result(&moved, |style| transferred(&moved, style))
         }
-        Command::Balance => {
-            let answer = context.admin.ask(&Method::POST, &Path::of(["cluster", "leaders", "balance"]))?;
+        LeaderCommand::Balance => {
+            let answer = context.admin.request(&Method::POST, &Path::of(["cluster", "leaders", "balance"]))?;
             context.output.result(&answer, |_| balanced(&answer))
         }
-        Command::Pin { partition, node } => {
-            let answer = context.admin.ask_with(&Method::PUT, &path(partition, "pin"), &to(node))?;
+        LeaderCommand::Pin { partition, node } => {
+            let answer = context.admin.request_with(&Method::PUT, &path(partition, "pin"), &to(node))?;
             context.output.result(&answer, |style| pinned(&answer, node, style))
         }
-        Command::Unpin { partition } => {
-            let answer = context.admin.ask::<Partition>(&Method::DELETE, &path(partition, "pin"))?;
+        LeaderCommand::Unpin { partition } => {
+            let answer = context.admin.request::<Partition>(&Method::DELETE, &path(partition, "pin"))?;
             context.output.result(&answer, |_| format!("{partition} may be led by any node\n"))
         }
     }

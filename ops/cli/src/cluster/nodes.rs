@@ -7,23 +7,23 @@ use clap::{Args, Subcommand};
 use ureq::http::Method;
 
 use super::names;
-use crate::api::{Path, Told};
-use crate::context::Context;
+use crate::api::{Parsed, Path};
+use crate::context::CliContext;
 use crate::error::CliError;
-use crate::table::{self, Column, Field};
+use crate::table::{self, Column, TableCell};
 use crate::text::{Style, Tone, clean, count};
 
 /// The polling interval while a node drains.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum NodesCommand {
     /// Move a node's leaders and replicas to other nodes. The node keeps serving requests.
     Drain {
         /// The node, such as n2.
         node: String,
         #[command(flatten)]
-        until: Until,
+        until: WaitArgs,
     },
     /// Stop draining a node and use it again.
     Activate {
@@ -43,13 +43,13 @@ pub(crate) enum Command {
         /// The node, such as n2.
         node: String,
         #[command(flatten)]
-        until: Until,
+        until: WaitArgs,
     },
 }
 
 /// The options for waiting until an operation completes.
 #[derive(Args)]
-pub(crate) struct Until {
+pub(crate) struct WaitArgs {
     /// Wait until the operation completes.
     #[arg(long)]
     wait: bool,
@@ -62,21 +62,21 @@ pub(crate) struct Until {
 ///
 /// # Errors
 /// Returns the server's error, or [`CliError::NotYet`] if the wait times out.
-pub(super) fn run(context: &Context, command: Command) -> Result<(), CliError> {
+pub(super) fn run(context: &CliContext, command: NodesCommand) -> Result<(), CliError> {
     match command {
-        Command::Drain { node, until } => {
+        NodesCommand::Drain { node, until } => {
             let mut answer = order(context, &path(&node, "drain"))?;
             if until.wait {
-                let look = || context.admin.get(&Path::of(["cluster", "nodes", &node]));
-                answer = wait(context, &until, answer, is_empty, look)?;
+                let poll = || context.admin.get(&Path::of(["cluster", "nodes", &node]));
+                answer = wait(context, &until, answer, is_empty, poll)?;
             }
             context.output.result(&answer, |style| drained(&answer, style))
         }
-        Command::Activate { node } => {
+        NodesCommand::Activate { node } => {
             let answer = order(context, &path(&node, "activate"))?;
             context.output.result(&answer, |_| format!("{node} is active\n"))
         }
-        Command::Remove { node, force } => {
+        NodesCommand::Remove { node, force } => {
             let what = if force { " and abandon its replicas" } else { "" };
             context
                 .output
@@ -84,7 +84,7 @@ pub(super) fn run(context: &Context, command: Command) -> Result<(), CliError> {
             let answer = order(context, &path(&node, "remove").with("force", force.then_some("true")))?;
             context.output.result(&answer, |_| format!("{node} is removed\n"))
         }
-        Command::Replace { node, until } => {
+        NodesCommand::Replace { node, until } => {
             let question = format!("Rebuild the replicas of {node} on other nodes and remove it permanently?");
             context.output.confirm(&format!("{question} Its data folder cannot be used again."))?;
             let replace = || order(context, &path(&node, "replace"));
@@ -101,8 +101,8 @@ fn path(node: &str, verb: &str) -> Path {
     Path::of(["cluster", "nodes", node, verb])
 }
 
-fn order(context: &Context, path: &Path) -> Result<Told<NodeDetails>, CliError> {
-    context.admin.ask(&Method::POST, path)
+fn order(context: &CliContext, path: &Path) -> Result<Parsed<NodeDetails>, CliError> {
+    context.admin.request(&Method::POST, path)
 }
 
 fn is_removed(node: &Node) -> bool {
@@ -115,23 +115,23 @@ fn is_empty(node: &Node) -> bool {
 
 /// Polls until an order completes, and prints the progress.
 fn wait(
-    context: &Context,
-    until: &Until,
-    mut told: Told<NodeDetails>,
+    context: &CliContext,
+    until: &WaitArgs,
+    mut details: Parsed<NodeDetails>,
     done: fn(&Node) -> bool,
-    look: impl Fn() -> Result<Told<NodeDetails>, CliError>,
-) -> Result<Told<NodeDetails>, CliError> {
+    poll: impl Fn() -> Result<Parsed<NodeDetails>, CliError>,
+) -> Result<Parsed<NodeDetails>, CliError> {
     let begun = Instant::now();
     let mut last = String::new();
     loop {
-        if done(&told.node) {
-            return Ok(told);
+        if done(&details.node) {
+            return Ok(details);
         }
-        if told.node.state == Some(NodeState::Active) {
-            let text = format!("{} is active again: the drain was cancelled", clean(&told.node.id));
+        if details.node.state == Some(NodeState::Active) {
+            let text = format!("{} is active again: the drain was cancelled", clean(&details.node.id));
             return Err(CliError::NotYet(text));
         }
-        let progress = left(&told);
+        let progress = left(&details);
         if progress != last {
             context.output.note(&progress);
             last = progress;
@@ -139,9 +139,9 @@ fn wait(
         if until.timeout.is_some_and(|timeout| begun.elapsed() >= timeout) {
             return Err(CliError::NotYet(format!("timed out, but the operation continues: {last}")));
         }
-        std::thread::sleep(LOOK_EVERY);
-        told = match look() {
-            Ok(told) => told,
+        std::thread::sleep(POLL_INTERVAL);
+        details = match poll() {
+            Ok(details) => details,
             // Nodes may be briefly unavailable during the handover.
             Err(CliError::Unreachable { .. } | CliError::Answered { status: 503 | 504, .. })
                 if until.timeout.is_none_or(|timeout| begun.elapsed() < timeout) =>
@@ -202,18 +202,18 @@ pub(super) fn list(nodes: &[Node], style: &Style) -> String {
     table::render(COLUMNS, &rows, style)
 }
 
-fn row(node: &Node, style: &Style) -> Vec<Field> {
+fn row(node: &Node, style: &Style) -> Vec<TableCell> {
     let state = node.state.unwrap_or(NodeState::Unknown);
     let tone = match state {
         NodeState::Active => Tone::Good,
         NodeState::Removed => Tone::Faint,
         NodeState::Draining | NodeState::Unknown => Tone::Warning,
     };
-    let number = |number: usize| Field::number(Some(number).filter(|_| !is_removed(node)));
-    let text = |text: &Option<String>| Field::from(text.as_deref().map(clean));
+    let number = |number: usize| TableCell::number(Some(number).filter(|_| !is_removed(node)));
+    let text = |text: &Option<String>| TableCell::from(text.as_deref().map(clean));
     vec![
         clean(&node.id).into(),
-        Field::toned(state.word(), tone),
+        TableCell::toned(state.word(), tone),
         alive(node),
         number(node.leaders),
         number(node.replicas),
@@ -227,14 +227,14 @@ fn row(node: &Node, style: &Style) -> Vec<Field> {
     ]
 }
 
-fn alive(node: &Node) -> Field {
+fn alive(node: &Node) -> TableCell {
     match node.silent_ms {
         // A removed node's liveness is irrelevant.
-        _ if is_removed(node) => Field::default(),
-        _ if node.alive && node.stopping => Field::toned("stopping", Tone::Warning),
-        _ if node.alive && node.slow_disk_ms.is_some() => Field::toned("slow disk", Tone::Warning),
-        _ if node.alive => Field::toned("yes", Tone::Good),
-        Some(ms) => Field::toned(format!("no, for {}", span(Duration::from_millis(ms))), Tone::Bad),
-        None => Field::toned("no", Tone::Bad),
+        _ if is_removed(node) => TableCell::default(),
+        _ if node.alive && node.stopping => TableCell::toned("stopping", Tone::Warning),
+        _ if node.alive && node.slow_disk_ms.is_some() => TableCell::toned("slow disk", Tone::Warning),
+        _ if node.alive => TableCell::toned("yes", Tone::Good),
+        Some(ms) => TableCell::toned(format!("no, for {}", span(Duration::from_millis(ms))), Tone::Bad),
+        None => TableCell::toned("no", Tone::Bad),
     }
 }

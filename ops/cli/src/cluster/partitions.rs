@@ -6,10 +6,10 @@ use abide_api::{Partition, Replica, span};
 use serde::{Deserialize, Serialize};
 
 use super::names;
-use crate::api::{Path, Told};
-use crate::context::Context;
+use crate::api::{Parsed, Path};
+use crate::context::CliContext;
 use crate::error::CliError;
-use crate::table::{self, Column, Field};
+use crate::table::{self, Column, TableCell};
 use crate::text::{Style, Tone, clean, size};
 
 /// The number of committed entries that a replica may lack before it is shown as lagging.
@@ -17,25 +17,25 @@ const LAG_SHOWN: u64 = 1_000;
 
 /// The selected partitions, with all fields that the node reported.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Chosen {
-    partitions: Vec<Told<Partition>>,
+pub(super) struct SelectedPartitions {
+    partitions: Vec<Parsed<Partition>>,
 }
 
 /// Fetches the partitions in `ids`, in that order.
 ///
 /// # Errors
 /// Returns the server's error, or 404 for an unknown partition.
-pub(super) fn chosen(context: &Context, ids: &[String]) -> Result<Chosen, CliError> {
-    let all = context.admin.get::<Chosen>(&Path::of(["cluster", "partitions"]))?;
+pub(super) fn chosen(context: &CliContext, ids: &[String]) -> Result<SelectedPartitions, CliError> {
+    let all = context.admin.get::<SelectedPartitions>(&Path::of(["cluster", "partitions"]))?;
     let find = |id: &String| {
         let found = all.partitions.iter().find(|partition| partition.id == *id);
         let message = format!("there is no partition `{id}`; they are named p0, p1 and so on, and meta");
         found.cloned().ok_or(CliError::Answered { status: 404, message, code: None })
     };
-    Ok(Chosen { partitions: ids.iter().map(find).collect::<Result<_, _>>()? })
+    Ok(SelectedPartitions { partitions: ids.iter().map(find).collect::<Result<_, _>>()? })
 }
 
-impl Chosen {
+impl SelectedPartitions {
     /// Renders each partition with a table of its replicas.
     pub(super) fn describe(&self, style: &Style) -> String {
         self.partitions.iter().map(|partition| describe(partition, style)).collect::<Vec<_>>().join("\n")
@@ -68,13 +68,13 @@ pub(super) fn list(partitions: &[Partition], style: &Style) -> String {
     table::render(COLUMNS, &rows, style)
 }
 
-fn row(partition: &Partition, style: &Style) -> Vec<Field> {
+fn row(partition: &Partition, style: &Style) -> Vec<TableCell> {
     let leader = partition.leader.as_ref();
     let leading = leader.and_then(|leader| partition.replicas.iter().find(|replica| replica.node == *leader));
-    let of_leader = |number: fn(&Replica) -> Option<u64>| Field::number(leading.and_then(number));
+    let of_leader = |number: fn(&Replica) -> Option<u64>| TableCell::number(leading.and_then(number));
     vec![
         clean(&partition.id).into(),
-        leader.map_or_else(|| Field::toned("none", Tone::Bad), |leader| clean(leader).into()),
+        leader.map_or_else(|| TableCell::toned("none", Tone::Bad), |leader| clean(leader).into()),
         names(&partition.members.voters).into(),
         others(partition).into(),
         partition.pinned.as_deref().map(clean).into(),
@@ -83,8 +83,8 @@ fn row(partition: &Partition, style: &Style) -> Vec<Field> {
         of_leader(|replica| replica.applied),
         of_leader(|replica| replica.durable),
         of_leader(|replica| replica.first),
-        Field::number(partition.term),
-        Field::number(partition.size.log_entries),
+        TableCell::number(partition.term),
+        TableCell::number(partition.size.log_entries),
         partition.size.snapshot_bytes.map(size).into(),
         leads_for(partition).into(),
         partition.last_snapshot.map(|at| style.time(at)).into(),
@@ -108,12 +108,12 @@ fn others(partition: &Partition) -> String {
 }
 
 /// Returns the largest lag among the live replicas.
-fn worst(replicas: &[Replica]) -> Field {
+fn worst(replicas: &[Replica]) -> TableCell {
     let lags = replicas.iter().filter(|replica| replica.alive);
     let lags = lags.filter_map(|replica| Some((replica.lag?, &replica.replica)));
-    let Some((lag, replica)) = lags.max() else { return Field::default() };
+    let Some((lag, replica)) = lags.max() else { return TableCell::default() };
     if lag > LAG_SHOWN {
-        Field::toned(clean(&format!("{lag} ({replica})")), Tone::Warning)
+        TableCell::toned(clean(&format!("{lag} ({replica})")), Tone::Warning)
     } else {
         lag.to_string().into()
     }
@@ -159,7 +159,7 @@ fn describe(partition: &Partition, style: &Style) -> String {
     out
 }
 
-fn replica_row(partition: &Partition, replica: &Replica) -> Vec<Field> {
+fn replica_row(partition: &Partition, replica: &Replica) -> Vec<TableCell> {
     let members = &partition.members;
     let role = match &replica.replica {
         name if members.voters.contains(name) && replica.leads => "leader",
@@ -168,19 +168,19 @@ fn replica_row(partition: &Partition, replica: &Replica) -> Vec<Field> {
         name if members.outgoing.contains(name) => "leaving",
         _ => "nonmember",
     };
-    let alive = if replica.alive { Field::toned("yes", Tone::Good) } else { Field::toned("no", Tone::Bad) };
+    let alive = if replica.alive { TableCell::toned("yes", Tone::Good) } else { TableCell::toned("no", Tone::Bad) };
     let now = if replica.snapshot_in_progress { "receiving a snapshot" } else { "" };
     vec![
         clean(&replica.replica).into(),
         role.into(),
         alive,
-        Field::number(replica.lag),
-        Field::number(replica.applied),
-        Field::number(replica.committed),
-        Field::number(replica.last),
-        Field::number(replica.durable),
-        Field::number(replica.first),
-        Field::number(replica.term),
+        TableCell::number(replica.lag),
+        TableCell::number(replica.applied),
+        TableCell::number(replica.committed),
+        TableCell::number(replica.last),
+        TableCell::number(replica.durable),
+        TableCell::number(replica.first),
+        TableCell::number(replica.term),
         now.into(),
     ]
 }

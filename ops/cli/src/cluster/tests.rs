@@ -132,7 +132,7 @@ fn partition_list_has_one_line_each() {
 #[test]
 fn partition_details_list_replicas() {
     let document = serde_json::json!({ "partitions": [partition()] }).to_string();
-    let chosen: partitions::Chosen = serde_json::from_str(&document).unwrap();
+    let chosen: partitions::SelectedPartitions = serde_json::from_str(&document).unwrap();
     assert_eq!(
         chosen.describe(&style()),
         "partition p0\n  \

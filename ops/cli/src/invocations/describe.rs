@@ -7,14 +7,14 @@ use abide_api::{
 };
 
 use super::list::{fact, status};
-use crate::table::{self, Column, Field};
+use crate::table::{self, Column, TableCell};
 use crate::text::{Style, Tone, clean, count, failure, shorten};
 
 /// The maximum number of characters shown of a value.
 const VALUE_MAX: usize = 200;
 
 /// The columns that the first lines already show.
-const SAID: [&str; 6] = ["target", "service", "handler", "key", "due", "result"];
+const HEADER_COLUMNS: [&str; 6] = ["target", "service", "handler", "key", "due", "result"];
 
 pub(super) fn render(invocation: &InvocationDetails, style: &Style) -> String {
     let mut out = head(invocation, style);
@@ -46,7 +46,7 @@ fn head(invocation: &InvocationDetails, style: &Style) -> String {
     line("last failure", invocation.last_failure.as_ref().filter(|_| !said).map(|last| bad(failure(last))));
     line("failure", text(&invocation.completion_failure).map(bad));
     line("result", result(invocation));
-    for column in Kind::ALL.iter().filter(|column| !SAID.contains(&column.name)) {
+    for column in Kind::ALL.iter().filter(|column| !HEADER_COLUMNS.contains(&column.name)) {
         line(&column.name.replace('-', " "), column.of(invocation).map(|of| fact(&of, style)));
     }
     line("time spent", Some(invocation.spent.iter().map(part).collect::<Vec<_>>().join(", ")));
@@ -100,7 +100,7 @@ fn attempts(invocation: &InvocationDetails, style: &Style) -> String {
     format!("\n{}\n{}", style.paint(Tone::Strong, &title), table::render(ATTEMPTS, &rows, style))
 }
 
-fn row_of_attempt(attempt: &Attempt, style: &Style) -> Vec<Field> {
+fn row_of_attempt(attempt: &Attempt, style: &Style) -> Vec<TableCell> {
     let after = attempt.journal_size.checked_sub(1);
     let then = attempt.next.map(|next| match next {
         Next::RetryAfterMs(ms) => format!("retry after {}", span(Duration::from_millis(ms))),
@@ -138,7 +138,7 @@ fn journal(invocation: &InvocationDetails, style: &Style) -> String {
     format!("\n{}\n{}", style.paint(Tone::Strong, &title), table::render(JOURNAL, &rows, style))
 }
 
-fn row_of_entry(entry: &JournalEntry, style: &Style) -> Vec<Field> {
+fn row_of_entry(entry: &JournalEntry, style: &Style) -> Vec<TableCell> {
     vec![
         entry.index.to_string().into(),
         clean(&entry.kind).into(),
@@ -237,10 +237,10 @@ mod tests {
             ..InvocationDetails::default()
         };
         let signal = |kind| JournalEntry { signal: Some(Signal::Number(1)), ..entry(2, kind, "2026-05-01T11:59:30Z") };
-        for (kind, told) in [("Signal", true), ("SendSignal", false)] {
+        for (kind, shown) in [("Signal", true), ("SendSignal", false)] {
             let mut asked = invocation.clone();
             asked.journal.push(signal(kind));
-            assert_eq!(render(&asked, &noon()).contains("cancel requested 30s ago\n"), told, "{kind}");
+            assert_eq!(render(&asked, &noon()).contains("cancel requested 30s ago\n"), shown, "{kind}");
         }
         assert_eq!(
             render(&invocation, &noon()),
@@ -269,15 +269,15 @@ mod tests {
 
     #[test]
     fn completed_invocation_shows_its_result() {
-        let told = |bytes, value: &str| {
+        let shown = |bytes, value: &str| {
             let value = Content { value: Some(value.into()), ..Content::default() };
             let summary = Invocation { id: "inv_1a".into(), ..Invocation::default() };
             let outcome = Some(Outcome::Success { bytes, value });
             result(&InvocationDetails { summary, outcome, ..InvocationDetails::default() }).unwrap()
         };
-        assert_eq!(told(2, "70"), "70");
-        assert_eq!(told(0, ""), "nothing");
-        assert_eq!(told(999, &"x".repeat(999)), "999 bytes; `abide invocations output inv_1a` prints it");
+        assert_eq!(shown(2, "70"), "70");
+        assert_eq!(shown(0, ""), "nothing");
+        assert_eq!(shown(999, &"x".repeat(999)), "999 bytes; `abide invocations output inv_1a` prints it");
         let failure = failed("no").unwrap();
         let failed = InvocationDetails { outcome: Some(Outcome::Failure { failure }), ..InvocationDetails::default() };
         assert_eq!(result(&failed), None);

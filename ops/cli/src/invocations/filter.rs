@@ -6,7 +6,7 @@ use clap::Args;
 
 /// Conditions that must all match.
 #[derive(Args, Clone, Default)]
-pub(crate) struct Selection {
+pub(crate) struct FilterArgs {
     /// A filter, such as `status=paused,backing-off service=Account key=alice older=1h`. Names: status, id, error, older, newer, and any
     /// column that is not a time, such as service, handler, key, schedule, version or result.
     #[arg(short, long, value_name = "FILTER")]
@@ -25,7 +25,7 @@ pub(crate) struct Selection {
     handler: Option<String>,
 }
 
-impl Selection {
+impl FilterArgs {
     /// Returns the filter, or `None` if no condition was given.
     pub(crate) fn compose(&self) -> Option<String> {
         let mut words: Vec<String> = self.filter.iter().cloned().collect();
@@ -62,13 +62,13 @@ mod tests {
 
     #[test]
     fn flags_compose_into_a_filter() {
-        let selection = Selection {
+        let selection = FilterArgs {
             filter: Some("older=1h".into()),
             key: Some("a \"b\\".into()),
             status: Some("paused,running".into()),
-            ..Selection::default()
+            ..FilterArgs::default()
         };
         assert_eq!(selection.compose().unwrap(), r#"older=1h status=paused,running key="a \"b\\""#);
-        assert_eq!(Selection::default().compose(), None);
+        assert_eq!(FilterArgs::default().compose(), None);
     }
 }

@@ -3,7 +3,7 @@
 use abide_api::{Cause, Column as Kind, Fact, Finish, Invocation, Invocations, Status};
 
 use crate::paging::rest;
-use crate::table::{self, Column, Field};
+use crate::table::{self, Column, TableCell};
 use crate::text::{Style, Tone, clean, failure};
 
 /// The columns of [`row`].
@@ -39,7 +39,7 @@ pub(super) fn render(page: &Invocations, chosen: &[&'static Kind], style: &Style
     let rows = page.invocations.iter().map(|invocation| {
         let (status, tone) = status(invocation);
         let facts = chosen.iter().map(|column| column.of(invocation).map(|of| fact(&of, style)).into());
-        [clean(&invocation.id).into(), Field::toned(status, tone)].into_iter().chain(facts).collect()
+        [clean(&invocation.id).into(), TableCell::toned(status, tone)].into_iter().chain(facts).collect()
     });
     table::render(&columns, &rows.collect::<Vec<_>>(), style) + &rest
 }
@@ -52,14 +52,14 @@ pub(super) fn fact(fact: &Fact<'_>, style: &Style) -> String {
     }
 }
 
-pub(super) fn row(invocation: &Invocation, style: &Style) -> Vec<Field> {
+pub(super) fn row(invocation: &Invocation, style: &Style) -> Vec<TableCell> {
     let (status, tone) = status(invocation);
     vec![
         clean(&invocation.id).into(),
-        Field::toned(status, tone),
+        TableCell::toned(status, tone),
         clean(&invocation.target).into(),
         style.age(invocation.created_at).into(),
-        Field::number(tries(invocation)),
+        TableCell::number(tries(invocation)),
         detail(invocation, style).into(),
     ]
 }

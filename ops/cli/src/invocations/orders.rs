@@ -7,10 +7,10 @@ use clap::Args;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use super::filter::{Selection, with_default_statuses};
+use super::filter::{FilterArgs, with_default_statuses};
 use super::list;
-use crate::api::{Path, Told};
-use crate::context::Context;
+use crate::api::{Parsed, Path};
+use crate::context::CliContext;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::table;
@@ -25,11 +25,11 @@ const SELECTED_MAX: usize = 1_000_000;
 
 /// The invocations that an order applies to.
 #[derive(Args)]
-pub(crate) struct Chosen {
+pub(crate) struct SelectionArgs {
     /// Ids of invocations.
     ids: Vec<String>,
     #[command(flatten)]
-    selection: Selection,
+    selection: FilterArgs,
     /// Show the matches and change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -38,7 +38,7 @@ pub(crate) struct Chosen {
     limit: Option<u32>,
 }
 
-impl Chosen {
+impl SelectionArgs {
     /// Applies `--limit` to the number of matches.
     fn taken(&self, matched: usize) -> usize {
         self.limit.map_or(matched, |limit| matched.min(limit as usize))
@@ -86,7 +86,7 @@ fn is_irreversible(verb: InvocationOrder) -> bool {
 }
 
 /// A verb with its parameters.
-pub(super) struct Order {
+pub(super) struct OrderRequest {
     pub(super) verb: InvocationOrder,
     /// The version of the code to continue on.
     pub(super) deployment: Option<String>,
@@ -96,7 +96,7 @@ pub(super) struct Order {
     pub(super) delay: Option<String>,
 }
 
-impl Order {
+impl OrderRequest {
     pub(super) fn new(verb: InvocationOrder) -> Self {
         Self { verb, deployment: None, from: None, at: None, delay: None }
     }
@@ -123,7 +123,7 @@ impl Order {
 
 /// The results of an order.
 #[derive(Default)]
-struct Outcome {
+struct OrderReport {
     matched: Option<usize>,
     more: bool,
     /// The invocations that accepted the order.
@@ -139,7 +139,7 @@ struct Outcome {
 ///
 /// # Errors
 /// Returns the server's error for a single id, or [`CliError::Partly`] if some of several failed.
-pub(super) fn run(context: &Context, chosen: &Chosen, order: &Order) -> Result<(), CliError> {
+pub(super) fn run(context: &CliContext, chosen: &SelectionArgs, order: &OrderRequest) -> Result<(), CliError> {
     // The node would take a bare number for milliseconds.
     if let Some(Err(error)) = order.delay.as_deref().map(abide_api::input::duration) {
         return Err(CliError::Usage(format!("--delay: {error}")));
@@ -162,8 +162,8 @@ pub(super) fn run(context: &Context, chosen: &Chosen, order: &Order) -> Result<(
     if total > 0 && (bulk > 0 || is_irreversible(order.verb)) {
         context.output.confirm(&question(order.verb, &chosen.ids, bulk))?;
     }
-    let mut outcome = Outcome::default();
-    give_in_batches(context, order, &selected[..bulk], &mut outcome)?;
+    let mut outcome = OrderReport::default();
+    send_in_batches(context, order, &selected[..bulk], &mut outcome)?;
     outcome.more = matched.as_ref().is_some_and(|matched| count_of(matched) > bulk);
     outcome.matched = matched.map(|_| bulk);
     for id in &chosen.ids {
@@ -188,10 +188,15 @@ fn invocations(number: usize) -> String {
 }
 
 /// Prints the number of matches and a sample to standard error.
-fn preview(context: &Context, chosen: &Chosen, order: &Order, filter: &str) -> Result<BatchDone, CliError> {
+fn preview(
+    context: &CliContext,
+    chosen: &SelectionArgs,
+    order: &OrderRequest,
+    filter: &str,
+) -> Result<BatchDone, CliError> {
     let select = |most| {
         let (filter, limit) = (Some(filter.to_owned()), Some(chosen.taken(most)));
-        give(context, order, &Batch { dry_run: true, filter, limit, ..order.batch() })
+        send_batch(context, order, &Batch { dry_run: true, filter, limit, ..order.batch() })
     };
     let mut dry = select(STEP)?;
     if !chosen.dry_run && chosen.taken(count_of(&dry)) > STEP {
@@ -231,7 +236,7 @@ fn sample_table(sample: &Invocations, matched: usize, style: &Style) -> String {
 }
 
 /// Collects up to `most` ids from the list of invocations, which is slower than a dry run.
-fn list_ids(context: &Context, verb: InvocationOrder, filter: &str, most: usize) -> Result<Vec<String>, CliError> {
+fn list_ids(context: &CliContext, verb: InvocationOrder, filter: &str, most: usize) -> Result<Vec<String>, CliError> {
     let completed = verb.is_for_completed();
     let (mut ids, mut after) = (BTreeSet::new(), None);
     loop {
@@ -247,24 +252,34 @@ fn list_ids(context: &Context, verb: InvocationOrder, filter: &str, most: usize)
     }
 }
 
-fn give_in_batches(context: &Context, order: &Order, ids: &[String], outcome: &mut Outcome) -> Result<(), CliError> {
+fn send_in_batches(
+    context: &CliContext,
+    order: &OrderRequest,
+    ids: &[String],
+    outcome: &mut OrderReport,
+) -> Result<(), CliError> {
     for (number, batch) in ids.chunks(STEP).enumerate() {
         if number > 0 {
             context.output.note(&format!("{} of {} …", number * STEP, invocations(ids.len())));
         }
         let batch = Batch { invocation_ids: Some(batch.to_vec()), ..order.batch() };
-        outcome.add_bulk(order.verb, give(context, order, &batch)?);
+        outcome.add_bulk(order.verb, send_batch(context, order, &batch)?);
     }
     Ok(())
 }
 
-fn give(context: &Context, order: &Order, batch: &Batch) -> Result<BatchDone, CliError> {
+fn send_batch(context: &CliContext, order: &OrderRequest, batch: &Batch) -> Result<BatchDone, CliError> {
     let path = Path::of(["internal", "invocations_batch_operations", order.verb.word()]);
-    context.admin.ask_with(&Method::POST, &path, batch).map(Told::read)
+    context.admin.request_with(&Method::POST, &path, batch).map(Parsed::read)
 }
 
 /// Prints the invocations that an order would affect. Explicit ids are only looked up.
-fn dry_run(context: &Context, chosen: &Chosen, order: &Order, matched: Option<BatchDone>) -> Result<(), CliError> {
+fn dry_run(
+    context: &CliContext,
+    chosen: &SelectionArgs,
+    order: &OrderRequest,
+    matched: Option<BatchDone>,
+) -> Result<(), CliError> {
     let matched = matched.unwrap_or_default();
     let total = chosen.taken(count_of(&matched)) + chosen.ids.len();
     let mut would = matched.invocation_ids.unwrap_or_default();
@@ -286,7 +301,7 @@ fn dry_run(context: &Context, chosen: &Chosen, order: &Order, matched: Option<Ba
     })
 }
 
-impl Outcome {
+impl OrderReport {
     /// Merges the response to a batch request.
     fn add_bulk(&mut self, verb: InvocationOrder, answer: BatchDone) {
         for done in answer.succeeded {
@@ -306,7 +321,7 @@ impl Outcome {
     }
 
     /// Sends the order for one id. Fails if the server is unreachable, and records any other error.
-    fn add(&mut self, context: &Context, order: &Order, id: &str) -> Result<(), CliError> {
+    fn add(&mut self, context: &CliContext, order: &OrderRequest, id: &str) -> Result<(), CliError> {
         match context.admin.send(&Method::PATCH, &order.path(id))?.success() {
             Ok(answer) => {
                 self.created.extend(answer.renewed().map(|new| (id.to_owned(), new)));
@@ -323,13 +338,13 @@ impl Outcome {
         Ok(())
     }
 
-    fn report(mut self, context: &Context, order: &Order) -> Result<(), CliError> {
+    fn report(mut self, context: &CliContext, order: &OrderRequest) -> Result<(), CliError> {
         let total = self.succeeded.len() + self.failed.len();
         if let Some(error) = self.first_error.take_if(|_| total == 1 && self.matched.is_none()) {
             return Err(error);
         }
         context.output.result(&self.document(order.verb), |_| self.text(order.verb))?;
-        self.complain(&context.output);
+        self.print_failures(&context.output);
         match self.failed.len() {
             0 => Ok(()),
             failed => Err(CliError::Partly { failed, total }),
@@ -367,7 +382,7 @@ impl Outcome {
         out
     }
 
-    fn complain(&self, output: &Output) {
+    fn print_failures(&self, output: &Output) {
         for (id, error) in &self.failed {
             output.note(&format!("{id}: {error}"));
         }
@@ -390,7 +405,7 @@ mod tests {
 
     #[test]
     fn batch_response_merges_plain_and_restarted_ids() {
-        let mut outcome = Outcome::default();
+        let mut outcome = OrderReport::default();
         let answer = json!({
             "matched": 3, "more": true, "succeeded": ["inv_1a", {"old_invocation_id": "inv_1b", "new_invocation_id": "inv_1n"}],
             "failed": [{"invocation_id": "inv_1c", "error": "no\u{7}"}],

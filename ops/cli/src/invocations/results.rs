@@ -6,9 +6,9 @@ use serde_json::Value;
 use serde_json::value::to_raw_value;
 use ureq::http::Method;
 
-use crate::api::{Answer, Client, Path};
-use crate::context::Context;
-use crate::editor::Document;
+use crate::api::{HttpClient, HttpResponse, Path};
+use crate::context::CliContext;
+use crate::editor::JsonObject;
 use crate::error::CliError;
 
 /// The status that the ingress returns while there is no result.
@@ -18,18 +18,18 @@ const NOT_READY: u16 = 470;
 ///
 /// # Errors
 /// Returns [`CliError::InvocationFailed`] if the invocation failed, or the error of the ingress.
-pub(super) fn attach(context: &Context, id: &str, timeout: Option<Duration>) -> Result<(), CliError> {
+pub(super) fn attach(context: &CliContext, id: &str, timeout: Option<Duration>) -> Result<(), CliError> {
     let ingress = context.ingress(timeout)?;
-    print(context, id, &ask(&ingress, id, "attach")?)
+    print(context, id, &fetch(&ingress, id, "attach")?)
 }
 
 /// Prints the result.
 ///
 /// # Errors
 /// Fails as [`attach`] does, and with a conflict if there is no result yet.
-pub(super) fn output(context: &Context, id: &str) -> Result<(), CliError> {
-    let ingress = context.ingress(Some(context.patience))?;
-    let answer = ask(&ingress, id, "output")?;
+pub(super) fn output(context: &CliContext, id: &str) -> Result<(), CliError> {
+    let ingress = context.ingress(Some(context.timeout))?;
+    let answer = fetch(&ingress, id, "output")?;
     if answer.status == NOT_READY && !matches!(failure(&answer), CliError::InvocationFailed { .. }) {
         let message = format!("{id} has no result yet; `abide invocations attach {id}` waits for it");
         return Err(CliError::Answered { status: NOT_READY, message, code: None });
@@ -37,11 +37,11 @@ pub(super) fn output(context: &Context, id: &str) -> Result<(), CliError> {
     print(context, id, &answer)
 }
 
-fn ask(ingress: &Client, id: &str, how: &str) -> Result<Answer, CliError> {
+fn fetch(ingress: &HttpClient, id: &str, how: &str) -> Result<HttpResponse, CliError> {
     ingress.send(&Method::GET, &Path::of(["restate", "invocation", id, how]))
 }
 
-fn print(context: &Context, id: &str, answer: &Answer) -> Result<(), CliError> {
+fn print(context: &CliContext, id: &str, answer: &HttpResponse) -> Result<(), CliError> {
     if !(200..300).contains(&answer.status) {
         return Err(failure(answer));
     }
@@ -52,7 +52,7 @@ fn print(context: &Context, id: &str, answer: &Answer) -> Result<(), CliError> {
         } else {
             serde_json::from_str(&answer.body).unwrap_or_else(|_| string(&answer.body))
         };
-        let document = Document::from([("invocation_id".to_owned(), string(id)), ("value".to_owned(), value)]);
+        let document = JsonObject::from([("invocation_id".to_owned(), string(id)), ("value".to_owned(), value)]);
         return context.output.result(&document, |_| String::new());
     }
     let end = if answer.body.is_empty() || answer.body.ends_with('\n') { "" } else { "\n" };
@@ -60,7 +60,7 @@ fn print(context: &Context, id: &str, answer: &Answer) -> Result<(), CliError> {
 }
 
 /// Distinguishes a failed invocation from a failed request.
-fn failure(answer: &Answer) -> CliError {
+fn failure(answer: &HttpResponse) -> CliError {
     let document: Value = serde_json::from_str(&answer.body).unwrap_or_default();
     // The ingress also reports unknown ids with the source `invocation`.
     if document["source"] == "invocation" && document["message"] != "not found" {
@@ -77,7 +77,7 @@ mod tests {
     use crate::error::Exit;
 
     fn exit(status: u16, body: &str) -> Exit {
-        failure(&Answer { status, body: body.into() }).exit()
+        failure(&HttpResponse { status, body: body.into() }).exit()
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use abide_api::{Schedule, ScheduleStatus, Schedules};
 
 use crate::paging::rest;
-use crate::table::{self, Column, Field};
+use crate::table::{self, Column, TableCell};
 use crate::target;
 use crate::text::{Style, Tone, clean};
 
@@ -29,10 +29,10 @@ pub(super) fn render(page: &Schedules, style: &Style) -> String {
     table::render(COLUMNS, &rows, style) + &rest
 }
 
-fn row(schedule: &Schedule, style: &Style) -> Vec<Field> {
+fn row(schedule: &Schedule, style: &Style) -> Vec<TableCell> {
     vec![
         clean(&schedule.name).into(),
-        Field::toned(schedule.status.word(), tone(schedule.status)),
+        TableCell::toned(schedule.status.word(), tone(schedule.status)),
         when(schedule, style).into(),
         target(schedule).into(),
         schedule.next_at.map(|at| style.due(at)).into(),

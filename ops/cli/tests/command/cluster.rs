@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::fake::{Fake, Ran, bare};
+use crate::fake::{CommandOutput, FakeServer, bare};
 
 const NODE: &str = r#"{"id":"n1","state":"active","alive":true,"stopping":false,"leaders":1,"leads":["p0"],"replicas":2,
     "empty":false}"#;
@@ -19,7 +19,7 @@ const ALL: &str =
 #[test]
 fn cluster_views_print_tables_and_json() {
     let (nodes, partitions) = (format!(r#"{{"nodes":[{NODE}]}}"#), format!(r#"{{"partitions":[{PARTITION}]}}"#));
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("GET /cluster/nodes", 200, &nodes),
         ("GET /cluster/partitions", 200, &partitions),
         ("GET /cluster", 200, ALL),
@@ -46,7 +46,7 @@ const REMOVED: &str =
 
 #[test]
 fn nodes_are_drained_replaced_and_removed() {
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("POST /cluster/nodes/n2/drain", 200, DRAINING),
         ("GET /cluster/nodes/n2", 200, EMPTY),
         ("POST /cluster/nodes/n2/remove", 200, REMOVED),
@@ -93,7 +93,7 @@ fn leaders_and_settings_are_changed() {
         r#"{"name":"log_level","value":"debug","default":null,"set":true,"expected":"one of","what":"how much"}"#;
     let unset = r#"{"name":"log_level","value":null,"set":false,"expected":"one of","what":"how much"}"#;
     let settings = format!(r#"{{"settings":[{setting}]}}"#);
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("POST /cluster/partitions/p0/leader", 200, &moved),
         ("PUT /cluster/partitions/p0/pin", 200, &pinned),
         ("DELETE /cluster/partitions/p0/pin", 200, &moved),
@@ -112,11 +112,11 @@ fn leaders_and_settings_are_changed() {
     assert!(ran.out.starts_with("p0 is pinned to n2\nn1 leads it now"), "{ran:?}");
     assert_eq!(fake.run(&["cluster", "leader", "unpin", "p0"]).out, "p0 may be led by any node\n");
     assert_eq!(fake.run(&["cluster", "leader", "balance"]).out, "p0 moves from n1 to n2\n");
-    assert_eq!(fake.asked()[0].body, json!({"node": "n2"}));
+    assert_eq!(fake.requests()[0].body, json!({"node": "n2"}));
     assert_eq!(fake.run(&["cluster", "config", "get"]).out.lines().count(), 2);
     assert_eq!(fake.run(&["cluster", "config", "get", "log_level", "--json"]).json()["value"], "debug");
     assert_eq!(fake.run(&["cluster", "config", "set", "log_level", "debug"]).out, "log_level is debug on all nodes\n");
-    assert_eq!(fake.asked().pop().unwrap().body, json!({"value": "debug"}));
+    assert_eq!(fake.requests().pop().unwrap().body, json!({"value": "debug"}));
     let ran = fake.run(&["cluster", "config", "unset", "log_level"]);
     assert_eq!(ran.out, "log_level follows the configuration of each node\n");
 }
@@ -136,7 +136,7 @@ fn hash_verdict_selects_the_exit_code() {
         ("waiting", r#"["n1","n2"]"#, 0),
         ("alone", "[]", 0),
     ] {
-        let fake = Fake::start(&[("POST /cluster/hashes/check", 200, &answer(verdict, compared))]);
+        let fake = FakeServer::start(&[("POST /cluster/hashes/check", 200, &answer(verdict, compared))]);
         let ran = fake.run(&["cluster", "hash", "check"]);
         assert_eq!((ran.code, ran.out.lines().count()), (code, 2), "{verdict}: {ran:?}");
         let ran = fake.run(&["cluster", "hash", "check", "--json"]);
@@ -147,17 +147,17 @@ fn hash_verdict_selects_the_exit_code() {
 #[test]
 fn unreachable_address_falls_back_to_the_next() {
     let gone = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let fake = Fake::start(&[("GET /cluster", 200, ALL), ("POST /cluster/nodes/n2/drain", 200, DRAINING)]);
+    let fake = FakeServer::start(&[("GET /cluster", 200, ALL), ("POST /cluster/nodes/n2/drain", 200, DRAINING)]);
     let there = fake.command(&[]).get_envs().find(|(name, _)| *name == "ABIDE_ADMIN").unwrap().1.unwrap().to_owned();
     let addresses = format!("{},{}", gone(), there.to_str().unwrap());
     for args in [&["cluster", "status"][..], &["cluster", "nodes", "drain", "n2"]] {
-        let ran = Ran::of(bare(args).args(["--admin", &addresses]));
+        let ran = CommandOutput::of(bare(args).args(["--admin", &addresses]));
         assert_eq!(ran.code, 0, "{ran:?}");
-        let ran = Ran::of(bare(args).env("ABIDE_ADMIN", &addresses));
+        let ran = CommandOutput::of(bare(args).env("ABIDE_ADMIN", &addresses));
         assert_eq!(ran.code, 0, "{ran:?}");
     }
     let (one, other) = (gone(), gone());
-    let ran = Ran::of(bare(&["cluster", "status"]).args(["--admin", &one, "--admin", &other]));
+    let ran = CommandOutput::of(bare(&["cluster", "status"]).args(["--admin", &one, "--admin", &other]));
     assert!(ran.code == 5 && ran.err.contains(&one) && ran.err.contains(&other), "{ran:?}");
 }
 
@@ -171,18 +171,18 @@ fn unanswered_order_is_not_sent_again() {
             let _ = stream.unwrap().read(&mut [0; 1_000]);
         }
     });
-    let fake = Fake::start(&[("", 200, ALL)]);
+    let fake = FakeServer::start(&[("", 200, ALL)]);
     let there = fake.command(&[]).get_envs().find(|(name, _)| *name == "ABIDE_ADMIN").unwrap().1.unwrap().to_owned();
     let addresses = format!("{addr},{}", there.to_str().unwrap());
-    let ran = Ran::of(bare(&["cluster", "nodes", "drain", "n2"]).args(["--admin", &addresses]));
+    let ran = CommandOutput::of(bare(&["cluster", "nodes", "drain", "n2"]).args(["--admin", &addresses]));
     assert_eq!((ran.code, fake.lines().len()), (5, 0), "{ran:?}");
-    let ran = Ran::of(bare(&["cluster", "status"]).args(["--admin", &addresses]));
+    let ran = CommandOutput::of(bare(&["cluster", "status"]).args(["--admin", &addresses]));
     assert_eq!((ran.code, fake.lines().len()), (0, 1), "{ran:?}");
 }
 
 #[test]
 fn watch_exits_cleanly_on_ctrl_c() {
-    let fake = Fake::start(&[("GET /cluster/nodes", 200, &format!(r#"{{"nodes":[{NODE}]}}"#))]);
+    let fake = FakeServer::start(&[("GET /cluster/nodes", 200, &format!(r#"{{"nodes":[{NODE}]}}"#))]);
     let mut child = fake.command(&["cluster", "nodes", "--watch=1"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     assert!(lines.next().unwrap().unwrap().starts_with("NODE"));
@@ -194,7 +194,7 @@ fn watch_exits_cleanly_on_ctrl_c() {
 fn certificates_are_replaced_only_with_force() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().to_str().unwrap();
-    let create = |more: &[&str]| Ran::of(bare(&["cluster", "certs", "create", "--dir", dir]).args(more));
+    let create = |more: &[&str]| CommandOutput::of(bare(&["cluster", "certs", "create", "--dir", dir]).args(more));
     let made = create(&["--node", "n1", "--node", "2", "--host", "localhost", "--json"]).json();
     assert_eq!((&made["authority"]["created"], &made["nodes"][1]["node"]), (&json!(true), &json!("n2")));
     for file in ["ca.pem", "ca-key.pem", "n1/ca.pem", "n1/node.pem", "n1/node-key.pem", "n2/node.pem"] {

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::fake::Fake;
+use crate::fake::FakeServer;
 
 #[test]
 fn irreversible_orders_need_confirmation() {
     for verb in ["cancel", "kill", "purge", "purge-journal"] {
-        let fake = Fake::start(&[("PATCH /invocations/inv_1a/", 200, "")]);
+        let fake = FakeServer::start(&[("PATCH /invocations/inv_1a/", 200, "")]);
         let ran = fake.run(&["inv", verb, "inv_1a"]);
         assert_eq!(ran.code, 2, "{verb}: {ran:?}");
         assert!(ran.err.contains("--yes"), "{ran:?}");
@@ -21,7 +21,7 @@ fn irreversible_orders_need_confirmation() {
 
 #[test]
 fn reversible_orders_need_no_confirmation() {
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("PATCH /invocations/inv_1a/restart-as-new", 200, r#"{"new_invocation_id":"inv_1n"}"#),
         ("PATCH /invocations/inv_1a/pause", 202, ""),
         ("PATCH /invocations/inv_1a/", 200, ""),
@@ -46,7 +46,7 @@ fn reversible_orders_need_no_confirmation() {
 
 #[test]
 fn failed_order_does_not_stop_the_others() {
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("PATCH /invocations/inv_1a/kill", 409, r#"{"message":"already completed"}"#),
         ("PATCH /invocations/inv_1b/kill", 200, ""),
     ]);
@@ -72,9 +72,9 @@ const SAMPLE: &str = r#"{"invocations":[{
 
 #[test]
 fn filter_is_previewed_before_the_order() {
-    let fake = Fake::start(&[(BATCH, 200, MATCHED), ("GET /invocations?", 200, SAMPLE)]);
-    let asked = |fake: &Fake| {
-        let batches = fake.asked().into_iter().filter(|asked| asked.line.starts_with("POST"));
+    let fake = FakeServer::start(&[(BATCH, 200, MATCHED), ("GET /invocations?", 200, SAMPLE)]);
+    let asked = |fake: &FakeServer| {
+        let batches = fake.requests().into_iter().filter(|asked| asked.line.starts_with("POST"));
         batches.map(|asked| (asked.line, asked.body["dry_run"].as_bool().unwrap())).collect::<Vec<_>>()
     };
 
@@ -90,14 +90,14 @@ fn filter_is_previewed_before_the_order() {
     let ran = fake.run(&["inv", "resume", "-f", "status=paused", "--limit", "1", "-y", "--deployment", "latest"]);
     assert_eq!((ran.code, ran.out.as_str()), (1, "inv_1a resumed\n"));
     assert!(ran.err.contains("inv_1b: gone") && ran.err.contains("More match than --limit allows"), "{ran:?}");
-    let last = fake.asked().pop().unwrap();
+    let last = fake.requests().pop().unwrap();
     assert_eq!(last.line, BATCH);
     assert_eq!(last.body, json!({"invocation_ids": ["inv_1a"], "deployment": "latest"}));
 }
 
 #[test]
 fn filter_order_with_json_prints_one_document() {
-    let fake = Fake::start(&[(BATCH, 200, MATCHED)]);
+    let fake = FakeServer::start(&[(BATCH, 200, MATCHED)]);
     let ran = fake.run(&["inv", "resume", "--service", "A", "-y", "--json"]);
     assert_eq!(ran.code, 1);
     assert_eq!(
@@ -112,7 +112,8 @@ fn filter_order_with_json_prints_one_document() {
 
 #[test]
 fn filter_without_matches_needs_no_confirmation() {
-    let fake = Fake::start(&[("POST /internal", 200, r#"{"matched":0,"succeeded":[],"failed":[],"more":false}"#)]);
+    let fake =
+        FakeServer::start(&[("POST /internal", 200, r#"{"matched":0,"succeeded":[],"failed":[],"more":false}"#)]);
     let ran = fake.run(&["inv", "purge", "--filter", "older=30d"]);
     assert_eq!((ran.code, ran.out.as_str()), (0, "Nothing to do.\n"));
     assert_eq!(fake.lines().len(), 1);
@@ -120,14 +121,14 @@ fn filter_without_matches_needs_no_confirmation() {
 
 #[test]
 fn invalid_filter_prints_the_server_error() {
-    let fake = Fake::start(&[("POST /internal", 400, r#"{"message":"filter, at character 1: no such status"}"#)]);
+    let fake = FakeServer::start(&[("POST /internal", 400, r#"{"message":"filter, at character 1: no such status"}"#)]);
     let ran = fake.run(&["inv", "kill", "--filter", "status=x", "-y"]);
     assert_eq!((ran.code, ran.err.as_str()), (2, "abide: filter, at character 1: no such status\n"));
 }
 
 #[test]
 fn results_come_from_the_ingress() {
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("GET /restate/invocation/inv_1a/attach", 200, r#"{"paid":true}"#),
         ("GET /restate/invocation/inv_1a/output", 470, r#"{"code":470,"message":"not ready","source":"ingress"}"#),
         ("GET /restate/invocation/inv_1b/output", 409, r#"{"code":409,"message":"too late","source":"invocation"}"#),
@@ -158,17 +159,17 @@ fn results_come_from_the_ingress() {
 fn restart_of_several_pages_names_only_the_confirmed_ids() {
     let ids: Vec<_> = (0..2_500).map(|number| format!("inv_1{number}")).collect();
     let matched = json!({ "matched": ids.len(), "invocation_ids": ids, "succeeded": [], "failed": [] }).to_string();
-    let fake = Fake::start(&[("POST /internal", 200, &matched)]);
+    let fake = FakeServer::start(&[("POST /internal", 200, &matched)]);
     assert_eq!(fake.run(&["inv", "restart", "--service", "A", "-y", "--json"]).code, 0);
     let (dry, orders): (Vec<_>, Vec<_>) =
-        fake.asked().into_iter().map(|asked| asked.body).partition(|body| body["dry_run"] == true);
+        fake.requests().into_iter().map(|asked| asked.body).partition(|body| body["dry_run"] == true);
     assert!(dry.last().unwrap()["limit"].as_u64().unwrap() >= 2_500);
     assert_eq!(orders, ids.chunks(1_000).map(|ids| json!({ "invocation_ids": ids })).collect::<Vec<_>>());
 }
 
 #[test]
 fn delay_without_a_clear_unit_is_not_sent() {
-    let fake = Fake::start(&[("", 200, "")]);
+    let fake = FakeServer::start(&[("", 200, "")]);
     for delay in ["5M", "3600"] {
         let ran = fake.run(&["inv", "reschedule", "inv_1a", "--delay", delay]);
         assert!(ran.code == 2 && ran.err.contains("for example"), "{ran:?}");
@@ -181,7 +182,7 @@ fn record_adds_default_statuses_unless_the_filter_has_a_status_condition() {
     for (filter, has_default) in
         [("key=status=new", true), (r#"error="got status=500""#, true), ("status=paused", false)]
     {
-        let fake = Fake::start(&[("GET /invocations?", 200, r#"{"invocations":[]}"#)]);
+        let fake = FakeServer::start(&[("GET /invocations?", 200, r#"{"invocations":[]}"#)]);
         assert_eq!(fake.run(&["inv", "record", "--filter", filter]).code, 0);
         assert_eq!(fake.lines()[0].contains("%20status%3Drunning"), has_default, "{filter}");
     }
@@ -190,7 +191,7 @@ fn record_adds_default_statuses_unless_the_filter_has_a_status_condition() {
 #[test]
 fn preview_samples_only_invocations_that_the_order_applies_to() {
     for (verb, status) in [("kill", "scheduled"), ("purge", "completed")] {
-        let fake = Fake::start(&[("POST /internal", 200, MATCHED), ("GET /invocations?", 200, SAMPLE)]);
+        let fake = FakeServer::start(&[("POST /internal", 200, MATCHED), ("GET /invocations?", 200, SAMPLE)]);
         assert_eq!(fake.run(&["inv", verb, "--service", "A", "--dry-run"]).code, 0);
         assert!(fake.lines()[1].contains(&format!("service%3DA%20status%3D{status}")), "{:?}", fake.lines());
     }
@@ -198,7 +199,7 @@ fn preview_samples_only_invocations_that_the_order_applies_to() {
 
 #[test]
 fn deployment_drain_continues_after_an_empty_page() {
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("GET /invocations?after=p1.s", 200, r#"{"invocations":[]}"#),
         ("GET /invocations?", 200, r#"{"invocations":[],"next":"p1.s"}"#),
         ("DELETE /deployments/dp_1", 202, ""),

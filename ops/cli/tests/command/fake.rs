@@ -9,7 +9,7 @@ use serde_json::Value;
 
 /// `GET /path?query` and its body.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Asked {
+pub(crate) struct ReceivedRequest {
     pub(crate) line: String,
     pub(crate) body: Value,
     /// The body before parsing, with all its digits.
@@ -18,12 +18,12 @@ pub(crate) struct Asked {
 
 type Answers = Vec<(&'static str, u16, String)>;
 
-pub(crate) struct Fake {
+pub(crate) struct FakeServer {
     addr: SocketAddr,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    asked: Arc<Mutex<Vec<ReceivedRequest>>>,
 }
 
-impl Fake {
+impl FakeServer {
     /// Responds with the first of `answers` that is a prefix of `METHOD /path?query`, or with 404.
     pub(crate) fn start(answers: &[(&'static str, u16, &str)]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -41,13 +41,13 @@ impl Fake {
     }
 
     /// Returns the requests received so far.
-    pub(crate) fn asked(&self) -> Vec<Asked> {
+    pub(crate) fn requests(&self) -> Vec<ReceivedRequest> {
         self.asked.lock().unwrap().clone()
     }
 
     /// Returns the request lines received so far.
     pub(crate) fn lines(&self) -> Vec<String> {
-        self.asked().into_iter().map(|asked| asked.line).collect()
+        self.requests().into_iter().map(|asked| asked.line).collect()
     }
 
     /// Builds a command that uses this server for both listeners and ignores the test's environment.
@@ -57,8 +57,8 @@ impl Fake {
         command
     }
 
-    pub(crate) fn run(&self, args: &[&str]) -> Ran {
-        Ran::of(&mut self.command(args))
+    pub(crate) fn run(&self, args: &[&str]) -> CommandOutput {
+        CommandOutput::of(&mut self.command(args))
     }
 }
 
@@ -74,13 +74,13 @@ pub(crate) fn bare(args: &[&str]) -> Command {
 
 /// The exit code and output of a command.
 #[derive(Debug)]
-pub(crate) struct Ran {
+pub(crate) struct CommandOutput {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Ran {
+impl CommandOutput {
     pub(crate) fn of(command: &mut Command) -> Self {
         let Output { status, stdout, stderr } = command.output().unwrap();
         Self {
@@ -96,7 +96,7 @@ impl Ran {
     }
 }
 
-fn answer(mut stream: TcpStream, answers: &Answers, remembered: &Mutex<Vec<Asked>>) {
+fn answer(mut stream: TcpStream, answers: &Answers, remembered: &Mutex<Vec<ReceivedRequest>>) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut first = String::new();
     reader.read_line(&mut first).unwrap();
@@ -118,7 +118,7 @@ fn answer(mut stream: TcpStream, answers: &Answers, remembered: &Mutex<Vec<Asked
     let (status, text) = known.map_or((404, r#"{"message":"nothing here"}"#), |(_, status, text)| (*status, text));
     let raw = String::from_utf8(body.clone()).unwrap();
     let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).unwrap() };
-    remembered.lock().unwrap().push(Asked { line, body, raw });
+    remembered.lock().unwrap().push(ReceivedRequest { line, body, raw });
     let length = text.len();
     write!(stream, "HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{text}").unwrap();
     // A connection that is closed with bytes unread is reset, and the answer may be lost with it.

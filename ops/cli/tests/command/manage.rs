@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::fake::{Fake, Ran};
+use crate::fake::{CommandOutput, FakeServer};
 
 const SCHEDULE: &str = r#"{"name":"nightly","id":"sched_1a","status":"waiting","spec":"0 3 * * *","cron":"0 3 * * *","zone":"UTC",
     "service":"Report","handler":"make","input":1,"headers":{},"catch_up":"skip","overlap":"allow","runs":0,"failed":0,
@@ -11,7 +11,7 @@ const SCHEDULE: &str = r#"{"name":"nightly","id":"sched_1a","status":"waiting","
 
 #[test]
 fn schedule_commands_send_the_expected_requests() {
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("PATCH /schedules/nightly/trigger", 200, r#"{"invocation_id":"inv_1a"}"#),
         ("DELETE /schedules/nightly", 204, ""),
         ("", 200, SCHEDULE),
@@ -47,7 +47,7 @@ fn schedule_commands_send_the_expected_requests() {
     assert_eq!(fake.run(&["schedules", "delete", "nightly"]).code, 2);
     assert_eq!(fake.run(&["schedules", "delete", "nightly", "-y", "--json"]).json(), json!({"deleted": "nightly"}));
 
-    let asked = fake.asked();
+    let asked = fake.requests();
     let lines: Vec<_> = asked.iter().map(|asked| asked.line.as_str()).collect();
     assert_eq!(
         lines,
@@ -74,11 +74,11 @@ fn schedule_commands_send_the_expected_requests() {
 
 #[test]
 fn schedule_edit_in_editor_sends_only_changes() {
-    let fake = Fake::start(&[("", 200, SCHEDULE)]);
-    let ran = Ran::of(fake.command(&["schedules", "edit", "nightly"]).env("EDITOR", "sed -i s/3/4/"));
+    let fake = FakeServer::start(&[("", 200, SCHEDULE)]);
+    let ran = CommandOutput::of(fake.command(&["schedules", "edit", "nightly"]).env("EDITOR", "sed -i s/3/4/"));
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(fake.asked().pop().unwrap().body, json!({"cron": "0 4 * * *"}));
-    let ran = Ran::of(fake.command(&["schedules", "edit", "nightly"]).env("EDITOR", "true"));
+    assert_eq!(fake.requests().pop().unwrap().body, json!({"cron": "0 4 * * *"}));
+    let ran = CommandOutput::of(fake.command(&["schedules", "edit", "nightly"]).env("EDITOR", "true"));
     assert_eq!((ran.code, ran.out.as_str()), (0, "nightly is unchanged\n"));
 }
 
@@ -88,7 +88,7 @@ const EDITED: &str = r#"{"invocation_id":"inv_1e","applied":true}"#;
 
 #[test]
 fn state_is_set_and_cleared() {
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("GET /services/Account/state/a%2Fb", 200, STATE),
         ("GET /services/Account/keys", 200, r#"{"keys":["a","b"]}"#),
         ("", 200, EDITED),
@@ -101,7 +101,7 @@ fn state_is_set_and_cleared() {
     assert_eq!(fake.run(&["state", "clear", "Account", "a/b", "owner"]).code, 2);
     assert_eq!(fake.run(&["state", "clear", "Account", "a/b", "owner", "-y"]).code, 0);
     assert_eq!(fake.run(&["state", "clear", "Account", "a/b", "--all", "-y", "--if-version", "e1.7"]).code, 0);
-    let asked = fake.asked();
+    let asked = fake.requests();
     let lines: Vec<_> = asked.iter().map(|asked| asked.line.as_str()).collect();
     assert_eq!(
         lines[1..],
@@ -119,21 +119,22 @@ fn state_is_set_and_cleared() {
 #[test]
 fn state_set_merges_file_and_arguments() {
     let queued = r#"{"invocation_id":"inv_1e","applied":false}"#;
-    let fake = Fake::start(&[("", 202, queued)]);
+    let fake = FakeServer::start(&[("", 202, queued)]);
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("fields.json");
     std::fs::write(&file, r#"{"a":1,"b":2}"#).unwrap();
     let ran = fake.run(&["state", "set", "A", "k", "b=3", "--from", file.to_str().unwrap()]);
     assert_eq!((ran.code, ran.out.as_str()), (0, "A/k: accepted as inv_1e; it is queued after earlier invocations\n"));
-    assert_eq!(fake.asked()[0].body["set"], json!({"a": 1, "b": 3}));
+    assert_eq!(fake.requests()[0].body["set"], json!({"a": 1, "b": 3}));
 }
 
 #[test]
 fn state_edit_sends_the_version_it_read() {
-    let fake = Fake::start(&[("GET /services/A/state/k", 200, STATE), ("PATCH /services/A/state/k", 200, EDITED)]);
-    let ran = Ran::of(fake.command(&["state", "edit", "A", "k"]).env("EDITOR", "sed -i /balance/d"));
+    let fake =
+        FakeServer::start(&[("GET /services/A/state/k", 200, STATE), ("PATCH /services/A/state/k", 200, EDITED)]);
+    let ran = CommandOutput::of(fake.command(&["state", "edit", "A", "k"]).env("EDITOR", "sed -i /balance/d"));
     assert_eq!((ran.code, ran.out.as_str()), (0, "A/k: 0 set, 1 cleared\n"), "{ran:?}");
-    assert_eq!(fake.asked().pop().unwrap().body, json!({"version": "e1.7", "set": {}, "clear": ["balance"]}));
+    assert_eq!(fake.requests().pop().unwrap().body, json!({"version": "e1.7", "set": {}, "clear": ["balance"]}));
 }
 
 #[test]
@@ -141,10 +142,11 @@ fn failed_state_edit_keeps_the_file() {
     let folder = tempfile::tempdir().unwrap();
     let kept = || std::fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().path()).collect::<Vec<_>>();
     let changed = r#"{"message":"the state has changed"}"#;
-    let fake = Fake::start(&[("GET /services/A/state/k", 200, STATE), ("PATCH /services/A/state/k", 409, changed)]);
+    let fake =
+        FakeServer::start(&[("GET /services/A/state/k", 200, STATE), ("PATCH /services/A/state/k", 409, changed)]);
     let edit = |editor: &str| {
         let mut command = fake.command(&["state", "edit", "A", "k"]);
-        Ran::of(command.env("EDITOR", editor).env("TMPDIR", folder.path()))
+        CommandOutput::of(command.env("EDITOR", editor).env("TMPDIR", folder.path()))
     };
     assert_eq!(edit("true").code, 0);
     assert_eq!(edit("false").code, 1);
@@ -170,7 +172,7 @@ fn dead_letters_are_sent_again_or_dropped() {
         "failure":{"code":500,"message":"no"},"created_at":"2026-05-01T12:00:00Z","failed_at":"2026-05-01T12:00:00Z"}]}"#;
     let redriven = r#"{"matched":2,"succeeded":[{"service":"Mail","partition":"p3","seq":12},
         {"service":"Mail","partition":"p3","seq":13}],"failed":[],"more":true}"#;
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("GET /deadletters?", 200, listed),
         ("POST /deadletters/Mail/redrive", 200, redriven),
         ("POST /deadletters/Mail/p3/12/redrive", 200, r#"{"new_invocation_id":"inv_1c"}"#),
@@ -201,15 +203,15 @@ fn large_numbers_survive_edits_and_output() {
     let value = r#"{"wei":123456789012345678901234567890,"note":"old"}"#;
     let state = STATE.replace(r#""alice""#, value);
     let schedule = SCHEDULE.replace(r#""input":1"#, &format!(r#""version":"e1.7","input":{value}"#));
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("GET /services", 200, &state),
         ("PATCH /services", 200, EDITED),
         ("GET /restate", 200, value),
         ("", 200, &schedule),
     ]);
     for command in [&["state", "edit", "A", "k"][..], &["schedules", "edit", "nightly"]] {
-        let ran = Ran::of(fake.command(command).env("EDITOR", "sed -i s/old/new/"));
-        let sent = fake.asked().pop().unwrap();
+        let ran = CommandOutput::of(fake.command(command).env("EDITOR", "sed -i s/old/new/"));
+        let sent = fake.requests().pop().unwrap();
         assert!(sent.raw.contains(&value.replace("old", "new")), "{sent:?} {ran:?}");
         assert_eq!(sent.body["version"], "e1.7");
     }

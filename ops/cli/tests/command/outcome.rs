@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::fake::{Fake, Ran, bare};
+use crate::fake::{CommandOutput, FakeServer, bare};
 
 #[test]
 fn statuses_become_exit_codes() {
@@ -14,7 +14,7 @@ fn statuses_become_exit_codes() {
         [(400, 2), (404, 3), (409, 4), (410, 4), (422, 4), (425, 4), (403, 1), (429, 1), (500, 1), (503, 1)]
     {
         let body = r#"{"message":"the reason","restate_code":null,"abide_code":"AB0419"}"#;
-        let fake = Fake::start(&[("GET /invocations/inv_1a", status, body)]);
+        let fake = FakeServer::start(&[("GET /invocations/inv_1a", status, body)]);
         let ran = fake.run(&["invocations", "describe", "inv_1a"]);
         assert_eq!((ran.code, ran.out.as_str()), (code, ""), "{status}: {ran:?}");
         assert_eq!(ran.err, "abide: the reason [AB0419]\n");
@@ -27,7 +27,7 @@ fn statuses_become_exit_codes() {
 
 #[test]
 fn errors_may_be_plain_text() {
-    let fake = Fake::start(&[("PATCH /invocations/x/pause", 400, "Invalid URL: bad \u{1b}[31mid")]);
+    let fake = FakeServer::start(&[("PATCH /invocations/x/pause", 400, "Invalid URL: bad \u{1b}[31mid")]);
     let ran = fake.run(&["inv", "pause", "x"]);
     assert_eq!(
         (ran.code, ran.err.as_str()),
@@ -38,12 +38,12 @@ fn errors_may_be_plain_text() {
 #[test]
 fn unreachable_server_error_names_address_and_flag() {
     let addr = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let ran = Ran::of(bare(&["services", "list"]).env("ABIDE_ADMIN", format!("http://{addr}")));
+    let ran = CommandOutput::of(bare(&["services", "list"]).env("ABIDE_ADMIN", format!("http://{addr}")));
     assert_eq!(ran.code, 5, "{ran:?}");
     for word in [&format!("http://{addr}"), "--admin", "ABIDE_ADMIN", "refused"] {
         assert!(ran.err.contains(word), "{word}: {ran:?}");
     }
-    let ran = Ran::of(&mut bare(&["inv", "attach", "inv_1a", "--ingress", &addr.to_string(), "--json"]));
+    let ran = CommandOutput::of(&mut bare(&["inv", "attach", "inv_1a", "--ingress", &addr.to_string(), "--json"]));
     assert_eq!(ran.code, 5, "{ran:?}");
     assert!(ran.err.contains("--ingress") && ran.err.contains("ABIDE_INGRESS"), "{ran:?}");
     assert_eq!(ran.json()["error"]["exit_code"], 5);
@@ -53,14 +53,14 @@ fn unreachable_server_error_names_address_and_flag() {
 fn silent_server_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();
-    let ran = Ran::of(&mut bare(&["status", "--admin", &addr, "--request-timeout", "200ms"]));
+    let ran = CommandOutput::of(&mut bare(&["status", "--admin", &addr, "--request-timeout", "200ms"]));
     assert_eq!(ran.code, 5, "{ran:?}");
     assert!(ran.err.contains("timeout"), "{ran:?}");
 }
 
 #[test]
 fn non_json_response_is_reported() {
-    let fake = Fake::start(&[("GET /services", 200, "<html>")]);
+    let fake = FakeServer::start(&[("GET /services", 200, "<html>")]);
     let ran = fake.run(&["services", "list"]);
     assert_eq!(ran.code, 1);
     assert!(ran.err.contains("is it an Abide node?"), "{ran:?}");
@@ -86,20 +86,20 @@ fn usage_errors_exit_with_2() {
         &["status", "--admin", "https://example.test"],
         &["inv", "list", "--limit", "0"],
     ] {
-        let ran = Ran::of(&mut bare(args));
+        let ran = CommandOutput::of(&mut bare(args));
         assert_eq!((ran.code, ran.out.as_str()), (2, ""), "{args:?}: {ran:?}");
     }
 }
 
 #[test]
 fn help_lists_exit_codes_and_completions_are_generated() {
-    let ran = Ran::of(&mut bare(&["--help"]));
+    let ran = CommandOutput::of(&mut bare(&["--help"]));
     assert_eq!(ran.code, 0);
     for word in ["130", "ABIDE_ADMIN", "deadletters", "cannot be reached"] {
         assert!(ran.out.contains(word), "{word}");
     }
     for (shell, word) in [("bash", "complete -F"), ("zsh", "#compdef abide"), ("fish", "complete -c abide")] {
-        let ran = Ran::of(&mut bare(&["completions", shell]));
+        let ran = CommandOutput::of(&mut bare(&["completions", shell]));
         assert!(ran.code == 0 && ran.out.contains(word) && ran.out.contains("restart"), "{shell}");
     }
 }
@@ -112,7 +112,7 @@ const LIST: &str = r#"{"next":"p1.a","invocations":[{
 
 #[test]
 fn list_prints_a_table_or_the_raw_document() {
-    let fake = Fake::start(&[("GET /invocations?", 200, LIST)]);
+    let fake = FakeServer::start(&[("GET /invocations?", 200, LIST)]);
     let ran = fake.run(&["inv", "list", "--status", "paused", "--key", "a b", "--after", "p0.x", "--json"]);
     assert_eq!(ran.json(), serde_json::from_str::<Value>(LIST).unwrap());
     let ran = fake.run(&["inv", "list", "--limit", "7", "--absolute"]);
@@ -133,14 +133,14 @@ fn list_prints_a_table_or_the_raw_document() {
 
 #[test]
 fn columns_variable_sets_the_width() {
-    let fake = Fake::start(&[("GET /invocations?", 200, LIST)]);
-    let ran = Ran::of(fake.command(&["inv", "list"]).env("COLUMNS", "32"));
+    let fake = FakeServer::start(&[("GET /invocations?", 200, LIST)]);
+    let ran = CommandOutput::of(fake.command(&["inv", "list"]).env("COLUMNS", "32"));
     assert_eq!(ran.out.lines().nth(1).unwrap(), "inv_1a  paused  Account/k\\u{1b}…");
 }
 
 #[test]
 fn watch_with_json_prints_one_line_per_refresh() {
-    let fake = Fake::start(&[("GET /invocations?", 200, LIST)]);
+    let fake = FakeServer::start(&[("GET /invocations?", 200, LIST)]);
     let mut child = fake.command(&["inv", "list", "--watch=10ms", "--json"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     for _ in 0..3 {
@@ -159,7 +159,7 @@ fn status_counts_unfinished_invocations() {
     let now = r#"{"at":"2026-05-01T12:00:00Z","handlers":[{"service":"A","handler":"h","counts":{"paused":2}}],"troubles":[
         {"kind":"paused","target":"A/h","invocation_id":"inv_1a","count":2,"since":"2026-05-01T11:00:00Z","filter":"status=paused",
          "why":{"text":"","links":[{"invocation_id":"inv_1a","target":"A/h","cause":"operator","failures":0}]}}]}"#;
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("GET /version", 200, version),
         ("GET /health", 200, ""),
         ("GET /services", 200, r#"{"services":[]}"#),
@@ -175,8 +175,10 @@ fn status_counts_unfinished_invocations() {
     assert_eq!(document["invocations"], json!({"paused": 2}));
     assert_eq!(document["now"], serde_json::from_str::<Value>(now).unwrap());
 
-    let stopping =
-        Fake::start(&[("GET /version", 200, version), ("GET /health", 503, r#"{"message":"the node is stopping"}"#)]);
+    let stopping = FakeServer::start(&[
+        ("GET /version", 200, version),
+        ("GET /health", 503, r#"{"message":"the node is stopping"}"#),
+    ]);
     let ran = stopping.run(&["status"]);
     assert!(ran.code == 1 && ran.out.contains("not ready") && ran.err.contains("stopping"), "{ran:?}");
     assert_eq!(stopping.run(&["status", "--json"]).json()["error"]["status"], 503);
@@ -186,7 +188,7 @@ fn status_counts_unfinished_invocations() {
 fn status_older_node_without_now_counts_by_listing() {
     let version = r#"{"version":"0.1.0","min_admin_api_version":2,"max_admin_api_version":4,
         "ingress_endpoint":"http://127.0.0.1:8080/","features":{}}"#;
-    let fake = Fake::start(&[
+    let fake = FakeServer::start(&[
         ("GET /version", 200, version),
         ("GET /health", 200, ""),
         ("GET /services", 200, r#"{"services":[{"name":"A"}]}"#),

@@ -3,14 +3,14 @@
 use abide_api::{Cluster, Node, NodeState, Partition, Severity, span};
 use maud::{Markup, html};
 
-use super::Page;
-use crate::api::{Api, Fault};
+use super::PageContent;
+use crate::api::{AdminClient, ApiError};
 use crate::controls::{button, confirmed};
-use crate::text::{self, As};
+use crate::text::{self, TimeFormat};
 
-pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
+pub(super) async fn page(api: &AdminClient) -> Result<PageContent, ApiError> {
     let cluster: Cluster = api.get("/cluster").await?;
-    Ok(Page::new(
+    Ok(PageContent::new(
         "Cluster",
         html! {
             h1 { "Cluster" }
@@ -30,7 +30,7 @@ pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
                     thead {
                         tr {
                             th { "Partition" }
-                            @for node in there(&cluster) { th { (node.id) } }
+                            @for node in current_nodes(&cluster) { th { (node.id) } }
                             th class="number" { "Log" } th { "Last snapshot" }
                         }
                     }
@@ -50,7 +50,7 @@ pub(super) fn class(severity: Severity) -> &'static str {
     }
 }
 
-fn there(cluster: &Cluster) -> impl Iterator<Item = &Node> {
+fn current_nodes(cluster: &Cluster) -> impl Iterator<Item = &Node> {
     cluster.nodes.iter().filter(|node| node.state != Some(NodeState::Removed))
 }
 
@@ -88,7 +88,7 @@ fn partition(cluster: &Cluster, partition: &Partition) -> Markup {
     html! {
         tr {
             td { (partition.id) @if partition.leader.is_none() { " " span class="status bad" { "no leader" } } }
-            @for node in there(cluster) {
+            @for node in current_nodes(cluster) {
                 td {
                     @match on(node) {
                         Some(_) if partition.leader.as_ref() == Some(&node.id) => strong { "leads" },
@@ -102,7 +102,7 @@ fn partition(cluster: &Cluster, partition: &Partition) -> Markup {
                 }
             }
             td class="number" { @if let Some(entries) = partition.size.log_entries { (entries) } }
-            td { @if let Some(at) = partition.last_snapshot { (text::time(at, As::Ago)) } }
+            td { @if let Some(at) = partition.last_snapshot { (text::time(at, TimeFormat::Ago)) } }
         }
     }
 }

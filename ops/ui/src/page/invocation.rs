@@ -6,22 +6,22 @@ use abide_api::{
 use axum::http::StatusCode;
 use maud::{Markup, html};
 
-use super::{Page, timeline};
-use crate::api::{Api, Fault, escaped};
+use super::{PageContent, timeline};
+use crate::address::PageAddress;
+use crate::api::{AdminClient, ApiError, escaped};
 use crate::controls::{button, confirmed, hidden};
-use crate::place::PageAddress;
-use crate::text::{self, As};
+use crate::text::{self, TimeFormat};
 
 /// The columns that the page shows elsewhere.
-const SAID: [&str; 7] = ["target", "service", "handler", "key", "due", "result", "journal"];
+const HEADER_COLUMNS: [&str; 7] = ["target", "service", "handler", "key", "due", "result", "journal"];
 
-pub(super) async fn page(api: &Api, id: &str) -> Result<Page, Fault> {
+pub(super) async fn page(api: &AdminClient, id: &str) -> Result<PageContent, ApiError> {
     let found: InvocationDetails = match api.get(&format!("/invocations/{}", escaped(id))).await {
         Err(fault) if fault.status == StatusCode::NOT_FOUND => return Ok(gone(id)),
         found => found?,
     };
     let failed = found.completion_result == Some(Finish::Failure);
-    Ok(Page::new(
+    Ok(PageContent::new(
         found.target.clone(),
         html! {
             h1 { (found.target) " " (text::status(found.status, failed)) }
@@ -31,7 +31,7 @@ pub(super) async fn page(api: &Api, id: &str) -> Result<Page, Fault> {
                 @if let Some(last) = why.last() { (answer(last, id)) }
             }
             @if let Some(at) = found.asked_to_stop().filter(|_| found.status != Status::Completed) {
-                p class="sentence" { "Cancellation was requested " (text::time(at, text::As::Ago)) "." }
+                p class="sentence" { "Cancellation was requested " (text::time(at, text::TimeFormat::Ago)) "." }
             }
             (outcome(&found))
             (orders(&found))
@@ -45,7 +45,7 @@ pub(super) async fn page(api: &Api, id: &str) -> Result<Page, Fault> {
 }
 
 /// Renders the page of an unknown invocation. An open page also changes to this when its invocation ends and is not retained.
-fn gone(id: &str) -> Page {
+fn gone(id: &str) -> PageContent {
     let body = html! {
         h1 { "Invocation not found" }
         p class="sentence" { "It has ended and was not retained, or it never existed: " code { (id) } "." }
@@ -55,7 +55,7 @@ fn gone(id: &str) -> Page {
             code { "journal_retention" } " on a handler to keep them longer."
         }
     };
-    Page { status: StatusCode::NOT_FOUND, title: "Invocation not found".to_owned(), body }
+    PageContent { status: StatusCode::NOT_FOUND, title: "Invocation not found".to_owned(), body }
 }
 
 /// Renders the wait chain.
@@ -136,7 +136,7 @@ fn attempts(found: &InvocationDetails) -> Markup {
     let row = |attempt: &Attempt| {
         html! {
             tr {
-                td { (text::time(attempt.failed_at, As::Clock)) }
+                td { (text::time(attempt.failed_at, TimeFormat::Clock)) }
                 td class="number" { (attempt.attempt) }
                 td class="why" { @if let Some(failure) = &attempt.failure { (text::failure(failure)) } }
                 td {
@@ -172,10 +172,10 @@ fn facts(found: &InvocationDetails) -> Markup {
         Fact::Text(text) => html! { (text) },
         Fact::Number(number) => html! { (number) },
         Fact::Invocation(id) => text::target(id, id),
-        Fact::Time(at) if at > found.modified_at => text::time(at, As::Due),
-        Fact::Time(at) => text::time(at, As::Ago),
+        Fact::Time(at) if at > found.modified_at => text::time(at, TimeFormat::Due),
+        Fact::Time(at) => text::time(at, TimeFormat::Ago),
     };
-    let columns = Column::ALL.iter().filter(|column| !SAID.contains(&column.name));
+    let columns = Column::ALL.iter().filter(|column| !HEADER_COLUMNS.contains(&column.name));
     html! {
         h2 { "Details" }
         dl {

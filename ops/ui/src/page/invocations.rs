@@ -4,11 +4,11 @@ use abide_api::input::quote;
 use abide_api::{Finish, Invocation, InvocationOrder, Invocations, Status};
 use maud::{Markup, html};
 
-use super::Page;
-use crate::api::{Api, Fault, escaped};
+use super::PageContent;
+use crate::address::PageAddress;
+use crate::api::{AdminClient, ApiError, escaped};
 use crate::controls::button;
-use crate::place::PageAddress;
-use crate::text::{self, As};
+use crate::text::{self, TimeFormat};
 
 const PER_PAGE: usize = 100;
 const BATCH_ORDERS: [(&str, InvocationOrder); 4] = [
@@ -27,11 +27,11 @@ const QUICK: [(&str, &str); 6] = [
     ("failed", "result=failure"),
 ];
 
-pub(super) async fn page(api: &Api, filter: &str, after: Option<&str>) -> Result<Page, Fault> {
+pub(super) async fn page(api: &AdminClient, filter: &str, after: Option<&str>) -> Result<PageContent, ApiError> {
     let after_part = after.map(|after| format!("&after={}", escaped(after))).unwrap_or_default();
     let found =
         api.get::<Invocations>(&format!("/invocations?filter={}&limit={PER_PAGE}{after_part}", escaped(filter))).await;
-    Ok(Page::new(
+    Ok(PageContent::new(
         "Invocations",
         html! {
             h1 { "Invocations" }
@@ -104,7 +104,7 @@ fn row(invocation: &Invocation) -> Markup {
                 @if let Some(failure) = &invocation.completion_failure { (text::value(failure)) }
             }
             td class="number" { @if invocation.attempt > 1 || invocation.status != Status::Completed { (invocation.attempt) } }
-            td { (text::time(invocation.created_at, As::Ago)) }
+            td { (text::time(invocation.created_at, TimeFormat::Ago)) }
         }
     }
 }

@@ -3,24 +3,24 @@
 use abide_api::{Activity, Cause, Cluster, HandlerNow, InvocationOrder, Now, Severity, Status, Trouble, TroubleKind};
 use maud::{Markup, html};
 
-use super::{Page, part};
-use crate::api::{Api, Fault};
+use super::{PageContent, part};
+use crate::address::{PageAddress, quoted};
+use crate::api::{AdminClient, ApiError};
 use crate::controls::{button, confirmed};
-use crate::place::{PageAddress, quoted};
-use crate::text::{self, As};
+use crate::text::{self, TimeFormat};
 
-pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
+pub(super) async fn page(api: &AdminClient) -> Result<PageContent, ApiError> {
     let (now, cluster) = (api.get::<Now>("/now").await, api.get::<Cluster>("/cluster").await);
     let calm =
         now.as_ref().is_ok_and(|now| now.troubles.is_empty() && now.mailboxes.is_empty() && now.silent.is_empty())
             && cluster.as_ref().is_ok_and(|cluster| cluster.problems.iter().all(|of| of.severity == Severity::Note));
-    Ok(Page::new(
+    Ok(PageContent::new(
         "Now",
         html! {
             h1 { "Now" }
             @if calm { p class="calm-now" { "No problems right now." } }
             (part(cluster, problems))
-            (part(now, |now| html! { (troubles(&now)) (under_way(&now.handlers)) }))
+            (part(now, |now| html! { (troubles(&now)) (activity_table(&now.handlers)) }))
         },
     ))
 }
@@ -74,7 +74,7 @@ fn trouble(trouble: &Trouble) -> Markup {
                 }
             }
             div class="acts" {
-                span class="faint" { (text::time(trouble.since, As::Ago)) }
+                span class="faint" { (text::time(trouble.since, TimeFormat::Ago)) }
                 (acts(trouble))
             }
         }
@@ -100,7 +100,7 @@ fn acts(trouble: &Trouble) -> Markup {
     }
 }
 
-fn under_way(handlers: &[HandlerNow]) -> Markup {
+fn activity_table(handlers: &[HandlerNow]) -> Markup {
     const SHOWN: [Status; 6] =
         [Status::Running, Status::Suspended, Status::Pending, Status::Scheduled, Status::BackingOff, Status::Paused];
     let cell = |handler: &HandlerNow, status: Status| {
@@ -131,7 +131,7 @@ fn under_way(handlers: &[HandlerNow]) -> Markup {
                                     (text::link(&PageAddress::Service { name: handler.service.clone() }, &handler.service))
                                     "/" (handler.handler)
                                 }
-                                (did(handler))
+                                (activity_cells(handler))
                                 @for status in SHOWN { (cell(handler, status)) }
                             }
                         }
@@ -143,7 +143,7 @@ fn under_way(handlers: &[HandlerNow]) -> Markup {
 }
 
 /// Renders a handler's recent activity.
-fn did(handler: &HandlerNow) -> Markup {
+fn activity_cells(handler: &HandlerNow) -> Markup {
     let nothing = Activity::default();
     let activity = handler.activity.as_ref().unwrap_or(&nothing);
     let sum = |slots: &[u32]| slots.iter().copied().map(u64::from).sum::<u64>();

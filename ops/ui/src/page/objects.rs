@@ -3,19 +3,24 @@
 use abide_api::{Invocations, Keys, Service, Services, State};
 use maud::{Markup, html};
 
-use super::{Page, invocations, part};
-use crate::api::{Api, Fault, escaped};
+use super::{PageContent, invocations, part};
+use crate::address::{PageAddress, quoted};
+use crate::api::{AdminClient, ApiError, escaped};
 use crate::controls::{confirmed, hidden};
-use crate::place::{PageAddress, quoted};
-use crate::text::{self, As};
+use crate::text::{self, TimeFormat};
 
 const PER_PAGE: usize = 200;
 
-pub(super) async fn list(api: &Api, service: Option<&str>, prefix: &str, after: Option<&str>) -> Result<Page, Fault> {
+pub(super) async fn list(
+    api: &AdminClient,
+    service: Option<&str>,
+    prefix: &str,
+    after: Option<&str>,
+) -> Result<PageContent, ApiError> {
     let services: Services = api.get("/services").await?;
     let keyed: Vec<&Service> = services.services.iter().filter(|service| service.kind.is_keyed()).collect();
     let Some(service) = service.or_else(|| keyed.first().map(|service| service.name.as_str())) else {
-        return Ok(Page::new("Objects", html! { h1 { "Objects" } p { "No objects or workflows yet." } }));
+        return Ok(PageContent::new("Objects", html! { h1 { "Objects" } p { "No objects or workflows yet." } }));
     };
     let after_part = after.map(|after| format!("&after={}", escaped(after))).unwrap_or_default();
     let query = format!("prefix={}&limit={PER_PAGE}{after_part}", escaped(prefix));
@@ -25,7 +30,7 @@ pub(super) async fn list(api: &Api, service: Option<&str>, prefix: &str, after: 
         prefix: prefix.to_owned(),
         after: Some(next.clone()),
     };
-    Ok(Page::new(
+    Ok(PageContent::new(
         "Objects",
         html! {
             h1 { "Objects" }
@@ -55,11 +60,11 @@ pub(super) async fn list(api: &Api, service: Option<&str>, prefix: &str, after: 
     ))
 }
 
-pub(super) async fn one(api: &Api, service: &str, key: &str) -> Result<Page, Fault> {
+pub(super) async fn one(api: &AdminClient, service: &str, key: &str) -> Result<PageContent, ApiError> {
     let state: State = api.get(&format!("/services/{}/state/{}", escaped(service), escaped(key))).await?;
     let filter = format!("service={} key={}", quoted(service), quoted(key));
     let found = api.get::<Invocations>(&format!("/invocations?filter={}&limit=50", escaped(&filter))).await;
-    Ok(Page::new(
+    Ok(PageContent::new(
         format!("{service}/{key}"),
         html! {
             h1 { (text::link(&PageAddress::Objects { service: Some(service.to_owned()), prefix: String::new(), after: None }, service)) "/" (key) }
@@ -78,7 +83,7 @@ pub(super) async fn one(api: &Api, service: &str, key: &str) -> Result<Page, Fau
                     }
                 }
             }
-            @if let Some(at) = state.expires_at { p class="faint" { "Unless it changes, the state expires " (text::time(at, As::Due)) } }
+            @if let Some(at) = state.expires_at { p class="faint" { "Unless it changes, the state expires " (text::time(at, TimeFormat::Due)) } }
             h2 { "Invocations" }
             (part(found, |found| html! {
                 @if found.invocations.is_empty() { p { "No recorded calls." } } @else { (invocations::table(&found.invocations)) }

@@ -3,16 +3,16 @@
 use abide_api::{Invocation, InvocationOrder, Invocations, Schedule, ScheduleStatus, Schedules, Time};
 use maud::{Markup, html};
 
-use super::{Page, part};
-use crate::api::{Api, Fault};
+use super::{PageContent, part};
+use crate::address::PageAddress;
+use crate::api::{AdminClient, ApiError};
 use crate::controls::{button, confirmed, hidden};
-use crate::place::PageAddress;
-use crate::text::{self, As};
+use crate::text::{self, TimeFormat};
 
-pub(super) async fn page(api: &Api) -> Result<Page, Fault> {
+pub(super) async fn page(api: &AdminClient) -> Result<PageContent, ApiError> {
     let schedules = api.get::<Schedules>("/schedules").await;
     let delayed = api.get::<Invocations>("/invocations?filter=status%3Dscheduled&limit=100").await;
-    Ok(Page::new(
+    Ok(PageContent::new(
         "Schedules",
         html! {
             h1 { "Schedules" }
@@ -52,7 +52,7 @@ fn rule(schedule: &Schedule) -> Markup {
             td {
                 @match (schedule.status, schedule.next_at) {
                     (ScheduleStatus::Paused, _) => span class="status bad" { "paused" },
-                    (_, Some(at)) => (text::time(at, As::Due)),
+                    (_, Some(at)) => (text::time(at, TimeFormat::Due)),
                     (_, None) => span class="status done" { "over" },
                 }
             }
@@ -60,7 +60,7 @@ fn rule(schedule: &Schedule) -> Markup {
             td { (schedule.runs) @if schedule.failed > 0 { ", " (schedule.failed) " failed" } @if schedule.skipped > 0 { ", " (schedule.skipped) " skipped" } }
             td class="why" {
                 @if let (Some(at), Some(id)) = (schedule.last_run_at, &schedule.last_run) {
-                    a href=(PageAddress::Invocation { id: id.clone() }.address()) { (text::time(at, As::Ago)) }
+                    a href=(PageAddress::Invocation { id: id.clone() }.address()) { (text::time(at, TimeFormat::Ago)) }
                 }
                 @if let Some(fault) = &schedule.last_fault { " " (text::value(fault)) }
             }
@@ -78,7 +78,7 @@ fn when(schedule: &Schedule) -> Markup {
     html! {
         @if let Some(cron) = &schedule.cron { code { (cron) } " " span class="faint" { (schedule.zone.as_deref().unwrap_or("UTC")) } }
         @if let Some(every) = &schedule.every { "every " (every) }
-        @if let Some(at) = schedule.at { "once " (text::time(at, As::Due)) }
+        @if let Some(at) = schedule.at { "once " (text::time(at, TimeFormat::Due)) }
         @if let Some(fault) = &schedule.spec_fault { span class="failure" { (fault) } }
     }
 }
@@ -114,7 +114,7 @@ fn later(invocation: &Invocation) -> Markup {
     };
     html! {
         tr id=(invocation.id) {
-            td { @if let Some(at) = invocation.scheduled_start_at { (text::time(at, As::Due)) } }
+            td { @if let Some(at) = invocation.scheduled_start_at { (text::time(at, TimeFormat::Due)) } }
             td { (text::target(&invocation.id, &invocation.target)) }
             td class="acts" {
                 form method="post" action="/ui/do" class="act" {

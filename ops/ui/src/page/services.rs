@@ -3,17 +3,17 @@
 use abide_api::{Deployments, Handler, Limits, NATIVE_DEPLOYMENT, RetryPolicy, Service, Services};
 use maud::{Markup, html};
 
-use super::{Page, part};
-use crate::api::{Api, Fault, escaped};
+use super::{PageContent, part};
+use crate::address::{PageAddress, quoted};
+use crate::api::{AdminClient, ApiError, escaped};
 use crate::controls::hidden;
-use crate::place::{PageAddress, quoted};
-use crate::text::As;
+use crate::text::TimeFormat;
 use crate::{form, text};
 
-pub(super) async fn list(api: &Api) -> Result<Page, Fault> {
+pub(super) async fn list(api: &AdminClient) -> Result<PageContent, ApiError> {
     let services: Services = api.get("/services").await?;
     let deployments = api.get::<Deployments>("/deployments").await;
-    Ok(Page::new(
+    Ok(PageContent::new(
         "Services",
         html! {
             h1 { "Services" }
@@ -28,13 +28,13 @@ pub(super) async fn list(api: &Api) -> Result<Page, Fault> {
                 }
             }
             h2 { "Deployments" }
-            (part(deployments, |found| elsewhere(&found)))
+            (part(deployments, |found| deployment_table(&found)))
             p class="faint" { "As a command: " code { "abide deployments register http://localhost:9080" } }
         },
     ))
 }
 
-fn elsewhere(found: &Deployments) -> Markup {
+fn deployment_table(found: &Deployments) -> Markup {
     let remote: Vec<_> = found.deployments.iter().filter(|deployment| deployment.id != NATIVE_DEPLOYMENT).collect();
     html! {
         @if remote.is_empty() { p { "No deployments. All services are compiled into the node." } } @else {
@@ -53,7 +53,7 @@ fn elsewhere(found: &Deployments) -> Markup {
                                     }
                                 }
                                 td { (deployment.sdk_version.as_deref().unwrap_or_default()) }
-                                td { @if let Some(at) = deployment.created_at { (text::time(at, As::Ago)) } }
+                                td { @if let Some(at) = deployment.created_at { (text::time(at, TimeFormat::Ago)) } }
                             }
                         }
                     }
@@ -63,10 +63,10 @@ fn elsewhere(found: &Deployments) -> Markup {
     }
 }
 
-pub(super) async fn one(api: &Api, name: &str) -> Result<Page, Fault> {
+pub(super) async fn one(api: &AdminClient, name: &str) -> Result<PageContent, ApiError> {
     let service: Service = api.get(&format!("/services/{}", escaped(name))).await?;
     let kind = service.kind;
-    Ok(Page::new(
+    Ok(PageContent::new(
         service.name.clone(),
         html! {
             h1 { (service.name) " " span class="faint" { (kind.word()) } }
@@ -121,7 +121,7 @@ fn call(service: &Service, handler: &Handler) -> Markup {
                 (hidden(&about))
                 @if service.kind.is_keyed() { label { "Key " input name="key" required autocomplete="off"; } }
                 @match &handler.input_json_schema {
-                    Some(schema) => (form::ask(schema)),
+                    Some(schema) => (form::render(schema)),
                     None if handler.input_description == "none" => {}
                     None => label { "Argument" textarea name="value" rows="4" cols="40" spellcheck="false" placeholder="JSON" {} },
                 }
@@ -132,13 +132,13 @@ fn call(service: &Service, handler: &Handler) -> Markup {
 }
 
 fn limits(limits: &Limits) -> Markup {
-    let said = [
+    let parts = [
         limits.rate.clone(),
         limits.key_rate.as_ref().map(|rate| format!("{rate} for each key")),
         limits.concurrency.map(|most| format!("{most} at the same time")),
         limits.priority.as_ref().map(|priority| format!("priority {priority}")),
     ];
-    html! { (said.into_iter().flatten().collect::<Vec<_>>().join(", ")) }
+    html! { (parts.into_iter().flatten().collect::<Vec<_>>().join(", ")) }
 }
 
 fn policy(policy: &RetryPolicy) -> Markup {

@@ -5,20 +5,20 @@ use std::time::Duration;
 use abide_api::{InvocationDetails, JournalEntry, Millis, SpentOn, Time};
 use maud::{Markup, html};
 
-use crate::text::{self, As};
+use crate::text::{self, TimeFormat};
 
 /// The width of the chart, in SVG units.
 const WIDTH: u64 = 1_000;
 
 /// A command with its result.
-struct Line<'a> {
+struct TimelineRow<'a> {
     command: &'a JournalEntry,
     result: Option<&'a JournalEntry>,
     /// The invocation that was called.
     callee: Option<&'a str>,
 }
 
-impl Line<'_> {
+impl TimelineRow<'_> {
     /// Returns the start time. Native code journals a step only after running it.
     fn begin(&self) -> Time {
         let took = self.result.and_then(|result| Some((result.appended_at, result.took_ms?)));
@@ -85,7 +85,7 @@ pub(super) fn show(found: &InvocationDetails) -> Markup {
         div class="wide" {
             table class="timeline stack" {
                 thead {
-                    tr { th { "Time" } th { "Step" } th { "Result" } th class="number" { "Took" } th { "Since " (text::time(begin, As::Clock)) } }
+                    tr { th { "Time" } th { "Step" } th { "Result" } th class="number" { "Took" } th { "Since " (text::time(begin, TimeFormat::Clock)) } }
                 }
                 tbody { @for line in &lines { (row(line, begin, end)) } }
             }
@@ -96,13 +96,13 @@ pub(super) fn show(found: &InvocationDetails) -> Markup {
     }
 }
 
-fn row(line: &Line<'_>, begin: Time, end: Time) -> Markup {
+fn row(line: &TimelineRow<'_>, begin: Time, end: Time) -> Markup {
     let command = line.command;
     let failure = line.result.and_then(|result| result.failure.as_ref()).or(command.failure.as_ref());
     let took = line.result.map(|result| result.appended_at.0.0.saturating_sub(line.begin().0.0));
     html! {
         tr {
-            td { (text::time(command.appended_at, As::Clock)) }
+            td { (text::time(command.appended_at, TimeFormat::Clock)) }
             td class="why" {
                 (word(&command.kind)) " "
                 @if let Some(name) = command.name.as_ref().or(command.promise.as_ref()).or(command.key.as_ref()) { strong { (name) } " " }
@@ -113,7 +113,7 @@ fn row(line: &Line<'_>, begin: Time, end: Time) -> Markup {
                     (None, None) => {}
                 }
                 " " (text::content(&command.value))
-                @if let Some(at) = command.wake_up_at.or(command.invoke_at) { " " span class="faint" { "due " (text::time(at, As::Due)) } }
+                @if let Some(at) = command.wake_up_at.or(command.invoke_at) { " " span class="faint" { "due " (text::time(at, TimeFormat::Due)) } }
             }
             td class="why" {
                 @if let Some(failure) = failure { (text::failure(failure)) }
@@ -126,7 +126,7 @@ fn row(line: &Line<'_>, begin: Time, end: Time) -> Markup {
 }
 
 /// Renders a bar as SVG, because the content security policy forbids inline styles.
-fn bar(line: &Line<'_>, begin: Time, end: Time) -> Markup {
+fn bar(line: &TimelineRow<'_>, begin: Time, end: Time) -> Markup {
     let whole = end.0.0.saturating_sub(begin.0.0).max(1);
     let at = |time: Time| (time.0.0.saturating_sub(begin.0.0) * WIDTH / whole).min(WIDTH);
     let from = at(line.begin());
@@ -139,7 +139,7 @@ fn bar(line: &Line<'_>, begin: Time, end: Time) -> Markup {
     }
 }
 
-fn lines<'a>(journal: &'a [JournalEntry]) -> Vec<Line<'a>> {
+fn lines<'a>(journal: &'a [JournalEntry]) -> Vec<TimelineRow<'a>> {
     let completion = |id: Option<u32>| {
         let id = id?;
         journal.iter().find(|entry| entry.is_notification() && entry.completion_id == Some(id))
@@ -148,7 +148,7 @@ fn lines<'a>(journal: &'a [JournalEntry]) -> Vec<Line<'a>> {
     let line = |command: &'a JournalEntry| {
         let JournalEntry { completion_id, invocation_id_completion_id, invocation_id, .. } = command;
         let told = completion(*invocation_id_completion_id).and_then(|entry| entry.invocation_id.as_deref());
-        Line { command, result: completion(*completion_id), callee: told.or(invocation_id.as_deref()) }
+        TimelineRow { command, result: completion(*completion_id), callee: told.or(invocation_id.as_deref()) }
     };
     commands.map(line).collect()
 }

@@ -3,17 +3,17 @@
 use abide_engine::clock;
 use abide_engine::cluster::wire::{BackupStatus, SavedStatus};
 
-use super::{Fake, three};
+use super::{FakeNode, three};
 
 fn hours_ago(hours: u64) -> u64 {
     clock::wall().0 - hours * 3_600_000
 }
 
 /// Returns a cluster that has saved for a day. `stale` partitions were last saved two hours ago, the others just now.
-fn saving(stale: &[u32], whole_cut_at: Option<u64>) -> Fake {
+fn saving(stale: &[u32], whole_cut_at: Option<u64>) -> FakeNode {
     let fake = three();
     for node in 1..=3 {
-        fake.tell(node, |status| {
+        fake.report(node, |status| {
             status.backup = Some(BackupStatus { saves_since: Some(hours_ago(24)), whole_cut_at, damaged: Vec::new() });
             for replica in &mut status.replicas {
                 let hours = if stale.contains(&replica.partition) { 2 } else { 0 };
@@ -24,7 +24,7 @@ fn saving(stale: &[u32], whole_cut_at: Option<u64>) -> Fake {
     fake
 }
 
-async fn assert_problems(fake: &Fake, beginnings: &[&str]) {
+async fn assert_problems(fake: &FakeNode, beginnings: &[&str]) {
     let cluster: abide_api::Cluster = serde_json::from_value(fake.get("/cluster").await).unwrap();
     assert_eq!(cluster.problems.len(), beginnings.len(), "{:?}", cluster.problems);
     for (problem, beginning) in cluster.problems.iter().zip(beginnings) {
@@ -35,10 +35,10 @@ async fn assert_problems(fake: &Fake, beginnings: &[&str]) {
 #[tokio::test(start_paused = true)]
 async fn backups_node_without_location_and_damage_are_reported_at_once() {
     let fake = saving(&[], Some(hours_ago(0)));
-    fake.tell(1, |status| status.backup = None);
+    fake.report(1, |status| status.backup = None);
     assert_problems(&fake, &[]).await;
-    fake.tell(2, |status| status.backup = Some(BackupStatus::default()));
-    fake.tell(3, |status| status.backup.as_mut().unwrap().damaged = vec![2]);
+    fake.report(2, |status| status.backup = Some(BackupStatus::default()));
+    fake.report(3, |status| status.backup.as_mut().unwrap().damaged = vec![2]);
     assert_problems(&fake, &["n2: `snapshot.to` is not set", "p2: a snapshot in the store is damaged"]).await;
 }
 

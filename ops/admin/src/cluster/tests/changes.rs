@@ -2,7 +2,7 @@ use serde_json::json;
 
 use super::*;
 
-impl Fake {
+impl FakeNode {
     fn state(&self, node: u32) -> NodeState {
         self.cluster.wanted().nodes[&NodeId(node)].state()
     }
@@ -37,9 +37,9 @@ async fn node_is_drained_activated_and_removed() {
             row.replicas = vec![1, 2];
         }
     });
-    fake.tell(3, |status| status.replicas.retain(|of| of.partition == PartitionId::META.0));
+    fake.report(3, |status| status.replicas.retain(|of| of.partition == PartitionId::META.0));
     for node in [1, 2] {
-        fake.tell(node, |status| {
+        fake.report(node, |status| {
             for replica in status.replicas.iter_mut().filter(|of| of.partition < 3) {
                 *replica = replica_status(replica.partition, replica.replica, 1, 6);
                 replica.members = replica.leads.then(|| Members::of([1, 2]));
@@ -98,38 +98,38 @@ async fn meta_refusal_keeps_its_status_and_code() {
 async fn leaders_are_transferred_pinned_and_unpinned() {
     let fake = three();
     let to = |node: &str| json!({ "node": node }).to_string();
-    let (status, moved) = fake.ask(Method::POST, "/cluster/partitions/p0/leader", &to("n2")).await;
+    let (status, moved) = fake.send(Method::POST, "/cluster/partitions/p0/leader", &to("n2")).await;
     assert_eq!(
         (status, &moved["leader"], &moved["from"], &moved["term"]),
         (200, &json!("n2"), &json!("n1"), &json!(6))
     );
-    assert_eq!(fake.wishes.lock().unwrap()[0].0, NodeId(1));
+    assert_eq!(fake.group_changes.lock().unwrap()[0].0, NodeId(1));
     // A transfer to the current leader sends nothing.
-    assert_eq!(fake.ask(Method::POST, "/cluster/partitions/p0/leader", &to("n2")).await.0, 200);
-    assert_eq!(fake.wishes.lock().unwrap().len(), 1);
-    let (status, pinned) = fake.ask(Method::PUT, "/cluster/partitions/p0/pin", &to("n2")).await;
+    assert_eq!(fake.send(Method::POST, "/cluster/partitions/p0/leader", &to("n2")).await.0, 200);
+    assert_eq!(fake.group_changes.lock().unwrap().len(), 1);
+    let (status, pinned) = fake.send(Method::PUT, "/cluster/partitions/p0/pin", &to("n2")).await;
     assert_eq!((status, &pinned["pinned"]), (200, &json!("n2")));
     let refused = |body: &Value| body["message"].as_str().unwrap_or_default().to_owned();
-    let (status, body) = fake.ask(Method::POST, "/cluster/partitions/p0/leader", &to("n3")).await;
+    let (status, body) = fake.send(Method::POST, "/cluster/partitions/p0/leader", &to("n3")).await;
     assert!(status == 409 && refused(&body).contains("pinned to n2"), "{body}");
-    let (status, freed) = fake.ask(Method::DELETE, "/cluster/partitions/p0/pin", "").await;
+    let (status, freed) = fake.send(Method::DELETE, "/cluster/partitions/p0/pin", "").await;
     assert_eq!((status, &freed["pinned"]), (200, &Value::Null));
 
     // n2 leads p1. The target lags, is a learner, has no replica, or is draining.
     let leader = |change: fn(&mut ReplicaStatus)| {
         move |status: &mut NodeStatus| change(status.replicas.iter_mut().find(|of| of.partition == 1).unwrap())
     };
-    fake.tell(2, leader(|replica| replica.last = 5_000));
-    let (status, body) = fake.ask(Method::POST, "/cluster/partitions/p1/leader", &to("n3")).await;
+    fake.report(2, leader(|replica| replica.last = 5_000));
+    let (status, body) = fake.send(Method::POST, "/cluster/partitions/p1/leader", &to("n3")).await;
     assert!(status == 409 && refused(&body).contains("not caught up"), "{body}");
-    fake.tell(2, leader(|replica| replica.members = Some(Members { learners: vec![3], ..Members::of([1, 2]) })));
-    let (_, body) = fake.ask(Method::POST, "/cluster/partitions/p1/leader", &to("n3")).await;
+    fake.report(2, leader(|replica| replica.members = Some(Members { learners: vec![3], ..Members::of([1, 2]) })));
+    let (_, body) = fake.send(Method::POST, "/cluster/partitions/p1/leader", &to("n3")).await;
     assert!(refused(&body).contains("no vote yet"), "{body}");
-    fake.tell(2, leader(|replica| replica.members = Some(Members::of([1, 2]))));
-    let (_, body) = fake.ask(Method::POST, "/cluster/partitions/p1/leader", &to("n3")).await;
+    fake.report(2, leader(|replica| replica.members = Some(Members::of([1, 2]))));
+    let (_, body) = fake.send(Method::POST, "/cluster/partitions/p1/leader", &to("n3")).await;
     assert!(refused(&body).contains("no replica of this partition"), "{body}");
     fake.post("/cluster/nodes/n1/drain").await;
-    let (_, body) = fake.ask(Method::POST, "/cluster/partitions/p1/leader", &to("n1")).await;
+    let (_, body) = fake.send(Method::POST, "/cluster/partitions/p1/leader", &to("n1")).await;
     assert!(refused(&body).contains("it is draining"), "{body}");
     for (path, body, expected) in [
         ("p9/leader", to("n1"), 404),
@@ -139,7 +139,7 @@ async fn leaders_are_transferred_pinned_and_unpinned() {
         ("9/leader", to("n1"), 400),
     ] {
         assert_eq!(
-            fake.ask(Method::POST, &format!("/cluster/partitions/{path}"), &body).await.0,
+            fake.send(Method::POST, &format!("/cluster/partitions/{path}"), &body).await.0,
             expected,
             "{path} {body}"
         );
@@ -151,11 +151,11 @@ async fn balance_transfers_surplus_leaders() {
     let fake = three();
     assert_eq!(fake.post("/cluster/leaders/balance").await, (200, json!({ "transfers": [] })));
     for partition in [1, 2] {
-        fake.wish(NodeId(partition + 1), GroupChange { partition, transfer_to: 1, ..GroupChange::default() });
+        fake.change_group(NodeId(partition + 1), GroupChange { partition, transfer_to: 1, ..GroupChange::default() });
     }
-    fake.wishes.lock().unwrap().clear();
+    fake.group_changes.lock().unwrap().clear();
     let (_, spread) = fake.post("/cluster/leaders/balance").await;
-    assert_eq!(spread["transfers"].as_array().unwrap().len(), fake.wishes.lock().unwrap().len());
+    assert_eq!(spread["transfers"].as_array().unwrap().len(), fake.group_changes.lock().unwrap().len());
     assert_eq!(spread["transfers"][0]["from"], "n1");
     let led: Vec<_> = fake.get("/cluster/nodes").await["nodes"]
         .as_array()
@@ -179,13 +179,13 @@ async fn settings_are_set_and_reset() {
     );
     let put = |name: &str, value: Value| {
         let (fake, path) = (fake.clone(), format!("/cluster/settings/{name}"));
-        async move { fake.ask(Method::PUT, &path, &json!({ "value": value }).to_string()).await }
+        async move { fake.send(Method::PUT, &path, &json!({ "value": value }).to_string()).await }
     };
     let (status, set) = put("log_level", json!("debug")).await;
     assert_eq!((status, &set["value"], &set["set"]), (200, &json!("debug"), &json!(true)));
     assert_eq!(put("replication_factor", json!(5)).await.1["value"], "5");
     assert_eq!(fake.get("/cluster").await["settings"]["replication_factor"], "5");
-    let (status, unset) = fake.ask(Method::DELETE, "/cluster/settings/log_level", "").await;
+    let (status, unset) = fake.send(Method::DELETE, "/cluster/settings/log_level", "").await;
     assert_eq!((status, &unset["value"], &unset["set"]), (200, &Value::Null, &json!(false)));
     assert_eq!(put("colour", json!("red")).await.0, 404);
     assert_eq!(put("log_level", json!(true)).await.0, 400);

@@ -39,15 +39,15 @@ async fn overview_lists_nodes_partitions_and_settings() {
     assert_eq!(fake.get("/cluster/nodes").await["nodes"], all["nodes"]);
     assert_eq!(fake.get("/cluster/partitions").await["partitions"], all["partitions"]);
     assert_eq!(fake.get("/cluster/nodes/n2").await["id"], "n2");
-    assert_eq!(fake.ask(Method::GET, "/cluster/nodes/n9", "").await.0, 404);
-    assert_eq!(fake.ask(Method::GET, "/cluster/nodes/9", "").await.0, 400);
+    assert_eq!(fake.send(Method::GET, "/cluster/nodes/n9", "").await.0, 404);
+    assert_eq!(fake.send(Method::GET, "/cluster/nodes/9", "").await.0, 400);
 }
 
 #[tokio::test]
 async fn new_node_reports_its_partial_view() {
     let cluster = Cluster::new(NodeId(4));
     cluster.told(NodeId(4), NodeStatus::default());
-    let fake = Fake { cluster, ..three() };
+    let fake = FakeNode { cluster, ..three() };
     let all = fake.get("/cluster").await;
     assert_eq!((&all["cluster_id"], &all["partitions"]), (&Value::Null, &json!([])));
     assert_eq!((&all["nodes"][0]["id"], &all["nodes"][0]["state"]), (&json!("n4"), &Value::Null));
@@ -80,7 +80,7 @@ async fn problems_are_described_by_severity() {
     assert!(text.contains(&"bad: p1, p2: no leader; unreachable: n2, n3".to_owned()), "{text:?}");
 
     let fake = three();
-    fake.tell(3, |status| status.disk_delay_ms = 640);
+    fake.report(3, |status| status.disk_delay_ms = 640);
     let all = fake.get("/cluster").await;
     assert_eq!((&all["nodes"][2]["slow_disk_ms"], &all["nodes"][1]["slow_disk_ms"]), (&json!(640), &Value::Null));
     let text =
@@ -94,7 +94,7 @@ async fn problems_are_described_by_severity() {
         wanted.placements.get_mut(&PartitionId(0)).unwrap().pinned = 3;
         wanted.nodes.get_mut(&NodeId(2)).unwrap().info.as_mut().unwrap().features = 2;
     });
-    fake.tell(2, |status| {
+    fake.report(2, |status| {
         let leader = status.replicas.iter_mut().find(|of| of.partition == 1).unwrap();
         (leader.committed, leader.applied) = (5_000, 5_000);
         leader.members.as_mut().unwrap().voters_outgoing = vec![1, 2];
@@ -137,12 +137,12 @@ async fn unreachable_node_is_reported_with_the_cause() {
         let fake = three();
         fake.cluster.not_reached(NodeId(3), unreached(refusal));
         // A report from a node does not prove that the node is reachable.
-        fake.tell(3, |_| {});
+        fake.report(3, |_| {});
         let all = fake.get("/cluster").await;
         assert_eq!(all["nodes"][2]["alive"], false);
         assert!(texts(&all)[0].starts_with(expected), "{all}");
         fake.cluster.reached(NodeId(3));
-        fake.tell(3, |_| {});
+        fake.report(3, |_| {});
         assert_eq!(fake.get("/cluster").await["problems"], json!([]));
     }
 }
@@ -165,7 +165,7 @@ async fn claim_by_another_cluster_is_reported() {
     );
     tokio::time::advance(Duration::from_secs(11)).await;
     for node in 1..=3 {
-        fake.tell(node, |_| {});
+        fake.report(node, |_| {});
     }
     assert_eq!(fake.get("/cluster").await["problems"], json!([]), "the claim has expired");
 }
@@ -175,13 +175,13 @@ async fn clock_skew_is_reported() {
     const HOUR: u64 = 3_600_000;
     let fake = three();
     let noon = abide_engine::clock::system().0;
-    let tell = |node, clock| fake.tell(node, |status| status.clock = clock);
+    let report = |node, clock| fake.report(node, |status| status.clock = clock);
     let of_clocks = |all: &Value| texts(all).into_iter().filter(|text| text.contains("clock")).collect::<Vec<_>>();
     for node in 1..=3 {
-        tell(node, noon);
+        report(node, noon);
     }
     assert_eq!(of_clocks(&fake.get("/cluster").await), [""; 0]);
-    tell(1, noon + 2 * HOUR);
+    report(1, noon + 2 * HOUR);
     let all = fake.get("/cluster").await;
     let text = "warning: the clock of n1 is 2h ahead; the node follows the other clocks until it is corrected";
     let off = all["nodes"][0]["clock_off_ms"].as_i64().unwrap();
@@ -192,7 +192,7 @@ async fn clock_skew_is_reported() {
     assert_eq!(of_clocks(&fake.get("/cluster").await), [text]);
 
     let fake = three();
-    fake.tell(2, |status| status.logs_ahead_ms = HOUR);
+    fake.report(2, |status| status.logs_ahead_ms = HOUR);
     let all = fake.get("/cluster").await;
     assert_eq!(all["nodes"][1]["logs_ahead_ms"], HOUR);
     let text = &texts(&all)[0];
@@ -207,7 +207,7 @@ async fn clock_skew_is_reported() {
 async fn full_peer_queues_are_reported() {
     let fake = three();
     let full = |to, bound| FullStatus::new(NodeId(to), bound);
-    fake.tell(2, |status| {
+    fake.report(2, |status| {
         status.full =
             vec![full(1, Bound::Frames), full(3, Bound::Requests(Lasts::Long)), FullStatus { node: 3, kind: 99 }];
     });
@@ -218,7 +218,7 @@ async fn full_peer_queues_are_reported() {
     assert!(text[0].starts_with(expected), "{text:?}");
     assert!(text[1].starts_with("warning: the send queue from n2 to n1 is full"), "{text:?}");
     assert_eq!(all["problems"][0]["about"], json!(["n2", "n3"]));
-    fake.tell(2, |status| status.full.clear());
+    fake.report(2, |status| status.full.clear());
     assert_eq!(fake.get("/cluster").await["problems"], json!([]));
 }
 
@@ -226,19 +226,19 @@ async fn full_peer_queues_are_reported() {
 #[tokio::test(start_paused = true)]
 async fn stalled_replica_is_reported() {
     let fake = three();
-    let mut said = Vec::new();
+    let mut problems = Vec::new();
     for _ in 0..12 {
         for node in 1..=3 {
-            fake.tell(node, |_| {});
+            fake.report(node, |_| {});
         }
-        said = texts(&fake.get("/cluster").await);
+        problems = texts(&fake.get("/cluster").await);
         tokio::time::advance(Duration::from_secs(1)).await;
     }
     let text = "warning: p1: n3 has made no progress for 11s and is 2 entries behind; check the logs of n3 and n2";
-    assert!(said.contains(&text.to_owned()), "{said:?}");
-    fake.tell(3, |status| status.replicas[1].applied = 99);
-    let said = texts(&fake.get("/cluster").await);
-    assert!(!said.iter().any(|text| text.contains("p1: n3")), "{said:?}");
+    assert!(problems.contains(&text.to_owned()), "{problems:?}");
+    fake.report(3, |status| status.replicas[1].applied = 99);
+    let problems = texts(&fake.get("/cluster").await);
+    assert!(!problems.iter().any(|text| text.contains("p1: n3")), "{problems:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -252,18 +252,18 @@ async fn hashes_are_compared_at_shared_indexes() {
     assert_eq!((status, &checked["verdict"]), (200, &json!("equal")));
     assert_eq!(checked["partitions"][0]["replicas"][0]["points"], json!([{ "index": 64, "hash": "0000000000000007" }]));
 
-    fake.tell(3, |status| status.replicas[0].hashes[0].hash = 8);
-    fake.tell(3, |status| status.replicas[1].hashes[0].index = 128);
-    fake.tell(3, |status| status.replicas[2].hashes.clear());
-    let looked = fake.get("/cluster/hashes").await;
-    assert_eq!(verdicts(&looked), ["different", "waiting", "waiting", "equal"]);
-    let p0 = &looked["partitions"][0];
+    fake.report(3, |status| status.replicas[0].hashes[0].hash = 8);
+    fake.report(3, |status| status.replicas[1].hashes[0].index = 128);
+    fake.report(3, |status| status.replicas[2].hashes.clear());
+    let hashes = fake.get("/cluster/hashes").await;
+    assert_eq!(verdicts(&hashes), ["different", "waiting", "waiting", "equal"]);
+    let p0 = &hashes["partitions"][0];
     assert_eq!((&p0["index"], &p0["different"], &p0["waiting"]), (&json!(64), &json!(["n3"]), &json!([])));
-    assert_eq!(looked["partitions"][1]["waiting"], json!(["n3"]));
-    assert_eq!((&looked["verdict"], &looked["partitions"][2]["compared"]), (&json!("different"), &json!(["n1", "n2"])));
+    assert_eq!(hashes["partitions"][1]["waiting"], json!(["n3"]));
+    assert_eq!((&hashes["verdict"], &hashes["partitions"][2]["compared"]), (&json!("different"), &json!(["n1", "n2"])));
 
     // Two replicas differ, and no third breaks the tie.
-    fake.tell(1, |status| status.replicas[0].hashes.clear());
-    let looked = fake.get("/cluster/hashes").await;
-    assert_eq!(looked["partitions"][0]["different"], json!(["n2", "n3"]));
+    fake.report(1, |status| status.replicas[0].hashes.clear());
+    let hashes = fake.get("/cluster/hashes").await;
+    assert_eq!(hashes["partitions"][0]["different"], json!(["n2", "n3"]));
 }

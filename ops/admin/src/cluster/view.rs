@@ -18,13 +18,13 @@ use abide_engine::cluster::{Claim, Cluster, LastStatus, Unreached};
 use abide_engine::membership::controller;
 
 /// The desired and the reported state of the cluster.
-pub(super) struct Picture {
+pub(super) struct ClusterView {
     /// The local node.
     pub(super) asked: NodeId,
     /// The tables of meta.
     pub(super) wanted: Arc<Wanted>,
     /// The last report of each node, including nodes that are now silent.
-    pub(super) told: BTreeMap<NodeId, LastStatus>,
+    pub(super) reports: BTreeMap<NodeId, LastStatus>,
     /// The planner's view, derived from the reports.
     pub(super) seen: Seen,
     /// The nodes that this node cannot connect to.
@@ -34,82 +34,82 @@ pub(super) struct Picture {
     now: Instant,
 }
 
-impl Picture {
+impl ClusterView {
     pub(super) fn of(cluster: &Cluster) -> Self {
-        let (asked, wanted, told, now) = (cluster.node(), cluster.wanted(), cluster.statuses(), Instant::now());
+        let (asked, wanted, reports, now) = (cluster.node(), cluster.wanted(), cluster.statuses(), Instant::now());
         let (unreached, claim) = (cluster.unreached(), cluster.claim());
-        let mut picture = Self { asked, wanted, told, seen: Seen::default(), unreached, claim, now };
+        let mut view = Self { asked, wanted, reports, seen: Seen::default(), unreached, claim, now };
         let mut seen = Seen::default();
-        for node in picture.nodes() {
-            let alive = picture.is_alive(node);
-            let silent_ms = if alive { 0 } else { picture.silent(node).map_or(u64::MAX, Millis::of) };
-            seen.alive.insert(node, Liveness { alive, silent_ms, slow: picture.disk_delay_ms(node).is_some() });
+        for node in view.nodes() {
+            let alive = view.is_alive(node);
+            let silent_ms = if alive { 0 } else { view.silent(node).map_or(u64::MAX, Millis::of) };
+            seen.alive.insert(node, Liveness { alive, silent_ms, slow: view.disk_delay_ms(node).is_some() });
         }
-        for (_, told) in picture.told.iter().filter(|(node, _)| picture.is_alive(**node)) {
-            controller::groups(told, &mut seen);
+        for (_, reported) in view.reports.iter().filter(|(node, _)| view.is_alive(**node)) {
+            controller::groups(reported, &mut seen);
         }
-        picture.seen = seen;
-        picture
+        view.seen = seen;
+        view
     }
 
     pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
-        self.wanted.nodes.keys().chain(self.told.keys()).copied().chain([self.asked]).collect()
+        self.wanted.nodes.keys().chain(self.reports.keys()).copied().chain([self.asked]).collect()
     }
 
     /// Returns all known partitions, with meta last.
     pub(super) fn partitions(&self) -> BTreeSet<PartitionId> {
-        let told = self.told.values().flat_map(|told| &told.status.replicas);
-        self.wanted.placements.keys().copied().chain(told.map(|replica| PartitionId(replica.partition))).collect()
+        let reported = self.reports.values().flat_map(|reported| &reported.status.replicas);
+        self.wanted.placements.keys().copied().chain(reported.map(|replica| PartitionId(replica.partition))).collect()
     }
 
     /// Returns the time since a node's last report, or `None` if it never reported.
     pub(super) fn silent(&self, node: NodeId) -> Option<Duration> {
-        self.told.get(&node).map(|told| told.silent(self.now))
+        self.reports.get(&node).map(|reported| reported.silent(self.now))
     }
 
     /// Returns whether a node has reported recently.
     pub(super) fn is_alive(&self, node: NodeId) -> bool {
-        node == self.asked || self.told.get(&node).is_some_and(|told| told.is_alive(self.now))
+        node == self.asked || self.reports.get(&node).is_some_and(|reported| reported.is_alive(self.now))
     }
 
     /// Returns whether a node reports that it is stopping.
     pub(super) fn is_stopping(&self, node: NodeId) -> bool {
-        self.is_alive(node) && self.told.get(&node).is_some_and(|told| told.status.stopping)
+        self.is_alive(node) && self.reports.get(&node).is_some_and(|reported| reported.status.stopping)
     }
 
     pub(super) fn is_disk_low(&self, node: NodeId) -> bool {
-        self.told.get(&node).is_some_and(|told| told.status.disk_low)
+        self.reports.get(&node).is_some_and(|reported| reported.status.disk_low)
     }
 
     /// Returns the sync latency of a node that reports a slow disk.
     pub(super) fn disk_delay_ms(&self, node: NodeId) -> Option<u64> {
-        let told = self.told.get(&node).filter(|_| self.is_alive(node))?;
-        Some(told.status.disk_delay_ms).filter(|delay| *delay > 0)
+        let reported = self.reports.get(&node).filter(|_| self.is_alive(node))?;
+        Some(reported.status.disk_delay_ms).filter(|delay| *delay > 0)
     }
 
     /// Returns the limits that a node reports as reached, for each peer.
     pub(super) fn full(&self, node: NodeId) -> impl Iterator<Item = (NodeId, Bound)> {
-        let told = self.told.get(&node).filter(|_| self.is_alive(node));
-        let full = told.into_iter().flat_map(|told| &told.status.full);
+        let reported = self.reports.get(&node).filter(|_| self.is_alive(node));
+        let full = reported.into_iter().flat_map(|reported| &reported.status.full);
         full.filter_map(|full| Some((NodeId(full.node), full.bound()?)))
     }
 
     /// Returns how far a node's clock is ahead of the majority, in ms, if known. Without a majority, this node's clock is the reference.
     pub(super) fn clock_off_ms(&self, node: NodeId) -> Option<i64> {
-        let clock = |node: &NodeId| self.told.get(node).filter(|_| self.is_alive(*node))?.clock;
+        let clock = |node: &NodeId| self.reports.get(node).filter(|_| self.is_alive(*node))?.clock;
         let right = self.majority_of_clocks().or_else(|| clock(&self.asked))?;
         Some(clock(&node)?.saturating_sub(right))
     }
 
     /// Returns the clock value that a majority of the live nodes agrees on, if any.
     pub(super) fn majority_of_clocks(&self) -> Option<i64> {
-        let alive = self.told.iter().filter(|(node, _)| self.is_alive(**node));
-        clock::majority(alive.filter_map(|(_, told)| told.clock).collect())
+        let alive = self.reports.iter().filter(|(node, _)| self.is_alive(**node));
+        clock::majority(alive.filter_map(|(_, reported)| reported.clock).collect())
     }
 
     /// Returns how far the logs that a node leads are ahead of the wall clock, in ms.
     pub(super) fn logs_ahead_ms(&self, node: NodeId) -> Option<u64> {
-        Some(self.told.get(&node).filter(|_| self.is_alive(node))?.status.logs_ahead_ms)
+        Some(self.reports.get(&node).filter(|_| self.is_alive(node))?.status.logs_ahead_ms)
     }
 
     /// Returns the desired state of a node, if known.
@@ -136,12 +136,12 @@ impl Picture {
     /// Returns the last reported status of a replica.
     pub(super) fn status(&self, partition: PartitionId, replica: ReplicaId) -> Option<&ReplicaStatus> {
         let of = |status: &&ReplicaStatus| status.partition == partition.0 && status.replica == replica.to_u64();
-        self.told.get(&replica.node)?.status.replicas.iter().find(of)
+        self.reports.get(&replica.node)?.status.replicas.iter().find(of)
     }
 
     /// Returns how long a lagging replica has made no progress.
     pub(super) fn stands_still(&self, partition: PartitionId, replica: ReplicaId) -> Duration {
-        self.told.get(&replica.node).map_or(Duration::ZERO, |told| told.stands_still(partition))
+        self.reports.get(&replica.node).map_or(Duration::ZERO, |reported| reported.stands_still(partition))
     }
 
     /// Returns the last reported status of a partition's leader.
@@ -151,10 +151,10 @@ impl Picture {
 
     /// Returns a partition's members and any other replicas that nodes report.
     pub(super) fn replicas(&self, partition: PartitionId) -> BTreeSet<ReplicaId> {
-        let told = self.told.values().flat_map(|told| &told.status.replicas);
-        let told = told.filter(|status| status.partition == partition.0);
+        let reported = self.reports.values().flat_map(|reported| &reported.status.replicas);
+        let reported = reported.filter(|status| status.partition == partition.0);
         let members = self.group(partition).into_iter().flat_map(GroupSeen::members);
-        told.map(|status| ReplicaId::from_u64(status.replica)).chain(members).collect()
+        reported.map(|status| ReplicaId::from_u64(status.replica)).chain(members).collect()
     }
 
     /// Returns the partitions that a node leads, excluding meta.
@@ -166,10 +166,10 @@ impl Picture {
 
     /// Returns the partitions with a replica on a node, excluding meta.
     pub(super) fn on(&self, node: NodeId) -> impl Iterator<Item = PartitionId> {
-        let told = self.told.get(&node).into_iter().flat_map(|told| &told.status.replicas);
-        let told = told.map(|replica| PartitionId(replica.partition));
+        let reported = self.reports.get(&node).into_iter().flat_map(|reported| &reported.status.replicas);
+        let reported = reported.map(|replica| PartitionId(replica.partition));
         let members = self.seen.groups.iter().filter(move |(_, group)| group.on(node).is_some());
-        let all: BTreeSet<_> = told.chain(members.map(|(partition, _)| *partition)).collect();
+        let all: BTreeSet<_> = reported.chain(members.map(|(partition, _)| *partition)).collect();
         all.into_iter().filter(|partition| *partition != PartitionId::META)
     }
 
