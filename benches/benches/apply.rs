@@ -1,4 +1,4 @@
-//! The rules: what one command costs in the machine, its writes into the overlay included.
+//! Measures one command in the state machine, including its overlay writes.
 
 mod common;
 
@@ -14,7 +14,7 @@ use abide_model::table::AppliedRow;
 use abide_storage::{MemState, Overlay, StateStore as _};
 use criterion::{Criterion, criterion_group, criterion_main};
 
-/// Bytes of the overlay at which it is written out, as the driver does it all the time.
+/// Overlay size that triggers a checkpoint, as in the driver.
 const OVERLAY_BYTES: usize = 4 << 20;
 
 /// A partition without a log.
@@ -22,7 +22,6 @@ struct World {
     machine: Machine,
     base: Arc<MemState>,
     overlay: Overlay<MemState>,
-    /// Invocations that ended.
     completed: u64,
 }
 
@@ -42,7 +41,6 @@ impl World {
         black_box(transition.effects);
     }
 
-    /// Writes the overlay out when it is large.
     fn checkpoint(&mut self) {
         if self.overlay.active_bytes() > OVERLAY_BYTES
             && let Some(checkpoint) = self.overlay.freeze()

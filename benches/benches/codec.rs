@@ -1,4 +1,4 @@
-//! The entry that carries 64 turns, to bytes and back.
+//! Measures encoding and decoding a log entry with 64 turns.
 
 mod common;
 

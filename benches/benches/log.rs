@@ -1,4 +1,4 @@
-//! One commit of the production log with its sync: entries of one command, in one partition and in many.
+//! Measures one synced commit of the production log, for one partition and for many.
 
 mod common;
 
@@ -8,10 +8,9 @@ use abide_storage::{EntryKind, FjallLog, FjallLogSettings, HardState, LogBatch, 
 use bytes::Bytes;
 use criterion::{Criterion, criterion_group, criterion_main};
 
-/// Log entries that stay behind; as the driver does it, older ones are removed in bulk.
+/// Log entries to retain. Older ones are removed in bulk, as in the driver.
 const KEEP: u64 = 10_000;
 
-/// A log that grows evenly in some partitions.
 struct Growing {
     log: FjallLog,
     data: Bytes,

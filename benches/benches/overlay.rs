@@ -1,4 +1,4 @@
-//! The writes of commands in the overlay, without the rules that made them.
+//! Measures overlay writes without the state machine.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use abide_storage::{MemState, Overlay};
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 
-/// Rows of the overlay before the measurement.
+/// Rows in the overlay before the measurement.
 const ROWS: u64 = 100_000;
 
 fn key(table: u8, number: u64) -> RowKey {

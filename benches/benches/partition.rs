@@ -1,4 +1,4 @@
-//! A replica without its disk: batches of turns from proposal over raft and rules to their effects.
+//! Measures batches of turns from proposal through raft to their effects, without a disk.
 
 mod common;
 
@@ -13,7 +13,7 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 
 const NOW: Millis = Millis(1_700_000_000_000);
 
-/// The only replica of the only partition; its writes are durable at once.
+/// A single replica whose writes are durable immediately.
 struct Replica(Partition<MemState>);
 
 impl Replica {

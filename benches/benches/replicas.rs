@@ -1,6 +1,7 @@
-//! What flows and turns cost the replicas of a partition, without disks, network and threads: one alone, and three together.
+//! Measures flows and turns on one and on three replicas, without disks, network or threads.
 //!
-//! For steady figures count instructions instead of time. With `N` and `2 * N` operations, the start falls out of the difference:
+//! Instruction counts are more stable than times. Subtract a run of `N` operations from one of `2 * N` to exclude
+//! startup:
 //!
 //! ```text
 //! valgrind --tool=callgrind target/release/deps/replicas-* --replicas 3 --operations 2000 flow
@@ -26,30 +27,30 @@ use prost::Message as _;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const NOW: Millis = Millis(1_700_000_000_000);
-/// Operations under way at the same time.
+/// Operations in flight.
 const TOGETHER: u64 = 32;
-/// Bytes of an overlay at which it is written out.
+/// Overlay size that triggers a checkpoint.
 const OVERLAY_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Parser)]
 struct Args {
-    /// Only those whose name contains this.
+    /// Run only benchmarks whose name contains this text.
     only: Option<String>,
-    /// Only groups of this many replicas.
+    /// Run only groups with this many replicas.
     #[arg(long)]
     replicas: Option<u64>,
-    /// Operations that are measured at once.
+    /// Operations per measurement.
     #[arg(long, default_value_t = 20_000)]
     operations: u64,
-    /// How often they are measured; the fastest time is told.
+    /// Number of measurements. The fastest is reported.
     #[arg(long, default_value_t = 1)]
     times: u64,
-    /// Given by cargo.
+    /// Passed by cargo.
     #[arg(long, hide = true)]
     bench: bool,
 }
 
-/// A state store that counts who reads it: what is not in memory costs a real one microseconds.
+/// Counts reads, because each can cost microseconds in a real store.
 #[derive(Default)]
 struct Counted {
     rows: MemState,
@@ -85,7 +86,7 @@ impl StateStore for Counted {
     }
 }
 
-/// The replicas of a partition; what they write is durable at once, what they send arrives at once.
+/// The replicas of a partition, with instant writes and message delivery.
 struct Group {
     replicas: Vec<(Partition<Counted>, Arc<Counted>)>,
     completed: u64,
@@ -106,7 +107,7 @@ impl Group {
             (Partition::open(settings, RecoveredLog::default(), overlay).expect("an empty log can be opened"), store)
         };
         let mut group = Self { replicas: voters.iter().map(open).collect(), completed: 0, sent: 0 };
-        // All that this version can do.
+        // Enable all features of this build.
         (0..voters.len()).for_each(|replica| group.handle(replica, Input::Features(u32::MAX)));
         group.handle(0, Input::Campaign);
         group.settle();
@@ -160,7 +161,7 @@ impl Group {
         self.replicas.iter().map(|(_, store)| store.reads.load(Ordering::Relaxed)).sum()
     }
 
-    /// Carries out operations, each a row of commands, of which one is proposed as soon as the one before has been applied.
+    /// Runs operations. Each is a sequence of commands, and a command is proposed once its predecessor is applied.
     fn run(&mut self, operations: u64, make: &mut dyn FnMut() -> Vec<Command>) {
         for _ in 0..operations.div_ceil(TOGETHER) {
             self.checkpoint();
@@ -186,7 +187,7 @@ fn flows() -> impl FnMut() -> Vec<Command> {
     }
 }
 
-/// Each on an object of its own, again and again.
+/// Generates turns that cycle through separate objects.
 fn turns() -> impl FnMut() -> Vec<Command> {
     const OBJECTS: u64 = 10_000;
     let mut number = 0;

@@ -1,11 +1,10 @@
-//! The handlers under load: as little user code as possible, so that what is measured is the platform.
+//! Benchmark handlers. They do minimal work so that the platform dominates the measurement.
 
 use std::time::Duration;
 
 use abide::ServerBuilder;
 use abide::prelude::*;
 
-/// A number behind a key.
 #[object]
 pub struct Counter {
     value: i64,
@@ -13,25 +12,21 @@ pub struct Counter {
 
 #[handlers]
 impl Counter {
-    /// Adds and answers the new value: one durable turn.
     fn add(&mut self, _cx: &mut Turn, amount: i64) -> i64 {
         self.value = self.value.wrapping_add(amount);
         self.value
     }
 
-    /// The value: a read of the object in memory, no record.
     fn get(&self, _cx: &Read) -> i64 {
         self.value
     }
 }
 
-/// Flows without a key.
 #[service(name = "Flow")]
 pub struct Steps;
 
 #[handlers]
 impl Steps {
-    /// Answers its argument: the shortest flow.
     async fn echo(&self, _cx: &mut Flow, number: i64) -> Result<i64, Terminal> {
         Ok(number)
     }
@@ -44,7 +39,6 @@ impl Steps {
     }
 }
 
-/// Longest time that a gate stays shut.
 const SHUT_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// An object whose messages wait while a flow holds its key.
@@ -60,18 +54,16 @@ impl Gate {
         cx.sleep(SHUT_MAX).await
     }
 
-    /// Waits in the queue, and is counted.
+    /// Counts a message that has left the queue.
     fn pass(&mut self, _cx: &mut Turn) {
         self.passed += 1;
     }
 
-    /// How many passed.
     fn passed(&self, _cx: &Read) -> u64 {
         self.passed
     }
 }
 
-/// Binds them all.
 #[must_use]
 pub fn bind(builder: ServerBuilder) -> ServerBuilder {
     builder.bind::<Counter>().bind::<Steps>().bind::<Gate>()

@@ -1,8 +1,8 @@
-//! Three nodes with three replicas beside one node, in one run on the same cores.
+//! Compares three replicated nodes with one node on the same cores.
 //!
-//! Each row starts its nodes anew. The load goes to all nodes alike, so two thirds of the calls are passed on. CPU is that of
-//! each node's process from `/proc` over all calls that were answered; with three nodes one of them, on average, leads a
-//! third of the partitions, and all of them write everything.
+//! Each row starts fresh nodes. Load is spread evenly, so two thirds of the calls are forwarded. CPU per call is a
+//! node's time in `/proc` divided by all completed calls. Each node leads about a third of the partitions and writes
+//! all of them.
 
 use std::fs;
 use std::io::Write as _;
@@ -21,19 +21,18 @@ use crate::process::Reading;
 use crate::role::{self, Role};
 use crate::scrape::Page;
 
-/// How long a cluster may take until its leaders are spread.
+/// Timeout for balancing leaders.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// Partitions.
 const PARTITIONS: u32 = 8;
 
 /// Compares a cluster of three nodes with one node.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "bench-cluster")]
 struct Args {
-    /// Seconds of each row.
+    /// Seconds per row.
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// Runs of each row; the median one counts.
+    /// Runs per row. The median is reported.
     #[arg(long, default_value_t = 3)]
     runs: usize,
     /// Writes all figures as JSON.
@@ -41,7 +40,6 @@ struct Args {
     out: Option<PathBuf>,
 }
 
-/// A load.
 struct Row {
     name: &'static str,
     target: &'static str,
@@ -57,7 +55,6 @@ const ROWS: [Row; 5] = [
     Row { name: "read, 256", target: "get", outstanding: 256, keys: 20_000 },
 ];
 
-/// What a row found.
 struct Found {
     report: Report,
     /// CPU of each node per call, in µs.
@@ -66,10 +63,6 @@ struct Found {
     fsyncs: f64,
 }
 
-/// The `main` of the comparison.
-///
-/// # Errors
-/// When a cluster does not come about, or a load cannot be applied.
 pub fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     let scratch = role::scratch()?;
@@ -130,7 +123,7 @@ fn run(row: &Row, count: usize, seconds: f64) -> anyhow::Result<Found> {
         nodes.push(NodeProcess::start(&node::flags(&data.path().join(format!("n{number}")), PARTITIONS, &more))?);
     }
     wait_until_spread(&nodes)?;
-    // A first one warms everything up, and is not counted.
+    // Warm up.
     load(row, &nodes, 2.0)?;
     let before = look(&nodes)?;
     let report = load(row, &nodes, seconds)?;
@@ -150,7 +143,7 @@ fn look(nodes: &[NodeProcess]) -> anyhow::Result<Vec<(Reading, Page)>> {
     nodes.iter().map(|node| Ok((Reading::of(node.pid()), Page::fetch(node.admin)?))).collect()
 }
 
-/// Waits until every partition leads somewhere, and no node leads more than its share and one.
+/// Waits until every partition has a leader and no node exceeds its share by more than one.
 fn wait_until_spread(nodes: &[NodeProcess]) -> anyhow::Result<()> {
     let (until, groups) = (Instant::now() + PATIENCE, f64::from(PARTITIONS + 1));
     let share = (groups / nodes.len() as f64).ceil() + 1.0;
@@ -169,7 +162,6 @@ fn wait_until_spread(nodes: &[NodeProcess]) -> anyhow::Result<()> {
     }
 }
 
-/// Applies the load to all nodes, from another process.
 fn load(row: &Row, nodes: &[NodeProcess], seconds: f64) -> anyhow::Result<Report> {
     let first = nodes.first().context("a cluster has a node")?;
     let mut command = Role::Load.command()?;

@@ -1,7 +1,7 @@
-//! What is left of a million results once they have expired: time, memory and disk.
+//! Measures time, memory and disk use while a million results expire.
 //!
-//! Idempotent requests leave a result each, which is kept for `retention` and then forgotten through the expiry index.
-//! The measurement ends when the last one is gone, and again after the database has had time to compact.
+//! Each idempotent request stores a result for `retention`. Figures are taken when the last result has expired, and
+//! again after compaction.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -15,33 +15,29 @@ use serde_json::json;
 use crate::app::{self, Counter};
 use crate::process;
 
-/// How long to wait for the database to compact what was deleted.
 const COMPACTION_TIME: Duration = Duration::from_secs(60);
-/// Time after which results that are still there are taken for a fault.
+/// Results that outlive this timeout fail the run.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// Settings of the measurement.
+/// Measures the expiry of stored results.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "bench-expiry", about = "Completes many idempotent requests, and watches their results expire")]
 pub struct Args {
-    /// How many requests.
+    /// Number of requests.
     #[arg(long, default_value_t = 1_000_000)]
     results: u64,
     /// How long each result is kept, in seconds.
     #[arg(long, default_value_t = 45)]
     retention: u64,
-    /// Requests under way at a time.
+    /// Requests in flight.
     #[arg(long, default_value_t = 256)]
     outstanding: u64,
-    /// Settings of the node, behind `--`, such as `-- --storage.overlay_bytes 16MiB`.
+    /// Node settings after `--`, such as `-- --storage.overlay_bytes 16MiB`.
     #[arg(last = true)]
     node: Vec<String>,
 }
 
-/// Runs the measurement and prints a JSON object.
-///
-/// # Errors
-/// When the node does not start, a request fails, or results outlive their time.
+/// Runs the measurement and returns a JSON report. Fails if a request fails or results do not expire.
 pub async fn run(args: Args) -> anyhow::Result<String> {
     let folder = tempfile::tempdir()?;
     let data = folder.path().join("data");
@@ -107,7 +103,6 @@ pub async fn run(args: Args) -> anyhow::Result<String> {
     Ok(serde_json::to_string_pretty(&report)?)
 }
 
-/// Memory of this process, in MiB.
 fn resident_mib() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

@@ -1,4 +1,4 @@
-//! What is measured on: the facts about the machine without which figures mean nothing.
+//! Describes the machine that runs a benchmark.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -8,28 +8,21 @@ use std::time::Instant;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
-/// Size of the record whose sync is timed, in bytes.
 const RECORD_BYTES: usize = 200;
-/// How many records are synced.
 const RECORDS: usize = 200;
 
-/// The machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Machine {
     /// Processors that this process may use.
     pub cores: usize,
-    /// As the processor names itself.
     pub processor: String,
-    /// Release of the kernel.
     pub kernel: String,
-    /// Memory in MiB.
     pub memory_mib: u64,
-    /// Load of the machine over the last minute when the measurement began.
+    /// One-minute load average at the start of the measurement.
     pub load_average: String,
 }
 
 impl Machine {
-    /// Looks at this machine.
     #[must_use]
     pub fn here() -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
@@ -49,10 +42,7 @@ impl Machine {
     }
 }
 
-/// Median time in µs of appending a 200-byte record to a file in `folder` and syncing its data.
-///
-/// # Errors
-/// When the file cannot be written.
+/// Returns the median time to append and sync a 200-byte record in `folder`.
 pub fn fsync_p50_us(folder: &Path) -> anyhow::Result<f64> {
     let mut file = File::create(folder.join("fsync-probe")).context("creating the file for the fsync probe")?;
     let record = [7_u8; RECORD_BYTES];

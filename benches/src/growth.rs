@@ -1,7 +1,7 @@
-//! One node with ten times as many objects at each step: whether it stays as fast.
+//! Measures one node as its object count grows tenfold per step.
 //!
-//! A step fills the node up, asks for turns, kills the process, starts it again on the same folder, and reads objects that are not in
-//! memory any more. The folder is kept from step to step.
+//! Each step adds objects, runs turns, kills and restarts the node, and reads cold objects. All steps share one data
+//! folder.
 
 use std::io::Write as _;
 use std::process::Stdio;
@@ -15,30 +15,25 @@ use crate::node::{self, NodeProcess};
 use crate::process;
 use crate::role::{self, Role};
 
-/// Objects of the first step, and keys that are in use at every later one.
+/// Objects in the first step, and the working set of later steps.
 const FIRST: u64 = 10_000;
-/// Callers.
 const OUTSTANDING: &str = "256";
 
-/// Measures a node with more and more objects.
+/// Measures a node with a growing number of objects.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "bench-growth")]
 struct Args {
-    /// Objects of the last step.
+    /// Objects in the last step.
     #[arg(long, default_value_t = 1_000_000)]
     objects: u64,
-    /// Seconds of each measurement.
+    /// Seconds per measurement.
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// Settings of the node, behind `--`.
+    /// Node settings after `--`.
     #[arg(last = true)]
     node: Vec<String>,
 }
 
-/// The `main` of the measurement.
-///
-/// # Errors
-/// When the node does not start, or a load cannot be applied.
 pub fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     let folder = tempfile::Builder::new().prefix("bench-growth-").tempdir_in(role::scratch()?)?;
@@ -61,7 +56,7 @@ pub fn main() -> anyhow::Result<()> {
         let few = load(&node, "add", FIRST, args.seconds, &[])?;
         let all = load(&node, "add", objects, args.seconds, &[])?;
         let (peak, disk) = (process::peak_rss_bytes(node.pid()), process::disk_bytes(&data)?);
-        // It is killed.
+        // Dropping kills the process.
         drop(node);
         let node = NodeProcess::start(&flags)?;
         let cold = load(&node, "get", objects, args.seconds, &[])?;

@@ -1,9 +1,8 @@
-//! Load generator and measuring suite of Abide.
+//! Abide's load generator and benchmarks.
 //!
-//! Several programs share this library, and each can play the part of the others (see [`role`]): [`node`] serves the
-//! handlers of [`app`], [`load`] drives them and reports, [`suite`] runs a matrix of loads and compares it with the
-//! budgets, [`cluster`] compares three nodes with one, [`growth`] a full node with an empty one, and [`queues`] long queues
-//! with none.
+//! Several programs share this library, and each can run as any other (see [`role`]). [`node`] serves the handlers in
+//! [`app`], and [`load`] calls them. [`suite`] compares a matrix of loads with the budgets. [`cluster`], [`growth`] and
+//! [`queues`] measure the cost of replication, large state and long queues.
 
 pub mod app;
 pub mod cluster;

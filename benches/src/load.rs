@@ -1,8 +1,8 @@
 //! The load generator.
 //!
-//! *Closed loop*: a fixed number of callers, each of which calls again as soon as it has its answer; what is measured is
-//! how much the node does. *Open loop*: calls come at a fixed rate whatever the node does, and a call's latency counts
-//! from when it should have been made (so a stall is seen by all calls that fell into it, not by one).
+//! In a *closed loop*, a fixed number of callers each call again as soon as they have a response. This measures
+//! throughput. In an *open loop*, calls are due at a fixed rate. Latency counts from the due time, which avoids
+//! coordinated omission.
 
 pub mod args;
 pub mod report;
@@ -20,10 +20,7 @@ use clap::Parser as _;
 
 use args::Args;
 
-/// The `main` of the load generator.
-///
-/// # Errors
-/// When the load could not be applied; failed calls are figures, not errors.
+/// Runs the load generator. Failed calls appear in the report and do not fail the run.
 pub fn main() -> anyhow::Result<()> {
     let report = run::run(&Args::parse())?;
     serde_json::to_writer(std::io::stdout(), &report)?;

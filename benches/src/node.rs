@@ -11,8 +11,8 @@ use anyhow::{Context as _, bail};
 use crate::app;
 use crate::role::Role;
 
-/// Runs a node with the flags, environment and file of every program on [`abide::Server`]. With `attached` it ends when
-/// its standard input is closed, so that it cannot outlive whoever started it.
+/// Runs a node configured like any [`abide::Server`]. With `attached`, it exits when standard input closes, so it
+/// cannot outlive its parent.
 #[must_use]
 pub fn serve(attached: bool) -> ExitCode {
     if attached {
@@ -24,7 +24,7 @@ pub fn serve(attached: bool) -> ExitCode {
     app::bind(abide::Server::builder()).serve()
 }
 
-/// The settings of a node on free ports over `data`.
+/// Returns the flags for a node on free ports.
 #[must_use]
 pub fn flags(data: &Path, partitions: u32, more: &[String]) -> Vec<String> {
     let mut flags: Vec<String> =
@@ -37,26 +37,20 @@ pub fn flags(data: &Path, partitions: u32, more: &[String]) -> Vec<String> {
     flags
 }
 
-/// A node in a process of its own; killed when dropped.
+/// A node process that is killed on drop.
 pub struct NodeProcess {
     child: Child,
-    /// Kept open: the node may have more to say.
+    /// Stays open because the node may print more.
     _output: BufReader<ChildStdout>,
-    /// Where requests are taken.
     pub ingress: SocketAddr,
-    /// Where metrics are.
     pub admin: SocketAddr,
-    /// Where other nodes reach it.
     pub peer: SocketAddr,
-    /// From the start of the process until it said where it serves.
+    /// Time until the process printed its addresses.
     pub start: Duration,
 }
 
 impl NodeProcess {
-    /// Starts a node and waits until it serves.
-    ///
-    /// # Errors
-    /// When it does not start, or does not say where it serves.
+    /// Starts a node and waits until it is ready.
     pub fn start(flags: &[String]) -> anyhow::Result<Self> {
         let started = Instant::now();
         let mut child = Role::Node
@@ -87,7 +81,6 @@ impl NodeProcess {
         bail!("the node ended before it served: {status:?}")
     }
 
-    /// Its process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
@@ -96,7 +89,7 @@ impl NodeProcess {
 
 impl Drop for NodeProcess {
     fn drop(&mut self) {
-        // Its data folder goes with it: nothing needs to be written out.
+        // The data folder is discarded, so no clean shutdown is needed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,4 +1,4 @@
-//! What the kernel counts about a process, from `/proc`.
+//! Process counters from `/proc`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,26 +9,24 @@ use serde::{Deserialize, Serialize};
 
 /// Clock ticks per second in `/proc/<pid>/stat`: a constant of the Linux interface (`USER_HZ`).
 const TICKS_PER_SECOND: u64 = 100;
-/// Bytes of a sector in `/sys/dev/block/*/stat`, whatever the device's own are.
+/// Sector size in `/sys/dev/block/*/stat`, independent of the device.
 const SECTOR_BYTES: u64 = 512;
 
-/// Counters of a process at one moment. Those that the kernel does not give are 0.
+/// Process counters at one instant. Unavailable counters are 0.
 #[derive(Clone, Debug, Default)]
 pub struct Reading {
     /// CPU time in user mode in µs, in steps of 10 ms.
     pub user_us: u64,
     /// CPU time in the kernel in µs, in steps of 10 ms.
     pub system_us: u64,
-    /// Bytes that the process caused to be sent to a disk.
     pub write_bytes: u64,
-    /// Times that a thread gave up the CPU to wait.
+    /// Voluntary context switches.
     pub waits: u64,
-    /// CPU time in ns by the name of the thread; threads of a pool are one.
+    /// CPU time in ns by thread name, summed over each pool.
     pub threads: BTreeMap<String, u64>,
 }
 
 impl Reading {
-    /// Reads the counters of `pid`.
     #[must_use]
     pub fn of(pid: u32) -> Self {
         let (user_us, system_us) = cpu_us(&read(&format!("/proc/{pid}/stat"))).unwrap_or_default();
@@ -43,36 +41,31 @@ impl Reading {
         Self { user_us, system_us, write_bytes, waits, threads }
     }
 
-    /// CPU time in µs.
     #[must_use]
     pub fn cpu_us(&self) -> u64 {
         self.user_us + self.system_us
     }
 }
 
-/// Highest resident memory of a process in bytes, since its start.
 #[must_use]
 pub fn peak_rss_bytes(pid: u32) -> u64 {
     field(&read(&format!("/proc/{pid}/status")), "VmHWM:").unwrap_or_default() * 1024
 }
 
-/// Bytes that the files in a folder take on their disk.
-///
-/// # Errors
-/// When the folder cannot be read.
+/// Returns the disk space allocated to the files in `folder`.
 pub fn disk_bytes(folder: &Path) -> std::io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(folder)? {
-        // Files come and go while the database compacts.
+        // Compaction may delete files concurrently.
         let Ok(entry) = entry else { continue };
         let Ok(facts) = entry.metadata() else { continue };
-        // A block is 512 bytes here, whatever the file system's own are.
+        // `blocks` counts 512-byte units on every file system.
         bytes += if facts.is_dir() { disk_bytes(&entry.path()).unwrap_or(0) } else { facts.blocks() * 512 };
     }
     Ok(bytes)
 }
 
-/// The block device under a folder, and what was written to it by everyone.
+/// The block device that holds a folder.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Device {
     /// `major:minor`.
@@ -80,18 +73,18 @@ pub struct Device {
 }
 
 impl Device {
-    /// The device of `path`, if it is a block device whose counters the kernel shows.
+    /// Returns `None` if the kernel has no counters for the device.
     #[must_use]
     pub fn under(path: &Path) -> Option<Self> {
         let number = fs::metadata(path).ok()?.dev();
-        // As glibc encodes device numbers.
+        // Decode the device number as glibc does.
         let major = ((number >> 8) & 0xfff) | ((number >> 32) & !0xfff);
         let minor = (number & 0xff) | ((number >> 12) & !0xff);
         let device = Self { number: format!("{major}:{minor}") };
         device.written().map(|_| device)
     }
 
-    /// Bytes written to the device since the machine started.
+    /// Returns the bytes written since boot.
     #[must_use]
     pub fn written(&self) -> Option<u64> {
         let stat = fs::read_to_string(format!("/sys/dev/block/{}/stat", self.number)).ok()?;
@@ -126,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_found() {
+    fn proc_fields_are_parsed() {
         let stat = "7 (a b) c) S 1 7 7 0 -1 4194560 1 0 0 0 150 50 0 0 20 0 3 0 100 1 1";
         assert_eq!(cpu_us(stat), Some((1_500_000, 500_000)));
         assert_eq!(cpu_us(""), None);

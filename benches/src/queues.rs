@@ -1,8 +1,8 @@
-//! Queues that became long: messages that wait for one key, and timers that are due in one second.
+//! Measures long queues: messages for one key, and timers due in the same second.
 //!
-//! Each queue is filled, the process is killed and started again, the queue sets off, and the process is killed once more while it
-//! is under way. Meanwhile others call other objects at a steady rate: their latency tells what the queue costs those who are not in
-//! it. At the end everything must have been carried out exactly once.
+//! The benchmark fills a queue, kills and restarts the node, releases the queue, and kills the node again while it
+//! drains. It reports the latency of unrelated calls, which arrive at a steady rate. Every queued item must run exactly
+//! once.
 
 use std::cell::Cell;
 use std::io::Write as _;
@@ -23,14 +23,14 @@ use crate::role::{self, Role};
 
 /// Callers that fill a queue.
 const FILLERS: u64 = 256;
-/// Calls a second of those who are in no queue.
+/// Rate of unrelated calls.
 const OTHERS_PER_SECOND: u32 = 500;
 /// Objects that the timers call.
 const TIMED_KEYS: u64 = 1_000;
-/// Time after which what is not done yet is taken for lost.
+/// Work that is unfinished after this timeout counts as lost.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// What is told of each queue. The latencies are those of the others.
+/// The table header. Latencies are those of unrelated calls.
 const HEAD: &str = "| queue | filled /s | while it waits: p50 ms | p99 ms | start after a kill ms | once it sets off: p50 ms | p99 ms \
                     | worst ms | start in the middle ms | until it is empty: p99 ms | worst ms | carried out /s | peak MiB |";
 
@@ -38,24 +38,20 @@ const HEAD: &str = "| queue | filled /s | while it waits: p50 ms | p99 ms | star
 #[derive(Clone, Debug, Parser)]
 #[command(name = "bench-queues")]
 struct Args {
-    /// Messages that wait for one key; a mailbox takes 100,000. With 0 this is left out.
+    /// Messages queued for one key. A mailbox holds 100,000. Use 0 to skip this part.
     #[arg(long, default_value_t = 99_000)]
     messages: u64,
     /// Timers that are due in the same second.
     #[arg(long, default_value_t = 1_000_000)]
     timers: u64,
-    /// Seconds after which the process is killed while a queue is under way.
+    /// Seconds that a queue drains before the process is killed.
     #[arg(long, default_value_t = 2.0)]
     kill_after: f64,
-    /// Settings of the node, behind `--`.
+    /// Node settings after `--`.
     #[arg(last = true)]
     node: Vec<String>,
 }
 
-/// The `main` of the measurement.
-///
-/// # Errors
-/// When the node does not start, a call fails, or something was not carried out exactly once.
 pub fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     let folder = tempfile::Builder::new().prefix("bench-queues-").tempdir_in(role::scratch()?)?;
@@ -81,7 +77,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// Messages behind a flow that holds their key.
+    /// Measures messages blocked by a flow that holds their key.
     async fn messages(&self) -> anyhow::Result<()> {
         let count = self.args.messages;
         let node = NodeProcess::start(&self.flags)?;
@@ -100,11 +96,10 @@ impl Bench {
         self.measure(&format!("{count} messages for one key"), count, rate, node, open, passed).await
     }
 
-    /// Messages that are due at the same time.
     async fn timers(&self) -> anyhow::Result<()> {
         let count = self.args.timers;
         let node = NodeProcess::start(&self.flags)?;
-        // Late enough for all to be there, at the rate of the first ones.
+        // Estimate the fill rate from a sample, so that all timers exist before they are due.
         let sample = (count / 20).max(1);
         let hour = |number| format!("/Counter/sample{}/add/send?delay=1h", number % TIMED_KEYS);
         let rate = fill(node.ingress, sample, hour, "1").await?;
@@ -130,7 +125,7 @@ impl Bench {
         self.measure(&format!("{count} timers of one second"), count, rate, node, wait, done).await
     }
 
-    /// `set_off` lets a full queue go, and `done` tells how much of it was carried out.
+    /// `set_off` releases the full queue, and `done` counts the completed items.
     async fn measure(
         &self,
         name: &str,
@@ -145,7 +140,7 @@ impl Bench {
         drop(node);
         let node = NodeProcess::start(&self.flags)?;
         let start = node.start;
-        // Their objects are in memory when it begins.
+        // Load the unrelated objects into memory first.
         others(&node, 3.0)?.report()?;
         set_off(&node).await?;
         let begun = Instant::now();
@@ -169,7 +164,7 @@ impl Bench {
         }
         let took = begun.elapsed();
         let rest = rest.report()?;
-        // Whatever is carried out twice is late.
+        // Give duplicates time to appear.
         tokio::time::sleep(Duration::from_secs(1)).await;
         let carried_out = done(&node).await?;
         if carried_out != count {
@@ -196,7 +191,7 @@ impl Bench {
     }
 }
 
-/// Sends `count` messages. Returns how many a second.
+/// Sends `count` messages and returns the rate per second.
 async fn fill(
     to: SocketAddr,
     count: u64,
@@ -238,7 +233,7 @@ async fn read(to: SocketAddr, path: &str) -> anyhow::Result<u64> {
     answer.trim().parse().context("the answer is not a number")
 }
 
-/// Calls of those who are in no queue, at a steady rate.
+/// A process that makes unrelated calls at a steady rate.
 struct Others(Child);
 
 fn others(node: &NodeProcess, seconds: f64) -> anyhow::Result<Others> {

@@ -1,7 +1,7 @@
-//! One executable, several programs.
+//! Lets one executable run as any of the benchmark programs.
 //!
-//! `cargo run --bin` builds one program, but a suite needs a load generator and that one a node. So each of them starts
-//! itself again and names the part to play in [`VARIABLE`]: the arguments stay those of the part.
+//! `cargo run --bin` builds one program, but a suite also needs a load generator and a node. The program therefore
+//! spawns itself with the role in [`VARIABLE`].
 
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -10,23 +10,15 @@ use anyhow::Context as _;
 
 use crate::{cluster, growth, load, node, queues, suite};
 
-/// The environment variable that names the part.
 pub const VARIABLE: &str = "BENCH_ROLE";
 
-/// A part to play.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// `bench-node`.
     Node,
-    /// `bench-load`.
     Load,
-    /// `bench-suite`.
     Suite,
-    /// `bench-cluster`.
     Cluster,
-    /// `bench-growth`.
     Growth,
-    /// `bench-queues`.
     Queues,
 }
 
@@ -42,10 +34,7 @@ impl Role {
         }
     }
 
-    /// A command that runs this executable in this part.
-    ///
-    /// # Errors
-    /// When the system does not tell where the executable is.
+    /// Returns a command that runs this executable in this role.
     pub fn command(self) -> anyhow::Result<Command> {
         let mut command = Command::new(std::env::current_exe().context("where this program is")?);
         command.env(VARIABLE, self.word());
@@ -53,14 +42,14 @@ impl Role {
     }
 }
 
-/// The `main` of all programs: `own` unless [`VARIABLE`] says otherwise.
+/// Runs the role in [`VARIABLE`], or `own` if it is unset.
 #[must_use]
 pub fn main(own: Role) -> ExitCode {
     let named = std::env::var(VARIABLE).ok();
     let roles = [Role::Node, Role::Load, Role::Suite, Role::Cluster, Role::Growth, Role::Queues];
     let role = named.as_deref().and_then(|named| roles.into_iter().find(|role| role.word() == named));
     let result = match role.unwrap_or(own) {
-        // A node that was started by another program ends with it.
+        // A spawned node exits with its parent.
         Role::Node => return node::serve(named.is_some()),
         Role::Load => load::main(),
         Role::Suite => suite::main(),
@@ -77,10 +66,7 @@ pub fn main(own: Role) -> ExitCode {
     }
 }
 
-/// Where data folders go unless told otherwise: beside the executable, which is a real disk where `/tmp` often is not.
-///
-/// # Errors
-/// When the system does not tell where the executable is.
+/// Returns the default parent of data folders. It is next to the executable because `/tmp` is often not a real disk.
 pub fn scratch() -> anyhow::Result<std::path::PathBuf> {
     let program = std::env::current_exe().context("where this program is")?;
     Ok(program.parent().map_or_else(|| Path::new(".").to_owned(), Path::to_owned))

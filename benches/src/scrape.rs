@@ -1,4 +1,4 @@
-//! What a node counts about itself, from its `/metrics`.
+//! Reads a node's `/metrics`.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -9,15 +9,12 @@ use anyhow::{Context as _, bail};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The counters of a node at one moment, by name; the labels of one name are added up.
+/// Metric values by name, summed over labels.
 #[derive(Clone, Debug, Default)]
 pub struct Page(BTreeMap<String, f64>);
 
 impl Page {
-    /// Asks the admin port of a node. Blocks.
-    ///
-    /// # Errors
-    /// When it does not answer with a page.
+    /// Blocks until the admin listener responds.
     pub fn fetch(admin: SocketAddr) -> anyhow::Result<Self> {
         let mut stream = TcpStream::connect(admin).context("connecting to the admin port")?;
         stream.set_read_timeout(Some(TIMEOUT))?;
@@ -44,13 +41,12 @@ impl Page {
         Self(values)
     }
 
-    /// The value of `name`, 0 when the page does not have it.
+    /// Returns 0 for a missing metric.
     #[must_use]
     pub fn value(&self, name: &str) -> f64 {
         self.0.get(name).copied().unwrap_or_default()
     }
 
-    /// How much `name` has grown since `before`.
     #[must_use]
     pub fn since(&self, before: &Self, name: &str) -> f64 {
         let value = |page: &Self| page.0.get(name).copied().unwrap_or_default();

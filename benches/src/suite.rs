@@ -1,4 +1,4 @@
-//! The matrix of loads, and how its figures stand to the budgets.
+//! Runs the load matrix and compares the results with the budgets.
 
 mod budget;
 mod matrix;
@@ -22,58 +22,46 @@ use matrix::Row;
 #[derive(Debug, Parser)]
 #[command(name = "bench-suite")]
 struct Args {
-    /// A third of the time: one run of a second for each row, a fifth of the keys.
+    /// Run each row once for one second, with a fifth of the keys.
     #[arg(long)]
     quick: bool,
-    /// Runs of each row, of which the median counts, of an even number the lower one. Default 3, with `--quick` 1.
+    /// Runs per row. The lower median is reported. Defaults to 3, or 1 with `--quick`.
     #[arg(long)]
     runs: Option<usize>,
-    /// Seconds of each run. Default 2, with `--quick` 1.
+    /// Seconds per run. Defaults to 2, or 1 with `--quick`.
     #[arg(long)]
     seconds: Option<f64>,
-    /// Only rows whose name contains this.
+    /// Run only rows whose name contains this text.
     #[arg(long)]
     only: Option<String>,
-    /// Where data folders go; default: beside this program.
+    /// Parent of the data folders. Defaults to this program's folder.
     #[arg(long)]
     scratch: Option<PathBuf>,
-    /// Write everything as JSON to this file, too.
+    /// Also write the results to this JSON file.
     #[arg(long)]
     out: Option<PathBuf>,
 }
 
-/// What a suite found.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Suite {
-    /// Version of the product.
     pub version: String,
-    /// Where it ran.
     pub machine: Machine,
     /// Median time in µs of syncing one 200-byte record, over all runs.
     pub fsync_p50_us: f64,
-    /// Runs of each row.
+    /// Runs per row.
     pub runs: usize,
-    /// The rows.
     pub rows: Vec<Found>,
-    /// The budgets.
     pub budgets: Vec<Verdict>,
 }
 
-/// What the runs of a row found.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Found {
-    /// Which row.
     pub name: String,
-    /// Calls per second of each run, in order of size.
+    /// Throughput of each run, sorted.
     pub ops_per_second: Vec<f64>,
-    /// The run in the middle of them.
     pub median: Report,
 }
 
-/// The `main` of the suite.
-///
-/// # Errors
-/// When a run fails or the file cannot be written. A budget that is not met is not an error.
 pub fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     let runs = args.runs.unwrap_or(if args.quick { 1 } else { 3 }).max(1);
@@ -121,7 +109,7 @@ impl Found {
     }
 }
 
-/// One run, in a process of its own: memory and caches begin anew.
+/// Runs the load in a new process, so that memory and caches start fresh.
 fn load(args: &Args, row: &Row) -> anyhow::Result<Report> {
     let seconds = args.seconds.unwrap_or(if args.quick { 1.0 } else { 2.0 });
     let mut command = Role::Load.command()?;

@@ -1,15 +1,14 @@
-//! A chat: many small objects. A room knows its members and its last messages; every member has an inbox of its own.
+//! A chat built from many small objects. A room stores its members and recent messages. Each member has an inbox.
 
 use std::collections::BTreeSet;
 
 use abide::prelude::*;
 
-/// Most members of a room.
 const MEMBERS_MAX: usize = 500;
-/// Most messages that a room and an inbox remember.
+/// Maximum messages kept per room and per inbox.
 const MESSAGES_MAX: usize = 100;
 
-/// A room, by its name.
+/// A chat room, keyed by name.
 #[object]
 pub struct Room {
     members: BTreeSet<String>,
@@ -17,35 +16,25 @@ pub struct Room {
     count: u64,
 }
 
-/// Something that was said.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
-    /// In which room.
     pub room: String,
-    /// Its number there, from 1.
+    /// Sequence number within the room, starting at 1.
     pub number: u64,
-    /// By whom.
     pub from: String,
-    /// What.
     pub text: String,
 }
 
-/// What somebody wants to say.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Say {
-    /// Who.
     pub from: String,
-    /// What.
     pub text: String,
 }
 
-/// Why a room says no.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RoomError {
-    /// The room is full.
     #[error("the room has {MEMBERS_MAX} members, which is the most there can be")]
     Full,
-    /// Only members may speak.
     #[error("{0} is not in the room")]
     NotAMember(String),
 }
@@ -61,7 +50,7 @@ impl HandlerError for RoomError {
 
 #[handlers]
 impl Room {
-    /// Lets somebody in; answers how many there are.
+    /// Adds a member and returns the member count.
     fn join(&mut self, _cx: &mut Turn, name: String) -> Result<usize, RoomError> {
         if self.members.len() >= MEMBERS_MAX && !self.members.contains(&name) {
             return Err(RoomError::Full);
@@ -70,14 +59,13 @@ impl Room {
         Ok(self.members.len())
     }
 
-    /// Lets somebody go; answers how many are left.
+    /// Removes a member and returns the member count.
     fn leave(&mut self, _cx: &mut Turn, name: String) -> usize {
         self.members.remove(&name);
         self.members.len()
     }
 
-    /// Says something: it is remembered here, and a message goes to every other member. All of that is one commit, so
-    /// everybody hears the same, in the same order.
+    /// Stores a message and sends it to all other members in one commit, so all members see the same order.
     #[handler(key_rate = "50/s")]
     fn say(&mut self, cx: &mut Turn, say: Say) -> Result<u64, RoomError> {
         if !self.members.contains(&say.from) {
@@ -94,18 +82,18 @@ impl Room {
         Ok(self.count)
     }
 
-    /// The last messages, oldest first.
+    /// Returns recent messages, oldest first.
     fn said(&self, _cx: &Read) -> Vec<Message> {
         self.said.clone()
     }
 
-    /// Who is in the room.
+    /// Returns the members' names.
     fn members(&self, _cx: &Read) -> BTreeSet<String> {
         self.members.clone()
     }
 }
 
-/// What one person has heard and not read. It is forgotten when nothing came for a month.
+/// A member's unread messages. The inbox expires after a month without messages.
 #[object(state_ttl = "30d")]
 pub struct Inbox {
     unread: Vec<Message>,
@@ -113,7 +101,7 @@ pub struct Inbox {
 
 #[handlers]
 impl Inbox {
-    /// Takes a message; the oldest ones go when nobody reads them.
+    /// Stores a message and drops the oldest one if the inbox is full.
     #[handler(private)]
     fn hear(&mut self, _cx: &mut Turn, message: Message) {
         self.unread.push(message);
@@ -121,12 +109,12 @@ impl Inbox {
         self.unread.drain(..surplus);
     }
 
-    /// Takes out everything that is unread.
+    /// Removes and returns all unread messages.
     fn read(&mut self, _cx: &mut Turn) -> Vec<Message> {
         std::mem::take(&mut self.unread)
     }
 
-    /// How many are unread.
+    /// Returns the number of unread messages.
     fn count(&self, _cx: &Read) -> usize {
         self.unread.len()
     }

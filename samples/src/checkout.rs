@@ -1,5 +1,5 @@
-//! A checkout: a saga. Reserve every item, charge, ship; when one of these fails for good, or the order is cancelled, what
-//! was done is undone in reverse.
+//! A checkout saga: reserve each item, charge, ship. A terminal failure or cancellation undoes the completed steps in
+//! reverse order.
 
 mod order;
 mod payments;

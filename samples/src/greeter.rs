@@ -2,14 +2,14 @@
 
 use abide::prelude::*;
 
-/// Greets. A service has no key and no state.
+/// A service, which has no key and no state.
 #[service]
 #[derive(Default)]
 pub struct Greeter;
 
 #[handlers]
 impl Greeter {
-    /// Answers a greeting.
+    /// Returns a greeting.
     fn greet(&self, _cx: &mut Turn, name: String) -> String {
         format!("Hello, {name}!")
     }

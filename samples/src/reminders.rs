@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use abide::prelude::*;
 
-/// Most reminders that one person may have open.
+/// Maximum open reminders per person.
 const OPEN_MAX: usize = 100;
-/// Most reminders that have rung and are kept.
+/// Maximum fired reminders to keep.
 const RUNG_MAX: usize = 100;
 
 /// The reminders of one person.
@@ -18,22 +18,18 @@ pub struct Reminders {
     digests: Vec<String>,
 }
 
-/// What to be reminded of, and when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reminder {
-    /// What.
     pub text: String,
-    /// In how many seconds from when it was asked for.
+    /// Delay from the time of the request.
     pub in_seconds: u64,
 }
 
-/// Why a reminder cannot be had.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ReminderError {
-    /// There are too many.
     #[error("there are {OPEN_MAX} open reminders already")]
     TooMany,
-    /// It has rung, was dropped, or never was.
+    /// The reminder has fired, was dropped or never existed.
     #[error("there is no open reminder {0}")]
     Unknown(u64),
 }
@@ -49,8 +45,7 @@ impl HandlerError for ReminderError {
 
 #[handlers]
 impl Reminders {
-    /// Sets a reminder and answers its number. It rings by a delayed message to this very object, which commits together
-    /// with it.
+    /// Stores a reminder and returns its number. The same commit sends this object a delayed message that fires it.
     fn remind(&mut self, cx: &mut Turn, reminder: Reminder) -> Result<u64, ReminderError> {
         if self.open.len() >= OPEN_MAX {
             return Err(ReminderError::TooMany);
@@ -63,12 +58,12 @@ impl Reminders {
         Ok(number)
     }
 
-    /// Drops an open reminder. Its message will find nothing.
+    /// Drops an open reminder. Its delayed message then has no effect.
     fn drop_reminder(&mut self, _cx: &mut Turn, number: u64) -> Result<(), ReminderError> {
         self.open.remove(&number).map(drop).ok_or(ReminderError::Unknown(number))
     }
 
-    /// The time of a reminder has come.
+    /// Fires a reminder that is due.
     #[handler(private)]
     fn ring(&mut self, _cx: &mut Turn, number: u64) {
         if let Some(reminder) = self.open.remove(&number) {
@@ -78,7 +73,7 @@ impl Reminders {
         }
     }
 
-    /// Sums up what is open. Called by a schedule, once a day.
+    /// Summarizes the open reminders. A schedule calls this daily.
     fn digest(&mut self, _cx: &mut Turn) -> String {
         let texts: Vec<_> = self.open.values().map(|reminder| reminder.text.as_str()).collect();
         let digest = if texts.is_empty() { "nothing to do".to_owned() } else { texts.join(", ") };
@@ -88,17 +83,17 @@ impl Reminders {
         digest
     }
 
-    /// What is open, by number.
+    /// Returns the open reminders by number.
     fn open(&self, _cx: &Read) -> BTreeMap<u64, Reminder> {
         self.open.clone()
     }
 
-    /// What has rung, in its order.
+    /// Returns the fired reminders, oldest first.
     fn rung(&self, _cx: &Read) -> Vec<Reminder> {
         self.rung.clone()
     }
 
-    /// The digests, oldest first.
+    /// Returns the digests, oldest first.
     fn digests(&self, _cx: &Read) -> Vec<String> {
         self.digests.clone()
     }

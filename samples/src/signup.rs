@@ -1,44 +1,37 @@
-//! A signup: a workflow that waits for somebody to follow the link in an e-mail, and for no longer than a day.
+//! A signup workflow that waits up to a day for the user to follow an e-mailed link.
 
 use abide::prelude::*;
 
-/// How long the link is good for.
 const LINK_TIME: Duration = Duration::from_secs(24 * 60 * 60);
-/// The promise that has the secret in the link.
+/// The promise that holds the link's secret.
 const SECRET: &str = "secret";
-/// The promise that the link keeps.
+/// The promise that following the link resolves.
 const CONFIRMED: &str = "confirmed";
 
-/// One signup, by the name that the user wishes to have. There is only one per name as long as it is remembered.
+/// A signup, keyed by user name. The name stays taken while the workflow is retained.
 #[workflow(retention = "7d")]
 pub struct Signup {
     status: SignupStatus,
 }
 
-/// How far a signup is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SignupStatus {
-    /// It has not begun.
     #[default]
     New,
-    /// The link is on its way to this address.
     Mailed {
-        /// The address.
         email: String,
     },
-    /// There is an account.
     Done,
-    /// The link was not followed in time.
     Expired,
 }
 
 #[handlers]
 impl Signup {
-    /// Mails a link and waits until it is followed; then there is an account. Answers what became of it.
+    /// Mails a link, waits for confirmation or expiry, and returns the final status.
     async fn run(&mut self, cx: &mut Flow, email: String) -> Result<SignupStatus, Terminal> {
         let name = cx.key();
-        // Drawn in a step, from the operating system: `cx.random` follows from the id, which others may know.
+        // Use OS randomness in a step. `cx.random` derives from the invocation id, which is not secret.
         let secret = cx.run("draw a secret", || async { Ok(format!("{:016x}", getrandom::u64()?)) }).await?;
         cx.promise::<String>(SECRET).resolve(&secret).await?;
         let link = format!("/Signup/{name}/confirm with \"{secret}\"");
@@ -53,14 +46,14 @@ impl Signup {
         Ok(self.status.clone())
     }
 
-    /// What the link in the e-mail leads to.
+    /// Handles the link in the e-mail.
     async fn confirm(&self, cx: &mut Flow, secret: String) -> Result<String, Terminal> {
         if cx.promise::<String>(SECRET).peek().await? != Some(secret) {
             return Err(Terminal::new(403, "this link is not ours"));
         }
         match cx.promise(CONFIRMED).resolve(&true).await {
             Ok(()) => Ok("confirmed".to_owned()),
-            // Followed twice, or too late: the promise says which.
+            // The link was already used or has expired. The promise records which.
             Err(refused) if refused.code == 409 => {
                 cx.promise::<bool>(CONFIRMED).await.map(|_| "confirmed before".to_owned())
             }
@@ -68,7 +61,7 @@ impl Signup {
         }
     }
 
-    /// How far it is.
+    /// Returns the signup's progress.
     fn status(&self, _cx: &Read) -> SignupStatus {
         self.status.clone()
     }
@@ -80,28 +73,27 @@ impl Signup {
         if let Ok(confirmed) = cx.timeout(LINK_TIME, cx.promise(CONFIRMED)).await {
             return confirmed;
         }
-        // Whoever follows the link from now on is told that it is too late.
+        // Reject later confirmations.
         match cx.promise::<bool>(CONFIRMED).reject(410, "the link has expired").await {
             Ok(()) => Ok(false),
-            // It was followed at the last moment, and who did was told that it counts.
+            // A confirmation won the race and was already acknowledged.
             Err(refused) if refused.code == 409 => Ok(true),
             Err(error) => Err(error),
         }
     }
 }
 
-/// The letters that came to an address. It stands for a provider of e-mail, so that the sample needs none.
+/// The mail for one address. It replaces an e-mail provider in this sample.
 #[object]
 pub struct Letterbox {
     letters: Vec<String>,
 }
 
-/// Most letters that are kept.
 const LETTERS_MAX: usize = 20;
 
 #[handlers]
 impl Letterbox {
-    /// Takes a letter; the oldest ones go when there are too many.
+    /// Stores a letter and drops the oldest one if the box is full.
     #[handler(private)]
     fn deliver(&mut self, _cx: &mut Turn, letter: String) {
         self.letters.push(letter);
@@ -109,7 +101,7 @@ impl Letterbox {
         self.letters.drain(..surplus);
     }
 
-    /// The letters, oldest first.
+    /// Returns the letters, oldest first.
     fn letters(&self, _cx: &Read) -> Vec<String> {
         self.letters.clone()
     }

@@ -1,24 +1,23 @@
-//! Everything that can go wrong, made on purpose, to look at in the web UI and with `abide invocations`: a held key with
-//! five behind it, a step that fails for ever, a paused invocation, a chain of five that waits for somebody's word, a delayed
-//! call, a fan-out, and a checkout that is slow.
+//! Deliberate problems to explore in the web UI and with `abide invocations`.
+//!
+//! The sample creates a held key with five queued messages, an endlessly failing step and a paused invocation. It also
+//! creates a chain of five calls that awaits approval, a delayed call, a fan-out and a slow checkout.
 
 use abide::RetryPolicy;
 use abide::prelude::*;
 
-/// How long an audit keeps an order to itself.
+/// Time for which an audit holds an order's key.
 const AUDIT_TIME: Duration = Duration::from_secs(2 * 60 * 60);
-/// Levels that a contract passes after the first one.
+/// Approval levels after the first.
 const LEVELS: u8 = 4;
-/// Parts of a report, made at the same time.
 const PARTS: u8 = 12;
 
-/// Makes the trouble.
 #[service]
 pub struct Trouble;
 
 #[handlers]
 impl Trouble {
-    /// Makes all of it at once. What is there already is made once more.
+    /// Starts every scenario. Each call adds a new set.
     fn make(&self, cx: &mut Turn) {
         cx.object::<Order>("o3").audit().send();
         for item in ["lamp", "chair", "table", "shelf", "rug"] {
@@ -33,7 +32,6 @@ impl Trouble {
     }
 }
 
-/// An order that is audited, which takes its time.
 #[object]
 pub struct Order {
     items: Vec<String>,
@@ -42,27 +40,27 @@ pub struct Order {
 
 #[handlers]
 impl Order {
-    /// Nobody else may change the order meanwhile.
+    /// Holds the order's key during the audit.
     async fn audit(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.sleep(AUDIT_TIME).await?;
         self.audits += 1;
         Ok(())
     }
 
-    /// Puts an item into it; answers how many there are.
+    /// Adds an item and returns the item count.
     fn add(&mut self, _cx: &mut Turn, item: String) -> usize {
         self.items.push(item);
         self.items.len()
     }
 }
 
-/// Mail, without anybody who delivers it.
+/// A mail service whose deliveries always fail.
 #[service]
 pub struct Mail;
 
 #[handlers]
 impl Mail {
-    /// Tries to deliver until it works.
+    /// Retries without limit.
     async fn send(&self, cx: &mut Flow, to: String) -> Result<(), Terminal> {
         let policy =
             RetryPolicy { max_interval: Duration::from_secs(10), max_attempts: None, ..RetryPolicy::default() };
@@ -73,7 +71,7 @@ impl Mail {
         cx.run("deliver", deliver).retry(policy).await
     }
 
-    /// Gives up after a few attempts, and waits for somebody to look.
+    /// Pauses after a few attempts.
     #[handler(retry(initial = "100ms", max_attempts = 4, exhausted = "pause"))]
     async fn newsletter(&self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.run("read the template", || async { Err(std::io::Error::other("newsletter.html has no title").into()) })
@@ -85,7 +83,7 @@ fn refuse(to: &str) -> Result<(), abide::StepError> {
     Err(std::io::Error::other(format!("no mail for {to}: connection refused by 10.0.0.7:25")).into())
 }
 
-/// A contract that one department after the other looks at.
+/// A contract that departments approve in turn.
 #[object]
 pub struct Contract {
     signed: Vec<String>,
@@ -93,7 +91,7 @@ pub struct Contract {
 
 #[handlers]
 impl Contract {
-    /// Asks the next department, and the last one a person.
+    /// Calls the next department. The last one waits for a person.
     async fn sign(&mut self, cx: &mut Flow, levels: u8) -> Result<Vec<String>, Terminal> {
         let names = if levels > 0 {
             let next = ["owner", "board", "finance", "legal"][usize::from(levels - 1) % 4];
@@ -106,19 +104,19 @@ impl Contract {
         Ok(names)
     }
 
-    /// Who signed.
+    /// Returns the signers.
     fn signed(&self, _cx: &Read) -> Vec<String> {
         self.signed.clone()
     }
 }
 
-/// A checkout that goes well, but slowly.
+/// A checkout that succeeds slowly.
 #[service]
 pub struct Checkout;
 
 #[handlers]
 impl Checkout {
-    /// Takes the goods, the money and a parcel.
+    /// Reserves, charges and ships.
     async fn pay(&self, cx: &mut Flow, amount: u32) -> Result<String, Terminal> {
         cx.run("reserve the goods", || takes(20)).await?;
         cx.run("charge the card", || takes(400)).await?;
@@ -133,20 +131,19 @@ async fn takes(ms: u64) -> Result<(), abide::StepError> {
     Ok(())
 }
 
-/// A report of many parts.
 #[service]
 pub struct Report;
 
 #[handlers]
 impl Report {
-    /// Has all parts made at the same time.
+    /// Builds all parts concurrently.
     async fn make(&self, cx: &mut Flow, parts: u8) -> Result<u32, Terminal> {
         let parts = (0..parts).map(|number| cx.service::<Report>().part(number).call());
         let pages = cx.join_all(parts).await;
         pages.into_iter().try_fold(0, |all, pages| Ok(all + pages?))
     }
 
-    /// The later ones take longer.
+    /// Builds one part. Higher numbers take longer.
     #[handler(private)]
     async fn part(&self, cx: &mut Flow, number: u8) -> Result<u32, Terminal> {
         cx.sleep(Duration::from_secs(u64::from(number) * 30)).await?;

@@ -1,4 +1,4 @@
-//! The bank: money moves, stays, and is never less than nothing.
+//! Tests of the bank sample.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod common;
@@ -47,7 +47,7 @@ async fn money_moves_and_survives_a_restart() {
 }
 
 #[tokio::test]
-async fn a_refusal_changes_nothing() {
+async fn refusal_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let bank = common::start(Server::builder().bind::<Account>(), dir.path()).await;
     let client = bank.client();
@@ -69,7 +69,7 @@ async fn a_refusal_changes_nothing() {
 }
 
 #[tokio::test]
-async fn paying_out_is_a_flow() {
+async fn pay_out_runs_as_a_flow() {
     let dir = tempfile::tempdir().unwrap();
     let bank = common::start(Server::builder().bind::<Account>(), dir.path()).await;
     let client = bank.client();
@@ -88,7 +88,7 @@ async fn money_moves(world: World) {
     let alice = client.object::<Account>("alice");
     alice.deposit(100).await.unwrap();
     let paying = alice.pay_out(40).send().await.unwrap();
-    // Behind the flow in Alice's mailbox.
+    // This queues after the flow in Alice's mailbox.
     assert_eq!(alice.transfer(Transfer { to: "bob".to_owned(), amount: 30 }).await.unwrap(), 30);
     let receipt: Receipt = client.invocation(paying.id).attach().await.unwrap();
     assert_eq!(receipt, Receipt { amount: 40, reference: format!("payment {}", paying.id) });
@@ -100,17 +100,17 @@ async fn money_moves(world: World) {
 }
 
 #[abide::test(bind(Account), crash_at_every_commit)]
-async fn money_moves_whatever_crashes(world: World) {
+async fn transfer_survives_crashes(world: World) {
     money_moves(world).await;
 }
 
-/// Two crashes in each run: the second one meets a node that recovers.
+/// The second crash of each run hits a recovering node.
 #[test]
-fn money_moves_whatever_crashes_twice() {
+fn transfer_survives_two_crashes() {
     Crashes::new().again_within(2).run(|| World::builder().bind::<Account>(), money_moves);
 }
 
-/// Cancelled before the payment is ordered, it puts the money back; later it is too late.
+/// Only a cancellation before the payment is ordered returns the money.
 #[abide::test(bind(Account))]
 async fn cancelling_a_payment_loses_no_money(world: World) {
     let client = world.client();

@@ -1,4 +1,4 @@
-//! The chat: everybody hears everything, in one order.
+//! Tests of the chat sample.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 use abide::prelude::*;
@@ -21,13 +21,12 @@ fn lines(messages: Vec<Message>) -> Vec<String> {
     messages.into_iter().map(|Message { number, from, text, .. }| format!("{number} {from}: {text}")).collect()
 }
 
-/// Takes out what somebody has not read.
 async fn read(client: &Client, name: &str) -> Vec<String> {
     lines(client.object::<Inbox>(name).read().await.unwrap())
 }
 
 #[abide::test(bind(Room, Inbox), crash_at_every_commit)]
-async fn everybody_hears_everything_in_one_order(world: World) {
+async fn members_receive_all_messages_in_order(world: World) {
     let client = world.client();
     let lobby = client.object::<Room>("lobby");
     join(&client, &["ada", "bob", "cyd"]).await;
@@ -46,9 +45,9 @@ async fn everybody_hears_everything_in_one_order(world: World) {
     assert!(world.unfinished().is_empty(), "{:?}", world.unfinished());
 }
 
-/// Messages on the way are lost, and sent again; nobody hears one twice, or out of order.
+/// Lost messages are resent without duplicates or reordering.
 #[abide::test(bind(Room, Inbox))]
-async fn a_bad_network_changes_nothing(world: World) {
+async fn lossy_network_keeps_delivery_and_order(world: World) {
     world.faults().lose_messages(0.5);
     let client = world.client();
     join(&client, &["ada", "bob", "cyd"]).await;
@@ -62,7 +61,7 @@ async fn a_bad_network_changes_nothing(world: World) {
 }
 
 #[abide::test(bind(Room, Inbox))]
-async fn only_members_speak(world: World) {
+async fn non_member_cannot_post(world: World) {
     let client = world.client();
     join(&client, &["ada"]).await;
     let refused = client.object::<Room>("lobby").say(say("eve", "psst")).await.unwrap_err();
@@ -71,9 +70,9 @@ async fn only_members_speak(world: World) {
     assert!(client.object::<Room>("lobby").said().await.unwrap().is_empty());
 }
 
-/// Each message that comes gives an inbox another month.
+/// Each message extends the inbox's lifetime to a month.
 #[abide::test(bind(Room, Inbox))]
-async fn an_inbox_is_forgotten_after_a_quiet_month(world: World) {
+async fn idle_inbox_expires_after_a_month(world: World) {
     let client = world.client();
     join(&client, &["ada", "bob"]).await;
     client.object::<Room>("lobby").say(say("ada", "hello")).await.unwrap();
@@ -86,9 +85,9 @@ async fn an_inbox_is_forgotten_after_a_quiet_month(world: World) {
     assert_eq!(client.object::<Room>("lobby").said().await.unwrap().len(), 2);
 }
 
-/// A room takes fifty messages a second; another room does not notice.
+/// The limit is 50 messages per second and room.
 #[abide::test(bind(Room, Inbox))]
-async fn a_room_is_not_flooded(world: World) {
+async fn rate_limit_applies_per_room(world: World) {
     let client = world.client();
     join(&client, &["ada"]).await;
     client.object::<Room>("garden").join("ada".to_owned()).await.unwrap();
@@ -103,7 +102,7 @@ async fn a_room_is_not_flooded(world: World) {
 }
 
 #[abide::test(bind(Room, Inbox))]
-async fn a_room_has_an_end(world: World) {
+async fn full_room_refuses_members(world: World) {
     let client = world.client();
     let lobby = client.object::<Room>("lobby");
     for number in 0..500 {

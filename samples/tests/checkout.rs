@@ -1,4 +1,4 @@
-//! The checkout: an order goes through as a whole, or nothing of it is left.
+//! Tests that an order either completes or is fully undone.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod common;
@@ -32,7 +32,7 @@ async fn status(client: &Client, order: &str) -> Status {
     client.object::<Order>(order).status().await.unwrap()
 }
 
-/// Waits until the order is paid; answers the warehouse's ticket.
+/// Waits until the order is paid and returns the warehouse ticket.
 async fn ticket(client: &Client, order: &str) -> String {
     let begun = Instant::now();
     loop {
@@ -44,7 +44,7 @@ async fn ticket(client: &Client, order: &str) -> String {
     }
 }
 
-/// The order's own error, of a client that knows the order only by its invocation.
+/// Decodes the order's error from an untyped call error.
 fn ended_with(error: CallError<AnyError>) -> CheckoutError {
     match error.typed() {
         CallError::Domain(error) => error,
@@ -52,7 +52,7 @@ fn ended_with(error: CallError<AnyError>) -> CheckoutError {
     }
 }
 
-/// The warehouse, as a part of the order's own program: it completes tickets.
+/// Completes tickets from within the program.
 #[service]
 struct Warehouse;
 
@@ -86,7 +86,7 @@ async fn start(dir: &Path) -> Running {
 }
 
 #[tokio::test]
-async fn an_order_goes_through_also_when_the_program_is_restarted_meanwhile() {
+async fn order_completes_across_restart() {
     let dir = tempfile::tempdir().unwrap();
     let shop = start(dir.path()).await;
     let client = shop.client();
@@ -114,7 +114,7 @@ async fn an_order_goes_through_also_when_the_program_is_restarted_meanwhile() {
 }
 
 #[tokio::test]
-async fn what_was_reserved_is_released_when_a_later_item_is_sold_out() {
+async fn sold_out_item_releases_earlier_reservations() {
     let dir = tempfile::tempdir().unwrap();
     let shop = start(dir.path()).await;
     let client = shop.client();
@@ -128,7 +128,7 @@ async fn what_was_reserved_is_released_when_a_later_item_is_sold_out() {
 }
 
 #[tokio::test]
-async fn what_was_reserved_is_released_when_the_payment_is_declined() {
+async fn declined_payment_releases_reservations() {
     let dir = tempfile::tempdir().unwrap();
     let shop = start(dir.path()).await;
     let client = shop.client();
@@ -141,7 +141,7 @@ async fn what_was_reserved_is_released_when_the_payment_is_declined() {
 }
 
 #[tokio::test]
-async fn a_parcel_that_cannot_be_packed_is_refunded() {
+async fn packing_failure_refunds_the_order() {
     let dir = tempfile::tempdir().unwrap();
     let shop = start(dir.path()).await;
     let client = shop.client();
@@ -157,7 +157,7 @@ async fn a_parcel_that_cannot_be_packed_is_refunded() {
 }
 
 #[tokio::test]
-async fn a_cancelled_order_is_undone() {
+async fn cancelled_order_is_undone() {
     let dir = tempfile::tempdir().unwrap();
     let shop = start(dir.path()).await;
     let client = shop.client();
@@ -172,13 +172,13 @@ async fn a_cancelled_order_is_undone() {
     shop.stop().await;
 }
 
-/// The shop in a world. Its book is a real file: what is written there is not undone by a crash, as in life.
+/// Builds the shop. Its payment book is a real file, so simulated crashes do not undo writes to it.
 fn shop(dir: &Path) -> WorldBuilder {
     let book = dir.join("book");
     World::builder().bind::<Stock>().bind::<Order>().bind_with(move || Payments::new(book.clone(), LIMIT))
 }
 
-/// Fills the shelves of a new world, and closes the book of the one before.
+/// Stocks a new world and clears the previous payment book.
 async fn open(world: &World, dir: &Path) -> Client {
     let _ = std::fs::remove_file(dir.join("book"));
     let client = world.client();
@@ -188,7 +188,7 @@ async fn open(world: &World, dir: &Path) -> Client {
     client
 }
 
-/// Lets an order get to where it waits for the warehouse; answers the ticket.
+/// Runs an order until it waits for the warehouse, and returns the ticket.
 async fn packing(client: &Client, world: &World, order: &str) -> AwakeableId {
     world.advance(Duration::from_secs(60)).await;
     match status(client, order).await {
@@ -198,7 +198,7 @@ async fn packing(client: &Client, world: &World, order: &str) -> AwakeableId {
 }
 
 #[test]
-fn an_order_goes_through_whatever_crashes() {
+fn order_completes_despite_crashes() {
     let dir = tempfile::tempdir().unwrap();
     crash_at_every_commit(
         || shop(dir.path()),
@@ -218,7 +218,7 @@ fn an_order_goes_through_whatever_crashes() {
 }
 
 #[test]
-fn a_cancelled_order_is_undone_whatever_crashes() {
+fn cancelled_order_is_undone_despite_crashes() {
     let dir = tempfile::tempdir().unwrap();
     crash_at_every_commit(
         || shop(dir.path()),
@@ -235,9 +235,9 @@ fn a_cancelled_order_is_undone_whatever_crashes() {
     );
 }
 
-/// Orders that cannot be had, and one that nobody packs for three days.
+/// Covers refused orders and the three-day packing timeout.
 #[test]
-fn what_does_not_go_through_leaves_nothing_behind_whatever_crashes() {
+fn failed_order_leaves_no_effects_despite_crashes() {
     let dir = tempfile::tempdir().unwrap();
     crash_at_every_commit(
         || shop(dir.path()),

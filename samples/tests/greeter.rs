@@ -1,4 +1,4 @@
-//! The greeter greets.
+//! Tests of the greeter sample.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
@@ -9,7 +9,7 @@ use abide::testing::World;
 use samples::greeter::Greeter;
 
 #[tokio::test]
-async fn it_greets() {
+async fn greet_returns_greeting() {
     let dir = tempfile::tempdir().unwrap();
     let node = common::start(Server::builder().bind::<Greeter>(), dir.path()).await;
     assert_eq!(node.client().service::<Greeter>().greet("Ada".to_owned()).await.unwrap(), "Hello, Ada!");
@@ -17,6 +17,6 @@ async fn it_greets() {
 }
 
 #[abide::test(bind(Greeter), crash_at_every_commit)]
-async fn it_greets_whatever_crashes(world: World) {
+async fn greet_survives_crashes(world: World) {
     assert_eq!(world.client().service::<Greeter>().greet("Ada".to_owned()).await.unwrap(), "Hello, Ada!");
 }

@@ -1,4 +1,4 @@
-//! The reminders ring in their order, and every morning there is a digest.
+//! Tests of the reminders sample.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 use abide::prelude::*;
@@ -8,7 +8,7 @@ use samples::reminders::{Reminder, ReminderError, Reminders};
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// 2026-03-27 00:00 UTC. In the night to the 29th the clocks of Berlin go from UTC+1 to UTC+2.
+/// 2026-03-27 00:00 UTC. Berlin changes from UTC+1 to UTC+2 early on March 29.
 const MARCH_27: Millis = Millis(1_774_569_600_000);
 
 fn reminder(text: &str, in_seconds: u64) -> Reminder {
@@ -20,7 +20,6 @@ fn mornings(catch_up: CatchUp) -> WorldBuilder {
     World::builder().bind::<Reminders>().schedule(digest.catch_up(catch_up))
 }
 
-/// What has rung for Ada.
 async fn rung(world: &World) -> Vec<String> {
     let rung = world.client().object::<Reminders>("ada").rung().await.unwrap();
     rung.into_iter().map(|reminder| reminder.text).collect()
@@ -31,7 +30,7 @@ async fn digests(world: &World) -> Vec<String> {
 }
 
 #[abide::test(bind(Reminders), crash_at_every_commit)]
-async fn they_ring_in_the_order_of_their_times(world: World) {
+async fn reminders_fire_in_due_order(world: World) {
     let ada = world.client().object::<Reminders>("ada");
     assert_eq!(ada.remind(reminder("tea", 300)).await.unwrap(), 1);
     assert_eq!(ada.remind(reminder("eggs", 240)).await.unwrap(), 2);
@@ -50,7 +49,7 @@ async fn they_ring_in_the_order_of_their_times(world: World) {
 }
 
 #[abide::test(bind(Reminders))]
-async fn nobody_has_more_than_a_hundred_open(world: World) {
+async fn open_reminders_are_limited_to_100(world: World) {
     let ada = world.client().object::<Reminders>("ada");
     for _ in 0..100 {
         ada.remind(reminder("call", 60)).await.unwrap();
@@ -61,9 +60,9 @@ async fn nobody_has_more_than_a_hundred_open(world: World) {
     ada.remind(reminder("call", 60)).await.unwrap();
 }
 
-/// At 7 by the clocks of Berlin: at 6 UTC in winter, at 5 UTC in summer.
+/// 07:00 in Berlin is 06:00 UTC in winter and 05:00 UTC in summer.
 #[abide::test(world = mornings(CatchUp::Skip).starting_at(MARCH_27))]
-async fn a_digest_comes_every_morning(world: World) {
+async fn digest_runs_every_morning(world: World) {
     let ada = world.client().object::<Reminders>("ada");
     ada.remind(reminder("tax", 10 * 86_400)).await.unwrap();
     ada.remind(reminder("milk", 36 * 3_600)).await.unwrap();
@@ -75,13 +74,13 @@ async fn a_digest_comes_every_morning(world: World) {
 }
 
 #[abide::test(world = mornings(CatchUp::One), crash_at_every_commit)]
-async fn a_digest_comes_every_morning_whatever_crashes(world: World) {
+async fn digest_runs_every_morning_despite_crashes(world: World) {
     world.advance(3 * DAY).await;
     assert_eq!(digests(&world).await.len(), 3);
     assert_eq!(world.schedule("digest").unwrap().status(), "waiting");
 }
 
-/// How many digests there are after a downtime of four mornings, and after one morning more.
+/// Returns the digest count after four missed mornings, and again one morning later.
 fn after_a_downtime(catch_up: CatchUp) -> (usize, usize) {
     mornings(catch_up).run(async |world| {
         world.advance(DAY).await;
@@ -95,7 +94,7 @@ fn after_a_downtime(catch_up: CatchUp) -> (usize, usize) {
 }
 
 #[test]
-fn mornings_that_were_missed_are_made_up_for_as_the_schedule_says() {
+fn missed_digests_follow_catch_up_policy() {
     assert_eq!(after_a_downtime(CatchUp::Skip), (0, 1));
     assert_eq!(after_a_downtime(CatchUp::One), (1, 1));
     assert_eq!(after_a_downtime(CatchUp::All), (4, 1));

@@ -1,4 +1,4 @@
-//! The signup: a link is followed once, in time, or not at all.
+//! Tests of the signup sample.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 use abide::prelude::*;
@@ -12,7 +12,7 @@ async fn letters(client: &Client) -> Vec<String> {
     client.object::<Letterbox>(EMAIL).letters().await.unwrap()
 }
 
-/// Lets Ada sign up; answers the secret in the letter that she gets.
+/// Starts Ada's signup and returns the secret from her letter.
 async fn sign_up(world: &World) -> String {
     world.client().workflow::<Signup>("ada").run(EMAIL.to_owned()).send().await.unwrap();
     world.advance(HOUR).await;
@@ -26,7 +26,7 @@ async fn end(client: &Client) -> SignupStatus {
 }
 
 #[abide::test(bind(Signup, Letterbox), crash_at_every_commit)]
-async fn who_follows_the_link_is_in(world: World) {
+async fn following_link_completes_signup(world: World) {
     let client = world.client();
     let ada = client.workflow::<Signup>("ada");
     assert_eq!(ada.status().await.unwrap(), SignupStatus::New);
@@ -43,7 +43,7 @@ async fn who_follows_the_link_is_in(world: World) {
 }
 
 #[abide::test(bind(Signup, Letterbox), crash_at_every_commit)]
-async fn a_link_expires_after_a_day(world: World) {
+async fn link_expires_after_a_day(world: World) {
     let client = world.client();
     let secret = sign_up(&world).await;
     assert_eq!(end(&client).await, SignupStatus::Expired);
@@ -53,16 +53,15 @@ async fn a_link_expires_after_a_day(world: World) {
     assert_eq!(letters(&client).await.len(), 1);
 }
 
-/// The day goes on while nothing runs.
 #[abide::test(bind(Signup, Letterbox))]
-async fn a_link_expires_also_while_the_node_is_down(world: World) {
+async fn link_expires_during_downtime(world: World) {
     sign_up(&world).await;
     world.down_for(30 * HOUR).await;
     assert_eq!(world.client().workflow::<Signup>("ada").status().await.unwrap(), SignupStatus::Expired);
 }
 
 #[abide::test(bind(Signup, Letterbox), crash_at_every_commit)]
-async fn a_name_is_taken_once(world: World) {
+async fn taken_name_is_refused(world: World) {
     let client = world.client();
     let secret = sign_up(&world).await;
     let refused = client.workflow::<Signup>("ada").run("eve@example.org".to_owned()).await.unwrap_err();
@@ -73,9 +72,9 @@ async fn a_name_is_taken_once(world: World) {
     assert_eq!(client.object::<Letterbox>("eve@example.org").letters().await.unwrap(), Vec::<String>::new());
 }
 
-/// A week after the end the name is free again.
+/// The retention is one week.
 #[abide::test(bind(Signup, Letterbox))]
-async fn a_name_is_free_when_its_signup_is_forgotten(world: World) {
+async fn name_is_free_after_retention(world: World) {
     let client = world.client();
     sign_up(&world).await;
     assert_eq!(end(&client).await, SignupStatus::Expired);

@@ -1,4 +1,4 @@
-//! The trouble is what it is meant to be.
+//! Tests of the trouble sample.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 use abide::prelude::*;
@@ -6,7 +6,7 @@ use abide::testing::{Status, World};
 use samples::trouble::{Checkout, Contract, Mail, Order, Report, Trouble};
 
 #[abide::test(bind(Trouble, Order, Mail, Contract, Report, Checkout))]
-async fn an_order_is_held_until_its_audit_ends(world: World) {
+async fn order_is_held_until_audit_ends(world: World) {
     let client = world.client();
     client.service::<Trouble>().make().await.unwrap();
     world.advance(Duration::from_secs(60)).await;

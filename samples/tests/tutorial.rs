@@ -1,4 +1,4 @@
-//! The tutorial: its programs compile, its tests pass, its mistake is one, and its text shows these very files.
+//! Compiles and tests the tutorial's programs, and checks that `TUTORIAL.md` matches them.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 #![allow(dead_code, unreachable_pub, reason = "what is a program in the tutorial is a module here")]
 #![allow(clippy::duplicate_mod, reason = "two programs of the tutorial share files")]
@@ -20,7 +20,7 @@ mod mistaken;
 #[path = "../tutorial/main.rs"]
 mod last;
 
-/// Code blocks of a text, each with the line before it.
+/// Returns each code block with the line before it.
 fn blocks<'a>(text: &'a str, language: &str) -> Vec<(&'a str, &'a str)> {
     let fence = format!("```{language}\n");
     let mut pieces = text.split(fence.as_str());
@@ -35,7 +35,7 @@ fn blocks<'a>(text: &'a str, language: &str) -> Vec<(&'a str, &'a str)> {
 }
 
 #[test]
-fn the_text_shows_the_files() {
+fn tutorial_code_blocks_match_files() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/tutorial");
     let text = std::fs::read_to_string(format!("{root}/../TUTORIAL.md")).unwrap();
     let shown: Vec<_> = blocks(&text, "rust")
@@ -58,9 +58,9 @@ fn the_text_shows_the_files() {
     }
 }
 
-/// Without a crash nobody notices; with one the card is charged twice.
+/// The bug charges the card twice, but only after a crash.
 #[test]
-fn the_mistake_is_found() {
+fn crash_test_finds_double_charge() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("card.txt");
     let build = || {

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use abide::prelude::*;
 
-/// The card terminal. It stands outside: what it takes is a line in a file, which no crash undoes.
+/// An external card terminal. Each charge is a line in a file, which no crash undoes.
 #[service]
 pub struct Card {
     file: PathBuf,
@@ -16,7 +16,7 @@ impl Card {
         Self { file }
     }
 
-    /// Takes money. A receipt that is known is not charged again.
+    /// Records a charge, unless its receipt number is already known.
     fn take(&self, receipt: &str, cents: u64) -> io::Result<()> {
         if fs::read_to_string(&self.file).unwrap_or_default().contains(receipt) {
             return Ok(());
@@ -28,7 +28,7 @@ impl Card {
 
 #[handlers]
 impl Card {
-    /// Takes money; answers the number of the receipt.
+    /// Charges the card and returns the receipt number.
     #[handler(private)]
     async fn charge(&self, cx: &mut Flow, cents: u64) -> Result<String, Terminal> {
         cx.run("charge", || async {

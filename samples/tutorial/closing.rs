@@ -1,6 +1,6 @@
 use abide::{CatchUp, Schedule};
 
-/// Every evening at eleven, by the clocks of Berlin.
+/// Runs daily at 23:00 Berlin time.
 pub fn closing() -> Schedule {
     Schedule::cron("closing", "0 23 * * *")
         .zone("Europe/Berlin")
@@ -24,7 +24,7 @@ mod tests {
         let till = world.client().object::<Till>("main");
         world.advance(2 * DAY).await;
         assert_eq!(till.days().await.unwrap().len(), 2);
-        // Two evenings without electricity: one closing makes up for both.
+        // The node is down for two evenings. One closing replaces both.
         world.down_for(2 * DAY).await;
         world.settle().await;
         assert_eq!(till.days().await.unwrap().len(), 3);

@@ -1,6 +1,6 @@
 use abide::prelude::*;
 
-/// Something on the menu.
+/// A menu item.
 #[derive(Serialize, Deserialize)]
 struct Item {
     name: String,
@@ -15,7 +15,7 @@ struct Tab {
 
 #[handlers]
 impl Tab {
-    /// Puts something on the tab; answers what is on it.
+    /// Adds an item and returns the new total.
     fn order(&mut self, _cx: &mut Turn, item: Item) -> u64 {
         self.cents += item.cents;
         self.cents

@@ -3,7 +3,7 @@ use abide::prelude::*;
 use super::card::Card;
 use super::till::Till;
 
-/// Something on the menu.
+/// A menu item.
 #[derive(Serialize, Deserialize)]
 pub struct Item {
     pub name: String,
@@ -18,7 +18,7 @@ pub struct Tab {
 
 #[handlers]
 impl Tab {
-    /// Puts something on the tab; answers what is on it.
+    /// Adds an item and returns the new total.
     fn order(&mut self, _cx: &mut Turn, item: Item) -> u64 {
         self.cents += item.cents;
         self.cents
@@ -29,7 +29,7 @@ impl Tab {
         self.cents
     }
 
-    /// Pays by card; answers the number of the receipt.
+    /// Pays by card and returns the receipt number.
     async fn pay(&mut self, cx: &mut Flow) -> Result<String, Terminal> {
         let cents = self.cents;
         let receipt = cx.service::<Card>().charge(cents).await.or_terminal()?;

@@ -15,7 +15,7 @@ impl Till {
         self.today += cents;
     }
 
-    /// The day is over.
+    /// Closes the current day.
     fn close_day(&mut self, _cx: &mut Turn) {
         self.days.push(std::mem::take(&mut self.today));
     }

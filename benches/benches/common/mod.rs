@@ -1,4 +1,4 @@
-//! What the micro-benchmarks share: commands as the host makes them, and a way to time what cannot be repeated.
+//! Command builders and timing helpers for the micro-benchmarks.
 
 #![allow(dead_code, reason = "each benchmark uses a part")]
 
@@ -15,12 +15,10 @@ use bytes::Bytes;
 
 /// Operations between two readings of the clock.
 pub(crate) const CHUNK: usize = 64;
-/// The term of the leader in the benchmarks.
 pub(crate) const TERM: u64 = 1;
-/// The activation that all turns run in.
 const ACTIVATION: u64 = (TERM << 40) | 1;
 
-/// Times `iterations` operations in chunks; what `make` does for a chunk is not timed.
+/// Times `iterations` operations in chunks, excluding the setup in `make`.
 pub(crate) fn timed<T>(iterations: u64, mut make: impl FnMut(usize) -> Vec<T>, mut run: impl FnMut(T)) -> Duration {
     let mut left = usize::try_from(iterations).expect("iterations fit the address space");
     let mut time = Duration::ZERO;
@@ -34,7 +32,7 @@ pub(crate) fn timed<T>(iterations: u64, mut make: impl FnMut(usize) -> Vec<T>, m
     time
 }
 
-/// The `number`th invocation, with a random-looking id in the place of `key`.
+/// Returns a pseudo-random invocation id with the partition key `key`.
 pub(crate) fn id(key: PartitionKey, number: u64) -> InvocationId {
     let random = u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
     InvocationId::fresh(key, Millis(1_700_000_000_000 + number / 50), random)
@@ -44,17 +42,15 @@ fn bytes(id: InvocationId) -> Bytes {
     Bytes::copy_from_slice(&id.to_bytes())
 }
 
-/// Key of the `number`th object.
 pub(crate) fn key(number: u64) -> String {
     format!("k{number}")
 }
 
-/// The object with the `number`th key.
 pub(crate) fn object(number: u64) -> ObjectId {
     ObjectId { service: "Counter".into(), key: key(number) }
 }
 
-/// The record of a request to add to the `object`th counter, which `before` turns have changed.
+/// Builds a turn that adds to counter `object`, which has had `before` earlier turns.
 pub(crate) fn turn(object: u64, before: u64, number: u64) -> Command {
     let key = key(object);
     let id = bytes(id(PartitionKey::of(&key), number));
@@ -83,7 +79,6 @@ pub(crate) fn turn(object: u64, before: u64, number: u64) -> Command {
     Command { request: number, body: Some(Body::Turn(turn)) }
 }
 
-/// The acceptance of a flow of a service.
 pub(crate) fn invoke(id: InvocationId) -> Command {
     let target = Target {
         service: "Flow".into(),
@@ -97,7 +92,7 @@ pub(crate) fn invoke(id: InvocationId) -> Command {
     Command { request: 1, body: Some(Body::Invoke(Box::new(invoke))) }
 }
 
-/// What the first attempt of the `incarnation`th flow of a partition has done.
+/// Builds a journal append from the first attempt of a flow.
 pub(crate) fn append(id: InvocationId, incarnation: u64, seen: u32, messages: Vec<FlowMessage>) -> Command {
     Command::new(Body::Append(Append {
         id: bytes(id),
@@ -110,27 +105,24 @@ pub(crate) fn append(id: InvocationId, incarnation: u64, seen: u32, messages: Ve
     }))
 }
 
-/// A step that is begun.
 pub(crate) fn run(completion: u32) -> FlowMessage {
     RawMessage::new(Code::RUN, &PlainCommand { result_completion_id: completion, name: "step".into() }).into()
 }
 
-/// A step's result.
 pub(crate) fn ran(completion: u32) -> FlowMessage {
     let result = Some(RunResult::Value(Bytes::from_static(b"2")));
     let proposal = ProposeRunCompletion { result_completion_id: completion, result, took_ms: 0, told: false };
     RawMessage::new(Code::PROPOSE_RUN_COMPLETION, &proposal).into()
 }
 
-/// The end of a flow.
 pub(crate) fn end() -> [FlowMessage; 2] {
     let result = OutputResult::Value(Value { content: Bytes::from_static(b"4") });
     let output = Output { name: String::new(), result: Some(result) };
     [RawMessage::new(Code::OUTPUT, &output).into(), RawMessage::new(Code::END, &End {}).into()]
 }
 
-/// The `incarnation`th flow of a partition, of three steps in its four rounds, as the host records them: a step runs once all before it is durable, and the
-/// next one is announced with its result.
+/// Builds the four rounds of a three-step flow, as the host records them. Each step result is recorded together with
+/// the start of the next step.
 pub(crate) fn three_steps(id: InvocationId, incarnation: u64) -> Vec<Command> {
     let [output, end] = end();
     vec![

@@ -1,4 +1,4 @@
-//! The measuring suite: a matrix of loads, a table beside the budgets, a JSON file. See `--help`.
+//! Compares three nodes with one node. See `--help`.
 
 use std::process::ExitCode;
 

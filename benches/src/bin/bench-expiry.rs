@@ -1,4 +1,4 @@
-//! Watches a million results expire. See `--help`.
+//! Measures the expiry of a million results. See `--help`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! What ten times as many objects cost, again and again. See `--help`.
+//! Measures a node as its object count grows tenfold per step. See `--help`.
 
 use std::process::ExitCode;
 

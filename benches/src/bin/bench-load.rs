@@ -1,4 +1,4 @@
-//! The load generator; one JSON object on standard output. See `--help`.
+//! Generates load and prints a JSON report. See `--help`.
 
 use std::process::ExitCode;
 

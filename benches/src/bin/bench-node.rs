@@ -1,4 +1,4 @@
-//! The node under load: `Counter/{key}/add`, `Counter/{key}/get`, `Flow/echo`, `Flow/three`. Flags as any node, see `--help`.
+//! Serves the benchmark handlers with the usual node flags. See `--help`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! What long queues cost those who are in none. See `--help`.
+//! Measures how long queues affect unrelated requests. See `--help`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The measuring suite: a matrix of loads, a table beside the budgets, a JSON file. See `--help`.
+//! Runs the benchmark matrix and compares it with the budgets. See `--help`.
 
 use std::process::ExitCode;
 

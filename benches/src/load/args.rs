@@ -1,4 +1,4 @@
-//! What the load generator is asked for.
+//! Arguments of the load generator.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// Through its ingress, from another process.
+    /// Through the ingress, from another process.
     Http,
     /// Through the typed client of a node in the generator's own process.
     InProcess,
 }
 
-/// What is called.
+/// The handler to call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Target {
@@ -31,7 +31,7 @@ pub enum Target {
     Three,
     /// `Counter/{key}/add/send`: a message, whose result is kept.
     Send,
-    /// The same, to start in an hour: what is scheduled piles up.
+    /// A send delayed by one hour, so that scheduled invocations accumulate.
     Later,
 }
 
@@ -42,67 +42,64 @@ pub struct Args {
     /// How calls reach the node.
     #[arg(long, value_enum, default_value = "http")]
     pub mode: Mode,
-    /// What is called.
+    /// The handler to call.
     #[arg(long, value_enum, default_value = "add")]
     pub target: Target,
-    /// Calls at the same time. In an open loop the most of them: further ones wait, which their latency shows.
+    /// Calls in flight. In an open loop, further calls wait and the wait counts as latency.
     #[arg(long, default_value_t = 64)]
     pub outstanding: usize,
     /// Open loop: calls per second, evenly spaced. Without it the loop is closed.
     #[arg(long)]
     pub rate: Option<f64>,
-    /// Number of keys, chosen evenly at random; 1 is one hot key.
+    /// Number of keys, chosen uniformly at random. Use 1 for a hot key.
     #[arg(long, default_value_t = 100_000)]
     pub keys: u64,
-    /// Seed of the choice of keys.
+    /// Seed for choosing keys.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Seconds that are measured.
+    /// Seconds to measure.
     #[arg(long, default_value_t = 3.0)]
     pub seconds: f64,
-    /// Seconds of load before that.
+    /// Seconds of load before the measurement.
     #[arg(long, default_value_t = 1.0)]
     pub warmup: f64,
     /// Read every key once before the warm-up, so that the objects are in memory.
     #[arg(long)]
     pub touch: bool,
-    /// Add to every key from this number on once before the warm-up, so that these objects have state.
+    /// Before the warm-up, create state for every key from this number upward.
     #[arg(long)]
     pub fill_from: Option<u64>,
-    /// HTTP connections. HTTP/1.1 needs one for each call, which is the default; h2c has one by default.
+    /// HTTP connections. Defaults to one per call in flight for HTTP/1.1, and to one for h2c.
     #[arg(long)]
     pub connections: Option<usize>,
     /// HTTP/2 with prior knowledge instead of HTTP/1.1.
     #[arg(long)]
     pub h2c: bool,
-    /// Ingress of a node that runs already (HTTP).
+    /// Ingress address of a running node (HTTP).
     #[arg(long, requires = "admin")]
     pub to: Option<SocketAddr>,
     /// Ingress of another node of the same cluster; calls are spread over all (HTTP/1.1). May be repeated.
     #[arg(long, requires = "to", conflicts_with = "h2c")]
     pub also: Vec<SocketAddr>,
-    /// Its admin port.
+    /// Admin address of the running node.
     #[arg(long, requires = "to")]
     pub admin: Option<SocketAddr>,
-    /// Its process, for CPU, memory and bytes written.
+    /// Process id of the running node, for CPU, memory and disk figures.
     #[arg(long, requires = "to")]
     pub pid: Option<u32>,
-    /// Partitions of the node that is started.
+    /// Partitions of the spawned node.
     #[arg(long, default_value_t = 8)]
     pub partitions: u32,
-    /// Where the data folder of the node that is started goes; default: beside this program.
+    /// Parent of the spawned node's data folder. Defaults to this program's folder.
     #[arg(long)]
     pub scratch: Option<PathBuf>,
-    /// Further settings of the node that is started, behind `--`.
+    /// Settings for the spawned node, after `--`.
     #[arg(last = true)]
     pub node: Vec<String>,
 }
 
 impl Args {
-    /// Connections to open.
-    ///
-    /// # Errors
-    /// When the numbers do not fit together.
+    /// Returns the number of connections to open, or an error if the flags conflict.
     pub fn connections(&self) -> anyhow::Result<usize> {
         let connections = self.connections.unwrap_or(if self.h2c { 1 } else { self.outstanding });
         if self.outstanding == 0 || connections == 0 || self.keys == 0 {

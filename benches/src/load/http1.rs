@@ -1,5 +1,6 @@
-//! As little of an HTTP/1.1 client as the ingress needs, so that the generator does not measure itself: one call at a
-//! time on a connection that stays open, answers with a `content-length`.
+//! A minimal HTTP/1.1 client that keeps the generator's overhead low.
+//!
+//! It sends one request at a time on a persistent connection and requires `content-length` in responses.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -8,7 +9,6 @@ use anyhow::{Context as _, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// An open connection.
 pub(crate) struct Connection {
     stream: TcpStream,
     request: Vec<u8>,
@@ -22,12 +22,11 @@ impl Connection {
         Ok(Self { stream, request: Vec::with_capacity(256), answer: Vec::with_capacity(1024) })
     }
 
-    /// Posts a JSON body and returns the status and the body of the answer.
     pub(crate) async fn post(&mut self, path: &str, body: &str) -> anyhow::Result<(u16, &[u8])> {
         self.ask("POST", path, body).await
     }
 
-    /// Sends a request with a JSON body, and returns the status and the body of the answer.
+    /// Sends a JSON request and returns the response status and body.
     pub(crate) async fn ask(&mut self, method: &str, path: &str, body: &str) -> anyhow::Result<(u16, &[u8])> {
         self.request.clear();
         let (length, kind) = (body.len(), "content-type: application/json");
@@ -53,18 +52,17 @@ impl Connection {
     }
 }
 
-/// What matters of an answer's head.
 #[derive(Debug, PartialEq, Eq)]
 struct Head {
     status: u16,
-    /// Where the body begins.
+    /// Offset of the body.
     end: usize,
     /// Length of the body.
     content: usize,
 }
 
 impl Head {
-    /// The head at the start of `bytes`; `None` while it is incomplete.
+    /// Returns `None` while the head is incomplete.
     fn parse(bytes: &[u8]) -> anyhow::Result<Option<Self>> {
         let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else { return Ok(None) };
         let text = std::str::from_utf8(&bytes[..end]).context("the head of an answer is not text")?;
@@ -85,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heads_are_read() {
+    fn response_head_is_parsed() {
         let answer = b"HTTP/1.1 200 OK\r\nContent-Type: a\r\nContent-Length: 2\r\n\r\n42";
         assert_eq!(Head::parse(answer).unwrap(), Some(Head { status: 200, end: 55, content: 2 }));
         assert_eq!(Head::parse(&answer[..40]).unwrap(), None);

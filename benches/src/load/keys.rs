@@ -1,6 +1,6 @@
-//! The choice of keys.
+//! Random key selection.
 
-/// Evenly distributed key numbers, the same for the same seed (SplitMix64).
+/// Uniform, reproducible key numbers (SplitMix64).
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     state: u64,
@@ -8,7 +8,6 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Numbers below `count`, as the caller `caller` chooses them.
     pub(super) fn new(count: u64, seed: u64, caller: u64) -> Self {
         Self { state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ caller.wrapping_mul(0xd6e8_feb8_6659_fd93), count }
     }
@@ -29,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_spread_and_repeatable() {
+    fn keys_are_uniform_and_repeatable() {
         let draw = |seed, caller| {
             let mut keys = Keys::new(10, seed, caller);
             (0..10_000).map(|_| keys.next()).collect::<Vec<_>>()

@@ -1,4 +1,4 @@
-//! One caller's way to the node, and the check of what it answers.
+//! A caller's transport to the node, and response validation.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,18 +15,15 @@ use super::args::Target;
 use super::http1::Connection;
 use crate::app::{Counter, Steps};
 
-/// When later messages are due.
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A way for one call at a time.
+/// A transport for one call at a time.
 pub(super) enum Line {
     Client(Client),
     Http1(Connection),
-    /// A share of an HTTP/2 connection.
     Http2(SendRequest<Full<Bytes>>),
 }
 
-/// What one call asks and what it has to answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
     pub(super) target: Target,
@@ -59,7 +56,6 @@ impl Call {
         }
     }
 
-    /// Whether `answer` can be the answer.
     fn check(&self, answer: i64) -> anyhow::Result<()> {
         let right = match self.target {
             Target::Add => answer > 0,
@@ -81,13 +77,12 @@ pub(super) async fn open_http2(to: SocketAddr) -> anyhow::Result<SendRequest<Ful
     stream.set_nodelay(true)?;
     let (sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-    // Its end is told to every call on it.
+    // Connection errors surface in the calls.
     tokio::spawn(connection);
     Ok(sender)
 }
 
 impl Line {
-    /// Makes a call and checks the answer.
     pub(super) async fn call(&mut self, call: Call) -> anyhow::Result<()> {
         let answer = match self {
             Self::Client(client) => in_process(client, call).await?,
@@ -120,7 +115,7 @@ async fn in_process(client: &Client, call: Call) -> anyhow::Result<i64> {
     })
 }
 
-/// What stands for the answer to a message.
+/// Placeholder result for an accepted send.
 const ACCEPTED: i64 = 202;
 
 fn read(status: u16, body: &[u8]) -> anyhow::Result<i64> {

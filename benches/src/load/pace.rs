@@ -1,4 +1,4 @@
-//! When calls are made.
+//! Schedules the calls of an open loop.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// Calls of an open loop that are due and not made. Shared by the callers, all on one thread.
+/// Calls that are due but not yet sent. All callers share it on one thread.
 #[derive(Clone, Default)]
 pub(super) struct Due(Rc<Inner>);
 
@@ -19,7 +19,7 @@ struct Inner {
 }
 
 impl Due {
-    /// Waits for the next call and returns when it was due.
+    /// Waits for the next call and returns its due time.
     pub(super) async fn next(&self) -> Instant {
         loop {
             if let Some(at) = self.0.calls.borrow_mut().pop_front() {
@@ -29,17 +29,14 @@ impl Due {
         }
     }
 
-    /// Whether no call is due.
     pub(super) fn is_empty(&self) -> bool {
         self.0.calls.borrow().is_empty()
     }
 
-    /// Takes all calls that were never made.
     pub(super) fn take(&self) -> VecDeque<Instant> {
         std::mem::take(&mut *self.0.calls.borrow_mut())
     }
 
-    /// Fills itself from `calls` until it ends.
     pub(super) async fn fill(self, mut calls: UnboundedReceiver<Instant>) {
         while let Some(at) = calls.recv().await {
             self.0.calls.borrow_mut().push_back(at);
@@ -48,8 +45,8 @@ impl Due {
     }
 }
 
-/// Tells on a thread of its own when calls are due: `rate` a second from `start` to `end`, evenly spaced. The timer of
-/// the callers' runtime has steps of a millisecond, far too coarse.
+/// Emits `rate` evenly spaced due times per second from `start` to `end`. Uses its own thread because Tokio's
+/// millisecond timer is too coarse.
 pub(super) fn metronome(rate: f64, start: Instant, end: Instant) -> UnboundedReceiver<Instant> {
     let (sender, receiver) = unbounded_channel();
     let beat = move |sender: UnboundedSender<Instant>| {
@@ -79,7 +76,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn every_call_is_told_once_and_in_time() {
+    async fn metronome_emits_each_call_once_on_schedule() {
         let start = Instant::now();
         let mut calls = metronome(1_000.0, start, start + Duration::from_millis(50));
         let mut last = start;

@@ -1,4 +1,4 @@
-//! What everything stood at when the measurement began and ended.
+//! Samples counters at the start and end of a measurement.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,18 +10,16 @@ use anyhow::Context as _;
 use crate::process::{Device, Reading};
 use crate::scrape::Page;
 
-/// Where figures of a run come from.
 #[derive(Clone)]
 pub(super) struct Sources {
-    /// Calls that were answered.
+    /// Completed calls.
     pub(super) done: Arc<AtomicU64>,
     pub(super) admin: SocketAddr,
-    /// The node, if it is on this machine.
+    /// The node's process id, if it is local.
     pub(super) node: Option<u32>,
     pub(super) device: Option<Device>,
 }
 
-/// All figures at one moment.
 #[derive(Clone, Debug)]
 pub(super) struct Snapshot {
     pub(super) at: Instant,
@@ -34,7 +32,7 @@ pub(super) struct Snapshot {
 
 impl Sources {
     fn look(&self) -> anyhow::Result<Snapshot> {
-        // The page first: it takes longest, and the rest should be of one moment.
+        // Fetch the slow metrics page first, so that the other samples are close together.
         let page = Page::fetch(self.admin)?;
         Ok(Snapshot {
             at: Instant::now(),
@@ -46,7 +44,7 @@ impl Sources {
         })
     }
 
-    /// Looks at `from` and at `to`, on a thread of its own: it may block, the callers may not.
+    /// Samples at `from` and `to` on a separate thread, because sampling blocks.
     pub(super) fn watch(self, from: Instant, to: Instant) -> Watch {
         let watch = move || {
             let sleep_until = |at: Instant| std::thread::sleep(at.saturating_duration_since(Instant::now()));
@@ -60,7 +58,6 @@ impl Sources {
     }
 }
 
-/// A measurement under way.
 pub(super) struct Watch(std::thread::JoinHandle<anyhow::Result<(Snapshot, Snapshot)>>);
 
 impl Watch {

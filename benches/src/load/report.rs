@@ -1,4 +1,4 @@
-//! What a run found.
+//! The report of a load run.
 
 use std::collections::BTreeMap;
 
@@ -10,78 +10,60 @@ use super::probe::Snapshot;
 use crate::facts::Machine;
 use crate::process::Reading;
 
-/// One run. Times are in µs; what is "per op" is per answered call, whatever it answered.
+/// Times are in µs. Figures "per op" count all responses, including errors.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// What was asked for.
     pub config: Args,
-    /// HTTP connections.
     pub connections: usize,
-    /// Where it ran.
     pub machine: Machine,
-    /// Right answers in a second.
+    /// Correct responses per second.
     pub ops_per_second: f64,
-    /// Latencies of right answers.
+    /// Covers correct responses only.
     pub latency_us: Latency,
-    /// Calls without a right answer.
     pub errors: u64,
-    /// What the first of them said.
     pub first_error: Option<String>,
-    /// Calls of an open loop that were due and never made; their latencies count as at least what they waited.
+    /// Open-loop calls that were due but never sent. Their waiting time counts as latency.
     pub never_made: u64,
-    /// From the start of the node until it served, in ms.
+    /// Time until the node was ready.
     pub start_ms: Option<f64>,
-    /// Highest resident memory of the node; with the generator when they share a process.
+    /// Includes the generator if both share a process.
     pub peak_rss_bytes: Option<u64>,
-    /// CPU of the node's process; with the generator when they share it.
+    /// Includes the generator if both share a process.
     pub node_cpu_us_per_op: Option<Cpu>,
-    /// CPU of the generator's process; with the node when they share it.
+    /// Includes the node if both share a process.
     pub generator_cpu_us_per_op: Cpu,
-    /// CPU of the threads of the node's process by name.
+    /// The node's CPU time by thread name.
     pub threads_us_per_op: BTreeMap<String, f64>,
-    /// How often a thread of the node's process went to sleep.
+    /// Voluntary context switches of the node.
     pub waits_per_op: Option<f64>,
-    /// Bytes that the node's process caused to be written.
+    /// Bytes written by the node's process.
     pub written_bytes_per_op: Option<f64>,
-    /// Bytes that reached the disk of the data folder, from everyone on the machine.
+    /// Bytes written to the data folder's device by all processes.
     pub device_bytes_per_op: Option<f64>,
     /// Syncs of the log.
     pub fsyncs_per_op: f64,
-    /// Commands that a sync of the log made durable, on average.
     pub commands_per_fsync: f64,
-    /// Mean time of a write of the log with its sync.
+    /// Mean duration of a log write, including its sync.
     pub fsync_us: f64,
     /// Log entries.
     pub entries_per_op: f64,
 }
 
-/// CPU time.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Cpu {
-    /// In user mode and in the kernel.
     pub total: f64,
-    /// In user mode.
     pub user: f64,
-    /// In the kernel.
     pub system: f64,
 }
 
-/// A distribution of latencies.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Latency {
-    /// Number of values.
     pub count: u64,
-    /// Mean.
     pub mean: f64,
-    /// Median.
     pub p50: f64,
-    /// 90 % are not above.
     pub p90: f64,
-    /// 99 % are not above.
     pub p99: f64,
-    /// 99.9 % are not above.
     pub p999: f64,
-    /// Highest.
     pub max: f64,
 }
 
@@ -143,7 +125,7 @@ fn cpu(before: &Reading, after: &Reading, ops: f64) -> Cpu {
     Cpu { total: (user + system) as f64 / ops, user: user as f64 / ops, system: system as f64 / ops }
 }
 
-/// Threads that took at least a tenth of a microsecond.
+/// Returns the threads that used at least 0.1 µs per operation.
 fn threads(before: &Reading, after: &Reading, ops: f64) -> BTreeMap<String, f64> {
     let used = after.threads.iter().map(|(name, ns)| {
         let ns = ns.saturating_sub(before.threads.get(name).copied().unwrap_or(0));

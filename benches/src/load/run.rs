@@ -1,4 +1,4 @@
-//! One run from the start of the node to the report.
+//! Starts a node, applies load and builds the report.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -23,14 +23,13 @@ use crate::node::{self, NodeProcess};
 use crate::process::{self, Device};
 use crate::{app, role};
 
-/// How long calls that are under way at the end may take; an open loop may also have to catch up.
+/// Time for calls in flight to finish and for an open loop to catch up.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
-/// Callers that call all keys before the warm-up.
+/// Concurrent callers that visit all keys before the warm-up.
 const TOUCHERS: usize = 128;
-/// Longest latency that is told apart, in ns.
+/// Upper bound of the latency histogram.
 const LATENCY_MAX_NS: u64 = 60_000_000_000;
 
-/// Starts what is needed, applies the load, and reports.
 pub(super) fn run(args: &Args) -> anyhow::Result<Report> {
     let connections = args.connections()?;
     let scratch = args.scratch.clone().map_or_else(role::scratch, Ok)?;
@@ -48,7 +47,6 @@ pub(super) fn run(args: &Args) -> anyhow::Result<Report> {
     report
 }
 
-/// Where the node is, before it runs.
 enum Place {
     Elsewhere { ingress: SocketAddr, admin: SocketAddr, pid: Option<u32> },
     Own(Vec<String>),
@@ -82,7 +80,6 @@ impl Place {
     }
 }
 
-/// A running node.
 #[expect(clippy::large_enum_variant, reason = "one value per run")]
 enum Node {
     Elsewhere { ingress: SocketAddr, admin: SocketAddr, pid: Option<u32> },
@@ -115,7 +112,6 @@ impl Node {
         }
     }
 
-    /// From the beginning of its start until it served.
     fn start_time(&self) -> Option<Duration> {
         match self {
             Self::Elsewhere { .. } => None,
@@ -124,7 +120,7 @@ impl Node {
         }
     }
 
-    /// Ways to it for `count` callers.
+    /// Opens transports for `count` callers.
     async fn lines(&self, args: &Args, count: usize, connections: usize) -> anyhow::Result<Vec<Line>> {
         let mut lines = Vec::with_capacity(count);
         match self {
@@ -157,10 +153,10 @@ impl Node {
     }
 }
 
-/// What the callers share. They are tasks of one thread.
+/// State shared by the callers, which run on one thread.
 struct Shared {
     target: Target,
-    /// Calls that began, or were due, from here on are measured.
+    /// Start of the measured interval.
     from: Instant,
     to: Instant,
     done: Arc<AtomicU64>,
@@ -232,12 +228,12 @@ async fn load(args: &Args, connections: usize, node: &Node, device: Option<Devic
     while due.as_ref().is_some_and(|due| !due.is_empty()) && tokio::time::Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    // Calls that were due and never made waited until now at least.
+    // Unsent calls have waited at least until now.
     let never_made = due.as_ref().map(Due::take).unwrap_or_default();
     let now = Instant::now();
     never_made.iter().filter(|at| **at >= from).for_each(|at| shared.record(now - *at));
     if due.is_some() {
-        // Those that wait for a call will get none.
+        // Idle callers receive no further calls.
         tokio::time::sleep(Duration::from_millis(50)).await;
         callers.iter().for_each(tokio::task::JoinHandle::abort);
     }
@@ -256,7 +252,6 @@ async fn load(args: &Args, connections: usize, node: &Node, device: Option<Devic
     Ok(report)
 }
 
-/// Calls again and again: as soon as there is an answer, or when a call is due.
 async fn caller(mut line: Line, mut keys: Keys, shared: Rc<Shared>, due: Option<Due>) {
     let mut number = 0;
     loop {
@@ -272,13 +267,13 @@ async fn caller(mut line: Line, mut keys: Keys, shared: Rc<Shared>, due: Option<
         let failed = result.is_err();
         shared.note(began, Instant::now(), result);
         if failed {
-            // A node that refuses must not be asked in a tight loop; a connection that is gone will not come back.
+            // Back off so that refusals or a closed connection do not cause a busy loop.
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 }
 
-/// Calls every key from this number on once.
+/// Calls each key once, starting at `from`.
 async fn visit(args: &Args, node: &Node, target: Target, from: u64) -> anyhow::Result<()> {
     let next = Rc::new(Cell::new(from));
     let count = TOUCHERS.min(usize::try_from(args.keys).unwrap_or(TOUCHERS));

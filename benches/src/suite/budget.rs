@@ -1,27 +1,23 @@
-//! What the product may cost, and what it costs.
+//! Performance budgets.
 
 use serde::{Deserialize, Serialize};
 
 use super::Found;
 use crate::load::report::Report;
 
-/// How a budget stands.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Verdict {
-    /// What is bounded.
+    /// Name of the budgeted figure.
     pub what: String,
-    /// The bound, in words.
     pub budget: String,
-    /// What was found, in words.
     pub found: String,
     /// `met`, `not met`, or `met, later not` when only the first of two bounds holds.
     pub verdict: String,
 }
 
-/// A bound of one figure.
 struct Budget {
     what: &'static str,
-    /// The row it is about; all HTTP rows when empty.
+    /// An empty name selects all HTTP rows.
     row: &'static str,
     figure: fn(&Report) -> f64,
     unit: &'static str,
@@ -31,7 +27,7 @@ struct Budget {
 #[derive(Clone, Copy)]
 enum Bound {
     Least(f64),
-    /// Now, and later.
+    /// The current minimum and a later goal.
     LeastThen(f64, f64),
     Most(f64),
 }
@@ -104,7 +100,7 @@ const BUDGETS: &[Budget] = &[
     },
 ];
 
-/// How the budgets stand whose rows were run.
+/// Evaluates the budgets whose rows were run.
 pub(super) fn verdicts(found: &[Found]) -> Vec<Verdict> {
     BUDGETS.iter().filter_map(|budget| budget.verdict(found)).collect()
 }

@@ -1,19 +1,15 @@
 //! The rows of the suite.
 
-/// One load.
 #[derive(Clone, Debug)]
 pub(super) struct Row {
-    /// Its name: `mode target, outstanding, keys`, and what differs from the other rows.
+    /// `mode target, outstanding, keys`, followed by any non-default options.
     pub(super) name: String,
     /// Flags of the load generator.
     pub(super) flags: Vec<String>,
 }
 
-/// Keys of the rows with random ones.
 const KEYS: u64 = 100_000;
-/// The same in a hurry.
 const KEYS_QUICK: u64 = 20_000;
-/// Partitions of a node unless a row says otherwise.
 const PARTITIONS: u32 = 8;
 
 pub(super) fn rows(quick: bool) -> Vec<Row> {
@@ -41,14 +37,13 @@ pub(super) fn rows(quick: bool) -> Vec<Row> {
     rows
 }
 
-/// What a row's name and flags are made of.
 #[derive(Clone, Copy)]
 struct Load {
     mode: &'static str,
     target: &'static str,
     outstanding: usize,
     keys: u64,
-    /// Objects are not in memory at first.
+    /// Objects start outside memory.
     cold: bool,
     partitions: u32,
 }

@@ -1,10 +1,9 @@
-//! The suite as Markdown.
+//! Formats the suite's results as Markdown.
 
 use std::fmt::Write as _;
 
 use super::{Found, Suite};
 
-/// Facts, budgets, and all rows.
 pub(super) fn markdown(suite: &Suite) -> String {
     let mut out = String::new();
     let machine = &suite.machine;
@@ -39,7 +38,7 @@ fn row(out: &mut String, found: &Found) {
     let report = &found.median;
     let (low, high) = (found.ops_per_second.first(), found.ops_per_second.last());
     let shares = report.config.mode == crate::load::args::Mode::InProcess;
-    // In one process they are told apart by their threads.
+    // In a shared process, thread names separate the generator from the node.
     let own = report.threads_us_per_op.iter().filter(|(name, _)| name.starts_with("bench-")).map(|(_, us)| us);
     let generator = if shares { own.sum() } else { report.generator_cpu_us_per_op.total };
     let _ = writeln!(
@@ -61,7 +60,6 @@ fn row(out: &mut String, found: &Found) {
     );
 }
 
-/// A whole number with separated thousands.
 pub(super) fn thousands(value: f64) -> String {
     let digits = format!("{:.0}", value.max(0.0));
     let mut out = String::new();

@@ -1,4 +1,4 @@
-//! Whether a bank that runs keeps what it was given: money moves through all of its doors, and the sum has to stay.
+//! Transfers money through all nodes of a running bank and checks that the total is unchanged.
 
 use std::fmt::Display;
 use std::future::{Future, IntoFuture};
@@ -11,24 +11,22 @@ use abide::client::{Client, HttpTransport};
 
 use super::{Account, Transfer};
 
-/// Accounts of one run.
 const ACCOUNTS: u64 = 40;
-/// What each begins with.
+/// Opening balance of each account.
 const BEGINNING: i64 = 1_000;
-/// Transfers at a time.
+/// Concurrent transfers.
 const CLIENTS: u64 = 16;
-/// How long one request is repeated before the bank is taken for dead.
+/// Time to retry one request before the check fails.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long money may be under way after the last transfer.
+/// Time for deposits to arrive after the last transfer.
 const SETTLING: Duration = Duration::from_secs(30);
 
-/// What the bank says to a request, if it says anything.
+/// The outer error means no response. The inner error is the bank's refusal.
 type Answer<T> = Result<Result<T, String>, String>;
 
-/// A bank behind several doors.
 struct Bank {
     doors: Vec<Client>,
-    /// Tells the accounts and requests of this run from those of others.
+    /// Distinguishes this run's accounts and requests from those of other runs.
     run: String,
 }
 
@@ -36,7 +34,7 @@ struct Bank {
 struct Counts {
     transfers: AtomicU64,
     refused: AtomicU64,
-    /// Attempts whose outcome was not known at once.
+    /// Attempts with an unknown outcome.
     repeated: AtomicU64,
     slowest_ms: AtomicU64,
 }
@@ -46,7 +44,7 @@ impl Bank {
         format!("check-{}-{account}", self.run)
     }
 
-    /// Asks door after door until one answers. Requests carry an idempotency key, so none counts twice.
+    /// Tries each node until one responds. Idempotency keys make the retries safe.
     async fn ask<T, E: Display, F>(&self, counts: &Counts, first: u64, ask: impl Fn(&Client) -> F) -> Answer<T>
     where
         F: Future<Output = Result<T, CallError<E>>>,
@@ -96,7 +94,7 @@ impl Bank {
     }
 }
 
-/// Evenly spread numbers from consecutive ones (SplitMix64).
+/// Maps consecutive numbers to uniform ones (SplitMix64).
 fn draw(number: u64) -> u64 {
     let mut z = number.wrapping_add(0x9E37_79B9_7F4A_7C15);
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -104,10 +102,7 @@ fn draw(number: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Checks the bank behind these doors (`http://…`) for so long, and prints how it goes.
-///
-/// # Errors
-/// What is wrong with it.
+/// Checks the bank at the given ingress URLs for `time` and prints progress. The error describes the violation.
 pub async fn check(doors: &[String], time: Duration, mut print: impl FnMut(&str)) -> Result<(), String> {
     let run = SystemTime::now().duration_since(UNIX_EPOCH).map_err(|error| error.to_string())?.as_millis().to_string();
     let client = |door: &String| {
@@ -132,7 +127,7 @@ pub async fn check(doors: &[String], time: Duration, mut print: impl FnMut(&str)
                 match bank.transfer(&counts, number).await? {
                     Ok(balance) if balance < 0 => return Err(format!("a balance is {balance}")),
                     Ok(_) => counts.transfers.fetch_add(1, Ordering::Relaxed),
-                    // There was not enough.
+                    // Insufficient funds.
                     Err(_) => counts.refused.fetch_add(1, Ordering::Relaxed),
                 };
                 number += CLIENTS;
@@ -160,7 +155,7 @@ pub async fn check(doors: &[String], time: Duration, mut print: impl FnMut(&str)
     settle(&bank, &counts).await
 }
 
-/// Waits until nothing is under way: then the sum is what it was.
+/// Waits until all deposits have arrived and the total is restored.
 async fn settle(bank: &Bank, counts: &Counts) -> Result<(), String> {
     let expected = BEGINNING * i64::try_from(ACCOUNTS).unwrap_or(0);
     let until = Instant::now() + SETTLING;

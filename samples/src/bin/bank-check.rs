@@ -1,11 +1,12 @@
-//! Moves money between the accounts of a running bank, through any of its nodes, and checks that none is lost or made:
-//! whatever is killed meanwhile, the sum stays what it was and nobody is below zero.
+//! Transfers money through the nodes of a running bank. Checks that the total stays constant and no balance is
+//! negative, even if nodes are killed.
 //!
 //! ```sh
 //! cargo run --bin bank-check -- http://127.0.0.1:8080 http://127.0.0.1:8082 http://127.0.0.1:8083
 //! ```
 //!
-//! Runs for a minute (`--seconds N`), prints a line a second, and ends with `GREEN` and 0, or with `RED`, why, and 1.
+//! Runs for a minute (`--seconds N`) and prints one line per second. Ends with `GREEN` and exit code 0, or with `RED`,
+//! the reason and exit code 1.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -46,7 +47,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// A reader that went away is no reason to stop.
+/// Prints a line and ignores a closed pipe.
 fn say(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -1,4 +1,4 @@
-//! The bank. Run it, try the three lines it prints, stop it, run it again: everything is as it was.
+//! Serves the bank sample. Try the three commands it prints, then restart it: the balances persist.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The chat.
+//! Serves the chat sample.
 
 use std::process::ExitCode;
 

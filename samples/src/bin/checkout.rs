@@ -1,4 +1,4 @@
-//! The checkout.
+//! Serves the checkout sample.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

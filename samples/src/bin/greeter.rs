@@ -1,4 +1,4 @@
-//! The greeter.
+//! Serves the greeter sample.
 
 use std::process::ExitCode;
 

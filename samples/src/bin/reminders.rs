@@ -1,4 +1,4 @@
-//! The reminders, with a digest for Ada every morning.
+//! Serves the reminders sample, with a digest for Ada every morning.
 
 use std::process::ExitCode;
 
@@ -9,7 +9,7 @@ use samples::reminders::Reminders;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // At 7 in Berlin, in summer and in winter. A night's downtime costs no digest, a week's only all but one.
+    // Runs at 07:00 Berlin time all year. After downtime, one run replaces all missed ones.
     let digest = Schedule::cron("digest-ada", "0 7 * * *")
         .zone("Europe/Berlin")
         .call("Reminders", "digest")

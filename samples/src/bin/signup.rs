@@ -1,4 +1,4 @@
-//! The signup.
+//! Serves the signup sample.
 
 use std::process::ExitCode;
 

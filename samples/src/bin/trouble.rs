@@ -1,4 +1,4 @@
-//! Everything that can go wrong, to try the web UI with.
+//! Serves failing and blocked invocations to explore in the web UI.
 
 use std::process::ExitCode;
 

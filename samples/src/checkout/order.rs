@@ -1,4 +1,4 @@
-//! The saga.
+//! The order saga.
 
 use abide::Sent;
 use abide::prelude::*;
@@ -9,53 +9,42 @@ use super::stock::{Reservation, Stock, StockError};
 /// How long the warehouse has for packing before the order is undone.
 const PACKING_TIME: Duration = Duration::from_secs(3 * 24 * 60 * 60);
 
-/// An order, by its number.
+/// An order, keyed by its number.
 #[object]
 pub struct Order {
     status: Status,
 }
 
-/// How far an order is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
-    /// Nothing has happened.
     #[default]
     New,
-    /// Paid. The warehouse completes `ticket` with a tracking number when the parcel is on its way, or rejects it.
+    /// The order is paid. The warehouse resolves `ticket` with a tracking number, or rejects it.
     Packing {
         /// Id of an awakeable.
         ticket: String,
     },
-    /// On its way.
     Shipped {
         /// Tracking number of the parcel.
         tracking: String,
     },
-    /// Everything that was done for it has been or is being undone.
-    Undone {
-        /// Why.
-        reason: String,
-    },
+    /// Compensation is running or complete.
+    Undone { reason: String },
 }
 
-/// What a customer wants.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Cart {
     /// Items, in the order in which they are reserved.
     pub lines: Vec<Line>,
 }
 
-/// Some pieces of one item.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Line {
-    /// The item.
     pub item: String,
-    /// How many.
     pub quantity: u32,
 }
 
-/// The answer to a customer whose order went through.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confirmation {
     /// Cents charged.
@@ -64,22 +53,20 @@ pub struct Confirmation {
     pub tracking: String,
 }
 
-/// Why an order did not go through. Nothing of it is left then.
+/// The reason that an order failed. Its steps have been undone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CheckoutError {
-    /// There is nothing in the cart.
     #[error("the cart is empty")]
     EmptyCart,
-    /// The number was used.
+    /// The order number is already in use.
     #[error("this order was placed before")]
     PlacedBefore,
-    /// An item cannot be had.
     #[error(transparent)]
     Stock(#[from] StockError),
-    /// The warehouse took too long.
+    /// Packing timed out.
     #[error("the order could not be packed in time")]
     NotPacked,
-    /// Something else ended the handler, for example a cancellation, or that the payment was declined (402).
+    /// For example a cancellation or a declined payment (402).
     #[error(transparent)]
     Terminal(#[from] Terminal),
 }
@@ -98,8 +85,7 @@ impl HandlerError for CheckoutError {
 
 #[handlers]
 impl Order {
-    /// Reserves, charges and ships; answers when the parcel is on its way. When it fails or is cancelled, it answers
-    /// after everything has been undone.
+    /// Reserves, charges and ships. After a failure or cancellation, it returns once all steps are undone.
     async fn place(&mut self, cx: &mut Flow, cart: Cart) -> Result<Confirmation, CheckoutError> {
         if self.status != Status::New {
             return Err(CheckoutError::PlacedBefore);
@@ -132,7 +118,7 @@ impl Order {
                 Ok(confirmation)
             }
             Err(error) => {
-                // Journaled together with the first thing that is undone; there is one, as no cart is empty.
+                // This is journaled with the first compensation, which exists because the cart is not empty.
                 self.status = Status::Undone { reason: error.to_string() };
                 for step in done.into_iter().rev() {
                     step.undo(cx).await?;
@@ -142,17 +128,17 @@ impl Order {
         }
     }
 
-    /// How far it is.
+    /// Returns the order's progress.
     fn status(&self, _cx: &Read) -> Status {
         self.status.clone()
     }
 }
 
-/// Reserves all items; answers what they cost together.
+/// Reserves all items and returns their total price.
 async fn reserve(cx: &Flow, cart: &Cart, done: &mut Vec<Done>) -> Result<u64, CheckoutError> {
     let mut total = 0u64;
     for Line { item, quantity } in &cart.lines {
-        // Entered before the call: a cancellation leaves open whether the item got the message.
+        // Record this first, because the item may receive the message even if the call is cancelled.
         done.push(Done::Reserved { item: item.clone() });
         let wanted = Reservation { order: cx.key(), quantity: *quantity };
         let cost = cx.object::<Stock>(item).reserve(wanted).await.map_err(|error| match error {
@@ -164,21 +150,21 @@ async fn reserve(cx: &Flow, cart: &Cart, done: &mut Vec<Done>) -> Result<u64, Ch
     Ok(total)
 }
 
-/// Takes the money; answers how much.
+/// Charges the customer and returns the amount.
 async fn charge(cx: &Flow, amount: u64, done: &mut Vec<Done>) -> Result<u64, CheckoutError> {
     let charge = Charge { order: cx.key(), amount };
-    // Sent, not called: a cancelled call cancels its callee, and it would stay open whether the money was taken.
+    // Use a send: cancelling a call also cancels the callee, which would leave the charge in doubt.
     let payment = cx.service::<Payments>().charge(charge).idempotency_key(cx.key()).send();
     done.push(Done::Charged { payment: payment.clone() });
     let receipt: Receipt = cx.attach(payment.invocation_id().await?).await?;
     let amount = receipt.amount;
-    // The payment's own result is forgotten before a slow warehouse gives up.
+    // The payment's stored result expires before the packing timeout.
     done.pop();
     done.push(Done::Paid { receipt });
     Ok(amount)
 }
 
-/// Something that was begun and can be undone.
+/// A started step that can be undone.
 enum Done {
     Reserved { item: String },
     Charged { payment: Sent },
@@ -186,7 +172,7 @@ enum Done {
 }
 
 impl Done {
-    /// Undoes it. Undoing is not optional: a further cancellation does not stop it.
+    /// Runs the compensation, ignoring further cancellations.
     async fn undo(self, cx: &Flow) -> Result<(), Terminal> {
         loop {
             let undone = match &self {
@@ -202,13 +188,13 @@ impl Done {
     }
 }
 
-/// Gives back what the payment took, once it is known what that is.
+/// Waits for the payment's result and refunds any charge.
 async fn refund(cx: &Flow, payment: &Sent) -> Result<(), Terminal> {
     let payment = payment.invocation_id().await?;
     match cx.attach::<Receipt>(payment).await {
         Ok(receipt) => cx.service::<Payments>().refund(receipt).await.or_terminal(),
         Err(declined) if declined.code == DECLINED => Ok(()),
-        // Not known to have taken nothing: whoever looks at the order has to see it.
+        // The customer may have been charged, so report the error.
         Err(terminal) => Err(terminal),
     }
 }

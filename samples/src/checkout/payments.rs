@@ -1,5 +1,5 @@
-//! The way to the payment provider. The provider of this sample is a file that grows by a line for every charge and
-//! refund: it stands outside of the node, so one can see there what was really done.
+//! The payment provider. This sample appends each charge and refund to a file outside the node, which shows the real
+//! side effects.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use abide::prelude::*;
 
-/// Code of an error that says that nothing was charged.
+/// The error code that guarantees that nothing was charged.
 pub(super) const DECLINED: u16 = 402;
 
 /// Charges and refunds. Its handlers are private: only orders call them.
@@ -17,36 +17,29 @@ pub struct Payments {
     limit: u64,
 }
 
-/// Money to take.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Charge {
-    /// The order it is for.
     pub order: String,
     /// Cents.
     pub amount: u64,
 }
 
-/// Proof of a charge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The order it was for.
     pub order: String,
     /// Cents.
     pub amount: u64,
 }
 
-/// Why nothing was charged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PaymentError {
-    /// The provider said no.
     #[error("declined: {amount} cents are more than the limit of {limit}")]
     Declined {
-        /// Cents asked for.
+        /// Requested amount in cents.
         amount: u64,
-        /// Cents that would have been all right.
+        /// Maximum amount in cents.
         limit: u64,
     },
-    /// Something else ended the handler.
     #[error(transparent)]
     Terminal(#[from] Terminal),
 }
@@ -61,14 +54,14 @@ impl HandlerError for PaymentError {
 }
 
 impl Payments {
-    /// A provider that keeps its book in this file, and declines charges above `limit` cents.
+    /// Creates a provider that writes to `book` and declines charges above `limit` cents.
     #[must_use]
     pub fn new(book: PathBuf, limit: u64) -> Self {
         Self { book, limit }
     }
 
-    /// Adds a line to the book, unless it is there. Providers know a payment by a key that its sender chose, so that a
-    /// request can be repeated when its answer was lost; here the line is the key.
+    /// Appends a line unless it exists. The line acts as the idempotency key that a real provider would use to
+    /// deduplicate retries.
     fn enter(&self, line: &str) -> io::Result<()> {
         let known = match fs::read_to_string(&self.book) {
             Ok(book) => book.lines().any(|known| known == line),
@@ -86,7 +79,7 @@ impl Payments {
 
 #[handlers]
 impl Payments {
-    /// Takes money. Its result outlives a long downtime: an order that is undone has to find it.
+    /// Charges the customer. The result is retained long enough for a compensation to find it after downtime.
     #[handler(private, retention = "30d")]
     async fn charge(&self, cx: &mut Flow, charge: Charge) -> Result<Receipt, PaymentError> {
         let Charge { order, amount } = charge;
@@ -99,7 +92,7 @@ impl Payments {
         Ok(Receipt { order, amount })
     }
 
-    /// Gives money back.
+    /// Refunds a charge.
     #[handler(private)]
     async fn refund(&self, cx: &mut Flow, receipt: Receipt) -> Result<(), Terminal> {
         let Receipt { order, amount } = receipt;

@@ -1,64 +1,46 @@
-//! What is in the warehouse: an object per item, so that two orders never reserve the same piece.
+//! Warehouse stock. Each item is an object, so two orders never reserve the same piece.
 
 use std::collections::BTreeMap;
 
 use abide::prelude::*;
 
-/// One item, by its name.
+/// The stock of one item, keyed by name.
 #[object]
 pub struct Stock {
     /// Price of a piece in cents.
     price: u64,
-    /// Pieces that nobody has reserved.
     available: u32,
-    /// Pieces that wait for being shipped, by order.
+    /// Pieces awaiting shipment, by order.
     reserved: BTreeMap<String, u32>,
 }
 
-/// Pieces that arrive.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Delivery {
-    /// How many.
     pub quantity: u32,
     /// New price of a piece in cents.
     pub price: u64,
 }
 
-/// What an order wants of an item.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Reservation {
-    /// The order.
     pub order: String,
-    /// How many pieces, at least 1.
+    /// At least 1.
     pub quantity: u32,
 }
 
-/// What is there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Levels {
-    /// Pieces that nobody has reserved.
     pub available: u32,
-    /// Pieces that are reserved and not shipped.
     pub reserved: u32,
 }
 
-/// Why nothing was reserved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum StockError {
-    /// Nobody reserves nothing.
     #[error("the quantity must be at least 1")]
     NoQuantity,
-    /// There are fewer pieces.
     #[error("only {available} of `{item}` are left, {wanted} are wanted")]
-    SoldOut {
-        /// The item.
-        item: String,
-        /// Pieces that nobody has reserved.
-        available: u32,
-        /// Pieces asked for.
-        wanted: u32,
-    },
-    /// More than can be counted.
+    SoldOut { item: String, available: u32, wanted: u32 },
+    /// A quantity or price would overflow.
     #[error("that is more than can be counted")]
     TooMuch,
 }
@@ -74,14 +56,14 @@ impl HandlerError for StockError {
 
 #[handlers]
 impl Stock {
-    /// Puts pieces on the shelf; answers how many are available.
+    /// Adds pieces and returns the number available.
     fn restock(&mut self, _cx: &mut Turn, delivery: Delivery) -> Result<u32, StockError> {
         self.available = self.available.checked_add(delivery.quantity).ok_or(StockError::TooMuch)?;
         self.price = delivery.price;
         Ok(self.available)
     }
 
-    /// Sets pieces aside for an order; answers what they cost in cents.
+    /// Reserves pieces for an order and returns their price in cents.
     fn reserve(&mut self, cx: &mut Turn, wanted: Reservation) -> Result<u64, StockError> {
         let Reservation { order, quantity } = wanted;
         if quantity == 0 {
@@ -98,17 +80,17 @@ impl Stock {
         Ok(cost)
     }
 
-    /// Puts back what an order has reserved. Without effect when that is nothing, so it can be repeated.
+    /// Releases an order's reservation. Repeating the call has no effect.
     fn release(&mut self, _cx: &mut Turn, order: String) {
         self.available += self.reserved.remove(&order).unwrap_or_default();
     }
 
-    /// The order's pieces have left the warehouse.
+    /// Removes an order's reserved pieces from stock.
     fn ship(&mut self, _cx: &mut Turn, order: String) {
         self.reserved.remove(&order);
     }
 
-    /// What is there.
+    /// Returns the available and reserved counts.
     fn levels(&self, _cx: &Read) -> Levels {
         Levels { available: self.available, reserved: self.reserved.values().sum() }
     }

@@ -1,4 +1,4 @@
-//! A real browser without a window, in front of a node's UI. It counts the clicks.
+//! Drives a node's UI in a headless browser and counts clicks.
 
 use std::cell::Cell;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -14,23 +14,19 @@ use serde_json::{Value, json};
 use crate::wait;
 
 const MISSING: &str = "`chromium` and `chromedriver` are not installed; `ops/ci/install.sh` installs them";
-/// Longest wait for something to be on a page.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A browser with one page. Dropping it ends it.
+/// A browser with one page. It exits on drop.
 pub struct Browser {
     client: Client,
     driver: Child,
-    /// Where the driver listens, and the path of this browser there.
+    /// The WebDriver port and session path.
     session: (u16, String),
     clicks: Cell<u32>,
 }
 
 impl Browser {
-    /// Starts it. `None` when there is none on this machine: then the test is skipped, but not in CI.
-    ///
-    /// # Panics
-    /// When it is there and does not start.
+    /// Returns `None` if no browser is installed, which skips the test. In CI, that panics.
     pub async fn start() -> Option<Self> {
         let works = |tool: &str| Command::new(tool).arg("--version").output().is_ok_and(|said| said.status.success());
         if !(works("chromium") && works("chromedriver")) {
@@ -44,12 +40,12 @@ impl Browser {
         let port =
             said.find_map(|line| line.split("successfully on port ").nth(1)?.trim_end_matches('.').parse::<u16>().ok());
         let port = port.expect("the driver says on which port it listens");
-        // What it says later must go somewhere.
+        // Drain the driver's remaining output.
         std::thread::spawn(move || said.for_each(drop));
         let mut arguments =
             vec!["--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--window-size=1280,900"];
         arguments.extend(["--disable-background-networking", "--disable-component-update", "--disable-sync"]);
-        // Chromium refuses to protect itself as root.
+        // Chromium's sandbox does not work as root.
         if std::fs::metadata("/proc/self").is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0) {
             arguments.push("--no-sandbox");
         }
@@ -61,34 +57,23 @@ impl Browser {
         Some(Self { client, driver, session: (port, format!("/session/{id}")), clicks: Cell::new(0) })
     }
 
-    /// Opens an address; clicks are counted from here on.
-    ///
-    /// # Panics
-    /// When the browser does not answer.
+    /// Opens an address and resets the click count.
     pub async fn open(&self, address: &str) {
         self.clicks.set(0);
         self.client.goto(address).await.unwrap();
     }
 
-    /// How often something was clicked since a page was opened.
     #[must_use]
     pub fn clicks(&self) -> u32 {
         self.clicks.get()
     }
 
-    /// What is written on the page.
-    ///
-    /// # Panics
-    /// When the browser does not answer.
     pub async fn text(&self) -> String {
         let text = self.client.execute("return document.body.innerText", vec![]).await.unwrap();
         text.as_str().unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
-    /// Waits until the page says `wanted`, without loading it again.
-    ///
-    /// # Panics
-    /// When it does not.
+    /// Waits until the page contains `wanted`, without reloading.
     pub async fn sees(&self, wanted: &str) {
         wait::within(PATIENCE, Duration::from_millis(50), &format!("the page says `{wanted}`"), || async {
             let text = self.text().await;
@@ -97,10 +82,7 @@ impl Browser {
         .await;
     }
 
-    /// Waits until the page does not say `unwanted` any more.
-    ///
-    /// # Panics
-    /// When it still does.
+    /// Waits until the page no longer contains `unwanted`.
     pub async fn sees_no(&self, unwanted: &str) {
         wait::within(PATIENCE, Duration::from_millis(50), &format!("the page does not say `{unwanted}`"), || async {
             let text = self.text().await;
@@ -109,15 +91,12 @@ impl Browser {
         .await;
     }
 
-    /// Clicks what says `word`, in the line or box that says `about`; anywhere when that is empty.
-    ///
-    /// # Panics
-    /// When there is no such thing to click.
+    /// Clicks the element labelled `word` in the row or box that contains `about`. An empty `about` matches anywhere.
     pub async fn click(&self, about: &str, word: &str) {
         self.clicks.set(self.clicks.get() + 1);
         let what = format!("`{word}` about `{about}` can be clicked");
         wait::within(PATIENCE, Duration::from_millis(50), &what, || async {
-            // The page may have changed between a look and a click.
+            // The page may change between finding and clicking the element.
             self.find(
                 about,
                 &format!("*[self::a or self::button or self::summary][normalize-space()={}]", quoted(word)),
@@ -130,10 +109,7 @@ impl Browser {
         .await;
     }
 
-    /// Writes into the field of this name, in the line or box that says `about`, in place of what is there.
-    ///
-    /// # Panics
-    /// When there is no such field.
+    /// Replaces the text of field `name` in the row or box that contains `about`.
     pub async fn write(&self, about: &str, name: &str, text: &str) {
         let what = format!("`{name}` about `{about}` can be written");
         wait::within(PATIENCE, Duration::from_millis(50), &what, || async {
@@ -144,7 +120,7 @@ impl Browser {
         .await;
     }
 
-    /// The first visible element of this kind, in the smallest line or box that says `about`.
+    /// Finds the first visible `kind` element in the smallest row or box that contains `about`.
     async fn find(&self, about: &str, kind: &str) -> Result<Element, String> {
         let path = if about.is_empty() {
             format!("//{kind}")
@@ -166,7 +142,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // A driver that is stopped leaves its browser behind, so it is told to end that first, and answers when it has.
+        // Close the session first, because killing the driver leaves the browser running.
         let (port, path) = &self.session;
         if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", *port)) {
             let order = format!("DELETE {path} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n");
@@ -178,7 +154,7 @@ impl Drop for Browser {
     }
 }
 
-/// A text in an expression of XPath, which has no escapes.
+/// Quotes text for XPath, which has no escapes.
 fn quoted(text: &str) -> String {
     if text.contains('"') { format!("'{text}'") } else { format!("\"{text}\"") }
 }

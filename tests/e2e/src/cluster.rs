@@ -1,7 +1,7 @@
-//! A cluster: processes of one program that know each other, with a folder, addresses and a log each.
+//! A cluster of node processes, each with its own folder, addresses and log. A `place` is a node's index.
 //!
-//! Addresses stay the same over restarts, as they do in a real cluster. On this machine every node has an address of its
-//! own in 127.0.0.0/8; in a [`Network`] every node has a namespace of its own.
+//! Addresses are stable across restarts. Each node has its own address in 127.0.0.0/8, or its own namespace in a
+//! [`Network`].
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,20 +25,20 @@ use crate::{report, wait};
 const INGRESS: u16 = 8080;
 const ADMIN: u16 = 9070;
 const PEER: u16 = 7070;
-/// How far a node moves: more than there are places.
+/// Address offset per move. It exceeds the node count to avoid collisions.
 const MOVE: usize = 50;
-/// After so many moves a node is where it was at first.
+/// Moves after which a node's address wraps around.
 const MOVES: usize = 4;
-/// So long a cluster may take until everything has its replicas and leaders.
+/// Timeout for the cluster to become healthy.
 const PATIENCE: Duration = Duration::from_secs(240);
-/// A replica that is not further behind than this has caught up.
+/// Maximum lag, in log entries, of a replica that counts as caught up.
 const LAG_MAX: u64 = 100;
 /// Exit code of a node that was removed from its cluster.
 pub const EXIT_REMOVED: i32 = 69;
 /// Replicas that a partition has when there are enough nodes.
 pub const REPLICAS: usize = 3;
 
-/// What a cluster will be.
+/// A builder for [`Cluster`].
 pub struct Plan {
     exe: String,
     environment: Vec<(String, String)>,
@@ -48,115 +48,97 @@ pub struct Plan {
     certificates: Option<PathBuf>,
 }
 
-/// A running cluster. Dropping it kills its processes. When a test fails its folder is kept.
+/// A running cluster. Dropping it kills the processes. The folder is kept if the test fails.
 pub struct Cluster {
     exe: String,
     environment: Vec<(String, String)>,
-    // Processes go before the network and the folder they use.
+    // Declared first so that processes drop before their network and folder.
     nodes: Vec<Node>,
-    /// The network, when it has one of its own.
     pub network: Option<Network>,
     shim: Option<Shim>,
-    /// Where it keeps its snapshots, when it does.
+    /// The snapshot bucket.
     pub bucket: Option<TestS3>,
     certificates: Option<PathBuf>,
-    /// First three numbers of its addresses.
+    /// The first three octets of the node addresses.
     prefix: String,
     folder: Option<TempDir>,
 }
 
-/// A node's place: its folder and addresses. It may run or not.
+/// The folder and addresses of a node, which may be stopped.
 pub struct Node {
     program: Program,
     process: Option<Process>,
     paused: bool,
     starts: usize,
-    /// How often it moved to another address.
     moves: usize,
     address: String,
-    /// Its door for requests.
     pub ingress: Http,
-    /// Its door for operators.
     pub admin: Http,
 }
 
-/// What a node says of the cluster: the part of `GET /cluster` that tests look at.
+/// The part of `GET /cluster` that tests use.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Status {
-    /// Nodes that are, and that were.
+    /// Includes removed nodes.
     pub nodes: Vec<Member>,
-    /// Partitions, and `meta`.
+    /// Includes `meta`.
     pub partitions: Vec<Partition>,
 }
 
-/// A node as the cluster knows it.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Member {
-    /// `n1`.
+    /// For example `n1`.
     pub id: String,
-    /// Where others reach it; absent while the asked node does not know.
+    /// The peer address, if the queried node knows it.
     pub address: Option<String>,
-    /// What is wanted of it: `active`, `draining`, `removed`; absent while the asked node does not know.
+    /// `active`, `draining` or `removed`, if the queried node knows it.
     pub state: Option<String>,
-    /// Whether the asked node hears of it.
+    /// Liveness as seen by the queried node.
     pub alive: bool,
 }
 
 impl Member {
-    /// Whether it is used and heard of.
     #[must_use]
     pub fn serves(&self) -> bool {
         self.alive && self.state.as_deref() == Some("active")
     }
 
-    /// Whether it is gone for ever.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.state.as_deref() == Some("removed")
     }
 }
 
-/// A partition as the asked node knows it.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Partition {
-    /// `p0`, or `meta`.
+    /// For example `p0` or `meta`.
     pub id: String,
-    /// The node that leads it, when one is known.
     pub leader: Option<String>,
-    /// Who votes and who only listens.
     #[serde(default)]
     pub members: Members,
-    /// How far the replicas are, as far as the asked node knows.
     #[serde(default)]
     pub replicas: Vec<Replica>,
 }
 
-/// Members of a partition's group.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub struct Members {
-    /// Those that count.
     pub voters: Vec<String>,
-    /// Those that are on their way to it.
     #[serde(default)]
     pub learners: Vec<String>,
-    /// Those that counted before and still do, until the change of members is over: the group needs a majority of them, too.
+    /// The old voters during a membership change. The group also needs a majority of these.
     #[serde(default)]
     pub outgoing: Vec<String>,
 }
 
-/// A replica.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Replica {
-    /// Its name among the members: that of its node, and a number when it is not the first one there.
+    /// The node's name, with a numeric suffix if the node had an earlier replica.
     pub replica: String,
-    /// Up to where its log has had its effect.
     pub applied: Option<u64>,
-    /// Up to where its log is committed.
     pub committed: Option<u64>,
 }
 
 impl Plan {
-    /// A cluster of the program `exe`.
     #[must_use]
     pub fn new(exe: &str) -> Self {
         Self {
@@ -169,28 +151,26 @@ impl Plan {
         }
     }
 
-    /// Sets an environment variable of all nodes.
     #[must_use]
     pub fn env(mut self, name: &str, value: impl Into<String>) -> Self {
         self.environment.push((name.to_owned(), value.into()));
         self
     }
 
-    /// It runs in a network of its own.
     #[must_use]
     pub fn network(mut self, network: Network) -> Self {
         self.network = Some(network);
         self
     }
 
-    /// Its disks can be made slow, and its clocks wrong.
+    /// Enables slow disks and clock offsets.
     #[must_use]
     pub fn faulty_machines(mut self) -> Self {
         self.faulty_machines = true;
         self
     }
 
-    /// It keeps snapshots in a bucket of this process. Not in a network of its own, where the bucket is not reached.
+    /// Stores snapshots in an in-process bucket, which is unreachable from a [`Network`].
     #[must_use]
     pub fn bucket(mut self) -> Self {
         let bucket = TestS3::start();
@@ -206,17 +186,14 @@ impl Plan {
         self
     }
 
-    /// The folder in which each node finds its certificates, in one named as the node. How they are used is a setting.
+    /// Sets the folder that has one certificate subfolder per node. The TLS mode is a separate setting.
     #[must_use]
     pub fn certificates(mut self, folder: PathBuf) -> Self {
         self.certificates = Some(folder);
         self
     }
 
-    /// Starts it, node after node, and waits until it is complete.
-    ///
-    /// # Panics
-    /// When it does not become so.
+    /// Starts the nodes in sequence and waits until the cluster is healthy.
     pub async fn start(self, nodes: usize) -> Cluster {
         let mut cluster = self.build();
         for _ in 0..nodes {
@@ -226,10 +203,7 @@ impl Plan {
         cluster
     }
 
-    /// Starts all nodes at once with the same `--join`, which lists all of them, and waits until they are one cluster.
-    ///
-    /// # Panics
-    /// When they do not become one.
+    /// Starts all nodes concurrently with the same `--join` list and waits until they form one cluster.
     pub async fn start_at_once(self, nodes: usize) -> Cluster {
         let mut cluster = self.build();
         let places: Vec<_> = (0..nodes).map(|_| cluster.prepare()).collect();
@@ -242,7 +216,7 @@ impl Plan {
         cluster
     }
 
-    /// Without nodes yet.
+    /// Creates the cluster without nodes.
     fn build(self) -> Cluster {
         let folder = tempfile::tempdir().unwrap();
         let shim = self.faulty_machines.then(|| Shim::build(folder.path())).flatten();
@@ -254,10 +228,7 @@ impl Plan {
 }
 
 impl Cluster {
-    /// A cluster of `nodes` nodes of the program `exe`: `env!("CARGO_BIN_EXE_…")` in a test.
-    ///
-    /// # Panics
-    /// When it does not become healthy.
+    /// Starts `nodes` processes of `exe` and waits until the cluster is healthy.
     pub async fn start(exe: &str, nodes: usize) -> Self {
         Plan::new(exe).start(nodes).await
     }
@@ -266,16 +237,12 @@ impl Cluster {
         self.folder.as_ref().unwrap().path().to_path_buf()
     }
 
-    /// The ledger of all its handlers.
     #[must_use]
     pub fn ledger(&self) -> PathBuf {
         self.folder().join("ledger")
     }
 
-    /// Starts one more node, which joins the others; its place. Does not wait until it has replicas.
-    ///
-    /// # Panics
-    /// When it does not say that it serves.
+    /// Adds a node and returns its index, without waiting for its replicas.
     pub fn grow(&mut self) -> usize {
         let place = self.prepare();
         if place > 0 {
@@ -285,10 +252,7 @@ impl Cluster {
         place
     }
 
-    /// As [`Cluster::grow`], where a place that is free is used again, with its addresses.
-    ///
-    /// # Panics
-    /// As [`Cluster::grow`].
+    /// Like [`Cluster::grow`], but reuses a free index and its addresses.
     pub fn refill(&mut self) -> usize {
         let Some(free) = self.nodes.iter().position(|node| node.process.is_none()) else { return self.grow() };
         self.wipe(free);
@@ -296,10 +260,7 @@ impl Cluster {
         free
     }
 
-    /// Orders that the node of a place is emptied, as operators do who need it no more; its name.
-    ///
-    /// # Panics
-    /// When that is refused.
+    /// Starts draining a node and returns its name.
     pub async fn drain(&self, place: usize) -> String {
         let status = self.status().await;
         let id = self.id(&status, place).expect("the cluster knows it");
@@ -307,10 +268,7 @@ impl Cluster {
         id
     }
 
-    /// Takes a node's leaderships away by having it emptied, and orders then that it is used again.
-    ///
-    /// # Panics
-    /// When that is refused, or it goes on leading.
+    /// Drains a node until it leads nothing, then reactivates it.
     pub async fn relieve(&self, place: usize) {
         let id = self.drain(place).await;
         wait::within(PATIENCE, Duration::from_millis(50), &format!("{id} leads nothing"), || async {
@@ -322,10 +280,7 @@ impl Cluster {
         self.nodes[place].admin.post(&format!("/cluster/nodes/{id}/activate")).ok::<Value>().await;
     }
 
-    /// Removes the node of a place, which has this name and is being emptied, and waits for its end.
-    ///
-    /// # Panics
-    /// When it does not become empty, or does not end as a removed node does.
+    /// Removes a draining node and waits for it to exit as removed.
     pub async fn remove(&mut self, place: usize, id: &str) {
         let other = self.running().into_iter().find(|other| *other != place).expect("there are others");
         let admin = self.nodes[other].admin.clone();
@@ -339,7 +294,7 @@ impl Cluster {
         assert_eq!(ended.code, Some(EXIT_REMOVED), "{ended:?}");
     }
 
-    /// One more place, whose node was never started.
+    /// Allocates a node without starting it.
     fn prepare(&mut self) -> usize {
         let place = self.nodes.len();
         let folder = self.folder().join(format!("node-{place}"));
@@ -368,12 +323,11 @@ impl Cluster {
         place
     }
 
-    /// The address of a place after so many moves.
     fn ip(&self, place: usize, moves: usize) -> String {
         format!("{}.{}", self.prefix, place + 1 + moves % MOVES * MOVE)
     }
 
-    /// Gives the next process of a place its addresses.
+    /// Configures the addresses for the node's next start.
     fn locate(&mut self, place: usize) {
         let ip = self.ip(place, self.nodes[place].moves);
         let node = &mut self.nodes[place];
@@ -384,78 +338,66 @@ impl Cluster {
         (node.ingress, node.admin, node.address) = (door(INGRESS), door(ADMIN), format!("{ip}:{PEER}"));
     }
 
-    /// The node of a place that does not run is on another address when it is started again. Nobody is told.
-    ///
-    /// # Panics
-    /// When it runs.
+    /// Gives a stopped node a new address without informing its peers.
     pub fn relocate(&mut self, place: usize) {
         assert!(self.nodes[place].process.is_none(), "it runs");
         self.nodes[place].moves += 1;
         self.locate(place);
     }
 
-    /// When the node of a place is started again, it is told of the addresses that all will have after one more move.
+    /// Sets the node's join list to the addresses that all nodes have after one more move.
     pub fn join_next(&mut self, place: usize) {
         let next = self.nodes.iter().enumerate().map(|(other, node)| self.ip(other, node.moves + 1));
         let next: Vec<_> = next.map(|ip| format!("{ip}:{PEER}")).collect();
         self.nodes[place].program.set_env("ABIDE_JOIN", next.join(","));
     }
 
-    /// It is to join the others when its folder is empty.
+    /// Configures the node to join the others if its folder is empty.
     fn join(&mut self, place: usize) {
         let others = self.nodes.iter().enumerate().filter(|(other, _)| *other != place);
         let others: Vec<_> = others.map(|(_, node)| node.address.clone()).collect();
         self.nodes[place].program.set_env("ABIDE_JOIN", others.join(","));
     }
 
-    /// A node.
     #[must_use]
     pub fn node(&self, place: usize) -> &Node {
         &self.nodes[place]
     }
 
-    /// How many places there are.
     #[must_use]
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Never.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    /// The doors for requests of all nodes, running or not: what clients know.
+    /// Returns ingress clients for all nodes, including stopped ones.
     #[must_use]
     pub fn doors(&self) -> Vec<Http> {
         self.nodes.iter().map(|node| node.ingress.clone()).collect()
     }
 
-    /// Sets an environment variable of the processes that are started at a place from now on.
+    /// Takes effect at the node's next start.
     pub fn set_env(&mut self, place: usize, name: &str, value: impl Into<String>) {
         self.nodes[place].program.set_env(name, value);
     }
 
-    /// Processes at this place are another build of the program from now on.
+    /// Takes effect at the node's next start.
     pub fn set_exe(&mut self, place: usize, exe: &str) {
         self.nodes[place].program.set_exe(exe);
     }
 
-    /// `kill -9`. Returns when it is gone.
-    ///
-    /// # Panics
-    /// When it does not run, or had ended by itself.
+    /// Sends SIGKILL and waits. Panics if the process had already exited.
     pub fn kill(&mut self, place: usize) {
         let node = &mut self.nodes[place];
         node.paused = false;
         node.process.take().expect("it runs").kill();
     }
 
-    /// SIGTERM, and a clean end; how long that took.
-    ///
-    /// # Panics
-    /// When it does not run, or does not end with code 0.
+    /// Sends SIGTERM, asserts exit code 0 and returns the shutdown time.
     pub fn stop(&mut self, place: usize) -> Duration {
         let process = self.nodes[place].process.take().expect("it runs");
         let begun = Instant::now();
@@ -463,36 +405,24 @@ impl Cluster {
         begun.elapsed()
     }
 
-    /// SIGSTOP.
-    ///
-    /// # Panics
-    /// When it does not run.
+    /// Sends SIGSTOP.
     pub fn pause(&mut self, place: usize) {
         self.nodes[place].process.as_ref().expect("it runs").signal("STOP");
         self.nodes[place].paused = true;
     }
 
-    /// SIGCONT.
-    ///
-    /// # Panics
-    /// When it does not run.
+    /// Sends SIGCONT.
     pub fn resume(&mut self, place: usize) {
         self.nodes[place].process.as_ref().expect("it runs").signal("CONT");
         self.nodes[place].paused = false;
     }
 
-    /// Starts the node of a place that does not run; the time until it says that it serves.
-    ///
-    /// # Panics
-    /// When it runs, or does not say so.
+    /// Starts a stopped node and returns the time until it was ready.
     pub fn restart(&mut self, place: usize) -> Duration {
         self.restart_at_once(&[place])
     }
 
-    /// Starts the nodes of several places at the same time; the time until the last one says that it serves.
-    ///
-    /// # Panics
-    /// When one runs, or does not say so.
+    /// Starts stopped nodes concurrently and returns the time until all were ready.
     pub fn restart_at_once(&mut self, places: &[usize]) -> Duration {
         let begun = Instant::now();
         let nodes = self.nodes.iter_mut().enumerate().filter(|(place, _)| places.contains(place));
@@ -515,46 +445,31 @@ impl Cluster {
         begun.elapsed()
     }
 
-    /// Removes the folder of a node that does not run. When it is started again it joins as a new one.
-    ///
-    /// # Panics
-    /// When it runs.
+    /// Deletes a stopped node's data and configures it to join as a new node.
     pub fn wipe(&mut self, place: usize) {
         self.empty(place);
         self.join(place);
     }
 
-    /// Removes the folder of a node that does not run, and changes nothing about how it is started.
-    ///
-    /// # Panics
-    /// When it runs.
+    /// Deletes a stopped node's data and keeps its configuration.
     pub fn empty(&mut self, place: usize) {
         assert!(self.nodes[place].process.is_none(), "it runs");
         fs::remove_dir_all(self.nodes[place].program.data()).unwrap();
     }
 
-    /// Waits until the process of a place ends by itself; how it did.
-    ///
-    /// # Panics
-    /// When it does not run, or does not end.
+    /// Waits for the node to exit by itself.
     pub fn ended(&mut self, place: usize) -> Ended {
         let process = self.nodes[place].process.take().expect("it runs");
         block_in_place(|| process.ended())
     }
 
-    /// Starts the node of a place, which is expected not to serve but to end; how it did.
-    ///
-    /// # Panics
-    /// When it runs already, or does not end.
+    /// Starts a node that is expected to fail, and waits for its exit.
     pub fn run(&mut self, place: usize) -> Ended {
         assert!(self.nodes[place].process.is_none(), "it runs");
         block_in_place(|| self.nodes[place].program.run())
     }
 
-    /// How slow the disk of a node is from now on; `false` where that cannot be.
-    ///
-    /// # Panics
-    /// When the file that says so cannot be written.
+    /// Sets a node's sync delay. Returns `false` if fault injection is unavailable.
     #[must_use]
     pub fn slow_disk(&self, place: usize, delay: Duration) -> bool {
         if self.shim.is_some() {
@@ -563,10 +478,7 @@ impl Cluster {
         self.shim.is_some()
     }
 
-    /// How far the clock of a node is ahead from now on, whether it runs or not; `false` where that cannot be.
-    ///
-    /// # Panics
-    /// When the file that says so cannot be written.
+    /// Sets the clock offset of a running or stopped node. Returns `false` if fault injection is unavailable.
     #[must_use]
     pub fn clock_ahead(&self, place: usize, ahead: Duration) -> bool {
         if self.shim.is_some() {
@@ -575,17 +487,13 @@ impl Cluster {
         self.shim.is_some()
     }
 
-    /// Places whose nodes run and are not paused.
+    /// Returns the indexes of running nodes, excluding paused ones.
     #[must_use]
     pub fn running(&self) -> Vec<usize> {
         let nodes = self.nodes.iter().enumerate();
         nodes.filter(|(_, node)| node.process.is_some() && !node.paused).map(|(place, _)| place).collect()
     }
 
-    /// What the node of a place says of the cluster.
-    ///
-    /// # Errors
-    /// What it says instead.
     pub async fn status_of(&self, place: usize) -> Result<Status, String> {
         let sent = self.nodes[place].admin.get("/cluster").within(Duration::from_secs(3));
         let answer = sent.answer().await.map_err(|lost| lost.to_string())?;
@@ -595,10 +503,7 @@ impl Cluster {
         serde_json::from_slice(&answer.body).map_err(|error| format!("{error}: {}", answer.text()))
     }
 
-    /// What the first node that answers says of the cluster.
-    ///
-    /// # Panics
-    /// When none answers.
+    /// Returns the status from the first node that responds.
     pub async fn status(&self) -> Status {
         wait::until("a node tells of the cluster", || async {
             let mut said = Vec::new();
@@ -613,11 +518,8 @@ impl Cluster {
         .await
     }
 
-    /// Waits until every running node says that every partition has a leader and all its replicas, none far behind.
-    /// How long that took.
-    ///
-    /// # Panics
-    /// When that takes too long, or a node ended.
+    /// Waits until all running nodes report a leader and caught-up replicas for every partition. Returns the elapsed
+    /// time. Panics on timeout or if a node exits.
     pub async fn wait_healthy(&mut self) -> Duration {
         let begun = Instant::now();
         loop {
@@ -641,7 +543,7 @@ impl Cluster {
         }
     }
 
-    /// What a healthy cluster has and this one has not.
+    /// Lists the reasons why the cluster is unhealthy.
     fn lacks(&self, status: &Status, running: usize) -> Vec<String> {
         let mut lacks = Vec::new();
         let known: BTreeMap<&str, &Member> = status.nodes.iter().map(|node| (node.id.as_str(), node)).collect();
@@ -655,17 +557,17 @@ impl Cluster {
         }
         for partition in &status.partitions {
             let voters = &partition.members.voters;
-            // A voter is named after its node, with a number behind a dot when it is not the first one there.
+            // A voter's name is its node's name with an optional `.N` suffix.
             let alive = |id: &String| {
                 let node = id.split('.').next().unwrap_or(id);
                 known.get(node).is_some_and(|node| node.serves())
             };
-            // Every node has a replica of meta, also those that are too many to vote.
+            // Every node has a meta replica, even if it does not vote.
             let complete = voters.len() >= running.min(REPLICAS)
                 && partition.members.outgoing.is_empty()
                 && (partition.id == "meta" || partition.members.learners.is_empty());
             let furthest = partition.replicas.iter().filter_map(|replica| replica.committed).max().unwrap_or_default();
-            // One that has nothing lacks everything, however little that is.
+            // An empty replica lags, however short the log is.
             let lags = |applied: u64| applied == 0 || applied + LAG_MAX < furthest;
             let behind = |replica: &Replica| voters.contains(&replica.replica) && replica.applied.is_some_and(lags);
             if !complete
@@ -679,10 +581,7 @@ impl Cluster {
         lacks
     }
 
-    /// Fails when a node ended that nobody stopped.
-    ///
-    /// # Panics
-    /// When one has.
+    /// Panics if a node exited unexpectedly.
     pub fn check_alive(&mut self) {
         for (place, node) in self.nodes.iter_mut().enumerate() {
             if let Some(ended) = node.process.as_mut().and_then(Process::has_ended) {
@@ -691,7 +590,6 @@ impl Cluster {
         }
     }
 
-    /// The cluster's name for the node of a place.
     #[must_use]
     pub fn id(&self, status: &Status, place: usize) -> Option<String> {
         let address = &self.nodes[place].address;
@@ -699,17 +597,13 @@ impl Cluster {
         status.nodes.iter().find(here).map(|member| member.id.clone())
     }
 
-    /// The place of the node with this name.
     #[must_use]
     pub fn place(&self, status: &Status, id: &str) -> Option<usize> {
         let member = status.nodes.iter().find(|member| member.id == id)?;
         self.nodes.iter().position(|node| member.address.as_ref() == Some(&node.address))
     }
 
-    /// The place of the node that leads a partition.
-    ///
-    /// # Panics
-    /// When nobody leads it for too long.
+    /// Waits for the partition to have a leader and returns that node's index.
     pub async fn leader_of(&self, partition: &str) -> usize {
         wait::until(&format!("{partition} has a leader"), || async {
             let status = self.status().await;
@@ -721,19 +615,13 @@ impl Cluster {
         .await
     }
 
-    /// Names of the partitions, without `meta`.
-    ///
-    /// # Panics
-    /// When no node answers.
+    /// Returns the partition names, excluding `meta`.
     pub async fn partitions(&self) -> Vec<String> {
         let partitions = self.status().await.partitions.into_iter().map(|partition| partition.id);
         partitions.filter(|id| id != "meta").collect()
     }
 
-    /// Every node ends cleanly, one after another.
-    ///
-    /// # Panics
-    /// When one does not.
+    /// Stops the nodes in sequence and asserts clean exits.
     pub fn end(mut self) {
         for place in 0..self.nodes.len() {
             if self.nodes[place].process.is_some() {
@@ -744,25 +632,24 @@ impl Cluster {
 }
 
 impl Node {
-    /// The number of its process; `None` while it does not run.
+    /// Returns the process id if the node is running.
     #[must_use]
     pub fn process(&self) -> Option<u32> {
         self.process.as_ref().map(Process::id)
     }
 
-    /// Its folder of data.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         self.program.data()
     }
 
-    /// Where other nodes reach it.
+    /// Returns the peer address.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// What its process, or its last one, has said so far.
+    /// Returns the log of the current or last process.
     #[must_use]
     pub fn log(&self) -> String {
         fs::read_to_string(self.program.path(self.program.log())).unwrap_or_default()
@@ -782,7 +669,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Addresses on this machine that no other cluster uses.
+/// Returns a loopback prefix that no other cluster uses.
 fn free_prefix() -> String {
     loop {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

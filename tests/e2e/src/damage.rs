@@ -1,5 +1,4 @@
-//! Damage that no checksum shows: a replica's tables say something else than they were given, as after a fault of the
-//! memory or of the code.
+//! Corrupts a replica's state while keeping checksums valid, as a memory fault or bug would.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -11,12 +10,8 @@ use abide_storage::{
     FjallLog, FjallLogSettings, FjallState, FjallStateSettings, LogStore as _, Overlay, StateStore as _,
 };
 
-/// In the data folder of a node that does not run, has the replica of a partition go on from another state than it had: the
-/// field `field` of every object of the service gets the value `value`, and the hash over all writes is another one.
-/// How many objects that struck.
-///
-/// # Panics
-/// When the folder has no such replica, or is in use.
+/// Sets `field` to `value` in every object of `service` in one replica, and changes the replica's write hash. Returns
+/// the number of changed objects. The node must be stopped.
 #[must_use]
 pub fn diverge(data: &Path, partition: u32, service: &str, field: &str, value: &str) -> usize {
     let mut log = FjallLog::open(&data.join("log"), FjallLogSettings::default()).unwrap();

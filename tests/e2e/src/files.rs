@@ -1,13 +1,10 @@
-//! What is in a folder, to find out whether something was written.
+//! Copies and compares folders.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Content of every file below `folder` by its path; folders have none.
-///
-/// # Panics
-/// When something cannot be read.
+/// Returns the content of each file under `folder`, with `None` for directories.
 #[must_use]
 pub fn snapshot(folder: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     let mut found = BTreeMap::new();
@@ -24,10 +21,6 @@ pub fn snapshot(folder: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     found
 }
 
-/// A copy of everything below `from`.
-///
-/// # Panics
-/// When something cannot be copied.
 pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {

@@ -1,15 +1,15 @@
-//! What clients asked for and what they were told: the record that the checkers judge.
+//! Records client operations and their outcomes for the checkers.
 //!
-//! A client takes an answer for exactly what the acknowledgement contract makes of it, nothing more:
+//! Clients interpret responses strictly by the acknowledgement contract:
 //!
-//! | answer | means | then |
+//! | response | meaning | action |
 //! |---|---|---|
-//! | 2xx | committed and applied | *done* |
-//! | 4xx, or a failure of the handler itself | had no effect | *refused* |
-//! | 429, 503, no connection | not accepted | asked anew, with another idempotency key |
-//! | anything else | nobody knows | asked again with the same idempotency key; in the end *unknown* |
+//! | 2xx | committed and applied | record *done* |
+//! | 4xx, or a handler failure | no effect | record *refused* |
+//! | 429, 503, no connection | not accepted | retry with a new idempotency key |
+//! | anything else | unknown | retry with the same key, finally record *unknown* |
 //!
-//! Times are microseconds of the harness's own monotonic clock; no node's clock is believed.
+//! Times are microseconds on the harness's monotonic clock. Node clocks are not used.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -24,10 +24,9 @@ use crate::http::{Answer, Lost};
 /// Microseconds since the history began.
 pub type Micros = u64;
 
-/// Numbers of operations: unique in a run of the harness, so that two loads on one cluster never use the same.
+/// Process-wide, so that two loads on one cluster never share an operation number.
 static NUMBERS: AtomicU64 = AtomicU64::new(1);
 
-/// What a client wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Sets a register.
@@ -36,88 +35,74 @@ pub enum Action {
     Increment,
     /// Reads a register.
     Read,
-    /// Appends this to a ledger, and waits.
+    /// Appends to a ledger and waits for the result.
     Append(u64),
-    /// Appends this to a ledger, some time.
+    /// Appends to a ledger with a one-way send.
     Send(u64),
     /// Runs a flow of two steps.
     Record,
-    /// The same, with a wait between the steps that lasts as long as the load.
+    /// Like `Record`, but waits between the steps until the load ends.
     Wait,
-    /// Moves money.
     Transfer {
-        /// Account that receives.
         to: String,
-        /// How much.
         amount: i64,
     },
-    /// Reads an account.
     Balance,
 }
 
-/// What came of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Acknowledged, with this result.
     Done(Value),
     /// Definitely without effect.
     Refused(String),
-    /// Asked for until patience ended, and never accepted: without effect too.
+    /// Never accepted before the timeout, so it had no effect.
     NotAccepted(String),
-    /// It may have had its effect, or may have it later, or never.
+    /// May have taken effect, or may still do so.
     Unknown(String),
 }
 
 /// One operation of one client, with all its attempts.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// Its number, which its effects carry.
+    /// Identifies the operation's effects.
     pub number: u64,
     /// The idempotency key of the last attempt.
     pub idempotency_key: String,
-    /// Who asked.
     pub client: usize,
-    /// The object.
     pub key: String,
-    /// What for.
     pub action: Action,
-    /// When it was first asked for.
+    /// Start of the first attempt.
     pub invoked: Micros,
-    /// When the client stopped asking.
+    /// End of the last attempt.
     pub ended: Micros,
-    /// What came of it.
     pub outcome: Outcome,
-    /// How often it was asked for.
     pub attempts: u32,
 }
 
-/// An attempt without a definite answer.
+/// An attempt without a definite response.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// When.
     pub at: Micros,
-    /// The node that was asked.
     pub node: usize,
-    /// Whether nobody knows what came of it. Otherwise it was not accepted.
+    /// `true` if the outcome is unknown, `false` if the request was not accepted.
     pub unknown: bool,
-    /// What the client saw.
+    /// The response or error text.
     pub seen: String,
 }
 
-/// What one answer means.
+/// The meaning of one response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// Acknowledged.
     Done(Value),
-    /// Had no effect, and asking again would have none.
+    /// No effect, and a retry would have none.
     Refused(String),
-    /// Had no effect; asking again may.
+    /// No effect, but a retry may succeed.
     NotAccepted(String),
-    /// Nobody knows.
     Unknown(String),
 }
 
-/// The acknowledgement contract.
+/// Classifies a response by the acknowledgement contract.
 #[must_use]
 pub fn hear(answer: &Result<Answer, Lost>) -> Heard {
     match answer {
@@ -125,7 +110,7 @@ pub fn hear(answer: &Result<Answer, Lost>) -> Heard {
         Err(lost) => Heard::NotAccepted(lost.reason.clone()),
         Ok(answer) => {
             let said = || format!("{}: {}", answer.status, answer.text().chars().take(200).collect::<String>());
-            // The handler ran and said no: its result is as final as any other.
+            // A handler failure is a final result.
             let by_handler = answer.header("x-restate-error-source") == "invocation";
             match answer.status {
                 200..=299 => match serde_json::from_slice(&answer.body) {
@@ -142,14 +127,14 @@ pub fn hear(answer: &Result<Answer, Lost>) -> Heard {
     }
 }
 
-/// A history in the making, shared by all clients.
+/// Collects the history from all clients.
 #[derive(Debug)]
 pub struct Recorder {
     origin: Instant,
     operations: Mutex<Vec<Operation>>,
     failures: Mutex<Vec<Failure>>,
     broken_waits: Mutex<Vec<String>>,
-    /// Times of which a restored cluster knows nothing.
+    /// Intervals that a restore may have discarded.
     forgotten: Mutex<Vec<RangeInclusive<Micros>>>,
 }
 
@@ -161,67 +146,41 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// Now.
-    ///
-    /// # Panics
-    /// When the harness has run for too many years.
     #[must_use]
     pub fn now(&self) -> Micros {
         u64::try_from(self.origin.elapsed().as_micros()).unwrap()
     }
 
-    /// A number for an operation.
     #[must_use]
     pub fn number() -> u64 {
         NUMBERS.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Records an operation that has ended.
-    ///
-    /// # Panics
-    /// When another client panicked while it recorded.
     pub fn ended(&self, operation: Operation) {
         self.operations.lock().unwrap().push(operation);
     }
 
-    /// Records an attempt without a definite answer.
-    ///
-    /// # Panics
-    /// When another client panicked while it recorded.
     pub fn failed(&self, node: usize, unknown: bool, seen: String) {
         let at = self.now();
         self.failures.lock().unwrap().push(Failure { at, node, unknown, seen });
     }
 
-    /// Records that a client which waited for a result was told something else.
-    ///
-    /// # Panics
-    /// When another client panicked while it recorded.
+    /// Records that a waiting client received something other than its result.
     pub fn broke(&self, seen: String) {
         self.broken_waits.lock().unwrap().push(seen);
     }
 
-    /// What was answered within these times may have happened or not: the cluster was restored as it was when they began.
-    ///
-    /// # Panics
-    /// When another client panicked while it recorded.
+    /// Marks outcomes in `times` as unknown, because the cluster was restored to the start of that interval.
     pub fn forget(&self, times: RangeInclusive<Micros>) {
         self.forgotten.lock().unwrap().push(times);
     }
 
-    /// How many operations have ended.
-    ///
-    /// # Panics
-    /// When a client panicked while it recorded.
+    /// Returns the number of finished operations.
     #[must_use]
     pub fn count(&self) -> usize {
         self.operations.lock().unwrap().len()
     }
 
-    /// What has been recorded up to now.
-    ///
-    /// # Panics
-    /// When a client panicked while it recorded.
     #[must_use]
     pub fn history(&self) -> History {
         let mut operations = self.operations.lock().unwrap().clone();
@@ -241,43 +200,42 @@ impl Recorder {
 /// The client number of operations that are never retried. [`History::measure`] leaves them out.
 pub const UNMEASURED: usize = usize::MAX;
 
-/// Everything that was asked for, in the order of asking.
+/// All operations in invocation order.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// Operations.
     pub operations: Vec<Operation>,
-    /// Attempts that had to be repeated, but for those of waits.
+    /// Retried attempts, excluding those of long waits.
     pub failures: Vec<Failure>,
-    /// What clients were told that waited, instead of their results.
+    /// Responses that waiting clients received instead of their results.
     pub broken_waits: Vec<String>,
 }
 
-/// What clients noticed during a part of a history.
+/// Client-side figures for an interval of a history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Measure {
-    /// Operations that were under way.
+    /// Operations that overlap the interval.
     pub operations: usize,
-    /// The longest time from asking first to a definite answer, with all attempts.
+    /// Includes all retries.
     pub latency_max: Duration,
-    /// The longest time in which nobody got a definite answer.
+    /// The longest time without any definite response.
     pub gap_max: Duration,
     /// Attempts that were not accepted.
     pub not_accepted: usize,
-    /// Attempts whose outcome nobody knew.
+    /// Attempts with an unknown outcome.
     pub unknown: usize,
-    /// Operations that were given up without a definite answer.
+    /// Operations abandoned without a definite response.
     pub given_up: usize,
 }
 
 impl History {
-    /// Results that were waited for through the whole load, and how often their clients had to ask again.
+    /// Returns the number of long waits and of their retries.
     #[must_use]
     pub fn waits(&self) -> (usize, u32) {
         let waits = self.operations.iter().filter(|operation| operation.action == Action::Wait);
         waits.fold((0, 0), |(count, again), wait| (count + 1, again + wait.attempts - 1))
     }
 
-    /// What clients noticed between two times who did not wait on purpose.
+    /// Summarizes an interval, excluding deliberate waits.
     #[must_use]
     pub fn measure(&self, from: Micros, to: Micros) -> Measure {
         let mut measure = Measure::default();
@@ -306,12 +264,11 @@ impl History {
         measure
     }
 
-    /// How often clients saw what, when they had to ask again.
     #[must_use]
     pub fn failures_by_kind(&self) -> BTreeMap<String, usize> {
         let mut kinds = BTreeMap::new();
         for failure in &self.failures {
-            // Invocations and addresses make every text another one.
+            // Invocation ids and addresses would make every text unique.
             let text: String =
                 failure.seen.chars().map(|sign| if sign.is_ascii_digit() { '#' } else { sign }).collect();
             let status = failure.seen.split(':').next().filter(|head| head.len() == 3).unwrap_or("no answer");
@@ -339,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn the_contract() {
+    fn responses_are_classified_by_acknowledgement_contract() {
         assert_eq!(hear(&answer(200, "7", false)), Heard::Done(7.into()));
         assert_eq!(hear(&answer(202, "", false)), Heard::Done(Value::Null));
         for status in [400, 404, 409, 413] {
@@ -363,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_and_latencies_are_those_of_the_window() {
+    fn gaps_and_latencies_cover_only_the_window() {
         let done = || Outcome::Done(Value::Null);
         let operations = vec![
             operation(0, 900, done()),
@@ -381,14 +338,14 @@ mod tests {
         let measure = history.measure(950, 2_000);
         assert_eq!(measure.operations, 4);
         assert_eq!(measure.latency_max, Duration::from_micros(3_800));
-        // From the answer at 1400 to the end: the unknown outcome is no completion, and what ends later is not in it.
+        // The gap runs from 1400 to the window's end. Unknown outcomes and later completions do not count.
         assert_eq!(measure.gap_max, Duration::from_micros(600));
         assert_eq!((measure.unknown, measure.not_accepted, measure.given_up), (1, 2, 1));
         assert_eq!(history.failures_by_kind(), BTreeMap::from([("503 | ###: x#".to_owned(), 4)]));
     }
 
     #[test]
-    fn what_a_restored_cluster_forgot_is_unknown() {
+    fn operations_after_restore_point_become_unknown() {
         let recorder = Recorder::default();
         for ended in [10, 20, 30, 40] {
             recorder.ended(operation(5, ended, Outcome::Done(Value::Null)));
@@ -400,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn without_any_answer_the_window_is_the_gap() {
+    fn window_without_responses_is_one_gap() {
         assert_eq!(History::default().measure(10, 50).gap_max, Duration::from_micros(40));
     }
 }

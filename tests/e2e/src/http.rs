@@ -1,4 +1,4 @@
-//! Requests as any client sends them.
+//! An HTTP client for tests.
 
 use std::time::Duration;
 
@@ -13,10 +13,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// No answer takes longer; one that does counts as lost.
+/// A slower response counts as lost.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A client of one door.
 #[derive(Clone)]
 pub struct Http {
     base: String,
@@ -34,71 +33,59 @@ pub struct Sent {
     patience: Duration,
 }
 
-/// No answer came: the connection was refused or broke. The request may or may not have had an effect.
+/// A request without a response. It may or may not have taken effect.
 #[derive(Debug, thiserror::Error)]
 #[error("no answer from {url}: {reason}")]
 pub struct Lost {
-    /// Where it went.
     pub url: String,
-    /// What happened.
     pub reason: String,
-    /// Whether there was a connection. Without one nothing was sent.
+    /// If `false`, nothing was sent.
     pub connected: bool,
 }
 
-/// A complete answer.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// Status code.
     pub status: u16,
-    /// Headers.
     pub headers: HeaderMap,
-    /// Body.
     pub body: Bytes,
 }
 
 impl Http {
-    /// A client of the door at `base`, for example `http://127.0.0.1:8080`.
+    /// `base` is a URL such as `http://127.0.0.1:8080`.
     #[must_use]
     pub fn new(base: String) -> Self {
         Self { base, client: Client::builder(TokioExecutor::new()).build_http() }
     }
 
-    /// As [`Http::new`], with one connection on which requests wait beside each other (HTTP/2).
+    /// Like [`Http::new`], but uses one HTTP/2 connection.
     #[must_use]
     pub fn multiplexed(base: String) -> Self {
         Self { base, client: Client::builder(TokioExecutor::new()).http2_only(true).build_http() }
     }
 
-    /// The door.
     #[must_use]
     pub fn base(&self) -> &str {
         &self.base
     }
 
-    /// A GET request.
     #[must_use]
     pub fn get(&self, path: &str) -> Sent {
         self.request(Method::GET, path)
     }
 
-    /// A POST request with an empty body and no content type.
+    /// Builds a POST request without a body or content type.
     #[must_use]
     pub fn post(&self, path: &str) -> Sent {
         self.request(Method::POST, path)
     }
 
-    /// A POST request with a JSON body.
-    ///
-    /// # Panics
-    /// When `argument` does not encode.
+    /// Builds a POST request with a JSON body.
     #[must_use]
     pub fn json(&self, path: &str, argument: impl Serialize) -> Sent {
         let body = serde_json::to_vec(&argument).unwrap();
         self.post(path).header("content-type", "application/json").body(body)
     }
 
-    /// Any request.
     #[must_use]
     pub fn request(&self, method: Method, path: &str) -> Sent {
         let (http, path) = (self.clone(), path.to_owned());
@@ -107,7 +94,6 @@ impl Http {
 }
 
 impl Sent {
-    /// Adds a header.
     #[must_use]
     pub fn header(mut self, name: &str, value: impl Into<String>) -> Self {
         self.headers.push((name.to_owned(), value.into()));
@@ -120,27 +106,20 @@ impl Sent {
         self.header("idempotency-key", key)
     }
 
-    /// Sets the body.
     #[must_use]
     pub fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = body.into();
         self
     }
 
-    /// Takes it for lost when there is no answer by then.
+    /// Sets the timeout.
     #[must_use]
     pub fn within(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
 
-    /// Sends it and waits for the answer.
-    ///
-    /// # Errors
-    /// [`Lost`].
-    ///
-    /// # Panics
-    /// When it is no valid request.
+    /// Sends the request and waits for the response.
     pub async fn answer(self) -> Result<Answer, Lost> {
         let url = format!("{}{}", self.http.base, self.path);
         let mut request = Request::builder().method(self.method).uri(&url);
@@ -160,18 +139,12 @@ impl Sent {
         answer.unwrap_or_else(|_| Err(Lost { url: url.clone(), reason: "timeout".to_owned(), connected: true }))
     }
 
-    /// As [`Sent::answer`], for tests that expect one.
-    ///
-    /// # Panics
-    /// When none comes.
+    /// Like [`Sent::answer`], but panics if no response arrives.
     pub async fn expect(self) -> Answer {
         self.answer().await.unwrap_or_else(|lost| panic!("{lost}"))
     }
 
-    /// Expects status 200 and this type.
-    ///
-    /// # Panics
-    /// When the answer is another.
+    /// Asserts status 200 and decodes the body.
     pub async fn ok<T: DeserializeOwned>(self) -> T {
         let path = self.path.clone();
         let answer = self.expect().await;
@@ -181,48 +154,37 @@ impl Sent {
 }
 
 impl Answer {
-    /// The body as text.
     #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body from JSON; an empty one is `null`.
-    ///
-    /// # Panics
-    /// When it is not the JSON of a `T`.
+    /// Decodes the body. An empty body counts as `null`.
     #[must_use]
     pub fn json<T: DeserializeOwned>(&self) -> T {
         let body: &[u8] = if self.body.is_empty() { b"null" } else { &self.body };
         serde_json::from_slice(body).unwrap_or_else(|error| panic!("{error}: {}", self.text()))
     }
 
-    /// A field of the body.
-    ///
-    /// # Panics
-    /// When the body is not JSON.
     #[must_use]
     pub fn field(&self, name: &str) -> Value {
         self.json::<Value>()[name].clone()
     }
 
-    /// A header's value, or an empty text.
+    /// Returns an empty string for a missing header.
     #[must_use]
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
-    /// The invocation that a send was accepted as.
-    ///
-    /// # Panics
-    /// When it was not accepted.
+    /// Asserts that a send was accepted and returns its invocation id.
     pub fn invocation(&self) -> String {
         assert_eq!(self.status, 202, "{}", self.text());
         self.field("invocationId").as_str().unwrap().to_owned()
     }
 }
 
-/// An error with its causes.
+/// Formats an error with its sources.
 fn detail(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")

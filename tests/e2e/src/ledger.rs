@@ -1,30 +1,24 @@
-//! The ledger: a file outside of the node that grows by a line each time that user code really runs. What it says is
-//! synced, so it survives whatever happens to the process that wrote it.
+//! The ledger is a file outside the node that gets one line per execution of user code. It survives crashes of the
+//! writer.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Environment variable that tells a program where its ledger is.
+/// The environment variable with the ledger's path.
 pub const LEDGER: &str = "E2E_LEDGER";
 
-/// Writes a line, in the program. Returns when it is on the disk.
-///
-/// # Errors
-/// When the file cannot be written, or [`LEDGER`] is not set.
+/// Appends a line and syncs it. Fails if [`LEDGER`] is unset.
 pub fn write(line: &str) -> io::Result<()> {
     append(line)?.sync_data()
 }
 
-/// As [`write`], without waiting for the disk: the line outlives the process, not the machine.
-///
-/// # Errors
-/// As [`write`].
+/// Appends a line without syncing. The line survives a process crash but not a power loss.
 pub fn note(line: &str) -> io::Result<()> {
     append(line).map(drop)
 }
 
-/// One system call, so that lines of several processes do not mix.
+/// Uses one system call so that lines from several processes do not interleave.
 fn append(line: &str) -> io::Result<File> {
     let path = std::env::var_os(LEDGER).ok_or_else(|| io::Error::other("E2E_LEDGER is not set"))?;
     let mut file = OpenOptions::new().create(true).append(true).open(PathBuf::from(path))?;
@@ -32,7 +26,7 @@ fn append(line: &str) -> io::Result<File> {
     Ok(file)
 }
 
-/// The complete lines that begin with `prefix` and a blank, without it.
+/// Returns the complete lines that start with `prefix` and a space, with both removed.
 #[must_use]
 pub fn read(path: &Path, prefix: &str) -> Vec<String> {
     let text = fs::read_to_string(path).unwrap_or_default();

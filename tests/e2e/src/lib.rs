@@ -1,8 +1,10 @@
-//! The harness: programs as processes, requests over HTTP, and what can be seen of both from outside.
+//! The end-to-end test harness.
 //!
-//! A test starts one of the programs in `src/bin` on a folder and on ports of its own ([`Program`], [`Process`]), asks it
-//! as any client would ([`http`]), does to it what operating systems and operators do, and compares what it says
-//! afterwards with what it had acknowledged, and with a [`ledger`] that handlers write outside of the node.
+//! A test starts a program from `src/bin` with its own folder and ports ([`Program`], [`Process`]), sends requests
+//! ([`http`]) and injects faults. It then compares the node's state with the acknowledgements and with the [`ledger`]
+//! that handlers write.
+//!
+//! Helpers fail the test by panicking when an operation fails or a wait times out.
 #![allow(clippy::unwrap_used, reason = "everything here is a test's helper, and a test may panic")]
 
 pub mod browser;
@@ -36,22 +38,19 @@ pub use cluster::Cluster;
 pub use http::{Answer, Http, Lost, Sent};
 pub use program::{Ended, Process, Program};
 
-/// Prints a line also when the test passes: measurements, and that something was skipped.
+/// Prints a line even if the test passes, for measurements and skip notices.
 pub fn report(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// What an environment variable says, when it is there.
-///
-/// # Panics
-/// When it is there and says something else than a `T`.
+/// Parses an environment variable if it is set. Panics on an invalid value.
 #[must_use]
 pub fn told<T: FromStr>(name: &str) -> Option<T> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} cannot be `{text}`")))
 }
 
-/// Whether what a test needs may not be missing: in CI nothing is skipped.
+/// In CI, a missing tool fails a test instead of skipping it.
 #[must_use]
 pub fn in_ci() -> bool {
     std::env::var("CI").is_ok_and(|ci| ci == "true")

@@ -1,61 +1,53 @@
-//! Whether what clients saw of one object could have been seen of one that does one thing at a time.
+//! Linearizability checkers for a single object.
 //!
-//! [`search`] asks nothing of the product: it looks for an order of all operations, each somewhere between its call and its
-//! return, in which every result is right (Wing and Gong's search with Lowe's memory of what was tried). It is exponential
-//! in what is concurrent, so objects are retired after [`OPERATIONS_MAX`] operations. An operation whose outcome is unknown
-//! never returns: it may take effect at any time after its call, which includes after everything else, that is never.
+//! [`search`] uses Wing and Gong's algorithm with Lowe's memoization. Its cost is exponential in the concurrency, so
+//! objects are retired after [`OPERATIONS_MAX`] operations. An operation with an unknown outcome never returns: it may
+//! take effect at any time after its call, or never.
 //!
-//! [`versions`] takes the number that the object itself gives to each of its states, and only sorts. It says more
-//! precisely what is wrong, but believes the object; so both are asked.
+//! [`versions`] sorts operations by the version that the object reports. Its diagnostics are more precise, but it
+//! trusts the object, so tests run both.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
 use crate::history::Micros;
 
-/// So many operations of one object can be searched.
+/// Maximum operations per object that the search supports.
 pub const OPERATIONS_MAX: usize = 256;
-/// So many operations may be under way at once, without those that never return.
+/// Maximum concurrent operations, excluding those that never return.
 pub const CONCURRENT_MAX: usize = 16;
-/// A search that has seen so many states gives up.
+/// The search gives up after this many states.
 const STATES_MAX: usize = 2_000_000;
 
-/// An operation on a register that begins as zero.
+/// An operation on a register that starts at zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Sets it.
     Write(u64),
-    /// Adds one; the new value, when it was told.
+    /// Holds the new value, if the client received it.
     Increment(Option<u64>),
-    /// Reads this.
     Read(u64),
 }
 
-/// An operation with its times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Whose it is, for messages.
+    /// The operation number, for diagnostics.
     pub number: u64,
-    /// When it was called.
     pub called: Micros,
-    /// When it returned; `None`: never, or nobody knows.
+    /// `None` if the outcome is unknown.
     pub returned: Option<Micros>,
-    /// What it did.
     pub step: Step,
 }
 
-/// What the search found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// Such an order exists.
     Linear,
-    /// There is none. The operations that the longest attempt could not place.
+    /// No valid order exists. Holds the calls that the longest attempt could not place.
     Broken(Vec<Call>),
-    /// Too much to search.
+    /// The search exceeded its limit.
     GaveUp,
 }
 
-/// Which operations have been placed.
+/// A bit set of placed operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Placed([u64; OPERATIONS_MAX / 64]);
 
@@ -75,9 +67,9 @@ impl Placed {
     }
 }
 
-/// Calls and returns in the order of time, as a list from which a call and its return can be taken and put back.
+/// A time-ordered linked list of calls and returns that supports removal and reinsertion.
 struct Timeline {
-    /// Which call, and whether it is its return.
+    /// The call's index, and whether the event is its return.
     events: Vec<(usize, bool)>,
     next: Vec<usize>,
     previous: Vec<usize>,
@@ -85,7 +77,7 @@ struct Timeline {
     returns: Vec<usize>,
 }
 
-/// Before the first event, and behind the last.
+/// The sentinel at both ends of the list.
 const ENDS: usize = 0;
 
 impl Timeline {
@@ -95,7 +87,7 @@ impl Timeline {
             moments.push((call.called, false, index));
             moments.push((call.returned.unwrap_or(Micros::MAX), true, index));
         }
-        // What returns when another is called is concurrent with it.
+        // A return and a call at the same instant count as concurrent.
         moments.sort_unstable();
         let mut events = vec![(usize::MAX, false)];
         let mut returns = vec![0; calls.len()];
@@ -128,7 +120,7 @@ impl Timeline {
     }
 }
 
-/// The value after a step, if the step's result is right.
+/// Returns the value after `step`, or `None` if the step's result is impossible.
 fn after(value: u64, step: Step) -> Option<u64> {
     match step {
         Step::Write(written) => Some(written),
@@ -137,10 +129,7 @@ fn after(value: u64, step: Step) -> Option<u64> {
     }
 }
 
-/// Looks for an order in which every result is right.
-///
-/// # Panics
-/// When there are more than [`OPERATIONS_MAX`] calls: the workload has to retire objects earlier.
+/// Searches for a linearization. Panics with more than [`OPERATIONS_MAX`] calls.
 #[must_use]
 pub fn search(calls: &[Call]) -> Found {
     assert!(calls.len() <= OPERATIONS_MAX, "{} operations on one object are too many to search", calls.len());
@@ -153,7 +142,7 @@ pub fn search(calls: &[Call]) -> Found {
     while timeline.next[ENDS] != ENDS {
         let (call, is_return) = timeline.events[event];
         if is_return {
-            // It has to have happened by now, and it has not: what was placed last was placed wrongly.
+            // An unplaced call has returned, so backtrack.
             let Some((last, before)) = way.pop() else {
                 let left = calls.iter().enumerate().filter(|(index, _)| !furthest.has(*index));
                 return Found::Broken(left.map(|(_, call)| *call).collect());
@@ -184,7 +173,7 @@ pub fn search(calls: &[Call]) -> Found {
     Found::Linear
 }
 
-/// The most operations that were under way at once, without those that never return.
+/// Returns the peak concurrency, excluding operations that never return.
 #[must_use]
 pub fn concurrency(calls: &[Call]) -> usize {
     let mut moments = Vec::new();
@@ -206,44 +195,35 @@ pub fn concurrency(calls: &[Call]) -> usize {
     most
 }
 
-/// An operation that returned, with the version of the object that it told.
+/// A completed operation with the object's version and value after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versioned {
-    /// Whose it is, for messages.
+    /// The operation number, for diagnostics.
     pub number: u64,
-    /// When it was called.
     pub called: Micros,
-    /// When it returned.
     pub returned: Micros,
-    /// Version of the object after it: how many changes there have been.
+    /// The number of changes so far.
     pub version: u64,
-    /// Value of the object after it.
     pub value: u64,
-    /// What it did.
     pub kind: Kind,
 }
 
-/// What an operation does to the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Sets it.
     Write,
-    /// Adds one.
     Increment,
-    /// Nothing.
     Read,
 }
 
-/// Something that cannot have happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Two changes made the same version.
+    /// Two changes produced the same version.
     Twice(Versioned, Versioned),
-    /// Two operations tell different values of the same version.
+    /// Two operations report different values for one version.
     Differ(Versioned, Versioned),
-    /// The second was called after the first had returned, and saw an older object; or changed it into one not newer.
+    /// The second operation started after the first returned, but read an older version or did not advance it.
     Backwards(Versioned, Versioned),
-    /// An increment does not make the value before it one more.
+    /// An increment did not add exactly one.
     Skips(Versioned, Versioned),
 }
 
@@ -259,7 +239,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Compares the versions that an object told with each other and with time.
+/// Checks reported versions against each other and against real-time order.
 #[must_use]
 pub fn versions(operations: &[Versioned]) -> Vec<Fault> {
     let mut faults = Vec::new();
@@ -327,7 +307,7 @@ mod tests {
     use Step::{Increment, Read, Write};
 
     #[test]
-    fn one_after_another() {
+    fn sequential_history_is_linearizable() {
         let good =
             [(0, Some(1), Write(7)), (2, Some(3), Read(7)), (4, Some(5), Increment(Some(8))), (6, Some(7), Read(8))];
         assert_eq!(search(&calls(&good)), Found::Linear);
@@ -335,9 +315,9 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_read_is_found() {
+    fn stale_read_is_found() {
         assert!(broken(&[(0, Some(1), Write(1)), (2, Some(3), Write(2)), (4, Some(5), Read(1))]));
-        // While the second write is under way both may be read, but not the new one before the old one.
+        // During the second write either value may be read, but not the new one before the old one.
         assert!(!broken(&[
             (0, Some(1), Write(1)),
             (2, Some(9), Write(2)),
@@ -353,12 +333,12 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_write_is_found() {
+    fn lost_write_is_found() {
         assert!(broken(&[(0, Some(1), Write(1)), (2, Some(3), Read(0))]));
     }
 
     #[test]
-    fn a_lost_and_a_doubled_increment_are_found() {
+    fn lost_and_doubled_increment_are_found() {
         assert!(broken(&[(0, Some(1), Increment(Some(1))), (2, Some(3), Increment(Some(1)))]));
         assert!(broken(&[(0, Some(1), Increment(Some(1))), (2, Some(3), Increment(Some(3)))]));
         assert!(broken(&[(0, Some(5), Increment(Some(1))), (0, Some(5), Increment(Some(1)))]));
@@ -366,13 +346,13 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_operation_may_happen_at_any_time_or_never() {
+    fn unknown_operation_may_happen_at_any_time_or_never() {
         for read in [0, 5] {
             assert!(!broken(&[(0, None, Write(5)), (10, Some(11), Read(read))]), "{read}");
         }
-        // Late, between two reads.
+        // The write takes effect between two reads.
         assert!(!broken(&[(0, None, Write(5)), (10, Some(11), Read(0)), (12, Some(13), Read(5))]));
-        // But once only, and not before it was called.
+        // It takes effect at most once, and not before its call.
         assert!(broken(&[
             (0, None, Write(5)),
             (10, Some(11), Read(5)),
@@ -385,23 +365,24 @@ mod tests {
     }
 
     #[test]
-    fn what_touches_is_concurrent() {
+    fn touching_intervals_are_concurrent() {
         assert!(!broken(&[(0, Some(5), Read(1)), (5, Some(6), Write(1))]));
     }
 
     #[test]
-    fn the_calls_that_do_not_fit_are_told() {
+    fn failed_search_reports_unplaced_calls() {
         let history = calls(&[(0, Some(1), Write(1)), (2, Some(3), Read(2)), (4, Some(5), Write(3))]);
         assert_eq!(search(&history), Found::Broken(history[1..].to_vec()));
     }
 
-    /// A register that really does one thing at a time, and clients that wait for it.
+    /// Generates the history of a sequential register with concurrent clients.
     fn random_history(random: &mut Random, count: u64, clients: u64, lose: bool) -> (Vec<Call>, Vec<Versioned>) {
         let (mut calls, mut told) = (Vec::new(), Vec::new());
         let (mut value, mut version, mut now) = (0, 0, 0);
         let mut free_at = vec![0; usize::try_from(clients).unwrap()];
         for number in 1..=count {
-            // The effect is at `now`; the call before and the return behind it, as far as the client is free.
+            // The effect happens at `now`. The call and return surround it without overlapping the client's other
+            // calls.
             let client = usize::try_from(random.below(clients)).unwrap();
             now = now.max(free_at[client]) + 1 + random.below(20);
             let called = free_at[client] + random.below(now - free_at[client]);
@@ -430,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_honest_register_tells_passes_both() {
+    fn correct_register_passes_both_checkers() {
         for seed in 0..200 {
             let (calls, told) = random_history(&mut Random::from_seed(seed), 200, 12, seed % 2 == 0);
             assert!(concurrency(&calls) <= 12);
@@ -440,10 +421,10 @@ mod tests {
     }
 
     #[test]
-    fn what_a_forgetful_register_tells_passes_neither() {
+    fn register_losing_writes_fails_both_checkers() {
         let (mut by_search, mut by_versions) = (0, 0);
         for seed in 0..100 {
-            // From some time on the last writes are forgotten: what a node without its newest log entries would tell.
+            // Simulate a node that lost its newest log entries.
             let (mut calls, mut told) = random_history(&mut Random::from_seed(seed), 150, 6, false);
             let cut = told.iter().position(|op| op.version > 30 && op.kind == Kind::Increment).unwrap();
             let old = told[cut].value - 2;
@@ -460,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_that_cannot_be() {
+    fn inconsistent_versions_are_reported() {
         let first = told(0, 1, 7, Kind::Write);
         let cases = [
             (told(2, 1, 7, Kind::Read), None),

@@ -1,11 +1,10 @@
-//! Clients that keep a cluster busy and write down what they were told.
+//! Clients that load a cluster and record a history.
 //!
-//! A client asks one node until that fails it, then the next one, with the same idempotency key: what any client of a
-//! cluster does that has a list of addresses and no idea which of them are well. Objects are retired after some
-//! operations, so that their histories can be searched; new ones take their place.
+//! A client uses one node until it fails, then tries the next with the same idempotency key. Objects are replaced after
+//! a number of operations to keep their histories searchable.
 //!
-//! A client believes what it is told: what was not accepted is asked for anew, under another key. If it was accepted all the
-//! same, it has its effect twice, and the checkers see it.
+//! A request reported as not accepted is retried with a new key. If that report was wrong, the checkers find a
+//! duplicate effect.
 
 mod edges;
 mod waits;
@@ -24,37 +23,34 @@ use crate::wait;
 pub use edges::MAILBOX_MAX;
 use waits::Waits;
 
-/// So many accounts the bank has.
 pub const ACCOUNTS: u64 = 8;
-/// What is in each of them at first.
+/// Opening balance of each account.
 pub const OPENING: i64 = 10_000;
-/// So many objects of a kind are in use at once.
+/// Objects of each kind in use at once.
 const SLOTS: u64 = 4;
-/// A register is retired after so many operations, a ledger or journal after [`ENTRIES`].
+/// Operations after which a register is retired.
 const STEPS: u64 = 160;
-/// A ledger's state grows by each entry.
+/// Operations after which a ledger or journal is retired. Each entry grows its state.
 const ENTRIES: u64 = 80;
-/// Between two attempts.
+/// Delay between attempts.
 const BREATH: Duration = Duration::from_millis(10);
 
-/// How much load, and how patient its clients are.
+/// Client counts and timeouts of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Mix {
-    /// Clients of registers.
     pub registers: usize,
     /// Clients of ledgers: appends, sends and flows.
     pub ledgers: usize,
-    /// Clients of the bank.
     pub bankers: usize,
     /// Clients that wait for one result each, from the start of the load to its end.
     pub waits: usize,
     /// Adds two clients that reuse idempotency keys and one that sends an object twice [`MAILBOX_MAX`] messages.
     pub edges: bool,
-    /// The longest rest between two operations of a client.
+    /// Maximum pause between a client's operations.
     pub rest: Duration,
-    /// A node that does not answer by then is given up for the next one.
+    /// Timeout before the client tries the next node.
     pub attempt: Duration,
-    /// An operation without a definite answer by then is given up.
+    /// Timeout before the client abandons an operation.
     pub patience: Duration,
 }
 
@@ -73,16 +69,15 @@ impl Default for Mix {
     }
 }
 
-/// A load that is running.
 pub struct Load {
     office: Arc<Office>,
     clients: Vec<JoinHandle<()>>,
     waits: Waits,
 }
 
-/// What the clients share.
+/// State shared by all clients.
 struct Office {
-    /// Makes this load's objects others than those of an earlier load on the same cluster.
+    /// Keeps object keys distinct from those of earlier loads.
     name: u64,
     nodes: RwLock<Vec<Http>>,
     mix: Mix,
@@ -94,7 +89,6 @@ struct Office {
     full_mailboxes: AtomicU64,
 }
 
-/// The kinds of objects with slots.
 #[derive(Clone, Copy)]
 enum Kind {
     Register,
@@ -103,10 +97,7 @@ enum Kind {
 }
 
 impl Load {
-    /// Opens the bank and starts the clients. `nodes` are the doors they know. Those that wait do so when this returns.
-    ///
-    /// # Panics
-    /// When no node opens an account or begins a wait in time.
+    /// Opens the accounts and starts the clients. Returns once all long waits have begun.
     pub async fn start(nodes: Vec<Http>, mix: Mix, random: &mut Random) -> Self {
         let (name, recorder) = (Recorder::number(), Recorder::default());
         let (closing, used) = (AtomicBool::new(false), Default::default());
@@ -139,33 +130,25 @@ impl Load {
         Self { office, clients, waits }
     }
 
-    /// From now on the clients know these doors.
-    ///
-    /// # Panics
-    /// When there are none.
+    /// Replaces the clients' node list, which must not be empty.
     pub fn know(&self, nodes: Vec<Http>) {
         assert!(!nodes.is_empty(), "clients need somebody to ask");
         *self.office.nodes.write().unwrap() = nodes;
     }
 
-    /// The record.
     #[must_use]
     pub fn recorder(&self) -> &Recorder {
         &self.office.recorder
     }
 
-    /// Accounts of its bank.
     #[must_use]
     pub fn accounts(&self) -> Vec<String> {
         (0..ACCOUNTS).map(|account| self.office.account(account)).collect()
     }
 
-    /// Lets every client finish what it has begun; everything there was.
+    /// Lets clients finish their operations and returns the history.
     ///
-    /// Transfers whose outcome is unknown are asked for once more: by now there is an answer, and the money has to add up.
-    ///
-    /// # Panics
-    /// When a client panicked, or a transfer still has no answer.
+    /// Transfers with an unknown outcome are retried so that balances can be checked. Panics if one remains unknown.
     pub async fn stop(self) -> History {
         self.office.closing.store(true, Ordering::Relaxed);
         for client in self.clients {
@@ -195,7 +178,7 @@ impl Load {
 }
 
 impl Office {
-    /// The door with this number; numbers go round.
+    /// `number` wraps around.
     fn node(&self, number: usize) -> Http {
         let nodes = self.nodes.read().unwrap();
         nodes[number % nodes.len()].clone()
@@ -205,7 +188,6 @@ impl Office {
         format!("a{}-{number}", self.name)
     }
 
-    /// An object in use.
     fn object(&self, kind: Kind, random: &mut Random) -> String {
         let (letter, most) = match kind {
             Kind::Register => ('r', STEPS),
@@ -219,7 +201,7 @@ impl Office {
 }
 
 impl Operation {
-    /// The request of an attempt; a change can be asked for again under its key.
+    /// Builds the request for one attempt. Writes carry the idempotency key.
     fn sent(&self, http: &Http) -> Sent {
         let request = self.request(http);
         match self.action {
@@ -253,14 +235,13 @@ impl Operation {
         }
     }
 
-    /// An operation that begins now.
     fn new(recorder: &Recorder, client: usize, key: String, action: Action) -> Self {
         let (number, invoked) = (Recorder::number(), recorder.now());
         let (idempotency_key, outcome) = (format!("o-{number}"), Outcome::Unknown(String::new()));
         Self { number, idempotency_key, client, key, action, invoked, ended: invoked, outcome, attempts: 0 }
     }
 
-    /// No attempt was accepted: the next one is a request of its own.
+    /// Switches to a new idempotency key after no attempt was accepted.
     fn begin_anew(&mut self) {
         self.idempotency_key = format!("o-{}-{}", self.number, self.attempts);
     }
@@ -268,7 +249,6 @@ impl Operation {
 
 struct Client {
     number: usize,
-    /// The node it asks now.
     node: usize,
     office: Arc<Office>,
 }
@@ -289,7 +269,7 @@ impl Client {
         let mix = office.mix;
         if self.number < mix.registers {
             let action = match random.below(3) {
-                // Far apart, so that no count of increments makes one of another.
+                // Space the values out so that increments cannot turn one into another.
                 0 => Action::Write(Recorder::number() << 16),
                 1 => Action::Increment,
                 _ => Action::Read,
@@ -306,7 +286,7 @@ impl Client {
             let to = office.account((from + 1 + random.below(ACCOUNTS - 1)) % ACCOUNTS);
             let action = match random.below(8) {
                 0 | 1 => Action::Balance,
-                // More than there can be.
+                // Exceeds every possible balance.
                 2 => Action::Transfer { to, amount: 1_000_000 },
                 _ => Action::Transfer { to, amount: 1 + random.below(200).cast_signed() },
             };
@@ -314,7 +294,7 @@ impl Client {
         }
     }
 
-    /// Asks until the answer is definite, or patience ends.
+    /// Retries until the outcome is definite or the operation times out.
     async fn perform(&mut self, key: String, action: Action) {
         let (recorder, mix) = (&self.office.recorder, self.office.mix);
         let mut operation = Operation::new(recorder, self.number, key, action);

@@ -1,4 +1,4 @@
-//! Waiting for what can be seen from outside: the state of invocations, and the ledger.
+//! Observes invocations, the ledger and metrics.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,7 @@ use crate::http::Http;
 use crate::program::{Process, Program};
 use crate::{ledger, wait};
 
-/// Waits until the invocation is in this state; what is known of it then.
-///
-/// # Panics
-/// When that takes too long, or there is no such invocation.
+/// Waits until the invocation has `status` and returns its description.
 pub async fn becomes(process: &Process, id: &str, status: &str) -> Value {
     wait::until(&format!("{id} is {status}"), || async {
         let invocation: Value = process.admin.get(&format!("/invocations/{id}")).ok().await;
@@ -20,10 +17,7 @@ pub async fn becomes(process: &Process, id: &str, status: &str) -> Value {
     .await
 }
 
-/// Waits until the ledger has so many lines that begin with `prefix`; the lines without it.
-///
-/// # Panics
-/// When that takes too long.
+/// Waits for `count` ledger lines with `prefix` and returns them without it.
 pub async fn lines(program: &Program, prefix: &str, count: usize) -> Vec<String> {
     wait::until(&format!("there are {count} lines about {prefix}"), || async {
         let lines = ledger::read(&program.ledger(), prefix);
@@ -32,10 +26,7 @@ pub async fn lines(program: &Program, prefix: &str, count: usize) -> Vec<String>
     .await
 }
 
-/// What one node has counted of a metric, by labels; series that are zero are left out.
-///
-/// # Panics
-/// When the node does not tell it.
+/// Returns the nonzero series of a metric by labels.
 pub async fn counted(admin: &Http, name: &str) -> BTreeMap<String, f64> {
     let page = admin.get("/metrics").expect().await.text();
     let series = page.lines().filter_map(|line| {

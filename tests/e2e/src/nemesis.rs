@@ -1,16 +1,16 @@
-//! What befalls a cluster: faults that strike, last, and end.
+//! Injects temporary faults into a cluster.
 
 use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::random::Random;
 
-/// How much longer each sync takes on a slow disk.
+/// Extra time per sync on a slow disk.
 const SLOW: Duration = Duration::from_millis(500);
-/// How far a clock is ahead that is wrong.
+/// Offset of a wrong clock.
 const AHEAD: Duration = Duration::from_secs(3_600);
 
-/// A fault. Where it strikes one node, it is the leader of some partition, except for [`Fault::KillAny`].
+/// Single-node faults target a partition leader, except for [`Fault::KillAny`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// `kill -9` of a leader's node, and a restart.
@@ -19,37 +19,34 @@ pub enum Fault {
     KillAny,
     /// SIGSTOP and SIGCONT.
     Pause,
-    /// Nothing passes between the node and the others. Clients reach it.
+    /// Drops all peer traffic of the node. Clients still reach it.
     Isolate,
-    /// The node hears no other.
+    /// Drops inbound peer traffic.
     Deafen,
-    /// No other node hears it.
+    /// Drops outbound peer traffic.
     Mute,
-    /// Each sync of its disk takes half a second longer.
     SlowDisk,
-    /// `kill -9` of a leader's node, and a restart with a clock that is an hour ahead. It is corrected while the node runs.
+    /// Kills a leader and restarts it with its clock an hour ahead, then corrects the clock while it runs.
     ClockAhead,
-    /// The bucket for snapshots answers nobody, while snapshots are asked for.
+    /// Makes the bucket unavailable while snapshots are due.
     BucketDown,
     /// SIGTERM and a restart of every node, one after another.
     RollingRestart,
-    /// A leader's node is to be emptied; when it leads nothing any more it is to be used again.
+    /// Drains a node until it leads nothing, then reactivates it.
     Drain,
-    /// One more node joins. This is no fault, but a time in which much is moved.
+    /// Adds a node, which causes replicas to move.
     Join,
 }
 
-/// What happened.
+/// The result of one fault injection.
 #[derive(Clone, Copy, Debug)]
 pub struct Blow {
-    /// The node that was struck, if it was one.
     pub victim: Option<usize>,
-    /// From the end of the fault until everything had its replicas and leaders again.
+    /// Time from the end of the fault until the cluster was healthy.
     pub recovery: Duration,
 }
 
 impl Fault {
-    /// All of them.
     pub const ALL: [Self; 12] = [
         Self::KillLeader,
         Self::KillAny,
@@ -65,7 +62,6 @@ impl Fault {
         Self::Join,
     ];
 
-    /// Its name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -84,7 +80,6 @@ impl Fault {
         }
     }
 
-    /// How long it lasts, where that is a choice.
     #[must_use]
     pub fn duration(self) -> Duration {
         match self {
@@ -97,7 +92,6 @@ impl Fault {
         }
     }
 
-    /// Whether it can strike this cluster.
     #[must_use]
     pub fn is_possible(self, cluster: &Cluster) -> bool {
         match self {
@@ -109,10 +103,7 @@ impl Fault {
         }
     }
 
-    /// Strikes, lasts, ends, and waits until the cluster is as healthy as before.
-    ///
-    /// # Panics
-    /// When the fault is not possible, or the cluster does not recover.
+    /// Injects the fault, ends it and waits until the cluster is healthy.
     pub async fn strike(self, cluster: &mut Cluster, random: &mut Random) -> Blow {
         let victim = match self {
             Self::RollingRestart | Self::BucketDown | Self::Join => None,
@@ -179,10 +170,7 @@ impl Fault {
         }
     }
 
-    /// Makes the cluster as it was, when the fault has left it otherwise.
-    ///
-    /// # Panics
-    /// When that does not work.
+    /// Reverts any lasting change to the cluster.
     pub async fn undo(self, cluster: &mut Cluster) {
         if self == Self::Join {
             let newest = cluster.running().into_iter().max().expect("there are nodes");

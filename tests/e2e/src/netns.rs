@@ -1,8 +1,8 @@
-//! A network of its own: a namespace for each node, a bridge between them, and rules that drop what is to be lost.
+//! An isolated network with one namespace per node, a bridge and packet filters.
 //!
-//! A test that needs one runs itself again inside new namespaces ([`enter`]): of the network, of mounts, so that the names
-//! of the nodes' namespaces are its own, and of processes, so that nothing outlives it however it ends. There it makes a
-//! [`Network`]. Clients are in the namespace of the bridge and reach every node, whatever is cut between them.
+//! [`enter`] reruns a test in new network, mount and PID namespaces. The mount namespace keeps namespace names private,
+//! and the PID namespace ensures that no process outlives the test. The test then creates a [`Network`]. Clients share
+//! the bridge's namespace and always reach every node.
 
 use std::env;
 use std::fs;
@@ -10,26 +10,24 @@ use std::process::Command;
 
 use crate::{in_ci, report};
 
-/// Set inside of [`enter`], to a file that the test removes there: so a name that is no test's is noticed.
+/// Names a file that the inner test deletes. This detects a test name that matches nothing.
 const INSIDE: &str = "E2E_INSIDE_NAMESPACE";
-/// What a suite with namespaces needs; `ops/ci/install.sh` installs it.
+/// Installed by `ops/ci/install.sh`.
 const TOOLS: [&str; 4] = ["ip", "iptables", "unshare", "mount"];
 
-/// Where a test is after [`enter`].
+/// The result of [`enter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Inside: go on, and make a [`Network`].
+    /// This is the inner run, which may create a [`Network`].
     Inside,
-    /// Outside, and it has run inside: there is nothing more to do.
+    /// The inner run has passed.
     Done,
-    /// Outside, and it cannot run inside; why was printed.
+    /// Namespaces are unavailable. The reason was printed.
     Impossible,
 }
 
-/// Runs the test of this name (`module::function`), which calls this, again inside new namespaces.
-///
-/// # Panics
-/// When it fails there, or tools are missing in CI.
+/// Reruns the calling test, named `module::function`, in new namespaces. Panics if it fails, or if tools are missing in
+/// CI.
 #[must_use]
 pub fn enter(test: &str) -> Place {
     if let Some(sign) = env::var_os(INSIDE) {
@@ -62,21 +60,17 @@ pub fn enter(test: &str) -> Place {
     Place::Done
 }
 
-/// Whether a command can be run and succeeds.
 fn runs(words: &[&str]) -> bool {
     Command::new(words[0]).args(&words[1..]).output().is_ok_and(|output| output.status.success())
 }
 
-/// A network with a number of nodes. Dropping it removes it.
+/// A virtual network that is removed on drop.
 pub struct Network {
     nodes: usize,
 }
 
 impl Network {
-    /// Makes it. Only inside of [`enter`]: nothing of it is unique.
-    ///
-    /// # Panics
-    /// When that does not work.
+    /// Call this only inside [`enter`], because the names and addresses are fixed.
     #[must_use]
     pub fn new(nodes: usize) -> Self {
         assert!(env::var_os(INSIDE).is_some(), "this would be a network of the whole machine");
@@ -103,56 +97,40 @@ impl Network {
         format!("node-{node}")
     }
 
-    /// Where a node is.
     #[must_use]
     pub fn address(node: usize) -> String {
         format!("10.77.0.{}", node + 1)
     }
 
-    /// The command that runs another one as this node.
+    /// Returns the command prefix that runs a program in the node's namespace.
     #[must_use]
     pub fn wrapper(node: usize) -> Vec<String> {
         ["ip", "netns", "exec", &Self::name(node)].map(str::to_owned).into()
     }
 
-    /// Nothing that `from` sends reaches `to` any more.
-    ///
-    /// # Panics
-    /// When the rule cannot be made.
+    /// Drops traffic in one direction.
     pub fn cut(&self, from: usize, to: usize) {
         assert!(from < self.nodes && to < self.nodes, "there are {} nodes", self.nodes);
         run(&format!("ip netns exec {} iptables -w -A INPUT -s {} -j DROP", Self::name(to), Self::address(from)));
     }
 
-    /// Nothing passes between this node and the others. Clients reach it.
-    ///
-    /// # Panics
-    /// As [`Network::cut`].
+    /// Drops all peer traffic of the node. Clients still reach it.
     pub fn isolate(&self, node: usize) {
         self.deafen(node);
         self.mute(node);
     }
 
-    /// It hears no other node; they hear it.
-    ///
-    /// # Panics
-    /// As [`Network::cut`].
+    /// Drops the node's inbound peer traffic.
     pub fn deafen(&self, node: usize) {
         (0..self.nodes).filter(|other| *other != node).for_each(|other| self.cut(other, node));
     }
 
-    /// No other node hears it; it hears them.
-    ///
-    /// # Panics
-    /// As [`Network::cut`].
+    /// Drops the node's outbound peer traffic.
     pub fn mute(&self, node: usize) {
         (0..self.nodes).filter(|other| *other != node).for_each(|other| self.cut(node, other));
     }
 
-    /// Everything passes again.
-    ///
-    /// # Panics
-    /// When a rule cannot be removed.
+    /// Removes all filters.
     pub fn heal(&self) {
         for node in 0..self.nodes {
             run(&format!("ip netns exec {} iptables -w -F", Self::name(node)));
@@ -162,7 +140,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // With its namespace a node's end of the link goes, and with that the other end.
+        // Deleting a namespace also deletes both ends of its link.
         for node in 0..self.nodes {
             runs(&["ip", "netns", "del", &Self::name(node)]);
         }
@@ -182,7 +160,7 @@ mod tests {
     use super::*;
     use std::process::{Child, Stdio};
 
-    /// A program of a node that answers what its neighbour asks: `nc` is not everywhere, this is.
+    /// Starts a server in the node's namespace. Avoids `nc`, which may not be installed.
     fn serve(node: usize) -> Child {
         let words = Network::wrapper(node);
         let script =
@@ -200,11 +178,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_does_not_pass() {
+    fn cut_link_drops_traffic() {
         if !runs(&["python3", "-V"]) {
             return report("skipped: no python3");
         }
-        if enter("netns::tests::what_is_cut_does_not_pass") != Place::Inside {
+        if enter("netns::tests::cut_link_drops_traffic") != Place::Inside {
             return;
         }
         let network = Network::new(3);

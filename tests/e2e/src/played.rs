@@ -1,6 +1,6 @@
-//! A deployment that the test plays itself: it speaks the service protocol by hand, so that every rule of it can be looked at, and broken.
+//! A mock deployment that lets tests inspect and violate the service protocol.
 //!
-//! Messages are written and read field by field here, not with the product's own types, which would share its mistakes.
+//! It encodes messages field by field, because the product's own types would share the product's bugs.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -19,14 +19,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// Nothing that a test waits for here takes longer.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// The deployment. Dropping it ends it.
+/// A mock deployment that stops on drop.
 pub struct Played {
-    /// Where it is.
     pub uri: String,
     attempts: mpsc::UnboundedReceiver<Attempt>,
     server: JoinHandle<()>,
@@ -39,10 +37,6 @@ impl Drop for Played {
 }
 
 impl Played {
-    /// Starts one that describes itself with `manifest`.
-    ///
-    /// # Panics
-    /// When there is no port.
     pub async fn start(manifest: &Value) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let uri = format!("http://{}", listener.local_addr().unwrap());
@@ -60,20 +54,16 @@ impl Played {
         Self { uri, attempts, server }
     }
 
-    /// The next attempt.
-    ///
-    /// # Panics
-    /// When none comes.
+    /// Waits for the next attempt.
     pub async fn attempt(&mut self) -> Attempt {
         timeout(PATIENCE, self.attempts.recv()).await.expect("no attempt came").expect("the server ended")
     }
 
-    /// The next attempt, if one comes within this time.
     pub async fn attempt_within(&mut self, time: Duration) -> Option<Attempt> {
         timeout(time, self.attempts.recv()).await.ok()?
     }
 
-    /// Whether no attempt comes for so long.
+    /// Returns whether no attempt arrives within `time`.
     pub async fn rests_for(&mut self, time: Duration) -> bool {
         self.attempt_within(time).await.is_none()
     }
@@ -106,11 +96,10 @@ fn status(code: u16) -> Response<Body> {
     answer
 }
 
-/// One attempt of an invocation. Dropping it without an answer is a status 500; dropping it later ends the response.
+/// One attempt of an invocation. Dropping it ends the response, or responds with 500 if none has started.
 pub struct Attempt {
     /// `/invoke/SERVICE/HANDLER`.
     pub path: String,
-    /// Those of the request.
     pub headers: HeaderMap,
     body: Incoming,
     read: BytesMut,
@@ -119,10 +108,7 @@ pub struct Attempt {
 }
 
 impl Attempt {
-    /// Answers with another status than 200.
-    ///
-    /// # Panics
-    /// When there is an answer already.
+    /// Responds with an error status. Panics if the response has started.
     pub fn refuse(mut self, code: u16, headers: &[(&'static str, &str)]) {
         let mut answer = status(code);
         for (name, value) in headers {
@@ -131,10 +117,7 @@ impl Attempt {
         let _ = self.sender.take().expect("it was not answered").send(answer);
     }
 
-    /// The next message; `None` at the end of the request.
-    ///
-    /// # Panics
-    /// When nothing comes, or the request breaks off.
+    /// Receives the next message, or `None` at the end of the request.
     pub async fn hear(&mut self) -> Option<Message> {
         loop {
             if self.read.len() >= 8 {
@@ -153,10 +136,7 @@ impl Attempt {
         }
     }
 
-    /// The Start, and the entries of the journal that it announces.
-    ///
-    /// # Panics
-    /// When they do not come.
+    /// Receives the Start message and the journal entries that it announces.
     pub async fn journal(&mut self) -> (Message, Vec<Message>) {
         let start = self.hear().await.expect("a Start");
         assert_eq!(start.code, 0);
@@ -167,10 +147,7 @@ impl Attempt {
         (start, entries)
     }
 
-    /// Begins the response, if it has not begun.
-    ///
-    /// # Panics
-    /// When the request has no content type.
+    /// Starts the response if necessary.
     pub fn accept(&mut self) {
         if let Some(sender) = self.sender.take() {
             let (says, said) = mpsc::unbounded_channel::<Bytes>();
@@ -196,7 +173,7 @@ impl Attempt {
         self.say_bytes(whole.freeze());
     }
 
-    /// Sends what may be no message at all.
+    /// Sends raw bytes, which may be malformed.
     pub fn say_bytes(&mut self, bytes: impl Into<Bytes>) {
         self.accept();
         if let Some(says) = &self.says {
@@ -217,41 +194,27 @@ impl Attempt {
     }
 }
 
-/// Ends an attempt that waits.
 pub const SUSPENSION: u16 = 0x0001;
-/// Ends an attempt that failed.
 pub const ERROR: u16 = 0x0002;
-/// Ends the invocation.
 pub const END: u16 = 0x0003;
-/// The result.
 pub const OUTPUT: u16 = 0x0401;
-/// Changes a field of the state.
 pub const SET_STATE: u16 = 0x0403;
-/// Begins a sleep.
 pub const SLEEP: u16 = 0x040C;
-/// Calls a handler.
 pub const CALL: u16 = 0x040D;
-/// Sends a one-way message.
 pub const SEND: u16 = 0x040E;
-/// Carries the result of a step.
 pub const RUN_RESULT: u16 = 0x0005;
-/// Begins a step.
 pub const RUN: u16 = 0x0411;
-/// Waits for an invocation.
 pub const ATTACH: u16 = 0x0412;
 
-/// A value of a message.
 #[derive(Clone, Copy, Debug)]
 pub enum Field<'a> {
     /// A varint.
     Number(u64),
-    /// Text.
     Text(&'a str),
-    /// Bytes, or a message.
+    /// Bytes or a nested message.
     Bytes(&'a [u8]),
 }
 
-/// The bytes of a message with these fields.
 #[must_use]
 pub fn message(fields: &[(u32, Field<'_>)]) -> Bytes {
     let mut bytes = BytesMut::new();
@@ -293,22 +256,16 @@ fn get_varint(bytes: &mut Bytes) -> u64 {
     }
 }
 
-/// A message that was heard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// Its type.
+    /// The message type.
     pub code: u16,
-    /// Its flags.
     pub flags: u16,
-    /// The rest.
     pub payload: Bytes,
 }
 
 impl Message {
-    /// All values of a field that are not numbers.
-    ///
-    /// # Panics
-    /// When it is no message.
+    /// Returns all length-delimited values of a field.
     #[must_use]
     pub fn all(&self, tag: u32) -> Vec<Self> {
         self.fields()
@@ -318,19 +275,19 @@ impl Message {
             .collect()
     }
 
-    /// The number in a field; 0 when there is none.
+    /// Returns 0 for a missing field.
     #[must_use]
     pub fn number(&self, tag: u32) -> u64 {
         self.fields().into_iter().find(|(found, ..)| *found == tag).map_or(0, |(_, number, _)| number)
     }
 
-    /// The bytes in a field; none when it is not there.
+    /// Returns no bytes for a missing field.
     #[must_use]
     pub fn bytes(&self, tag: u32) -> Bytes {
         self.all(tag).pop().map_or_else(Bytes::new, |found| found.payload)
     }
 
-    /// The text in a field; empty when it is not there.
+    /// Returns an empty string for a missing field.
     #[must_use]
     pub fn text(&self, tag: u32) -> String {
         String::from_utf8(self.bytes(tag).into()).unwrap()

@@ -15,20 +15,16 @@ use crate::http::Http;
 use crate::ledger::LEDGER;
 use crate::wait::PATIENCE;
 
-/// So many lines of a log are shown when a test fails.
+/// Log lines shown when a test fails.
 const TAIL_LINES: usize = 200;
 
-/// A program with a folder of its own: its data, its ledger, what it prints. Any number of processes can be started on
-/// it, usually one after another.
+/// An executable with a folder for its data, ledger and logs. It can be started repeatedly.
 pub struct Program {
     exe: PathBuf,
     folder: PathBuf,
-    /// Goes with the program, when the folder was made for it.
     _temporary: Option<TempDir>,
     environment: Vec<(String, String)>,
-    /// Shell text before the program, for limits of the process.
     prelude: Option<String>,
-    /// Command that becomes the program, which is its last argument.
     wrapper: Vec<String>,
     log: String,
 }
@@ -37,32 +33,22 @@ pub struct Program {
 pub struct Process {
     child: Child,
     stderr: PathBuf,
-    /// The door for requests.
     pub ingress: Http,
-    /// The door for operators.
     pub admin: Http,
-    /// The address for other nodes.
     pub peer: String,
-    /// When it was started.
     pub started: Instant,
 }
 
-/// A process that has ended.
 #[derive(Debug)]
 pub struct Ended {
     /// Exit code; `None` after a signal.
     pub code: Option<i32>,
-    /// The signal that ended it.
     pub signal: Option<i32>,
-    /// What it said.
     pub stderr: String,
 }
 
 impl Program {
-    /// The program `exe`: `env!("CARGO_BIN_EXE_…")` in a test.
-    ///
-    /// # Panics
-    /// When there is no room for temporary files.
+    /// Uses a temporary folder. `exe` is usually `env!("CARGO_BIN_EXE_…")`.
     #[must_use]
     pub fn new(exe: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
@@ -70,7 +56,7 @@ impl Program {
         Self { _temporary: Some(folder), ..Self::at(exe, path) }
     }
 
-    /// The program `exe` in a folder that somebody else made and removes.
+    /// Uses a folder that the caller owns.
     #[must_use]
     pub fn at(exe: &str, folder: PathBuf) -> Self {
         Self {
@@ -84,76 +70,68 @@ impl Program {
         }
     }
 
-    /// Sets an environment variable of its processes, for example a setting: `ABIDE_SECTION__KEY`.
+    /// Sets an environment variable, such as the setting `ABIDE_SECTION__KEY`.
     #[must_use]
     pub fn env(mut self, name: &str, value: impl Into<String>) -> Self {
         self.set_env(name, value);
         self
     }
 
-    /// As [`Program::env`], for the processes that are started from now on.
+    /// Takes effect at the next start, like all setters.
     pub fn set_env(&mut self, name: &str, value: impl Into<String>) {
         self.environment.retain(|(known, _)| known != name);
         self.environment.push((name.to_owned(), value.into()));
     }
 
-    /// Its further processes are another build of it.
     pub fn set_exe(&mut self, exe: &str) {
         self.exe = PathBuf::from(exe);
     }
 
-    /// Shell commands that its further processes run before they become the program, for example `ulimit`.
+    /// Sets shell commands to run before the program, such as `ulimit`.
     pub fn set_prelude(&mut self, prelude: Option<&str>) {
         self.prelude = prelude.map(str::to_owned);
     }
 
-    /// As [`Program::set_prelude`], with a command that becomes the program: `ip netns exec n1`.
+    /// Sets a command prefix that execs the program, such as `ip netns exec n1`.
     pub fn set_wrapper(&mut self, wrapper: Vec<String>) {
         self.wrapper = wrapper;
     }
 
-    /// Name of the file in its folder for what its further processes say.
+    /// Sets the name of the log file in the program's folder.
     pub fn set_log(&mut self, name: String) {
         self.log = name;
     }
 
-    /// Name of the file for what its processes say.
     #[must_use]
     pub fn log(&self) -> &str {
         &self.log
     }
 
-    /// Where its data is.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         let told = self.environment.iter().find(|(name, _)| name == "ABIDE_DATA");
         told.map_or_else(|| self.folder.join("data"), |(_, path)| PathBuf::from(path))
     }
 
-    /// Where its handlers write what they do.
     #[must_use]
     pub fn ledger(&self) -> PathBuf {
         let told = self.environment.iter().find(|(name, _)| name == LEDGER);
         told.map_or_else(|| self.folder.join("ledger"), |(_, path)| PathBuf::from(path))
     }
 
-    /// A path in its folder.
     #[must_use]
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
 
-    /// Starts a process and waits until it says that it serves.
-    ///
-    /// # Panics
-    /// When it does not.
+    /// Starts a process and waits until it is ready.
     #[must_use]
     pub fn start(&self) -> Process {
         let started = Instant::now();
         let (mut child, stderr) = self.spawn();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let (sender, receiver) = mpsc::channel();
-        // The pipe is read to its end, so that the process never waits for its reader.
+        // Drain the pipe so that the process never blocks on it.
         std::thread::spawn(move || {
             for line in lines.map_while(Result::ok) {
                 let _ = sender.send(line);
@@ -178,7 +156,7 @@ impl Program {
         Process { child, stderr, ingress: Http::new(ingress), admin: Http::new(admin), peer, started }
     }
 
-    /// Starts a process of which nobody knows whether it will ever serve; its doors are not known.
+    /// Starts a process without waiting for readiness. Its addresses remain unknown.
     #[must_use]
     pub fn begin(&self) -> Process {
         let started = Instant::now();
@@ -187,10 +165,7 @@ impl Program {
         Process { child, stderr, ingress: nowhere(), admin: nowhere(), peer: String::new(), started }
     }
 
-    /// Starts a process that is expected to end by itself.
-    ///
-    /// # Panics
-    /// When it does not.
+    /// Starts a process and waits for it to exit by itself.
     #[must_use]
     pub fn run(&self) -> Ended {
         let (mut child, stderr) = self.spawn();
@@ -223,22 +198,18 @@ impl Program {
 }
 
 impl Process {
-    /// Its number in the operating system.
     #[must_use]
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it has said so far.
+    /// Returns the log so far.
     #[must_use]
     pub fn said(&self) -> String {
         read(&self.stderr)
     }
 
-    /// `kill -9`. Returns when it is gone.
-    ///
-    /// # Panics
-    /// When it had ended before: then it did not survive until it was killed.
+    /// Sends SIGKILL and waits. Panics if the process had already exited.
     pub fn kill(mut self) {
         if let Some(status) = self.child.try_wait().unwrap() {
             panic!("ended before it was killed: {status}\n{}", tail(&self.stderr));
@@ -247,46 +218,31 @@ impl Process {
         self.child.wait().unwrap();
     }
 
-    /// Sends SIGTERM and does not wait.
-    ///
-    /// # Panics
-    /// When the process is gone.
+    /// Sends SIGTERM without waiting.
     pub fn terminate(&self) {
         self.signal("TERM");
     }
 
-    /// Sends a signal: `STOP`, `CONT`.
-    ///
-    /// # Panics
-    /// When the process is gone.
+    /// Sends a signal such as `STOP` or `CONT`.
     pub fn signal(&self, name: &str) {
         let sent = Command::new("kill").args([&format!("-{name}"), &self.id().to_string()]).status().unwrap();
         assert!(sent.success(), "signal {name} was not sent");
     }
 
-    /// How it ended, when it has.
-    ///
-    /// # Panics
-    /// When the operating system does not know it.
+    /// Describes the exit, or returns `None` while the process runs.
     pub fn has_ended(&mut self) -> Option<String> {
         let status = self.child.try_wait().unwrap()?;
         Some(format!("{status}\n{}", tail(&self.stderr)))
     }
 
-    /// Waits for its end.
-    ///
-    /// # Panics
-    /// When it does not end.
+    /// Waits for the process to exit.
     #[must_use]
     pub fn ended(mut self) -> Ended {
         let status = wait(&mut self.child);
         Ended::new(status, &self.stderr)
     }
 
-    /// SIGTERM, and a clean end.
-    ///
-    /// # Panics
-    /// When the exit code is not 0.
+    /// Sends SIGTERM and asserts exit code 0.
     pub fn stop(self) {
         self.terminate();
         let ended = self.ended();
@@ -324,7 +280,6 @@ fn wait(child: &mut Child) -> ExitStatus {
     }
 }
 
-/// The last of what it said: enough to see why something went wrong.
 fn tail(path: &Path) -> String {
     let text = read(path);
     let lines: Vec<&str> = text.lines().collect();

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub struct Random(u64);
 
 impl Random {
-    /// From `E2E_SEED`, or from the clock. Prints the seed.
+    /// Takes the seed from `E2E_SEED` or the clock, and prints it.
     #[must_use]
     pub fn from_environment() -> Self {
         let told = std::env::var("E2E_SEED").ok().map(|seed| seed.parse().expect("E2E_SEED is a number"));
@@ -17,49 +17,39 @@ impl Random {
         Self(seed)
     }
 
-    /// From this seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Another sequence, for another task.
     #[must_use]
     pub fn fork(&mut self) -> Self {
         Self(self.next())
     }
 
-    /// Less than `bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
 
-    /// One of them.
-    ///
-    /// # Panics
-    /// When there is none.
     pub fn one_of<T: Clone>(&mut self, all: &[T]) -> T {
         let count = u64::try_from(all.len()).unwrap();
         all[usize::try_from(self.below(count)).unwrap()].clone()
     }
 
-    /// So many of them, in any order.
-    ///
-    /// # Panics
-    /// When there are fewer.
+    /// Picks `count` elements in random order.
     pub fn some_of<T: Clone>(&mut self, all: &[T], count: usize) -> Vec<T> {
         let mut left = all.to_vec();
         let mut one = || left.swap_remove(usize::try_from(self.below(u64::try_from(left.len()).unwrap())).unwrap());
         (0..count).map(|_| one()).collect()
     }
 
-    /// So many letters, digits and the like that no compression makes much less of.
+    /// Returns text that compresses poorly.
     pub fn text(&mut self, length: usize) -> String {
         const SIGNS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let mut text = String::with_capacity(length + 10);
         while text.len() < length {
             let bits = self.next();
-            // Ten signs of six bits.
+            // Each draw yields ten characters of six bits.
             text.extend((0..10).map(|sign| char::from(SIGNS[(bits >> (6 * sign) & 63) as usize])));
         }
         text.truncate(length);

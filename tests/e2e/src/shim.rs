@@ -1,5 +1,5 @@
-//! Machines with faults: a library that is preloaded into a program, where it waits in `fsync` and `fdatasync` and changes the
-//! time of day, as files say. So both can be turned on and off while the program runs.
+//! A preloaded library that delays `fsync` and `fdatasync` and shifts the wall clock. Control files change both while
+//! the program runs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,21 +7,17 @@ use std::process::Command;
 use std::time::Duration;
 
 const SOURCES: [&str; 2] = ["slow_sync.c", "wrong_clock.c"];
-/// Environment variables that tell the library where its files are, and their names in the folder of a program.
+/// The environment variable and name of a control file.
 const SLOW_SYNC: (&str, &str) = ("E2E_SLOW_SYNC", "slow-sync");
 const CLOCK_AHEAD: (&str, &str) = ("E2E_CLOCK_AHEAD", "clock-ahead");
 
-/// The library, compiled.
 #[derive(Clone, Debug)]
 pub struct Shim {
     library: PathBuf,
 }
 
 impl Shim {
-    /// Compiles it into `folder`. `None` without a C compiler.
-    ///
-    /// # Panics
-    /// When the compiler does not like it.
+    /// Compiles the library into `folder`. Returns `None` without a C compiler.
     #[must_use]
     pub fn build(folder: &Path) -> Option<Self> {
         let sources = SOURCES.map(|name| Path::new(env!("CARGO_MANIFEST_DIR")).join("shim").join(name));
@@ -33,7 +29,7 @@ impl Shim {
         Some(Self { library })
     }
 
-    /// Environment of a program whose machine obeys the files in `folder`.
+    /// Returns the environment that loads the library with control files in `folder`.
     #[must_use]
     pub fn environment(&self, folder: &Path) -> [(&'static str, String); 3] {
         let path = |name: &str| folder.join(name).display().to_string();
@@ -44,25 +40,19 @@ impl Shim {
         ]
     }
 
-    /// From now on each sync takes that much longer.
-    ///
-    /// # Panics
-    /// When `folder` cannot be written.
+    /// Adds `delay` to each later sync.
     pub fn slow_sync(folder: &Path, delay: Duration) {
         tell(folder, SLOW_SYNC.1, delay.as_millis());
     }
 
-    /// From now on the time of day is that much ahead, in whole seconds.
-    ///
-    /// # Panics
-    /// When `folder` cannot be written.
+    /// Sets the clock offset, in whole seconds.
     pub fn clock_ahead(folder: &Path, ahead: Duration) {
         tell(folder, CLOCK_AHEAD.1, ahead.as_secs().into());
     }
 }
 
 fn tell(folder: &Path, name: &str, number: u128) {
-    // At once: a file that is half written says something else.
+    // Replace the file atomically, because a partial write would be a different value.
     let new = folder.join(format!("{name}.new"));
     fs::write(&new, number.to_string()).unwrap();
     fs::rename(new, folder.join(name)).unwrap();
@@ -74,7 +64,7 @@ mod tests {
     use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
     #[test]
-    fn syncs_take_as_long_as_told() {
+    fn sync_takes_configured_delay() {
         let folder = tempfile::tempdir().unwrap();
         let Some(shim) = Shim::build(folder.path()) else {
             return crate::report("skipped: no C compiler");
@@ -95,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_day_is_what_is_told() {
+    fn clock_has_configured_offset() {
         let folder = tempfile::tempdir().unwrap();
         let Some(shim) = Shim::build(folder.path()) else {
             return crate::report("skipped: no C compiler");

@@ -1,4 +1,4 @@
-//! What faults cost, as a table: fault by fault, what clients noticed and what the verdict is.
+//! Tabulates the client impact and verdict of each fault.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,31 +10,27 @@ use serde_json::{Value, json};
 use crate::history::Measure;
 use crate::verdict::Verdict;
 
-/// One fault, struck a number of times.
+/// The results of all injections of one fault.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// Its name.
     pub fault: String,
-    /// What clients noticed each time, from the strike until everything was well again.
+    /// Client figures per run, from injection until recovery.
     pub runs: Vec<Measure>,
-    /// How long it took each time from the end of the fault until everything was well.
+    /// Time per run from the end of the fault until recovery.
     pub recoveries: Vec<Duration>,
-    /// What is wrong with the history of all of them.
     pub verdict: Verdict,
-    /// What clients saw when they had to ask again, and how often.
+    /// Retry counts by cause.
     pub failures: BTreeMap<String, usize>,
-    /// Results that were waited for all the time, and how often their clients had to ask again.
+    /// The number of long waits and of their retries.
     pub waits: (usize, u32),
 }
 
-/// The table.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
-    /// How it was made.
+    /// Describes the test setup.
     pub notes: Vec<String>,
-    /// Faults that struck.
     pub rows: Vec<Row>,
-    /// Faults that could not, and why.
+    /// Skipped faults with the reason.
     pub skipped: Vec<(String, String)>,
 }
 
@@ -55,7 +51,7 @@ impl Row {
         self.sum(|run| run.given_up)
     }
 
-    /// One line, for those who watch.
+    /// Formats a progress line.
     #[must_use]
     pub fn line(&self) -> String {
         let (latency, gap, recovery) = (spread(self.latencies()), spread(self.gaps()), spread(self.recoveries.clone()));
@@ -72,7 +68,6 @@ impl Row {
 }
 
 impl Table {
-    /// For people.
     #[must_use]
     pub fn markdown(&self) -> String {
         let mut text = String::from("# What faults cost a cluster of three\n\n");
@@ -114,7 +109,6 @@ impl Table {
         text
     }
 
-    /// For programs.
     #[must_use]
     pub fn json(&self) -> Value {
         let row = |row: &Row| {
@@ -148,10 +142,7 @@ impl Table {
         json!({ "notes": self.notes, "rows": self.rows.iter().map(row).collect::<Vec<_>>(), "skipped": skipped })
     }
 
-    /// Writes both into `tests/results`.
-    ///
-    /// # Panics
-    /// When that cannot be written.
+    /// Writes Markdown and JSON to `tests/results`.
     pub fn save(&self, name: &str) {
         let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../results");
         std::fs::create_dir_all(&folder).unwrap();
@@ -165,7 +156,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap()
 }
 
-/// Median and worst.
+/// Formats the median and maximum.
 fn spread(mut times: Vec<Duration>) -> String {
     times.sort_unstable();
     match times.last() {
@@ -179,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_says_median_and_worst() {
+    fn row_shows_median_and_maximum() {
         let run = |latency, not_accepted| Measure {
             latency_max: Duration::from_millis(latency),
             gap_max: Duration::from_millis(latency / 2),

@@ -1,9 +1,7 @@
-//! Whether a history is one that may be: nothing acknowledged is lost, nothing has an effect twice, every object could
-//! have done one thing at a time, and the bank has as much money as before.
+//! Checks a history for lost writes, duplicate effects, linearizability and a constant bank total.
 //!
-//! Three witnesses are compared: what clients were told, what the objects say in the end, and the ledger that handlers
-//! wrote outside of the cluster. An execution that left a line there and nothing in the object is fine, since code may run
-//! again when its node died before the commit; an entry of the object without its line is not.
+//! The check compares client responses, final object state and the external ledger. A ledger line without an object
+//! entry is valid, because a node may crash before the commit. An object entry without a ledger line is a violation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -20,49 +18,38 @@ use crate::linear::{self, Call, Found, Kind, Step, Versioned};
 use crate::load::{Load, OPENING};
 use crate::{ledger, wait};
 
-/// What the objects say in the end.
+/// The final state of all objects.
 #[derive(Clone, Debug, Default)]
 pub struct Finals {
-    /// Registers by key.
     pub registers: BTreeMap<String, Whole>,
-    /// Entries of the ledgers by key.
     pub ledgers: BTreeMap<String, Vec<Entry>>,
-    /// Runs of the journals by key.
     pub journals: BTreeMap<String, Vec<Run>>,
-    /// Balances by account.
     pub balances: BTreeMap<String, i64>,
 }
 
-/// A register.
+/// The full state of a register.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Whole {
-    /// Its value.
     pub value: u64,
     /// Operations that changed it, in order.
     pub changes: Vec<u64>,
 }
 
-/// An entry of a ledger.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Entry {
-    /// The operation it is from.
     pub operation: u64,
-    /// What was appended.
     pub value: u64,
 }
 
-/// A run of a journal's flow.
+/// The step results of one flow run.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Run {
-    /// The operation it is from.
     pub operation: u64,
-    /// What its first step gave.
     pub first: String,
-    /// What its second step gave.
     pub second: String,
 }
 
-/// What handlers wrote outside of the cluster.
+/// The content of the external ledger.
 #[derive(Clone, Debug, Default)]
 pub struct Lines {
     /// `key operation index value` of every execution of an append.
@@ -72,40 +59,35 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// Reads them.
     #[must_use]
     pub fn read(path: &Path) -> Self {
         Self { appends: ledger::read(path, "append"), steps: ledger::read(path, "step") }
     }
 }
 
-/// What is wrong with a history.
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
     /// Acknowledged operations without their effect.
     pub lost: Vec<String>,
-    /// Operations with their effect more than once.
+    /// Operations that took effect more than once.
     pub doubled: Vec<String>,
-    /// Anything else that cannot be.
+    /// All other violations.
     pub wrong: Vec<String>,
     /// Objects whose histories were searched.
     pub searched: usize,
-    /// Objects whose histories were too much to search; versions were compared all the same.
+    /// Objects whose search exceeded its limit. Their versions were still checked.
     pub gave_up: usize,
-    /// Acknowledged operations.
     pub acknowledged: usize,
-    /// Executions that left a line and were not the committed ones.
+    /// Executions that wrote a ledger line but did not commit.
     pub executed_again: usize,
 }
 
 impl Verdict {
-    /// Whether nothing is wrong.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.lost.is_empty() && self.doubled.is_empty() && self.wrong.is_empty()
     }
 
-    /// Adds what another one says.
     pub fn add(&mut self, other: Self) {
         self.lost.extend(other.lost);
         self.doubled.extend(other.doubled);
@@ -116,7 +98,6 @@ impl Verdict {
         self.executed_again += other.executed_again;
     }
 
-    /// In a few lines.
     #[must_use]
     pub fn summary(&self) -> String {
         let mut text = format!(
@@ -139,10 +120,7 @@ impl Verdict {
     }
 }
 
-/// Asks every object of a history for its state, when all that was accepted has had its effect.
-///
-/// # Panics
-/// When a node does not answer, or sends and deposits that were accepted do not arrive. What is missing then is lost.
+/// Reads the final state of every object after waiting for accepted sends and deposits.
 pub async fn finals(http: &Http, history: &History, accounts: &[String]) -> Finals {
     let keys = |wanted: &[&str]| -> BTreeSet<String> {
         let of = |action: &Action| match action {
@@ -160,7 +138,7 @@ pub async fn finals(http: &Http, history: &History, accounts: &[String]) -> Fina
     for key in keys(&["journal"]) {
         finals.journals.insert(key.clone(), ask(http, &format!("/Journal/{key}/runs")).await);
     }
-    // What was sent may still be on its way. If it does not come it is missed below.
+    // Sends may still be in flight. A later check reports those that never arrive.
     let sent =
         history.operations.iter().filter(|op| matches!((&op.action, &op.outcome), (Action::Send(_), Outcome::Done(_))));
     let mut sent_to: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
@@ -206,10 +184,7 @@ async fn ask<T: DeserializeOwned>(http: &Http, path: &str) -> T {
     .await
 }
 
-/// Ends a load and compares the witnesses.
-///
-/// # Panics
-/// As [`Load::stop`] and [`finals`].
+/// Stops a load and checks its history.
 pub async fn conclude(load: Load, http: &Http, ledger: &Path) -> (History, Verdict) {
     let accounts = load.accounts();
     let history = load.stop().await;
@@ -218,7 +193,6 @@ pub async fn conclude(load: Load, http: &Http, ledger: &Path) -> (History, Verdi
     (history, verdict)
 }
 
-/// Compares the witnesses.
 #[must_use]
 pub fn judge(history: &History, finals: &Finals, lines: &Lines) -> Verdict {
     let mut verdict = Verdict::default();
@@ -261,7 +235,7 @@ pub fn judge(history: &History, finals: &Finals, lines: &Lines) -> Verdict {
     verdict
 }
 
-/// Each operation's effects are counted: one for what was acknowledged, none for what was not accepted, one at most else.
+/// Expects one effect per acknowledged operation, none if it was not accepted, and otherwise at most one.
 fn count(verdict: &mut Verdict, key: &str, operations: &[&Operation], effects: impl Iterator<Item = u64>) {
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
     for number in effects {
@@ -296,7 +270,7 @@ fn register(verdict: &mut Verdict, key: &str, operations: &[&Operation], whole: 
         };
         let (result, returned) = match &operation.outcome {
             Outcome::Done(result) => (Some(result), Some(operation.ended)),
-            // What left nothing has not happened: without it there are fewer orders to search.
+            // The operation had no effect, and omitting it shrinks the search.
             Outcome::Unknown(_) if !whole.changes.contains(&number) => continue,
             Outcome::Unknown(_) => (None, None),
             Outcome::Refused(_) | Outcome::NotAccepted(_) => continue,
@@ -311,7 +285,7 @@ fn register(verdict: &mut Verdict, key: &str, operations: &[&Operation], whole: 
             (Action::Write(value), _) => Step::Write(*value),
             (Action::Increment, value) => Step::Increment(value),
             (_, Some(value)) => Step::Read(value),
-            // A read without an answer says nothing.
+            // A read without a response adds no constraint.
             (_, None) => continue,
         };
         calls.push(Call { number, called, returned, step });
@@ -329,7 +303,7 @@ fn register(verdict: &mut Verdict, key: &str, operations: &[&Operation], whole: 
             }
         }
     }
-    // What the object says in the end is one more read.
+    // Treat the final state as one more read.
     let version = u64::try_from(whole.changes.len()).unwrap();
     calls.push(Call { number: 0, called: end, returned: Some(end + 1), step: Step::Read(whole.value) });
     told.push(Versioned { number: 0, called: end, returned: end + 1, version, value: whole.value, kind: Kind::Read });
@@ -437,7 +411,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// A history that may be, with all kinds of operations.
+    /// Returns a valid history with every kind of operation.
     fn good() -> (History, Finals, Lines) {
         let transfer = || Action::Transfer { to: "b".to_owned(), amount: 10 };
         let operations = [
@@ -476,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_history_is_good() {
+    fn valid_history_passes() {
         let (history, finals, lines) = good();
         let verdict = judge(&history, &finals, &lines);
         assert!(verdict.is_good(), "{verdict:?}");
@@ -484,15 +458,14 @@ mod tests {
     }
 
     #[test]
-    fn the_unknown_increment_may_have_happened() {
+    fn unknown_increment_may_have_happened() {
         let (history, mut finals, lines) = good();
         finals.registers.insert("r".to_owned(), Whole { value: 72, changes: vec![1, 2, 3] });
         assert!(judge(&history, &finals, &lines).is_good());
     }
 
-    /// One thing is changed, and the verdict has to say which kind of wrong it is.
     #[test]
-    fn what_may_not_be() {
+    fn invalid_histories_are_classified() {
         type Spoil = fn(&mut History, &mut Finals, &mut Lines);
         let cases: [(&str, Spoil); 18] = [
             ("a wait was broken", |history, _, _| history.broken_waits.push("503".to_owned())),

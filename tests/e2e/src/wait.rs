@@ -1,24 +1,17 @@
-//! Waiting for something to become so, with an end.
+//! Polling with a timeout.
 
 use std::fmt::Debug;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-/// No test waits longer than this for anything.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Asks `probe` again and again until it gives a value.
-///
-/// # Panics
-/// When that takes longer than [`PATIENCE`]; the message has `what` and the last answer.
+/// Polls `probe` until it succeeds. After [`PATIENCE`], panics with `what` and the last error.
 pub async fn until<T, E: Debug, F: Future<Output = Result<T, E>>>(what: &str, probe: impl FnMut() -> F) -> T {
     within(PATIENCE, Duration::from_millis(2), what, probe).await
 }
 
-/// As [`until`], with an end and a rhythm of its own.
-///
-/// # Panics
-/// When it takes longer than `patience`.
+/// Like [`until`], with a custom timeout and interval.
 pub async fn within<T, E: Debug, F: Future<Output = Result<T, E>>>(
     patience: Duration,
     rhythm: Duration,

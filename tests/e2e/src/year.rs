@@ -1,7 +1,7 @@
-//! A year in the life of a cluster: what operators do with it, one step after the other, while clients work.
+//! Runs a sequence of operator actions on a cluster under load.
 //!
-//! After each step the clients' history is judged ([`verdict`]), every node has to say that nothing is wrong, and a number of
-//! objects of earlier steps has to be on every node as it was.
+//! After each step, the history must pass [`verdict`] and no node may report a problem. A sample of earlier objects
+//! must be unchanged on every node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,40 +17,35 @@ use crate::load::{Load, MAILBOX_MAX, Mix};
 use crate::random::Random;
 use crate::{Cli, report, verdict, wait};
 
-/// A cluster does not grow beyond this.
 pub const NODES_MAX: usize = 5;
-/// So long may nodes say that something is wrong after everything has its replicas.
+/// Time for reported problems to clear once all replicas exist.
 const CALM: Duration = Duration::from_secs(60);
-/// So long may replicas take to be where they are wanted.
+/// Timeout for replica moves.
 const MOVED: &str = "120s";
-/// How many objects of earlier steps are looked at after each one.
+/// Earlier objects to check after each step.
 const REMEMBERED: usize = 60;
 
-/// What an operator does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// One more node.
     Join,
-    /// A node is emptied and removed.
+    /// Drains and removes a node.
     Drain,
-    /// A node's disk is lost. It comes back as a new one, and the old one is removed.
+    /// Wipes a node, rejoins it as a new node and removes the old one.
     Replace,
-    /// Some nodes, or all, come back on other addresses.
+    /// Restarts some or all nodes on new addresses.
     Move,
-    /// Every node is stopped or killed and started again, one after the other.
+    /// Stops or kills and restarts each node in turn.
     Roll,
-    /// Some nodes, or all, are killed and started again, together or one after the other.
+    /// Kills and restarts some or all nodes, together or in turn.
     Crash,
-    /// The state is saved, every machine is lost, and the cluster is made anew of what was saved.
+    /// Takes a snapshot, discards all nodes and restores the cluster.
     Restore,
 }
 
 impl Step {
-    /// All of them.
     pub const ALL: [Self; 7] =
         [Self::Join, Self::Drain, Self::Replace, Self::Move, Self::Roll, Self::Crash, Self::Restore];
 
-    /// Its name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -64,7 +59,6 @@ impl Step {
         }
     }
 
-    /// Whether a cluster of so many nodes can do with it.
     #[must_use]
     pub fn is_possible(self, nodes: usize) -> bool {
         match self {
@@ -75,24 +69,19 @@ impl Step {
     }
 }
 
-/// A cluster, and what its operators know.
 pub struct Year {
     cluster: Cluster,
-    /// The command `abide`.
+    /// Path of the `abide` command.
     exe: String,
-    /// Where the state is saved.
+    /// The snapshot location.
     saved: String,
-    /// The folder for it, when it is one.
     _folder: Option<TempDir>,
-    /// What objects of earlier steps answer, by path.
+    /// Expected responses of earlier objects, by path.
     memory: BTreeMap<String, Value>,
 }
 
 impl Year {
-    /// Starts so many nodes of the program `node`; `exe` is the command `abide`.
-    ///
-    /// # Panics
-    /// When they do not become a cluster.
+    /// Starts a cluster of the program `node`. `exe` is the `abide` command.
     pub async fn begin(node: &str, exe: &str, nodes: usize, random: &mut Random) -> Self {
         // Few partitions, so that a step takes seconds.
         let plan = Plan::new(node).env("ABIDE_PARTITIONS", "4");
@@ -109,18 +98,14 @@ impl Year {
         Self { cluster, exe: exe.to_owned(), saved, _folder: folder, memory: BTreeMap::new() }
     }
 
-    /// How many nodes there are.
     #[must_use]
     pub fn nodes(&self) -> usize {
         self.cluster.running().len()
     }
 
-    /// Takes a step while clients work, and looks at everything afterwards.
-    ///
-    /// # Panics
-    /// When something is not as it has to be.
+    /// Runs a step under load, then checks the cluster.
     pub async fn step(&mut self, step: Step, random: &mut Random) {
-        // Of the objects of earlier steps nothing is asked any more.
+        // Ledger lines from earlier steps are no longer needed.
         fs::write(self.cluster.ledger(), "").unwrap();
         self.cli(self.cluster.running()[0]).ok(&format!("cluster config set mailbox_max {MAILBOX_MAX}"));
         let load = Load::start(self.doors(), Mix { edges: true, ..Mix::default() }, random).await;
@@ -147,10 +132,6 @@ impl Year {
         self.remember(&history, random).await;
     }
 
-    /// Every node ends cleanly.
-    ///
-    /// # Panics
-    /// When one does not.
     pub fn end(self) {
         self.cluster.end();
     }
@@ -159,7 +140,6 @@ impl Year {
         self.cluster.running().into_iter().map(|place| self.cluster.node(place).ingress.clone()).collect()
     }
 
-    /// The command, asking the node of a place.
     fn cli(&self, place: usize) -> Cli {
         let node = self.cluster.node(place);
         Cli::at(&self.exe, &node.admin, &node.ingress)
@@ -181,7 +161,7 @@ impl Year {
         self.accident(random);
     }
 
-    /// What operators do is interrupted now and then: a node is killed and comes back at once.
+    /// Sometimes interrupts an action by killing and restarting a node.
     fn accident(&mut self, random: &mut Random) {
         let victim = random.one_of(&self.cluster.running());
         if random.below(2) == 0 {
@@ -221,14 +201,14 @@ impl Year {
         self.cli(other).ok(&format!("cluster nodes replace {old} --wait --timeout {MOVED} --yes"));
     }
 
-    /// Nodes that move end in order, as containers do: one that is killed may have forgotten a move of the last seconds.
+    /// Stops nodes gracefully, because a killed node may forget a recent address change.
     fn relocate(&mut self, load: &Load, random: &mut Random) {
         let running = self.cluster.running();
         let count = random.one_of(&[1, running.len()]);
         let places = random.some_of(&running, count);
         report(&format!("  {places:?} of {running:?} move"));
         if places.len() == running.len() {
-            // Nobody will be where anybody looks.
+            // All known addresses will be stale.
             places.iter().for_each(|place| self.cluster.join_next(*place));
         }
         for place in &places {
@@ -272,12 +252,12 @@ impl Year {
     }
 
     async fn restore(&mut self, load: &Load, random: &mut Random) {
-        // Clients go on while the state is saved: it is of one moment all the same.
+        // The snapshot must be consistent although clients keep running.
         let saved = load.recorder().now();
         let running = self.cluster.running();
         let place = random.one_of(&running);
         self.save(place).await;
-        // What is done from now on, or since the state was looked at, is lost with the cluster.
+        // Writes after the snapshot are lost with the cluster.
         tokio::time::sleep(Duration::from_millis(500 + random.below(1_000))).await;
         let known: Value = self.cluster.node(place).admin.get("/cluster").ok().await;
         running.iter().for_each(|place| self.cluster.kill(*place));
@@ -295,7 +275,6 @@ impl Year {
         self.cluster.restart_at_once(&others);
     }
 
-    /// Has all partitions saved, by a node that is asked.
     async fn save(&self, place: usize) {
         wait::until("everything is saved", || async {
             let saved: Value = self.cluster.node(place).admin.json("/cluster/snapshots", json!({})).ok().await;
@@ -304,7 +283,7 @@ impl Year {
         .await;
     }
 
-    /// Waits until no node says that something is wrong. Notes are of what passes by itself.
+    /// Waits until no node reports a problem. Ignores notes, which are transient.
     async fn is_calm(&self) {
         for place in self.cluster.running() {
             let what = format!("node {place} says that nothing is wrong");
@@ -318,21 +297,21 @@ impl Year {
         }
     }
 
-    /// Every node has what is remembered.
+    /// Checks the sampled objects on every node.
     async fn recall(&self) {
         for place in self.cluster.running() {
             for (path, expected) in &self.memory {
-                // By its own replica, when it has one.
+                // Read from the local replica if there is one.
                 let read = self.cluster.node(place).ingress.get(path).header("x-abide-read", "linear");
                 assert_eq!(read.ok::<Value>().await, *expected, "{path} on node {place}");
             }
         }
     }
 
-    /// Remembers objects of a history that has ended, and forgets as many of earlier ones as are too many.
+    /// Adds objects from a finished history to the sample and evicts the excess.
     async fn remember(&mut self, history: &History, random: &mut Random) {
         let unknown = history.operations.iter().filter(|operation| matches!(operation.outcome, Outcome::Unknown(_)));
-        // What nobody knows of may still happen.
+        // Operations with an unknown outcome may still take effect.
         let unknown: BTreeSet<_> = unknown.map(|operation| &operation.key).collect();
         let known = history.operations.iter().filter(|operation| !unknown.contains(&operation.key));
         let paths: BTreeSet<_> = known.map(|operation| whole(&operation.action, &operation.key)).collect();
@@ -347,7 +326,7 @@ impl Year {
     }
 }
 
-/// Where to ask for all that there is to know of an object.
+/// Returns the path that reads an object's full state.
 fn whole(action: &Action, key: &str) -> String {
     match action {
         Action::Write(_) | Action::Increment | Action::Read => format!("/Register/{key}/whole"),

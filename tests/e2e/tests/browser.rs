@@ -1,4 +1,4 @@
-//! What somebody does with the UI who has trouble, in a real browser: with so many clicks, and without loading a page again.
+//! Troubleshooting tasks in a real browser, with a click budget and no page reloads.
 
 use std::time::Instant;
 
@@ -6,8 +6,8 @@ use e2e::{Browser, Cluster, Process, Program, report, told, wait};
 use futures_util::future::join_all;
 use serde_json::Value;
 
-/// A node with all the trouble there is, and a browser; `None` when there is no browser. `E2E_FINISHED` says how many calls have
-/// ended there before, each of a key of its own.
+/// Starts the trouble sample and a browser, if one is installed. `E2E_FINISHED` sets the number of calls to complete
+/// first, each on its own key.
 async fn trouble() -> Option<(Program, Process, Browser)> {
     let browser = Browser::start().await?;
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-trouble"));
@@ -28,14 +28,14 @@ fn ui(process: &Process, path: &str) -> String {
     format!("{}/ui{path}", process.admin.base())
 }
 
-/// Says how long a task took, and fails when it took more clicks than it may.
+/// Reports a task's duration and asserts its click budget.
 fn done(browser: &Browser, task: &str, begun: Instant, clicks: u32) {
     report(&format!("browser: {task}: {} clicks, {:.1} s", browser.clicks(), begun.elapsed().as_secs_f64()));
     assert!(browser.clicks() <= clicks, "{task} takes {} clicks, and {clicks} are the most", browser.clicks());
 }
 
 #[tokio::test]
-async fn a_held_key_is_explained_and_freed() {
+async fn held_key_is_explained_and_freed() {
     let Some((_program, process, browser)) = trouble().await else { return };
     let begun = Instant::now();
     browser.open(&ui(&process, "")).await;
@@ -52,7 +52,7 @@ async fn a_held_key_is_explained_and_freed() {
 }
 
 #[tokio::test]
-async fn what_fails_is_shown_and_tried_again() {
+async fn failing_invocation_is_shown_and_retried() {
     let Some((_program, process, browser)) = trouble().await else { return };
     browser.open(&ui(&process, "")).await;
     browser.sees("Mail/newsletter is paused after it failed 4 times").await;
@@ -66,7 +66,7 @@ async fn what_fails_is_shown_and_tried_again() {
 }
 
 #[tokio::test]
-async fn the_end_of_a_chain_is_answered_from_its_top() {
+async fn awakeable_is_resolved_from_root_of_call_chain() {
     let Some((_program, process, browser)) = trouble().await else { return };
     let id = wait::until("the contract is on its way", || async {
         let found: Value = process.admin.get("/invocations?filter=key%3Ddraft").ok().await;
@@ -78,7 +78,7 @@ async fn the_end_of_a_chain_is_answered_from_its_top() {
     browser.sees("at the end of a chain of 5, Contract/owner/sign waits for an awakeable").await;
     browser.write("", "value", "\"Ada\"").await;
     browser.click("", "Answer").await;
-    // It was a message, whose result nobody keeps: the node remembers it for those who look.
+    // The result of a send is not stored, but the node caches it for inspection.
     browser.sees("It returned [\"Ada\"]").await;
     done(&browser, "answer the last of five", begun, 3);
     for key in ["owner", "board", "finance", "legal", "draft"] {
@@ -91,7 +91,7 @@ async fn the_end_of_a_chain_is_answered_from_its_top() {
 }
 
 #[tokio::test]
-async fn a_delayed_call_is_moved() {
+async fn delayed_call_is_rescheduled() {
     let Some((_program, process, browser)) = trouble().await else { return };
     let begun = Instant::now();
     browser.open(&ui(&process, "")).await;
@@ -103,7 +103,7 @@ async fn a_delayed_call_is_moved() {
 }
 
 #[tokio::test]
-async fn a_field_is_changed_unless_somebody_was_faster() {
+async fn state_edit_applies_unless_stale() {
     let Some((_program, process, browser)) = trouble().await else { return };
     let audit = |item: &str| process.ingress.json("/Order/o9/add", item);
     assert_eq!(audit("lamp").ok::<usize>().await, 1);
@@ -126,7 +126,7 @@ async fn a_field_is_changed_unless_somebody_was_faster() {
 }
 
 #[tokio::test]
-async fn a_handler_is_called_and_many_are_ordered() {
+async fn handler_call_and_bulk_action_succeed() {
     let Some((_program, process, browser)) = trouble().await else { return };
     let begun = Instant::now();
     browser.open(&ui(&process, "/services/Order")).await;
@@ -157,7 +157,7 @@ async fn a_handler_is_called_and_many_are_ordered() {
 }
 
 #[tokio::test]
-async fn the_slowest_step_of_a_checkout_stands_out() {
+async fn slowest_step_of_checkout_stands_out() {
     let Some((_program, process, browser)) = trouble().await else { return };
     let id = wait::until("the checkout has ended", || async {
         let found: Value = process.admin.get("/invocations?filter=service%3DCheckout+status%3Dcompleted").ok().await;
@@ -185,7 +185,7 @@ async fn the_slowest_step_of_a_checkout_stands_out() {
 }
 
 #[tokio::test]
-async fn a_thousand_are_resumed() {
+async fn bulk_resume_handles_1000_invocations() {
     let Some((_program, process, browser)) = trouble().await else { return };
     for _ in 1..1_000 {
         process.ingress.post("/Mail/newsletter/send").expect().await;
@@ -205,7 +205,7 @@ async fn a_thousand_are_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_tells_the_same_and_who_is_dead() {
+async fn all_nodes_show_same_data_and_dead_node() {
     let Some(browser) = Browser::start().await else { return };
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-trouble"), 3).await;
     cluster.node(0).ingress.post("/Trouble/make").expect().await;

@@ -1,4 +1,4 @@
-//! One data directory, several builds of the program: what flows, state and dead letters of the earlier ones become.
+//! Flows, state and dead letters across several builds that share a data directory.
 
 use e2e::look::{becomes, lines};
 use e2e::{Cli, Process, Program, wait};
@@ -17,7 +17,7 @@ fn application() -> (Program, Process) {
     (program, process)
 }
 
-/// Begins a flow of the first build that waits in the middle; its id and that of its awakeable.
+/// Starts a first-build flow that waits midway. Returns the invocation and awakeable ids.
 async fn begin(program: &Program, process: &Process, key: &str, handler: &str) -> (String, String) {
     let id = process.ingress.post(&format!("/Order/{key}/{handler}/send")).expect().await.invocation();
     let awakeable = lines(program, key, 1).await.remove(0);
@@ -30,7 +30,6 @@ async fn resolve(process: &Process, awakeable: &str, value: &str) {
     assert_eq!(answer.status, 202, "{}", answer.text());
 }
 
-/// Waits until the flow is seen to have no code.
 async fn waits_for_code(process: &Process, id: &str) -> Value {
     let known = becomes(process, id, "backing-off").await;
     assert!(known["last_failure"]["message"].as_str().unwrap().contains("AB0572"), "{known}");
@@ -39,11 +38,11 @@ async fn waits_for_code(process: &Process, id: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_flow_finishes_on_the_code_that_it_began_with() {
+async fn flow_finishes_on_its_original_code() {
     let (mut program, process) = application();
     let (id, awakeable) = begin(&program, &process, "o", "ship").await;
     process.stop();
-    // The second build has not kept it: the flow waits visibly, also across a restart.
+    // The second build lacks the code, so the flow reports that it waits, even after a restart.
     program.set_exe(SECOND);
     let process = program.start();
     resolve(&process, &awakeable, "parcel-7").await;
@@ -63,7 +62,7 @@ async fn a_flow_finishes_on_the_code_that_it_began_with() {
     let answer: String = process.ingress.get(&format!("/restate/invocation/{new}/attach")).ok().await;
     assert_eq!(answer, "new code, parcel-8");
     process.stop();
-    // The third build has kept it. Flows look for their code now and then; an operator need not wait.
+    // The third build has the code. Resuming skips the wait for the periodic retry.
     program.set_env("E2E_KEEP", "1");
     let process = program.start();
     let resumed = cli(&process).run(&format!("invocations resume {id}"));
@@ -76,7 +75,7 @@ async fn a_flow_finishes_on_the_code_that_it_began_with() {
 }
 
 #[tokio::test]
-async fn a_flow_without_code_is_moved_by_an_operator() {
+async fn flow_without_code_is_moved_by_operator() {
     let (mut program, process) = application();
     let (fits, payment) = begin(&program, &process, "fits", "settle").await;
     let (differs, parcel) = begin(&program, &process, "differs", "ship").await;
@@ -93,7 +92,7 @@ async fn a_flow_without_code_is_moved_by_an_operator() {
         cli.ok(&format!("invocations resume {id} --deployment latest"));
     }
     assert_eq!(cli.ok(&format!("invocations attach {fits}"))["value"], "new code, 42");
-    // Code that does something else is not let loose on the journal.
+    // Incompatible code must not continue the journal.
     let known = wait::until("the mismatch is seen", || async {
         let known = cli.ok(&format!("invocations describe {differs}"));
         if known["last_failure"]["code"] == 570 { Ok(known) } else { Err(known) }
@@ -120,7 +119,7 @@ async fn state_is_read_by_the_struct_of_a_later_build() {
     let process = program.start();
     let renewed = |balance: i64| json!({ "balance": balance, "owner": "alice", "currency": null, "cents": 700 });
     assert_eq!(process.ingress.get("/Order/s/look").ok::<Value>().await, renewed(100));
-    // Reading has not changed what is stored; the next change does, and all of it.
+    // A read leaves stored state unchanged. The next write migrates all of it.
     let stored = || async { process.admin.get("/services/Order/state/s").expect().await.field("fields") };
     assert_eq!(stored().await, json!({ "total": 100, "owner": "alice", "audited": true, "price": 7 }));
     assert_eq!(process.ingress.json("/Order/s/pay", 30).ok::<i64>().await, 70);
@@ -132,7 +131,7 @@ async fn state_is_read_by_the_struct_of_a_later_build() {
 }
 
 #[tokio::test]
-async fn dead_letters_are_sent_again_when_the_handler_is_mended() {
+async fn dead_letters_are_redriven_after_handler_fix() {
     let (mut program, process) = application();
     for letter in ["one", "two", "three"] {
         let path = "/Mail/deliver/send";
@@ -148,7 +147,7 @@ async fn dead_letters_are_sent_again_when_the_handler_is_mended() {
         format!("{}/{}/{}", letter["service"].as_str().unwrap(), letter["partition"].as_str().unwrap(), letter["seq"])
     };
     assert_eq!(found[0]["failure"]["code"], 500, "{found:?}");
-    // The handler is as it was: what is sent again dies again.
+    // The handler is still broken, so the redriven message fails again.
     let again = cli(&process).ok(&format!("deadletters redrive {}", name(&found[0])));
     wait::until("it is dead again", || async {
         let list = cli(&process).ok("deadletters list");

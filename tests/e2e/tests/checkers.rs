@@ -1,4 +1,4 @@
-//! The checkers are worth what they catch: a server in this process that speaks the protocol, with one flaw at a time.
+//! Tests the checkers against a mock server with one injected flaw at a time.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,49 +20,44 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-/// What is wrong with the server. Each happens now and then.
+/// An intermittent bug in the mock server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flaw {
-    /// Nothing.
     None,
-    /// A read tells the state before the last change.
     StaleRead,
-    /// An acknowledged change is not there: nobody hears of it until the end.
+    /// Drops an acknowledged change, which only the final state reveals.
     LostChange,
-    /// What is asked for again with the same key is done again.
+    /// Executes a retry despite its idempotency key.
     ForgottenKey,
-    /// Two increments at once are one.
+    /// Merges two concurrent increments into one.
     LostUpdate,
-    /// A message that was sent arrives twice.
     MessageTwice,
-    /// A message that was sent does not arrive.
     MessageLost,
-    /// A flow's result is not the recorded one.
+    /// Returns a flow result that differs from the recorded one.
     OtherResult,
-    /// Refused as not accepted, and done.
+    /// Executes a request but reports it as not accepted.
     RefusedAndDone,
 }
 
 #[derive(Default)]
 struct State {
-    /// Value, changes, and the value before.
+    /// Value, changes and previous value.
     registers: BTreeMap<String, (u64, Vec<u64>, u64)>,
     ledgers: BTreeMap<String, Vec<Value>>,
     journals: BTreeMap<String, Vec<Value>>,
     accounts: BTreeMap<String, i64>,
-    /// Answers by idempotency key.
+    /// Responses by idempotency key.
     answers: BTreeMap<String, (u16, Value)>,
     appends: Vec<String>,
     steps: Vec<String>,
 }
 
-/// So many times at least a flaw shows before the history is judged. With a fixed number of operations instead, one that
-/// needs a rare operation may not have happened at all: it did so in one of about 200 runs.
+/// Minimum occurrences of a flaw before the check. A fixed operation count could miss a rare flaw.
 const TIMES: usize = 12;
 
 struct Server {
     flaw: Flaw,
-    /// How often the flaw has shown.
+    /// Occurrences of the flaw so far.
     shown: AtomicUsize,
     state: Mutex<(State, Random)>,
 }
@@ -86,7 +81,7 @@ impl Server {
         let body = request.into_body().collect().await.unwrap().to_bytes();
         let body = serde_json::from_slice(&body).unwrap_or_default();
         let (status, value) = self.handle(&path, key, &body);
-        // Clients are at it at the same time.
+        // Let client requests overlap.
         tokio::time::sleep(Duration::from_millis(1)).await;
         let source = if status == 409 { "invocation" } else { "ingress" };
         let response = Response::builder().status(status).header("x-restate-error-source", source);
@@ -115,7 +110,7 @@ impl Server {
         if let Some(key) = key {
             state.answers.insert(key, answer.clone());
         }
-        // Done, and the client does not hear of it.
+        // Simulate a lost response.
         if lost { (504, json!("the outcome is unknown")) } else { answer }
     }
 }
@@ -238,7 +233,7 @@ async fn conclude(server: &Server, load: Load, door: &Http, ledger: &Path) -> (e
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_without_a_flaw_passes() {
+async fn server_without_flaw_passes() {
     let verdict = judge(Flaw::None).await;
     assert!(verdict.is_good(), "{}", verdict.summary());
     assert!(verdict.acknowledged > 1_000 && verdict.searched > 3 && verdict.gave_up == 0, "{}", verdict.summary());

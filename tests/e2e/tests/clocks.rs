@@ -1,4 +1,4 @@
-//! Clocks that were wrong.
+//! Recovery from wrong clocks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 const HOUR: u64 = 3_600_000;
 
-/// Puts the logs of a node that does not run ahead, as a start with a clock that is ahead does.
+/// Advances a stopped node's log time, as if it had run with its clock ahead.
 fn put_logs_ahead(data: &Path, ms: u64) {
     let partitions = DataDir::look(data).unwrap().unwrap().partitions;
     let state = Arc::new(FjallState::open(&data.join("state"), FjallStateSettings::default()).unwrap());
@@ -33,7 +33,7 @@ async fn logs_ahead(process: &Process) -> u64 {
 }
 
 #[tokio::test]
-async fn a_clock_that_was_ahead_once_is_outlived() {
+async fn node_recovers_from_clock_that_was_ahead() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-life"));
     let process = program.start();
     let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);

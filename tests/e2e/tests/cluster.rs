@@ -1,5 +1,4 @@
-//! Three nodes under load: a leader is killed, killed again, paused, and every node is restarted. Nothing acknowledged is
-//! lost, nothing happens twice, and what clients saw can be explained. The long version of this is `cluster_faults`.
+//! Checks the history of three loaded nodes through kills, a pause and restarts. `cluster_faults` is the long version.
 
 use std::time::Duration;
 
@@ -34,14 +33,13 @@ async fn keeps_its_word(mut cluster: Cluster, faults: &[Fault]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_nodes_keep_their_word() {
+async fn cluster_with_process_faults_stays_consistent() {
     keeps_its_word(Cluster::start(env!("CARGO_BIN_EXE_e2e-register"), 3).await, &FAULTS).await;
 }
 
-/// The same, where nodes do not hear each other.
 #[test]
-fn three_nodes_keep_their_word_in_a_broken_network() {
-    if netns::enter("cluster::three_nodes_keep_their_word_in_a_broken_network") != netns::Place::Inside {
+fn cluster_with_network_faults_stays_consistent() {
+    if netns::enter("cluster::cluster_with_network_faults_stays_consistent") != netns::Place::Inside {
         return;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();

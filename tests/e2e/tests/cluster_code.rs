@@ -1,5 +1,4 @@
-//! A cluster is upgraded to a build that has not kept the code of flows under way: they finish on a node that still has it,
-//! wherever their partitions are led.
+//! After an upgrade drops their code, flows finish on a node that still has it, regardless of the partition leader.
 
 use std::time::Duration;
 
@@ -10,10 +9,9 @@ use serde_json::Value;
 const FIRST: &str = env!("CARGO_BIN_EXE_e2e-build-1");
 const SECOND: &str = env!("CARGO_BIN_EXE_e2e-build-2");
 const FLOWS: usize = 24;
-/// Its input, its step and the step's result.
+/// Journal entries for the input, the step and its result.
 const JOURNAL_WITH_STEP: u64 = 3;
 
-/// A flow of the first build that waits in the middle.
 struct Waiting {
     id: String,
     key: String,
@@ -25,7 +23,7 @@ async fn begin(cluster: &Cluster, word: &str) -> Vec<Waiting> {
     for number in 0..FLOWS {
         let key = format!("{word}-{number}");
         let id = cluster.node(0).ingress.post(&format!("/Order/{key}/ship/send")).expect().await.invocation();
-        // Its step leaves a line before it is in the journal: whoever stops a node in between has it run again.
+        // The ledger line precedes the journal entry. Stopping the node in between would repeat the step.
         wait::until("the flow waits", || async {
             let known: Value = cluster.node(0).admin.get(&format!("/invocations/{id}")).ok().await;
             if known["journal_size"].as_u64() >= Some(JOURNAL_WITH_STEP) { Ok(()) } else { Err(known) }
@@ -41,7 +39,7 @@ async fn resolve(cluster: &Cluster, flows: &[Waiting]) {
     for flow in flows {
         let path = format!("/restate/a/{}/resolve", flow.awakeable);
         let answer = cluster.node(1).ingress.json(&path, &flow.key).expect().await;
-        // A leader that hands over may have taken it, and the flow may have ended before the next one was asked.
+        // An outgoing leader may accept the request, and the flow may end before the retry reaches the new leader.
         assert!([202, 504].contains(&answer.status), "{}", answer.text());
     }
 }
@@ -83,7 +81,7 @@ async fn flows_finish_on_the_node_that_has_their_code() {
     resolve(&cluster, &waiting).await;
     finish(&cluster, &waiting).await;
 
-    // Without it the rest waits, visibly, and goes on when it is back.
+    // The remaining flows wait until this node returns.
     cluster.kill(2);
     let id = &later[0].id;
     wait::until("the flow has no code", || async {
@@ -96,7 +94,7 @@ async fn flows_finish_on_the_node_that_has_their_code() {
     cluster.wait_healthy().await;
     resolve(&cluster, &later).await;
     for Waiting { id, .. } in &later {
-        // It looks for its code now and then; an operator need not wait.
+        // Resuming skips the wait for the periodic retry.
         let _ = cli.run(&format!("invocations resume {id}"));
     }
     tokio::time::timeout(Duration::from_secs(60), finish(&cluster, &later)).await.unwrap();

@@ -1,4 +1,4 @@
-//! The command `abide cluster` against real nodes: everything is seen and moved by it, from one node to four and back.
+//! Tests `abide cluster` while a cluster grows from one node to four and shrinks again.
 
 use std::time::{Duration, Instant};
 
@@ -6,10 +6,10 @@ use e2e::cluster::Plan;
 use e2e::{Cli, Cluster};
 use serde_json::{Value, json};
 
-/// So long may replicas take to be where they are wanted.
+/// Timeout for replica moves.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Runs a command again and again until what it tells is as it should be.
+/// Repeats a command until its output satisfies `is`.
 async fn tells(cli: &Cli, line: &str, is: impl Fn(&Value) -> bool) -> Value {
     let begun = Instant::now();
     loop {
@@ -34,8 +34,8 @@ fn node<'a>(document: &'a Value, id: &str) -> &'a Value {
     list(document, "nodes").iter().find(|node| node["id"] == id).unwrap_or(&Value::Null)
 }
 
-/// Enough requests that every partition has points at which hashes can be compared. What arrives together is one entry of
-/// the log, so they come one after another.
+/// Writes enough entries for hash comparisons in every partition. Requests are sequential because concurrent ones share
+/// an entry.
 async fn load(cluster: &Cluster) {
     let clients = (0..4_u64).map(|client| {
         let http = cluster.node(0).ingress.clone();
@@ -53,7 +53,7 @@ async fn load(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_is_operated_by_the_command() {
+async fn cli_inspects_and_resizes_cluster() {
     let plan = Plan::new(env!("CARGO_BIN_EXE_e2e-register")).env("ABIDE_PARTITIONS", "2");
     let mut cluster = plan.start(3).await;
     let at = |place: usize| {
@@ -62,7 +62,7 @@ async fn a_cluster_is_operated_by_the_command() {
     };
     let (first, second) = (at(0), at(1));
 
-    // Everybody tells of everybody.
+    // Each node reports all nodes.
     for cli in [&first, &second] {
         let status = tells(cli, "cluster status", |status| list(status, "problems").is_empty()).await;
         assert_eq!((list(&status, "nodes").len(), list(&status, "partitions").len()), (3, 3), "{status}");
@@ -71,7 +71,7 @@ async fn a_cluster_is_operated_by_the_command() {
         assert_eq!((list(&p0["members"], "voters").len(), list(p0, "replicas").len()), (3, 3), "{p0}");
     }
 
-    // Leaders go where they are told to, and are kept there.
+    // Leaders move to the requested node and stay there.
     let partitions = first.ok("cluster partitions");
     let leader = partition(&partitions, "p0")["leader"].as_str().unwrap().to_owned();
     let other = ["n1", "n2", "n3"].into_iter().find(|node| *node != leader).unwrap();
@@ -85,7 +85,7 @@ async fn a_cluster_is_operated_by_the_command() {
     first.ok("cluster leader unpin p0");
     assert_eq!(first.run("cluster leader transfer p0 n9").code, 3);
 
-    // Settings hold everywhere, and are seen at once by whoever changed them.
+    // Settings apply cluster-wide and are immediately visible to the client that set them.
     let set = first.ok("cluster config set log_level debug");
     assert_eq!((&set["value"], &set["set"]), (&json!("debug"), &json!(true)));
     tells(&second, "cluster config get log_level", |setting| setting["value"] == "debug").await;
@@ -98,24 +98,24 @@ async fn a_cluster_is_operated_by_the_command() {
     assert_eq!(first.run("cluster config set replication_factor 9").code, 2);
     assert_eq!(first.run("cluster config get colour").code, 3);
 
-    // Replicas are the same.
+    // Replica hashes match.
     load(&cluster).await;
     let of = |checked: &Value, id: &str| {
         list(checked, "partitions").iter().find(|of| of["partition"] == id).cloned().unwrap_or_default()
     };
-    // Too little happens in meta.
+    // Meta has too few entries to compare.
     let equal = |checked: &Value| ["p0", "p1"].iter().all(|id| of(checked, id)["verdict"] == "equal");
     let checked = tells(&first, "cluster hash check", equal).await;
     assert_eq!(list(&of(&checked, "p0"), "compared").len(), 3, "{checked}");
 
-    // Of three nodes none can be emptied, and that is said.
+    // With three nodes, the drain reports that it cannot finish.
     let stuck = first.ok("cluster nodes drain n3");
     assert!(stuck["note"].as_str().unwrap().contains("Add a node"), "{stuck}");
     let waited = first.run("cluster nodes drain n3 --wait --timeout 1s");
     assert_eq!(waited.code, 4, "{waited:?}");
     assert_eq!(first.run("cluster nodes remove n3 --yes").code, 4);
 
-    // With a fourth one it can.
+    // A fourth node lets it finish.
     cluster.grow();
     let drained = first.run("cluster nodes drain n3 --wait --timeout 60s");
     assert_eq!((drained.code, &drained.document["empty"]), (0, &json!(true)), "{drained:?}");

@@ -1,4 +1,4 @@
-//! A replica that says something else than the others is found out, stops, leaves evidence, and is built anew from them.
+//! A diverged replica is detected, stops, saves evidence and is rebuilt from its peers.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,20 +10,20 @@ use e2e::{Cli, Cluster, damage, wait};
 use serde_json::{Value, json};
 
 const PARTITIONS: u32 = 2;
-/// The node that it befalls. It is not the one that is asked.
+/// The corrupted node. Requests go to another node.
 const VICTIM: usize = 2;
-/// Enough entries for a point at which replicas are compared; these are 64 entries apart.
+/// Replicas are compared every 64 entries.
 const ENTRIES: u64 = 70;
-/// What the damaged replica says.
+/// The value in the corrupted replica.
 const LIE: u64 = 1_000_000_000;
 
-/// The first object of a partition whose name begins so.
+/// Returns the first key with `prefix` in `partition`.
 fn object(prefix: &str, partition: u32) -> String {
     let mut names = (0..).map(|number| format!("{prefix}{number}"));
     names.find(|name| PartitionId::of(PartitionKey::of(name), PARTITIONS) == PartitionId(partition)).unwrap()
 }
 
-/// Changes each object so often. What comes together is one entry, so they come one after another.
+/// Updates the objects sequentially, because concurrent requests share a log entry.
 async fn change(cluster: &Cluster, keys: &[String]) {
     let clients = keys.iter().map(|key| {
         let (http, path) = (cluster.node(0).ingress.clone(), format!("/Register/{key}/increment"));
@@ -38,7 +38,7 @@ async fn change(cluster: &Cluster, keys: &[String]) {
     }
 }
 
-/// What each node's own replica says is `value`.
+/// Checks that each node's local replica has `value`.
 async fn agree(cluster: &Cluster, keys: &[String], value: u64) {
     for key in keys {
         for door in cluster.doors() {
@@ -55,7 +55,7 @@ fn of<'a>(checked: &'a Value, partition: &str) -> &'a Value {
     all.iter().find(|of| of["partition"] == partition).unwrap_or(&Value::Null)
 }
 
-/// Waits until the replicas of both partitions are compared and equal; who they are.
+/// Waits until the replicas of both partitions compare equal, and returns them.
 async fn equal(cli: &Cli) -> [Value; 2] {
     wait::until("all replicas are equal", || async {
         let told = cli.run("cluster hash check");
@@ -66,7 +66,7 @@ async fn equal(cli: &Cli) -> [Value; 2] {
     .await
 }
 
-/// How often a node has found a replica to be wrong.
+/// Returns the node's count of detected divergences.
 async fn found(cluster: &Cluster, place: usize, partition: &str) -> u64 {
     let metrics = cluster.node(place).admin.get("/metrics").expect().await.text();
     let name = format!("abide_replica_divergence_total{{partition=\"{partition}\"}} ");
@@ -79,12 +79,12 @@ fn evidence(cluster: &Cluster) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_differs_is_built_anew() {
+async fn diverged_replica_is_rebuilt() {
     let plan = Plan::new(env!("CARGO_BIN_EXE_e2e-register")).env("ABIDE_PARTITIONS", PARTITIONS.to_string());
     let mut cluster = plan.start(3).await;
     let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &cluster.node(0).admin, &cluster.node(0).ingress);
     let keys: Vec<_> = (0..PARTITIONS).map(|partition| object("busy", partition)).collect();
-    // Nobody changes it, so that the damage stays.
+    // This object is never rewritten, so the corruption persists.
     let quiet = [object("quiet", 0)];
     let written = json!({ "operation": 1, "value": 7 });
     cluster.node(0).ingress.json(&format!("/Register/{}/write", quiet[0]), written).ok::<Value>().await;
@@ -98,7 +98,7 @@ async fn a_replica_that_differs_is_built_anew() {
     change(&cluster, &keys).await;
     cluster.restart(VICTIM);
 
-    // While it lasts it is told, and whoever asks this replica is told a lie. That may be over before anybody looks.
+    // Until the repair, the divergence is reported and local reads are wrong. The test may miss this window.
     let look = async {
         loop {
             let told: Value = cluster.node(0).admin.get("/cluster/hashes").ok().await;
@@ -117,7 +117,7 @@ async fn a_replica_that_differs_is_built_anew() {
         () = saved => false,
     };
     if seen {
-        // It sleeps for a moment, so that it does not go on before the command has asked.
+        // Pause the node so that it cannot proceed before the command has queried.
         cluster.pause(VICTIM);
         let told = cli.run("cluster hash check");
         cluster.resume(VICTIM);
@@ -127,7 +127,7 @@ async fn a_replica_that_differs_is_built_anew() {
         assert_ne!(of(&told.document, "p1")["verdict"], "different");
     }
 
-    // It stops, and what it had is kept for people.
+    // The replica stops and saves its state as evidence.
     let folder = wait::until("the evidence is complete", || async {
         let found = evidence(&cluster);
         let complete = |folder: &&PathBuf| ["rows.txt", "entries.txt"].iter().all(|name| folder.join(name).is_file());
@@ -143,7 +143,7 @@ async fn a_replica_that_differs_is_built_anew() {
     assert!(rows.lines().any(|row| row.contains(&hex)), "the wrong value is not among {rows}");
     let entries = fs::read_to_string(folder.join("entries.txt")).unwrap();
     assert!(entries.lines().count() > 64, "{entries}");
-    // More than once when it was seen before the third node had told what it has.
+    // The count exceeds one if detection preceded the third node's report.
     assert!(found(&cluster, VICTIM, "p0").await >= 1);
     for place in 0..cluster.len() {
         assert_eq!(found(&cluster, place, "p1").await, 0, "{place}");
@@ -151,7 +151,7 @@ async fn a_replica_that_differs_is_built_anew() {
         assert_eq!(stopped, place == VICTIM, "{place}");
     }
 
-    // Another one takes its place, of that partition only, and says what the others say.
+    // Only this partition's replica is replaced, and the new one matches its peers.
     wait::until("another replica has taken its place", || async {
         let status = cluster.status_of(0).await.map_err(|error| vec![error])?;
         let p0 = status.partitions.into_iter().find(|partition| partition.id == "p0").unwrap();
@@ -167,7 +167,7 @@ async fn a_replica_that_differs_is_built_anew() {
     agree(&cluster, &keys, 3 * ENTRIES).await;
     agree(&cluster, &quiet, 7).await;
 
-    // And it stays.
+    // The repair survives a restart.
     cluster.stop(VICTIM);
     cluster.restart(VICTIM);
     cluster.wait_healthy().await;

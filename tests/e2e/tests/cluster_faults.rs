@@ -1,10 +1,9 @@
-//! The table of what faults cost: `cargo test -p e2e --release cluster_faults -- --ignored --nocapture`.
+//! Measures the impact of faults: `cargo test -p e2e --release cluster_faults -- --ignored --nocapture`.
 //!
-//! `E2E_RUNS` is how often each fault strikes; without it the leader is killed and isolated 20 times, and the others strike less
-//! often.
-//! `E2E_FAULTS=kill-leader,isolate-leader` strikes only these; then the table is printed and not written.
+//! `E2E_RUNS` sets the runs per fault. The default is 20 for killing and isolating the leader, and fewer for other
+//! faults. `E2E_FAULTS=kill-leader,isolate-leader` selects faults and prints the table without saving it.
 //!
-//! The other test is a short one of the same kind, for every day.
+//! A short variant runs with the regular suite.
 
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use e2e::{Cli, Cluster, verdict};
 use tokio::time::Instant;
 
 const NODES: usize = 3;
-/// Clients that wait for a result each while all this happens.
+/// Clients that wait for a result throughout the run.
 const WAITS: usize = 200;
 
 fn runs(fault: Fault) -> usize {
@@ -34,8 +33,8 @@ fn runs(fault: Fault) -> usize {
 
 #[test]
 #[ignore = "it takes a quarter of an hour"]
-fn the_table_of_faults() {
-    let place = netns::enter("cluster_faults::the_table_of_faults");
+fn measure_fault_impact() {
+    let place = netns::enter("cluster_faults::measure_fault_impact");
     if place == Place::Done {
         return;
     }
@@ -89,9 +88,9 @@ async fn make(plan: Plan) {
     let mut cluster = plan.start(NODES).await;
     for fault in Fault::ALL.into_iter().filter(|fault| chosen(*fault)) {
         if fault == Fault::BucketDown {
-            // On this machine's own addresses, where the bucket is.
+            // Use loopback, where the bucket is reachable.
             let mut cluster = Plan::new(env!("CARGO_BIN_EXE_e2e-register")).bucket().start(NODES).await;
-            // So often that snapshots are due while the bucket does not answer.
+            // Snapshot often enough that some are due during the outage.
             let node = cluster.node(0);
             let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
             cli.ok("cluster config set snapshot_interval 2000");
@@ -131,7 +130,7 @@ async fn strike(cluster: &mut Cluster, fault: Fault, mix: Mix, random: &mut Rand
     for run in 0..runs(fault) {
         let from = load.recorder().now();
         let blow = fault.strike(cluster, random).await;
-        // Who was still asking when the cluster was well again is heard.
+        // Let requests that were in flight at recovery finish.
         tokio::time::sleep(Duration::from_millis(500)).await;
         windows.push((from, load.recorder().now()));
         recoveries.push(blow.recovery);
@@ -150,16 +149,15 @@ async fn strike(cluster: &mut Cluster, fault: Fault, mix: Mix, random: &mut Rand
     }
 }
 
-/// What the table says of waits and of clients that believe their answers, in a short time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_waits_get_their_results_and_nothing_is_done_twice() {
-    /// How long requests wait for a leader. The waits are older when one goes that was not asked to.
+async fn long_waits_under_faults_complete_exactly_once() {
+    /// The timeout for finding a leader. Waits are older than this when a leader fails.
     const PATIENCE: Duration = Duration::from_secs(10);
     let plan = Plan::new(env!("CARGO_BIN_EXE_e2e-register"));
     let plan = plan.env("ABIDE_CLUSTER__LEADER_PATIENCE", format!("{}s", PATIENCE.as_secs()));
     let mut cluster = plan.start(NODES).await;
     let mut random = Random::from_environment();
-    // Few others, so that a small machine has time for all.
+    // Keep the load light for small machines.
     let mix = Mix { registers: 2, ledgers: 2, bankers: 2, waits: WAITS / 4, ..Mix::default() };
     let load = Load::start(cluster.doors(), mix, &mut random).await;
     let old = Instant::now() + PATIENCE;

@@ -1,6 +1,7 @@
-//! One node with data becomes a cluster of three while it is asked, and nobody notices. Then any one may die.
+//! One node with data grows to three under load, then tolerates the loss of any node.
 //!
-//! `E2E_STATE_MB` is how much the one node has before (8), `E2E_GAP_S` how long after the second node the third one joins (0).
+//! `E2E_STATE_MB` sets the initial state size (default 8). `E2E_GAP_S` sets the delay between the two joins (default
+//! 0).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,17 +10,17 @@ use e2e::load::{Load, Mix};
 use e2e::random::Random;
 use e2e::{Cluster, Http, report, told, verdict};
 
-/// So much is in a chest.
+/// Bytes per chest.
 const CHEST: usize = 100 << 10;
-/// An attempt that began before a node died is over by then.
+/// Time for attempts that began before a kill to finish.
 const AFTERMATH: Duration = Duration::from_millis(1_500);
 
-/// What is in each chest. Made once: the clients of the load have no time while this test reckons.
+/// Generates the contents once, because doing so later would starve the load clients.
 fn contents(chests: usize) -> Arc<[String]> {
     (0..chests).map(|chest| Random::from_seed(chest as u64).text(CHEST)).collect()
 }
 
-/// Does something with every chest, some at a time.
+/// Runs `work` for every chest with bounded concurrency.
 async fn with_all<F: Future<Output = ()> + Send>(chests: usize, work: impl Fn(usize) -> F + Clone + Send + 'static) {
     let workers = (0..8).map(|worker| {
         let work = work.clone();
@@ -43,7 +44,7 @@ async fn fill(http: &Http, contents: &Arc<[String]>) {
     with_all(chests, put).await;
 }
 
-/// What is in the node's own replicas, and in those of others where it has none.
+/// Checks the contents, using the node's local replicas where it has them.
 async fn check(http: &Http, contents: &Arc<[String]>) {
     let (http, chests, contents) = (http.clone(), contents.len(), Arc::clone(contents));
     let look = move |chest: usize| {
@@ -77,7 +78,7 @@ async fn one_node_grows_to_three_without_a_failed_request() {
         history.measure(from, to)
     ));
     assert_eq!(history.measure(from, to).given_up, 0);
-    // As many as a change of leaders costs that a slow machine may need.
+    // Allow for the failures of a leader change on a slow machine.
     assert!(history.failures.len() * 20 <= history.operations.len(), "{:#?}", history.failures_by_kind());
     for place in 0..3 {
         check(&cluster.node(place).ingress, &chests).await;
@@ -98,7 +99,7 @@ async fn one_node_grows_to_three_without_a_failed_request() {
         let history = load.recorder().history();
         let (change, after) = (history.measure(from, led), history.measure(led, to));
         report(&format!("cluster_grow: without node {victim}: {change:?}, and then {after:?}"));
-        // A slow machine may have to choose leaders again.
+        // A slow machine may need another election.
         assert_eq!((change.given_up, after.given_up), (0, 0), "{:#?}", history.failures_by_kind());
         cluster.restart(victim);
         load.know(cluster.doors());

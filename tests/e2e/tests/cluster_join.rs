@@ -1,4 +1,4 @@
-//! Nodes that join one after the other, at any distance: each gets everything, and then any one of them may die.
+//! Nodes that join at any interval receive all data, after which any node may fail.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use serde_json::Value;
 
 const ACCOUNTS: usize = 60;
 
-/// A state that was made for the second node is kept for 30 s. The third one is no member in it, so it is of no use there.
+/// The snapshot for the second node is cached for 30 s. The third node cannot use it, because it is not a member there.
 async fn third_node_joins_after(gap: Duration) {
-    // The log no longer reaches back to its beginning when the others join.
+    // Truncate the log before the other nodes join.
     let plan = Plan::new(env!("CARGO_BIN_EXE_e2e-register")).env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "200ms");
     let mut cluster = plan.start(1).await;
     deposit(&cluster, &[0]).await;
@@ -32,7 +32,7 @@ async fn third_node_joins_after(gap: Duration) {
     cluster.end();
 }
 
-/// One more for everybody, at each of the nodes in turn; what is there must be there.
+/// Deposits into every account through each node and checks the balances.
 async fn deposit(cluster: &Cluster, places: &[usize]) {
     for (account, place) in (0..ACCOUNTS).zip(places.iter().cycle()) {
         let http = &cluster.node(*place).ingress;
@@ -42,7 +42,7 @@ async fn deposit(cluster: &Cluster, places: &[usize]) {
     }
 }
 
-/// What a node says is wrong, apart from what passes by itself.
+/// Returns the node's reported problems, excluding transient ones.
 async fn problems(cluster: &Cluster, place: usize) -> Vec<Value> {
     let all: Value = cluster.node(place).admin.get("/cluster").ok().await;
     let problems = all["problems"].as_array().unwrap().iter();
@@ -55,11 +55,11 @@ async fn two_nodes_join_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_third_node_joins_soon_after_the_second() {
+async fn third_node_joins_soon_after_second() {
     third_node_joins_after(Duration::from_secs(4)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_third_node_joins_long_after_the_second() {
+async fn third_node_joins_long_after_second() {
     third_node_joins_after(Duration::from_secs(20)).await;
 }

@@ -1,4 +1,4 @@
-//! What is too large is refused before it enters the log, and nobody else notices.
+//! Oversized commands are refused before they enter the log and do not affect other requests.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ async fn is_refused(cluster: &Cluster, place: usize, path: &str, bytes: usize, s
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_room_says_too_much_at_once_and_others_go_on() {
+async fn oversized_broadcast_fails_without_blocking_others() {
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-large"), 3).await;
     let http = &cluster.node(1).ingress;
     for member in 0..10 {
@@ -30,14 +30,14 @@ async fn a_room_says_too_much_at_once_and_others_go_on() {
     let say = |text: String| json!({ "from": "m0", "text": text });
     let (mut latencies, mut said) = (Vec::new(), 0);
     for _ in 0..5 {
-        // Nine messages of 3.9 MB are one commit.
+        // Nine messages of 3.9 MB form one commit.
         let too_much = http.json("/Room/lobby/say", say("x".repeat(3_900_000)));
         let too_much = tokio::spawn(async move { too_much.expect().await });
-        // Others are asked all the while, and once more when it is over.
+        // Call other objects throughout, and once more afterwards.
         let mut over = false;
         while !over {
             over = too_much.is_finished();
-            // A room hears so much at a time, and no more.
+            // Stay below the room's rate limit.
             tokio::time::sleep(Duration::from_millis(20)).await;
             said += 1;
             for room in 0..8 {
@@ -61,7 +61,7 @@ async fn a_room_says_too_much_at_once_and_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn turns_and_flows_that_do_too_much_fail_and_leave_nothing() {
+async fn oversized_turns_and_flows_fail_without_effect() {
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-large"), 3).await;
     let field = 4 * MIB;
     is_refused(&cluster, 0, "/Hoard/a/fill", field, "changed fields").await;
@@ -77,7 +77,7 @@ async fn turns_and_flows_that_do_too_much_fail_and_leave_nothing() {
     }
     let answer = ask(&cluster, 1, "/Hoard/b/answer", 15 * MIB - 2).await;
     assert_eq!((answer.status, answer.body.len()), (200, 15 * MIB));
-    // Together these are more than one command.
+    // Together these exceed one command.
     assert_eq!(ask(&cluster, 1, "/Hoard/e/send", 9 * MIB).await.status, 200);
     wait::until("all of it has arrived", || async {
         let size: usize = cluster.node(2).ingress.get("/Hoard/e%27s%20friend/size").ok().await;

@@ -1,10 +1,10 @@
-//! Nodes that come back on other addresses, as containers do: the others find them, and the cluster goes on.
+//! Peers find nodes that restart on new addresses, as containers do.
 
 use e2e::Cluster;
 
 const ACCOUNTS: usize = 20;
 
-/// One more for everybody, at each node in turn; what is there must be there.
+/// Deposits into every account through each node and checks the balances.
 async fn deposit(cluster: &Cluster) {
     for account in 0..ACCOUNTS {
         let http = &cluster.node(account % cluster.len()).ingress;
@@ -14,8 +14,8 @@ async fn deposit(cluster: &Cluster) {
     }
 }
 
-/// Stops the nodes of these places, all before one is started again, and starts them on other addresses. They end in order, as
-/// containers do: one that is killed may have forgotten a move of the last seconds.
+/// Stops all given nodes, then restarts them on new addresses. The stop is graceful because a killed node may forget a
+/// recent address change.
 async fn relocate(cluster: &mut Cluster, places: &[usize]) {
     for place in places {
         cluster.stop(*place);
@@ -33,9 +33,9 @@ async fn nodes_are_found_on_their_new_addresses() {
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-register"), 3).await;
     deposit(&cluster).await;
     relocate(&mut cluster, &[2]).await;
-    // One of them founded the cluster and was told of nobody. The third node, which stays, is known to both.
+    // The founder has no join list. Both moved nodes know the third, which stays.
     relocate(&mut cluster, &[0, 1]).await;
-    // Nobody is where anybody looks: `--join` says where they are.
+    // All known addresses are stale, so `--join` supplies the new ones.
     for place in 0..3 {
         cluster.join_next(place);
     }

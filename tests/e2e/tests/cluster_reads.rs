@@ -1,4 +1,4 @@
-//! Reads that any node answers from its own replica: as new as asked for, and on whatever is left of the cluster.
+//! Consistency and availability of reads from local replicas.
 
 use std::sync::Arc;
 use std::sync::Mutex;
@@ -9,14 +9,13 @@ use e2e::{Cli, Cluster, Http, Lost, Sent};
 use serde::Deserialize;
 use serde_json::json;
 
-/// How long clients ask while others write.
+/// Duration of the concurrent reads and writes.
 const WHILE: Duration = Duration::from_secs(3);
-/// How old an answer to a bounded read may be.
+/// Maximum staleness of a bounded read.
 const BOUND: Duration = Duration::from_millis(300);
-/// What cannot be answered is not waited for any longer.
+/// Timeout for reads that are expected to block.
 const SOON: Duration = Duration::from_secs(3);
 
-/// A register's value and how many changes made it.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 struct Versioned {
     value: u64,
@@ -31,12 +30,12 @@ fn increment(door: &Http, operation: u64) -> Sent {
     door.json("/Register/r/increment", operation)
 }
 
-/// One partition, so that it is known who leads.
+/// Uses one partition so that there is one leader.
 async fn start() -> Cluster {
     Plan::new(env!("CARGO_BIN_EXE_e2e-register")).env("ABIDE_PARTITIONS", "1").start(3).await
 }
 
-/// Values, and when they had been acknowledged.
+/// Values with their acknowledgement times.
 #[derive(Clone, Default)]
 struct Acknowledged(Arc<Mutex<Vec<(Instant, u64)>>>);
 
@@ -45,7 +44,7 @@ impl Acknowledged {
         self.0.lock().unwrap().push((Instant::now(), value));
     }
 
-    /// What whoever asks now has to see, when it may be as old as `age`.
+    /// Returns the minimum value that a read with staleness `age` must see.
     fn due(&self, age: Duration) -> u64 {
         let all = self.0.lock().unwrap();
         all.iter().rev().find(|(at, _)| at.elapsed() >= age).map_or(0, |(_, value)| *value)
@@ -53,11 +52,11 @@ impl Acknowledged {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_is_as_new_as_it_asks_for() {
+async fn read_meets_requested_consistency() {
     let cluster = start().await;
     let doors = cluster.doors();
 
-    // Every way at every node, whatever comes before the header.
+    // Try every read mode on every node.
     let written: Versioned = increment(&doors[0], 1).ok().await;
     for door in &doors {
         for how in ["linear", "bounded=0s", "bounded=300ms", " linear "] {
@@ -77,7 +76,7 @@ async fn a_read_is_as_new_as_it_asks_for() {
         }
     }
 
-    // What is no read goes its way, and happens once.
+    // Writes ignore the header and run once.
     for (number, door) in doors.iter().enumerate() {
         for (how, more) in [("stale", 1), ("linear", 2), ("bounded=1h", 3)] {
             let operation = 10 * u64::try_from(number).unwrap() + more;
@@ -91,7 +90,7 @@ async fn a_read_is_as_new_as_it_asks_for() {
         assert_eq!(sent.header("x-abide-read", "stale").expect().await.status, 202);
     }
 
-    // While one client writes, and the leader moves, readers at all nodes see what was acknowledged before they asked.
+    // Reads on all nodes see earlier acknowledged writes, even while the leader moves.
     let begun = Instant::now();
     let acknowledged = Acknowledged::default();
     let writer = {
@@ -138,7 +137,7 @@ async fn a_read_is_as_new_as_it_asks_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_left_answers_what_it_can() {
+async fn read_without_quorum_respects_consistency() {
     let mut cluster = start().await;
     let doors = cluster.doors();
     let before: Versioned = increment(&doors[0], 1).ok().await;
@@ -146,7 +145,7 @@ async fn what_is_left_answers_what_it_can() {
     let (left, other) = ((leader + 1) % 3, (leader + 2) % 3);
     assert_eq!(read(&doors[left], "linear").ok::<Versioned>().await, before);
 
-    // Alone, a follower tells what it has, and does not say more than it knows.
+    // A lone follower serves only reads whose consistency it can guarantee.
     cluster.pause(leader);
     cluster.pause(other);
     assert_eq!(read(&doors[left], "stale").ok::<Versioned>().await, before);
@@ -167,7 +166,7 @@ async fn what_is_left_answers_what_it_can() {
     let after: Versioned = increment(&doors[left], 2).key("k").ok().await;
     assert_eq!(after.version, before.version + 1, "the request of before is the same one");
 
-    // The old leader wakes up with questions before it: what it knew is as old as its sleep.
+    // The old leader resumes with queued reads and stale state.
     tokio::time::sleep(2 * BOUND).await;
     let asked: Vec<_> = (0..20)
         .map(|number| {

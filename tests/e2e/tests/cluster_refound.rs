@@ -1,4 +1,4 @@
-//! Nodes with empty folders: when they found a cluster, and when they must not, since there is one with their objects.
+//! A node with an empty folder must not found a cluster if its old cluster still exists.
 
 use e2e::cluster::{EXIT_REMOVED, Plan};
 use e2e::{Cluster, Program, wait};
@@ -10,7 +10,7 @@ async fn deposit(cluster: &Cluster, place: usize) -> i64 {
     cluster.node(place).ingress.json("/Account/alice/deposit", 1).ok().await
 }
 
-/// The cluster of a node, once it knows it.
+/// Waits until the node knows its cluster id and returns it.
 async fn cluster_of(cluster: &Cluster, place: usize) -> String {
     wait::until("the node knows its cluster", || async {
         let all: Value = cluster.node(place).admin.get("/cluster").ok().await;
@@ -19,7 +19,7 @@ async fn cluster_of(cluster: &Cluster, place: usize) -> String {
     .await
 }
 
-/// Waits until a node says this of the cluster's problems.
+/// Waits until the node reports a problem that contains `text`.
 async fn until_told(cluster: &Cluster, place: usize, text: &str) {
     wait::until(&format!("node {place} says: {text}"), || async {
         let all: Value = cluster.node(place).admin.get("/cluster").ok().await;
@@ -31,13 +31,13 @@ async fn until_told(cluster: &Cluster, place: usize, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_founder_with_an_empty_folder_joins_the_cluster_that_knows_it() {
+async fn wiped_founder_rejoins_its_cluster() {
     let mut cluster = Cluster::start(REGISTER, 3).await;
     let known = cluster_of(&cluster, 1).await;
     assert_eq!(deposit(&cluster, 0).await, 1);
     cluster.kill(0);
     cluster.empty(0);
-    // As it was started for the first time: it is told of nobody.
+    // Restart without a join list, as on the first start.
     cluster.restart(0);
     assert_eq!(deposit(&cluster, 0).await, 2);
     assert_eq!(cluster_of(&cluster, 0).await, known);
@@ -52,7 +52,7 @@ async fn wiped_founder_called_by_its_first_cluster_refuses_from_then_on() {
         cluster.kill(place);
     }
     cluster.empty(0);
-    // Nobody is there who could tell it of the cluster.
+    // No peer is running to contact the node.
     cluster.restart(0);
     cluster.restart_at_once(&[1, 2]);
     let ended = cluster.ended(0);
@@ -80,7 +80,7 @@ async fn wiped_founder_called_by_its_first_cluster_refuses_from_then_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_of_another_cluster_is_not_used_beside_the_one_to_join() {
+async fn join_with_folder_of_other_cluster_is_refused() {
     let cluster = Cluster::start(REGISTER, 1).await;
     let mut other = Program::new(REGISTER);
     tokio::task::block_in_place(|| other.start().stop());
@@ -95,7 +95,7 @@ async fn a_folder_of_another_cluster_is_not_used_beside_the_one_to_join() {
 async fn empty_nodes_with_one_list_become_one_cluster() {
     let mut cluster = Plan::new(REGISTER).start_at_once(3).await;
     assert_eq!(deposit(&cluster, 0).await, 1);
-    // Who founded it does so once.
+    // The founder must not found a second cluster.
     cluster.kill(0);
     cluster.empty(0);
     cluster.restart(0);

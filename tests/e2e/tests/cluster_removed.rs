@@ -1,15 +1,15 @@
-//! A node that was removed while it was away does not go on as if nothing had happened.
+//! A node that was removed while it was down must not serve again.
 
 use std::time::{Duration, Instant};
 
 use e2e::cluster::EXIT_REMOVED;
 use e2e::{Cli, Cluster, wait};
 
-/// A request at a node that does not know better waits for 30 s.
+/// Shorter than the 30 s that a request waits at a node unaware of its removal.
 const AT_ONCE: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_node_refuses_requests_and_ends() {
+async fn removed_node_refuses_requests_and_ends() {
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-register"), 3).await;
     let status = cluster.status().await;
     let id = cluster.id(&status, 2).unwrap();

@@ -1,4 +1,4 @@
-//! All nodes are killed at once and started again: everything that was acknowledged is there.
+//! Acknowledged writes survive killing all nodes at once.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use e2e::{Cluster, verdict};
 const ROUNDS: usize = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_nodes_are_killed_at_once() {
+async fn killing_all_nodes_keeps_acknowledged_writes() {
     let mut random = Random::from_environment();
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-register"), 3).await;
     let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;

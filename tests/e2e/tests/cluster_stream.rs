@@ -1,6 +1,7 @@
-//! A stream of large commands through three nodes: each is done or refused, and no replica drops what another one sends.
+//! Streams large commands through three nodes. Each must complete or be refused, and no replica may drop a peer's
+//! message.
 //!
-//! `E2E_MB_PER_S` (4) and `E2E_SECONDS` (4) say how much. `tests/e2e/README.md` has what a machine makes of it.
+//! `E2E_MB_PER_S` and `E2E_SECONDS` set the load. Both default to 4. `tests/e2e/README.md` has measurements.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,14 +12,13 @@ use e2e::look::counted;
 use e2e::random::Random;
 use e2e::{Cluster, report, told};
 
-/// What a command carries.
+/// Payload bytes per command.
 const COMMAND: usize = 100 << 10;
-/// Objects that it is spread over.
 const CHESTS: usize = 500;
-/// So many of them are compared between the nodes.
+/// Objects to compare between nodes.
 const SAMPLE: usize = 20;
 
-/// What all nodes have counted of a metric, by node and labels.
+/// Returns a metric by node and labels.
 async fn all(cluster: &Cluster, name: &str) -> Vec<BTreeMap<String, f64>> {
     let mut all = Vec::new();
     for place in 0..cluster.len() {
@@ -39,7 +39,7 @@ async fn large_commands_are_not_dropped() {
     let begun = Instant::now();
     let mut calls = Vec::new();
     for number in 0..count {
-        // A call that is late counts from when it was due.
+        // Measure latency from the due time.
         let due = begun + rhythm * u32::try_from(number).unwrap();
         tokio::time::sleep_until(due.into()).await;
         let sent = doors[number % doors.len()].post(&format!("/Chest/{}/put", number * 7 % CHESTS));
@@ -68,7 +68,7 @@ async fn large_commands_are_not_dropped() {
         at(50),
         at(99),
     ));
-    // A queue to a slow node is bounded; raft sends again what it had no room for.
+    // Peer queues are bounded, and raft resends dropped frames.
     report(&format!("frames that were not sent: {:?}", all(&cluster, "abide_peer_frames_dropped_total").await));
     let none = vec![BTreeMap::new(); 3];
     assert_eq!(all(&cluster, "abide_raft_messages_dropped_total").await, none, "a replica dropped messages");

@@ -1,5 +1,4 @@
-//! Nodes that prove to each other who they are: with certificates of the command, from the beginning or later, and nobody
-//! else gets in.
+//! Mutual TLS between nodes, enabled from the start or on a running cluster.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -15,12 +14,12 @@ use serde_json::json;
 use tempfile::TempDir;
 
 const EXE: &str = env!("CARGO_BIN_EXE_e2e-register");
-/// What HTTP/2 without TLS begins with: its preface, and settings without any.
+/// The plaintext HTTP/2 preface and an empty SETTINGS frame.
 const PLAIN: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-/// Kind of a frame with settings.
+/// The HTTP/2 frame type.
 const SETTINGS: u8 = 4;
 
-/// An authority and certificates of three nodes, made as the runbook says.
+/// Creates a CA and three node certificates as the runbook describes.
 fn certificates() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let nowhere = Http::new("http://127.0.0.1:1".to_owned());
@@ -30,13 +29,12 @@ fn certificates() -> TempDir {
     assert_eq!(made["authority"]["created"], true, "{made}");
     assert_eq!(made["nodes"][1]["dir"], json!(folder.path().join("n2")), "{made}");
     assert!(folder.path().join("n3/node-key.pem").is_file());
-    // Nothing is replaced unasked.
+    // Existing files are not overwritten by default.
     let again = cli.run(&order);
     assert!(again.code == 1 && again.stderr.contains("already exists [PE011]"), "{again:?}");
     folder
 }
 
-/// Whether whoever listens there takes connections without TLS.
 fn takes_plain(address: &str) -> bool {
     let mut connection = TcpStream::connect(address).unwrap();
     connection.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
@@ -45,7 +43,7 @@ fn takes_plain(address: &str) -> bool {
     connection.read_exact(&mut head).is_ok() && head[3] == SETTINGS
 }
 
-/// Each node takes requests of each key.
+/// Checks that every node serves every key.
 async fn serves(cluster: &Cluster, round: u64) {
     for key in 0..8 {
         for (number, door) in cluster.doors().iter().enumerate() {
@@ -56,7 +54,7 @@ async fn serves(cluster: &Cluster, round: u64) {
     }
 }
 
-/// Starts a node that is not to get in.
+/// Starts a node that the cluster must reject.
 fn stranger(cluster: &Cluster, folder: &Path, settings: &[(&str, &str)]) -> (Program, Process) {
     fs::create_dir(folder).unwrap();
     let mut program = Program::at(EXE, folder.to_path_buf()).env("ABIDE_JOIN", cluster.node(1).address());
@@ -68,7 +66,7 @@ fn stranger(cluster: &Cluster, folder: &Path, settings: &[(&str, &str)]) -> (Pro
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_nodes_with_certificates_of_the_cluster_are_part_of_it() {
+async fn peer_without_cluster_certificate_is_rejected() {
     let (ours, theirs) = (certificates(), certificates());
     let plan = Plan::new(EXE).env("ABIDE_PEER__TLS", "require").certificates(ours.path().to_path_buf());
     let mut cluster = plan.start(3).await;
@@ -78,7 +76,7 @@ async fn only_nodes_with_certificates_of_the_cluster_are_part_of_it() {
     }
     let before = cluster.status().await;
 
-    // One says nothing of itself, one has papers of somebody else, and one would do without.
+    // One node has no certificate, one has a foreign certificate, and one permits plaintext.
     let folder = tempfile::tempdir().unwrap();
     let foreign = theirs.path().join("n3").display().to_string();
     let strangers = [
@@ -103,7 +101,7 @@ async fn only_nodes_with_certificates_of_the_cluster_are_part_of_it() {
         assert_eq!(process.has_ended(), None);
         assert!(!program.data().exists(), "it belongs to nothing");
     }
-    // Certificates that cannot be right are refused before anybody is asked.
+    // Inconsistent certificates are refused before any peer is contacted.
     let own = folder.path().join("mixed");
     fs::create_dir(&own).unwrap();
     for (from, name) in [(&ours, "ca.pem"), (&theirs, "node.pem"), (&theirs, "node-key.pem")] {
@@ -119,7 +117,7 @@ async fn only_nodes_with_certificates_of_the_cluster_are_part_of_it() {
         assert!(ended.code == Some(1) && ended.stderr.contains(code), "{ended:?}");
     }
 
-    // Nothing of it had any effect.
+    // The cluster is unaffected.
     serves(&cluster, 1).await;
     let after = cluster.status().await;
     assert_eq!(after.nodes.len(), 3, "{:?}", after.nodes);
@@ -129,7 +127,7 @@ async fn only_nodes_with_certificates_of_the_cluster_are_part_of_it() {
     for (_, (_, process)) in running {
         process.kill();
     }
-    // Members know each other again.
+    // Members reconnect after a restart.
     cluster.stop(1);
     cluster.restart(1);
     cluster.wait_healthy().await;
@@ -138,7 +136,7 @@ async fn only_nodes_with_certificates_of_the_cluster_are_part_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_running_cluster_goes_over_to_certificates() {
+async fn running_cluster_migrates_to_tls() {
     let mut random = Random::from_environment();
     let certificates = certificates();
     let mut cluster = Plan::new(EXE).certificates(certificates.path().to_path_buf()).start(3).await;
@@ -156,7 +154,7 @@ async fn a_running_cluster_goes_over_to_certificates() {
     let (history, verdict) = verdict::conclude(load, &cluster.node(0).ingress, &cluster.ledger()).await;
     e2e::report(&format!("cluster_tls: {}; {:#?}", verdict.summary(), history.failures_by_kind()));
     assert!(verdict.is_good());
-    // A node that stops closes its connections, and clients ask another one. Nothing else happens.
+    // The only allowed failures come from stopping nodes, which close their connections.
     let failed = history.failures_by_kind();
     assert!(failed.keys().all(|kind| ["no answer", "503"].iter().any(|fine| kind.starts_with(fine))), "{failed:#?}");
     assert!(verdict.acknowledged > 300, "too little to tell anything");
@@ -164,7 +162,7 @@ async fn a_running_cluster_goes_over_to_certificates() {
 }
 
 #[test]
-fn without_certificates_a_node_stays_on_its_machine() {
+fn peer_listener_without_certificates_requires_loopback() {
     let certificates = certificates();
     let open = Program::new(EXE).env("ABIDE_PEER", "0.0.0.0:0");
     let own = certificates.path().join("n1").display().to_string();

@@ -1,5 +1,5 @@
-//! A cluster is upgraded node by node under load: both builds run side by side, what only the new one writes is written
-//! when every node reads it, and an old build is refused from then on.
+//! A rolling upgrade under load. The new format is written only once all nodes can read it. Old builds are then
+//! refused.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +34,7 @@ async fn nodes_are_upgraded_one_by_one() {
         assert!(Instant::now() < until, "the new features are not in force");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    // Entries of the newer format.
+    // Let the load write entries in the new format.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let (history, verdict) = verdict::conclude(load, &cluster.node(0).ingress, &cluster.ledger()).await;
     e2e::report(&format!("cluster_upgrade: {}; {:#?}", verdict.summary(), history.failures_by_kind()));

@@ -1,6 +1,6 @@
-//! Calls and attaches that wait for long outlast everything that befalls the cluster meanwhile, and keep nobody else waiting.
+//! Long calls and attaches survive cluster faults and do not block other requests.
 //!
-//! `cargo test --release -p e2e cluster_waits -- --ignored --nocapture` prints what 100,000 of them cost.
+//! `cargo test --release -p e2e cluster_waits -- --ignored --nocapture` measures 100,000 of them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ use e2e::http::{Http, Sent};
 use e2e::{Cluster, wait};
 use serde_json::Value;
 
-/// How long a request waits for a leader in these tests. Who waits for a result waits for longer.
+/// The timeout for finding a leader. Waits for results must outlast it.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Longer than any test.
 const FOR_EVER: Duration = Duration::from_secs(3_600);
@@ -20,7 +20,7 @@ fn attach(door: &Http, key: usize) -> Sent {
     door.get(&format!("/restate/workflow/Approval/w{key}/attach")).within(FOR_EVER)
 }
 
-/// 9 of 12 attaches that were older than 30 s ended with 503 when a leader was killed.
+/// An attach that is older than the leader timeout must not fail with 503 during a failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_waits_outlast_kills_drains_and_a_rolling_restart() {
     const KEYS: usize = 16;
@@ -41,7 +41,7 @@ async fn long_waits_outlast_kills_drains_and_a_rolling_restart() {
     tokio::time::sleep(PATIENCE + Duration::from_secs(1)).await;
     for place in [1, 2] {
         cluster.kill(place);
-        // What it led is led by others before it is back.
+        // Let other nodes take over before the restart.
         tokio::time::sleep(Duration::from_secs(3)).await;
         cluster.restart(place);
         cluster.wait_healthy().await;
@@ -56,7 +56,7 @@ async fn long_waits_outlast_kills_drains_and_a_rolling_restart() {
     for wait in calls.iter().chain(&attached) {
         assert!(!wait.is_finished(), "a wait has ended");
     }
-    // The clients' own node goes last: half of them are told, half lose their connection, and ask another node.
+    // The clients' node stops last. Half get their result first, and the rest reconnect to another node.
     let decide = async |keys: std::ops::Range<usize>, door: &Http| {
         for key in keys {
             door.json(&format!("/Approval/w{key}/decide"), "granted").ok::<()>().await;
@@ -99,7 +99,7 @@ fn memory(cluster: &Cluster, place: usize) -> u64 {
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1_024
 }
 
-/// Time that turns of other objects take through one node, in the middle and at worst but for one in a hundred.
+/// Returns the median and p99 latency of unrelated turns.
 async fn latency(door: &Http) -> (Duration, Duration) {
     let mut times = Vec::new();
     for turn in 0..2_000 {
@@ -111,13 +111,13 @@ async fn latency(door: &Http) -> (Duration, Duration) {
     (times[times.len() / 2], times[times.len() * 99 / 100])
 }
 
-/// Requests that wait at one node for results of three.
+/// All requests wait at one of three nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "prints what things cost"]
-async fn what_waiting_costs() {
+async fn measure_cost_of_waiting_requests() {
     let waiting = std::env::var("E2E_WAITS").map_or(100_000, |count| count.parse().unwrap());
     const FLOWS: usize = 300;
-    /// Streams of one connection that a node takes.
+    /// Streams per connection that a node accepts.
     const STREAMS: usize = 250;
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-life"), 3).await;
     let door = cluster.node(0).ingress.clone();
@@ -139,7 +139,7 @@ async fn what_waiting_costs() {
                 answer
             }));
         }
-        // The others are asked meanwhile.
+        // Let the other requests proceed.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let in_flight = async || {

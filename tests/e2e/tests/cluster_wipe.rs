@@ -1,4 +1,4 @@
-//! A node whose disk is gone comes back as a new node. The old one is replaced by the command.
+//! A node that lost its disk joins as a new node, and the CLI replaces the old one.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use e2e::random::Random;
 use e2e::{Cli, Cluster, verdict, wait};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wiped_node_joins_as_a_new_one() {
+async fn wiped_node_joins_as_new_one() {
     let mut random = Random::from_environment();
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-register"), 3).await;
     let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;
@@ -32,7 +32,7 @@ async fn a_wiped_node_joins_as_a_new_one() {
         assert!(!partition.members.voters.contains(&old), "{partition:?}");
     }
     e2e::report(&format!("cluster_wipe: {old} became {new}; complete {healthy:?} after the old one was replaced"));
-    // The new one counts: with another node gone it is one of the two that are needed.
+    // With another node down, the quorum needs the new node.
     cluster.kill(1);
     tokio::time::sleep(Duration::from_secs(3)).await;
     cluster.restart(1);

@@ -1,4 +1,4 @@
-//! Calls of a workflow's `run` over the loss of its leader: who made the run gets its result, others are refused.
+//! Across a failover, the caller that started a workflow gets its result and other callers are refused.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use e2e::cluster::Plan;
 use e2e::wait;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_caller_of_a_run_gets_its_result_over_a_failover() {
+async fn workflow_caller_gets_result_across_failover() {
     let mut cluster = Plan::new(env!("CARGO_BIN_EXE_e2e-life")).env("ABIDE_PARTITIONS", "1").start(3).await;
     let leader = cluster.leader_of("p0").await;
     let doors: Vec<_> =
@@ -18,12 +18,12 @@ async fn the_caller_of_a_run_gets_its_result_over_a_failover() {
         if status == "waiting" { Ok(()) } else { Err(status) }
     };
     wait::until("it waits for the decision", begun).await;
-    // Both ask the leader, which may not take the second for a copy of the first.
+    // The leader must not mistake the second request for a retry of the first.
     assert_eq!(run(1).expect().await.status, 409);
     cluster.kill(leader);
     wait::until("another node leads", begun).await;
     assert_eq!(run(1).expect().await.status, 409);
-    // Long enough for the first to be asked for again.
+    // Wait long enough for the first request to be retried.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(!caller.is_finished(), "{:?}", caller.await);
     doors[1].json("/Approval/w/decide", "granted").ok::<()>().await;

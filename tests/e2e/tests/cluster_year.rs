@@ -1,14 +1,15 @@
-//! A cluster's life loses nothing: nodes join, are emptied, lost, moved, killed, and all of them restored from snapshots, in an
-//! order that a seed gives, while clients move money and count what they are told.
+//! Joins, drains, wipes, moves, kills and restores nodes in a seeded order while clients record a history.
 //!
-//! A short piece of it runs with all other tests. For hours:
+//! The regular suite runs a short sequence. For a long run:
 //!
-//!     E2E_MINUTES=120 E2E_SEED=7 cargo test -p e2e --release cluster_year -- --nocapture
+//! ```sh
+//! E2E_MINUTES=120 E2E_SEED=7 cargo test -p e2e --release cluster_year -- --nocapture
+//! ```
 //!
-//! * `E2E_STEPS=20` ends after so many steps, `E2E_MINUTES=20` after so much time.
-//! * `E2E_ONLY=move,restore` takes only steps of these kinds; [`Step`] has all of them.
+//! * `E2E_STEPS=20` limits the steps, and `E2E_MINUTES=20` limits the time.
+//! * `E2E_ONLY=move,restore` selects kinds of [`Step`].
 //!
-//! Each step is printed with the variables that begin with it: `E2E_NODES=4 E2E_SEED=123` repeats its choices, not the timing.
+//! Each step prints variables such as `E2E_NODES=4 E2E_SEED=123`, which reproduce its choices but not its timing.
 
 use std::time::{Duration, Instant};
 
@@ -16,12 +17,12 @@ use e2e::random::Random;
 use e2e::year::{Step, Year};
 use e2e::{report, told};
 
-/// A year whose first steps are of several kinds.
+/// A seed whose first steps are varied.
 const SEED: u64 = 1;
 const STEPS: u64 = 4;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clusters_life_loses_nothing() {
+async fn random_cluster_operations_lose_nothing() {
     let minutes = told("E2E_MINUTES").map(|minutes: u64| Duration::from_secs(60 * minutes));
     let steps = told("E2E_STEPS").unwrap_or(if minutes.is_some() { u64::MAX } else { STEPS });
     let only: Option<String> = told("E2E_ONLY");

@@ -1,4 +1,4 @@
-//! Every order of an operator, given by the real command to a real node, in every state of an invocation.
+//! Tests each operator action on each invocation state through the CLI.
 
 use e2e::look::{becomes, lines};
 use e2e::{Cli, Process, Program};
@@ -16,7 +16,7 @@ async fn send(process: &Process, key: &str, rest: &str) -> String {
     process.ingress.post(&format!("/Job/{key}/{rest}")).expect().await.invocation()
 }
 
-/// Makes an invocation of the key that is in this state.
+/// Creates an invocation of `key` in `state`.
 async fn place(program: &Program, process: &Process, cli: &Cli, state: &str, key: &str) -> String {
     let id = match state {
         "scheduled" => send(process, key, "finish/send?delay=1h").await,
@@ -55,7 +55,7 @@ async fn place(program: &Program, process: &Process, cli: &Cli, state: &str, key
 
 const VERBS: [&str; 8] = ["cancel", "kill", "pause", "resume", "purge", "purge-journal", "restart", "reschedule"];
 
-/// The status of each verb's answer; 200 stands for all that succeed.
+/// The expected status per action. 200 stands for any success.
 const TABLE: [(&str, [u16; 8]); 7] = [
     ("scheduled", [200, 200, 409, 425, 409, 409, 425, 200]),
     ("pending", [200, 200, 409, 425, 409, 409, 425, 409]),
@@ -71,7 +71,7 @@ fn line(verb: &str, id: &str) -> String {
     format!("invocations {verb} {id} -y{details}")
 }
 
-/// What the state of an invocation is after an order that was carried out, where that is told at once.
+/// Checks the invocation's state after a successful action, where it is known immediately.
 async fn check(process: &Process, cli: &Cli, cell: &str, (verb, state): (&str, &str), id: &str, document: &Value) {
     let describe = || cli.run(&format!("invocations describe {id}"));
     match (verb, state) {
@@ -105,7 +105,7 @@ async fn check(process: &Process, cli: &Cli, cell: &str, (verb, state): (&str, &
 }
 
 #[tokio::test]
-async fn every_order_in_every_state() {
+async fn each_action_in_each_state_has_expected_result() {
     let (program, process, cli) = life();
     for (state, statuses) in TABLE {
         for (verb, status) in VERBS.into_iter().zip(statuses) {
@@ -140,7 +140,7 @@ async fn every_order_in_every_state() {
 }
 
 #[tokio::test]
-async fn many_at_once_by_a_filter() {
+async fn bulk_action_applies_to_filter_matches() {
     let (program, process, cli) = life();
     let mut ids = Vec::new();
     for number in 0..5 {
@@ -157,7 +157,7 @@ async fn many_at_once_by_a_filter() {
     let dry = cli.ok(&format!("invocations kill {chosen} --dry-run"));
     assert_eq!((&dry["matched"], &dry["dry_run"]), (&json!(5), &json!(true)), "{dry}");
     assert_eq!(sorted(&dry["invocation_ids"]), ids);
-    // Nobody can be asked, so nothing is done.
+    // Without a terminal for confirmation, the command does nothing.
     assert_eq!(cli.run(&format!("invocations kill {chosen}")).code, 2);
     for id in &ids {
         becomes(&process, id, "suspended").await;
@@ -172,7 +172,7 @@ async fn many_at_once_by_a_filter() {
     becomes(&process, &other, "backing-off").await;
     let none = cli.ok(&format!("invocations kill {chosen} -y"));
     assert_eq!((&none["matched"], &none["succeeded"]), (&json!(0), &json!([])), "{none}");
-    // Of several named ones, those that can be are.
+    // With several ids, the action applies to the eligible ones.
     let partly = cli.run(&format!("invocations kill {other} {} -y", ids[0]));
     assert_eq!((partly.code, &partly.document["succeeded"]), (1, &json!([other])), "{partly:?}");
     assert_eq!(partly.document["failed"][0]["invocation_id"], ids[0].as_str(), "{partly:?}");
@@ -217,7 +217,7 @@ async fn state_is_read_and_set_unless_it_has_changed() {
 }
 
 #[tokio::test]
-async fn a_poisonous_handler_blocks_its_own_key_only() {
+async fn poison_message_blocks_only_its_key() {
     let (program, process, cli) = life();
     let http = &process.ingress;
     let poison = http.post("/Poison/p/swallow/send").expect().await.invocation();
@@ -227,7 +227,7 @@ async fn a_poisonous_handler_blocks_its_own_key_only() {
         assert_eq!(http.json(&format!("/Poison/{key}/add"), 3).ok::<u64>().await, 3);
     }
     assert_eq!(http.get("/Poison/p/get").ok::<u64>().await, 0);
-    // The command says who is in the way, and why.
+    // The command names the blocking invocation and the reason.
     let list = cli.ok("invocations list --service Poison --key p");
     assert_eq!(list["invocations"].as_array().unwrap().len(), 2, "{list}");
     assert_eq!(cli.ok(&format!("invocations describe {behind}"))["status"], "pending");

@@ -1,4 +1,4 @@
-//! Services in other languages: the samples, with the SDKs as they are published, beside handlers in Rust.
+//! Runs the sample services with the published SDKs alongside native handlers.
 
 mod restate_command;
 
@@ -28,7 +28,7 @@ fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-/// The program of a sample; `None` where `ops/ci/sdks.sh` has not installed it.
+/// Returns `None` unless `ops/ci/sdks.sh` has installed the sample.
 fn installed(sample: &str, program: &str) -> Option<(PathBuf, PathBuf)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../samples/services").join(sample);
     let program = folder.join(program);
@@ -67,7 +67,6 @@ fn start(mut command: Command, port: u16) -> Service {
     Service { child, uri: format!("http://127.0.0.1:{port}") }
 }
 
-/// An SDK with which a service of `services/` is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sdk {
     TypeScript,
@@ -75,7 +74,8 @@ enum Sdk {
     Rust,
 }
 
-/// A service that does everything that an SDK can do; it takes only what `identity` has signed. Its name comes with it.
+/// Starts a service that exercises every SDK operation and requires requests signed by `identity`. Also returns its
+/// name.
 fn probe(sdk: Sdk, mode: &Mode, identity: &str) -> Option<(String, Service)> {
     let (sample, program) = match sdk {
         Sdk::TypeScript => ("typescript", "node_modules/.bin/node"),
@@ -83,7 +83,7 @@ fn probe(sdk: Sdk, mode: &Mode, identity: &str) -> Option<(String, Service)> {
         Sdk::Rust => ("rust", "target/debug/probe"),
     };
     let (folder, program) = installed(sample, program)?;
-    // Names of services in Rust are in their code.
+    // Rust service names are fixed at compile time.
     let name = if sdk == Sdk::Rust { "RustProbe".to_owned() } else { format!("{sdk:?}{}", mode.name) };
     let port = free_port();
     let mut command = Command::new(program);
@@ -99,7 +99,6 @@ fn probe(sdk: Sdk, mode: &Mode, identity: &str) -> Option<(String, Service)> {
     Some((name, start(command, port)))
 }
 
-/// How attempts are carried.
 struct Mode {
     name: &'static str,
     inactivity_ms: u64,
@@ -118,7 +117,7 @@ const IDENTITY: &str = "-----BEGIN PRIVATE KEY-----\n\
                         MC4CAQAwBQYDK2VwBCIEIJ1hsZ3v/VpguoRK9JLsLMREScVpezJpGXA7rAMcrn9g\n\
                         -----END PRIVATE KEY-----\n";
 
-/// Registers a service as soon as it answers; its deployment.
+/// Registers a service once it responds, and returns the deployment.
 async fn register(admin: &Http, service: &Service) -> Value {
     wait::until("the service is registered", || async {
         let answer = admin.json("/deployments", json!({ "uri": service.uri })).expect().await;
@@ -167,7 +166,7 @@ async fn rust_python_and_typescript_call_each_other() {
     let forced = format!("/deployments/{id}?force=true");
     assert_eq!(admin.request("DELETE".parse().unwrap(), &forced).expect().await.status, 202);
     assert_eq!(ingress.json("/Basket/b1/add", "rug").expect().await.status, 404);
-    // What is pinned to it goes on.
+    // Invocations pinned to the deployment continue.
     assert_eq!(register(admin, &basket).await["id"], id);
     assert_eq!(ingress.json("/Basket/b1/add", "rug").ok::<u64>().await, 1);
 }
@@ -196,7 +195,7 @@ async fn clients_in_other_languages_call_the_node() {
 }
 
 #[tokio::test]
-async fn a_service_with_the_rust_sdk_pays_into_the_bank() {
+async fn service_with_rust_sdk_pays_into_bank() {
     let Some(cashback) = rust(free_port()) else { return };
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-bank"));
     let process = program.start();
@@ -215,7 +214,7 @@ async fn a_service_with_the_rust_sdk_pays_into_the_bank() {
 
 /// Every wait ends the attempt, and the next one replays its journal.
 #[tokio::test]
-async fn work_goes_on_when_the_node_or_the_service_is_killed() {
+async fn invocations_survive_kill_of_node_or_service() {
     let port = free_port();
     let (Some(basket), Some(reminder)) = (python(free_port()), typescript(port, 0)) else { return };
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-bank"));
@@ -244,7 +243,7 @@ async fn work_goes_on_when_the_node_or_the_service_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_registered_at_one_node_is_served_by_all() {
+async fn deployment_registered_at_one_node_is_served_by_all() {
     let Some(basket) = python(free_port()) else { return };
     let cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-bank"), 3).await;
     register(&cluster.node(0).admin, &basket).await;
@@ -258,9 +257,8 @@ async fn what_is_registered_at_one_node_is_served_by_all() {
     }
 }
 
-/// A flow in a deployment goes on when the leader of its partition is gone, and every step of it happens once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flow_elsewhere_survives_the_loss_of_its_leader() {
+async fn remote_flow_survives_leader_loss() {
     let (Some(basket), Some(reminder)) = (python(free_port()), typescript(free_port(), 0)) else { return };
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-bank"), 3).await;
     for service in [&basket, &reminder] {
@@ -311,10 +309,10 @@ async fn every_operation_works_in_every_mode_and_version() {
     assert_eq!(checked.len(), 27, "{checked:?}");
 }
 
-/// `name` is that of the service, and `own` a key that nobody else uses.
+/// `name` is the service name, and `own` is an unused key.
 async fn operations(process: &Process, name: &str, own: &str) {
     let Process { ingress, admin, .. } = process;
-    // Its own account, too.
+    // The key also names the bank account.
     let at = |handler: &str| format!("/{name}/{own}/{handler}");
     let call = async |handler: &str| ingress.post(&at(handler)).ok::<Value>().await;
     let sent = async |handler: &str| ingress.post(&format!("{}/send", at(handler))).expect().await.invocation();
@@ -357,9 +355,9 @@ async fn operations(process: &Process, name: &str, own: &str) {
     assert_ne!(asked().await.2, first, "{name}: each invocation has its own random numbers");
 }
 
-/// Over TLS the two sides agree on the version of HTTP, and the service proves who it is to the authorities of the system.
+/// TLS negotiates the HTTP version and verifies the service against the system's CAs.
 #[tokio::test]
-async fn a_service_may_be_behind_tls() {
+async fn service_is_reachable_over_tls() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-bank"));
     let (certificate, key) = (program.path("certificate.pem"), program.path("key.pem"));
     let mut make = Command::new("openssl");
@@ -396,9 +394,9 @@ async fn a_service_may_be_behind_tls() {
     }
 }
 
-/// What operators change about a deployment and its services holds at once, and its place among the others stays.
+/// Changes apply immediately and keep the order of deployments.
 #[tokio::test]
-async fn a_deployment_is_changed_in_place() {
+async fn deployment_is_changed_in_place() {
     let mode = &MODES[0];
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-bank"));
     let process = program.start();
@@ -412,7 +410,7 @@ async fn a_deployment_is_changed_in_place() {
         sent.body(body.to_string()).expect().await
     };
     let current = async || admin.get(&format!("/services/{name}")).ok::<Value>().await;
-    // Headers alone, of the one that is not current.
+    // Change only the headers of the older deployment.
     let changed = change(&format!("/deployments/{old}"), json!({ "additional_headers": { "x-a": "1" } })).await;
     assert_eq!(changed.json::<Value>()["additional_headers"], json!({ "x-a": "*****" }), "{}", changed.text());
     assert_eq!(current().await["deployment_id"], new.as_str());
@@ -428,7 +426,7 @@ async fn a_deployment_is_changed_in_place() {
     assert_eq!(change(&service, json!({ "public": true })).await.json::<Value>()["journal_retention"], "1h");
     assert!(!ingress.post(&format!("/{name}/k/kept")).ok::<bool>().await);
 
-    // Another service in its place would lose its invocations.
+    // Pointing the deployment at a different service would strand its invocations.
     let moved = free_port();
     let Some(basket) = python(moved) else { return };
     let refused = wait::until("the other one answers", || async {
@@ -437,7 +435,7 @@ async fn a_deployment_is_changed_in_place() {
     })
     .await;
     assert_eq!((refused.status, refused.field("restate_code")), (409, "META0016".into()), "{}", refused.text());
-    // It moves, and is itself there, also when it is registered again. Whoever comes to its old place is somebody else.
+    // A moved deployment keeps its id, even when registered again. A service at the old address gets a new id.
     let Some((_, third)) = probe(Sdk::TypeScript, mode, "") else { return };
     let moved = wait::until("it answers at its new place", || async {
         let answer = change(&path, json!({ "uri": third.uri })).await;

@@ -1,4 +1,4 @@
-//! A flow that is killed between any two of its steps goes on after the last one that was committed.
+//! A killed flow resumes after its last committed step.
 
 use e2e::{Http, Process, Program, ledger, wait};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ async fn committed(admin: &Http, id: &str, steps: usize) {
     .await;
 }
 
-/// Starts the program again, and checks the result and what ran. `twice` is the step that may have run again.
+/// Restarts the program and checks the result and the ledger. Only step `twice` may have run again.
 async fn resumes(program: &Program, key: &str, id: &str, twice: Option<u64>) {
     let process = program.start();
     let result: u64 = process.ingress.get(&format!("/restate/invocation/{id}/attach")).ok().await;
@@ -51,7 +51,7 @@ async fn resumes(program: &Program, key: &str, id: &str, twice: Option<u64>) {
 }
 
 #[tokio::test]
-async fn a_kill_within_a_step_repeats_at_most_this_step() {
+async fn kill_within_step_repeats_at_most_this_step() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     for step in 0..STEPS {
         let key = format!("within-{step}");
@@ -64,8 +64,8 @@ async fn a_kill_within_a_step_repeats_at_most_this_step() {
 }
 
 #[tokio::test]
-async fn a_kill_at_the_end_of_a_step_repeats_at_most_this_step() {
-    // Here the line and the commit of its step are as close together as they can be.
+async fn kill_at_end_of_step_repeats_at_most_this_step() {
+    // Minimize the time between a step's ledger line and its commit.
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     for step in 0..STEPS {
         let key = format!("end-{step}");
@@ -78,7 +78,7 @@ async fn a_kill_at_the_end_of_a_step_repeats_at_most_this_step() {
 }
 
 #[tokio::test]
-async fn a_kill_after_the_commit_of_a_step_repeats_nothing() {
+async fn kill_after_commit_of_step_repeats_nothing() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     for step in 0..STEPS - 1 {
         let key = format!("after-{step}");
@@ -88,14 +88,14 @@ async fn a_kill_after_the_commit_of_a_step_repeats_nothing() {
         let before = ledger::read(&program.ledger(), &key).len() as u64;
         assert!(before > step, "{before} lines");
         process.kill();
-        // On a machine so slow that the next step had begun, that one may run again; the committed one may not.
+        // On a slow machine the next step may have started. Only that step may run again.
         let twice = (before > step + 1).then(|| before - 1);
         resumes(&program, &key, &id, twice).await;
     }
 }
 
 #[tokio::test]
-async fn a_flow_survives_any_number_of_kills() {
+async fn flow_survives_any_number_of_kills() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let mut process = program.start();
     let id = begin(&process, "often", 20, 0).await;

@@ -13,21 +13,20 @@ const CLIENTS: usize = 4;
 /// The exit code of a node whose disk failed.
 const EXIT_FATAL: i32 = 70;
 
-/// What a client was told.
 struct Told {
-    /// Keys of the requests with the answer, in order.
+    /// Idempotency keys and responses, in order.
     acknowledged: Vec<(String, i64)>,
-    /// The request without an answer, or with one that says that the outcome is not known.
+    /// The key of the request whose outcome is unknown.
     open: String,
 }
 
 fn add(http: &Http, client: usize, key: &str) -> e2e::Sent {
-    // Headers are a part of the request, and so of the log.
+    // Headers are stored in the log.
     let padding = "x".repeat(16_000);
     http.json(&format!("/Counter/full-{client}/add"), 1).header("x-padding", padding).key(key)
 }
 
-/// Adds until the node does not answer any more. `over` is set by whoever finds out first.
+/// Writes until the node stops responding. The first client to notice sets `over`.
 async fn fill(http: Http, client: usize, over: Arc<AtomicBool>) -> Told {
     let mut acknowledged: Vec<(String, i64)> = Vec::new();
     loop {
@@ -48,7 +47,6 @@ async fn fill(http: Http, client: usize, over: Arc<AtomicBool>) -> Told {
     }
 }
 
-/// Fills the disk, makes room, and compares.
 async fn fill_and_compare(program: &mut Program, make_room: impl FnOnce(&mut Program)) {
     let process = program.start();
     let over = Arc::new(AtomicBool::new(false));
@@ -73,7 +71,7 @@ async fn fill_and_compare(program: &mut Program, make_room: impl FnOnce(&mut Pro
             let repeated: i64 = add(&process.ingress, client, key).ok().await;
             assert_eq!(repeated, *result, "{key}");
         }
-        // Whatever became of it then, now it has happened once.
+        // After the retry, the request has taken effect exactly once.
         assert_eq!(add(&process.ingress, client, &open).ok::<i64>().await, count + 1);
         assert_eq!(process.ingress.get(&format!("/Counter/full-{client}/get")).ok::<i64>().await, count + 1);
     }
@@ -83,9 +81,9 @@ async fn fill_and_compare(program: &mut Program, make_room: impl FnOnce(&mut Pro
 }
 
 #[tokio::test]
-async fn a_limit_on_the_size_of_files() {
+async fn file_size_limit_keeps_acknowledged_writes() {
     let mut program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
-    // The second start cuts off what the journals were given in advance, so that they grow from a small size.
+    // The second start truncates the preallocated journals, so they grow from a small size.
     program.start().stop();
     program.start().stop();
     // 8 MiB in blocks of 512 bytes. Without the trap the signal would end the process before it sees the error.
@@ -94,9 +92,11 @@ async fn a_limit_on_the_size_of_files() {
 }
 
 #[tokio::test]
-async fn a_small_disk() {
+async fn full_disk_keeps_acknowledged_writes() {
     let Some(disk) = SmallDisk::mount() else {
-        e2e::report("full_disk: a_small_disk is SKIPPED, mounting a tmpfs is not permitted here");
+        e2e::report(
+            "full_disk: full_disk_keeps_acknowledged_writes is SKIPPED, mounting a tmpfs is not permitted here",
+        );
         return;
     };
     let mut program =
@@ -173,7 +173,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: a process of a failed test may still be ending. Fails without harm when nothing was mounted.
+        // Unmount lazily, because a failed test's process may still be exiting. Errors are harmless.
         let _ = Command::new("umount").arg("-l").arg(&self.0).output();
         let _ = std::fs::remove_dir(&self.0);
     }

@@ -1,4 +1,4 @@
-//! One node that is killed: what clients saw of it can be explained, and it is what the objects and the ledger say.
+//! Checks the history of a single node that is killed repeatedly.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use e2e::{Http, Program, verdict};
 
 /// `E2E_KILLS` is the number of kills, 8 by default.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_killed_keeps_its_word() {
+async fn killed_node_stays_consistent() {
     let kills: usize = std::env::var("E2E_KILLS").map_or(8, |kills| kills.parse().expect("E2E_KILLS is a number"));
     let mut random = Random::from_environment();
-    // Clients know an address, so it stays. Nobody else takes a port of 127.9.x.x in between.
+    // Clients need a stable address. No other test binds 127.9.x.x.
     let address = format!("127.9.{}.1:{}", 1 + std::process::id() % 250, 8080);
     drop(TcpListener::bind(&address).unwrap());
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-register")).env("ABIDE_INGRESS", address);

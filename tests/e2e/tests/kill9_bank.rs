@@ -1,4 +1,4 @@
-//! A bank that is killed again and again while its customers transfer money.
+//! Kills the bank repeatedly during transfers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,20 +12,19 @@ use serde_json::json;
 const ACCOUNTS: u64 = 8;
 const CLIENTS: u64 = 6;
 const OPENING: i64 = 1_000;
-/// A restart that takes longer is a failure, on any machine.
 const RESTART_MAX: Duration = Duration::from_secs(20);
 
-/// What a customer was told, once and for all.
+/// A transfer with its final outcome.
 struct Transfer {
     key: String,
     from: String,
     to: String,
     amount: i64,
-    /// The new balance, or `None`: refused, for lack of money.
+    /// The new balance, or `None` for insufficient funds.
     acknowledged: Option<i64>,
 }
 
-/// The bank as its customers see it: its address changes with each restart.
+/// Tracks the bank's address, which changes on each restart.
 struct Bank {
     address: RwLock<Http>,
     closing: AtomicBool,
@@ -37,7 +36,7 @@ impl Bank {
         self.address.read().unwrap().clone()
     }
 
-    /// Asks with the same key until the answer is definite.
+    /// Retries with the same key until the outcome is definite.
     async fn transfer(&self, key: String, from: String, to: String, amount: i64) -> Transfer {
         let begun = Instant::now();
         let path = format!("/Account/{from}/transfer");
@@ -50,7 +49,7 @@ impl Bank {
                 Ok(answer) if answer.status == 409 && answer.header("x-restate-error-source") == "invocation" => {
                     return Transfer { key, from, to, amount, acknowledged: None };
                 }
-                // Too early, or the outcome is unknown: the key makes asking again safe.
+                // The idempotency key makes the retry safe.
                 Ok(answer) if matches!(answer.status, 429 | 503 | 504) => {}
                 Ok(answer) => panic!("{key}: {} {}", answer.status, answer.text()),
                 Err(_) => {
@@ -62,13 +61,12 @@ impl Bank {
         }
     }
 
-    /// A customer, until the bank closes.
     async fn customer(&self, number: u64, mut random: Random) -> Vec<Transfer> {
         let mut told = Vec::new();
         while !self.closing.load(Ordering::Relaxed) {
             let from = random.below(ACCOUNTS);
             let to = (from + 1 + random.below(ACCOUNTS - 1)) % ACCOUNTS;
-            // Sometimes more than there can be.
+            // Some transfers exceed every possible balance.
             let amount = if random.below(10) == 0 { 20_000 } else { 1 + random.below(200).cast_signed() };
             let key = format!("t-{number}-{}", told.len());
             told.push(self.transfer(key, format!("a{from}"), format!("a{to}"), amount).await);
@@ -76,7 +74,7 @@ impl Bank {
         told
     }
 
-    /// Reads balances until the bank closes; answers how many.
+    /// Reads balances until the bank closes and returns the number of reads.
     async fn auditor(&self, mut random: Random) -> u64 {
         let mut read = 0;
         while !self.closing.load(Ordering::Relaxed) {
@@ -94,7 +92,7 @@ impl Bank {
     }
 }
 
-/// Waits for the first answer of a process; the time since its start.
+/// Returns the time from process start to the first response.
 async fn first_answer(process: &Process) -> Duration {
     wait::until("the bank answers", || async {
         let answer = process.ingress.get("/Account/a0/balance").answer().await;
@@ -159,7 +157,7 @@ async fn no_kill_loses_or_repeats_a_transfer() {
     }
     let audits = auditor.await.unwrap();
 
-    // What the acknowledgements say the balances are.
+    // Compute the balances from the acknowledgements.
     let mut expected: BTreeMap<String, i64> = (0..ACCOUNTS).map(|account| (format!("a{account}"), OPENING)).collect();
     for transfer in transfers.iter().filter(|transfer| transfer.acknowledged.is_some()) {
         *expected.get_mut(&transfer.from).unwrap() -= transfer.amount;
@@ -173,7 +171,7 @@ async fn no_kill_loses_or_repeats_a_transfer() {
     .await;
     assert_eq!(balances(&http).await, expected);
 
-    // Asking once more changes nothing and tells the same.
+    // A retry returns the same result and has no effect.
     for transfer in transfers.iter().rev().take(200) {
         let path = format!("/Account/{}/transfer", transfer.from);
         let body = json!({ "to": transfer.to, "amount": transfer.amount });

@@ -1,4 +1,4 @@
-//! Limits at the door and in the engine: rates, concurrency, deadlocks.
+//! Rate limits, concurrency limits and deadlock detection.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn life() -> (Program, e2e::Process) {
 }
 
 #[tokio::test]
-async fn what_comes_too_fast_is_refused_and_does_not_run() {
+async fn request_above_rate_limit_is_refused_and_never_runs() {
     let (program, process) = life();
     let http = &process.ingress;
     http.post("/Gate/a/rated").ok::<()>().await;
@@ -26,14 +26,14 @@ async fn what_comes_too_fast_is_refused_and_does_not_run() {
         assert!((1..=1_800).contains(&wait), "{wait} s");
         assert!(refused.header("x-restate-id").is_empty(), "{:?}", refused.headers);
     }
-    // A key's own rate does not concern others, and whoever waits as told is let in.
+    // Per-key limits are independent, and a retry after the advertised delay succeeds.
     http.post("/Gate/a/rated_by_key").ok::<()>().await;
     http.post("/Gate/b/rated_by_key").ok::<()>().await;
     let refused = http.post("/Gate/a/rated_by_key").expect().await;
     assert_eq!((refused.status, refused.header("retry-after")), (429, "1"), "{}", refused.text());
     tokio::time::sleep(Duration::from_millis(1_050)).await;
     http.post("/Gate/a/rated_by_key").ok::<()>().await;
-    // Nothing of what was refused has run, or will.
+    // Refused requests create no invocations.
     let known: Value = process.admin.get("/invocations?filter=handler%3Drated").ok().await;
     assert_eq!(known["invocations"].as_array().unwrap().len(), 1, "{known}");
     process.stop();
@@ -44,7 +44,7 @@ async fn what_comes_too_fast_is_refused_and_does_not_run() {
 }
 
 #[tokio::test]
-async fn one_at_a_time_is_one_at_a_time() {
+async fn concurrency_limit_of_one_serializes_invocations() {
     let (program, process) = life();
     for key in ["a", "b", "c", "d", "e", "f"] {
         let path = format!("/Gate/{key}/alone/send");
@@ -59,7 +59,7 @@ async fn one_at_a_time_is_one_at_a_time() {
 }
 
 #[tokio::test]
-async fn a_circle_of_calls_is_told_at_once() {
+async fn call_cycle_is_reported_immediately() {
     let (_program, process) = life();
     let http = &process.ingress;
     assert_eq!(http.json("/Ring/a/pass", ["b", "c"]).ok::<usize>().await, 2);
@@ -70,7 +70,7 @@ async fn a_circle_of_calls_is_told_at_once() {
             assert!(answer.text().contains(object), "{}", answer.text());
         }
     }
-    // All of them are free.
+    // All keys are free again.
     assert_eq!(http.json("/Ring/b/pass", ["a"]).ok::<usize>().await, 1);
     process.stop();
 }

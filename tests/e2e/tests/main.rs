@@ -1,4 +1,4 @@
-//! All tests are one program: it is linked once, and as many of them run at a time as there are cores. They mostly wait.
+//! All tests share one binary, so they link once and run in parallel.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod browser;

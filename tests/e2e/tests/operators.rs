@@ -1,4 +1,4 @@
-//! What an operator sees and does through the admin door: panics and pauses, cancel, kill, resume.
+//! Panics, pauses, cancel, kill and resume through the admin API.
 
 use e2e::look::{becomes, lines};
 use e2e::{Cli, Process, Program, ledger};
@@ -16,7 +16,7 @@ async fn order(process: &Process, id: &str, verb: &str) -> u16 {
 }
 
 #[tokio::test]
-async fn a_panic_is_retried_and_then_pauses() {
+async fn panic_is_retried_and_then_pauses() {
     let (program, process) = actors();
     let http = &process.ingress;
     assert_eq!(http.json("/Counter/p/add", 1).ok::<i64>().await, 1);
@@ -28,21 +28,21 @@ async fn a_panic_is_retried_and_then_pauses() {
     assert_eq!(paused["target_service_name"], "Counter");
     assert_eq!(paused["target_handler_name"], "explode");
     assert_eq!(paused["target_service_key"], "p");
-    // Its changes are gone, the node lives, other objects work, its own queue waits.
+    // The panic discards the turn's changes and blocks only its own key.
     assert_eq!(http.get("/Counter/p/get").ok::<i64>().await, 1);
     assert_eq!(http.json("/Counter/q/add", 1).ok::<i64>().await, 1);
     let behind = http.json("/Counter/p/add/send", 1).expect().await.invocation();
     assert_eq!(http.get(&format!("/restate/invocation/{behind}/output")).expect().await.status, 470);
-    // It stays so after a kill of the process.
+    // The pause survives a process kill.
     process.kill();
     let process = program.start();
     becomes(&process, &id, "paused").await;
-    // Resumed, it gets its attempts anew.
+    // Resuming resets the attempt count.
     assert!(matches!(order(&process, &id, "resume").await, 200 | 202));
     lines(&program, "p", 6).await;
     becomes(&process, &id, "paused").await;
     assert_eq!(ledger::read(&program.ledger(), "p").len(), 6);
-    // Killed, it makes room.
+    // Killing the invocation frees the key.
     assert!(matches!(order(&process, &id, "kill").await, 200 | 202));
     let result = process.ingress.get(&format!("/restate/invocation/{id}/attach")).expect().await;
     assert_eq!((result.status, result.header("x-restate-error-source")), (409, "invocation"), "{}", result.text());
@@ -52,7 +52,7 @@ async fn a_panic_is_retried_and_then_pauses() {
 }
 
 #[tokio::test]
-async fn a_panic_that_goes_away_is_not_noticed() {
+async fn transient_panic_is_hidden_from_caller() {
     let (program, process) = actors();
     assert_eq!(process.ingress.json("/Counter/f/flaky", 3).ok::<i64>().await, 1);
     assert_eq!(ledger::read(&program.ledger(), "f").len(), 3);
@@ -60,9 +60,9 @@ async fn a_panic_that_goes_away_is_not_noticed() {
     process.stop();
 }
 
-/// What `abide::testing::rehearse` takes.
+/// Recordings are the input of `abide::testing::rehearse`.
 #[tokio::test]
-async fn flows_under_way_are_recorded() {
+async fn flows_in_flight_are_recorded() {
     let (_program, process) = actors();
     let id = process.ingress.post("/Steps/r/explode/send").expect().await.invocation();
     becomes(&process, &id, "paused").await;
@@ -75,7 +75,7 @@ async fn flows_under_way_are_recorded() {
 }
 
 #[tokio::test]
-async fn a_paused_flow_goes_on_with_repaired_code() {
+async fn paused_flow_resumes_with_fixed_code() {
     let (mut program, process) = actors();
     let id = process.ingress.post("/Steps/r/explode/send").expect().await.invocation();
     becomes(&process, &id, "paused").await;
@@ -85,13 +85,13 @@ async fn a_paused_flow_goes_on_with_repaired_code() {
     becomes(&process, &id, "paused").await;
     assert!(matches!(order(&process, &id, "resume").await, 200 | 202));
     assert_eq!(process.ingress.get(&format!("/restate/invocation/{id}/attach")).ok::<u64>().await, 7);
-    // The step before the panic was kept all the time.
+    // The step before the panic ran only once.
     assert_eq!(ledger::read(&program.ledger(), "r"), ["before"]);
     process.stop();
 }
 
 #[tokio::test]
-async fn a_cancelled_flow_may_clean_up_and_a_killed_one_may_not() {
+async fn cancel_allows_cleanup_and_kill_does_not() {
     let (program, process) = actors();
     for (key, verb, cleaned) in [("c", "cancel", true), ("k", "kill", false)] {
         let id = process.ingress.post(&format!("/Steps/{key}/wait/send")).expect().await.invocation();
@@ -111,7 +111,7 @@ async fn a_cancelled_flow_may_clean_up_and_a_killed_one_may_not() {
 }
 
 #[tokio::test]
-async fn orders_that_cannot_be_carried_out() {
+async fn invalid_admin_requests_are_refused() {
     let (_program, process) = actors();
     let admin = &process.admin;
     assert_eq!(order(&process, "inv_nonsense", "kill").await, 400);
@@ -126,7 +126,7 @@ async fn orders_that_cannot_be_carried_out() {
         assert_eq!(order(&process, never, verb).await, 404, "{verb}");
     }
     assert_eq!(order(&process, never, "explode").await, 404);
-    // A web page that found the port is not an operator.
+    // A foreign `Host` header indicates a web page and is refused.
     let foreign = admin.get("/services").header("host", "evil.example").expect().await;
     assert_eq!(foreign.status, 403, "{}", foreign.text());
     let services: Value = admin.get("/services").ok().await;
@@ -134,9 +134,8 @@ async fn orders_that_cannot_be_carried_out() {
     process.stop();
 }
 
-/// The description of the admin API is what is served, and services describe themselves.
 #[tokio::test]
-async fn what_is_described_is_served() {
+async fn described_routes_are_served() {
     let (_program, process) = actors();
     let described: Value = process.admin.get("/openapi").ok().await;
     for (path, operations) in described["paths"].as_object().unwrap() {

@@ -1,4 +1,4 @@
-//! What is sent to one key is executed in the order of its acceptance.
+//! Invocations of one key run in acceptance order.
 
 use e2e::{Http, Program, wait};
 
@@ -19,7 +19,7 @@ async fn sends_and_calls_to_one_key_are_one_queue() {
     let process = program.start();
     for number in 0..SENDS {
         if number % 50 == 49 {
-            // A call takes its place behind everything that was accepted before it.
+            // A call queues after all earlier sends.
             let before: u64 = process.ingress.json("/List/hot/append", number).ok().await;
             assert_eq!(before, number);
         } else {
@@ -34,7 +34,7 @@ async fn sends_and_calls_to_one_key_are_one_queue() {
 }
 
 #[tokio::test]
-async fn every_client_finds_its_own_order_also_across_a_kill() {
+async fn per_client_order_survives_kill() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let process = program.start();
     let send_all = |http: Http, range: std::ops::Range<u64>| async move {
@@ -52,7 +52,7 @@ async fn every_client_finds_its_own_order_also_across_a_kill() {
     };
     let each = SENDS / CLIENTS;
     send_all(process.ingress.clone(), 0..each / 2).await;
-    // Accepted is accepted, also what has not been executed yet.
+    // Accepted invocations survive even if they have not run yet.
     process.kill();
     let process = program.start();
     send_all(process.ingress.clone(), each / 2..each).await;

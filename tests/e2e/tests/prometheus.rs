@@ -1,4 +1,4 @@
-//! Metrics, seen by the real Prometheus: scraped, queried, linted, and compared with their documentation.
+//! Scrapes, queries and lints the metrics with Prometheus, and compares them with their documentation.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 const MISSING: &str = "`prometheus` and `promtool` are not installed; `ops/ci/install.sh` installs them";
 
-/// Whether the tools are there. Without them the test is skipped, but not in CI.
+/// Missing tools skip the test locally and fail it in CI.
 fn is_installed() -> bool {
     let works = |tool: &str| Command::new(tool).arg("--version").output().is_ok_and(|said| said.status.success());
     let installed = works("prometheus") && works("promtool");
@@ -23,7 +23,7 @@ fn is_installed() -> bool {
     installed
 }
 
-/// A node that has done something of everything.
+/// Starts a node and exercises each kind of operation.
 async fn busy() -> (Program, Process) {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors")).env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "200ms");
     let process = program.start();
@@ -54,7 +54,7 @@ impl Prometheus {
         );
         let file = folder.join("prometheus.yml");
         fs::write(&file, config).unwrap();
-        // It cannot say which port it took, so one that is free now has to do.
+        // Prometheus cannot report its port, so pick a free one.
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let child = Command::new("prometheus")
             .arg(format!("--config.file={}", file.display()))
@@ -94,7 +94,7 @@ impl Drop for Prometheus {
 }
 
 #[tokio::test]
-async fn prometheus_scrapes_and_answers_questions_about_latency() {
+async fn prometheus_scrapes_and_queries_latency() {
     if !is_installed() {
         return;
     }
@@ -105,7 +105,7 @@ async fn prometheus_scrapes_and_answers_questions_about_latency() {
     let count = prometheus.becomes_positive(&format!("abide_ingress_request_seconds_count{{{of_add}}}")).await;
     assert!(count >= 100.0, "{count}");
     prometheus.becomes_positive(&format!("abide_host_turn_seconds_count{{{of_add}}}")).await;
-    // Requests while it looks on are a rate, and a quantile.
+    // Rates and quantiles need requests between scrapes.
     let http = process.ingress.clone();
     let load = tokio::spawn(async move {
         loop {
@@ -124,7 +124,7 @@ async fn prometheus_scrapes_and_answers_questions_about_latency() {
 }
 
 #[tokio::test]
-async fn promtool_finds_nothing_to_say() {
+async fn metrics_pass_promtool() {
     if !is_installed() {
         return;
     }
@@ -145,7 +145,7 @@ async fn promtool_finds_nothing_to_say() {
 }
 
 #[tokio::test]
-async fn the_page_of_metrics_and_their_documentation_are_the_same() {
+async fn metrics_match_their_documentation() {
     let (_program, process) = busy().await;
     // Each metric of the documentation with its kind and labels.
     let documented: BTreeMap<String, (String, Vec<String>)> = table()
@@ -171,7 +171,7 @@ async fn the_page_of_metrics_and_their_documentation_are_the_same() {
             assert_eq!(&found, labels, "{sample}");
         }
     }
-    // What only nodes with others, or with a place for snapshots, have to tell.
+    // These metrics require peers or a snapshot location.
     let elsewhere = ["abide_peer_", "abide_snapshot"];
     let is_elsewhere = |name: &String| elsewhere.iter().any(|prefix| name.starts_with(prefix));
     let missing: Vec<_> =
@@ -180,9 +180,9 @@ async fn the_page_of_metrics_and_their_documentation_are_the_same() {
     process.stop();
 }
 
-/// A counter that appears with its first event hides that event from `increase()`, and alarms with it.
+/// A counter that appears with its first event hides that event from `increase()` and from alerts.
 #[tokio::test]
-async fn every_counter_is_there_before_it_counts() {
+async fn counters_are_exported_before_first_event() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let place = format!("file://{}", program.path("snapshots").display());
     let program = program.env("ABIDE_SNAPSHOT__TO", place);
@@ -191,7 +191,7 @@ async fn every_counter_is_there_before_it_counts() {
     let is_there =
         |name: &str| page.lines().any(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])));
     let counters = table().into_iter().filter(|row| row[1] == "counter");
-    // Which other nodes there are is not known at a start.
+    // Peers are unknown at startup.
     let missing: Vec<_> = counters
         .filter(|row| !row[2].split(", ").any(|label| label == "peer"))
         .map(|row| row[0].trim_matches('`').to_owned())

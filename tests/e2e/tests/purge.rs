@@ -1,4 +1,4 @@
-//! The space of what expires is used again.
+//! Disk space of expired results is reused.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -6,23 +6,20 @@ use std::path::Path;
 use e2e::{Http, Program, files, report, wait};
 use serde_json::{Value, json};
 
-/// Times that results are written and forgotten: more is written in all than may be left.
+/// Enough rounds that the total written exceeds the allowed remainder.
 const ROUNDS: usize = 5;
-/// Results of a round.
+/// Results per round.
 const RESULTS: usize = 4_000;
-/// Bytes of each.
 const RESULT_BYTES: usize = 16 << 10;
-/// Requests that are under way at the same time.
 const CONCURRENT: usize = 64;
 
-/// Bytes that the files of a folder occupy; its databases reserve more by name.
+/// Returns allocated bytes, because the databases use sparse files.
 fn size(folder: &Path) -> usize {
     let files = files::snapshot(folder);
     let blocks = files.keys().filter_map(|path| path.metadata().ok()).map(|file| file.blocks() * 512);
     usize::try_from(blocks.sum::<u64>()).unwrap()
 }
 
-/// Writes the results of a round.
 async fn write(http: &Http, round: usize) {
     let clients = (0..CONCURRENT).map(|client| {
         let http = http.clone();
@@ -39,7 +36,7 @@ async fn write(http: &Http, round: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn space_of_results_that_expire_is_used_again() {
+async fn space_of_expired_results_is_reused() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let program = program.env("ABIDE_RETENTION__COMPLETED", "2s").env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "500ms");
     let program = program.env("ABIDE_STORAGE__OVERLAY_BYTES", "1 MiB").env("ABIDE_STORAGE__RESERVE_BYTES", "0");
@@ -61,10 +58,10 @@ async fn space_of_results_that_expire_is_used_again() {
         "{written} bytes of results were written and have expired: {all} are left, {state} of them in the tables; \
          after each round {left:?}"
     ));
-    // The engine gives space back when it merges tables, which it does as more is written and not by itself: what expired
-    // last stays. That does not grow with what was written before.
+    // Only writes trigger compaction, so the most recently expired data remains. That remainder does not grow with the
+    // total written.
     assert!(all < written / 4 * 3, "{all} of {written} bytes are left");
-    // What is left is nothing but space.
+    // No expired result is still readable.
     let process = program.start();
     let known: Value = process.admin.get("/invocations").ok().await;
     assert_eq!(known["invocations"], json!([]));

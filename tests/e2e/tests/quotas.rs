@@ -1,4 +1,4 @@
-//! Mailboxes, state and journals at the limits that the settings of the cluster give them.
+//! Mailboxes, state and journals at their configured limits.
 
 use e2e::look::counted;
 use e2e::wait::until;

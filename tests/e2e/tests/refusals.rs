@@ -1,11 +1,10 @@
-//! A data directory that cannot be used is refused: with what to do, with an exit code, and without writing anything.
+//! A node refuses an unusable data directory with advice and an exit code, and leaves it unchanged.
 
 use std::fs;
 use std::path::Path;
 
 use e2e::{Ended, Program, files};
 
-/// A program whose folder has some data.
 async fn with_data() -> Program {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let process = program.start();
@@ -17,10 +16,10 @@ async fn with_data() -> Program {
     program
 }
 
-/// The file that counts starts. Others may hear of a start before the databases are looked at, so it is counted first.
+/// The start counter. It is incremented before the databases open, because peers may see it earlier.
 const START: &str = "START";
 
-/// Runs the program, which must refuse `folder` and leave it as it was, but for the number of its start.
+/// Asserts that the program refuses `folder` and changes nothing but the start counter.
 fn refused(program: &Program, folder: &Path, says: &[&str]) -> Ended {
     let before = files::snapshot(folder);
     let ended = program.run();
@@ -37,11 +36,11 @@ fn refused(program: &Program, folder: &Path, says: &[&str]) -> Ended {
 }
 
 #[tokio::test]
-async fn a_directory_in_use() {
+async fn directory_in_use_is_refused() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let process = program.start();
     assert_eq!(process.ingress.json("/Counter/c/add", 1).ok::<i64>().await, 1);
-    // Not compared: the other process writes there.
+    // Skip the folder comparison, because the other process is writing.
     let ended = program.run();
     assert_eq!(ended.code, Some(1), "{ended:?}");
     for text in ["in use by another process", "stop that process", "DD001"] {
@@ -52,7 +51,7 @@ async fn a_directory_in_use() {
 }
 
 #[tokio::test]
-async fn another_number_of_partitions() {
+async fn changed_partition_count_is_refused() {
     let mut program = with_data().await;
     program.set_env("ABIDE_PARTITIONS", "4");
     refused(&program, &program.data(), &["has 8 partitions", "says 4", "set it back", "DD005"]);
@@ -63,7 +62,7 @@ async fn another_number_of_partitions() {
 }
 
 #[test]
-fn a_folder_with_something_else() {
+fn directory_with_foreign_files_is_refused() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     fs::create_dir(program.data()).unwrap();
     fs::write(program.data().join("holiday.txt"), "photos").unwrap();
@@ -71,14 +70,14 @@ fn a_folder_with_something_else() {
 }
 
 #[test]
-fn a_file() {
+fn file_as_data_directory_is_refused() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     fs::write(program.data(), "not a folder").unwrap();
     refused(&program, &program.data(), &["is not a data directory", "DD007"]);
 }
 
 #[tokio::test]
-async fn a_newer_format() {
+async fn newer_format_is_refused() {
     let program = with_data().await;
     let path = program.data().join("IDENTITY");
     let mut identity: serde_json::Value = serde_json::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
@@ -88,14 +87,14 @@ async fn a_newer_format() {
 }
 
 #[tokio::test]
-async fn a_damaged_identity() {
+async fn damaged_identity_is_refused() {
     let program = with_data().await;
     fs::write(program.data().join("IDENTITY"), "{\"format\":1").unwrap();
     refused(&program, &program.data(), &["IDENTITY", "is damaged", "restore the file from a backup", "DD008"]);
 }
 
 #[tokio::test]
-async fn a_damaged_journal_of_the_log() {
+async fn damaged_log_journal_is_refused() {
     let program = with_data().await;
     let journals = program.data().join("log/engine");
     let largest = |folder: &Path| {
@@ -109,7 +108,7 @@ async fn a_damaged_journal_of_the_log() {
     journal[middle] ^= 0x55;
     fs::write(&path, &journal).unwrap();
     refused(&program, &program.data(), &["damaged at byte", "keep the files", "ST003"]);
-    // The byte was the only thing that was wrong.
+    // Restoring the byte makes the folder usable again.
     journal[middle] ^= 0x55;
     fs::write(&path, &journal).unwrap();
     let process = program.start();
@@ -117,14 +116,14 @@ async fn a_damaged_journal_of_the_log() {
     process.stop();
 }
 
-/// Bytes of a journal without the zeros behind what was written.
+/// Returns a journal's length without trailing zeros.
 fn written(path: &Path) -> usize {
     let content = fs::read(path).unwrap();
     content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 #[tokio::test]
-async fn a_missing_journal_of_the_log() {
+async fn missing_log_journal_is_refused() {
     let program = with_data().await;
     for entry in fs::read_dir(program.data().join("log/engine")).unwrap() {
         let path = entry.unwrap().path();
@@ -136,7 +135,7 @@ async fn a_missing_journal_of_the_log() {
 }
 
 #[test]
-fn settings_that_cannot_work_are_all_told_and_nothing_is_created() {
+fn invalid_settings_are_all_reported_and_create_nothing() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"))
         .env("ABIDE_PARTITIONS", "0")
         .env("ABIDE_STORAGE__OVERLAY_BYTES", "lots")
@@ -150,7 +149,7 @@ fn settings_that_cannot_work_are_all_told_and_nothing_is_created() {
 }
 
 #[test]
-fn a_taken_port() {
+fn port_in_use_fails_startup() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap().to_string();
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors")).env("ABIDE_INGRESS", addr.clone());

@@ -1,4 +1,4 @@
-//! Schedules in real time: what is missed while nobody runs, the calendar, and the orders of an operator.
+//! Schedules in real time: catch-up after downtime, cron expressions and operator actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -8,7 +8,7 @@ use e2e::{Answer, Cli, Process, Program, ledger, wait};
 use hyper::Method;
 use serde_json::{Value, json};
 
-/// Times that are not later than this are run as if they were on time, whatever the policy (`SCHEDULE_LATE_MS`).
+/// Runs that are at most this late count as on time under every policy (`SCHEDULE_LATE_MS`).
 const ON_TIME: Duration = Duration::from_secs(10);
 
 fn life() -> (Program, Process, Cli) {
@@ -23,10 +23,10 @@ async fn put(process: &Process, name: &str, body: Value) -> Answer {
     process.admin.request(Method::PUT, &path).body(serde_json::to_vec(&body).unwrap()).expect().await
 }
 
-/// The times for which a schedule has run, as its handler wrote them down, in seconds from the first.
+/// Returns the schedule's recorded run times, in seconds since the first.
 fn ran(program: &Program, name: &str) -> BTreeSet<u64> {
     let lines = ledger::read(&program.ledger(), name);
-    // A turn that was killed before its commit is executed again; another run would have another id.
+    // A turn killed before its commit repeats with the same id. A duplicate run would have a new id.
     let runs: BTreeMap<&str, &str> = lines.iter().map(|line| line.split_once(' ').unwrap()).collect();
     let ids: BTreeSet<&str> = lines.iter().map(|line| line.split_once(' ').unwrap().1).collect();
     assert_eq!(ids.len(), runs.len(), "{name} has run twice for a time: {lines:?}");
@@ -34,14 +34,14 @@ fn ran(program: &Program, name: &str) -> BTreeSet<u64> {
     runs.keys().map(|time| (86_400 + second_of_day(time) - first) % 86_400).collect()
 }
 
-/// Of a time such as `2026-11-24T18:00:00.000Z`.
+/// Parses a time such as `2026-11-24T18:00:00.000Z`.
 fn second_of_day(time: &str) -> u64 {
     let clock = time[11..19].split(':').map(|number| number.parse::<u64>().unwrap());
     clock.fold(0, |sum, number| 60 * sum + number)
 }
 
 #[tokio::test]
-async fn what_was_missed_follows_the_policy() {
+async fn missed_runs_follow_catch_up_policy() {
     const POLICIES: [&str; 3] = ["all", "one", "skip"];
     let (program, process, cli) = life();
     for policy in POLICIES {
@@ -55,11 +55,11 @@ async fn what_was_missed_follows_the_policy() {
     process.kill();
     tokio::time::sleep(ON_TIME + Duration::from_millis(3_500)).await;
     let process = program.start();
-    // How many may be missed depends on how long the machine took to start it.
+    // The number of missed runs depends on the restart time.
     let most = (killed.elapsed() - ON_TIME).as_secs() as usize + 2;
     let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
     for policy in POLICIES {
-        // The ten that are on time, and the next one.
+        // Wait for the ten runs that count as on time, and the next one.
         lines(&program, policy, 12).await;
         let paused = cli.ok(&format!("schedules pause {policy}"));
         assert_eq!(paused["status"], "paused", "{paused}");
@@ -76,7 +76,7 @@ async fn what_was_missed_follows_the_policy() {
         let gap = missing.first().zip(missing.last());
         match policy {
             "all" => assert_eq!(gap, None),
-            // One run stands for those that were missed: the gap is one shorter than without it.
+            // One run replaces the missed ones, which shortens the gap by one.
             "one" => assert!((1..=most).contains(&missing.len()), "{missing:?} {ran:?}"),
             _ => assert!((2..=most + 1).contains(&missing.len()), "{missing:?} {ran:?}"),
         }
@@ -88,7 +88,7 @@ async fn what_was_missed_follows_the_policy() {
 }
 
 #[tokio::test]
-async fn the_calendar_and_what_is_wrong_with_it() {
+async fn cron_schedules_are_evaluated_and_validated() {
     let (program, process, cli) = life();
     let target = |when: Value| {
         let mut body = json!({ "service": "Clock", "handler": "tick" });
@@ -101,7 +101,7 @@ async fn the_calendar_and_what_is_wrong_with_it() {
     let known: Value = answer.json();
     assert_eq!((&known["cron"], &known["zone"]), (&json!("30 3 * * 1-5"), &json!("Europe/Berlin")), "{known}");
     for time in known["upcoming"].as_array().unwrap() {
-        // In winter, or in summer.
+        // Accept standard and daylight saving time.
         let clock = &time.as_str().unwrap()[11..16];
         assert!(matches!(clock, "02:30" | "01:30"), "{known}");
     }
@@ -138,11 +138,11 @@ async fn the_calendar_and_what_is_wrong_with_it() {
 }
 
 #[tokio::test]
-async fn schedules_are_paused_triggered_and_deleted_by_the_command() {
+async fn cli_pauses_triggers_and_deletes_schedules() {
     let (program, process, cli) = life();
     cli.ok("schedules create s Clock/tick --every 1s --paused");
     assert_eq!(cli.run("schedules create s Clock/tick --every 1h").code, 4);
-    // Paused, it runs only when it is told to.
+    // A paused schedule runs only when triggered.
     let run = cli.ok("schedules trigger s");
     let run = run["invocation_id"].as_str().unwrap();
     lines(&program, "s", 1).await;
@@ -157,7 +157,7 @@ async fn schedules_are_paused_triggered_and_deleted_by_the_command() {
     let before = cli.ok("schedules describe s")["runs"].as_u64().unwrap();
     tokio::time::sleep(Duration::from_millis(1_200)).await;
     assert_eq!(cli.ok("schedules describe s")["runs"], before);
-    // A time that comes once has to come yet.
+    // A one-time schedule must be in the future.
     assert_eq!(cli.run("schedules create once Clock/tick --at 2000-01-01T00:00:00Z").code, 2);
     let soon = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() + 1_000;
     cli.ok(&format!("schedules create once Clock/tick --at {soon}"));

@@ -1,5 +1,4 @@
-//! What those can do who have no business with a node: pages of other origins, clients that only take, neighbours on the machine.
-//! `ops/security.md` is about all of it.
+//! Tests the protections in `ops/security.md` against cross-origin pages, abusive clients and other local users.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
@@ -16,19 +15,19 @@ fn actors() -> (Program, Process) {
     (program, process)
 }
 
-/// A page that somebody looks at on the machine of a node could call every public handler and read what it answers.
+/// Without this check, any page opened on the node's machine could call public handlers and read their results.
 #[tokio::test]
-async fn a_page_of_another_origin_neither_changes_nor_reads_anything() {
+async fn cross_origin_page_cannot_read_or_write() {
     let (_program, process) = actors();
     let (http, admin) = (&process.ingress, &process.admin);
     assert_eq!(http.json("/Counter/c/add", 7).ok::<i64>().await, 7);
     let page = |name: &str| match name {
-        // `fetch` and forms, a page of another port, a sandboxed frame, an image.
+        // Covers `fetch`, forms, a page on another port, a sandboxed frame and an image.
         "other" => vec![("origin", "https://evil.example"), ("sec-fetch-site", "cross-site")],
         "port" => vec![("origin", "http://localhost:3000"), ("sec-fetch-site", "same-site")],
         "null" => vec![("origin", "null")],
         "image" => vec![("sec-fetch-site", "cross-site"), ("sec-fetch-mode", "no-cors")],
-        // Its name was pointed at this machine.
+        // DNS rebinding.
         _ => vec![("host", "evil.example"), ("origin", "http://evil.example"), ("sec-fetch-site", "same-origin")],
     };
     for name in ["other", "port", "null", "image", "rebound"] {
@@ -53,14 +52,14 @@ async fn a_page_of_another_origin_neither_changes_nor_reads_anything() {
             assert_eq!(answer.header("access-control-allow-origin"), "", "{name}");
         }
     }
-    // A link, an image of an old browser: GET changes nothing.
+    // Links and images in old browsers use GET, which must not change state.
     assert_eq!(http.get("/Counter/c/add").expect().await.status, 405);
     assert_eq!(http.get("/Counter/c/get").ok::<i64>().await, 7);
     process.stop();
 }
 
 #[tokio::test]
-async fn named_origins_and_hosts_are_let_in() {
+async fn allowed_origins_and_hosts_are_accepted() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"))
         .env("ABIDE_INGRESS__ORIGINS", "https://app.example, http://localhost:3000")
         .env("ABIDE_INGRESS__HOSTS", "abide.internal");
@@ -72,13 +71,13 @@ async fn named_origins_and_hosts_are_let_in() {
         assert_eq!(answer.header("access-control-allow-origin"), origin);
     }
     assert_eq!(add().header("origin", "https://other.example").expect().await.status, 403);
-    // The door for operators has lists of its own.
+    // The admin listener has separate allow lists.
     let admin = process.admin.get("/services").header("origin", "https://app.example").expect().await;
     assert_eq!(admin.status, 403);
     process.stop();
 }
 
-/// Sends all but the last byte of the largest body that a node takes.
+/// Sends all but the last byte of a maximum-size body.
 async fn stand_still(door: &str) -> TcpStream {
     const BYTES: usize = 8 << 20;
     let mut stream = TcpStream::connect(door).await.unwrap();
@@ -86,14 +85,14 @@ async fn stand_still(door: &str) -> TcpStream {
         "POST /Echo/echo HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {BYTES}\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).await.unwrap();
-    // Whoever is refused may be cut off before all of it is sent.
+    // The node may refuse the upload and close the connection early.
     let _ = stream.write_all(&vec![b' '; BYTES - 1]).await;
     stream
 }
 
-/// Eight of them closed a node for a minute, for all bodies that do not come in one piece.
+/// Stalled uploads must not exhaust the memory for request bodies.
 #[tokio::test]
-async fn uploads_that_stand_still_are_given_up_and_leave_room_for_others() {
+async fn stalled_uploads_time_out_and_leave_memory_for_others() {
     let (_program, process) = actors();
     let door = process.ingress.base().trim_start_matches("http://").trim_end_matches('/').to_owned();
     let standing: Vec<_> = (0..8)
@@ -106,9 +105,9 @@ async fn uploads_that_stand_still_are_given_up_and_leave_room_for_others() {
     for stream in standing {
         streams.push(stream.await.unwrap());
     }
-    // The last bytes may be on their way to the node.
+    // The last bytes may still be in flight.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    // Another client: any address of 127.0.0.0/8 is this machine.
+    // Use another loopback address to appear as a different client.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let mut other = socket.connect(door.parse().unwrap()).await.unwrap();
@@ -121,7 +120,7 @@ async fn uploads_that_stand_still_are_given_up_and_leave_room_for_others() {
     let mut status = [0; 12];
     other.read_exact(&mut status).await.unwrap();
     assert_eq!(&status, b"HTTP/1.1 200");
-    // All are told what became of them, and none has to wait for long.
+    // Every stalled upload gets a prompt response.
     let (mut slow, mut many) = (0, 0);
     for mut stream in streams {
         let mut answer = Vec::new();
@@ -136,7 +135,7 @@ async fn uploads_that_stand_still_are_given_up_and_leave_room_for_others() {
 }
 
 #[tokio::test]
-async fn what_operators_order_is_in_the_log() {
+async fn operator_actions_are_logged() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors")).env("RUST_LOG", "info");
     let process = program.start();
     process.admin.get("/services/Counter/state/read").expect().await;
@@ -158,7 +157,7 @@ async fn what_operators_order_is_in_the_log() {
 }
 
 #[tokio::test]
-async fn deep_json_is_refused_and_hurts_nobody() {
+async fn deeply_nested_json_is_refused() {
     let (_program, process) = actors();
     let deep = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
     let json = |door: &e2e::Http, path: &str, body: String| door.json(path, 0).body(body);
@@ -181,7 +180,7 @@ async fn deep_json_is_refused_and_hurts_nobody() {
 }
 
 #[tokio::test]
-async fn what_is_stored_is_for_its_owner_only() {
+async fn stored_files_are_owner_only() {
     let mut program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let snapshots = program.path("snapshots");
     program.set_env("ABIDE_SNAPSHOT__TO", snapshots.display().to_string());

@@ -1,4 +1,4 @@
-//! The rules of the service protocol, as a service sees them that breaks some of them. What SDKs do is in `deployments.rs`.
+//! Tests the service protocol with a mock deployment. `deployments.rs` covers the real SDKs.
 
 mod calls;
 mod credentials;
@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use Field::{Bytes as Raw, Number, Text};
 
-/// A process with its folder.
 struct Node {
     process: Process,
     _program: Program,
@@ -37,7 +36,7 @@ impl Node {
     }
 }
 
-/// A node, and a deployment with one service that speaks up to version `protocol`.
+/// Starts a node and a mock deployment that supports versions up to `protocol`.
 async fn play(protocol: u32, service: Value) -> (Node, Played) {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let node = Node { process: program.start(), _program: program };
@@ -45,7 +44,7 @@ async fn play(protocol: u32, service: Value) -> (Node, Played) {
     (node, played)
 }
 
-/// Another deployment.
+/// Registers another deployment.
 async fn join(process: &Process, protocol: u32, service: Value) -> Played {
     let played = Played::start(&json!({
         "protocolMode": "BIDI_STREAM", "minProtocolVersion": 5, "maxProtocolVersion": protocol, "services": [service],
@@ -67,7 +66,6 @@ fn object(more: Value) -> Value {
     service
 }
 
-/// Calls a handler, whose answer comes later.
 fn call(process: &Process, path: &str) -> tokio::task::JoinHandle<e2e::Answer> {
     tokio::spawn(process.ingress.json(path, "hello").header("x-my", "1").expect())
 }
@@ -76,14 +74,13 @@ fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap()
 }
 
-/// Starts a sleep of so many ms.
 fn sleep(attempt: &mut Attempt, ms: u64, completion: u64) {
-    // Field 99 is one of a later SDK.
+    // Field 99 simulates a newer SDK.
     attempt.say(SLEEP, &[(1, Number(now() + ms)), (11, Number(completion)), (99, Text("later"))]);
 }
 
 #[tokio::test]
-async fn an_attempt_is_told_what_it_needs() {
+async fn attempt_receives_input_and_state() {
     let (process, mut played) = play(6, object(json!({}))).await;
     let answer = call(&process, "/Cart/a%20b/add?x=y");
     let mut attempt = played.attempt().await;
@@ -110,7 +107,7 @@ async fn an_attempt_is_told_what_it_needs() {
     let answer = answer.await.unwrap();
     assert_eq!((answer.status, answer.text(), answer.header("x-restate-id")), (200, "7".into(), id.as_str()));
 
-    // The state is there, and so is the result, for a day: of a call that nobody gave a name.
+    // The state persists. The result is kept for a day, even without an idempotency key.
     let next = call(&process, "/Cart/a%20b/show");
     let mut attempt = played.attempt().await;
     let state = attempt.journal().await.0.all(4);
@@ -155,10 +152,10 @@ async fn failures_are_counted_until_there_is_progress() {
     process.stop();
 }
 
-/// What an attempt says of when to come back replaces the pause, and not the number of attempts. The result is what it failed with; what
-/// else it said is for operators.
+/// A requested retry delay replaces the backoff but not the attempt limit. Callers get the failure, and only operators
+/// see its details.
 #[tokio::test]
-async fn a_policy_that_kills_answers_with_the_last_failure() {
+async fn kill_policy_returns_last_failure() {
     let policy = json!({ "retryPolicyMaxAttempts": 2, "retryPolicyOnMaxAttempts": "KILL" });
     let (process, mut played) = play(6, object(policy)).await;
     let answer = call(&process, "/Cart/k/add");
@@ -178,14 +175,14 @@ async fn a_policy_that_kills_answers_with_the_last_failure() {
     process.stop();
 }
 
-/// What breaks a rule fails the attempt; the next one may be another build of the service.
+/// A violation fails only the attempt, because the next one may reach a fixed build.
 #[tokio::test]
-async fn an_attempt_that_breaks_a_rule_is_repeated() {
+async fn protocol_violation_is_retried() {
     let (process, mut played) = play(6, object(json!({}))).await;
     let answer = call(&process, "/Cart/k/show");
     let broken: [fn(&mut Attempt); 5] = [
         |attempt| attempt.say(SET_STATE, &[(1, Text("count"))]),
-        // Only the node says what the input was.
+        // Only the node may send the input.
         |attempt| attempt.say(0x0400, &[]),
         |attempt| attempt.say(SUSPENSION, &[]),
         // The result of a step that never began.
@@ -204,9 +201,8 @@ async fn an_attempt_that_breaks_a_rule_is_repeated() {
     process.stop();
 }
 
-/// Whatever a service does instead of its work, the invocation waits for the next attempt, and operators read why.
 #[tokio::test]
-async fn what_goes_wrong_elsewhere_is_told_in_words() {
+async fn deployment_failures_are_explained() {
     let (process, mut played) = play(6, object(json!({}))).await;
     let sent = process.ingress.json("/Cart/k/add/send", 1).expect().await.invocation();
     type Fault = (fn(Attempt), &'static str);
@@ -234,7 +230,7 @@ async fn what_goes_wrong_elsewhere_is_told_in_words() {
         })
         .await;
     }
-    // A journal that does not fit does not begin to fit by itself: soon an operator has to look.
+    // Retries cannot fix a journal mismatch, so it soon needs an operator.
     let mut mismatches = 0;
     while let Some(attempt) = played.attempt_within(Duration::from_secs(1)).await {
         attempt.fail(570, "another step was here", &[]);
@@ -244,10 +240,10 @@ async fn what_goes_wrong_elsewhere_is_told_in_words() {
     process.stop();
 }
 
-/// With an inactivity timeout of 0 the request ends behind the journal, and every wait is a new attempt. What the service wrote comes back
-/// byte by byte.
+/// With an inactivity timeout of 0, the request ends after the journal and each wait needs a new attempt. Entries are
+/// replayed byte for byte.
 #[tokio::test]
-async fn a_wait_suspends_and_the_journal_comes_back() {
+async fn wait_suspends_and_journal_is_replayed() {
     let (process, mut played) = play(6, object(json!({ "inactivityTimeout": 0 }))).await;
     let answer = call(&process, "/Cart/k/add");
     let mut attempt = played.attempt().await;
@@ -269,9 +265,9 @@ async fn a_wait_suspends_and_the_journal_comes_back() {
     process.stop();
 }
 
-/// An open request is ended when nothing was said for some time, and cut off when the service does not put itself away.
+/// The node closes an idle request, then aborts the attempt if the service does not suspend.
 #[tokio::test]
-async fn who_does_not_suspend_is_cut_off() {
+async fn attempt_that_does_not_suspend_is_aborted() {
     let (process, mut played) = play(6, object(json!({ "inactivityTimeout": 200, "abortTimeout": 300 }))).await;
     let answer = call(&process, "/Cart/k/add");
     let mut attempt = played.attempt().await;
@@ -289,12 +285,12 @@ async fn who_does_not_suspend_is_cut_off() {
     process.stop();
 }
 
-/// In version 7 a wait is a tree. What the service has been told does not wake it again.
+/// In version 7 a wait is a tree. Delivered completions do not wake the service again.
 #[tokio::test]
-async fn a_wait_for_all_ends_with_the_last() {
+async fn wait_for_all_ends_with_last() {
     let (process, mut played) = play(7, object(json!({ "inactivityTimeout": 0 }))).await;
     let answer = call(&process, "/Cart/k/add");
-    // All of completions 1 and 2.
+    // Wait for both completions 1 and 2.
     let all = message(&[(1, Raw(&[1, 2])), (5, Number(2))]);
     let mut attempt = played.attempt().await;
     attempt.journal().await;
@@ -303,7 +299,7 @@ async fn a_wait_for_all_ends_with_the_last() {
     sleep(&mut attempt, 900, 2);
     attempt.say(SUSPENSION, &[(4, Raw(&all))]);
     drop(attempt);
-    // Woken early by the first, it waits for the same again.
+    // If the first completion wakes it early, it repeats the wait.
     let mut attempt = played.attempt().await;
     assert_eq!(attempt.journal().await.0.number(3), 4);
     attempt.say(SUSPENSION, &[(4, Raw(&all))]);
@@ -316,9 +312,9 @@ async fn a_wait_for_all_ends_with_the_last() {
     process.stop();
 }
 
-/// Whoever answered goes on with the invocation, also when nothing came of it. Whoever did not, does not.
+/// Any response pins the invocation, even without progress. A deployment that never responded is not pinned.
 #[tokio::test]
-async fn an_invocation_stays_with_the_deployment_that_took_it_on() {
+async fn invocation_is_pinned_to_responding_deployment() {
     let service = || object(json!({ "retryPolicyInitialInterval": 1_000 }));
     let (process, mut first) = play(6, service()).await;
     let taken = call(&process, "/Cart/a/add");
@@ -333,7 +329,7 @@ async fn an_invocation_stays_with_the_deployment_that_took_it_on() {
 }
 
 #[tokio::test]
-async fn a_busy_service_says_when_to_come_back() {
+async fn busy_service_sets_retry_delay() {
     let (process, mut played) = play(6, object(json!({}))).await;
     let answer = call(&process, "/Cart/k/add");
     let begun = Instant::now();
@@ -344,9 +340,9 @@ async fn a_busy_service_says_when_to_come_back() {
     process.stop();
 }
 
-/// The id of an awakeable is made of the id of its invocation, as everybody can.
+/// The protocol derives awakeable ids from the invocation id.
 #[tokio::test]
-async fn an_awakeable_is_completed_by_the_id_that_the_protocol_gives_it() {
+async fn awakeable_is_completed_by_protocol_id() {
     let (process, mut played) = play(6, object(json!({}))).await;
     let answer = call(&process, "/Cart/k/add");
     let mut attempt = played.attempt().await;
@@ -362,9 +358,8 @@ async fn an_awakeable_is_completed_by_the_id_that_the_protocol_gives_it() {
     process.stop();
 }
 
-/// A handler waits for another invocation that it names by its idempotency key, or by the key of its workflow.
 #[tokio::test]
-async fn invocations_are_found_by_what_they_are() {
+async fn attach_finds_invocation_by_idempotency_or_workflow_key() {
     let (process, mut played) = play(6, object(json!({}))).await;
     let workflow = json!({ "name": "Trip", "ty": "WORKFLOW", "handlers": [{ "name": "run", "ty": "WORKFLOW" }] });
     let mut trips = join(&process, 6, workflow).await;
@@ -390,9 +385,8 @@ async fn invocations_are_found_by_what_they_are() {
     process.stop();
 }
 
-/// A call of what is not registered is repeated until it is.
 #[tokio::test]
-async fn a_callee_may_come_later() {
+async fn call_is_retried_until_callee_is_registered() {
     let (process, mut played) = play(6, object(json!({}))).await;
     let answer = call(&process, "/Cart/k/add");
     let calls = |attempt: &mut Attempt| {
@@ -406,7 +400,7 @@ async fn a_callee_may_come_later() {
     calls(&mut attempt);
     let service = json!({ "name": "Late", "ty": "SERVICE", "handlers": [{ "name": "greet" }] });
     let mut late = join(&process, 6, service).await;
-    // Attempts before it was there have failed.
+    // Skip attempts that failed before the registration.
     let mut attempt = loop {
         let mut attempt = played.attempt().await;
         attempt.journal().await;
@@ -423,9 +417,9 @@ async fn a_callee_may_come_later() {
     process.stop();
 }
 
-/// Callers of services use GET as well; a link on somebody else's page changes nothing.
+/// Deployed handlers accept GET, but not from a cross-site link.
 #[tokio::test]
-async fn methods_and_private_handlers_are_as_the_protocol_has_them() {
+async fn methods_and_private_handlers_follow_protocol() {
     let service = json!({
         "name": "Clock", "ty": "SERVICE", "handlers": [{ "name": "tell" }, { "name": "wind", "ingressPrivate": true }],
     });
@@ -442,9 +436,9 @@ async fn methods_and_private_handlers_are_as_the_protocol_has_them() {
     process.stop();
 }
 
-/// Whoever registers a deployment, or looks at it, sees its services as `/services` has them.
+/// Registration and lookup describe services in the same form as `/services`.
 #[tokio::test]
-async fn a_deployment_is_described_with_its_services() {
+async fn deployment_is_described_with_its_services() {
     let handler = json!({
         "name": "add", "metadata": { "b": "2" }, "abortTimeout": 5_000, "input": { "jsonSchema": { "type": "integer" } },
     });
@@ -477,9 +471,9 @@ async fn a_deployment_is_described_with_its_services() {
     process.stop();
 }
 
-/// What is on its way to a service has a bound, so that one that does not read costs no memory, and nobody else waits for it.
+/// Outbound buffers are bounded, so a service that does not read cannot exhaust memory.
 #[tokio::test]
-async fn a_service_that_does_not_read_holds_up_nobody_else() {
+async fn stalled_service_does_not_block_others() {
     const CALLS: usize = 40;
     let (process, mut played) = play(6, object(json!({}))).await;
     let other = json!({ "name": "Clock", "ty": "SERVICE", "handlers": [{ "name": "tell" }] });
@@ -499,7 +493,7 @@ async fn a_service_that_does_not_read_holds_up_nobody_else() {
     clock.attempt().await.finish("\"noon\"");
     assert_eq!(told.await.unwrap().status, 200);
 
-    // All at once: on one connection they share a window.
+    // Read concurrently, because the streams share one flow-control window.
     let (mut reads, missing) = (JoinSet::new(), CALLS - unread.len());
     let mut read = |mut attempt: Attempt| {
         let bytes = large.len();

@@ -1,4 +1,4 @@
-//! SIGTERM: what is in flight is answered, what comes later is refused, nothing is lost.
+//! After SIGTERM, a node finishes requests in flight, refuses new ones and loses nothing.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ async fn until_line(program: &Program, prefix: &str, line: &str) {
     .await;
 }
 
-/// A connection that is open already, and a new one.
+/// Checks both an existing and a new connection.
 async fn is_refused(process: &Process) {
     for http in [process.ingress.clone(), e2e::Http::new(process.ingress.base().to_owned())] {
         match http.json("/Counter/late/add", 1).answer().await {
@@ -24,14 +24,14 @@ async fn is_refused(process: &Process) {
 }
 
 #[tokio::test]
-async fn a_slow_turn_is_answered_and_later_requests_are_refused() {
+async fn slow_turn_is_answered_and_later_requests_are_refused() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let process = program.start();
     assert_eq!(process.ingress.json("/Counter/c/add", 41).ok::<i64>().await, 41);
     let slow = tokio::spawn(process.ingress.json("/Counter/c/slow", 1_500).answer());
     until_line(&program, "c", "slow").await;
     process.terminate();
-    // The signal has to be seen first.
+    // Give the node time to handle the signal.
     tokio::time::sleep(Duration::from_millis(300)).await;
     is_refused(&process).await;
     let answer = slow.await.unwrap().unwrap();
@@ -46,7 +46,7 @@ async fn a_slow_turn_is_answered_and_later_requests_are_refused() {
 }
 
 #[tokio::test]
-async fn a_flow_in_flight_is_answered_or_goes_on_after_the_restart() {
+async fn flow_in_flight_completes_or_resumes_after_restart() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let process = program.start();
     let plan = json!({ "steps": 4, "work_ms": 250, "gap_ms": 0 });
@@ -61,7 +61,7 @@ async fn a_flow_in_flight_is_answered_or_goes_on_after_the_restart() {
 }
 
 #[tokio::test]
-async fn the_end_of_the_time_to_drain_cuts_the_connection_and_not_the_flow() {
+async fn drain_timeout_closes_connection_and_keeps_flow() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     let process = program.start();
     let id = process.ingress.json("/Steps/z/nap/send", 14_000).expect().await.invocation();
@@ -78,7 +78,7 @@ async fn the_end_of_the_time_to_drain_cuts_the_connection_and_not_the_flow() {
 }
 
 #[test]
-fn a_process_that_is_stopped_as_soon_as_it_is_ready_ends_cleanly() {
+fn stop_right_after_startup_exits_cleanly() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));
     for _ in 0..5 {
         program.start().stop();

@@ -1,4 +1,4 @@
-//! A leader whose disk has become slow hands over while it is, also when a sync hangs for seconds, and nothing is lost.
+//! A leader with a slow or hanging disk transfers leadership without losing writes.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use e2e::load::{Load, Mix};
 use e2e::random::Random;
 use e2e::{Cluster, verdict, wait};
 
-/// What disks do: syncs that take long, one after the other, and one that hangs.
+/// Delays for repeated slow syncs and for one hanging sync.
 const DELAYS: [Duration; 2] = [Duration::from_millis(600), Duration::from_secs(3)];
 
-/// Partitions that a node leads, as another one says.
+/// Returns the partitions that a node leads, according to another node.
 async fn led_by(cluster: &Cluster, place: usize) -> Vec<String> {
     let status = cluster.status_of((place + 1) % cluster.len()).await.unwrap();
     let led = status.partitions.iter().filter(|partition| {
         let leader = partition.leader.as_deref();
-        // Between two leaders the old one may lead on.
+        // While no leader is known, the old one may still lead.
         leader.is_none_or(|leader| cluster.place(&status, leader) == Some(place))
     });
     led.map(|partition| partition.id.clone()).collect()
@@ -40,7 +40,7 @@ async fn leaders_leave_a_slow_disk() {
             if led.is_empty() { Ok(()) } else { Err(led) }
         })
         .await;
-        // It stays so, and nobody waits for who only follows.
+        // Leadership does not return, and a slow follower delays no requests.
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(led_by(&cluster, victim).await, Vec::<String>::new(), "{delay:?}");
         assert!(cluster.slow_disk(victim, Duration::ZERO));

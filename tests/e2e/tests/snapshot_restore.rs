@@ -1,5 +1,4 @@
-//! The state, saved and restored: from a folder and from a bucket, in quiet moments and under load, with a store that is
-//! down and one that is damaged.
+//! Snapshots and restores with folders and buckets, under load, and with unavailable or damaged stores.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -24,7 +23,7 @@ fn account(number: u64) -> String {
     format!("a{}", number % ACCOUNTS)
 }
 
-/// A node that saves its state in a folder or a bucket.
+/// Returns a program that stores snapshots at `place`.
 fn vault(place: &str) -> Program {
     Program::new(VAULT)
         .env("ABIDE_SNAPSHOT__TO", place)
@@ -32,7 +31,7 @@ fn vault(place: &str) -> Program {
         .env("ABIDE_SNAPSHOT__SECRET_ACCESS_KEY", test_s3::SECRET_ACCESS_KEY)
 }
 
-/// Runs `abide` where no node is asked.
+/// Runs an `abide` command that needs no node.
 fn offline(arguments: &[&str]) -> (i32, Value, String) {
     let mut command = Command::new(ABIDE);
     command
@@ -47,7 +46,7 @@ fn offline(arguments: &[&str]) -> (i32, Value, String) {
     (output.status.code().unwrap(), document, String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// Everything of the node goes, and comes again from what was saved; what `abide cluster restore` says.
+/// Deletes the node's data, runs `abide cluster restore` and returns its output.
 fn restore(program: &Program, place: &str, more: &[&str]) -> Value {
     fs::remove_dir_all(program.data()).unwrap();
     let data = program.data().display().to_string();
@@ -84,7 +83,7 @@ async fn sum(http: &Http) -> i64 {
     sum
 }
 
-/// Waits until the accounts hold `expected` together: what is under way arrives.
+/// Waits until transfers in flight have arrived and the balances sum to `expected`.
 async fn wait_sum(http: &Http, expected: i64) {
     wait::until("the money is there", || async {
         let found = sum(http).await;
@@ -105,7 +104,7 @@ async fn metric(process: &Process, name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_that_waits_is_there_again() {
+async fn restore_keeps_pending_work() {
     let s3 = TestS3::start();
     let place = s3.location("all");
     let program = vault(&place);
@@ -116,7 +115,7 @@ async fn all_that_waits_is_there_again() {
         assert_eq!(transfer(http, number, number * 7 + 1, 3).await, 200);
     }
     wait_sum(http, OPENING * ACCOUNTS as i64).await;
-    // A mailbox with work behind a flow that waits, timers, schedules.
+    // Create a waiting flow with queued messages, timers and schedules.
     let holder = http.post("/Gate/g/hold/send").expect().await.invocation();
     let awakeable = lines(&program, "gate-g", 1).await.remove(0);
     let mut queued = Vec::new();
@@ -146,7 +145,7 @@ async fn all_that_waits_is_there_again() {
     assert_eq!((&restored["messages"]["lost"], &restored["messages"]["unknown"]), (&json!(0), &json!(0)));
     assert!(restored["cut"].as_u64().is_some(), "they are of one moment: {restored}");
     assert_ne!(restored["cluster_id"], restored["from_cluster_id"]);
-    // A folder with something in it is nobody's to overwrite.
+    // Restore refuses a non-empty folder.
     let data = program.data().display().to_string();
     let (code, document, _) = offline(&["cluster", "restore", "--from", &place, "--data", &data]);
     assert_eq!((code, &document["error"]["code"]), (4, &json!("RS001")), "{document}");
@@ -155,7 +154,7 @@ async fn all_that_waits_is_there_again() {
     let http = &process.ingress;
     assert_eq!(self::balances(http).await, balances);
     assert_eq!(sum(http).await, OPENING * ACCOUNTS as i64);
-    // The flow still waits, and those behind it.
+    // The flow and its queue are still waiting.
     assert_eq!(http.get("/Gate/g/passed").ok::<u64>().await, 0);
     for id in &queued {
         assert_eq!(http.get(&format!("/restate/invocation/{id}/output")).expect().await.status, 470);
@@ -164,7 +163,7 @@ async fn all_that_waits_is_there_again() {
     assert!(matches!(resolved.status, 200 | 202), "{}", resolved.text());
     assert_eq!(http.get(&format!("/restate/invocation/{holder}/attach")).ok::<String>().await, "go");
     assert_eq!(http.get(&format!("/restate/invocation/{}/attach", queued[4])).ok::<u64>().await, 5);
-    // Timers fire when they are due, once; what is later is still to come.
+    // Due timers fire once, and later ones stay scheduled.
     http.get(&format!("/restate/invocation/{soon}/attach")).ok::<Value>().await;
     assert_eq!(ledger::read(&program.ledger(), "tick-soon").len(), 1);
     assert_eq!(http.get(&format!("/restate/invocation/{late}/output")).expect().await.status, 470);
@@ -182,7 +181,7 @@ async fn balances(http: &Http) -> Vec<i64> {
     balances
 }
 
-/// Transfers without an end; every answer has to be a good one.
+/// Continuous transfers that must all get a valid response.
 struct Load {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
@@ -201,7 +200,7 @@ impl Load {
                     let body = json!({ "to": account((number >> 20) + 1), "amount": 1 });
                     let path = format!("/Account/{}/transfer", account(number >> 40));
                     match http.json(&path, body).answer().await {
-                        // An empty account is an answer, too.
+                        // 409 means insufficient funds.
                         Ok(answer) if matches!(answer.status, 200 | 409) => drop(done.fetch_add(1, Ordering::Relaxed)),
                         Ok(answer) => failures.push(answer.text()),
                         // The process was killed.
@@ -229,7 +228,7 @@ impl Load {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_that_is_down_hurts_nobody_and_a_round_under_load_is_of_one_moment() {
+async fn snapshot_under_load_is_consistent_after_bucket_outage() {
     let s3 = TestS3::start();
     let place = s3.location("vault");
     let program = vault(&place);
@@ -247,7 +246,7 @@ async fn a_bucket_that_is_down_hurts_nobody_and_a_round_under_load_is_of_one_mom
     assert_eq!((answer.status, answer.field("abide_code")), (503, json!("AB0522")), "{}", answer.text());
     let failures = metric(&process, "abide_snapshot_failures_total").await;
     assert!(failures > 0.0);
-    // Back, and slow: the first round comes by itself.
+    // The bucket recovers but is slow. The first round starts automatically.
     s3.set_fault(Some(Fault::Slow(Duration::from_millis(20))));
     wait::until("snapshots are made", || async {
         let made = metric(&process, "abide_snapshots_total").await;
@@ -260,7 +259,7 @@ async fn a_bucket_that_is_down_hurts_nobody_and_a_round_under_load_is_of_one_mom
         if age < second { Ok(()) } else { Err(age) }
     })
     .await;
-    // Of what happens all the time, one moment is saved.
+    // Take a consistent snapshot under load.
     let cli = Cli::new(ABIDE, &process);
     for _ in 0..3 {
         let begun = Instant::now();
@@ -280,7 +279,7 @@ async fn a_bucket_that_is_down_hurts_nobody_and_a_round_under_load_is_of_one_mom
     assert_eq!((&messages["lost"], &messages["unknown"]), (&json!(0), &json!(0)), "{restored}");
     let process = program.start();
     wait_sum(&process.ingress, OPENING * ACCOUNTS as i64).await;
-    // It can be saved again, as another cluster in the same bucket.
+    // The restored cluster can use the same bucket under its new id.
     Cli::new(ABIDE, &process).ok("cluster snapshots create");
     let (code, document, _) = offline(&["snapshot", "list", "--from", &place]);
     assert_eq!((code, &document["error"]["code"]), (2, &json!("RS003")), "two clusters: {document}");
@@ -291,7 +290,7 @@ async fn a_bucket_that_is_down_hurts_nobody_and_a_round_under_load_is_of_one_mom
     process.stop();
 }
 
-/// Names of the parts and manifests of a partition in a folder.
+/// Lists a partition's parts or manifests in a snapshot folder.
 fn objects(place: &Path, partition: usize, kind: &str) -> BTreeSet<PathBuf> {
     let clusters = fs::read_dir(place).unwrap().map(|entry| entry.unwrap().path());
     let mut clusters = clusters.filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with("cl_"));
@@ -307,7 +306,7 @@ fn flip(path: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_is_passed_over_and_nothing_is_stuck_behind_what_is_lost() {
+async fn restore_skips_damaged_snapshots_and_delivers_new_messages() {
     let folder = tempfile::tempdir().unwrap();
     let saved = folder.path().join("saved");
     let place = saved.display().to_string();
@@ -324,7 +323,7 @@ async fn damage_is_passed_over_and_nothing_is_stuck_behind_what_is_lost() {
     wait_sum(http, OPENING * ACCOUNTS as i64).await;
     let second = cli.ok("cluster snapshots create");
     process.kill();
-    // Of one partition a part is damaged, of another one the manifest.
+    // Damage a part in one partition and the manifest in another.
     let changed = |partition: usize| -> Vec<PathBuf> {
         objects(&saved, partition, "parts").difference(&before[partition]).cloned().collect()
     };
@@ -353,14 +352,14 @@ async fn damage_is_passed_over_and_nothing_is_stuck_behind_what_is_lost() {
     assert_eq!(of(one)["passed_over"][0]["code"], "SN011");
     assert_eq!(of(other)["passed_over"][0]["code"], "SN016");
     assert_eq!(of(third)["passed_over"], json!([]));
-    // Two partitions are of an earlier moment than the others: that is counted.
+    // Two partitions are restored from an older snapshot, and the lost messages are counted.
     assert!(restored["messages"]["lost"].as_u64().unwrap() > 0, "{restored}");
     assert!(restored["messages"]["unknown"].as_u64().unwrap() > 0, "{restored}");
     let process = program.start();
     let http = &process.ingress;
-    // What is sent from now on arrives, in every direction.
+    // New messages arrive in every direction.
     let total = settled(http).await;
-    // Each message carried one coin: the counts say to the last one what the moments cost.
+    // Each message carries one coin, so the counts must explain the total exactly.
     let count = |name: &str| restored["messages"][name].as_i64().unwrap();
     assert_eq!(total, OPENING * ACCOUNTS as i64 - count("lost") + count("unknown"));
     for number in 0..2 * ACCOUNTS * ACCOUNTS {
@@ -369,7 +368,7 @@ async fn damage_is_passed_over_and_nothing_is_stuck_behind_what_is_lost() {
     wait_sum(http, total).await;
     process.kill();
 
-    // Without being told otherwise it takes the moment before, of which all is sound.
+    // By default, restore uses the previous round, which is intact.
     let restored = restore(&program, &place, &["--cluster", restored["from_cluster_id"].as_str().unwrap()]);
     assert_eq!(restored["partitions"][other]["passed_over"][0]["code"], "SN016", "{restored}");
     assert_eq!((&restored["messages"]["lost"], &restored["messages"]["unknown"]), (&json!(0), &json!(0)), "{restored}");
@@ -378,7 +377,7 @@ async fn damage_is_passed_over_and_nothing_is_stuck_behind_what_is_lost() {
     process.stop();
 }
 
-/// The sum, once it is the same for a while.
+/// Returns the total once it is stable.
 async fn settled(http: &Http) -> i64 {
     let mut last = (sum(http).await, Instant::now());
     while last.1.elapsed() < Duration::from_secs(2) {
@@ -392,7 +391,7 @@ async fn settled(http: &Http) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_folder_of_a_stopped_node_is_backed_up() {
+async fn folder_of_stopped_node_is_backed_up() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().join("saved").display().to_string();
     let program = Program::new(VAULT);
@@ -406,7 +405,7 @@ async fn the_folder_of_a_stopped_node_is_backed_up() {
     process.stop();
     let (code, document, stderr) = offline(&["snapshot", "create", "--data", &data, "--to", &place]);
     assert_eq!((code, made(&document).len()), (0, 9), "{document} {stderr}");
-    // What a kill leaves in the log alone is not copied in silence.
+    // After a kill, the backup must not silently omit writes that are only in the log.
     let process = program.start();
     for number in 0..20 {
         transfer(&process.ingress, number, number + 1, 5).await;
@@ -421,7 +420,7 @@ async fn the_folder_of_a_stopped_node_is_backed_up() {
     process.stop();
 }
 
-/// Partitions that a node leads.
+/// Returns the number of partitions that the node leads.
 async fn led(process: &Process) -> f64 {
     let page = process.admin.get("/metrics").expect().await.text();
     let lines = page.lines().filter(|line| line.starts_with("abide_partition_leader{"));
@@ -429,7 +428,7 @@ async fn led(process: &Process) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_nodes_under_load_are_restored_to_the_last_coin_as_one_that_grows() {
+async fn cluster_under_load_restores_to_one_node_and_grows() {
     let s3 = TestS3::start();
     let place = s3.location("three");
     let programs: Vec<_> = (0..3).map(|_| vault(&place)).collect();
@@ -455,7 +454,7 @@ async fn three_nodes_under_load_are_restored_to_the_last_coin_as_one_that_grows(
         assert_eq!(transfer(&running[2].ingress, number, number * 5 + 2, 2).await, 200);
     }
     wait_sum(&running[0].ingress, OPENING * ACCOUNTS as i64).await;
-    // Any node takes the order; each makes those that it leads, while money is on its way between all of them.
+    // Any node accepts the request. Each snapshots the partitions it leads while transfers continue.
     let load = Load::start(&running[1].ingress);
     tokio::time::sleep(Duration::from_millis(500)).await;
     let saved = wait::until("all are saved", || async {
@@ -478,7 +477,7 @@ async fn three_nodes_under_load_are_restored_to_the_last_coin_as_one_that_grows(
     assert!(restored["cut"].as_u64().is_some(), "{restored}");
     let process = first.start();
     wait_sum(&process.ingress, OPENING * ACCOUNTS as i64).await;
-    // It grows as any other.
+    // The restored cluster accepts new nodes.
     let joined = Program::new(VAULT).env("ABIDE_JOIN", process.peer.clone());
     let joined = joined.start();
     for number in 0..ACCOUNTS {

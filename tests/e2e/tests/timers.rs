@@ -41,7 +41,7 @@ async fn delayed_sends_execute_after_a_restart_and_never_early() {
         assert!(at >= *earliest, "{key} ran {} ms early", earliest - at);
         assert!(at < earliest + 10_000, "{key} ran {} ms late", at - earliest);
     }
-    // Once each.
+    // Each timer fired once.
     for (key, _) in &due {
         let items: Vec<u64> = process.ingress.get(&format!("/List/{key}/items")).ok().await;
         assert_eq!(items.len(), 1, "{key}: {items:?}");
@@ -50,12 +50,12 @@ async fn delayed_sends_execute_after_a_restart_and_never_early() {
 }
 
 #[tokio::test]
-async fn a_flow_sleeps_across_a_kill_and_a_clean_restart() {
+async fn flow_sleeps_across_kill_and_clean_restart() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors")).env("ABIDE_HANDLERS__SUSPEND_AFTER", "100ms");
     let process = program.start();
     // Longer than a restart takes, also on a busy machine.
     let id = process.ingress.json("/Steps/sleeper/nap/send", 8_000).expect().await.invocation();
-    // The step before the sleep is committed when the sleep is.
+    // Once the sleep is committed, so is the preceding step.
     wait::until("it sleeps", || async {
         let invocation: Value = process.admin.get(&format!("/invocations/{id}")).ok().await;
         let journal = invocation["journal"].as_array().unwrap();

@@ -9,11 +9,11 @@ async fn output(http: &Http) -> u16 {
 }
 
 #[tokio::test]
-async fn a_workflow_runs_once_and_is_asked_before_during_and_after() {
+async fn workflow_runs_once_and_is_readable_throughout() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-life")).env("ABIDE_HANDLERS__SUSPEND_AFTER", "50ms");
     let process = program.start();
     let http = &process.ingress;
-    // Before.
+    // Before the run.
     assert_eq!(http.get("/Approval/w/status").ok::<String>().await, "");
     assert_eq!(http.post("/Approval/w/decision").ok::<Option<String>>().await, None);
     assert_eq!(output(http).await, 404);
@@ -26,7 +26,7 @@ async fn a_workflow_runs_once_and_is_asked_before_during_and_after() {
     let lookup = json!({ "target": "workflow", "workflowName": "Approval", "workflowKey": "w" });
     let found: Value = http.json("/restate/lookup", &lookup).ok().await;
     assert_eq!(found["invocationId"], id.as_str());
-    // During, before and after a kill.
+    // During the run, across a kill.
     lines(&program, "w", 1).await;
     assert_eq!(http.json("/Approval/w/run", "letter").expect().await.status, 409);
     let keyed = http.json("/Approval/other/run", "letter").key("idempotent").expect().await;
@@ -46,7 +46,7 @@ async fn a_workflow_runs_once_and_is_asked_before_during_and_after() {
     let second = http.json("/Approval/w/decide", "denied").expect().await;
     assert_eq!((second.status, second.header("x-restate-error-source")), (409, "invocation"), "{}", second.text());
     assert_eq!(attached.await.unwrap(), "letter: granted");
-    // After, and after a kill.
+    // After the run and another kill.
     process.kill();
     let process = program.start();
     let http = &process.ingress;
@@ -63,12 +63,12 @@ async fn a_workflow_runs_once_and_is_asked_before_during_and_after() {
 }
 
 #[tokio::test]
-async fn a_forgotten_workflow_can_run_again() {
+async fn expired_workflow_can_run_again() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-life")).env("ABIDE_RETENTION__WORKFLOW", "1s");
     let process = program.start();
     let http = &process.ingress;
     for (document, decision) in [("first", "granted"), ("second", "denied")] {
-        // Nothing is there of an earlier life: no state, no promise, no result.
+        // No state, promise or result remains from the earlier run.
         assert_eq!(http.get("/Approval/w/status").ok::<String>().await, "", "{document}");
         assert_eq!(http.post("/Approval/w/decision").ok::<Option<String>>().await, None, "{document}");
         let submitted = http.json("/Approval/w/run/send", document).expect().await;

@@ -1,4 +1,4 @@
-//! What the documents of the repository claim, compared with what is.
+//! Checks the repository's documents against its code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -14,13 +14,12 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Files of the repository in a folder.
 fn tracked(folder: &str) -> Vec<String> {
     let output = Command::new("git").args(["ls-files", folder]).current_dir(root()).output().expect("there is git");
     String::from_utf8(output.stdout).expect("names are UTF-8").lines().map(str::to_owned).collect()
 }
 
-/// The rows of the Markdown table under `heading`, cell by cell.
+/// Returns the cells of the Markdown table under `heading`.
 fn table(text: &str, heading: &str) -> Vec<Vec<String>> {
     let body = text.split(heading).nth(1).unwrap_or_else(|| panic!("no `{heading}`"));
     body.lines()
@@ -32,7 +31,7 @@ fn table(text: &str, heading: &str) -> Vec<Vec<String>> {
 }
 
 #[test]
-fn the_code_map_is_the_dependency_graph() {
+fn code_map_matches_dependency_graph() {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--format-version", "1", "--offline"])
         .current_dir(root())
@@ -48,7 +47,7 @@ fn the_code_map_is_the_dependency_graph() {
         let folder = Path::new(package["manifest_path"].as_str().unwrap()).parent().unwrap();
         folders.insert(name.to_owned(), folder.strip_prefix(root()).unwrap().to_str().unwrap().to_owned());
         let used = package["dependencies"].as_array().unwrap().iter();
-        // A package that switches on its own features for its tests draws no arrow.
+        // Ignore self-dependencies, which only enable features for tests.
         let used = used.map(|used| used["name"].as_str().unwrap()).filter(|used| names.contains(used) && *used != name);
         actual.insert(name.to_owned(), used.map(str::to_owned).collect());
     }
@@ -68,7 +67,7 @@ fn the_code_map_is_the_dependency_graph() {
     assert!(missing.is_empty(), "the code map lacks {missing:?}");
 }
 
-/// Modules of its crate that a source file names, but for its tests.
+/// Returns the crate's modules that a source file uses outside its tests.
 fn used_modules(source: &str) -> BTreeSet<String> {
     let code = source.split("#[cfg(test)]").next().unwrap_or_default();
     let lines = code.lines().map(|line| line.split("//").next().unwrap_or_default());
@@ -77,7 +76,7 @@ fn used_modules(source: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn no_module_of_the_engine_uses_one_above_it() {
+fn engine_modules_respect_layers() {
     let mut floors = BTreeMap::new();
     for (floor, row) in table(&read("ARCHITECTURE.md"), "### Inside abide-engine").into_iter().enumerate() {
         floors.extend(row[0].split(", ").map(|module| (module.to_owned(), floor)));
@@ -100,7 +99,7 @@ fn no_module_of_the_engine_uses_one_above_it() {
 }
 
 #[test]
-fn every_error_code_has_its_line() {
+fn every_error_code_is_documented() {
     let text = read("ops/runbooks/errors.md");
     let headings = ["## Requests", "## Storage", "## Data directory", "## Peers", "## Snapshots", "## Restore"];
     let documented: BTreeSet<String> =
@@ -123,7 +122,6 @@ fn every_error_code_has_its_line() {
     assert_eq!(documented, codes, "left: ops/runbooks/errors.md, right: the code");
 }
 
-/// What the page on security says is shown by a test, which is there and runs.
 #[test]
 fn every_claim_about_security_names_its_tests() {
     let text = read("ops/security.md");
@@ -145,9 +143,9 @@ fn every_claim_about_security_names_its_tests() {
     }
 }
 
-/// The core reads no clock, draws no chance and starts nothing: the lints that see to it are the same everywhere.
+/// These lints keep clocks, randomness and threads out of the core.
 #[test]
-fn the_pure_crates_share_their_bans() {
+fn pure_crates_share_clippy_bans() {
     let machine = read("actors/machine/clippy.toml");
     for word in ["HashMap", "HashSet", "Instant", "SystemTime", "thread::spawn"] {
         assert!(machine.contains(word), "actors/machine/clippy.toml does not ban {word}");
@@ -158,7 +156,7 @@ fn the_pure_crates_share_their_bans() {
 }
 
 #[test]
-fn nothing_names_a_machine() {
+fn tracked_files_name_no_machine() {
     for file in tracked(".") {
         let Ok(text) = std::fs::read_to_string(root().join(&file)) else { continue };
         for word in [concat!("/ro", "ot/"), concat!("/wo", "rk/"), concat!("/ho", "me/")] {
@@ -167,7 +165,6 @@ fn nothing_names_a_machine() {
     }
 }
 
-/// The description of the admin API has every route that is served, and no other.
 #[test]
 fn every_route_of_the_admin_api_is_described() {
     let shape = |path: &str| {

@@ -1,4 +1,4 @@
-//! What no compiler checks of the messages that are persisted or sent.
+//! Checks stored and wire message definitions for mistakes that the compiler misses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -25,8 +25,8 @@ fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
     Some(text.split_once(before)?.1.split_once(after)?.0)
 }
 
-/// A one-of field lists the numbers of its variants a second time. A number that it lacks is encoded, and dropped without
-/// a word when it is decoded.
+/// A one-of field repeats its variants' tags. A variant missing from that list is encoded but silently dropped on
+/// decoding.
 #[test]
 fn one_of_fields_list_all_their_variants() {
     let sources = sources();

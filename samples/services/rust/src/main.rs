@@ -1,14 +1,14 @@
-//! Cashback and parcels, with the Restate SDK: no line here knows of Abide.
+//! Cashback and parcel services that use only the Restate SDK.
 
 use restate_sdk::context::RequestTarget;
 use restate_sdk::prelude::*;
 
-/// What a customer has spent, by the customer's name.
+/// A customer's spending, keyed by name.
 struct Cashback;
 
 #[object]
 impl Cashback {
-    /// Counts a purchase; what was spent in all.
+    /// Records a purchase and returns the total spent.
     #[handler]
     async fn spend(&self, ctx: ObjectContext<'_>, amount: i64) -> HandlerResult<i64> {
         let spent = ctx.get::<i64>("spent").await?.unwrap_or(0) + amount;
@@ -16,7 +16,7 @@ impl Cashback {
         Ok(spent)
     }
 
-    /// Pays a tenth of it into the customer's account, which is an object of the bank, in Rust on Abide; the new balance.
+    /// Pays a tenth of the total into the customer's account in the bank sample. Returns the new balance.
     #[handler(name = "payOut")]
     async fn pay_out(&self, ctx: ObjectContext<'_>) -> HandlerResult<i64> {
         let spent = ctx.get::<i64>("spent").await?.unwrap_or(0);
@@ -29,12 +29,11 @@ impl Cashback {
     }
 }
 
-/// Sends things.
 struct Parcel;
 
 #[service]
 impl Parcel {
-    /// Three steps, each of which happens once.
+    /// Ships a parcel in three durable steps.
     #[handler]
     async fn ship(&self, ctx: Context<'_>, what: String) -> HandlerResult<String> {
         let packed = ctx.run(|| async { Ok(format!("{what} in a box")) }).name("pack").await?;

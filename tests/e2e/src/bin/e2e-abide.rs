@@ -1,4 +1,4 @@
-//! The command `abide`, as a program that tests of this package can start.
+//! The `abide` command, built for this package's tests.
 
 use std::process::ExitCode;
 

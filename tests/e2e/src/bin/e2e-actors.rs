@@ -1,4 +1,4 @@
-//! Handlers that do what tests need: count, wait, fail, and write down outside of the node that they ran.
+//! Test handlers that count, wait, fail and record their executions in the ledger.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use abide::prelude::*;
 use e2e::ledger;
 
-/// A number.
 #[object]
 struct Counter {
     value: i64,
@@ -23,14 +22,13 @@ impl Counter {
         self.value
     }
 
-    /// Changes the state, sends, and fails: nothing of it may remain.
+    /// Changes state, sends a message and fails. Both effects must be discarded.
     fn refuse(&mut self, cx: &mut Turn, code: u16) -> Result<i64, Terminal> {
         self.value += 1_000;
         cx.object::<Counter>(format!("{}-sent", cx.key())).add(1).send();
         Err(Terminal::new(code, format!("refused with {code}")))
     }
 
-    /// Panics each time.
     #[handler(retry(initial = "10ms", max_attempts = 3))]
     fn explode(&mut self, cx: &mut Turn) -> i64 {
         self.value += 1_000;
@@ -49,7 +47,7 @@ impl Counter {
         self.value
     }
 
-    /// Occupies its thread.
+    /// Blocks its thread.
     fn slow(&mut self, cx: &mut Turn, millis: u64) -> i64 {
         ledger::write(&format!("{} slow", cx.key())).expect("the ledger can be written");
         std::thread::sleep(Duration::from_millis(millis));
@@ -63,7 +61,6 @@ impl Counter {
     }
 }
 
-/// Values in the order of their arrival.
 #[object]
 struct List {
     items: Vec<u64>,
@@ -71,13 +68,13 @@ struct List {
 
 #[handlers]
 impl List {
-    /// Answers how many there were before.
+    /// Returns the previous length.
     fn append(&mut self, _cx: &mut Turn, item: u64) -> usize {
         self.items.push(item);
         self.items.len() - 1
     }
 
-    /// Appends the time.
+    /// Appends the current time.
     fn stamp(&mut self, cx: &mut Turn) -> usize {
         self.items.push(cx.now().0);
         self.items.len() - 1
@@ -88,17 +85,15 @@ impl List {
     }
 }
 
-/// What a run of steps looks like.
 #[derive(Debug, Serialize, Deserialize)]
 struct Plan {
     steps: u64,
-    /// Time of a step between its line in the ledger and its end.
+    /// Time between a step's ledger line and its end.
     work_ms: u64,
     /// Durable sleep after each step.
     gap_ms: u64,
 }
 
-/// Flows.
 #[object]
 struct Steps {
     done: BTreeMap<u64, u64>,
@@ -106,7 +101,7 @@ struct Steps {
 
 #[handlers]
 impl Steps {
-    /// Runs steps; each writes a line. Answers the sum of their numbers.
+    /// Runs steps that each write a ledger line. Returns the sum of their numbers.
     async fn run(&mut self, cx: &mut Flow, plan: Plan) -> Result<u64, Terminal> {
         let key = cx.key();
         for step in 0..plan.steps {
@@ -130,7 +125,7 @@ impl Steps {
         self.done.values().sum()
     }
 
-    /// Sleeps; answers how many milliseconds passed.
+    /// Sleeps and returns the elapsed milliseconds.
     async fn nap(&mut self, cx: &mut Flow, millis: u64) -> Result<u64, Terminal> {
         let begun = cx.now();
         let key = cx.key();
@@ -140,19 +135,18 @@ impl Steps {
         Ok(cx.now().0 - begun.0)
     }
 
-    /// Writes the id of an awakeable into the ledger and answers what it is completed with.
+    /// Writes an awakeable's id to the ledger and returns its value.
     async fn wait(&mut self, cx: &mut Flow) -> Result<String, Terminal> {
         let (id, value) = cx.awakeable::<String>();
         let key = cx.key();
         cx.run("hand out", || async { Ok(ledger::write(&format!("{key} {id}"))?) }).await?;
         let value = value.await;
-        // Cleaning up goes on also after a cancellation.
+        // Cleanup also runs after a cancellation.
         let ended = if value.is_ok() { "completed" } else { "failed" };
         cx.run("clean up", || async { Ok(ledger::write(&format!("{key} {ended}"))?) }).await?;
         value
     }
 
-    /// A step that panics each time.
     #[handler(retry(initial = "10ms", max_attempts = 3))]
     async fn explode(&mut self, cx: &mut Flow) -> Result<u64, Terminal> {
         let key = cx.key();
@@ -163,13 +157,12 @@ impl Steps {
     }
 }
 
-/// A chain of calls.
 #[object]
 struct Chain;
 
 #[handlers]
 impl Chain {
-    /// Calls `depth` objects deep; answers how many there were below.
+    /// Makes `depth` nested calls and returns their count.
     async fn descend(&mut self, cx: &mut Flow, depth: u64) -> Result<u64, Terminal> {
         if depth == 0 {
             return Ok(0);
@@ -179,7 +172,6 @@ impl Chain {
     }
 }
 
-/// A service.
 #[service]
 struct Echo;
 
@@ -189,14 +181,12 @@ impl Echo {
         text
     }
 
-    /// Any JSON.
     fn any(&self, _cx: &mut Turn, value: serde_json::Value) -> serde_json::Value {
         value
     }
 
     fn nothing(&self, _cx: &mut Turn) {}
 
-    /// A result of that many bytes.
     fn large(&self, _cx: &mut Turn, bytes: usize) -> String {
         "x".repeat(bytes)
     }

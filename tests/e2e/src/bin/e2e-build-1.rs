@@ -1,11 +1,10 @@
-//! The first build of an application, with the mistake that the second one mends.
+//! The first build of an application, with a bug that the second build fixes.
 
 use std::process::ExitCode;
 
 use abide::prelude::*;
 use e2e::ledger;
 
-/// An order, as it was stored at first.
 #[object(version = 1)]
 struct Order {
     total: i64,
@@ -24,7 +23,7 @@ impl Order {
         self.audited
     }
 
-    /// Waits for a parcel. The second build does something else before.
+    /// Waits for a parcel. The second build differs before the wait.
     async fn ship(&mut self, cx: &mut Flow) -> Result<String, Terminal> {
         let (id, parcel) = cx.awakeable::<String>();
         let key = cx.key();
@@ -33,7 +32,7 @@ impl Order {
         Ok(format!("old code, {parcel}"))
     }
 
-    /// Waits for a payment. The second build does the same up to there.
+    /// Waits for a payment. The second build is identical up to the wait.
     async fn settle(&mut self, cx: &mut Flow) -> Result<String, Terminal> {
         let (id, payment) = cx.awakeable::<String>();
         let key = cx.key();
@@ -43,7 +42,6 @@ impl Order {
     }
 }
 
-/// Delivers messages.
 #[service(version = 1)]
 struct Mail;
 

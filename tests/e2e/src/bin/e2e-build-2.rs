@@ -1,5 +1,5 @@
-//! The second build of the application of `e2e-build-1`: another struct, other flows, and the mistake is mended. With
-//! `E2E_KEEP` it is a third build, which has kept the flows of the first.
+//! The successor of `e2e-build-1`, with a changed struct, changed flows and the bug fixed. With `E2E_KEEP`, it acts as
+//! a third build that retains the first build's flows.
 
 use std::process::ExitCode;
 
@@ -24,7 +24,7 @@ fn upgrade(fields: &mut Fields) {
     }
 }
 
-/// All that is stored.
+/// All stored fields.
 #[derive(Serialize, Deserialize)]
 struct Looks {
     balance: i64,
@@ -74,7 +74,6 @@ impl Order {
     }
 }
 
-/// Delivers messages.
 #[service(version = 2)]
 struct Mail;
 

@@ -1,11 +1,10 @@
-//! Handlers that do as much at once as they are asked to, beside the chat of the samples.
+//! The chat sample, plus handlers that produce values of a requested size.
 
 use std::process::ExitCode;
 
 use abide::prelude::*;
 use samples::chat::{Inbox, Room};
 
-/// Text in nine fields.
 #[object]
 struct Hoard {
     a: String,
@@ -17,7 +16,7 @@ struct Hoard {
     g: String,
     h: String,
     i: String,
-    /// Bytes that others sent.
+    /// Bytes received from other objects.
     received: usize,
 }
 
@@ -40,7 +39,6 @@ impl Hoard {
         bytes
     }
 
-    /// Answers this much.
     fn answer(&self, _cx: &Read, bytes: usize) -> String {
         "x".repeat(bytes)
     }
@@ -61,7 +59,7 @@ impl Hoard {
         Ok(bytes)
     }
 
-    /// A step that gives this much.
+    /// Runs a step that returns `bytes` bytes.
     async fn step(&mut self, cx: &mut Flow, bytes: usize) -> Result<usize, Terminal> {
         let text = cx.run("large", || async move { Ok("x".repeat(bytes)) }).await?;
         Ok(text.len())
@@ -98,7 +96,7 @@ impl Hoard {
         cx.signal::<()>("go").await
     }
 
-    /// Sends this much to another one, five times at once.
+    /// Sends five messages of this size to another object at once.
     async fn send(&mut self, cx: &mut Flow, bytes: usize) -> Result<(), Terminal> {
         let to = format!("{}'s friend", cx.key());
         for _ in 0..5 {
@@ -108,7 +106,6 @@ impl Hoard {
     }
 }
 
-/// Runs the node.
 pub fn main() -> ExitCode {
     abide::Server::builder().bind::<Room>().bind::<Inbox>().bind::<Hoard>().serve()
 }

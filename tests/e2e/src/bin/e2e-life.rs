@@ -1,22 +1,19 @@
-//! Handlers for the whole life of invocations: workflows, rings of calls, limits, and what goes wrong for good.
+//! Handlers for lifecycle tests: workflows, call cycles, limits and permanent failures.
 
 use std::process::ExitCode;
 
 use abide::prelude::*;
 use e2e::ledger;
 
-/// A decision that somebody takes, once for each key.
 #[workflow]
 struct Approval {
     status: String,
 }
 
-/// What is decided.
 const DECISION: &str = "decision";
 
 #[handlers]
 impl Approval {
-    /// Waits for the decision and answers it.
     async fn run(&mut self, cx: &mut Flow, document: String) -> Result<String, Terminal> {
         let key = cx.key();
         cx.run("begin", || async { Ok(ledger::write(&format!("{key} begun"))?) }).await?;
@@ -27,12 +24,11 @@ impl Approval {
         Ok(format!("{document}: {decision}"))
     }
 
-    /// Decides. Only the first decision counts.
+    /// Only the first decision counts.
     async fn decide(&self, cx: &mut Flow, decision: String) -> Result<(), Terminal> {
         cx.promise(DECISION).resolve(&decision).await
     }
 
-    /// The decision, if it is taken.
     async fn decision(&self, cx: &mut Flow) -> Result<Option<String>, Terminal> {
         cx.promise::<String>(DECISION).peek().await
     }
@@ -42,7 +38,7 @@ impl Approval {
     }
 }
 
-/// One invocation for each state that an operator can find it in.
+/// Puts invocations into each state that operators can observe.
 #[object]
 struct Job {
     done: u64,
@@ -55,7 +51,6 @@ impl Job {
         self.done
     }
 
-    /// Waits for an awakeable.
     async fn wait(&mut self, cx: &mut Flow) -> Result<String, Terminal> {
         let (id, value) = cx.awakeable::<String>();
         let key = cx.key();
@@ -63,7 +58,7 @@ impl Job {
         value.await
     }
 
-    /// Is busy in a step for ever, without occupying its thread.
+    /// Stays in a step forever without blocking its thread.
     async fn work(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         let key = cx.key();
         let work = || async {
@@ -74,7 +69,7 @@ impl Job {
         cx.run("work", work).await
     }
 
-    /// Fails, and is tried again in an hour.
+    /// Fails and is retried after an hour.
     #[handler(retry(initial = "1h", max_interval = "1h"))]
     async fn stumble(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         let key = cx.key();
@@ -87,7 +82,7 @@ impl Job {
     }
 }
 
-/// A handler that nobody can run.
+/// An object with a handler that always fails.
 #[object]
 struct Poison {
     value: u64,
@@ -111,20 +106,19 @@ impl Poison {
     }
 }
 
-/// Objects that call each other.
 #[object]
 struct Ring;
 
 #[handlers]
 impl Ring {
-    /// Calls the first of `path`, which calls the rest of it.
+    /// Calls the first key in `path` with the remaining keys.
     async fn pass(&mut self, cx: &mut Flow, path: Vec<String>) -> Result<usize, Terminal> {
         let Some((next, rest)) = path.split_first() else { return Ok(0) };
         Ok(cx.object::<Ring>(next.as_str()).pass(rest.to_vec()).await.or_terminal()? + 1)
     }
 }
 
-/// Handlers that not everybody may use at once.
+/// Handlers with rate and concurrency limits.
 #[object]
 struct Gate;
 
@@ -140,7 +134,7 @@ impl Gate {
         ledger::write(&format!("rated-by-key {}", cx.key())).expect("the ledger can be written");
     }
 
-    /// One at a time, of all keys.
+    /// Runs one invocation at a time across all keys.
     #[handler(concurrency = 1)]
     async fn alone(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         let key = cx.key();
@@ -153,13 +147,12 @@ impl Gate {
     }
 }
 
-/// What schedules call.
 #[service]
 struct Clock;
 
 #[handlers]
 impl Clock {
-    /// Writes down for which schedule and time it was called.
+    /// Records the schedule and time that triggered it.
     fn tick(&self, cx: &mut Turn) {
         let header = |name: &str| cx.headers().iter().find(|header| header.key == name).map(|header| &*header.value);
         let (schedule, at) = (header("x-abide-schedule"), header("x-abide-scheduled-at"));

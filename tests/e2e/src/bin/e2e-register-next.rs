@@ -1,4 +1,4 @@
-//! The register as a build that is yet to come.
+//! `e2e-register` as a simulated future build.
 
 use std::process::ExitCode;
 

@@ -1,7 +1,7 @@
-//! Objects whose every effect can be counted afterwards: registers, ledgers, journals, and the accounts of the samples.
+//! Objects with countable effects: registers, ledgers, journals and bank accounts.
 //!
-//! Every request carries the number of the client's operation, and every object keeps the numbers of those that changed
-//! it. Nothing here is idempotent: what runs twice and is committed twice is there twice.
+//! Each request carries an operation number, and each object stores the numbers that changed it. No handler is
+//! idempotent, so an operation that commits twice appears twice.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,6 @@ use abide::prelude::*;
 use e2e::ledger;
 use samples::bank::Account;
 
-/// A number that is set and counted up.
 #[object]
 struct Register {
     value: u64,
@@ -18,21 +17,18 @@ struct Register {
     changes: Vec<u64>,
 }
 
-/// A value to set.
 #[derive(Debug, Serialize, Deserialize)]
 struct Write {
     operation: u64,
     value: u64,
 }
 
-/// A value and how many changes made it.
 #[derive(Debug, Serialize, Deserialize)]
 struct Versioned {
     value: u64,
     version: usize,
 }
 
-/// All there is to know of a register.
 #[derive(Debug, Serialize, Deserialize)]
 struct Whole {
     value: u64,
@@ -73,7 +69,6 @@ struct Ledger {
     entries: Vec<Entry>,
 }
 
-/// An entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Entry {
     operation: u64,
@@ -82,7 +77,7 @@ struct Entry {
 
 #[handlers]
 impl Ledger {
-    /// Answers which entry it is.
+    /// Returns the entry's position.
     fn append(&mut self, cx: &mut Turn, entry: Entry) -> usize {
         self.push(cx, entry)
     }
@@ -125,15 +120,15 @@ impl Ledger {
     }
 }
 
-/// Runs of a flow, with what its steps gave.
+/// Records flow runs and their step results.
 #[object]
 struct Journal {
     runs: Vec<Run>,
-    /// The awakeable that its run waits for.
+    /// The awakeable that the current run waits for.
     awaits: Option<String>,
 }
 
-/// A run. Each execution of a step gives another text.
+/// Each execution of a step returns a unique text.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Run {
     operation: u64,
@@ -151,8 +146,8 @@ impl Journal {
         Ok(run)
     }
 
-    /// As `record`, with a wait for the outside between the steps. Only the first run of a key waits, so that one too many is
-    /// recorded and seen.
+    /// Like `record`, with an awakeable between the steps. Only a key's first run waits, so a duplicate completes and
+    /// is detected.
     async fn record_when_told(&mut self, cx: &mut Flow, operation: u64) -> Result<Run, Terminal> {
         let first = cx.run("first", || async move { Ok(execute(operation, "first")?) }).await?;
         if self.runs.is_empty() {
@@ -170,7 +165,7 @@ impl Journal {
         self.awaits.clone()
     }
 
-    /// Does nothing, behind everything that was accepted for this key before.
+    /// A barrier that runs after all earlier invocations of this key.
     fn settle(&mut self, _cx: &mut Turn) {}
 
     fn runs(&self, _cx: &Read) -> Vec<Run> {
@@ -178,7 +173,7 @@ impl Journal {
     }
 }
 
-/// Something large, so that a state and its commands have a size.
+/// Holds a large value to increase the size of state and commands.
 #[object]
 struct Chest {
     content: String,
@@ -186,7 +181,6 @@ struct Chest {
 
 #[handlers]
 impl Chest {
-    /// Puts this in instead of what was there.
     fn put(&mut self, _cx: &mut Turn, content: String) {
         self.content = content;
     }
@@ -204,7 +198,6 @@ fn execute(operation: u64, step: &str) -> std::io::Result<String> {
     Ok(unique)
 }
 
-/// Runs the node.
 pub(crate) fn main() -> ExitCode {
     let server = abide::Server::builder().bind::<Register>().bind::<Ledger>().bind::<Journal>();
     server.bind::<Account>().bind::<Chest>().serve()

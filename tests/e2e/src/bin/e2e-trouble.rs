@@ -1,4 +1,4 @@
-//! The trouble of the samples, as a program that tests of this package can start.
+//! The trouble sample, built for this package's tests.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Handlers whose work is under way for long, beside the bank: what a saved state has to hold.
+//! The bank sample, plus long-running handlers whose pending work a snapshot must capture.
 
 use std::process::ExitCode;
 
@@ -6,7 +6,6 @@ use abide::prelude::*;
 use e2e::ledger;
 use samples::bank::Account;
 
-/// An object that is held, so that others queue for it.
 #[object]
 struct Gate {
     passed: u64,
@@ -14,7 +13,7 @@ struct Gate {
 
 #[handlers]
 impl Gate {
-    /// Holds its key until somebody says that it may go.
+    /// Holds the key until it is released.
     async fn hold(&mut self, cx: &mut Flow) -> Result<String, Terminal> {
         let (id, value) = cx.awakeable::<String>();
         let key = cx.key();
@@ -32,7 +31,7 @@ impl Gate {
     }
 }
 
-/// What timers and schedules call.
+/// The target of timers and schedules.
 #[service]
 struct Clock;
 

@@ -1,7 +1,7 @@
-//! Clients that wait for one result each for as long as the load lasts, whatever befalls the cluster meanwhile.
+//! Clients that each wait for one result throughout a load.
 //!
-//! Such a wait ends with the result, or with its connection when the node that was asked ends. Anything else that a client is
-//! told breaks it: a refusal is for those who have only just asked.
+//! A wait may end only with the result, or with a closed connection when its node exits. Only a new request may be
+//! refused.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,17 +14,16 @@ use crate::wait;
 
 /// Longer than any load.
 const FOR_EVER: Duration = Duration::from_secs(24 * 60 * 60);
-/// Who is refused is told so within this time, also on a slow machine.
+/// Maximum age of a request that may be refused, allowing for slow machines.
 const REFUSED_WITHIN: Duration = Duration::from_secs(5);
 
-/// How a client waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// It calls under an idempotency key, and again when its connection is lost.
+    /// Calls with an idempotency key and retries after a lost connection.
     Call,
-    /// It sends the request, and attaches to the invocation.
+    /// Sends the request, then attaches to the invocation.
     Attach,
-    /// It calls without a key: when its connection is lost it cannot ask again.
+    /// Calls without a key, so it cannot retry.
     PlainCall,
 }
 
@@ -32,18 +31,16 @@ impl Way {
     const ALL: [Self; 3] = [Self::Call, Self::Attach, Self::PlainCall];
 }
 
-/// All waits of a load.
 pub(super) struct Waits(Vec<Wait>);
 
 struct Wait {
     key: String,
-    /// What its flow waits for.
     awakeable: String,
     client: JoinHandle<()>,
 }
 
 impl Waits {
-    /// Starts the clients; returns when each one's flow waits.
+    /// Starts the clients and returns once all their flows are waiting.
     pub(super) async fn begin(office: &Arc<Office>) -> Self {
         let clients = (0..office.mix.waits).map(|number| {
             let key = format!("w{}-{number}", office.name);
@@ -66,7 +63,7 @@ impl Waits {
         Self(waits)
     }
 
-    /// Gives the flows what they wait for; returns when each client has its result.
+    /// Resolves the awakeables and waits until each client has its result.
     pub(super) async fn end(self, office: &Office) {
         let done = async |what: String, path: String| {
             wait::until(&what, || async {
@@ -85,7 +82,7 @@ impl Waits {
                 Ok(ended) => ended.unwrap(),
                 Err(_) => office.recorder.broke(format!("{key} has no result {:?} after its end", wait::PATIENCE)),
             }
-            // What was accepted once too often comes behind the first one.
+            // Any duplicate is queued after the original, so wait for the queue to drain.
             done(format!("{key} has settled"), format!("/Journal/{key}/settle")).await;
         }
     }
@@ -94,7 +91,7 @@ impl Waits {
 impl Office {
     async fn wait_for_result(self: Arc<Self>, number: usize, key: String) {
         let way = Way::ALL[number % Way::ALL.len()];
-        // Not those of the other clients.
+        // Avoid the other clients' numbers.
         let client = self.mix.registers + self.mix.ledgers + self.mix.bankers + number;
         let mut operation = Operation::new(&self.recorder, client, key, Action::Wait);
         operation.outcome = self.result(&mut operation, way, number).await;
@@ -102,7 +99,7 @@ impl Office {
         self.recorder.ended(operation);
     }
 
-    /// Asks until the result is there; a node until that fails.
+    /// Retries until the result arrives, switching nodes on failure.
     async fn result(&self, operation: &mut Operation, way: Way, mut node: usize) -> Outcome {
         let invocation = if way == Way::Attach { Some(self.send(operation, node).await) } else { None };
         let mut unknown = false;
@@ -137,7 +134,7 @@ impl Office {
         }
     }
 
-    /// Sends the request of an operation; the invocation.
+    /// Sends the operation and returns its invocation id.
     async fn send(&self, operation: &Operation, node: usize) -> String {
         wait::until("a wait is accepted", || async {
             let path = format!("/Journal/{}/record_when_told/send", operation.key);

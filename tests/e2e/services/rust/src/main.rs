@@ -1,4 +1,5 @@
-//! Every operation of the SDK, for tests. `probe.cjs` and `probe.py` answer the same. Names are fixed here: a mode has a key of its own.
+//! Exercises every SDK operation, with the same responses as `probe.cjs` and `probe.py`. Service names are fixed in
+//! Rust, so each mode uses its own key.
 
 use std::collections::HashMap;
 use std::sync::{LazyLock, Mutex};
