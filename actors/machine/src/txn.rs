@@ -71,55 +71,35 @@ impl<'v, V: View> Txn<'v, V> {
         }
     }
 
-    /// Returns whether this entry's version gives awakeables tokens.
-    pub(crate) fn has_awakeable_tokens(&self) -> bool {
-        self.version >= codec::AWAKEABLE_TOKENS
+    /// Returns whether the entry follows the rules of a feature level in [`codec`].
+    pub(crate) fn has_level(&self, level: u8) -> bool {
+        self.version >= level
     }
 
-    /// Returns whether this entry's version records start times and step durations.
-    pub(crate) fn has_times(&self) -> bool {
-        self.version >= codec::TIMES
-    }
-
-    /// Whether the tables have an index of invocations. Once there is one it is kept: a leader that has not heard of the new
-    /// rules yet still writes entries of the version before.
+    /// Returns whether the invocation index is maintained. An existing index is maintained at every level, because a new leader may
+    /// not know the current level yet.
     pub(crate) fn lists(&self) -> bool {
-        self.listed || self.version >= codec::LISTINGS
-    }
-
-    /// Returns whether this entry's version has the rules of [`codec::ENDINGS`].
-    pub(crate) fn ends_in_time(&self) -> bool {
-        self.version >= codec::ENDINGS
-    }
-
-    /// Returns whether this entry's version allows changing deployments in place.
-    pub(crate) fn changes_deployments(&self) -> bool {
-        self.version >= codec::DEPLOYMENT_CHANGES
-    }
-
-    /// Returns whether this entry's version allows storing small state in the object's row.
-    pub(crate) fn has_small_states(&self) -> bool {
-        self.version >= codec::SMALL_STATES
+        self.listed || self.has_level(codec::LEVEL_8)
     }
 
     /// Returns whether every replica checks the conditions of schedule edits.
     pub(crate) fn checks_schedule_edits(&self) -> bool {
-        self.version >= codec::LEVEL_9
+        self.has_level(codec::LEVEL_9)
     }
 
     /// Returns whether rows keep the time that a delayed invocation was accepted for.
     pub(crate) fn keeps_execution_times(&self) -> bool {
-        self.version >= codec::LEVEL_9
+        self.has_level(codec::LEVEL_9)
     }
 
     /// Returns whether the entry follows the rules that keep committed messages and limit sizes in bytes.
     pub(crate) fn has_quotas(&self) -> bool {
-        self.version >= codec::LEVEL_9
+        self.has_level(codec::LEVEL_9)
     }
 
     /// Returns whether an invocation without a journal takes the form that its handler has now.
     pub(crate) fn changes_forms(&self) -> bool {
-        self.version >= codec::LEVEL_9
+        self.has_level(codec::LEVEL_9)
     }
 
     pub(crate) fn now(&self) -> Millis {
@@ -133,12 +113,12 @@ impl<'v, V: View> Txn<'v, V> {
 
     /// Returns whether a deployment's call may queue for a key that one of its callers holds.
     pub(crate) fn queues_cyclic_calls(&self) -> bool {
-        self.version >= codec::LEVEL_9
+        self.has_level(codec::LEVEL_9)
     }
 
     /// Returns whether the retained journal of a successful invocation loses the request's credentials.
     pub(crate) fn drops_credentials(&self) -> bool {
-        self.version >= codec::LEVEL_9
+        self.has_level(codec::LEVEL_9)
     }
 
     pub(crate) fn leader_term(&self) -> u64 {

@@ -1,21 +1,15 @@
-//! The envelope of everything that is persisted or sent between nodes: one version byte, then a protobuf message.
+//! The envelope of stored values and of messages between nodes: one version byte, then a protobuf message.
 //!
-//! A reader refuses a version it does not know by name instead of guessing at the bytes.
+//! Rows and messages use [`VERSION`]. A log entry uses the cluster's feature level, which selects the rules that apply it. Every
+//! changed rule checks its level, because old and new builds must apply older entries identically.
 //!
-//! Rows and messages are written in [`VERSION`]. The version of log entries is the level of features that is in force, and
-//! decides by which rules they are applied:
+//! | level | release | adds |
+//! |---|---|---|
+//! | 1 | `3afbe5d` | – |
+//! | 8 | `5a508b6` | awakeable tokens, start times, step durations, the invocation index, prompt cancellation, deployments, inline state |
+//! | 9 | `de7fa5a` | quotas, larger size limits, conditional schedule edits, form changes, queued cyclic calls, removal of credentials |
 //!
-//! | version | brings |
-//! |---|---|
-//! | 1 | – |
-//! | 2 | tokens in the ids of awakeables ([`AWAKEABLE_TOKENS`]) |
-//! | 3 | when invocations began, and how long their steps took ([`TIMES`]) |
-//! | 4 | an index and counts of the invocations that have not ended ([`LISTINGS`]); flows that end in time ([`ENDINGS`]) |
-//! | 5 | services of deployments ([`DEPLOYMENTS`]) |
-//! | 6 | changes of deployments in place ([`DEPLOYMENT_CHANGES`]) |
-//! | 7 | small state in the row of its object ([`SMALL_STATES`]) |
-//! | 8 | metadata of deployments ([`DEPLOYMENT_METADATA`]) |
-//! | 9 | messages that wait for room, and limits in bytes ([`LEVEL_9`]) |
+//! No release wrote levels 2 to 7.
 
 use bytes::BufMut as _;
 use bytes::{Bytes, BytesMut};
@@ -23,34 +17,9 @@ use prost::Message;
 
 use crate::view::ReadError;
 
-/// The version this build writes, until the cluster has the features for another one.
+/// The version of rows and messages, and the lowest feature level.
 pub const VERSION: u8 = 1;
-/// From this version of log entries on, invocations have a token that the ids of their awakeables carry
-/// ([`crate::id::AwakeableId::token`]).
-pub const AWAKEABLE_TOKENS: u8 = 2;
-/// From this version of log entries on, the tables say when the first attempt of an invocation began
-/// ([`crate::table::InvocationRow::started_at`]), and how long each step took ([`crate::table::JournalRow::took_ms`]).
-pub const TIMES: u8 = 3;
-/// First log entry version that lists and counts unfinished invocations ([`crate::table::Listings`], [`crate::table::Counts`]). The
-/// first such entry indexes all existing invocations.
-pub const LISTINGS: u8 = 4;
-/// From this version of log entries on, flows end in time: one that is cancelled while it waits for its next attempt has it at
-/// once; one whose journal is full is cancelled, with room to undo what it did; and what a workflow refuses is no dead letter.
-pub const ENDINGS: u8 = 4;
-/// First log entry version with deployments ([`crate::table::Deployments`]). Deployment orders must not be proposed earlier,
-/// because older builds cannot apply them.
-pub const DEPLOYMENTS: u8 = 5;
-/// From this version of log entries on, a deployment can be changed and keep its place among the registrations
-/// ([`crate::command::Deploy::after`]), and has wishes and credentials.
-pub const DEPLOYMENT_CHANGES: u8 = 6;
-/// From this version of log entries on, the state of an object lies in the object's own row while it is small
-/// ([`crate::table::ObjectRow::fields`]).
-pub const SMALL_STATES: u8 = 7;
-/// From this version of log entries on, a deployment has the metadata with which it was registered
-/// ([`crate::table::DeploymentRow::metadata`]).
-pub const DEPLOYMENT_METADATA: u8 = 8;
-/// The first version after release `5a508b6`. Every rule that differs from that release checks for it, because replicas of both
-/// builds must apply older entries identically.
+pub const LEVEL_8: u8 = 8;
 pub const LEVEL_9: u8 = 9;
 /// The newest version that this build can apply.
 const KNOWN: u8 = LEVEL_9;

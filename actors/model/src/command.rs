@@ -298,7 +298,7 @@ pub struct Invoke {
     #[prost(bytes = "bytes", tag = "15")]
     pub restarted_from: Bytes,
     /// The token in the invocation's awakeable ids ([`AwakeableId::token`]); empty for handlers without awakeables. Ignored in log
-    /// entries before version [`AWAKEABLE_TOKENS`](crate::codec::AWAKEABLE_TOKENS), because the builds that wrote those do not read
+    /// entries before version [`LEVEL_8`](crate::codec::LEVEL_8), because the builds that wrote those do not read
     /// it.
     #[prost(bytes = "bytes", tag = "16")]
     pub awakeable_token: Bytes,
@@ -375,7 +375,7 @@ pub struct Turn {
     #[prost(uint64, tag = "8")]
     pub incarnation: u64,
     /// Binary ids of invocations that it takes back. Without effect in entries that are older than
-    /// [`crate::codec::ENDINGS`].
+    /// [`crate::codec::LEVEL_8`].
     #[prost(bytes = "bytes", repeated, tag = "9")]
     pub cancels: Vec<Bytes>,
 }

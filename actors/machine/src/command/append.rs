@@ -11,6 +11,7 @@ mod quota;
 mod state;
 mod suspend;
 
+use abide_model::codec::LEVEL_8;
 use abide_model::command::{Append, FlowMessage, Outcome, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId};
@@ -115,7 +116,7 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, message: FlowMessa
     }
     if quota::is_full(txn, &attempt.row) {
         let failure = quota::journal_failure(txn, &attempt.row);
-        if !txn.ends_in_time() {
+        if !txn.has_level(LEVEL_8) {
             return Ok(Err(Violation(failure)));
         }
         if quota::is_exhausted(txn, &attempt.row) {

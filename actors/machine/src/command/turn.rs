@@ -11,6 +11,7 @@
 //! | from the mailbox, otherwise | void; it stays where it is |
 //! | not exclusive | messages and outcome take effect, once |
 
+use abide_model::codec::LEVEL_8;
 use abide_model::command::{Form, Invoke, OutboxBody, Signal, Target, Turn};
 use abide_model::effect::{Answer, Effect};
 use abide_model::error::{INVALID_REQUEST, TOO_LARGE};
@@ -145,7 +146,7 @@ fn commit<V: View>(
         route::send(txn, OutboxBody::Invoke(Box::new(Invoke { invoked_by, ..send.clone() })))?;
     }
     // Older replicas do not know them.
-    for target in turn.cancels.iter().filter(|_| txn.ends_in_time()).cloned().collect::<Vec<_>>() {
+    for target in turn.cancels.iter().filter(|_| txn.has_level(LEVEL_8)).cloned().collect::<Vec<_>>() {
         let (signal, result) = (Some(SignalId::Index(SIGNAL_CANCEL)), Some(SignalResult::Void(Void {})));
         route::send(txn, OutboxBody::Signal(Signal { target, signal, result, awakeable_token: Some(Bytes::new()) }))?;
     }

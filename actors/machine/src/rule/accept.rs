@@ -12,6 +12,7 @@
 //! | exclusive, the mailbox is full | refused, unless its sender has committed it |
 //! | otherwise | its attempt is due |
 
+use abide_model::codec::LEVEL_8;
 use abide_model::command::{Access, Form, Invoke, Target};
 use abide_model::effect::{Answer, Effect, Work};
 use abide_model::error::{INVALID_REQUEST, MAILBOX_FULL};
@@ -237,7 +238,7 @@ pub(crate) fn record<V: View>(
         headers: invoke.headers.clone(),
         name: String::new(),
         value: Some(Value { content: invoke.input.clone() }),
-        awakeable_token: if txn.has_awakeable_tokens() { invoke.awakeable_token.clone() } else { Bytes::new() },
+        awakeable_token: if txn.has_level(LEVEL_8) { invoke.awakeable_token.clone() } else { Bytes::new() },
     };
     let now = txn.now();
     let incarnation = txn.next_incarnation();

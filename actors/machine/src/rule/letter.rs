@@ -20,6 +20,7 @@
 //! A service keeps its newest [`LETTERS_MAX`] letters. Older letters of clients are dropped and counted. Older letters of
 //! handlers stay, because the sender has committed and no other copy exists.
 
+use abide_model::codec::LEVEL_8;
 use abide_model::command::{Access, Form, Invoke, LetterOrder, Outcome, OutcomeKind, Target};
 use abide_model::effect::Answer;
 use abide_model::error::CANCELLED;
@@ -48,7 +49,7 @@ pub(crate) fn leave<V: View>(
     let unheard = row.one_way || (by == By::Exhaustion && row.sinks.is_empty());
     let is_edit = row.target.as_ref().is_some_and(|target| target.form() == Form::Edit);
     let is_kept =
-        by == By::Flow && txn.ends_in_time() && row.target.as_ref().is_some_and(|it| it.run_object().is_some());
+        by == By::Flow && txn.has_level(LEVEL_8) && row.target.as_ref().is_some_and(|it| it.run_object().is_some());
     if !unheard || is_edit || is_kept || by == By::Order || was_cancelled(txn, id, row, failure)? {
         return Ok(());
     }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::txn::Txn;
 
 /// Brings the index up to date with what the command has written. The first command by the rules of
-/// [`abide_model::codec::LISTINGS`] lists everything that is there.
+/// [`abide_model::codec::LEVEL_8`] lists everything that is there.
 pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     if !txn.lists() {
         return Ok(());

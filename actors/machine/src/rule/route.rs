@@ -1,5 +1,6 @@
 //! Routes messages to other invocations: directly within this partition, otherwise through the outbox.
 
+use abide_model::codec::LEVEL_8;
 use abide_model::command::{OutboxBody, OutboxMessage};
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
@@ -12,7 +13,7 @@ use crate::txn::Txn;
 /// Sends `body` to the partition that it names. Malformed messages, which only a bug can make, go nowhere.
 pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: OutboxBody) -> Result<(), ReadError> {
     if let OutboxBody::Invoke(invoke) = &mut body
-        && !txn.has_awakeable_tokens()
+        && !txn.has_level(LEVEL_8)
     {
         // Replicas of builds that know none write the message without it.
         invoke.awakeable_token.clear();

@@ -12,6 +12,7 @@
 //!
 //! Completing an awakeable sends a numbered signal. If the sender lacks the awakeable's token, the invocation is treated as unknown.
 
+use abide_model::codec::LEVEL_8;
 use abide_model::command::Signal;
 use abide_model::effect::Answer;
 use abide_model::error::{CANCELLED, OVERLOADED};
@@ -125,7 +126,7 @@ fn cancel<V: View>(
     // It has no attempt that could hear of it.
     let rests = match row.status {
         Some(Status::Paused(_)) => true,
-        Some(Status::BackingOff(due)) if txn.ends_in_time() => {
+        Some(Status::BackingOff(due)) if txn.has_level(LEVEL_8) => {
             txn.delete::<Timers>(&TimerKey { due: Millis(due), kind: TimerKind::Retry, invocation: id, completion: 0 });
             true
         }

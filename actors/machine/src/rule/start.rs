@@ -1,5 +1,6 @@
 //! Marks an invocation as ready and collects the data that a host needs to run an attempt.
 
+use abide_model::codec::LEVEL_8;
 use abide_model::effect::{Effect, Work};
 use abide_model::id::InvocationId;
 use abide_model::table::{Empty, InvocationRow, Invocations, Journals, Ready, Status, TimerKey, Timers};
@@ -23,7 +24,7 @@ pub(crate) fn start<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut I
 
 /// Counts another attempt.
 pub(crate) fn begin<V: View>(txn: &Txn<'_, V>, row: &mut InvocationRow) {
-    if row.attempt == 0 && txn.has_times() {
+    if row.attempt == 0 && txn.has_level(LEVEL_8) {
         row.started_at = txn.now().0;
     }
     row.attempt += 1;

@@ -12,6 +12,7 @@
 //! | something is queued or under way | tried again one TTL later |
 //! | otherwise | all fields and the object's row go |
 
+use abide_model::codec::LEVEL_8;
 use abide_model::command::{FieldChange, StateVersion};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, ObjectId};
@@ -60,7 +61,7 @@ pub(crate) fn write_of<V: View>(
     row: &mut ObjectRow,
     changes: &[FieldChange],
 ) -> Result<(), ReadError> {
-    let begins = row.is_stateless() && txn.has_small_states();
+    let begins = row.is_stateless() && txn.has_level(LEVEL_8);
     let Some(mut fields) = row.fields_here()?.or_else(|| begins.then(Fields::new)) else {
         row.state_bytes = if txn.has_quotas() { state_size::apart(txn, object, row)? } else { 0 };
         for FieldChange { field, value } in changes {
@@ -121,7 +122,7 @@ pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<
         }
     }
     // Those that come next may be small.
-    if let Some(mut row) = row.filter(|row| row.fields.is_some() || row.state_bytes > 0 || txn.has_small_states()) {
+    if let Some(mut row) = row.filter(|row| row.fields.is_some() || row.state_bytes > 0 || txn.has_level(LEVEL_8)) {
         row.state_bytes = 0;
         row.fields = FieldsPlace::here(&Fields::new());
         txn.put::<Objects>(object, &row);

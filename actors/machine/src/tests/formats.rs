@@ -1,6 +1,6 @@
 //! Sizes, cyclic calls and credentials before and after log format 9.
 
-use abide_model::codec::LEVEL_9;
+use abide_model::codec::{LEVEL_8, LEVEL_9};
 use abide_model::command::{Body, Command, FlowMessage, Invoke};
 use abide_model::limits::{BODY_BYTES_MAX, FAILURE_MESSAGE_BYTES_MAX};
 use abide_model::protocol::{Call, Code, Failure, Header, Input, Output, OutputResult};
@@ -26,7 +26,7 @@ fn error_output(text: String) -> FlowMessage {
 
 #[test]
 fn larger_limits_apply_from_format_9() {
-    for (version, accepted) in [(LEVEL_9 - 1, false), (LEVEL_9, true)] {
+    for (version, accepted) in [(LEVEL_8, false), (LEVEL_9, true)] {
         let mut world = world(version);
         let large = Invoke { input: vec![0; BODY_BYTES_MAX].into(), ..invoke(1, plain_flow()) };
         assert_eq!(size::fit(Command::new(invoked(large.clone())), version).is_ok(), accepted);
@@ -62,7 +62,7 @@ fn dead_letter_with_largest_input_shortens_its_failure() {
 
 #[test]
 fn self_call_of_a_deployment_queues_from_format_9() {
-    for (version, code, queues) in [(LEVEL_9, "dp_1a", true), (LEVEL_9 - 1, "dp_1a", false), (LEVEL_9, "2", false)] {
+    for (version, code, queues) in [(LEVEL_9, "dp_1a", true), (LEVEL_8, "dp_1a", false), (LEVEL_9, "2", false)] {
         let mut world = world(version);
         let caller = world.start_flow(1, flow_on("k"));
         let mut body = appended(caller, 1, 1, 1, vec![call(invoke(2, flow_on("k")), 1)]);
@@ -83,7 +83,7 @@ fn retained_journal_drops_credentials_after_success() {
     for (version, result, kept) in [
         (LEVEL_9, output("done"), &["x-color"][..]),
         (LEVEL_9, error_output("no".into()), &all),
-        (LEVEL_9 - 1, output("done"), &all),
+        (LEVEL_8, output("done"), &all),
     ] {
         let mut world = world(version);
         let headers = all.map(|key| Header { key: key.into(), value: "v".into() }).into();

@@ -42,7 +42,7 @@ proptest! {
     #[test]
     fn tokens_mean_nothing_in_entries_of_older_builds(commands in commands(40)) {
         let mut newer = World::of(0, 2);
-        newer.machine.set_version(codec::AWAKEABLE_TOKENS - 1);
+        newer.machine.set_version(codec::VERSION);
         let mut older = newer.clone();
         let mut now = 1000;
         for (wait, body) in commands {

@@ -1,6 +1,6 @@
 //! Mailboxes, dead letters, state and journals at their limits.
 
-use abide_model::codec::LEVEL_9;
+use abide_model::codec::{LEVEL_8, LEVEL_9};
 use abide_model::command::{
     Body, Deliver, FlowMessage, Invoke, LetterOrder, OutboxBody, OutboxMessage, OutcomeKind, StateEdit, Turn,
 };
@@ -89,7 +89,7 @@ fn mailbox_is_indexed_while_half_full() {
     world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![])));
     assert!(!crowded(&world));
     // A mailbox that filled before the upgrade is indexed by its first refusal.
-    world.machine.set_version(LEVEL_9 - 1);
+    world.machine.set_version(LEVEL_8);
     world.apply(delivery(1, (3..=5).map(|n| sent(n, "k"))));
     assert!(!crowded(&world));
     world.machine.set_version(LEVEL_9);
@@ -105,7 +105,7 @@ fn letters_of_handlers_are_never_dropped() {
     world.apply(delivery(1, (0..LETTERS_MAX).map(|n| invalid(n, sender(n)))));
     world.apply(delivery(LETTERS_MAX + 1, (0..5).map(|n| invalid(n, Bytes::new()))));
     assert_eq!(oldest(&world), [0, 2, 5]);
-    world.machine.set_version(LEVEL_9 - 1);
+    world.machine.set_version(LEVEL_8);
     world.apply(delivery(LETTERS_MAX + 6, [invalid(1, Bytes::new())]));
     assert_eq!(oldest(&world), [0, 2, 6]);
     world.machine.set_version(LEVEL_9);
@@ -135,7 +135,7 @@ fn turn_that_grows_state_past_limit_fails_and_sends_nothing() {
 #[test]
 fn stored_state_above_limit_changes_and_shrinks() {
     let mut world = world();
-    world.machine.set_version(LEVEL_9 - 1);
+    world.machine.set_version(LEVEL_8);
     world.apply(Body::Turn(direct(1, version(0, 0), vec![set("a", &text(5_000)), set("n", "1")])));
     assert_eq!(world.object().state_bytes, 0);
     world.machine.set_version(LEVEL_9);
@@ -167,7 +167,7 @@ fn flow_writes_count_together_against_state_limit() {
 #[test]
 fn flow_from_before_the_upgrade_may_exceed_state_limit() {
     let mut world = world();
-    world.machine.set_version(LEVEL_9 - 1);
+    world.machine.set_version(LEVEL_8);
     let flow = world.start_flow(1, flow_on("k"));
     world.machine.set_version(LEVEL_9);
     world.append(flow, vec![set_state("a", &text(5_000))]);
@@ -208,7 +208,7 @@ fn flow_of_11_000_steps_completes() {
 #[test]
 fn journal_from_before_upgrade_has_no_byte_limit() {
     let mut world = world();
-    world.machine.set_version(LEVEL_9 - 1);
+    world.machine.set_version(LEVEL_8);
     let flow = world.start_flow(1, plain_flow());
     world.machine.set_version(LEVEL_9);
     world.append(flow, (1..=3).flat_map(|n| [run(n), ran(n, &text(200_000))]).collect());

@@ -186,7 +186,7 @@ pub struct Deploy {
     #[prost(message, optional, tag = "2")]
     pub row: Option<DeploymentRow>,
     /// Present when a known deployment is changed and keeps its place among the registrations: how many changes it had when this one
-    /// was thought of ([`DeploymentRow::changes`]). Since [`DEPLOYMENT_CHANGES`](crate::codec::DEPLOYMENT_CHANGES).
+    /// was thought of ([`DeploymentRow::changes`]). Since [`LEVEL_8`](crate::codec::LEVEL_8).
     #[prost(uint64, optional, tag = "3")]
     pub after: Option<u64>,
 }

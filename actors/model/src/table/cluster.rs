@@ -180,7 +180,7 @@ pub struct DeploymentRow {
     /// Operator overrides of the manifest's service options. A new registration clears them.
     #[prost(message, repeated, tag = "10")]
     pub wishes: Vec<ServiceWish>,
-    /// Metadata supplied at registration, for tools. Since [`DEPLOYMENT_METADATA`](crate::codec::DEPLOYMENT_METADATA).
+    /// Metadata supplied at registration, for tools. Since [`LEVEL_8`](crate::codec::LEVEL_8).
     #[prost(btree_map = "string, string", tag = "11")]
     pub metadata: BTreeMap<String, String>,
     /// Whether its handlers receive no credential headers. Proposed only from [`LEVEL_9`](crate::codec::LEVEL_9) on.

@@ -489,7 +489,7 @@ pub struct ObjectRow {
     #[prost(enumeration = "Priority", tag = "9")]
     pub holding: i32,
     /// Where the fields of its state lie. Absent while it has none, and when they were written before rows could hold any
-    /// ([`crate::codec::SMALL_STATES`]): then they are in [`super::States`].
+    /// ([`crate::codec::LEVEL_8`]): then they are in [`super::States`].
     #[prost(oneof = "FieldsPlace", tags = "10, 11")]
     pub fields: Option<FieldsPlace>,
     /// Whether the object has a row in [`super::CrowdedMailboxes`].

@@ -1,5 +1,6 @@
 //! Messages from a flow to existing invocations: signals, awakeables, attach and peek.
 
+use abide_model::codec::LEVEL_8;
 use abide_model::command::{Attach, OutboxBody, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::protocol::{
@@ -22,7 +23,7 @@ pub(super) fn send_signal<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, 
     };
     attempt.append(txn, raw);
     let target = Bytes::copy_from_slice(&target.to_bytes());
-    let awakeable_token = txn.has_awakeable_tokens().then(Bytes::new);
+    let awakeable_token = txn.has_level(LEVEL_8).then(Bytes::new);
     let signal = Signal { target, signal: signal.signal_id, result: signal.result, awakeable_token };
     route::send(txn, OutboxBody::Signal(signal))?;
     Ok(Ok(Step::Continue))
@@ -34,7 +35,7 @@ pub(super) fn complete_awakeable<V: View>(txn: &mut Txn<'_, V>, attempt: &mut At
         .ok()
         .and_then(|completion| completion.awakeable_id.parse::<AwakeableId>().ok().map(|id| (completion, id)))
         // To replicas of builds that know no tokens this is no id.
-        .filter(|(_, id)| id.token.is_none() || txn.has_awakeable_tokens());
+        .filter(|(_, id)| id.token.is_none() || txn.has_level(LEVEL_8));
     let Some((completion, id)) = target else {
         return Ok(Err(Violation::new("a CompleteAwakeable names no awakeable")));
     };
@@ -44,7 +45,7 @@ pub(super) fn complete_awakeable<V: View>(txn: &mut Txn<'_, V>, attempt: &mut At
         AwakeableResult::Failure(failure) => SignalResult::Failure(failure),
     });
     let token = if id.token.is_some() { id.token_bytes() } else { completion.awakeable_token };
-    let awakeable_token = txn.has_awakeable_tokens().then_some(token);
+    let awakeable_token = txn.has_level(LEVEL_8).then_some(token);
     route::send(txn, OutboxBody::Signal(Signal { awakeable_token, ..Signal::completing(id, result) }))?;
     Ok(Ok(Step::Continue))
 }

@@ -195,7 +195,7 @@ fn a_full_journal_cancels_its_flow() {
     assert!(over.effects.iter().any(failed), "{:?}", over.effects);
 
     let mut world = world(JOURNAL_ENTRIES_MAX, false);
-    world.machine.set_version(codec::ENDINGS - 1);
+    world.machine.set_version(codec::VERSION);
     let apply = |messages| {
         let body = Some(appended(id(1), 1, 1, 1, messages));
         world.machine.clone().apply(&world.rows, Command { request: 0, body }).unwrap()

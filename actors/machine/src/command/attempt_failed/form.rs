@@ -148,7 +148,7 @@ mod tests {
     fn form_stays_with_a_journal_or_before_level_9() {
         let mut journaled = world(codec::LEVEL_9, flow_on("k"));
         journaled.append(id(1), vec![run(1)]);
-        for mut world in [journaled, world(codec::LEVEL_9 - 1, flow_on("k"))] {
+        for mut world in [journaled, world(codec::LEVEL_8, flow_on("k"))] {
             report(&mut world, id(1), &turn_on("k"));
             assert_eq!((world.status(id(1)), world.row(id(1)).target), ("backing-off", Some(flow_on("k"))));
         }

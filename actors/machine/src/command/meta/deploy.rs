@@ -11,6 +11,7 @@
 //! | no id, no address, no manifest; a manifest above [`limits::MANIFEST_BYTES_MAX`] | 400 |
 //! | forgetting an unknown one | 404 |
 
+use abide_model::codec::LEVEL_8;
 use abide_model::command::{Deploy, Undeploy};
 use abide_model::effect::Answer;
 use abide_model::limits;
@@ -41,7 +42,7 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: Deploy) -> Result<
         return Ok(refusal::conflict(text));
     }
     let created_at = before.map_or(txn.now().0, |(_, before)| before.created_at);
-    let row = match order.after.filter(|_| txn.changes_deployments()) {
+    let row = match order.after.filter(|_| txn.has_level(LEVEL_8)) {
         None => {
             let revision = known.iter().map(|(_, known)| known.revision).max().unwrap_or(0) + 1;
             DeploymentRow { revision, created_at, changes: 0, ..row }
@@ -110,7 +111,7 @@ mod tests {
     #[test]
     fn a_change_keeps_its_place() {
         let mut world = cluster(2);
-        world.machine.set_version(codec::DEPLOYMENT_CHANGES);
+        world.machine.set_version(codec::LEVEL_8);
         for order in [deploy("dp_a", "http://a"), deploy("dp_b", "http://b"), change("dp_a", "http://c", 0)] {
             assert_eq!(ask(&mut world, order), Answer::Done);
         }

@@ -51,7 +51,7 @@ mod tests {
     fn quota_in_older_entry_is_refused() {
         let mut world = cluster(2);
         assert_eq!(ask(&mut world, set("mailbox_max", Some("50"))), Answer::Done);
-        world.machine.set_version(abide_model::codec::LEVEL_9 - 1);
+        world.machine.set_version(abide_model::codec::LEVEL_8);
         assert_eq!(code(unchanged(&mut world, set("mailbox_max", Some("60")))), 400);
     }
 

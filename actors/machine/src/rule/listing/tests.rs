@@ -63,19 +63,19 @@ fn failures_are_listed_as_long_as_they_are_kept() {
 #[test]
 fn what_was_there_before_is_listed_with_the_first_entry() {
     let mut world = World::new();
-    world.machine.set_version(codec::LISTINGS - 1);
+    world.machine.set_version(codec::VERSION);
     let old = world.start_flow(1, plain_flow());
     world.start_flow(2, flow_on("k"));
     let kept = Invoke { retention_ms: 60_000, ..invoke(9, turn_on("q")) };
     let failed = Some(failure(422, "no"));
     world.apply(Body::Turn(Turn { outcome: failed, ..record(id(9), Some(kept), version(0, 0), vec![]) }));
     assert!(!world.machine.listed() && counts(&world).is_empty());
-    world.machine.set_version(codec::LISTINGS);
+    world.machine.set_version(codec::LEVEL_8);
     world.apply(order(old, Verb::Pause));
     assert!(world.machine.listed());
     let total = |world: &World| counts(world).iter().map(|(.., count)| count).sum::<u64>();
     assert_eq!(total(&world), 3);
-    world.machine.set_version(codec::LISTINGS - 1);
+    world.machine.set_version(codec::VERSION);
     world.start_flow(3, plain_flow());
     assert_eq!(total(&world), 4);
 }

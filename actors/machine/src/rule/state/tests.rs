@@ -207,16 +207,16 @@ fn small_state_lies_in_the_row_of_its_object() {
 #[test]
 fn where_state_lies_is_told_by_the_row_and_not_by_the_entry() {
     let mut world = World::new();
-    world.machine.set_version(codec::SMALL_STATES - 1);
+    world.machine.set_version(codec::VERSION);
     world.apply(turn(1, version(0, 0), 0));
     assert_eq!(places(&world), (0, 1));
-    world.machine.set_version(codec::SMALL_STATES);
+    world.machine.set_version(codec::LEVEL_8);
     let flow = world.start_flow(2, flow_on("k"));
     world.append(flow, vec![set_state("b", "2")]);
     assert_eq!(places(&world), (0, 2));
     world.append(flow, vec![clear_all(), set_state("b", "2")]);
     assert_eq!(places(&world), (1, 0));
-    world.machine.set_version(codec::SMALL_STATES - 1);
+    world.machine.set_version(codec::VERSION);
     world.append(flow, vec![set_state("c", "3")]);
     assert_eq!((places(&world), world.field("b")), ((2, 0), Some("2".into())));
 }

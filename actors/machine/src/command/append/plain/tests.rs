@@ -48,7 +48,7 @@ fn a_step_may_fail_for_good() {
     };
     assert_eq!(took(&world), 7);
     // Replicas of older builds store no such time.
-    world.machine.set_version(abide_model::codec::TIMES - 1);
+    world.machine.set_version(abide_model::codec::VERSION);
     let again = ProposeRunCompletion { result_completion_id: 2, ..failed };
     world.append(flow, vec![run(2), message(Code::PROPOSE_RUN_COMPLETION, &again)]);
     assert_eq!(took(&world), 0);
