@@ -8,6 +8,7 @@
 //! | 1 | `3afbe5d` | – |
 //! | 8 | `5a508b6` | awakeable tokens, start times, step durations, the invocation index, prompt cancellation, deployments, inline state |
 //! | 9 | `de7fa5a` | quotas, larger size limits, conditional schedule edits, form changes, queued cyclic calls, removal of credentials |
+//! | 10 | | awakeable ids with base64 padding |
 //!
 //! No release wrote levels 2 to 7.
 
@@ -21,8 +22,9 @@ use crate::view::ReadError;
 pub const VERSION: u8 = 1;
 pub const LEVEL_8: u8 = 8;
 pub const LEVEL_9: u8 = 9;
+pub const LEVEL_10: u8 = 10;
 /// The newest version that this build can apply.
-const KNOWN: u8 = LEVEL_9;
+const KNOWN: u8 = LEVEL_10;
 
 #[cfg(feature = "next")]
 static IS_NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);

@@ -12,7 +12,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::xxh3_64;
@@ -490,7 +490,9 @@ impl FromStr for AwakeableId {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse = || {
-            let bytes = URL_SAFE_NO_PAD.decode(text.strip_prefix(Self::PREFIX)?).ok()?;
+            // The Java and Kotlin SDKs pad their ids.
+            let engine = if text.ends_with('=') { &URL_SAFE } else { &URL_SAFE_NO_PAD };
+            let bytes = engine.decode(text.strip_prefix(Self::PREFIX)?).ok()?;
             let (invocation, rest) = bytes.split_at_checked(InvocationId::LEN)?;
             let (token, signal) = rest.split_last_chunk()?;
             let token = if token.is_empty() { None } else { Some(token.try_into().ok()?) };
@@ -617,6 +619,17 @@ mod tests {
         for bytes in [27, 29, 32, 43, 45, 60] {
             let text = format!("sign_1{}", URL_SAFE_NO_PAD.encode(vec![1; bytes]));
             assert!(text.parse::<AwakeableId>().is_err(), "{bytes} bytes");
+        }
+    }
+
+    #[test]
+    fn awakeable_id_with_padding_parses() {
+        for (token, padding) in [(None, "=="), (Some([1; 16]), "=")] {
+            let id = AwakeableId { invocation: invocation(1, 2), token, signal: 17 };
+            assert_eq!(format!("{id}{padding}").parse(), Ok(id));
+            for excess in ["=", "A"] {
+                assert!(format!("{id}{padding}{excess}").parse::<AwakeableId>().is_err());
+            }
         }
     }
 

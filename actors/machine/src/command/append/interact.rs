@@ -1,6 +1,6 @@
 //! Messages from a flow to existing invocations: signals, awakeables, attach and peek.
 
-use abide_model::codec::LEVEL_8;
+use abide_model::codec::{LEVEL_8, LEVEL_10};
 use abide_model::command::{Attach, OutboxBody, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::protocol::{
@@ -34,7 +34,8 @@ pub(super) fn complete_awakeable<V: View>(txn: &mut Txn<'_, V>, attempt: &mut At
         .decode::<CompleteAwakeable>()
         .ok()
         .and_then(|completion| completion.awakeable_id.parse::<AwakeableId>().ok().map(|id| (completion, id)))
-        // To replicas of builds that know no tokens this is no id.
+        // Older builds cannot parse padding or tokens, and all replicas must agree.
+        .filter(|(completion, _)| !completion.awakeable_id.ends_with('=') || txn.has_level(LEVEL_10))
         .filter(|(_, id)| id.token.is_none() || txn.has_level(LEVEL_8));
     let Some((completion, id)) = target else {
         return Ok(Err(Violation::new("a CompleteAwakeable names no awakeable")));

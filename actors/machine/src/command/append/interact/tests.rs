@@ -1,3 +1,4 @@
+use abide_model::codec::{LEVEL_9, LEVEL_10};
 use abide_model::command::{Attach, FlowMessage, Invoke, OutboxBody, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::protocol::{
@@ -93,6 +94,23 @@ fn a_flow_completes_an_awakeable_with_the_token_of_its_id() {
         world.append(flow, vec![message(Code::COMPLETE_AWAKEABLE, &completion)]);
         assert_eq!(world.row(invocation).journal_len, if completes { 2 } else { 1 }, "{completion:?}");
         assert_eq!(world.codes(flow).last(), Some(&Code::COMPLETE_AWAKEABLE));
+    }
+}
+
+#[test]
+fn padded_awakeable_id_completes_from_level_10() {
+    for (level, completes) in [(LEVEL_9, false), (LEVEL_10, true)] {
+        for (token, padding) in [(None, "=="), (Some([1; 16]), "=")] {
+            let (mut world, flow) = waiting();
+            world.machine.set_version(level);
+            let awakeable = AwakeableId { invocation: id(2), token, signal: 17 };
+            world.apply(invoked(Invoke { awakeable_token: awakeable.token_bytes(), ..invoke(2, plain_flow()) }));
+            let completion =
+                CompleteAwakeable { awakeable_id: format!("{awakeable}{padding}"), ..CompleteAwakeable::default() };
+            world.append(flow, vec![message(Code::COMPLETE_AWAKEABLE, &completion)]);
+            assert_eq!(world.row(id(2)).journal_len == 2, completes, "{completion:?} at level {level}");
+            assert_eq!(world.status(flow) == "running", completes);
+        }
     }
 }
 
