@@ -16,8 +16,6 @@ use bytes::BufMut as _;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 
-use crate::view::ReadError;
-
 /// The version of rows and messages, and the lowest feature level.
 pub const VERSION: u8 = 1;
 pub const LEVEL_8: u8 = 8;
@@ -73,12 +71,6 @@ pub enum CodecError {
     },
 }
 
-impl From<CodecError> for ReadError {
-    fn from(error: CodecError) -> Self {
-        Self(error.to_string())
-    }
-}
-
 /// The version of log entries when this level of features is in force: one that every node reads.
 #[must_use]
 pub fn entry_version(features: u32) -> u8 {
@@ -132,7 +124,6 @@ pub fn content<'a>(what: &'static str, bytes: &'a [u8]) -> Result<&'a [u8], Code
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::Failure;
 
     #[test]
     fn entries_are_written_as_all_nodes_read_them() {
@@ -143,9 +134,9 @@ mod tests {
     fn unknown_versions_are_refused_by_name() {
         let bytes = Bytes::from_static(&[200, 1, 2]);
         assert_eq!(
-            decode::<Failure>("a failure", &bytes),
-            Err(CodecError::UnknownVersion { what: "a failure", found: 200 })
+            decode::<String>("a string", &bytes),
+            Err(CodecError::UnknownVersion { what: "a string", found: 200 })
         );
-        assert!(matches!(decode::<Failure>("a failure", &Bytes::new()), Err(CodecError::Malformed { .. })));
+        assert!(matches!(decode::<String>("a string", &Bytes::new()), Err(CodecError::Malformed { .. })));
     }
 }

@@ -8,12 +8,13 @@ mod schedule;
 use bytes::Bytes;
 use prost::Message;
 
+pub use crate::cluster::NodeInfo;
 use crate::id::{ActivationId, AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use crate::protocol::{Code, Failure, Header, RawMessage, SignalId, SignalResult};
 use crate::quota::Quotas;
 pub use meta::{
-    AnnounceNode, Deploy, FoundCluster, JoinNode, MetaAction, MetaOrder, NodeInfo, PinLeader, PlaceReplicas,
-    RaiseFeatures, SetNodeState, SetSetting, Undeploy,
+    AnnounceNode, Deploy, FoundCluster, JoinNode, MetaAction, MetaOrder, PinLeader, PlaceReplicas, RaiseFeatures,
+    SetNodeState, SetSetting, Undeploy,
 };
 pub use order::{Control, LetterOrder, Verb};
 pub use priority::{Priority, UnknownPriority};
@@ -482,7 +483,7 @@ impl FlowMessage {
     /// The message without its resolution.
     #[must_use]
     pub fn raw(&self) -> RawMessage {
-        RawMessage { code: Code(u16::try_from(self.code).unwrap_or(0)), payload: self.payload.clone() }
+        RawMessage::from_stored(self.code, &self.payload)
     }
 }
 

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use crate::command::{OutboxMessage, Outcome, Target};
 use crate::id::{ActivationId, InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
 use crate::protocol::{Code, Failure, Header, Input};
+use crate::raw::ReadError;
 use crate::table::{InvocationRow, JournalRow, ScheduleRow};
-use crate::view::ReadError;
 
 /// One thing to do.
 #[derive(Clone, Debug, PartialEq)]

@@ -22,3 +22,5 @@ pub mod table;
 pub mod view;
 
 mod base62;
+mod cluster;
+mod raw;

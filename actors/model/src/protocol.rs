@@ -145,6 +145,11 @@ impl RawMessage {
         Self { code, payload: message.encode_to_vec().into() }
     }
 
+    /// Converts the protobuf fields of a command or a row. A code that exceeds 16 bits becomes 0.
+    pub(crate) fn from_stored(code: u32, payload: &Bytes) -> Self {
+        Self { code: Code(u16::try_from(code).unwrap_or(0)), payload: payload.clone() }
+    }
+
     /// Decodes the payload as `M`.
     ///
     /// # Errors

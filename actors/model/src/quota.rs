@@ -6,39 +6,8 @@
 use prost::Message;
 
 use crate::limits::MAILBOX_MAX;
-use crate::setting::{Kind, Setting};
-
-/// Sets [`Quotas::mailbox`].
-pub const MAILBOX: Setting = Setting {
-    name: "mailbox_max",
-    default: "100000",
-    kind: Kind::Number { min: 10, max: 10_000_000 },
-    what: "invocations in the mailbox of one object at which it refuses clients; messages of handlers still queue",
-};
-
-/// Sets [`Quotas::state_bytes`].
-pub const STATE_BYTES: Setting = Setting {
-    name: "state_bytes_max",
-    default: "67108864",
-    kind: Kind::Number { min: 1 << 10, max: 4 << 30 },
-    what: "bytes to which the state of one object may grow",
-};
-
-/// Sets [`Quotas::journal_bytes`].
-pub const JOURNAL_BYTES: Setting = Setting {
-    name: "journal_bytes_max",
-    default: "268435456",
-    kind: Kind::Number { min: 1 << 20, max: 4 << 30 },
-    what: "bytes of a journal at which its flow is cancelled; each entry counts 2048 bytes plus its payload",
-};
-
-/// Bounds the memory of running flows. Each node enforces it locally, so it is not part of [`Quotas`].
-pub const FLOW_MEMORY: Setting = Setting {
-    name: "flow_memory_bytes",
-    default: "268435456",
-    kind: Kind::Number { min: 1 << 20, max: 1 << 40 },
-    what: "bytes of arguments, state and journals that one node loads for running flows; further large flows wait",
-};
+use crate::setting::Setting;
+pub use crate::setting::{FLOW_MEMORY, JOURNAL_BYTES, MAILBOX, STATE_BYTES};
 
 /// The settings of this module. Builds before [`crate::codec::LEVEL_9`] do not know them.
 pub const SETTINGS: [Setting; 4] = [MAILBOX, STATE_BYTES, JOURNAL_BYTES, FLOW_MEMORY];

@@ -1,7 +1,5 @@
 //! Cluster settings. They apply to all nodes, can change at run time, and are stored in [`crate::table::Settings`].
 
-use crate::quota;
-
 /// A setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -70,6 +68,38 @@ pub const LOG_LEVEL: Setting = Setting {
     what: "how much the nodes log; without it each does as its configuration says",
 };
 
+/// Sets [`crate::quota::Quotas::mailbox`].
+pub const MAILBOX: Setting = Setting {
+    name: "mailbox_max",
+    default: "100000",
+    kind: Kind::Number { min: 10, max: 10_000_000 },
+    what: "invocations in the mailbox of one object at which it refuses clients; messages of handlers still queue",
+};
+
+/// Sets [`crate::quota::Quotas::state_bytes`].
+pub const STATE_BYTES: Setting = Setting {
+    name: "state_bytes_max",
+    default: "67108864",
+    kind: Kind::Number { min: 1 << 10, max: 4 << 30 },
+    what: "bytes to which the state of one object may grow",
+};
+
+/// Sets [`crate::quota::Quotas::journal_bytes`].
+pub const JOURNAL_BYTES: Setting = Setting {
+    name: "journal_bytes_max",
+    default: "268435456",
+    kind: Kind::Number { min: 1 << 20, max: 4 << 30 },
+    what: "bytes of a journal at which its flow is cancelled; each entry counts 2048 bytes plus its payload",
+};
+
+/// Bounds the memory of running flows. Each node enforces it locally, so it is not part of [`crate::quota::Quotas`].
+pub const FLOW_MEMORY: Setting = Setting {
+    name: "flow_memory_bytes",
+    default: "268435456",
+    kind: Kind::Number { min: 1 << 20, max: 1 << 40 },
+    what: "bytes of arguments, state and journals that one node loads for running flows; further large flows wait",
+};
+
 /// All settings.
 pub const SETTINGS: &[Setting] = &[
     REPLICATION_FACTOR,
@@ -77,10 +107,10 @@ pub const SETTINGS: &[Setting] = &[
     SNAPSHOT_KEEP,
     REPLACE_AFTER,
     LOG_LEVEL,
-    quota::MAILBOX,
-    quota::STATE_BYTES,
-    quota::JOURNAL_BYTES,
-    quota::FLOW_MEMORY,
+    MAILBOX,
+    STATE_BYTES,
+    JOURNAL_BYTES,
+    FLOW_MEMORY,
 ];
 
 const MONTH_MS: u64 = 30 * 24 * 60 * 60 * 1000;

@@ -33,7 +33,6 @@
 //! | 19 | [`Deployments`] | id | services that run elsewhere; in [`PartitionId::META`] only |
 //! | 1A | [`CrowdedMailboxes`] | service, key | – (its mailbox is at least half full) |
 
-mod cluster;
 mod fields;
 pub mod key;
 mod listing;
@@ -42,11 +41,13 @@ mod row;
 use bytes::Bytes;
 use prost::Message;
 
+pub use crate::cluster::{
+    ClusterRow, DeploymentRow, Incarnation, NodeRow, NodeState, PlacementRow, ServiceWish, SettingRow,
+};
 use crate::codec;
 use crate::command::{OutboxMessage, Priority};
 use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
-use crate::view::{ReadError, RowKey};
-pub use cluster::*;
+use crate::raw::{ReadError, RowKey};
 pub use fields::*;
 pub use listing::*;
 pub use row::*;

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use crate::table::{DeploymentRow, NodeState};
+use crate::cluster::{DeploymentRow, NodeInfo, NodeState};
 
 /// An order about the cluster: its nodes, where its partitions are wanted, its settings.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -52,32 +52,6 @@ pub enum MetaAction {
     /// A deployment is forgotten.
     #[prost(message, tag = "10")]
     Undeploy(Undeploy),
-}
-
-/// The information that a node reports about itself.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct NodeInfo {
-    /// Tells its data directory from every other one.
-    #[prost(string, tag = "1")]
-    pub store_uuid: String,
-    /// Where other nodes reach it, `host:port`.
-    #[prost(string, tag = "2")]
-    pub address: String,
-    /// Where clients reach it, `host:port`, for display; may be empty.
-    #[prost(string, tag = "3")]
-    pub ingress: String,
-    /// Where operators reach it, `host:port`, for display; may be empty.
-    #[prost(string, tag = "4")]
-    pub admin: String,
-    /// The node's failure domain; may be empty.
-    #[prost(string, tag = "5")]
-    pub zone: String,
-    /// Its build, for display.
-    #[prost(string, tag = "6")]
-    pub build: String,
-    /// The highest level of features that its build has.
-    #[prost(uint32, tag = "7")]
-    pub features: u32,
 }
 
 /// The first node makes the cluster.

@@ -5,7 +5,6 @@ use prost::Message;
 
 use super::Invoke;
 use crate::protocol::Header;
-use crate::table::ScheduleRow;
 
 /// An order about a schedule, in the partition of its id.
 #[derive(Clone, PartialEq, Message)]
@@ -23,26 +22,12 @@ pub struct ScheduleOrder {
 /// The condition and options of a put that was derived from the stored schedule.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ScheduleEdit {
-    /// The [`ScheduleRow::version`] that was read, or `None` if the schedule did not exist.
+    /// The [`crate::table::ScheduleRow::version`] that was read, or `None` if the schedule did not exist.
     #[prost(fixed64, optional, tag = "1")]
     pub expected: Option<u64>,
     /// Pauses or resumes the schedule in the same command.
     #[prost(bool, optional, tag = "2")]
     pub paused: Option<bool>,
-}
-
-impl ScheduleRow {
-    /// Returns a number that changes with every edit, pause and resumption, but not with runs.
-    ///
-    /// Replicas compare it with [`ScheduleEdit::expected`], so the formula is part of the log format.
-    #[must_use]
-    pub fn version(&self) -> u64 {
-        let mut bytes = self.definition.as_ref().map(Message::encode_to_vec).unwrap_or_default();
-        for number in [self.life, self.modified_at, self.paused.into()] {
-            bytes.extend(number.to_le_bytes());
-        }
-        xxhash_rust::xxh3::xxh3_64(&bytes)
-    }
 }
 
 /// An action on a schedule. The leader computes all times, so the machine evaluates no cron expressions or time zones.

@@ -14,28 +14,17 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::key::KeyWriter;
-use super::{Empty, ObjectRow, States, Table};
+use super::{FieldsPlace, ObjectRow, States, Table};
 use crate::codec::CodecError;
 use crate::command::StateVersion;
 use crate::id::ObjectId;
-use crate::view::{ReadError, RowKey, View};
+use crate::raw::{RawView, ReadError, RowKey};
 
 /// The fields of an object, by name. The values of handlers in Rust are JSON.
 pub type Fields = BTreeMap<String, Bytes>;
 
 /// Most bytes that fields take in the object's row. It is written again whenever something enters or leaves the mailbox.
 pub const FIELDS_HERE_BYTES_MAX: usize = 512;
-
-/// Where the fields of an object lie.
-#[derive(Clone, PartialEq, Eq, prost::Oneof)]
-pub enum FieldsPlace {
-    /// Here, all of them: an encoded message, which most readers of the row have no use for.
-    #[prost(bytes = "bytes", tag = "10")]
-    Here(Bytes),
-    /// In [`States`].
-    #[prost(message, tag = "11")]
-    Apart(Empty),
-}
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct FieldsHere {
@@ -93,7 +82,7 @@ pub fn fields_apart(object: &ObjectId) -> (RowKey, RowKey) {
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
-pub fn has_fields<V: View + ?Sized>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<bool, ReadError> {
+pub fn has_fields<V: RawView + ?Sized>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<bool, ReadError> {
     if let Some(fields) = row.fields_here()? {
         return Ok(!fields.is_empty());
     }
@@ -112,17 +101,22 @@ pub fn has_fields<V: View + ?Sized>(view: &V, object: &ObjectId, row: &ObjectRow
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
-pub fn fields<V: View + ?Sized>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<Fields, ReadError> {
+pub fn fields<V: RawView + ?Sized>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<Fields, ReadError> {
     if let Some(fields) = row.fields_here()? {
         return Ok(fields);
     }
     let mut fields = Fields::new();
     if !row.is_stateless() {
         let (from, to) = fields_apart(object);
-        view.scan_bytes::<States>(&from, &to, &mut |(_, field), row| {
-            fields.insert(field, row.value);
-            ControlFlow::Continue(())
+        let mut decoded = Ok(());
+        view.scan_raw(&from, &to, &mut |key, value| {
+            decoded = States::decode_key(key).and_then(|(_, field)| {
+                fields.insert(field, States::decode_value(value)?.value);
+                Ok(())
+            });
+            if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
+        decoded?;
     }
     Ok(fields)
 }

@@ -1,7 +1,7 @@
 //! Order-preserving key parts: numbers big endian, texts escaped and terminated.
 
 use crate::id::InvocationId;
-use crate::view::RowKey;
+use crate::raw::RowKey;
 
 /// Builds a key part by part.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use crate::codec;
 use crate::command::{Outcome, OutcomeKind, Target};
 use crate::id::{InvocationId, Millis};
 use crate::protocol::Failure;
-use crate::view::{ReadError, RowKey};
+use crate::raw::{ReadError, RowKey};
 
 /// Maximum bytes of the part of a failure message that identifies its cause, and of the prefix searched for that part.
 const PART_MAX: usize = 200;

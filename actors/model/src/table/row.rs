@@ -3,10 +3,9 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::FieldsPlace;
 use crate::command::{Holder, Next, Outcome, Priority, ScheduleDefinition, Sink, StateVersion, Target};
 use crate::id::Millis;
-use crate::protocol::{Code, Failure, Header, NotificationId, PromiseResult, RawMessage};
+use crate::protocol::{Failure, Header, NotificationId, PromiseResult, RawMessage};
 
 /// A row whose key says everything.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -426,6 +425,20 @@ pub struct ScheduleRow {
     pub life: u64,
 }
 
+impl ScheduleRow {
+    /// Returns a number that changes with every edit, pause and resumption, but not with runs.
+    ///
+    /// Replicas compare it with [`crate::command::ScheduleEdit::expected`], so the formula is part of the log format.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        let mut bytes = self.definition.as_ref().map(Message::encode_to_vec).unwrap_or_default();
+        for number in [self.life, self.modified_at, self.paused.into()] {
+            bytes.extend(number.to_le_bytes());
+        }
+        xxhash_rust::xxh3::xxh3_64(&bytes)
+    }
+}
+
 /// A journal entry.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct JournalRow {
@@ -453,8 +466,19 @@ impl JournalRow {
     /// The message it holds.
     #[must_use]
     pub fn message(&self) -> RawMessage {
-        RawMessage { code: Code(u16::try_from(self.code).unwrap_or(0)), payload: self.payload.clone() }
+        RawMessage::from_stored(self.code, &self.payload)
     }
+}
+
+/// Where the fields of an object lie.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum FieldsPlace {
+    /// Here, all of them: an encoded message, which most readers of the row have no use for.
+    #[prost(bytes = "bytes", tag = "10")]
+    Here(Bytes),
+    /// In [`super::States`].
+    #[prost(message, tag = "11")]
+    Apart(Empty),
 }
 
 /// An object's version, mailbox bounds, and its state while that is small.

@@ -8,9 +8,9 @@ use prost::encoding::{WireType, decode_varint};
 use super::StatusKind;
 use crate::codec;
 use crate::id::InvocationId;
+use crate::raw::{ReadError, RowKey};
 use crate::table::key::KeyWriter;
 use crate::table::{Listings, Table};
-use crate::view::{ReadError, RowKey};
 
 /// Tags of fields in an [`crate::table::InvocationRow`], which are stored in the order of their tags.
 mod row {

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::command::NodeInfo;
 #[cfg(doc)]
 use crate::id::PartitionId;
 use crate::id::{NodeId, ReplicaId};
@@ -30,6 +29,32 @@ pub struct ClusterRow {
     /// Log time of its founding.
     #[prost(uint64, tag = "5")]
     pub created_at: u64,
+}
+
+/// The information that a node reports about itself.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NodeInfo {
+    /// Tells its data directory from every other one.
+    #[prost(string, tag = "1")]
+    pub store_uuid: String,
+    /// Where other nodes reach it, `host:port`.
+    #[prost(string, tag = "2")]
+    pub address: String,
+    /// Where clients reach it, `host:port`, for display; may be empty.
+    #[prost(string, tag = "3")]
+    pub ingress: String,
+    /// Where operators reach it, `host:port`, for display; may be empty.
+    #[prost(string, tag = "4")]
+    pub admin: String,
+    /// The node's failure domain; may be empty.
+    #[prost(string, tag = "5")]
+    pub zone: String,
+    /// Its build, for display.
+    #[prost(string, tag = "6")]
+    pub build: String,
+    /// The highest level of features that its build has.
+    #[prost(uint32, tag = "7")]
+    pub features: u32,
 }
 
 /// A node. The row stays when the node is removed: its id and its data directory never come back.
