@@ -11,64 +11,25 @@ use abide_model::table::{
     InvocationRow, Invocations, JournalRow, Journals, Lane, Lanes, LetterRow, Letters, Listing, Listings, MailboxRow,
     Mailboxes, ObjectRow, Objects, StateRow, States, Status as ListCursor, TimerKey, TimerKind, Timers,
 };
-use abide_model::view::{RowKey, View as _};
+use abide_model::testing::MemoryView;
 use bytes::Bytes;
 
 use super::{ListCursor as At, *};
 
-#[derive(Default)]
-struct Rows(BTreeMap<RowKey, Bytes>);
-
-impl Rows {
-    fn put<T: Table>(&mut self, key: &T::Key, value: &T::Value) {
-        self.0.insert(T::encode_key(key), T::encode_value(value));
+/// Adds the index that the machine maintains.
+fn listed(mut rows: MemoryView) -> MemoryView {
+    let unfinished = rows.all::<Invocations>().into_iter().map(|(id, row)| Listing::of(id, &row));
+    let completed = rows.all::<Completions>().into_iter().filter_map(|(id, row)| Listing::of_completion(id, &row));
+    let mut groups: BTreeMap<Group, u64> = BTreeMap::new();
+    for listing in unfinished.chain(completed) {
+        rows.put::<Listings>(&listing, &Empty {});
+        *groups.entry(listing.group).or_default() += 1;
     }
-
-    /// With the index that the machine keeps.
-    fn listed(mut self) -> Self {
-        let (from, to) = Invocations::whole();
-        let mut groups: BTreeMap<Group, u64> = BTreeMap::new();
-        let mut listings = Vec::new();
-        self.scan_bytes::<Invocations>(&from, &to, &mut |id, row| {
-            listings.push(Listing::of(id, &row));
-            ControlFlow::Continue(())
-        })
-        .unwrap();
-        let (from, to) = Completions::whole();
-        self.scan_bytes::<Completions>(&from, &to, &mut |id, row| {
-            listings.extend(Listing::of_completion(id, &row));
-            ControlFlow::Continue(())
-        })
-        .unwrap();
-        for listing in listings {
-            self.put::<Listings>(&listing, &Empty {});
-            *groups.entry(listing.group).or_default() += 1;
-        }
-        groups.into_iter().for_each(|(group, count)| self.put::<Counts>(&group, &CountRow { count }));
-        self.put::<Applied>(&(), &AppliedRow { listed: true, ..AppliedRow::default() });
-        self
+    for (group, count) in groups {
+        rows.put::<Counts>(&group, &CountRow { count });
     }
-}
-
-impl RawView for Rows {
-    fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        Ok(self.0.get(key).cloned())
-    }
-
-    fn scan_raw(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), ReadError> {
-        assert!(from < to, "stores may panic when the bounds are the wrong way round");
-        for (key, value) in &self.0 {
-            if key.as_ref() >= from && key.as_ref() < to && visit(key, value).is_break() {
-                break;
-            }
-        }
-        Ok(())
-    }
+    rows.put::<Applied>(&(), &AppliedRow { listed: true, ..AppliedRow::default() });
+    rows
 }
 
 fn id(n: u64) -> InvocationId {
@@ -91,7 +52,7 @@ fn row(status: ListCursor, created_at: u64) -> InvocationRow {
 }
 
 /// Collects a list through pages of `limit` and as many looks as it takes.
-fn all(rows: &Rows, filter: &str, now: u64, limit: usize) -> Vec<InvocationId> {
+fn all(rows: &MemoryView, filter: &str, now: u64, limit: usize) -> Vec<InvocationId> {
     let plan = Plan::new(Filter::parse(filter).unwrap(), Millis(now));
     let mut found = Vec::new();
     let mut place = At::Start;
@@ -109,7 +70,7 @@ fn all(rows: &Rows, filter: &str, now: u64, limit: usize) -> Vec<InvocationId> {
 
 #[test]
 fn lists_are_filtered_and_paged() {
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     rows.put::<Invocations>(&id(1), &row(ListCursor::Running(Empty {}), 1_000));
     rows.put::<Invocations>(&id(2), &row(ListCursor::Paused(Empty {}), 2_000));
     let other = InvocationRow {
@@ -125,7 +86,7 @@ fn lists_are_filtered_and_paged() {
     rows.put::<Completions>(&id(1 << 20), &done(Outcome::success("1".into())));
     rows.put::<Completions>(&id(1 << 21), &done(Outcome::failure(Failure::new(500, "no"))));
     let (first, second) = (id(1 << 20), id(1 << 21));
-    let listed = Rows(rows.0.clone()).listed();
+    let listed = listed(rows.clone());
     for limit in 1..7 {
         for (filter, found) in [
             ("", vec![id(1), id(2), b, first, second]),
@@ -160,7 +121,7 @@ fn lists_are_filtered_and_paged() {
 
 #[test]
 fn scheduled_ones_come_in_the_order_of_their_times() {
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     for (n, due) in [(5, 100), (4, 200), (3, 300)] {
         rows.put::<Invocations>(&id(n), &row(ListCursor::Scheduled(due), 0));
         let timer = |kind| TimerKey { due: Millis(due), kind, invocation: id(n), completion: 0 };
@@ -173,7 +134,7 @@ fn scheduled_ones_come_in_the_order_of_their_times() {
         assert_eq!(all(&rows, "status=scheduled handler=pay", 0, limit), [id(5), id(4), id(3)]);
         assert_eq!(all(&rows, "status=scheduled,running", 0, limit), [id(3), id(4), id(5)]);
     }
-    let listed = rows.listed();
+    let listed = listed(rows);
     for filter in ["status=scheduled", "status=scheduled service=Account handler=pay", "status=running,scheduled"] {
         assert_eq!(all(&listed, filter, 0, 2), [id(5), id(4), id(3)], "{filter}");
     }
@@ -182,7 +143,7 @@ fn scheduled_ones_come_in_the_order_of_their_times() {
 /// However many rows there are, one look reads a bounded number of them, and all are seen in the end.
 #[test]
 fn a_look_is_bounded() {
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     for n in 0..5_000 {
         rows.put::<Invocations>(&id(n), &row(ListCursor::Running(Empty {}), 0));
         // Many timers at one time are no trap for the cursor.
@@ -197,13 +158,13 @@ fn a_look_is_bounded() {
     assert_eq!(all(&rows, "", 0, 5_000).len(), 5_000);
     // Those that are wanted are found among all others at once.
     rows.put::<Invocations>(&id(4_000), &row(ListCursor::Paused(Empty {}), 0));
-    let first = step(&rows.listed(), &plan, &At::Start, 10).unwrap();
+    let first = step(&listed(rows), &plan, &At::Start, 10).unwrap();
     assert!(first.found.len() == 1 && first.next.is_none() && first.rows == 1);
 }
 
 #[test]
 fn a_cursor_behind_the_end_finds_nothing() {
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     rows.put::<Invocations>(&id(1), &row(ListCursor::Running(Empty {}), 0));
     let last = InvocationId { partition_key: PartitionKey(u64::MAX), unique: u128::MAX };
     for filter in ["", "key=a", "status=completed", &format!("id={}", id(1))] {
@@ -245,7 +206,7 @@ fn cursors_of_others_are_refused() {
 
 #[test]
 fn an_invocation_is_described_with_the_first_of_its_journal() {
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     assert_eq!(describe(&rows, id(1)).unwrap(), None);
     assert_eq!(journal(&rows, id(1), 0, 10).unwrap(), None);
     let row = InvocationRow { journal_len: 3, ..row(ListCursor::BackingOff(7), 1) };
@@ -265,7 +226,7 @@ fn an_invocation_is_described_with_the_first_of_its_journal() {
 
 #[test]
 fn keys_with_state_are_listed_once() {
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     let object = |service: &str, key: &str| ObjectId { service: service.into(), key: key.into() };
     let value = Bytes::from_static(b"1");
     let known = ObjectRow { state: Some(StateVersion { version: 1, writer: 0 }), ..ObjectRow::default() };
@@ -315,7 +276,7 @@ fn keys_with_state_are_listed_once() {
 
 #[test]
 fn letters_are_listed_by_service() {
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     for (service, seq) in [("A", 1), ("A", 2), ("B", 1)] {
         rows.put::<Letters>(&(service.into(), seq), &LetterRow { attempt: 1, ..LetterRow::default() });
     }
@@ -343,7 +304,7 @@ fn letters_are_listed_by_service() {
 
 #[test]
 fn the_same_trouble_of_many_is_said_once() {
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     let failing = |own: u64, since, text: &str| {
         let last_failure = Some(Failure::new(500, text));
         (id(own), InvocationRow { modified_at: since, last_failure, ..row(ListCursor::BackingOff(9), 0) })
@@ -362,7 +323,7 @@ fn the_same_trouble_of_many_is_said_once() {
         rows.put::<Invocations>(id, row);
     }
     assert!(!is_listed(&rows).unwrap());
-    let rows = rows.listed();
+    let rows = listed(rows);
     assert!(is_listed(&rows).unwrap());
     let mut tally = Tally::default();
     assert_eq!(tally.add(&rows, None).unwrap(), None);
@@ -395,7 +356,7 @@ fn the_same_trouble_of_many_is_said_once() {
 }
 
 /// A flow with these entries, and what it waits for.
-fn flow(rows: &mut Rows, own: u64, status: ListCursor, entries: &[RawMessage]) {
+fn flow(rows: &mut MemoryView, own: u64, status: ListCursor, entries: &[RawMessage]) {
     let journal_len = u32::try_from(entries.len()).unwrap();
     rows.put::<Invocations>(&id(own), &InvocationRow { journal_len, ..row(status, 1_000) });
     for (index, entry) in (0..).zip(entries) {
@@ -403,7 +364,7 @@ fn flow(rows: &mut Rows, own: u64, status: ListCursor, entries: &[RawMessage]) {
     }
 }
 
-fn cause(rows: &Rows, own: u64, told: Option<&Awaiting>) -> Wait {
+fn cause(rows: &MemoryView, own: u64, told: Option<&Awaiting>) -> Wait {
     waits(rows, id(own), told).unwrap().unwrap()
 }
 
@@ -435,7 +396,7 @@ fn a_flow_waits_for_what_its_journal_lacks() {
         signals: signals.to_vec(),
         names: names.iter().map(ToString::to_string).collect(),
     };
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     let bank = Cause::Result { callee: "Bank/b/pay".into(), callee_id: Some(id(7).to_string()) };
     for (awaiting, expected, others, on) in [
         (awaiting(&[2, 3], &[1], &[]), bank.clone(), 0, vec![id(7)]),
@@ -463,7 +424,7 @@ fn a_flow_waits_for_what_its_journal_lacks() {
 
 #[test]
 fn who_waits_for_a_key_waits_for_its_holder() {
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     let object = ObjectId { service: "Account".into(), key: "a".into() };
     let queued = |seq| InvocationRow { mailbox_seq: Some(seq), ..row(ListCursor::Queued(Empty {}), 1_000) };
     let place = |own: u64| MailboxRow { invocation: Bytes::copy_from_slice(&id(own).to_bytes()) };
@@ -487,7 +448,7 @@ fn who_waits_for_a_key_waits_for_its_holder() {
 
 #[test]
 fn code_that_no_node_has_is_waited_for() {
-    let mut rows = Rows::default();
+    let mut rows = MemoryView::default();
     let failure = |code| Some(Failure::new(code, "no"));
     let failed = InvocationRow { failures: 3, version: Some("v1".into()), ..row(ListCursor::BackingOff(7_000), 1_000) };
     rows.put::<Invocations>(&id(1), &InvocationRow { last_failure: failure(572), ..failed.clone() });

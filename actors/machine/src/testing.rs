@@ -3,91 +3,25 @@
 mod check;
 mod words;
 
-use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
-
 use abide_model::command::{Body, Command, FlowMessage, Next, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::protocol::{Code, Notification, RawMessage};
 use abide_model::table::{
     AppliedRow, CompletionRow, Completions, Fields, InvocationRow, Invocations, Journals, ObjectRow, Objects, Status,
-    Table, TimerKey, Timers, fields,
+    TimerKey, Timers, fields,
 };
-use abide_model::view::{RawView, ReadError, RowKey, View, WriteOp};
+pub(crate) use abide_model::testing::MemoryView;
 use bytes::Bytes;
 
 use crate::Machine;
 pub(crate) use words::*;
 
-/// The tables as an ordered map.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Rows(pub(crate) BTreeMap<RowKey, Bytes>);
-
-impl RawView for Rows {
-    fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        Ok(self.0.get(key).cloned())
-    }
-
-    fn scan_raw(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), ReadError> {
-        for (key, value) in self.0.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))) {
-            if visit(key, value).is_break() {
-                break;
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Rows {
-    /// All rows of a table.
-    pub(crate) fn all<T: Table>(&self) -> Vec<(T::Key, T::Value)> {
-        let (from, to) = T::whole();
-        let mut rows = Vec::new();
-        self.scan_bytes::<T>(&from, &to, &mut |key, value| {
-            rows.push((key, value));
-            ControlFlow::Continue(())
-        })
-        .unwrap();
-        rows
-    }
-
-    pub(crate) fn row<T: Table>(&self, key: &T::Key) -> Option<T::Value> {
-        self.get::<T>(key).unwrap()
-    }
-
-    /// Carries out writes as a store does, and holds them to what they promise.
-    fn write(&mut self, writes: Vec<abide_model::view::Write>) {
-        let mut last: Option<RowKey> = None;
-        for write in writes {
-            assert!(last.as_ref().is_none_or(|last| *last < write.key), "two writes of one key, or out of order");
-            match write.op {
-                WriteOp::Put(value) => {
-                    self.0.insert(write.key.clone(), value);
-                }
-                WriteOp::Insert(value) => {
-                    let before = self.0.insert(write.key.clone(), value);
-                    assert_eq!(before, None, "an Insert of a key that exists: {:02x?}", write.key);
-                }
-                WriteOp::Delete => {
-                    self.0.remove(&write.key);
-                }
-            }
-            last = Some(write.key);
-        }
-    }
-}
-
 /// One partition: its machine and its tables.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
     pub(crate) machine: Machine,
-    pub(crate) rows: Rows,
+    pub(crate) rows: MemoryView,
     /// When the timers that fired were due, and when they fired.
     pub(crate) fired: Vec<(u64, u64)>,
     /// The targets of the invocations that ended.
@@ -105,7 +39,7 @@ impl World {
         let applied = AppliedRow { log_time: 1000, leader_term: 1, ..AppliedRow::default() };
         Self {
             machine: Machine::new(PartitionId(partition), partitions, &applied),
-            rows: Rows::default(),
+            rows: MemoryView::default(),
             fired: Vec::new(),
             ended: Vec::new(),
         }

@@ -6,6 +6,7 @@
 //! - [`table`], [`view`]: persistent tables and read access to them
 //! - [`limits`], [`setting`]: limits and cluster settings
 //! - [`error`]: codes of public errors
+//! - [`testing`]: in-memory tables for tests
 //!
 //! This crate uses no clock, randomness, threads or `async`.
 
@@ -19,6 +20,7 @@ pub mod protocol;
 pub mod quota;
 pub mod setting;
 pub mod table;
+pub mod testing;
 pub mod view;
 
 mod base62;

@@ -272,29 +272,10 @@ mod tests {
     use abide_model::id::PartitionKey;
     use abide_model::protocol::{Code, Failure, RawMessage};
     use abide_model::table::JournalRow;
-    use abide_model::view::{RowKey, Write};
+    use abide_model::testing::{CountingView, MemoryView};
+    use abide_model::view::Write;
 
     use super::*;
-
-    #[derive(Default)]
-    struct Rows(BTreeMap<RowKey, Bytes>, std::cell::Cell<usize>);
-
-    impl RawView for Rows {
-        fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-            self.1.set(self.1.get() + 1);
-            Ok(self.0.get(key).cloned())
-        }
-
-        fn scan_raw(
-            &self,
-            from: &[u8],
-            to: &[u8],
-            visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-        ) -> Result<(), ReadError> {
-            let _ = self.0.iter().filter(|(key, _)| (from..to).contains(&&***key)).try_for_each(|(k, v)| visit(k, v));
-            Ok(())
-        }
-    }
 
     fn id(unique: u128) -> InvocationId {
         InvocationId { partition_key: PartitionKey(1), unique }
@@ -302,7 +283,7 @@ mod tests {
 
     /// Ends a flow whose journal has two entries of `bytes` each, and an output. Returns the number of rows read.
     fn end(finished: &mut FinishedFlows, own: InvocationId, outcome: Outcome, bytes: usize, at: u64) -> usize {
-        let mut tables = Rows::default();
+        let mut tables = MemoryView::default();
         let target = Target { form: Form::Flow as i32, service: "S".into(), ..Target::default() };
         let row = InvocationRow { target: Some(target), journal_len: 2, ..InvocationRow::default() };
         tables.0.insert(Invocations::encode_key(&own), Invocations::encode_value(&row));
@@ -319,15 +300,16 @@ mod tests {
             Millis(1),
         ));
         let fleeting = [(own, 2), (id(999_999), 2)].map(|key| (Journals::encode_key(&key), last.clone())).into();
+        let tables = CountingView::new(tables);
         finished.take(&tables, &Transition { writes, effects, fleeting }, Millis(at)).unwrap();
-        tables.1.get()
+        tables.take_visited()
     }
 
     fn success() -> Outcome {
         Outcome::success(Bytes::from_static(b"1"))
     }
 
-    fn seen(finished: &FinishedFlows, tables: &Rows) -> Vec<InvocationId> {
+    fn seen(finished: &FinishedFlows, tables: &MemoryView) -> Vec<InvocationId> {
         let view = InspectionView { tables, finished };
         let ((from, to), mut seen) = (Completions::whole(), Vec::new());
         let visit = &mut |key: &[u8], _: &Bytes| {
@@ -342,7 +324,7 @@ mod tests {
     fn finished_flow_is_visible_with_journal() {
         let mut finished = FinishedFlows::new(1 << 20);
         end(&mut finished, id(2), success(), 10, 9);
-        let mut tables = Rows::default();
+        let mut tables = MemoryView::default();
         for own in [1, 3] {
             let record = Completions::encode_value(&CompletionRow::default());
             tables.0.insert(Completions::encode_key(&id(own)), record);
@@ -364,7 +346,7 @@ mod tests {
         for own in 1..1_000 {
             end(&mut finished, id(own), success(), 100, TURNOVER_MS * own as u64);
         }
-        let left = seen(&finished, &Rows::default());
+        let left = seen(&finished, &MemoryView::default());
         assert_eq!((left[0], left.last()), (id(0), Some(&id(999))));
         assert!(left.len() > 50 && left.len() < 200, "{}", left.len());
         assert!(finished.bytes.iter().all(|bytes| *bytes <= 32 << 10));
@@ -376,7 +358,7 @@ mod tests {
         for own in 0..1_000 {
             end(&mut finished, id(own), success(), 100, 0);
         }
-        let first = seen(&finished, &Rows::default());
+        let first = seen(&finished, &MemoryView::default());
         let fit = first.len() as u128;
         let last = first.last().unwrap().unique;
         assert!(fit > 50 && last <= fit, "only the first flows that fit are cached");
@@ -384,16 +366,16 @@ mod tests {
         for own in 1_000..2_000 {
             end(&mut finished, id(own), success(), 100, TURNOVER_MS / 10);
         }
-        let later = seen(&finished, &Rows::default());
+        let later = seen(&finished, &MemoryView::default());
         let new = later.iter().filter(|own| own.unique >= 1_000).count() as u128;
         assert!((fit / 10..=fit / 10 + 1).contains(&new), "{new} of {fit}");
         assert!(finished.bytes[0] <= 32 << 10);
         // A reused id invalidates the earlier flow.
         end(&mut finished, later[0], success(), 100, TURNOVER_MS / 10);
-        assert!(!seen(&finished, &Rows::default()).contains(&later[0]));
+        assert!(!seen(&finished, &MemoryView::default()).contains(&later[0]));
         // Failures have their own allowance.
         end(&mut finished, id(3_000), Outcome::failure(Failure::new(500, "no")), 100, TURNOVER_MS / 10);
-        assert_eq!(seen(&finished, &Rows::default()).last(), Some(&id(3_000)));
+        assert_eq!(seen(&finished, &MemoryView::default()).last(), Some(&id(3_000)));
     }
 
     #[test]
@@ -402,8 +384,8 @@ mod tests {
         end(&mut finished, id(1), success(), 10, 9);
         let purge = Write { key: Completions::encode_key(&id(1)), op: WriteOp::Delete };
         let transition = Transition { writes: vec![purge], ..Transition::default() };
-        finished.take(&Rows::default(), &transition, Millis(10)).unwrap();
-        assert_eq!((seen(&finished, &Rows::default()), finished.bytes), (vec![], [0, 0]));
+        finished.take(&MemoryView::default(), &transition, Millis(10)).unwrap();
+        assert_eq!((seen(&finished, &MemoryView::default()), finished.bytes), (vec![], [0, 0]));
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! A simulated cluster without logs. It has the real meta rules, groups that execute steps after a delay, and failing nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, ControlFlow};
 
 use abide_machine::Machine;
 use abide_model::command::{
@@ -11,34 +10,13 @@ use abide_model::command::{
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::{AppliedRow, NodeState, PlacementRow};
-use abide_model::view::{RawView, ReadError, RowKey, WriteOp};
-use bytes::Bytes;
+use abide_model::testing::MemoryView;
 
 use crate::{Action, GroupSeen, Limits, Liveness, Progress, Seen, Wanted, plan};
 
 pub(crate) const ROUND_MS: u64 = 2_500;
 /// Entries that a follower takes in one round.
 const ENTRIES_PER_ROUND: u64 = 2_500;
-
-#[derive(Default)]
-pub(crate) struct MetaRows(BTreeMap<RowKey, Bytes>);
-
-impl RawView for MetaRows {
-    fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        Ok(self.0.get(key).cloned())
-    }
-
-    fn scan_raw(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), ReadError> {
-        let range = self.0.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
-        let _ = range.into_iter().try_for_each(|(key, value)| visit(key, value));
-        Ok(())
-    }
-}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ModelGroup {
@@ -62,7 +40,7 @@ impl ModelGroup {
 
 pub(crate) struct ModelCluster {
     machine: Machine,
-    rows: MetaRows,
+    rows: MemoryView,
     pub(crate) groups: BTreeMap<PartitionId, ModelGroup>,
     /// Milliseconds of silence per node; 0 means alive.
     pub(crate) silent: BTreeMap<NodeId, u64>,
@@ -79,7 +57,7 @@ impl ModelCluster {
     pub(crate) fn new(partitions: u32) -> Self {
         let machine = Machine::new(PartitionId::META, partitions, &AppliedRow::default());
         let (silent, joined) = (BTreeMap::from([(NodeId(1), 0)]), Vec::new());
-        let (rows, groups, limits) = (MetaRows::default(), BTreeMap::new(), Limits::default());
+        let (rows, groups, limits) = (MemoryView::default(), BTreeMap::new(), Limits::default());
         let mut world = Self { machine, rows, groups, silent, slow: BTreeSet::new(), limits, joined, transfers: 0 };
         let found = FoundCluster { cluster_id: "c".into(), partitions, node: 1, info: Some(info(1, "")) };
         assert_eq!(world.order(MetaAction::Found(found)), Answer::Done);
@@ -111,12 +89,7 @@ impl ModelCluster {
     pub(crate) fn order(&mut self, action: MetaAction) -> Answer {
         let command = Command { request: 1, body: Some(Body::Meta(MetaOrder::new(action))) };
         let transition = self.machine.apply(&self.rows, command).unwrap();
-        for write in transition.writes {
-            match write.op {
-                WriteOp::Put(value) | WriteOp::Insert(value) => drop(self.rows.0.insert(write.key, value)),
-                WriteOp::Delete => drop(self.rows.0.remove(&write.key)),
-            }
-        }
+        self.rows.write(transition.writes);
         match transition.effects.into_iter().next() {
             Some(Effect::Answered { answer, .. }) => answer,
             other => panic!("an answer, not {other:?}"),

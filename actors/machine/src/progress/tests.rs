@@ -1,46 +1,20 @@
-use std::cell::Cell;
-use std::ops::ControlFlow;
-
 use abide_model::command::{Command, FlowMessage};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::AppliedRow;
-use abide_model::view::{RawView, ReadError};
-use bytes::Bytes;
+use abide_model::testing::CountingView;
 
 use super::*;
 use crate::testing::*;
 use crate::{Machine, Transition};
 
-/// Tables that count how often a row is read.
-struct Counting<'a> {
-    rows: &'a Rows,
-    reads: Cell<usize>,
-}
-
-impl RawView for Counting<'_> {
-    fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        self.reads.set(self.reads.get() + 1);
-        self.rows.get_raw(key)
-    }
-
-    fn scan_raw(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), ReadError> {
-        self.rows.scan_raw(from, to, visit)
-    }
-}
-
 /// Applies `messages` from a flow that has seen its whole journal. Returns the transition and the number of rows read.
 fn tried(world: &World, machine: &mut Machine, flow: InvocationId, messages: Vec<FlowMessage>) -> (Transition, usize) {
     let row = world.row(flow);
     let body = world.with_incarnation(appended(flow, machine.leader_term(), row.attempt, row.journal_len, messages));
-    let view = Counting { rows: &world.rows, reads: Cell::new(0) };
+    let view = CountingView::new(world.rows.clone());
     let transition = machine.apply(&view, Command { request: 0, body: Some(body) }).unwrap();
-    (transition, view.reads.get())
+    (transition, view.take_visited())
 }
 
 /// A flow with many steps, of which every tenth has no result.

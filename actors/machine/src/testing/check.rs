@@ -13,12 +13,12 @@ use abide_model::table::{
     Sequences, States, Status, TimerKind, Timers,
 };
 
-use super::Rows;
+use super::MemoryView;
 use crate::rule::mailbox;
 
 mod cluster;
 
-pub(super) fn structure(rows: &Rows, listed: bool) {
+pub(super) fn structure(rows: &MemoryView, listed: bool) {
     cluster::structure(rows);
     sizes(rows);
     let invocations: BTreeMap<_, _> = rows.all::<Invocations>().into_iter().collect();
@@ -228,7 +228,7 @@ pub(super) fn structure(rows: &Rows, listed: bool) {
 }
 
 /// Checks stored sizes and the index of crowded mailboxes against the rows that they describe.
-fn sizes(rows: &Rows) {
+fn sizes(rows: &MemoryView) {
     for (id, row) in rows.all::<Invocations>().into_iter().filter(|(_, row)| row.journal_bytes > 0) {
         let entries = (0..row.journal_len).filter_map(|index| rows.row::<Journals>(&(id, index)));
         assert_eq!(row.journal_bytes, entries.map(|entry| journal_entry_bytes(&entry.payload)).sum::<u64>(), "{id}");

@@ -27,7 +27,7 @@ fn set_members(
 
 #[test]
 fn wanted_before_founding_is_none() {
-    assert_eq!(Wanted::read(&crate::testing::MetaRows::default()).unwrap(), None);
+    assert_eq!(Wanted::read(&abide_model::testing::MemoryView::default()).unwrap(), None);
 }
 
 #[test]

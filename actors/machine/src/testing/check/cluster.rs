@@ -6,9 +6,9 @@ use abide_model::id::PartitionId;
 use abide_model::setting::Setting;
 use abide_model::table::{Cluster, NodeState, Nodes, Placements, Settings};
 
-use super::Rows;
+use super::MemoryView;
 
-pub(super) fn structure(rows: &Rows) {
+pub(super) fn structure(rows: &MemoryView) {
     let (nodes, placements) = (rows.all::<Nodes>(), rows.all::<Placements>());
     let Some((_, cluster)) = rows.all::<Cluster>().pop() else {
         assert!(nodes.is_empty() && placements.is_empty(), "nodes or placements without a cluster");
