@@ -293,6 +293,19 @@ async fn awakeables_cannot_be_guessed() {
 }
 
 #[tokio::test]
+async fn awakeable_id_with_padding_resolves() {
+    let (program, process) = actors();
+    let http = &process.ingress;
+    for (key, padding) in [("plain", "="), ("upper", "%3D"), ("lower", "%3d")] {
+        let invocation = http.post(&format!("/Steps/{key}/wait/send")).expect().await.invocation();
+        let id = awakeable(&program, key).await;
+        assert_eq!(http.json(&format!("/restate/a/{id}{padding}/resolve"), key).expect().await.status, 202);
+        assert_eq!(http.get(&format!("/restate/invocation/{invocation}/attach")).ok::<String>().await, key);
+    }
+    process.stop();
+}
+
+#[tokio::test]
 async fn health() {
     let (_program, process) = actors();
     let health: Value = process.ingress.get("/restate/health").ok().await;

@@ -8,9 +8,7 @@ use e2e::{Process, Program, report, wait};
 use serde_json::Value;
 
 const BANK: &str = env!("CARGO_BIN_EXE_e2e-bank");
-const RELEASES: [&str; 2] = ["3afbe5d", "5a508b6"];
-/// Both releases refuse a folder whose `IDENTITY` has a higher format.
-const RELEASED_FORMAT: u32 = 1;
+const RELEASES: [&str; 3] = ["3afbe5d", "5a508b6", "de7fa5a"];
 
 /// Returns the released `bank` programs, if `E2E_RELEASED` names a folder with `COMMIT/bank` for each.
 fn released_programs() -> Vec<String> {
@@ -58,11 +56,12 @@ async fn check_content(process: &Process) {
     assert_eq!(only("/deadletters", "deadletters").await["target"], "Account/k6/deposit");
 }
 
-async fn upgrade(commit: &str) {
+/// A release refuses a folder whose `IDENTITY` has a format above `released_format`.
+async fn upgrade(commit: &str, released_format: u32) {
     let mut program = Program::new(BANK);
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("folders/{commit}.tar.gz"));
     assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(program.path("")).status().unwrap().success());
-    assert_eq!(format(&program), RELEASED_FORMAT);
+    assert_eq!(format(&program), released_format);
     let process = program.start();
     check_content(&process).await;
     wait::until("the newest features are in force", || async {
@@ -71,7 +70,7 @@ async fn upgrade(commit: &str) {
     })
     .await;
     assert_eq!(process.ingress.json("/Account/gold/deposit", 100).ok::<i64>().await, 100);
-    assert!(format(&program) > RELEASED_FORMAT, "released builds would open the folder and misread it");
+    assert!(format(&program) > released_format, "released builds would open the folder and misread it");
     process.stop();
 
     for released in released_programs() {
@@ -87,12 +86,17 @@ async fn upgrade(commit: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folder_of_3afbe5d_upgraded_keeps_its_data_and_refuses_rollback() {
-    upgrade(RELEASES[0]).await;
+    upgrade(RELEASES[0], 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folder_of_5a508b6_upgraded_keeps_its_data_and_refuses_rollback() {
-    upgrade(RELEASES[1]).await;
+    upgrade(RELEASES[1], 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_de7fa5a_upgraded_keeps_its_data_and_refuses_rollback() {
+    upgrade(RELEASES[2], 9).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
