@@ -12,20 +12,20 @@ use abide_model::id::{InvocationId, Millis};
 /// Names with a meaning of their own; the others are those of [`Column`].
 const NAMES: [&str; 5] = ["status", "id", "error", "older", "newer"];
 
-/// Conditions that all have to hold; absent ones hold for every invocation.
+/// Conditions that all have to hold; absent ones hold forevery invocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// Any of these statuses; empty is any.
     pub statuses: Vec<Status>,
-    /// Columns, and what they have to be.
+    /// Required values of columns.
     facts: Vec<(&'static Column, String)>,
-    /// How the printed id begins.
+    /// Prefix of the printed id.
     id: Option<String>,
-    /// Part of how it failed, or last failed.
+    /// Substring of the last failure.
     error: Option<String>,
-    /// Accepted longer ago than this.
+    /// Minimum time since acceptance.
     older: Option<Duration>,
-    /// Accepted less long ago than this.
+    /// Maximum time since acceptance.
     newer: Option<Duration>,
 }
 
@@ -42,7 +42,6 @@ pub struct FilterError {
 }
 
 impl Filter {
-    /// Whether it says nothing: every invocation matches.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -123,12 +122,12 @@ impl Filter {
         self
     }
 
-    /// The only invocation that can match.
+    /// Returns the only invocation that can match.
     pub(super) fn only(&self) -> Option<InvocationId> {
         self.id.as_ref().and_then(|id| id.parse().ok())
     }
 
-    /// Whether an invocation matches at time `now`.
+    /// Returns whether an invocation matches at time `now`.
     pub(super) fn matches(&self, invocation: &Invocation, now: Millis) -> bool {
         let age = Duration::from_millis(now.0.saturating_sub(invocation.created_at.0.0));
         (self.statuses.is_empty() || self.statuses.contains(&invocation.status))
@@ -147,14 +146,13 @@ fn put<T>(field: &mut Option<T>, name: &str, value: T) -> Result<(), String> {
     if field.replace(value).is_some() { Err(twice(name)) } else { Ok(()) }
 }
 
-/// All names, for people.
 fn names() -> String {
     let columns = Column::ALL.iter().filter(|column| column.filters).map(|column| column.name);
     NAMES.into_iter().chain(columns).collect::<Vec<_>>().join(", ")
 }
 
 fn twice(name: &str) -> String {
-    format!("`{name}` is there twice")
+    format!("`{name}` appears twice")
 }
 
 fn fault(text: &str, offset: usize, word: &str, reason: String) -> FilterError {
@@ -162,7 +160,7 @@ fn fault(text: &str, offset: usize, word: &str, reason: String) -> FilterError {
     FilterError { at: text[..offset].chars().count() + 1, word, reason }
 }
 
-/// The first word of `text`, which begins with one, and its value without quotes.
+/// Returns the first word of `text`, which begins with one, and its value without quotes.
 fn next_word(text: &str) -> Result<(&str, String), String> {
     let end = text.find(char::is_whitespace).unwrap_or(text.len());
     let Some(equals) = text[..end].find('=') else {
@@ -179,7 +177,7 @@ fn next_word(text: &str) -> Result<(&str, String), String> {
                 let word = &text[..equals + 2 + at + 1];
                 let rest = &text[word.len()..];
                 if rest.starts_with(|next: char| !next.is_whitespace()) {
-                    return Err("expected a space behind the closing quote".to_owned());
+                    return Err("expected a space after the closing quote".to_owned());
                 }
                 return Ok((word, value));
             }

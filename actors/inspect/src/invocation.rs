@@ -53,12 +53,11 @@ macro_rules! common {
     }};
 }
 
-/// The deployment that has the code of this version: its own id is the version of its code.
+/// Returns the deployment that has the code of this version: its own id is the version of its code.
 fn deployment(version: Option<&str>) -> String {
     version.filter(|version| version.starts_with("dp_")).unwrap_or(NATIVE_DEPLOYMENT).to_owned()
 }
 
-/// An invocation that has not ended.
 #[must_use]
 pub fn active(id: InvocationId, row: InvocationRow) -> abide_api::Invocation {
     let mut out = abide_api::Invocation {
@@ -81,7 +80,6 @@ pub fn active(id: InvocationId, row: InvocationRow) -> abide_api::Invocation {
     out
 }
 
-/// An invocation that has ended.
 #[must_use]
 pub fn completed(id: InvocationId, row: CompletionRow) -> abide_api::Invocation {
     let (completion_result, completion_failure) = match row.outcome.as_ref().and_then(|outcome| outcome.kind.as_ref()) {
@@ -104,7 +102,6 @@ pub fn completed(id: InvocationId, row: CompletionRow) -> abide_api::Invocation 
     }
 }
 
-/// The status as documents have it.
 pub(crate) fn status(kind: StatusKind) -> Status {
     match kind {
         StatusKind::Scheduled => Status::Scheduled,
@@ -117,7 +114,7 @@ pub(crate) fn status(kind: StatusKind) -> Status {
     }
 }
 
-/// All that is known of the invocation with this id, with the first of its journal, but not why it waits.
+/// Returns an invocation's details and first journal page, without the reason it waits.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -184,7 +181,7 @@ fn outcome(outcome: &Outcome) -> Option<abide_api::Outcome> {
     })
 }
 
-/// An id as it is written; `None` where the bytes are none, as in rows without one.
+/// Returns the printed form of a binary id, or `None` if it is empty or invalid.
 pub(crate) fn name(id: &[u8]) -> Option<String> {
     InvocationId::from_bytes(id).map(|id| id.to_string())
 }
@@ -193,12 +190,12 @@ pub(crate) fn time(ms: u64) -> Time {
     Time(Millis(ms))
 }
 
-/// A time that rows have as 0 when there is none.
+/// Maps the stored time 0 to `None`.
 fn moment(ms: u64) -> Option<Time> {
     Some(ms).filter(|ms| *ms > 0).map(time)
 }
 
-/// A text that rows have as an empty one when there is none.
+/// Maps an empty string to `None`.
 fn text(text: Option<String>) -> Option<String> {
     text.filter(|text| !text.is_empty())
 }
@@ -225,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_ended_says_how() {
+    fn completed_invocation_shows_outcome() {
         let failure = protocol::Failure::new(409, "twice");
         let row = CompletionRow {
             target: target(Priority::Normal),
@@ -252,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_priority_is_shown_unless_it_is_the_normal_one() {
+    fn priority_is_shown_unless_it_is_the_normal_one() {
         let shown =
             |priority| active(id(1), InvocationRow { target: target(priority), ..InvocationRow::default() }).priority;
         assert_eq!((shown(Priority::High).as_deref(), shown(Priority::Low).as_deref()), (Some("high"), Some("low")));

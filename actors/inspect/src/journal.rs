@@ -18,7 +18,7 @@ use abide_model::table::{Completions, Invocations, JournalRow, Journals};
 use abide_model::view::{RawView, ReadError, View};
 
 use crate::value::{failure, text};
-use crate::{LOOK_BYTES_SOFT_MAX, LOOK_ROWS_MAX, value};
+use crate::{QUERY_BYTES_SOFT_MAX, QUERY_ROWS_MAX, value};
 
 /// At most `limit` entries of the journal of `id` from index `from` on; fewer when they are large. `None` when there is no
 /// such invocation.
@@ -42,7 +42,7 @@ fn rows(
     let mut rows = Vec::new();
     let mut bytes = 0;
     for index in range.clone() {
-        if rows.len() == limit.min(LOOK_ROWS_MAX) || bytes > LOOK_BYTES_SOFT_MAX {
+        if rows.len() == limit.min(QUERY_ROWS_MAX) || bytes > QUERY_BYTES_SOFT_MAX {
             break;
         }
         let row = read(view, id, index)?;
@@ -68,7 +68,7 @@ pub fn recording(
     let Some(target) = row.target.filter(|target| target.form() == Form::Flow && row.journal_len > 0) else {
         return Ok(None);
     };
-    let (rows, next) = rows(view, id, from..row.journal_len, LOOK_ROWS_MAX)?;
+    let (rows, next) = rows(view, id, from..row.journal_len, QUERY_ROWS_MAX)?;
     let entry = |row: JournalRow| RecordedEntry {
         code: row.code,
         payload: Binary(mask_credentials(row.message()).payload.to_vec()),
@@ -115,13 +115,13 @@ fn len(view: &dyn RawView, id: InvocationId) -> Result<Option<u32>, ReadError> {
     Ok(view.get::<Completions>(&id)?.map(|row| row.journal_len))
 }
 
-/// The entry at `index`, which has to be there.
+/// Returns the entry at `index`, which has to be there.
 pub(crate) fn read(view: &dyn RawView, id: InvocationId, index: u32) -> Result<JournalRow, ReadError> {
     view.get::<Journals>(&(id, index))?
         .ok_or_else(|| ReadError(format!("entry {index} is missing in the journal of {id}")))
 }
 
-/// An entry as a document. One that this build cannot read has only what its row says.
+/// Describes an entry. An undecodable one has only the fields of its row.
 #[must_use]
 pub fn entry(index: u32, row: &JournalRow) -> JournalEntry {
     let message = row.message();
@@ -141,7 +141,6 @@ pub fn entry(index: u32, row: &JournalRow) -> JournalEntry {
     }
 }
 
-/// Adds what the message says.
 fn fill(message: &RawMessage, out: &mut JournalEntry) -> Result<(), CodecError> {
     match message.code {
         Code::INPUT => {

@@ -14,23 +14,19 @@ use abide_model::view::{RawView, ReadError, View};
 
 use crate::invocation::{name, time};
 use crate::value::{content, failure};
-use crate::{BadCursor, Budget, behind, visit};
+use crate::{BadCursor, Budget, key_after, visit};
 
-/// Which dead letter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LetterAddress {
     /// Service of the failed invocation.
     pub service: String,
-    /// The partition it is in.
     pub partition: PartitionId,
     /// Its number among those of the service there.
     pub seq: u64,
 }
 
-/// A dead letter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Letter {
-    /// Where it is.
     pub at: LetterAddress,
     /// The stored letter. Lists omit its input and headers.
     pub row: LetterRow,
@@ -39,7 +35,6 @@ pub struct Letter {
 }
 
 impl Letter {
-    /// It as lists show it.
     #[must_use]
     pub fn summary(&self) -> abide_api::Letter {
         let row = &self.row;
@@ -76,7 +71,6 @@ impl Letter {
 }
 
 impl LetterAddress {
-    /// It as documents say it.
     #[must_use]
     pub fn place(&self) -> LetterPlace {
         LetterPlace { service: self.service.clone(), partition: self.partition.to_string(), seq: self.seq }
@@ -86,7 +80,6 @@ impl LetterAddress {
 /// The last letter of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LetterCursor {
-    /// In which partition.
     pub partition: PartitionId,
     /// Service and number; `None` before the first.
     pub last: Option<(String, u64)>,
@@ -121,7 +114,7 @@ impl FromStr for LetterCursor {
 /// Some letters, and service and number of the last one when there may be more.
 pub type LetterPage = (Vec<Letter>, Option<(String, u64)>);
 
-/// Letters of `service`, or of all, behind `after`, oldest first: at most `limit`.
+/// Letters of `service`, or of all, after `after`, oldest first: at most `limit`.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -141,7 +134,7 @@ pub fn letters(
         None => Letters::whole(),
     };
     if let Some(after) = after {
-        from = from.max(behind(&Letters::encode_key(after)));
+        from = from.max(key_after(&Letters::encode_key(after)));
     }
     let mut letters = Vec::new();
     let last = visit::<Letters>(view, &from, &to, &mut Budget::default(), |(service, seq), mut row| {
@@ -153,8 +146,6 @@ pub fn letters(
     Ok((letters, last.map(|last| Letters::decode_key(&last)).transpose()?))
 }
 
-/// The letter at this address.
-///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
 pub fn letter(view: &dyn RawView, at: &LetterAddress) -> Result<Option<Letter>, ReadError> {

@@ -36,24 +36,21 @@ pub use value::{content, failure};
 pub use waits::{Wait, holder, waits};
 pub use walk::Walk;
 
-/// Rows that one look reads at most.
-const LOOK_ROWS_MAX: usize = 2_000;
+/// Maximum rows that one query reads.
+const QUERY_ROWS_MAX: usize = 2_000;
 /// A query stops once it has read this many bytes of rows.
-const LOOK_BYTES_SOFT_MAX: usize = 4 << 20;
+const QUERY_BYTES_SOFT_MAX: usize = 4 << 20;
 
-/// A part of a list, and where the next part begins; the last part has no next one. A part may be empty although there
-/// is a next one.
+/// A page of a list and the cursor of the next. A page may be empty although more follow.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Page<T, C> {
-    /// The part.
     pub items: Vec<T>,
-    /// Where the next part begins.
     pub next: Option<C>,
 }
 
-/// A text that is not a cursor of this kind: cursors are made by the answer before, and are not for people.
+/// The error for an invalid cursor.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not where a page begins; pass `next` of the page before as it was")]
+#[error("`{0}` is not a valid cursor; pass `next` of the page before, unchanged")]
 pub struct BadCursor(pub String);
 
 /// The rows and bytes that a query may still read.
@@ -64,17 +61,17 @@ struct Budget {
 
 impl Default for Budget {
     fn default() -> Self {
-        Self { rows: LOOK_ROWS_MAX, bytes: LOOK_BYTES_SOFT_MAX }
+        Self { rows: QUERY_ROWS_MAX, bytes: QUERY_BYTES_SOFT_MAX }
     }
 }
 
 impl Budget {
     /// Rows that were read.
     fn used(&self) -> usize {
-        LOOK_ROWS_MAX - self.rows
+        QUERY_ROWS_MAX - self.rows
     }
 
-    /// Takes one row of this many bytes; whether there is something left.
+    /// Counts one row of `bytes` and returns whether any budget remains.
     fn take(&mut self, bytes: usize) -> bool {
         self.rows = self.rows.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(bytes);
@@ -82,8 +79,8 @@ impl Budget {
     }
 }
 
-/// Visits rows of table `T` with `from <= key < to` until `visit` breaks or the budget is used up. Returns the key of the
-/// last row that was visited, when there may be more behind it.
+/// Visits rows of table `T` with `from <= key < to` until `visit` breaks or the budget is used up. Returns the key of the last
+/// row that was visited, when there may be more after it.
 fn visit<T: Table>(
     view: &dyn RawView,
     from: &[u8],
@@ -91,7 +88,7 @@ fn visit<T: Table>(
     budget: &mut Budget,
     mut visit: impl FnMut(T::Key, T::Value) -> Result<ControlFlow<()>, ReadError>,
 ) -> Result<Option<RowKey>, ReadError> {
-    // A cursor may stand behind the end: it comes from outside.
+    // A client may send a cursor past the end.
     if from >= to {
         return Ok(None);
     }
@@ -114,8 +111,8 @@ fn visit<T: Table>(
     result
 }
 
-/// The first key behind `key`.
-fn behind(key: &[u8]) -> RowKey {
+/// Returns the first key after `key`.
+fn key_after(key: &[u8]) -> RowKey {
     let mut next = RowKey::from(key);
     next.extend(&[0]);
     next

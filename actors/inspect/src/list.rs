@@ -15,26 +15,23 @@ use abide_model::view::{RawView, ReadError, RowKey, View};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use crate::{BadCursor, Budget, Filter, behind, invocation, visit, waits};
+use crate::{BadCursor, Budget, Filter, invocation, key_after, visit, waits};
 
-/// Invocations that one look finds at most: why each of them waits takes some more reads.
+/// Maximum invocations per query, because finding the reason for each wait takes further reads.
 const FOUND_MAX: usize = 100;
 
-/// The last row of a list that was looked at, as far as the next page has to know.
+/// The position after which the next page begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
-    /// In which partition.
     pub partition: PartitionId,
-    /// Where there.
     pub place: ListCursor,
 }
 
-/// A place in the list of one partition; what follows it is still to be looked at.
+/// A position in the list of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListCursor {
-    /// The beginning.
     Start,
-    /// Behind the row with this encoded key.
+    /// After the row with this encoded key.
     Behind(RowKey),
 }
 
@@ -78,7 +75,6 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The plan for a list of what matches at time `now`.
     #[must_use]
     pub fn new(filter: Filter, now: Millis) -> Self {
         let of_id = filter.only().map(|id| id.partition_key);
@@ -86,20 +82,20 @@ impl Plan {
         Self { filter, now, partition_key, by_id: false }
     }
 
-    /// Reads in id order for every filter. A caller that changes invocations while it pages, for example by rescheduling them, then
-    /// sees each only once.
+    /// Reads in id order forevery filter. A caller that changes invocations while it pages, for example by rescheduling them,
+    /// then sees each only once.
     #[must_use]
     pub fn by_id(self) -> Self {
         Self { by_id: true, ..self }
     }
 
-    /// The only partition that has to be read, of `count`.
+    /// Returns the only partition that has to be read, of `count`.
     #[must_use]
     pub fn partition(&self, count: u32) -> Option<PartitionId> {
         self.partition_key.map(|key| PartitionId::of(key, count))
     }
 
-    /// Whether a cursor is one of this plan's lists, among `count` partitions.
+    /// Returns whether a cursor is one of this plan's lists, among `count` partitions.
     #[must_use]
     pub fn continues(&self, cursor: &Cursor, count: u32) -> bool {
         let is_read = |key: &[u8]| {
@@ -127,7 +123,7 @@ impl Plan {
         let (service, handler) = (self.filter.value("service"), self.filter.value("handler"));
         let in_order = !self.by_id && self.partition_key.is_none();
         if in_order && listed && self.filter.value("result") == Some("failure") {
-            // Only what has ended has a result.
+            // Only completed invocations have a result.
             let ended = self.wants(|status| status == Status::Completed);
             return ended.then(|| Group::listed(StatusKind::Failed, service, handler).into()).into_iter().collect();
         }
@@ -137,7 +133,7 @@ impl Plan {
             let mut kinds: Vec<_> = statuses.iter().filter_map(|status| kind(*status)).collect();
             kinds.sort_unstable();
             ranges.extend(kinds.into_iter().map(|kind| {
-                // The index has the times of each handler in their order, the timers those of all.
+                // The index sorts by time only within a handler, while the timers sort across handlers.
                 let by_time = kind == StatusKind::Scheduled && !(listed && service.is_some() && handler.is_some());
                 Range::from(if by_time { Timers::whole() } else { Group::listed(kind, service, handler) })
             }));
@@ -154,16 +150,16 @@ impl Plan {
     fn bounds<T: Table<Key = InvocationId>>(&self) -> (RowKey, RowKey) {
         if let Some(id) = self.filter.only() {
             let key = T::encode_key(&id);
-            let end = behind(&key);
+            let end = key_after(&key);
             return (key, end);
         }
         let Some(partition_key) = self.partition_key else { return T::whole() };
         let id = |unique| T::encode_key(&InvocationId { partition_key, unique });
-        (id(0), behind(&id(u128::MAX)))
+        (id(0), key_after(&id(u128::MAX)))
     }
 }
 
-/// The status in the tables; completed ones are not in the index.
+/// Returns the status in the tables; completed ones are not in the index.
 fn kind(status: Status) -> Option<StatusKind> {
     StatusKind::ALL.into_iter().find(|kind| invocation::status(*kind) == status && status != Status::Completed)
 }
@@ -186,9 +182,8 @@ impl Range {
         self.from.first().copied().unwrap_or_default()
     }
 
-    /// Gives what it leads to to `keep`, until that has enough or the budget is used up. Returns the key of the last row, when
-    /// there may be more behind it.
-    fn look(
+    /// Passes invocations to `keep` until it stops or the budget is spent. Returns the last key if more may follow.
+    fn scan_matches(
         &self,
         view: &dyn RawView,
         budget: &mut Budget,
@@ -223,14 +218,13 @@ impl Range {
 pub struct Step<T> {
     /// The matches, up to the limit.
     pub found: Vec<T>,
-    /// Where to go on; `None` when the partition is through.
+    /// `None` at the end of the partition.
     pub next: Option<ListCursor>,
     /// Rows that were read.
     pub rows: usize,
 }
 
-/// Looks through the partition behind `place`, until `limit` (at least 1) invocations are found or as much is read as one
-/// look may.
+/// Scans after `place` until it finds `limit` (at least 1) invocations or spends its budget.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -267,16 +261,16 @@ fn walk(
 ) -> Result<Option<ListCursor>, ReadError> {
     let mut ranges = plan.ranges(is_listed(view)?);
     if let ListCursor::Behind(last) = place {
-        // The last one of its table that begins before it. When the index has come meanwhile there is none: all is read again.
+        // Find the range that contains the cursor. If the index was built meanwhile, none does and the scan restarts.
         let here = |range: &Range| Some(&range.table()) == last.first() && range.from <= *last;
         let at = ranges.iter().rposition(here).unwrap_or_default();
         ranges.drain(..at);
         if let Some(range) = ranges.first_mut().filter(|range| here(range)) {
-            range.from = behind(last);
+            range.from = key_after(last);
         }
     }
     for range in ranges {
-        let last = range.look(view, budget, |id, invocation| {
+        let last = range.scan_matches(view, budget, |id, invocation| {
             if plan.filter.matches(&invocation, plan.now) {
                 found.push((id, invocation));
             }
@@ -289,7 +283,7 @@ fn walk(
     Ok(None)
 }
 
-/// Whether the tables have an index of the invocations that have not ended.
+/// Returns whether the tables have an index of the invocations that have not ended.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.

@@ -66,7 +66,7 @@ impl Parts {
         self.until(at, SpentOn::Retries);
         self.pause = match next {
             Some(Next::RetryAfterMs(ms)) => Some((at.saturating_add(ms), SpentOn::Retries)),
-            // Nothing says when it was resumed.
+            // The time of the resumption is not recorded.
             Some(Next::Pause) => Some((u64::MAX, SpentOn::Paused)),
             Some(Next::Fail) | None => None,
         };
@@ -91,11 +91,11 @@ impl Parts {
     }
 }
 
-/// The entry with the result of a command.
+/// Returns the entry with the result of a command.
 fn result<'a>(command: &JournalEntry, journal: &'a [JournalEntry]) -> Option<&'a JournalEntry> {
     let id = command.completion_id?;
-    let behind = journal.get(command.index as usize + 1..)?;
-    behind.iter().find(|entry| entry.is_notification() && entry.completion_id == Some(id))
+    let key_after = journal.get(command.index as usize + 1..)?;
+    key_after.iter().find(|entry| entry.is_notification() && entry.completion_id == Some(id))
 }
 
 /// Returns the category of an unfinished invocation's current wait.
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_belongs_to_what_ended_it() {
+    fn interval_is_attributed_to_its_last_event() {
         let mut found = flow(&[
             ("Run", 300, None),
             ("RunCompletion", 300, Some(120)),

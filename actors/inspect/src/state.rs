@@ -10,7 +10,7 @@ use abide_model::table::key::KeyWriter;
 use abide_model::table::{self, Fields, Objects, Table};
 use abide_model::view::{RawView, ReadError, View};
 
-use crate::{BadCursor, Budget, behind, visit};
+use crate::{BadCursor, Budget, key_after, visit};
 
 /// The applied state of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,13 +19,13 @@ pub struct ObjectState {
     pub version: StateVersion,
     /// Values by field.
     pub fields: Fields,
-    /// When it is forgotten unless it is changed before.
+    /// When it is removed unless it is changed before.
     pub expires_at: Option<Millis>,
     /// Exclusive invocations that are queued or running.
     pub queued: u64,
 }
 
-/// The state of `object`; empty when it has none.
+/// Returns the state of `object`; empty when it has none.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -42,7 +42,6 @@ pub fn object_state(view: &dyn RawView, object: &ObjectId) -> Result<ObjectState
 /// The last key of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyCursor {
-    /// In which partition.
     pub partition: PartitionId,
     /// `None` before the first.
     pub key: Option<String>,
@@ -70,8 +69,8 @@ impl FromStr for KeyCursor {
     }
 }
 
-/// Keys of `service` that have state and begin with `prefix`, behind `after`, in order: at most `limit`, and the key to go on
-/// behind when there may be more.
+/// Returns up to `limit` keys of `service` that have state, start with `prefix` and follow `after`. Also returns a cursor if more
+/// may follow.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -85,7 +84,7 @@ pub fn keys(
     let mut of_service = KeyWriter::new(Objects::TAG);
     of_service.text(service);
     for byte in prefix.bytes() {
-        // As a text without its end.
+        // Encode the prefix like a text, but without the terminator.
         of_service.u8(byte);
         if byte == 0 {
             of_service.u8(0xFF);
@@ -94,7 +93,7 @@ pub fn keys(
     let (mut from, to) = of_service.prefix_bounds();
     let object = |key: &str| ObjectId { service: service.to_owned(), key: key.to_owned() };
     if let Some(after) = after {
-        from = from.max(behind(&Objects::encode_key(&object(after))));
+        from = from.max(key_after(&Objects::encode_key(&object(after))));
     }
     let mut keys: Vec<String> = Vec::new();
     let last = visit::<Objects>(view, &from, &to, &mut Budget::default(), |object, row| {

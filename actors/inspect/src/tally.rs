@@ -10,11 +10,11 @@ use abide_model::table::{Counts, Group, Listing, Listings, StatusKind, Table};
 use abide_model::view::{RawView, ReadError, RowKey, View};
 
 use crate::invocation::{status, time};
-use crate::{Budget, behind, visit};
+use crate::{Budget, key_after, visit};
 
 /// Maximum number of distinct causes. Invocations with further causes are only counted.
 const CAUSES_MAX: usize = 500;
-/// Keys of which it is known how many wait for them.
+/// Maximum keys whose queue lengths are tracked.
 const QUEUES_MAX: usize = 10_000;
 
 /// Invocations that have not ended, counted.
@@ -29,35 +29,31 @@ pub struct Tally {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cause {
     pub kind: TroubleKind,
-    /// Their service.
     pub service: String,
-    /// Their handler.
     pub handler: String,
-    /// How they failed, without what differs from one to the next: numbers, and what stands after the longest fixed part.
+    /// The stable part of the failure message.
     pub failure: String,
 }
 
 /// The invocations that share one cause of trouble.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Affected {
-    /// How many.
     pub count: u64,
-    /// The one for which nothing has changed longest.
+    /// The invocation that has been unchanged longest.
     pub oldest: InvocationId,
-    /// Since when.
     pub since: Time,
 }
 
 impl Tally {
-    /// Reads a bounded number of counts behind the encoded key `last`, from the first on when that is absent. Returns the last one,
-    /// when there may be more. Only tables with an index have any ([`crate::is_listed`]).
+    /// Reads a bounded number of counts after the encoded key `last`, from the first on when that is absent. Returns the last
+    /// one, when there may be more. Only tables with an index have any ([`crate::is_listed`]).
     ///
     /// # Errors
     /// [`ReadError`] when the view cannot be read.
     pub fn add(&mut self, view: &dyn RawView, last: Option<&[u8]>) -> Result<Option<RowKey>, ReadError> {
         let (mut from, to) = Counts::whole();
         if let Some(last) = last {
-            from = behind(last);
+            from = key_after(last);
         }
         visit::<Counts>(view, &from, &to, &mut Budget::default(), |group, row| {
             self.count(view, group, row.count)?;
@@ -105,7 +101,7 @@ impl Tally {
         }
     }
 
-    /// Adds what was counted elsewhere: in another partition, or further on in this one.
+    /// Adds the counts of another partition or page.
     pub fn merge(&mut self, other: Self) {
         for (handler, counts) in other.handlers {
             let all = self.handlers.entry(handler).or_default();
@@ -141,7 +137,7 @@ impl Tally {
         all
     }
 
-    /// The keys for which most invocations wait, and how many: at most `limit` of them.
+    /// Returns the keys for which most invocations wait, and how many: at most `limit` of them.
     #[must_use]
     pub fn queues(&self, limit: usize) -> Vec<(ObjectId, u64)> {
         let mut all: Vec<_> = self.queues.iter().map(|(object, waiting)| (object.clone(), *waiting)).collect();
@@ -151,7 +147,7 @@ impl Tally {
     }
 }
 
-/// The first one listed in a group: the one for which nothing has changed longest.
+/// Returns the group's invocation that has been unchanged longest.
 fn oldest(view: &dyn RawView, group: &Group) -> Result<Option<Listing>, ReadError> {
     let (from, to) = group.bounds();
     let mut first = None;

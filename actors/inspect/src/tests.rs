@@ -9,12 +9,12 @@ use abide_model::protocol::{
 use abide_model::table::{
     Applied, AppliedRow, Awaiting, CompletionRow, Completions, CountRow, Counts, Empty, Fields, FieldsPlace, Group,
     InvocationRow, Invocations, JournalRow, Journals, Lane, Lanes, LetterRow, Letters, Listing, Listings, MailboxRow,
-    Mailboxes, ObjectRow, Objects, StateRow, States, Status as ListCursor, TimerKey, TimerKind, Timers,
+    Mailboxes, ObjectRow, Objects, StateRow, States, Status as StoredStatus, TimerKey, TimerKind, Timers,
 };
 use abide_model::testing::MemoryView;
 use bytes::Bytes;
 
-use super::{ListCursor as At, *};
+use super::*;
 
 /// Adds the index that the machine maintains.
 fn listed(mut rows: MemoryView) -> MemoryView {
@@ -47,18 +47,18 @@ fn target(key: &str) -> Option<Target> {
     })
 }
 
-fn row(status: ListCursor, created_at: u64) -> InvocationRow {
+fn row(status: StoredStatus, created_at: u64) -> InvocationRow {
     InvocationRow { target: target("a"), status: Some(status), created_at, ..InvocationRow::default() }
 }
 
-/// Collects a list through pages of `limit` and as many looks as it takes.
+/// Collects a whole list in pages of `limit`.
 fn all(rows: &MemoryView, filter: &str, now: u64, limit: usize) -> Vec<InvocationId> {
     let plan = Plan::new(Filter::parse(filter).unwrap(), Millis(now));
     let mut found = Vec::new();
-    let mut place = At::Start;
+    let mut place = ListCursor::Start;
     loop {
         let step = step(rows, &plan, &place, limit).unwrap();
-        assert!(step.found.len() <= limit && step.rows <= LOOK_ROWS_MAX);
+        assert!(step.found.len() <= limit && step.rows <= QUERY_ROWS_MAX);
         found.extend(step.found.into_iter().map(|invocation| invocation.id.parse::<InvocationId>().unwrap()));
         let Some(next) = step.next else { return found };
         let cursor = Cursor { partition: PartitionId(3), place: next };
@@ -71,14 +71,14 @@ fn all(rows: &MemoryView, filter: &str, now: u64, limit: usize) -> Vec<Invocatio
 #[test]
 fn lists_are_filtered_and_paged() {
     let mut rows = MemoryView::default();
-    rows.put::<Invocations>(&id(1), &row(ListCursor::Running(Empty {}), 1_000));
-    rows.put::<Invocations>(&id(2), &row(ListCursor::Paused(Empty {}), 2_000));
+    rows.put::<Invocations>(&id(1), &row(StoredStatus::Running(Empty {}), 1_000));
+    rows.put::<Invocations>(&id(2), &row(StoredStatus::Paused(Empty {}), 2_000));
     let other = InvocationRow {
         target: target("b"),
         schedule: "nightly".into(),
         version: Some("v1".into()),
         idempotency_key: Some("i".into()),
-        ..row(ListCursor::Suspended(Awaiting::default()), 3_000)
+        ..row(StoredStatus::Suspended(Awaiting::default()), 3_000)
     };
     let b = InvocationId { partition_key: PartitionKey::of("b"), unique: 9 };
     rows.put::<Invocations>(&b, &other);
@@ -120,10 +120,10 @@ fn lists_are_filtered_and_paged() {
 }
 
 #[test]
-fn scheduled_ones_come_in_the_order_of_their_times() {
+fn scheduled_invocations_sort_by_time() {
     let mut rows = MemoryView::default();
     for (n, due) in [(5, 100), (4, 200), (3, 300)] {
-        rows.put::<Invocations>(&id(n), &row(ListCursor::Scheduled(due), 0));
+        rows.put::<Invocations>(&id(n), &row(StoredStatus::Scheduled(due), 0));
         let timer = |kind| TimerKey { due: Millis(due), kind, invocation: id(n), completion: 0 };
         for kind in [TimerKind::Start, TimerKind::Wake, TimerKind::Retry] {
             rows.put::<Timers>(&timer(kind), &Empty {});
@@ -142,59 +142,62 @@ fn scheduled_ones_come_in_the_order_of_their_times() {
 
 /// However many rows there are, one look reads a bounded number of them, and all are seen in the end.
 #[test]
-fn a_look_is_bounded() {
+fn query_reads_bounded_rows() {
     let mut rows = MemoryView::default();
     for n in 0..5_000 {
-        rows.put::<Invocations>(&id(n), &row(ListCursor::Running(Empty {}), 0));
+        rows.put::<Invocations>(&id(n), &row(StoredStatus::Running(Empty {}), 0));
         // Many timers at one time are no trap for the cursor.
         let timer = TimerKey { due: Millis(1), kind: TimerKind::Wake, invocation: id(n), completion: 1 };
         rows.put::<Timers>(&timer, &Empty {});
     }
     let plan = Plan::new(Filter::parse("status=paused").unwrap(), Millis(0));
-    let first = step(&rows, &plan, &At::Start, 10).unwrap();
-    assert!(first.found.is_empty() && first.next.is_some() && first.rows == LOOK_ROWS_MAX);
+    let first = step(&rows, &plan, &ListCursor::Start, 10).unwrap();
+    assert!(first.found.is_empty() && first.next.is_some() && first.rows == QUERY_ROWS_MAX);
     assert_eq!(all(&rows, "status=paused", 0, 10), []);
     assert_eq!(all(&rows, "status=scheduled", 0, 10), []);
     assert_eq!(all(&rows, "", 0, 5_000).len(), 5_000);
     // Those that are wanted are found among all others at once.
-    rows.put::<Invocations>(&id(4_000), &row(ListCursor::Paused(Empty {}), 0));
-    let first = step(&listed(rows), &plan, &At::Start, 10).unwrap();
+    rows.put::<Invocations>(&id(4_000), &row(StoredStatus::Paused(Empty {}), 0));
+    let first = step(&listed(rows), &plan, &ListCursor::Start, 10).unwrap();
     assert!(first.found.len() == 1 && first.next.is_none() && first.rows == 1);
 }
 
 #[test]
-fn a_cursor_behind_the_end_finds_nothing() {
+fn cursor_behind_the_end_finds_nothing() {
     let mut rows = MemoryView::default();
-    rows.put::<Invocations>(&id(1), &row(ListCursor::Running(Empty {}), 0));
+    rows.put::<Invocations>(&id(1), &row(StoredStatus::Running(Empty {}), 0));
     let last = InvocationId { partition_key: PartitionKey(u64::MAX), unique: u128::MAX };
     for filter in ["", "key=a", "status=completed", &format!("id={}", id(1))] {
         let plan = Plan::new(Filter::parse(filter).unwrap(), Millis(0));
         for key in [Invocations::encode_key(&last), Completions::encode_key(&last)] {
-            let step = step(&rows, &plan, &At::Behind(key), 10).unwrap();
+            let step = step(&rows, &plan, &ListCursor::Behind(key), 10).unwrap();
             assert!(step.found.is_empty() && step.next.is_none(), "{filter}");
         }
     }
 }
 
 #[test]
-fn a_cursor_belongs_to_its_filter() {
+fn cursor_belongs_to_its_filter() {
     let plan = |filter: &str| Plan::new(Filter::parse(filter).unwrap(), Millis(0));
     let at = |partition, place| Cursor { partition: PartitionId(partition), place };
     let timer = TimerKey { due: Millis(1), kind: TimerKind::Start, invocation: id(1), completion: 0 };
     let (timer, active) = (Timers::encode_key(&timer), Invocations::encode_key(&id(1)));
-    assert!(plan("status=scheduled").continues(&at(3, At::Behind(timer.clone())), 4));
-    assert!(!plan("status=scheduled").continues(&at(3, At::Behind(active.clone())), 4));
-    assert!(plan("status=paused").continues(&at(3, At::Behind(active)), 4), "the index may come between two pages");
-    assert!(!plan("").continues(&at(3, At::Behind(timer)), 4));
-    assert!(plan("").continues(&at(3, At::Start), 4) && !plan("").continues(&at(4, At::Start), 4));
+    assert!(plan("status=scheduled").continues(&at(3, ListCursor::Behind(timer.clone())), 4));
+    assert!(!plan("status=scheduled").continues(&at(3, ListCursor::Behind(active.clone())), 4));
+    assert!(
+        plan("status=paused").continues(&at(3, ListCursor::Behind(active)), 4),
+        "the index may come between two pages"
+    );
+    assert!(!plan("").continues(&at(3, ListCursor::Behind(timer)), 4));
+    assert!(plan("").continues(&at(3, ListCursor::Start), 4) && !plan("").continues(&at(4, ListCursor::Start), 4));
     let of_key = plan("key=a").partition(4).unwrap();
     for partition in 0..4 {
-        assert_eq!(plan("key=a").continues(&at(partition, At::Start), 4), of_key == PartitionId(partition));
+        assert_eq!(plan("key=a").continues(&at(partition, ListCursor::Start), 4), of_key == PartitionId(partition));
     }
 }
 
 #[test]
-fn cursors_of_others_are_refused() {
+fn foreign_cursors_are_refused() {
     for text in ["", "p", "p1", "p1.x", "p1.b", "p1.b.", "x.s", "p1.b.!", "p1.s.s"] {
         assert!(text.parse::<Cursor>().is_err(), "{text}");
     }
@@ -205,11 +208,11 @@ fn cursors_of_others_are_refused() {
 }
 
 #[test]
-fn an_invocation_is_described_with_the_first_of_its_journal() {
+fn invocation_is_described_with_the_first_of_its_journal() {
     let mut rows = MemoryView::default();
     assert_eq!(describe(&rows, id(1)).unwrap(), None);
     assert_eq!(journal(&rows, id(1), 0, 10).unwrap(), None);
-    let row = InvocationRow { journal_len: 3, ..row(ListCursor::BackingOff(7), 1) };
+    let row = InvocationRow { journal_len: 3, ..row(StoredStatus::BackingOff(7), 1) };
     rows.put::<Invocations>(&id(1), &row);
     let entry = JournalRow::new(RawMessage::new(Code::INPUT, &Input::default()), Millis(1));
     assert!(describe(&rows, id(1)).is_err(), "a gap in a journal is damage");
@@ -303,21 +306,21 @@ fn letters_are_listed_by_service() {
 }
 
 #[test]
-fn the_same_trouble_of_many_is_said_once() {
+fn equal_failures_share_one_cause() {
     let mut rows = MemoryView::default();
     let failing = |own: u64, since, text: &str| {
         let last_failure = Some(Failure::new(500, text));
-        (id(own), InvocationRow { modified_at: since, last_failure, ..row(ListCursor::BackingOff(9), 0) })
+        (id(own), InvocationRow { modified_at: since, last_failure, ..row(StoredStatus::BackingOff(9), 0) })
     };
-    let queued = |own: u64| (id(own), row(ListCursor::Queued(Empty {}), 0));
+    let queued = |own: u64| (id(own), row(StoredStatus::Queued(Empty {}), 0));
     let all = [
         failing(1, 500, "refused by 10.0.0.1"),
         failing(2, 300, "refused by 10.0.0.2"),
         failing(3, 400, "no such account"),
         queued(4),
         queued(5),
-        (id(6), row(ListCursor::Paused(Empty {}), 0)),
-        (id(7), row(ListCursor::Running(Empty {}), 0)),
+        (id(6), row(StoredStatus::Paused(Empty {}), 0)),
+        (id(7), row(StoredStatus::Running(Empty {}), 0)),
     ];
     for (id, row) in &all {
         rows.put::<Invocations>(id, row);
@@ -356,7 +359,7 @@ fn the_same_trouble_of_many_is_said_once() {
 }
 
 /// A flow with these entries, and what it waits for.
-fn flow(rows: &mut MemoryView, own: u64, status: ListCursor, entries: &[RawMessage]) {
+fn flow(rows: &mut MemoryView, own: u64, status: StoredStatus, entries: &[RawMessage]) {
     let journal_len = u32::try_from(entries.len()).unwrap();
     rows.put::<Invocations>(&id(own), &InvocationRow { journal_len, ..row(status, 1_000) });
     for (index, entry) in (0..).zip(entries) {
@@ -369,7 +372,7 @@ fn cause(rows: &MemoryView, own: u64, told: Option<&Awaiting>) -> Wait {
 }
 
 #[test]
-fn a_flow_waits_for_what_its_journal_lacks() {
+fn flow_waits_for_missing_completions() {
     let call = Call {
         service_name: "Bank".into(),
         handler_name: "pay".into(),
@@ -406,15 +409,15 @@ fn a_flow_waits_for_what_its_journal_lacks() {
         (awaiting(&[], &[1], &["go"]), Cause::Signal { name: "go".into() }, 0, vec![]),
         (awaiting(&[99], &[1], &[]), Cause::Unknown, 0, vec![]),
     ] {
-        flow(&mut rows, 1, ListCursor::Suspended(awaiting.clone()), &entries);
+        flow(&mut rows, 1, StoredStatus::Suspended(awaiting.clone()), &entries);
         let suspended = cause(&rows, 1, None);
         assert_eq!(
             (&suspended.link.cause, suspended.link.others, &suspended.on),
             (&expected, others, &on),
             "{awaiting:?}"
         );
-        // One that is still in memory says the same as soon as its node has told.
-        flow(&mut rows, 1, ListCursor::Running(Empty {}), &entries);
+        // A running flow gives the same reason once its node reports the awaited notifications.
+        flow(&mut rows, 1, StoredStatus::Running(Empty {}), &entries);
         assert_eq!(cause(&rows, 1, Some(&awaiting)), suspended);
     }
     let running = cause(&rows, 1, None);
@@ -423,14 +426,14 @@ fn a_flow_waits_for_what_its_journal_lacks() {
 }
 
 #[test]
-fn who_waits_for_a_key_waits_for_its_holder() {
+fn queued_invocation_waits_for_holder() {
     let mut rows = MemoryView::default();
     let object = ObjectId { service: "Account".into(), key: "a".into() };
-    let queued = |seq| InvocationRow { mailbox_seq: Some(seq), ..row(ListCursor::Queued(Empty {}), 1_000) };
+    let queued = |seq| InvocationRow { mailbox_seq: Some(seq), ..row(StoredStatus::Queued(Empty {}), 1_000) };
     let place = |own: u64| MailboxRow { invocation: Bytes::copy_from_slice(&id(own).to_bytes()) };
     rows.put::<Objects>(&object, &ObjectRow { head: 5, tail: 9, ..ObjectRow::default() });
     rows.put::<Mailboxes>(&(object.clone(), 5), &place(1));
-    rows.put::<Invocations>(&id(1), &row(ListCursor::Paused(Empty {}), 1_000));
+    rows.put::<Invocations>(&id(1), &row(StoredStatus::Paused(Empty {}), 1_000));
     rows.put::<Invocations>(&id(2), &queued(8));
     let last = cause(&rows, 2, None);
     assert_eq!(last.link.cause, Cause::Key { holder: Some("Account/a/pay".into()), ahead: 3 });
@@ -447,10 +450,11 @@ fn who_waits_for_a_key_waits_for_its_holder() {
 }
 
 #[test]
-fn code_that_no_node_has_is_waited_for() {
+fn missing_code_is_reported_as_cause() {
     let mut rows = MemoryView::default();
     let failure = |code| Some(Failure::new(code, "no"));
-    let failed = InvocationRow { failures: 3, version: Some("v1".into()), ..row(ListCursor::BackingOff(7_000), 1_000) };
+    let failed =
+        InvocationRow { failures: 3, version: Some("v1".into()), ..row(StoredStatus::BackingOff(7_000), 1_000) };
     rows.put::<Invocations>(&id(1), &InvocationRow { last_failure: failure(572), ..failed.clone() });
     assert_eq!(cause(&rows, 1, None).link.cause, Cause::Version { version: "v1".into() });
     rows.put::<Invocations>(&id(1), &InvocationRow { last_failure: failure(500), ..failed });

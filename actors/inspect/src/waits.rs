@@ -22,7 +22,7 @@ use crate::value::failure;
 const SEARCHED_MAX: u32 = 1_000;
 /// The same for each invocation of a list.
 const SEARCHED_BRIEFLY_MAX: u32 = 20;
-/// Invocations that one waits for and that are named; there may be more.
+/// Maximum awaited invocations that are reported.
 const NAMED_MAX: usize = 16;
 /// The signal that asks for cancellation: everything waits for it.
 const SIGNAL_CANCEL: u32 = 1;
@@ -30,22 +30,21 @@ const SIGNAL_CANCEL: u32 = 1;
 /// The reason an invocation waits.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Wait {
-    /// It.
     pub link: WhyLink,
     /// Invocations whose end it waits for: they may wait too. At most 16.
     pub on: Vec<InvocationId>,
-    /// Whether its attempt is in the memory of a node, which knows better: pass on what that says.
+    /// Whether a node runs the attempt. The caller should then query that node for the awaited notifications.
     pub in_memory: bool,
 }
 
 /// Returns the reason the invocation `id` waits, or `None` if it has ended or is unknown.
 ///
-/// `told` holds the notifications that the handler awaits, as reported by the node that runs the attempt.
+/// `reported` holds the notifications that the handler awaits, as reported by the node that runs the attempt.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
-pub fn waits(view: &dyn RawView, id: InvocationId, told: Option<&Awaiting>) -> Result<Option<Wait>, ReadError> {
-    look(view, id, told, SEARCHED_MAX)
+pub fn waits(view: &dyn RawView, id: InvocationId, reported: Option<&Awaiting>) -> Result<Option<Wait>, ReadError> {
+    look(view, id, reported, SEARCHED_MAX)
 }
 
 /// Returns only the first link, for lists. Queries no other partition or node.
@@ -56,7 +55,7 @@ pub(crate) fn briefly(view: &dyn RawView, id: InvocationId) -> Result<Option<Why
 fn look(
     view: &dyn RawView,
     id: InvocationId,
-    told: Option<&Awaiting>,
+    reported: Option<&Awaiting>,
     searched: u32,
 ) -> Result<Option<Wait>, ReadError> {
     let Some(row) = view.get::<Invocations>(&id)? else { return Ok(None) };
@@ -80,14 +79,14 @@ fn look(
         Some(Status::Paused(_)) => alone(Cause::Operator { failures: row.failures, failure: last.map(failure) }),
         Some(Status::Suspended(awaiting)) => awaited(view, id, &row, awaiting, searched)?.wait(link),
         Some(Status::Running(_)) if of.form() != Form::Flow => alone(Cause::Code { since: time(row.modified_at) }),
-        Some(Status::Running(_)) => match told {
+        Some(Status::Running(_)) => match reported {
             Some(awaiting) => awaited(view, id, &row, awaiting, searched)?.wait(link),
             None => Wait { in_memory: true, ..alone(step(view, id, &row)?) },
         },
     }))
 }
 
-/// The invocation that holds the key of an object.
+/// Returns the invocation that holds the key of an object.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -113,7 +112,7 @@ fn queue(view: &dyn RawView, of: &Target, row: &InvocationRow) -> Result<(Cause,
     Ok((Cause::Key { holder: runs, ahead: before.max(1) }, Some(holder)))
 }
 
-/// The invocation at a place of a mailbox.
+/// Returns the invocation at a place of a mailbox.
 fn queued(view: &dyn RawView, object: ObjectId, place: MailboxPosition) -> Result<Option<InvocationId>, ReadError> {
     let row = match place.class {
         Priority::Normal => view.get::<Mailboxes>(&(object, place.seq))?,
@@ -122,7 +121,7 @@ fn queued(view: &dyn RawView, object: ObjectId, place: MailboxPosition) -> Resul
     Ok(row.and_then(|row| InvocationId::from_bytes(&row.invocation)))
 }
 
-/// The step that runs, or else the code between steps.
+/// Returns the step that runs, or else the code between steps.
 fn step(view: &dyn RawView, id: InvocationId, row: &InvocationRow) -> Result<Cause, ReadError> {
     let code = Cause::Code { since: time(row.modified_at) };
     let Some(last) = row.journal_len.checked_sub(1) else { return Ok(code) };
@@ -141,7 +140,7 @@ struct Awaited {
 }
 
 impl Awaited {
-    /// The one that says most, and how many there are beside it.
+    /// Returns the most informative cause and the number of others.
     fn wait(mut self, link: impl Fn(Cause) -> WhyLink) -> Wait {
         let rank = |cause: &Cause| match cause {
             Cause::Result { .. } => 0,
@@ -160,7 +159,7 @@ impl Awaited {
     }
 }
 
-/// Finds what it waits for in its journal: the commands whose completions are missing.
+/// Finds the commands in the journal whose completions are missing.
 fn awaited(
     view: &dyn RawView,
     id: InvocationId,
@@ -178,7 +177,7 @@ fn awaited(
             break;
         }
         let entry = journal::read(view, id, index)?;
-        if let Some((completion, callee)) = told_id(&entry) {
+        if let Some((completion, callee)) = callee_notification(&entry) {
             callees.insert(completion, callee);
         } else if let Some((completion, cause)) = command(&entry)
             && let Some(place) = missing.iter().position(|id| *id == completion)
@@ -208,8 +207,8 @@ fn named(cause: Cause, entry: &JournalRow, callees: &BTreeMap<u32, String>) -> (
     (Cause::Result { callee, callee_id }, id)
 }
 
-/// The completion by which an entry tells the id of an invocation that was called.
-fn told_id(entry: &JournalRow) -> Option<(u32, String)> {
+/// Returns the completion id and the callee's id from an invocation id notification.
+fn callee_notification(entry: &JournalRow) -> Option<(u32, String)> {
     let message = entry.message();
     if !message.code.is_notification() {
         return None;

@@ -36,14 +36,13 @@ pub struct Walk {
     links: Vec<WhyLink>,
     /// The invocations of the links.
     path: Vec<InvocationId>,
-    /// Still to be looked at, the next one last.
+    /// Stack of invocations to query.
     open: Vec<InvocationId>,
     /// The most severe wait found so far among the invocations that the last link waits for.
     found: Option<(InvocationId, Wait)>,
 }
 
 impl Walk {
-    /// From this invocation on.
     #[must_use]
     pub fn new(id: InvocationId) -> Self {
         Self { links: Vec::new(), path: Vec::new(), open: vec![id], found: None }
@@ -70,7 +69,7 @@ impl Walk {
         }
     }
 
-    /// Its partition does not answer.
+    /// Records that the partition of the next invocation is unreachable.
     pub fn silent(&mut self, partition: PartitionId) {
         let Some(id) = self.next() else { return };
         // The previous link names the target of the unreachable invocation.
@@ -84,13 +83,13 @@ impl Walk {
         self.tell(Some(Wait { link, ..Wait::default() }));
     }
 
-    /// The whole chain; `None` when the first invocation has ended.
+    /// Returns the whole chain, or `None` if the first invocation has ended.
     #[must_use]
     pub fn finish(self) -> Option<Why> {
         (!self.links.is_empty()).then(|| Why::new(self.links))
     }
 
-    /// Adds a link, and opens what it waits for.
+    /// Adds a link and queues the invocations that it waits for.
     fn follow(&mut self, id: InvocationId, wait: Wait) {
         self.path.push(id);
         let Wait { mut link, on, .. } = wait;
@@ -155,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_callees_the_worst_off_is_followed() {
+    fn walk_follows_most_severe_callee() {
         let paused = Cause::Operator { failures: 0, failure: None };
         let why = walk([
             wait(1, result(2), &[2, 3, 4, 5]),
@@ -167,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn circles_and_silence_end_it() {
+    fn walk_ends_at_cycle_or_unreachable_partition() {
         let circle = walk([wait(1, result(2), &[2]), wait(2, result(3), &[3]), wait(3, result(2), &[2])]);
         let text = "waits for S/2, which waits for S/3, which is deadlocked in a cycle of waits";
         assert_eq!(circle.unwrap().text, text);
@@ -177,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_ended_waits_for_nothing() {
+    fn completed_invocation_has_no_wait() {
         assert_eq!(walk([]), None);
         assert_eq!(walk([wait(1, result(2), &[2])]).unwrap().text, "waits for S/2");
     }

@@ -45,7 +45,7 @@ pub(crate) fn apply<V: View>(
         Some(Body::OutboxAck(ack)) => outbox_ack::apply(txn, outbox_floors, ack),
         Some(Body::Letter(order)) => letter::apply(txn, request, &order),
         Some(Body::Schedule(order)) => schedule::apply(txn, request, *order),
-        // A command of a newer build that this one does not know cannot be skipped: replicas would part ways.
+        // Skipping a command of a newer build would make replicas diverge.
         None => {
             Err(ReadError("a command in the log is of a kind this build does not know: start the newer build".into()))
         }

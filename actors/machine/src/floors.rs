@@ -32,7 +32,7 @@ impl Floors {
         }
     }
 
-    /// A row with this encoded key is written.
+    /// Lowers the floor to include a written key.
     pub(crate) fn note(&mut self, key: &[u8]) {
         let Some((tag, parts)) = key.split_first() else { return };
         let Some(floor) = self.of(*tag) else { return };
@@ -41,14 +41,14 @@ impl Floors {
         }
     }
 
-    /// A look found nothing of `T` before `due`.
+    /// Records that `T` has no rows before `due`.
     pub(crate) fn raise<T: Table>(&mut self, due: Millis) {
         if let Some(floor) = self.of(T::TAG) {
             *floor = (*floor).max(due.0);
         }
     }
 
-    /// The time before which there is nothing of `T`.
+    /// Returns the time before which there is nothing of `T`.
     pub(crate) fn get<T: Table>(mut self) -> Millis {
         Millis(self.of(T::TAG).map_or(0, |floor| *floor))
     }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_above_the_floor() {
+    fn write_lowers_the_floor() {
         let id = InvocationId { partition_key: PartitionKey(1), unique: 1 };
         let mut floors = Floors::default();
         floors.raise::<Timers>(Millis(50));
@@ -89,7 +89,6 @@ mod tests {
         assert!(from <= key && key < to);
         let (from, to) = floors.due::<Timers>(Millis(5));
         assert!(from <= to, "a look before the floor finds nothing");
-        // Each table has its own, and others none.
         floors.raise::<Expiries>(Millis(9));
         floors.note(&Expiries::encode_key(&ExpiryKey { due: Millis(8), what: Expiry::Journal(id) }));
         floors.note(&Completions::encode_key(&id));

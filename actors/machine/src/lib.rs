@@ -64,7 +64,7 @@ pub struct Transition {
     pub fleeting: Vec<(RowKey, Bytes)>,
 }
 
-/// The rules of one partition with the little they remember between commands.
+/// The state machine of one partition.
 #[derive(Clone, Debug)]
 pub struct Machine {
     partition: PartitionId,
@@ -82,7 +82,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The machine of `partition` out of `partitions`, as it was after the entry that `applied` speaks of.
+    /// Restores the machine of `partition` to the position `applied`.
     #[must_use]
     pub fn new(partition: PartitionId, partitions: u32, applied: &AppliedRow) -> Self {
         let AppliedRow { log_time, leader_term, lives, forgotten_version, listed, .. } = *applied;
@@ -104,39 +104,37 @@ impl Machine {
         }
     }
 
-    /// The time of the log: the running maximum of the leaders' clocks at proposal.
+    /// Returns the time of the log: the running maximum of the leaders' clocks at proposal.
     #[must_use]
     pub fn log_time(&self) -> Millis {
         self.log_time
     }
 
-    /// The term of the last leader that began; results of handlers that an earlier leader started are dropped.
+    /// Returns the term of the last leader that began; results of handlers that an earlier leader started are dropped.
     #[must_use]
     pub fn leader_term(&self) -> u64 {
         self.leader_term
     }
 
-    /// The last number that an invocation got as its life ([`abide_model::table::InvocationRow::incarnation`]); to be persisted
-    /// with what is applied.
+    /// Returns the last assigned incarnation. The caller stores it in the applied row.
     #[must_use]
     pub fn lives(&self) -> u64 {
         self.lives
     }
 
-    /// The highest version of a state that was forgotten; to be persisted with what is applied.
+    /// Returns the highest version of a removed state. The caller stores it in the applied row.
     #[must_use]
     pub fn forgotten_version(&self) -> u64 {
         self.forgotten_version
     }
 
-    /// Whether the tables list every invocation that has not ended ([`abide_model::table::Listings`]); to be persisted with what
-    /// is applied.
+    /// Returns whether the invocation index is complete. The caller stores it in the applied row.
     #[must_use]
     pub fn listed(&self) -> bool {
         self.listed
     }
 
-    /// No timer is due before this; looks for due ones begin here.
+    /// Returns a lower bound for the due times of all timers.
     #[must_use]
     pub fn timers_from(&self) -> Millis {
         self.floors.get::<abide_model::table::Timers>()
@@ -147,8 +145,8 @@ impl Machine {
         self.log_time = self.log_time.max(proposed_at);
     }
 
-    /// Goes by the rules that were in force when entries of this version were written ([`abide_model::codec`]): replicas of
-    /// older builds know no others. Called once per entry, before its commands; without, the newest rules hold.
+    /// Selects the rules of a feature level ([`abide_model::codec`]); the default is the newest. Called once per entry, before
+    /// its commands.
     pub fn set_version(&mut self, version: u8) {
         self.version = version;
     }

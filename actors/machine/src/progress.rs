@@ -10,7 +10,7 @@ use abide_model::protocol::{Code, Notification, NotificationId, PlainCommand, Ra
 
 /// Shorter journals are read each time.
 const LONG: u32 = 64;
-/// Most results and open steps that are remembered, of all journals together: a megabyte or two.
+/// Maximum results and open steps that are remembered, of all journals together: a megabyte or two.
 const REMEMBERED_MAX: usize = 1 << 17;
 
 /// The results in one journal, as far as it was read.
@@ -23,7 +23,7 @@ pub(crate) struct Progress {
 }
 
 impl Default for Progress {
-    /// The first entry is the input.
+    /// Returns the first entry is the input.
     fn default() -> Self {
         Self { next: 1, done: BTreeSet::new(), open_steps: BTreeSet::new() }
     }
@@ -47,12 +47,12 @@ impl Progress {
         }
     }
 
-    /// Whether a command has its result.
+    /// Returns whether a command has its result.
     pub(crate) fn is_done(&self, completion: u32) -> bool {
         self.done.contains(&completion)
     }
 
-    /// Whether a step has begun and has no result.
+    /// Returns whether a step has begun and has no result.
     pub(crate) fn is_open_step(&self, completion: u32) -> bool {
         self.open_steps.contains(&completion)
     }
@@ -62,7 +62,7 @@ impl Progress {
     }
 }
 
-/// Cached progress, keyed by the invocation's incarnation (`incarnation`).
+/// Cached progress, keyed by the invocation's incarnation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FlowProgress {
     by_incarnation: BTreeMap<u64, Progress>,

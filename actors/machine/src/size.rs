@@ -7,10 +7,10 @@
 //! | command | what enters the log |
 //! |---|---|
 //! | a turn | the turn without its changes and messages; the failure is its outcome |
-//! | what a flow did | its attempt failed, and so does the flow |
+//! | a flow's append | its attempt failed, and so does the flow |
 //! | a failed attempt | the same, with this failure in place of its own |
 //! | messages of another partition | the same ones, with the failure in place of results and signals that are too large: their numbers must have no gap |
-//! | anything else | nothing; whoever waits is told the failure |
+//! | anything else | nothing; the caller receives the failure |
 //!
 //! Only new commands are checked. Every replica applies logged commands unchanged, because an earlier build may have written and
 //! acknowledged them.
@@ -78,7 +78,7 @@ fn failed(append: Append, failure: Failure) -> AttemptFailed {
 }
 
 fn with_failures(deliver: Deliver, failure: &Failure) -> Deliver {
-    let fitted = |parcel: OutboxMessage| match parcel.body {
+    let fitted = |message: OutboxMessage| match message.body {
         Some(OutboxBody::Response(response)) if response.encoded_len() > RESULT_BYTES_MAX => {
             let outcome = Some(Outcome::failure(failure.clone()));
             OutboxMessage::new(OutboxBody::Response(Response { outcome, ..response }))
@@ -87,7 +87,7 @@ fn with_failures(deliver: Deliver, failure: &Failure) -> Deliver {
             let result = Some(SignalResult::Failure(failure.clone()));
             OutboxMessage::new(OutboxBody::Signal(Signal { result, ..signal }))
         }
-        _ => parcel,
+        _ => message,
     };
     Deliver { messages: deliver.messages.into_iter().map(fitted).collect(), ..deliver }
 }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_stays_as_it_is() {
+    fn small_command_is_unchanged() {
         let rest = 16;
         let input = large().slice(rest..);
         let body = Body::Invoke(Box::new(Invoke { input, ..Invoke::default() }));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_that_did_too_much_did_nothing_and_fails() {
+    fn oversized_turn_fails_without_changes() {
         let change = FieldChange { field: "a".into(), value: Some(large()) };
         let turn = Turn { id: "id".into(), activation: 3, changes: vec![change], incarnation: 4, ..Turn::default() };
         let Ok(Body::Turn(turn)) = fitted(Body::Turn(turn)) else { panic!("a turn") };
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flow_that_did_too_much_fails() {
+    fn oversized_append_fails_the_flow() {
         let message = abide_model::command::FlowMessage { code: 1, payload: large(), callee: None };
         let append = Append {
             id: "id".into(),
@@ -146,7 +146,7 @@ mod tests {
 
     /// No caller waits for this command, and dropping it would leave the flow running forever.
     #[test]
-    fn a_failed_attempt_is_always_told() {
+    fn oversized_failure_is_still_reported() {
         let long = Failure::new(500, "x".repeat(COMMAND_BYTES_MAX));
         let failed = AttemptFailed {
             attempt: 2,

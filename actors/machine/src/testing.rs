@@ -1,7 +1,7 @@
 //! Test support: an in-memory partition that checks its invariants after every command, and command builders.
 
+mod builders;
 mod check;
-mod words;
 
 use abide_model::command::{Body, Command, FlowMessage, Next, Target};
 use abide_model::effect::Effect;
@@ -15,7 +15,7 @@ pub(crate) use abide_model::testing::MemoryView;
 use bytes::Bytes;
 
 use crate::Machine;
-pub(crate) use words::*;
+pub(crate) use builders::*;
 
 /// One partition: its machine and its tables.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// The only partition, led since term 1, at time 1,000.
+    /// Returns the only partition, led since term 1, at time 1,000.
     pub(crate) fn new() -> Self {
         Self::of(0, 1)
     }
@@ -76,7 +76,7 @@ impl World {
         effects
     }
 
-    /// Fills in the life of the invocation where a test leaves it out, as hosts repeat the one they were told.
+    /// Fills in the invocation's incarnation if the test omits it.
     pub(crate) fn with_incarnation(&self, mut body: Body) -> Body {
         let (id, incarnation) = match &mut body {
             Body::Append(append) => (&append.id, &mut append.incarnation),
@@ -111,7 +111,7 @@ impl World {
         self.rows.row::<Invocations>(&id).unwrap_or_else(|| panic!("{id} has no row"))
     }
 
-    /// The word for where an invocation is.
+    /// Returns the word for where an invocation is.
     pub(crate) fn status(&self, id: InvocationId) -> &'static str {
         match (self.rows.row::<Invocations>(&id), self.rows.row::<Completions>(&id)) {
             (Some(row), None) => row.status.as_ref().map_or("none", Status::word),
@@ -133,7 +133,7 @@ impl World {
         (0..self.row(id).journal_len).map(|n| self.rows.row::<Journals>(&(id, n)).unwrap().message()).collect()
     }
 
-    /// The last entry, a notification.
+    /// Returns the last entry, a notification.
     pub(crate) fn last_notification(&self, id: InvocationId) -> Notification {
         self.journal(id).last().unwrap().decode().unwrap()
     }
@@ -146,7 +146,7 @@ impl World {
         self.fields(&object("k")).remove(field)
     }
 
-    /// The state of an object, wherever it lies.
+    /// Returns the state of an object, wherever it lies.
     pub(crate) fn fields(&self, object: &ObjectId) -> Fields {
         fields(&self.rows, object, &self.rows.row::<Objects>(object).unwrap_or_default()).unwrap()
     }

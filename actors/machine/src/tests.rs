@@ -3,7 +3,7 @@
 mod arbitrary;
 mod edges;
 mod formats;
-mod lives;
+mod incarnations;
 mod network;
 mod older;
 mod quotas;

@@ -39,7 +39,7 @@ pub(crate) struct Txn<'v, V> {
     pub(crate) listed: bool,
     pub(crate) floors: Floors,
     progress: FlowProgress,
-    /// The invocation that was read last, as the view has it: its listing is compared with what becomes of it.
+    /// The invocation row last read from the view. It saves a second read when the index is updated.
     read: RefCell<Option<(RowKey, Bytes)>>,
     writes: BTreeMap<RowKey, WriteOp>,
     effects: Vec<Effect>,
@@ -131,12 +131,11 @@ impl<'v, V: View> Txn<'v, V> {
         self.lives
     }
 
-    /// A state with this version is forgotten.
     pub(crate) fn forget_version(&mut self, version: u64) {
         self.forgotten_version = self.forgotten_version.max(version);
     }
 
-    /// A version above `version` and above all that were forgotten.
+    /// A version above `version` and above all that were removed.
     pub(crate) fn version_above(&self, version: u64) -> u64 {
         version.max(self.forgotten_version) + 1
     }
@@ -181,12 +180,12 @@ impl<'v, V: View> Txn<'v, V> {
         }
     }
 
-    /// Asks which results the journal of a flow has.
+    /// Runs a query on the results in a flow's journal.
     pub(crate) fn progress<T>(
         &mut self,
         id: InvocationId,
         row: &InvocationRow,
-        ask: impl FnOnce(&Progress) -> T,
+        query: impl FnOnce(&Progress) -> T,
     ) -> Result<T, ReadError> {
         let mut progress = self.progress.take(row.incarnation);
         for index in progress.next..row.journal_len {
@@ -195,7 +194,7 @@ impl<'v, V: View> Txn<'v, V> {
             }
             progress.next = index + 1;
         }
-        let answer = ask(&progress);
+        let answer = query(&progress);
         self.progress.keep(row.incarnation, progress);
         Ok(answer)
     }
@@ -240,9 +239,9 @@ impl<'v, V: View> Txn<'v, V> {
         }
     }
 
-    /// The rows of `T` that this command has written or removed, with what they were before.
+    /// Returns the rows of `T` that this command has written or removed, with what they were before.
     pub(crate) fn changed<T: Table>(&self) -> Result<Vec<Changed>, ReadError> {
-        // Most commands write few rows, and none of these: looking at all is cheaper than looking for them.
+        // Most commands write few rows, so a linear filter is cheaper than a range lookup.
         let changes = self.writes.iter().filter(|(key, _)| key.first() == Some(&T::TAG)).map(|(key, op)| {
             Ok(match op {
                 WriteOp::Insert(value) => (key.clone(), None, Some(value.clone())),
@@ -318,7 +317,7 @@ impl<'v, V: View> Txn<'v, V> {
         self.first_keys::<T>(from, to, usize::MAX)
     }
 
-    /// The first `limit` keys between two encoded keys, with this command's own writes.
+    /// Returns the first `limit` keys between two encoded keys, with this command's own writes.
     pub(crate) fn first_keys<T: Table>(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<T::Key>, ReadError> {
         let mut keys = BTreeSet::new();
         self.view.scan_raw(from, to, &mut |key, _| {

@@ -13,7 +13,7 @@ pub(crate) fn encode(mut value: u128, width: usize, out: &mut String) {
     out.extend(digits[..width].iter().map(|digit| char::from(*digit)));
 }
 
-/// The value of `text`, or `None` for a foreign character or a value above `u128::MAX`.
+/// Returns the value of `text`, or `None` for a foreign character or a value above `u128::MAX`.
 pub(crate) fn decode(text: &str) -> Option<u128> {
     text.bytes().try_fold(0u128, |value, byte| {
         let digit = match byte {

@@ -11,19 +11,17 @@ use crate::id::PartitionId;
 use crate::id::{NodeId, ReplicaId};
 use crate::protocol::Header;
 
-/// The cluster.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ClusterRow {
-    /// Its id.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
-    /// Number of its partitions, that of meta not counted.
+    /// Number of partitions, excluding meta.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
     /// The last id that a node was given.
     #[prost(uint32, tag = "3")]
     pub last_node: u32,
-    /// The level of features that is in force: every node has it.
+    /// The active feature level, which every node supports.
     #[prost(uint32, tag = "4")]
     pub features: u32,
     /// Log time of its founding.
@@ -34,7 +32,7 @@ pub struct ClusterRow {
 /// The information that a node reports about itself.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeInfo {
-    /// Tells its data directory from every other one.
+    /// Identifies the node's data directory.
     #[prost(string, tag = "1")]
     pub store_uuid: String,
     /// Where other nodes reach it, `host:port`.
@@ -49,21 +47,19 @@ pub struct NodeInfo {
     /// The node's failure domain; may be empty.
     #[prost(string, tag = "5")]
     pub zone: String,
-    /// Its build, for display.
     #[prost(string, tag = "6")]
     pub build: String,
-    /// The highest level of features that its build has.
+    /// The highest feature level that the build supports.
     #[prost(uint32, tag = "7")]
     pub features: u32,
 }
 
-/// A node. The row stays when the node is removed: its id and its data directory never come back.
+/// A node. The row outlives its removal, so its id and data directory cannot rejoin.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NodeRow {
     /// The information that the node last reported.
     #[prost(message, optional, tag = "1")]
     pub info: Option<NodeInfo>,
-    /// Whether it is used.
     #[prost(enumeration = "NodeState", tag = "2")]
     pub state: i32,
     /// Log time at which it joined.
@@ -78,13 +74,11 @@ impl NodeRow {
         self.info.as_ref().map_or("", |info| &info.zone)
     }
 
-    /// Where other nodes reach it.
     #[must_use]
     pub fn address(&self) -> &str {
         self.info.as_ref().map_or("", |info| &info.address)
     }
 
-    /// The highest level of features that its build has.
     #[must_use]
     pub fn features(&self) -> u32 {
         self.info.as_ref().map_or(0, |info| info.features)
@@ -95,16 +89,14 @@ impl NodeRow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum NodeState {
-    /// It is.
     Active = 0,
     /// Leaders and replicas move away from it.
     Draining = 1,
-    /// It is gone for ever.
     Removed = 2,
 }
 
 impl NodeState {
-    /// The word for it in the API, the CLI and logs.
+    /// Returns the name used in the API, the CLI and logs.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -118,13 +110,13 @@ impl NodeState {
 /// Where a partition is wanted.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PlacementRow {
-    /// Wanted replicas, [`ReplicaId::to_u64`], one a node, in the order of their nodes.
+    /// Wanted replicas as [`ReplicaId::to_u64`], one per node, sorted by node.
     #[prost(uint64, repeated, tag = "1")]
     pub replicas: Vec<u64>,
-    /// For every node that ever had one: the last replica there.
+    /// The latest incarnation on every node that ever had a replica.
     #[prost(message, repeated, tag = "2")]
     pub incarnations: Vec<Incarnation>,
-    /// The node that is to lead it; 0 is any.
+    /// The preferred leader; 0 means any node.
     #[prost(uint32, tag = "3")]
     pub pinned: u32,
     /// Number of changes of this row.
@@ -138,13 +130,11 @@ impl PlacementRow {
         self.replicas.iter().map(|number| ReplicaId::from_u64(*number))
     }
 
-    /// The replica that is wanted on `node`.
     #[must_use]
     pub fn on(&self, node: NodeId) -> Option<ReplicaId> {
         self.wanted().find(|replica| replica.node == node)
     }
 
-    /// The node that is to lead it.
     #[must_use]
     pub fn pinned_node(&self) -> Option<NodeId> {
         (self.pinned != 0).then_some(NodeId(self.pinned))
@@ -164,7 +154,6 @@ impl PlacementRow {
 /// The last replica of a partition on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Incarnation {
-    /// The node.
     #[prost(uint32, tag = "1")]
     pub node: u32,
     /// The highest [`ReplicaId::incarnation`] that was ever wanted there.
@@ -175,7 +164,6 @@ pub struct Incarnation {
 /// A deployment: services that run elsewhere.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DeploymentRow {
-    /// Where it is, as it was registered.
     #[prost(string, tag = "1")]
     pub uri: String,
     /// The JSON manifest, exactly as the deployment sent it.
@@ -187,10 +175,10 @@ pub struct DeploymentRow {
     /// Headers of every request to it; may be secret.
     #[prost(message, repeated, tag = "4")]
     pub headers: Vec<Header>,
-    /// The SDK and its version, where it tells.
+    /// The SDK and its version, if reported.
     #[prost(string, tag = "5")]
     pub sdk: String,
-    /// The how-manieth registration of the cluster it is: of two deployments with one service, the later one is used.
+    /// Sequence number of the registration. If two deployments offer a service, the higher revision serves it.
     #[prost(uint64, tag = "6")]
     pub revision: u64,
     /// Log time of its first registration.
@@ -224,7 +212,6 @@ impl DeploymentRow {
 /// Operator overrides for one service of a deployment. Times are in ms.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ServiceWish {
-    /// The service.
     #[prost(string, tag = "1")]
     pub service: String,
     /// Whether the ingress may call it.
@@ -239,10 +226,10 @@ pub struct ServiceWish {
     /// How long journals are kept.
     #[prost(uint64, optional, tag = "5")]
     pub journal_retention: Option<u64>,
-    /// How long an attempt may be silent before it is asked to put itself away.
+    /// Silence after which an attempt is asked to suspend.
     #[prost(uint64, optional, tag = "6")]
     pub inactivity_timeout: Option<u64>,
-    /// How long it may take for that before it is cut off.
+    /// Further time after which the attempt is aborted.
     #[prost(uint64, optional, tag = "7")]
     pub abort_timeout: Option<u64>,
 }
@@ -250,7 +237,6 @@ pub struct ServiceWish {
 /// A setting that differs from its default.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SettingRow {
-    /// Its value.
     #[prost(string, tag = "1")]
     pub value: String,
     /// Log time at which it was set.

@@ -27,14 +27,12 @@ const KNOWN: u8 = LEVEL_10;
 #[cfg(feature = "next")]
 static IS_NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
-/// From now on this process is one of a build that is yet to come, whose entries only differ by their number: for tests of
-/// clusters in which two builds run side by side. To be called before anything else.
+/// Makes this process act as a future build with the next feature level, for tests of rolling upgrades. Call it at startup.
 #[cfg(feature = "next")]
 pub fn become_next() {
     IS_NEXT.store(true, std::sync::atomic::Ordering::Relaxed);
 }
 
-/// The newest version that is read.
 #[must_use]
 pub fn newest() -> u8 {
     #[cfg(feature = "next")]
@@ -44,13 +42,13 @@ pub fn newest() -> u8 {
     KNOWN
 }
 
-/// The highest level of features that this build has ([`crate::table::ClusterRow::features`]).
+/// Returns the highest feature level that this build supports.
 #[must_use]
 pub fn features() -> u32 {
     newest().into()
 }
 
-/// Bytes that are not what the reader expected.
+/// A decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// Written by a newer build.
@@ -58,7 +56,6 @@ pub enum CodecError {
     UnknownVersion {
         /// The type that was expected.
         what: &'static str,
-        /// The version byte found.
         found: u8,
     },
     /// Not an encoding of the type.
@@ -66,24 +63,21 @@ pub enum CodecError {
     Malformed {
         /// The type that was expected.
         what: &'static str,
-        /// The decoder's error message.
         reason: String,
     },
 }
 
-/// The version of log entries when this level of features is in force: one that every node reads.
+/// Returns the version of log entries for a cluster at the level `features`.
 #[must_use]
 pub fn entry_version(features: u32) -> u8 {
     u8::try_from(features).unwrap_or(u8::MAX).clamp(VERSION, newest())
 }
 
-/// The versioned bytes of `message`.
 #[must_use]
 pub fn encode<M: Message>(message: &M) -> Bytes {
     encode_as(VERSION, message)
 }
 
-/// The bytes of `message` in a version that this build reads.
 #[must_use]
 pub fn encode_as<M: Message>(version: u8, message: &M) -> Bytes {
     let mut bytes = BytesMut::with_capacity(1 + message.encoded_len());
@@ -92,7 +86,7 @@ pub fn encode_as<M: Message>(version: u8, message: &M) -> Bytes {
     bytes.freeze()
 }
 
-/// The message in `bytes`, sharing their memory where the type allows.
+/// Decodes a message whose byte fields share the memory of `bytes`.
 ///
 /// # Errors
 /// [`CodecError`] when the version is unknown or the rest is not an `M`.
@@ -101,7 +95,7 @@ pub fn decode<M: Message + Default>(what: &'static str, bytes: &Bytes) -> Result
     M::decode(bytes.slice(1..)).map_err(|error| CodecError::Malformed { what, reason: error.to_string() })
 }
 
-/// As [`decode`], without taking part in the memory: cheaper for a message that takes little of what is there.
+/// As [`decode`], but copies byte fields. This is cheaper for a message that skips most of the input.
 ///
 /// # Errors
 /// As [`decode`].
@@ -109,7 +103,7 @@ pub fn decode_part<M: Message + Default>(what: &'static str, bytes: &[u8]) -> Re
     M::decode(content(what, bytes)?).map_err(|error| CodecError::Malformed { what, reason: error.to_string() })
 }
 
-/// The fields in `bytes`, behind the version.
+/// Returns the protobuf bytes after the version.
 ///
 /// # Errors
 /// [`CodecError`] when the version is unknown.
@@ -126,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_written_as_all_nodes_read_them() {
+    fn entry_version_is_clamped_to_known_levels() {
         assert_eq!((entry_version(0), entry_version(1), entry_version(99)), (VERSION, VERSION, KNOWN));
     }
 

@@ -61,34 +61,26 @@ impl Command {
 /// The commands, one file of the machine each.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Body {
-    /// A leader begins: everything that is due is started again.
+    /// Begins a leadership and restarts all due work.
     #[prost(message, tag = "2")]
     LeaderStart(LeaderStart),
-    /// Accepts an invocation.
     #[prost(message, boxed, tag = "3")]
     Invoke(Box<Invoke>),
-    /// The result of a turn.
     #[prost(message, tag = "4")]
     Turn(Turn),
-    /// The messages that a flow sent since its last command.
     #[prost(message, tag = "5")]
     Append(Append),
-    /// An attempt failed.
     #[prost(message, tag = "6")]
     AttemptFailed(AttemptFailed),
-    /// A signal for an invocation, from the ingress.
     #[prost(message, tag = "7")]
     Signal(Signal),
-    /// An operator's order.
     #[prost(message, tag = "8")]
     Control(Control),
-    /// Fires what is due at log time.
+    /// Fires the due timers.
     #[prost(message, tag = "9")]
     FireTimers(FireTimers),
-    /// Messages of another partition.
     #[prost(message, tag = "10")]
     Deliver(Deliver),
-    /// Another partition has taken messages of this one.
     #[prost(message, tag = "11")]
     OutboxAck(OutboxAck),
     /// An operator's order about a dead letter.
@@ -97,15 +89,13 @@ pub enum Body {
     /// A change of a schedule, or its firing.
     #[prost(message, boxed, tag = "13")]
     Schedule(Box<ScheduleOrder>),
-    /// An order about the cluster; only in [`PartitionId::META`], where nothing else is ordered.
+    /// Changes the cluster. Only [`PartitionId::META`] accepts it.
     #[prost(message, tag = "14")]
     Meta(MetaOrder),
 }
 
-/// A leader begins.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LeaderStart {
-    /// Its term.
     #[prost(uint64, tag = "1")]
     pub term: u64,
 }
@@ -126,11 +116,11 @@ pub enum Access {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Form {
-    /// To its end without waiting; one commit.
+    /// Runs to completion without waiting, in one commit.
     Turn = 0,
-    /// In journaled steps.
+    /// Runs in journaled steps.
     Flow = 1,
-    /// Not a handler: an operator's [`StateEdit`], carried out by the machine when its place in the mailbox comes.
+    /// An operator's [`StateEdit`], which the machine applies at the front of the mailbox.
     Edit = 2,
 }
 
@@ -140,7 +130,6 @@ pub struct Target {
     /// Service, object or workflow.
     #[prost(string, tag = "1")]
     pub service: String,
-    /// Handler.
     #[prost(string, tag = "2")]
     pub handler: String,
     /// Key of objects; absent for un-keyed services.
@@ -153,7 +142,7 @@ pub struct Target {
     #[prost(enumeration = "Form", tag = "5")]
     pub form: i32,
     /// Whether the service is a workflow: its handlers may use the promises of their key, and none of them queues. Target
-    /// resolution sets this for every workflow handler and for edits of a workflow's state. [`Access::Workflow`] implies it.
+    /// resolution sets this forevery workflow handler and for edits of a workflow's state. [`Access::Workflow`] implies it.
     #[prost(bool, tag = "6")]
     pub workflow: bool,
     /// The priority class in the mailbox. Target resolution sets it, and it is fixed at acceptance. Ignored for invocations that do
@@ -163,38 +152,38 @@ pub struct Target {
 }
 
 impl Target {
-    /// The class in which it queues: that of edits is always the normal one.
+    /// Returns the priority class in the mailbox. Edits always have normal priority.
     #[must_use]
     pub fn class(&self) -> Priority {
         if self.form() == Form::Edit { Priority::Normal } else { self.priority() }
     }
 
-    /// The object whose mailbox an exclusive invocation queues in; `None` for shared handlers, workflows and un-keyed
+    /// Returns the object whose mailbox an exclusive invocation queues in; `None` for shared handlers, workflows and un-keyed
     /// services.
     #[must_use]
     pub fn exclusive_object(&self) -> Option<ObjectId> {
         (self.access() == Access::Exclusive && !self.workflow).then(|| self.object()).flatten()
     }
 
-    /// The workflow whose promises the invocation may use; `None` for other services.
+    /// Returns the workflow whose promises the invocation may use; `None` for other services.
     #[must_use]
     pub fn workflow_object(&self) -> Option<ObjectId> {
         (self.workflow || self.access() == Access::Workflow).then(|| self.object()).flatten()
     }
 
-    /// The workflow that this runs: of a `run` handler only, not of an edit of the workflow's state.
+    /// Returns the workflow if this is its `run` handler, and `None` for an edit.
     #[must_use]
     pub fn run_object(&self) -> Option<ObjectId> {
         (self.access() == Access::Workflow && self.form() != Form::Edit).then(|| self.object()).flatten()
     }
 
-    /// The object whose state the invocation may change: of exclusive handlers and of a workflow's `run`.
+    /// Returns the object whose state the invocation may change: of exclusive handlers and of a workflow's `run`.
     #[must_use]
     pub fn writable_object(&self) -> Option<ObjectId> {
         matches!(self.access(), Access::Exclusive | Access::Workflow).then(|| self.object()).flatten()
     }
 
-    /// The object of a keyed target.
+    /// Returns the object of a keyed target.
     #[must_use]
     pub fn object(&self) -> Option<ObjectId> {
         self.key.as_ref().map(|key| ObjectId { service: self.service.clone(), key: key.clone() })
@@ -210,7 +199,7 @@ impl std::fmt::Display for Target {
     }
 }
 
-/// Where a call's result goes: a command of the caller's journal.
+/// The journal command that receives a call's result.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Sink {
     /// Binary id of the waiting invocation.
@@ -229,14 +218,13 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// A sink of `caller` in its life `incarnation`; see the fields.
     #[must_use]
     pub fn new(caller: InvocationId, incarnation: u64, completion: u32, code: Code) -> Self {
         Self { caller: Bytes::copy_from_slice(&caller.to_bytes()), completion, code: u32::from(code.0), incarnation }
     }
 }
 
-/// An exclusive invocation that waits, directly or through others, for the one that carries this.
+/// A direct or indirect caller that holds a key while it waits.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Holder {
     /// Service of the object whose key it holds.
@@ -258,20 +246,19 @@ pub struct Invoke {
     pub id: Bytes,
     #[prost(message, optional, tag = "2")]
     pub target: Option<Target>,
-    /// Argument.
     #[prost(bytes = "bytes", tag = "3")]
     pub input: Bytes,
     /// Headers of the Input entry.
     #[prost(message, repeated, tag = "4")]
     pub headers: Vec<Header>,
-    /// Earliest start, in ms since the Unix epoch; 0 is now.
+    /// Earliest start, in ms since the Unix epoch; 0 means now.
     #[prost(uint64, tag = "5")]
     pub execute_at: u64,
     /// How long the result is kept after completion, in ms; 0 keeps nothing.
     #[prost(uint64, tag = "6")]
     pub retention_ms: u64,
-    /// The idempotency key, for display; the id already depends on it. Calls of a workflow's `run` all have the id that its key
-    /// gives them: here the engine gives each a key of its own, which all copies of the call have.
+    /// The idempotency key, for display; the id already depends on it. All calls of a workflow's `run` share one id, so the
+    /// engine generates a key per call to recognise its retries.
     #[prost(string, optional, tag = "7")]
     pub idempotency_key: Option<String>,
     /// The recipient of the result inside the cluster. Only the ingress node tracks waiting clients.
@@ -286,7 +273,7 @@ pub struct Invoke {
     /// How long the journal is kept after completion, in ms; 0 keeps nothing.
     #[prost(uint64, tag = "11")]
     pub journal_retention_ms: u64,
-    /// The state of the object expires when it was not changed for this long, in ms; 0 is never.
+    /// The state of the object expires when it was not changed for this long, in ms; 0 means never.
     #[prost(uint64, tag = "12")]
     pub state_ttl_ms: u64,
     /// Whether the sender ignores the result. A failure then becomes a dead letter.
@@ -310,18 +297,18 @@ pub struct Invoke {
 }
 
 impl Invoke {
-    /// The typed id; `None` when the command is malformed.
+    /// Returns the typed id, or `None` if the command is malformed.
     #[must_use]
     pub fn id(&self) -> Option<InvocationId> {
         InvocationId::from_bytes(&self.id)
     }
 }
 
-/// A state of an object, identified: the version grows with every applied change, also over a time when the object was
-/// forgotten; the writer tells speculative twins apart.
+/// Identifies a state of an object. The version grows with every change, even across a removal of the object. The writer
+/// distinguishes speculative states of the same version.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct StateVersion {
-    /// Number of applied changes of the object's state; more when states of the partition were forgotten before.
+    /// Grows with each applied change, and may skip numbers after states were removed.
     #[prost(uint64, tag = "1")]
     pub version: u64,
     /// The activation that made the last one; 0 when a flow or an operator did.
@@ -340,7 +327,6 @@ impl StateVersion {
 /// One changed field of an object's state.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct FieldChange {
-    /// Name of the field.
     #[prost(string, tag = "1")]
     pub field: String,
     /// New value; absent removes the field.
@@ -363,20 +349,17 @@ pub struct Turn {
     /// The state it ran on; absent for un-keyed services and shared handlers.
     #[prost(message, optional, tag = "4")]
     pub base: Option<StateVersion>,
-    /// Changed fields.
     #[prost(message, repeated, tag = "5")]
     pub changes: Vec<FieldChange>,
     /// Invocations it sent.
     #[prost(message, repeated, tag = "6")]
     pub sends: Vec<Invoke>,
-    /// Its outcome.
     #[prost(message, optional, tag = "7")]
     pub outcome: Option<Outcome>,
-    /// The life of the invocation ([`crate::table::InvocationRow::incarnation`]); ignored with `accept`.
+    /// As [`crate::table::InvocationRow::incarnation`]; ignored with `accept`.
     #[prost(uint64, tag = "8")]
     pub incarnation: u64,
-    /// Binary ids of invocations that it takes back. Without effect in entries that are older than
-    /// [`crate::codec::LEVEL_8`].
+    /// Binary ids of the invocations to cancel. Ignored before [`crate::codec::LEVEL_8`].
     #[prost(bytes = "bytes", repeated, tag = "9")]
     pub cancels: Vec<Bytes>,
 }
@@ -387,7 +370,7 @@ pub struct Turn {
 /// [`Access::Workflow`] for workflows.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StateEdit {
-    /// The state that the operator saw; on any other the edit fails with 409. Absent edits whatever there is.
+    /// If set, the edit fails with 409 unless the state has this version.
     #[prost(message, optional, tag = "1")]
     pub expected: Option<StateVersion>,
     /// Whether fields that are not named are removed.
@@ -401,38 +384,31 @@ pub struct StateEdit {
 /// The end of an invocation.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Outcome {
-    /// Which end.
     #[prost(oneof = "OutcomeKind", tags = "1, 2")]
     pub kind: Option<OutcomeKind>,
 }
 
 impl Outcome {
-    /// The handler's value.
     #[must_use]
     pub fn success(value: Bytes) -> Self {
         Self { kind: Some(OutcomeKind::Success(value)) }
     }
 
-    /// The handler's or the platform's failure.
     #[must_use]
     pub fn failure(failure: Failure) -> Self {
         Self { kind: Some(OutcomeKind::Failure(failure)) }
     }
 
-    /// Whether it is a failure.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         matches!(self.kind, Some(OutcomeKind::Failure(_)))
     }
 }
 
-/// Success or failure.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum OutcomeKind {
-    /// Output bytes.
     #[prost(bytes = "bytes", tag = "1")]
     Success(Bytes),
-    /// Failure.
     #[prost(message, tag = "2")]
     Failure(Failure),
 }
@@ -446,17 +422,15 @@ pub struct Append {
     /// Term of the leader that started the attempt.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// The attempt.
     #[prost(uint32, tag = "3")]
     pub attempt: u32,
     /// Messages of the service protocol, in order.
     #[prost(message, repeated, tag = "4")]
     pub messages: Vec<FlowMessage>,
-    /// Journal entries below this index were known to the attempt. A suspension ends at once when a signal it waits
-    /// for stands at or above it.
+    /// Number of journal entries that the attempt knew. An awaited signal in a later entry ends a suspension immediately.
     #[prost(uint32, tag = "5")]
     pub seen: u32,
-    /// The life of the invocation ([`crate::table::InvocationRow::incarnation`]) that the attempt belongs to.
+    /// As [`crate::table::InvocationRow::incarnation`].
     #[prost(uint64, tag = "6")]
     pub incarnation: u64,
     /// The version of the code that the attempt runs. The first append pins the invocation to it. Empty for code that
@@ -468,19 +442,17 @@ pub struct Append {
 /// One message of a flow.
 #[derive(Clone, PartialEq, Message)]
 pub struct FlowMessage {
-    /// Type code.
     #[prost(uint32, tag = "1")]
     pub code: u32,
     /// Payload as sent.
     #[prost(bytes = "bytes", tag = "2")]
     pub payload: Bytes,
-    /// For Call and OneWayCall: the callee as the leader's registry resolves it, complete but for its sink.
+    /// For Call and OneWayCall: the callee that the leader resolved, without its sink.
     #[prost(message, optional, boxed, tag = "3")]
     pub callee: Option<Box<Invoke>>,
 }
 
 impl FlowMessage {
-    /// The message without its resolution.
     #[must_use]
     pub fn raw(&self) -> RawMessage {
         RawMessage::from_stored(self.code, &self.payload)
@@ -502,7 +474,7 @@ pub struct AttemptFailed {
     /// The request, when a turn that is not in the log yet failed: it is accepted by this command.
     #[prost(message, optional, boxed, tag = "2")]
     pub accept: Option<Box<Invoke>>,
-    /// Term of the leader that started the attempt; of no meaning for a turn that is run from its mailbox, without a start.
+    /// Term of the leader that started the attempt. Ignored for turns that run from the mailbox without a start.
     #[prost(uint64, tag = "3")]
     pub term: u64,
     /// The attempt; ignored with `accept`.
@@ -513,10 +485,10 @@ pub struct AttemptFailed {
     /// The decision of the retry policy.
     #[prost(oneof = "Next", tags = "6, 7, 8")]
     pub next: Option<Next>,
-    /// The life of the invocation that the attempt belongs to; ignored with `accept`.
+    /// The invocation's incarnation; ignored with `accept`.
     #[prost(uint64, tag = "9")]
     pub incarnation: u64,
-    /// The code never ran: it is not there. Such an attempt does not count for the retry policy.
+    /// Whether the handler's code was unavailable. The retry policy does not count such an attempt.
     #[prost(bool, tag = "10")]
     pub uncounted: bool,
     /// Set when the handler has changed its form. An invocation without a journal takes the new form instead of failing.
@@ -552,26 +524,21 @@ pub enum Next {
     Fail(bool),
 }
 
-/// A signal for an invocation.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Signal {
     /// Binary id of the target.
     #[prost(bytes = "bytes", tag = "1")]
     pub target: Bytes,
-    /// Which signal.
     #[prost(oneof = "SignalId", tags = "2, 3")]
     pub signal: Option<SignalId>,
-    /// With what.
     #[prost(oneof = "SignalResult", tags = "4, 5, 6")]
     pub result: Option<SignalResult>,
-    /// For awakeables: the token that their id carried, empty when it had none. Absent in what was sent before there were tokens:
-    /// that is taken at its word.
+    /// The token from an awakeable's id; empty if the id had none. Signals from before level 8 omit it and are not checked.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub awakeable_token: Option<Bytes>,
 }
 
 impl Signal {
-    /// The completion of an awakeable.
     #[must_use]
     pub fn completing(awakeable: AwakeableId, result: Option<SignalResult>) -> Self {
         Self {
@@ -583,14 +550,13 @@ impl Signal {
     }
 }
 
-/// Fires what is due at log time, at most [`crate::limits::TIMERS_PER_COMMAND_MAX`] of it.
+/// Fires up to [`crate::limits::TIMERS_PER_COMMAND_MAX`] timers that are due at log time.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct FireTimers {}
 
 /// Messages of another partition, in its order.
 #[derive(Clone, PartialEq, Message)]
 pub struct Deliver {
-    /// The sender.
     #[prost(uint32, tag = "1")]
     pub from: u32,
     /// Number of the first message; numbers start at 1 per pair of partitions.
@@ -605,7 +571,6 @@ pub struct Deliver {
 }
 
 impl Deliver {
-    /// The sender.
     #[must_use]
     pub fn from_partition(&self) -> PartitionId {
         PartitionId(self.from)
@@ -620,13 +585,12 @@ pub struct OutboxMessage {
 }
 
 impl OutboxMessage {
-    /// A parcel saying `body`.
     #[must_use]
     pub fn new(body: OutboxBody) -> Self {
         Self { body: Some(body) }
     }
 
-    /// Where it goes; `None` when malformed.
+    /// Returns the destination, or `None` if the message is malformed.
     #[must_use]
     pub fn partition_key(&self) -> Option<PartitionKey> {
         let id = match self.body.as_ref()? {
@@ -640,25 +604,22 @@ impl OutboxMessage {
     }
 }
 
-/// The content of a [`OutboxMessage`].
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum OutboxBody {
-    /// Accept this invocation.
     #[prost(message, boxed, tag = "1")]
     Invoke(Box<Invoke>),
     /// The result of a call or attach.
     #[prost(message, tag = "2")]
     Response(Response),
-    /// A signal.
     #[prost(message, tag = "3")]
     Signal(Signal),
     /// Cancel or kill, from a parent.
     #[prost(message, tag = "4")]
     Control(Control),
-    /// Tell the sink when the target is done.
+    /// Sends the target's result to the sink when it completes.
     #[prost(message, tag = "5")]
     Attach(Attach),
-    /// Tell the sink what the target's result is, or that there is none yet.
+    /// Sends the target's result to the sink, or reports that it has none yet.
     #[prost(message, tag = "6")]
     Peek(Attach),
 }
@@ -677,10 +638,10 @@ pub struct Response {
     pub callee: Bytes,
 }
 
-/// Interest of an invocation in the result of another.
+/// A request for another invocation's result.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Attach {
-    /// Binary id of the other.
+    /// Binary invocation id.
     #[prost(bytes = "bytes", tag = "1")]
     pub target: Bytes,
     /// The recipient of the result.
@@ -688,13 +649,12 @@ pub struct Attach {
     pub sink: Option<Sink>,
 }
 
-/// Another partition has taken all messages up to a number.
+/// Acknowledges that the partition `by` has applied all messages up to a number.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct OutboxAck {
-    /// The other partition.
     #[prost(uint32, tag = "1")]
     pub by: u32,
-    /// The last message it has taken.
+    /// Inclusive.
     #[prost(uint64, tag = "2")]
     pub up_to: u64,
     /// The last cut that the other partition has begun, as [`Deliver::cut`].

@@ -10,76 +10,43 @@ use crate::protocol::{Code, Failure, Header, Input};
 use crate::raw::ReadError;
 use crate::table::{InvocationRow, JournalRow, ScheduleRow};
 
-/// One thing to do.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// An exclusive invocation took its place in a mailbox, behind all of its class: turns may be run in this order, flows
-    /// wait for [`Effect::Start`]. Said again of a turn that gets the key by something other than a turn's record, of one
-    /// that failed before its place had come, and by a new leader. One that rests at the front ([`Effect::AttemptStopped`] follows) waits for its Start.
-    Enqueued {
-        /// Whose mailbox.
-        object: ObjectId,
-        /// The invocation with its input.
-        work: Work,
-    },
+    /// An exclusive invocation entered a mailbox. Turns may run in this order, while flows wait for [`Effect::Start`]. So does a
+    /// turn for which [`Effect::AttemptStopped`] follows. The effect repeats for a new leader, for a turn that failed before it
+    /// held the key, and for a turn that receives the key other than through a turn's record.
+    Enqueued { object: ObjectId, work: Work },
     /// An attempt is due: of a flow, or of a turn that is not exclusive, or that failed before.
-    Start {
-        /// The invocation to run.
-        invocation: InvocationId,
-    },
+    Start { invocation: InvocationId },
     /// Delivers a notification to a running attempt. Entries arrive in journal order.
-    Notify {
-        /// Whose attempt.
-        invocation: InvocationId,
-        /// Which attempt.
-        attempt: u32,
-        /// Index of the entry.
-        index: u32,
-        /// The entry.
-        entry: JournalRow,
-    },
+    Notify { invocation: InvocationId, attempt: u32, index: u32, entry: JournalRow },
     /// The entries that an attempt appended are durable.
-    Appended {
-        /// Whose attempt.
-        invocation: InvocationId,
-        /// Which attempt.
-        attempt: u32,
-    },
+    Appended { invocation: InvocationId, attempt: u32 },
     /// A running attempt must stop: it is ended, superseded or paused.
     ///
-    /// With an object, the invocation has left its mailbox without a turn's record, and what an activation made of it is
-    /// void, even if its record is still on the way: that record will change nothing and nothing more is said of it.
-    /// Answers that were given on such a state may not go out. The same holds for a workflow's run that is over, and for
-    /// an edit, whether it had queued or not; and for a turn that the host ran ahead in vain, which is still queued.
+    /// With an object, the activation's speculative state is invalid, and answers that depend on it must not be sent. This
+    /// happens when an invocation leaves the mailbox without a turn's record; a record still in flight is then ignored. It also
+    /// happens after a workflow's run, after an edit, and when a turn that ran ahead must run again.
     Abort {
-        /// The invocation to stop.
         invocation: InvocationId,
         /// The object whose mailbox it has left, for exclusive invocations that are over; or whose state it has changed.
         object: Option<ObjectId>,
     },
-    /// An invocation's attempt is over without its end: suspended, backing off or paused.
-    AttemptStopped {
-        /// Which invocation.
-        invocation: InvocationId,
-    },
-    /// A turn's record does not count, because it ran on a state that is not the applied one, was not next, repeats an
-    /// earlier request or breaks a limit: the activation is void. Its invocation, unless that ended, is in the mailbox.
+    /// An attempt stopped because its invocation is suspended, backing off or paused.
+    AttemptStopped { invocation: InvocationId },
+    /// A turn ran on outdated state, was out of order, repeated a request or exceeded a limit, so its activation is invalid. The
+    /// invocation is in the mailbox unless it ended.
     TurnRejected {
-        /// The affected object.
         object: ObjectId,
         /// The activation that ran it.
         activation: ActivationId,
     },
     /// An object's state was changed by something other than an activation's turn.
-    StateChanged {
-        /// The affected object.
-        object: ObjectId,
-    },
+    StateChanged { object: ObjectId },
     /// An invocation was accepted, or was known already.
     Accepted {
         /// The command's request number.
         request: u64,
-        /// Its id.
         invocation: InvocationId,
         /// Whether an earlier request created it.
         known: bool,
@@ -88,11 +55,9 @@ pub enum Effect {
     },
     /// An invocation ended, or a request found it ended.
     Completed {
-        /// Which one.
         invocation: InvocationId,
         /// The handler that ran.
         target: Target,
-        /// How.
         outcome: Outcome,
         /// Until when the result is kept; set only when a request was answered from the record.
         expires_at: Option<Millis>,
@@ -101,60 +66,38 @@ pub enum Effect {
     Answered {
         /// The command's request number.
         request: u64,
-        /// The result of the request.
         answer: Answer,
     },
     /// A message for another partition is in the outbox.
-    Ship {
-        /// Which partition.
-        to: PartitionId,
-        /// Its number.
-        seq: u64,
-        /// The message.
-        parcel: OutboxMessage,
-    },
-    /// Messages of another partition are taken up to this number; it may forget them.
+    Ship { to: PartitionId, seq: u64, parcel: OutboxMessage },
+    /// Acknowledges another partition's messages, so that it can remove them.
     Acknowledge {
-        /// Which partition.
         to: PartitionId,
-        /// The last one taken.
+        /// Inclusive.
         up_to: u64,
     },
-    /// A schedule is due: reckon what to run and when it is due next, and answer with
-    /// [`crate::command::ScheduleAction::Fire`]. Said again by a new leader.
-    ScheduleDue {
-        /// Which schedule.
-        schedule: ScheduleId,
-        /// Its row.
-        row: Box<ScheduleRow>,
-    },
-    /// A timer fired.
+    /// A schedule is due. The leader computes its runs and proposes [`crate::command::ScheduleAction::Fire`]. Repeated for a new
+    /// leader.
+    ScheduleDue { schedule: ScheduleId, row: Box<ScheduleRow> },
     TimerFired {
-        /// When it was due.
         due: Millis,
         /// Log time at which it fired.
         at: Millis,
     },
-    /// Something became due at this time, earlier than the leader may have known.
-    TimerSet {
-        /// When.
-        due: Millis,
-    },
+    /// A timer was set, possibly before the leader's next wake-up.
+    TimerSet { due: Millis },
 }
 
 /// An invocation with its input, ready to run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Work {
-    /// Which invocation.
     pub id: InvocationId,
     pub target: Target,
-    /// Argument.
     pub input: Bytes,
-    /// Request headers.
     pub headers: Vec<Header>,
     /// Failed attempts so far, for the retry policy.
     pub failures: u32,
-    /// Its life ([`crate::table::InvocationRow::incarnation`]), which everything said of it repeats.
+    /// The [`crate::table::InvocationRow::incarnation`], which the host includes in its commands.
     pub incarnation: u64,
     /// Whether a caller waits for the result.
     pub awaited: bool,
@@ -185,15 +128,12 @@ impl Work {
 /// The result of a request that is not an invocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Carried out.
     Done,
     /// Recorded; the invocation will see it.
     Appended,
-    /// There is no such invocation.
     NotFound,
-    /// The invocation has ended already.
     AlreadyCompleted,
-    /// Carried out by making a new invocation.
+    /// The order created this invocation.
     Created(InvocationId),
     /// The node belongs to the cluster, under this id.
     Node(NodeId),

@@ -59,7 +59,7 @@ pub const TOO_LARGE: ErrorCode = ErrorCode(413);
 pub const WRONG_CONTENT_TYPE: ErrorCode = ErrorCode(415);
 /// A bound of the node is reached; nothing was accepted.
 pub const OVERLOADED: ErrorCode = ErrorCode(429);
-/// The object has as many queued invocations as it may.
+/// The object's mailbox is at its limit.
 pub const MAILBOX_FULL: ErrorCode = ErrorCode(430);
 /// The node is stopping; nothing was accepted.
 pub const SHUTTING_DOWN: ErrorCode = ErrorCode(503);
@@ -69,13 +69,13 @@ pub const OUTCOME_UNKNOWN: ErrorCode = ErrorCode(504);
 pub const CANCELLED: ErrorCode = ErrorCode(409);
 /// Ended by a kill.
 pub const KILLED: ErrorCode = ErrorCode(410);
-/// Replay met code that does something else than the journal says.
+/// A replayed handler diverged from its journal.
 pub const JOURNAL_MISMATCH: ErrorCode = ErrorCode(570);
 /// The handler's code panicked.
 pub const HANDLER_PANIC: ErrorCode = ErrorCode(501);
 /// Stored fields cannot be read into the struct.
 pub const STATE_MISMATCH: ErrorCode = ErrorCode(502);
-/// The invocation, schedule or state is not in a state in which the order can be carried out.
+/// The order does not apply in the current state.
 pub const CONFLICT: ErrorCode = ErrorCode(419);
 /// The journal that the order needs is not kept any more.
 pub const JOURNAL_GONE: ErrorCode = ErrorCode(411);
@@ -95,11 +95,11 @@ pub const NO_CODE: ErrorCode = ErrorCode(572);
 pub const NO_LEADER: ErrorCode = ErrorCode(521);
 /// The invocation exists and has no result yet.
 pub const NOT_READY: ErrorCode = ErrorCode(470);
-/// The store of snapshots did not do what it was asked; the message has its own code.
+/// The snapshot store failed. The message includes its own code.
 pub const SNAPSHOT_STORE: ErrorCode = ErrorCode(522);
 /// The address of a deployment is unreachable, or its server does not respond as a deployment.
 pub const NO_DEPLOYMENT: ErrorCode = ErrorCode(523);
-/// The node, or the data directory it has, was removed from the cluster for ever.
+/// The node or its data directory was permanently removed from the cluster.
 pub const NODE_REMOVED: ErrorCode = ErrorCode(480);
-/// The build of a node lacks features that are in force in the cluster.
+/// The node's build does not support the cluster's feature level.
 pub const BUILD_TOO_OLD: ErrorCode = ErrorCode(481);

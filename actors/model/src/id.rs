@@ -122,7 +122,7 @@ fn civil(days: u64) -> (u64, u64, u64) {
     (era * 400 + year_of_era + u64::from(month <= 2), month, day)
 }
 
-/// For what is outside of the rules: a conversion reads no clock.
+/// Conversions to and from `SystemTime`. They read no clock.
 #[expect(clippy::disallowed_types, reason = "a type, no clock")]
 mod system {
     use std::time::{Duration, SystemTime};
@@ -135,7 +135,7 @@ mod system {
         }
     }
 
-    /// Whole milliseconds; times before 1970 are its beginning.
+    /// Truncates to milliseconds. Times before 1970 become 0.
     impl From<SystemTime> for Millis {
         fn from(time: SystemTime) -> Self {
             Self(Self::of(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()))
@@ -148,10 +148,10 @@ mod system {
 pub struct PartitionId(pub u32);
 
 impl PartitionId {
-    /// The group that keeps what the cluster knows of itself: nodes, members of partitions, settings. Printed as `meta`.
+    /// The group that stores nodes, placements and settings. Printed as `meta`.
     pub const META: Self = Self(1023);
 
-    /// The partition that owns `key` when the space is cut into `count` equal ranges.
+    /// Returns the partition that owns `key` when the space is cut into `count` equal ranges.
     #[must_use]
     pub fn of(key: PartitionKey, count: u32) -> Self {
         let partition = (u128::from(key.0) * u128::from(count)) >> 64;
@@ -179,7 +179,7 @@ impl FromStr for PartitionId {
     }
 }
 
-/// A node of the cluster: one data directory. Given out once, never again. Printed as `n3`.
+/// Identifies a node and its data directory. Ids are never reused. Printed as `n3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u32);
 
@@ -206,14 +206,12 @@ impl FromStr for NodeId {
 /// printed as `n3`, the second as `n3.1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaId {
-    /// Where it is.
     pub node: NodeId,
     /// How many replicas of the partition were on that node before.
     pub incarnation: u32,
 }
 
 impl ReplicaId {
-    /// The first replica of a partition on `node`.
     #[must_use]
     pub fn first(node: NodeId) -> Self {
         Self { node, incarnation: 0 }
@@ -225,7 +223,6 @@ impl ReplicaId {
         (u64::from(self.incarnation) << 32) | u64::from(self.node.0)
     }
 
-    /// The inverse of [`ReplicaId::to_u64`].
     #[must_use]
     pub fn from_u64(number: u64) -> Self {
         let low = |number: u64| u32::try_from(number & u64::from(u32::MAX)).expect("32 bits are left");
@@ -245,7 +242,7 @@ impl fmt::Display for ReplicaId {
 pub struct PartitionKey(pub u64);
 
 impl PartitionKey {
-    /// The hash of an object key, or of the idempotency key of an un-keyed target: XXH3-64 of the text and one `0xFF`
+    /// Returns the hash of an object key, or of the idempotency key of an un-keyed target: XXH3-64 of the text and one `0xFF`
     /// (service protocol §0.2, observed on the wire).
     #[must_use]
     pub fn of(text: &str) -> Self {
@@ -259,9 +256,9 @@ impl PartitionKey {
 /// One execution of a handler. Printed as `inv_1` and 33 base-62 characters (service protocol §0.1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InvocationId {
-    /// Where the invocation lives.
+    /// Selects the invocation's partition.
     pub partition_key: PartitionKey,
-    /// 128 bits that tell it from every other invocation there.
+    /// Distinguishes invocations with the same partition key.
     pub unique: u128,
 }
 
@@ -279,8 +276,7 @@ impl InvocationId {
         Self { partition_key, unique }
     }
 
-    /// The id of an invocation with an idempotency key: equal for equal (service, key, handler, idempotency key), which
-    /// is what makes a repetition detectable without a lookup table (service protocol §0.3).
+    /// Derives the id from an idempotency key, so duplicates are detected without a lookup table (service protocol §0.3).
     #[must_use]
     pub fn idempotent(service: &str, key: Option<&str>, handler: &str, idempotency_key: &str) -> Self {
         let mut text = format!("ik,{service},");
@@ -294,13 +290,13 @@ impl InvocationId {
         Self { partition_key: PartitionKey::of(key.unwrap_or(idempotency_key)), unique: sha_128(&text) }
     }
 
-    /// The id of a workflow's `run`: one per workflow key (service protocol §0.3).
+    /// Returns the id of a workflow's `run`: one per workflow key (service protocol §0.3).
     #[must_use]
     pub fn workflow(workflow: &str, key: &str) -> Self {
         Self { partition_key: PartitionKey::of(key), unique: sha_128(&format!("wf,{workflow},{key}")) }
     }
 
-    /// The binary form: both numbers big endian, so that ids of one partition are neighbours.
+    /// Returns the binary form: both numbers big endian, so that ids of one partition are neighbours.
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
@@ -309,7 +305,7 @@ impl InvocationId {
         bytes
     }
 
-    /// The inverse of [`InvocationId::to_bytes`]; `None` unless `bytes` has exactly [`InvocationId::LEN`] bytes.
+    /// Returns the inverse of [`InvocationId::to_bytes`]; `None` unless `bytes` has exactly [`InvocationId::LEN`] bytes.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; Self::LEN] = bytes.try_into().ok()?;
@@ -320,7 +316,7 @@ impl InvocationId {
         })
     }
 
-    /// A number that never changes for this invocation and is spread evenly: the seed of its random source.
+    /// Returns the stable, uniformly distributed seed of the invocation's random numbers.
     #[must_use]
     pub fn seed(self) -> u64 {
         xxh3_64(&self.to_bytes())
@@ -369,37 +365,32 @@ pub struct ScheduleId(InvocationId);
 impl ScheduleId {
     const PREFIX: &'static str = "sched_1";
 
-    /// The id of the schedule with this name.
     #[must_use]
     pub fn of(name: &str) -> Self {
         Self(InvocationId { partition_key: PartitionKey::of(name), unique: sha_128(&format!("sched,{name}")) })
     }
 
-    /// Where the schedule lives.
     #[must_use]
     pub fn partition_key(self) -> PartitionKey {
         self.0.partition_key
     }
 
-    /// The form in which timers and sinks name it.
+    /// Returns the form in which timers and sinks name it.
     #[must_use]
     pub fn as_invocation(self) -> InvocationId {
         self.0
     }
 
-    /// The inverse of [`ScheduleId::as_invocation`].
     #[must_use]
     pub fn from_invocation(id: InvocationId) -> Self {
         Self(id)
     }
 
-    /// The binary form.
     #[must_use]
     pub fn to_bytes(self) -> [u8; InvocationId::LEN] {
         self.0.to_bytes()
     }
 
-    /// The inverse of [`ScheduleId::to_bytes`].
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         InvocationId::from_bytes(bytes).map(Self)
@@ -424,12 +415,12 @@ impl FromStr for ScheduleId {
     }
 }
 
-/// A deployment. Printed as `dp_1…`. It follows from the address, so that one that was removed and comes back finishes what it began.
+/// Identifies a deployment. Printed as `dp_1…`. It derives from the address, so a deployment that is registered again can finish
+/// its invocations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeploymentId(u128);
 
 impl DeploymentId {
-    /// The id of the deployment at `uri`.
     #[must_use]
     pub fn of(uri: &str) -> Self {
         Self(sha_128(&format!("dp,{uri}")))
@@ -444,9 +435,9 @@ impl fmt::Display for DeploymentId {
     }
 }
 
-/// A place in an invocation that the outside world can complete. Printed as `sign_1…` (service protocol §0.4): base64url of
-/// the invocation's id, the token if there is one, and the number of the signal. SDKs compute it from what they are sent
-/// as the id of their invocation, which is therefore that id with the token behind it.
+/// Identifies an awakeable. Printed as `sign_1` and the base64url of the invocation id, the optional token and the signal number
+/// (service protocol §0.4). The parser also accepts base64 padding. SDKs of deployments compute this id themselves, so they
+/// receive the token as a suffix of the invocation id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AwakeableId {
     /// The invocation that waits.
@@ -468,7 +459,7 @@ impl AwakeableId {
     const PREFIX: &'static str = "sign_1";
     const TOKEN_LEN: usize = size_of::<AwakeableToken>();
 
-    /// The token as commands carry it: empty when there is none.
+    /// Returns the token as commands carry it: empty when there is none.
     #[must_use]
     pub fn token_bytes(self) -> Bytes {
         self.token.map_or_else(Bytes::new, |token| Bytes::copy_from_slice(&token))
@@ -502,8 +493,8 @@ impl FromStr for AwakeableId {
     }
 }
 
-/// One loading of an object's state into memory by a leader: (term, counter). Tells apart speculative states that
-/// carry the same version number. Zero is "written by something other than an activation". Printed as `a12`.
+/// Identifies one load of an object's state by term and counter, to distinguish speculative states of the same version. 0 marks
+/// writes from outside an activation. Printed as `a12`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ActivationId(pub u64);
 
@@ -516,9 +507,7 @@ impl fmt::Display for ActivationId {
 /// A keyed target: the name of its service and its key. Printed as `Account/alice`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectId {
-    /// Name of the object type.
     pub service: String,
-    /// The key.
     pub key: String,
 }
 
@@ -541,7 +530,7 @@ mod tests {
 
     /// Unfinished flows are pinned to these ids.
     #[test]
-    fn the_id_of_a_deployment_follows_from_its_address() {
+    fn id_of_a_deployment_follows_from_its_address() {
         let id = DeploymentId::of("http://a:9080").to_string();
         assert_eq!(id, DeploymentId::of("http://a:9080").to_string());
         assert_ne!(id, DeploymentId::of("http://b:9080").to_string());
@@ -615,7 +604,7 @@ mod tests {
         let sent = [&invocation.to_bytes()[..], &token].concat();
         let computed = URL_SAFE_NO_PAD.encode([&sent[..], &17_u32.to_be_bytes()].concat());
         assert_eq!(id.to_string(), format!("sign_1{computed}"));
-        // A part of a token is none.
+        // Partial tokens are invalid.
         for bytes in [27, 29, 32, 43, 45, 60] {
             let text = format!("sign_1{}", URL_SAFE_NO_PAD.encode(vec![1; bytes]));
             assert!(text.parse::<AwakeableId>().is_err(), "{bytes} bytes");
@@ -635,7 +624,7 @@ mod tests {
 
     /// Derived from the name alone, and found again from the printed form.
     #[test]
-    fn schedule_ids_stay_what_they_are() {
+    fn schedule_id_is_stable() {
         let id = ScheduleId::of("nightly");
         assert_eq!(id.to_string(), "sched_1j3k7l9jqAgC4J8HAF2QilG7m9vhiEjuBt");
         assert_eq!(id.to_string().parse(), Ok(id));

@@ -17,39 +17,39 @@ pub const STATE_VALUE_BYTES_MAX: usize = 32 << 20;
 /// Journal entries at which a flow that was accepted before [`crate::codec::LEVEL_9`] is cancelled. Later flows have
 /// [`crate::quota::JOURNAL_BYTES`] instead.
 pub const JOURNAL_ENTRIES_MAX: u32 = 10_000;
-/// Further entries for what a flow does then: to undo, and to end. One that uses them up too has failed.
+/// Additional journal entries that a cancelled flow may use for compensation before it fails.
 pub const JOURNAL_ENTRIES_TO_END: u32 = 1_000;
-/// Entries that a journal keeps free for its own flow: signals from outside are refused before.
+/// Journal entries reserved for the flow itself. External signals cannot use them.
 pub const JOURNAL_ENTRIES_FOR_FLOW: u32 = 1_000;
 /// Default of [`crate::quota::MAILBOX`], in invocations of all classes together.
 pub const MAILBOX_MAX: u64 = 100_000;
-/// Most messages that one turn may send.
+/// Maximum messages that one turn may send.
 pub const SENDS_PER_TURN_MAX: usize = 1_000;
-/// Most bytes of what a turn does: its input, the fields that it changed, its messages and its result together.
+/// Maximum bytes of a turn's input, changed fields, messages and result together.
 pub const TURN_BYTES_MAX: usize = 33 << 20;
 /// Largest result of a step, and of a handler, in bytes.
 pub const RESULT_BYTES_MAX: usize = 32 << 20;
 /// Maximum size of one command, in bytes. Every message that carries commands between nodes has room for it (`abide-node` asserts
 /// this). The size is checked when a command is created, and again before it enters the log.
 pub const COMMAND_BYTES_MAX: usize = 35 << 20;
-/// Most commands in one log entry; nothing larger was measured to help (engine prototype §9.2).
+/// Maximum commands in one log entry. Larger batches did not improve throughput.
 pub const COMMANDS_PER_ENTRY_MAX: usize = 512;
 /// An entry is closed once its commands reach this many bytes.
 pub const ENTRY_BYTES_SOFT_MAX: usize = 128 << 10;
 /// Once the entries of one write to the log have this many bytes, the next ones wait for it: a write must not keep other
 /// partitions waiting for long.
 pub const WRITE_BYTES_SOFT_MAX: usize = 4 << 20;
-/// Most bytes of entries that one message to a follower carries, unless a single entry is larger.
+/// Maximum bytes of entries that one message to a follower carries, unless a single entry is larger.
 pub const RAFT_MESSAGE_BYTES_MAX: usize = 1 << 20;
-/// Most results of plain calls that a replica remembers, for requests that are repeated after a failover.
+/// Maximum results of plain calls that a replica remembers, for requests that are repeated after a failover.
 pub const RECENT_RESULTS_MAX: usize = 16_384;
-/// Most bytes of these results.
+/// Maximum bytes of these results.
 pub const RECENT_RESULT_BYTES_MAX: usize = 2 << 20;
-/// Most timers that one command fires; more due ones follow in further commands.
+/// Maximum timers that one command fires; more due ones follow in further commands.
 pub const TIMERS_PER_COMMAND_MAX: usize = 256;
-/// Most outbox messages that travel in one delivery.
+/// Maximum outbox messages that travel in one delivery.
 pub const DELIVERY_MESSAGES_MAX: usize = 256;
-/// Most headers of a request. The HTTP/1 parser refuses more than 100 without naming a limit.
+/// Maximum headers of a request. The HTTP/1 parser refuses more than 100 without naming a limit.
 pub const HEADERS_MAX: usize = 96;
 /// Request headers: bytes of all names and values together.
 pub const HEADER_BYTES_MAX: usize = 32 << 10;
@@ -57,23 +57,23 @@ pub const HEADER_BYTES_MAX: usize = 32 << 10;
 pub const URL_BYTES_MAX: usize = 16 << 10;
 /// How long the result of an invocation with an idempotency key, or of a send, is kept by default, in ms.
 pub const RETENTION_DEFAULT_MS: u64 = 24 * 60 * 60 * 1000;
-/// Most failed attempts of an invocation that are kept for display.
+/// Maximum failed attempts of an invocation that are kept for display.
 pub const FAILURES_KEPT: usize = 10;
 /// Number of newest dead letters that a partition keeps for a service. Older ones are dropped, unless a handler sent them.
 pub const LETTERS_MAX: u64 = 1_000;
-/// Most waiting invocations that hold a key below one another; a call chain this deep is taken for a runaway recursion.
+/// Maximum key holders in a call chain. A deeper chain is treated as runaway recursion.
 pub const CALL_CHAIN_MAX: usize = 64;
-/// Most invocations that wait for one result, and most that wait for one promise.
+/// Maximum invocations that wait for one result, or for one promise.
 pub const SINKS_MAX: usize = 10_000;
-/// Most expiries that one command carries out; more due ones follow in further commands.
+/// Maximum expiries that one command carries out; more due ones follow in further commands.
 pub const EXPIRIES_PER_COMMAND_MAX: usize = 256;
-/// Most rows that one command of expiries removes: a journal alone may have [`JOURNAL_ENTRIES_MAX`].
+/// Maximum rows that one command of expiries removes: a journal alone may have [`JOURNAL_ENTRIES_MAX`].
 pub const EXPIRED_ROWS_PER_COMMAND_SOFT_MAX: usize = 4_096;
 /// A scheduled time that is further in the past than this was missed, in ms: the catch-up policy decides.
 pub const SCHEDULE_LATE_MS: u64 = 10_000;
-/// Most missed times of a schedule that are run when it catches up.
+/// Maximum missed times of a schedule that are run when it catches up.
 pub const SCHEDULE_CATCH_UP_MAX: usize = 100;
-/// Most runs of a schedule that are watched; older ones go on unwatched.
+/// Maximum tracked runs of a schedule. Older runs continue untracked.
 pub const SCHEDULE_ACTIVE_MAX: usize = 64;
 /// Longest schedule expression, in bytes.
 pub const SCHEDULE_SPEC_BYTES_MAX: usize = 256;
@@ -81,21 +81,21 @@ pub const SCHEDULE_SPEC_BYTES_MAX: usize = 256;
 pub const SCHEDULE_PERIOD_MS_MIN: u64 = 1_000;
 /// Largest input of a schedule, in bytes: [`SCHEDULE_CATCH_UP_MAX`] runs with it enter the log at once.
 pub const SCHEDULE_INPUT_BYTES_MAX: usize = 64 << 10;
-/// Most bytes of a schedule's last fault that are kept for display.
+/// Maximum bytes of a schedule's last fault that are kept for display.
 pub const SCHEDULE_FAULT_BYTES_MAX: usize = 512;
-/// Most partitions of a cluster: the number behind them is that of [`crate::id::PartitionId::META`].
+/// Maximum partitions of a cluster. The next id belongs to [`crate::id::PartitionId::META`].
 pub const PARTITIONS_MAX: u32 = 1023;
-/// Most nodes of a cluster, those that are gone not counted: each has a replica of meta.
+/// Maximum nodes of a cluster, excluding removed ones. Each node has a meta replica.
 pub const NODES_MAX: usize = 256;
 /// Longest peer, ingress or admin address of a node, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 256;
 /// Longest zone, build text, cluster id or id of a data directory, in bytes.
 pub const NODE_TEXT_BYTES_MAX: usize = 128;
-/// Most deployments that are registered at a time.
+/// Maximum deployments that are registered at a time.
 pub const DEPLOYMENTS_MAX: usize = 256;
-/// Largest description of a deployment, in bytes: every node has those of all in memory.
+/// Maximum bytes of a deployment's manifest. Every node keeps all manifests in memory.
 pub const MANIFEST_BYTES_MAX: usize = 256 << 10;
-/// Most bytes of a failure message that are kept.
+/// Maximum bytes of a failure message that are kept.
 pub const FAILURE_MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 // A turn with the headers and the names around it is one command.

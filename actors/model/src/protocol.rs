@@ -20,7 +20,7 @@ macro_rules! codes {
         impl Code {
             $($(#[$doc])* pub const $name: Self = Self($value);)*
 
-            /// The name people know the message by.
+            /// Returns the message's name in the protocol.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $(Self::$name => $text,)* _ => "Custom" }
@@ -58,7 +58,7 @@ codes! {
     GET_EAGER_STATE_KEYS = 0x0408, "GetEagerStateKeys";
     /// Waits for a promise of the workflow.
     GET_PROMISE = 0x0409, "GetPromise";
-    /// Looks at a promise of the workflow.
+    /// Reads a promise without waiting.
     PEEK_PROMISE = 0x040A, "PeekPromise";
     /// Completes a promise of the workflow.
     COMPLETE_PROMISE = 0x040B, "CompletePromise";
@@ -74,7 +74,7 @@ codes! {
     RUN = 0x0411, "Run";
     /// Waits for the result of another invocation.
     ATTACH_INVOCATION = 0x0412, "AttachInvocation";
-    /// Looks at the result of another invocation.
+    /// Reads another invocation's result without waiting.
     GET_INVOCATION_OUTPUT = 0x0413, "GetInvocationOutput";
     /// Completes an awakeable.
     COMPLETE_AWAKEABLE = 0x0414, "CompleteAwakeable";
@@ -113,7 +113,7 @@ impl Code {
         (0x0400..0x8000).contains(&self.0)
     }
 
-    /// Whether this is a completion or a signal.
+    /// Returns whether this is a completion or a signal.
     #[must_use]
     pub fn is_notification(self) -> bool {
         (0x8000..=0xFBFF).contains(&self.0)
@@ -132,9 +132,7 @@ pub const SIGNAL_CANCEL: u32 = 1;
 /// A message with its code: payload bytes exactly as sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawMessage {
-    /// The message type.
     pub code: Code,
-    /// Its protobuf bytes.
     pub payload: Bytes,
 }
 
@@ -163,7 +161,6 @@ impl RawMessage {
 /// Bytes with presence.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Value {
-    /// The bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub content: Bytes,
 }
@@ -175,22 +172,19 @@ pub const PLACE_METADATA: &str = "at";
 /// Metadata key for the stack trace of a deployment's attempt. Set only on failed attempts.
 pub const STACK_METADATA: &str = "stacktrace";
 
-/// A failure that ends what it belongs to.
+/// The failure of an invocation, attempt or step.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Failure {
     /// HTTP-like code.
     #[prost(uint32, tag = "1")]
     pub code: u32,
-    /// For people.
     #[prost(string, tag = "2")]
     pub message: String,
-    /// Facts for programs.
     #[prost(message, repeated, tag = "3")]
     pub metadata: Vec<Metadata>,
 }
 
 impl Failure {
-    /// A failure without metadata.
     #[must_use]
     pub fn new(code: u32, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), metadata: Vec::new() }
@@ -204,13 +198,10 @@ impl Failure {
     }
 }
 
-/// One fact of a [`Failure`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Metadata {
-    /// Its name.
     #[prost(string, tag = "1")]
     pub key: String,
-    /// Its text.
     #[prost(string, tag = "2")]
     pub value: String,
 }
@@ -226,7 +217,6 @@ pub struct Header {
     /// Lower-case name.
     #[prost(string, tag = "1")]
     pub key: String,
-    /// Text.
     #[prost(string, tag = "2")]
     pub value: String,
 }
@@ -260,13 +250,11 @@ pub struct End {}
 /// Code 0005.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ProposeRunCompletion {
-    /// The step.
     #[prost(uint32, tag = "1")]
     pub result_completion_id: u32,
-    /// Its result.
     #[prost(oneof = "RunResult", tags = "14, 15")]
     pub result: Option<RunResult>,
-    /// How long its code ran, in ms. Not in the reference: of native code only.
+    /// The step's duration, in ms. An extension of the protocol for native flows.
     #[prost(uint32, tag = "1000")]
     pub took_ms: u32,
     /// Whether to notify the attempt once the result is in the journal. The reference protocol lacks this field. The node sets it
@@ -289,13 +277,10 @@ pub enum RunResult {
 /// Code 0400.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Input {
-    /// Request headers.
     #[prost(message, repeated, tag = "1")]
     pub headers: Vec<Header>,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
-    /// The argument.
     #[prost(message, optional, tag = "14")]
     pub value: Option<Value>,
     /// The token in the invocation's awakeable ids ([`crate::id::AwakeableId::token`]); empty if they have none. The reference
@@ -307,10 +292,8 @@ pub struct Input {
 /// Code 0401.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Output {
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
-    /// The result.
     #[prost(oneof = "OutputResult", tags = "14, 15")]
     pub result: Option<OutputResult>,
 }
@@ -318,10 +301,8 @@ pub struct Output {
 /// Result of an invocation.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum OutputResult {
-    /// Success.
     #[prost(message, tag = "14")]
     Value(Value),
-    /// Failure.
     #[prost(message, tag = "15")]
     Failure(Failure),
 }
@@ -332,10 +313,8 @@ pub struct StateKeyCommand {
     /// Field name.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// Where the answer goes (0402 only).
     #[prost(uint32, tag = "11")]
     pub result_completion_id: u32,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
 }
@@ -346,10 +325,8 @@ pub struct SetState {
     /// Field name.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// New value.
     #[prost(message, optional, tag = "3")]
     pub value: Option<Value>,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
 }
@@ -357,10 +334,9 @@ pub struct SetState {
 /// Codes 0405, 0406, 0411: a command without arguments of its own.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PlainCommand {
-    /// Where the answer goes (not for 0405).
+    /// Unused for 0405.
     #[prost(uint32, tag = "11")]
     pub result_completion_id: u32,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
 }
@@ -371,10 +347,8 @@ pub struct GetEagerState {
     /// Field name.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
-    /// The result of the read.
     #[prost(oneof = "EagerStateResult", tags = "13, 14")]
     pub result: Option<EagerStateResult>,
 }
@@ -385,7 +359,6 @@ pub enum EagerStateResult {
     /// The field did not exist.
     #[prost(message, tag = "13")]
     Void(Void),
-    /// Its value.
     #[prost(message, tag = "14")]
     Value(Value),
 }
@@ -393,7 +366,6 @@ pub enum EagerStateResult {
 /// Code 0408.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct GetEagerStateKeys {
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
     /// The fields that exist.
@@ -410,7 +382,6 @@ pub struct Sleep {
     /// The completion id for the end of the sleep.
     #[prost(uint32, tag = "11")]
     pub result_completion_id: u32,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
 }
@@ -418,13 +389,10 @@ pub struct Sleep {
 /// Code 040D.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Call {
-    /// Callee.
     #[prost(string, tag = "1")]
     pub service_name: String,
-    /// Callee.
     #[prost(string, tag = "2")]
     pub handler_name: String,
-    /// Argument.
     #[prost(bytes = "bytes", tag = "3")]
     pub parameter: Bytes,
     /// Headers of the callee's Input.
@@ -442,7 +410,6 @@ pub struct Call {
     /// The completion id for the callee's result.
     #[prost(uint32, tag = "11")]
     pub result_completion_id: u32,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
 }
@@ -450,16 +417,13 @@ pub struct Call {
 /// Code 040E.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct OneWayCall {
-    /// Callee.
     #[prost(string, tag = "1")]
     pub service_name: String,
-    /// Callee.
     #[prost(string, tag = "2")]
     pub handler_name: String,
-    /// Argument.
     #[prost(bytes = "bytes", tag = "3")]
     pub parameter: Bytes,
-    /// Earliest start in milliseconds since the Unix epoch; 0 is now.
+    /// Earliest start in milliseconds since the Unix epoch; 0 means now.
     #[prost(uint64, tag = "4")]
     pub invoke_time: u64,
     /// Headers of the callee's Input.
@@ -474,7 +438,6 @@ pub struct OneWayCall {
     /// The completion id for the callee's invocation id.
     #[prost(uint32, tag = "10")]
     pub invocation_id_notification_idx: u32,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
 }
@@ -485,13 +448,10 @@ pub struct SendSignal {
     /// Text form of the target's id.
     #[prost(string, tag = "1")]
     pub target_invocation_id: String,
-    /// Which signal.
     #[prost(oneof = "SignalId", tags = "2, 3")]
     pub signal_id: Option<SignalId>,
-    /// With what.
     #[prost(oneof = "SignalResult", tags = "4, 5, 6")]
     pub result: Option<SignalResult>,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub entry_name: String,
 }
@@ -527,10 +487,8 @@ pub struct InvocationTarget {
     /// Text form of the target's id.
     #[prost(string, tag = "1")]
     pub invocation_id: String,
-    /// Where the answer goes.
     #[prost(uint32, tag = "11")]
     pub result_completion_id: u32,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
 }
@@ -541,14 +499,12 @@ pub struct CompleteAwakeable {
     /// Text form of the awakeable's id.
     #[prost(string, tag = "1")]
     pub awakeable_id: String,
-    /// With what.
     #[prost(oneof = "AwakeableResult", tags = "2, 3")]
     pub result: Option<AwakeableResult>,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
-    /// The token of the awakeable ([`crate::id::AwakeableId::token`]), when the id is written without it. Not in the reference:
-    /// native flows do so, because builds that know no tokens take such an id, and the token stays out of what people see.
+    /// The awakeable's token, if the id omits it. Native flows use this extension of the protocol, because older builds can parse
+    /// the shorter id and operators do not see the token.
     #[prost(bytes = "bytes", tag = "1000")]
     pub awakeable_token: Bytes,
 }
@@ -559,10 +515,8 @@ pub struct PromiseCommand {
     /// Name of the promise.
     #[prost(string, tag = "1")]
     pub key: String,
-    /// Where the answer goes.
     #[prost(uint32, tag = "11")]
     pub result_completion_id: u32,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
 }
@@ -573,13 +527,10 @@ pub struct CompletePromise {
     /// Name of the promise.
     #[prost(string, tag = "1")]
     pub key: String,
-    /// With what.
     #[prost(oneof = "PromiseResult", tags = "2, 3")]
     pub result: Option<PromiseResult>,
-    /// Where the answer goes.
     #[prost(uint32, tag = "11")]
     pub result_completion_id: u32,
-    /// Entry name.
     #[prost(string, tag = "12")]
     pub name: String,
 }
@@ -587,10 +538,8 @@ pub struct CompletePromise {
 /// The value or failure that completes a promise.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum PromiseResult {
-    /// A value.
     #[prost(message, tag = "2")]
     Value(Value),
-    /// A failure.
     #[prost(message, tag = "3")]
     Failure(Failure),
 }
@@ -598,21 +547,17 @@ pub enum PromiseResult {
 /// The value or failure that completes an awakeable.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum AwakeableResult {
-    /// A value.
     #[prost(message, tag = "2")]
     Value(Value),
-    /// A failure.
     #[prost(message, tag = "3")]
     Failure(Failure),
 }
 
-/// All notifications: what for, and what.
+/// The common layout of all notifications.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Notification {
-    /// Which command or signal this answers.
     #[prost(oneof = "NotificationId", tags = "1, 2, 3")]
     pub id: Option<NotificationId>,
-    /// The answer.
     #[prost(oneof = "NotificationResult", tags = "4, 5, 6, 16, 17")]
     pub result: Option<NotificationResult>,
 }
@@ -623,10 +568,8 @@ pub enum NotificationId {
     /// A command's completion id.
     #[prost(uint32, tag = "1")]
     Completion(u32),
-    /// A signal by number.
     #[prost(uint32, tag = "2")]
     SignalIndex(u32),
-    /// A signal by name.
     #[prost(string, tag = "3")]
     SignalName(String),
 }
@@ -634,19 +577,15 @@ pub enum NotificationId {
 /// The payload of a notification.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum NotificationResult {
-    /// Nothing.
     #[prost(message, tag = "4")]
     Void(Void),
-    /// A value.
     #[prost(message, tag = "5")]
     Value(Value),
-    /// A failure.
     #[prost(message, tag = "6")]
     Failure(Failure),
     /// Text form of an invocation id.
     #[prost(string, tag = "16")]
     InvocationId(String),
-    /// Names of state fields.
     #[prost(message, tag = "17")]
     StateKeys(StateKeys),
 }

@@ -44,8 +44,6 @@ pub enum WriteOp {
 
 /// Reads of ordered bytes. Keys carry table tag and table key, without the partition prefix.
 pub trait RawView {
-    /// The value of `key`.
-    ///
     /// # Errors
     /// [`ReadError`] when the store fails; the caller must stop the process.
     fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError>;

@@ -1,13 +1,10 @@
 //! Cluster settings. They apply to all nodes, can change at run time, and are stored in [`crate::table::Settings`].
 
-/// A setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// Its name.
     pub name: &'static str,
     /// The value of an unset setting. If empty, each node uses its own configuration.
     pub default: &'static str,
-    /// The accepted values.
     pub kind: Kind,
     /// A one-line description.
     pub what: &'static str,
@@ -17,18 +14,12 @@ pub struct Setting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A whole number within bounds, both included.
-    Number {
-        /// The lowest.
-        min: u64,
-        /// The highest.
-        max: u64,
-    },
+    Number { min: u64, max: u64 },
     /// One of these words.
     Word(&'static [&'static str]),
 }
 
-/// How many replicas a partition has when there are enough nodes. The largest odd number of them decides; with an even
-/// number the last one follows without a vote.
+/// With an even number of replicas, one is a learner.
 pub const REPLICATION_FACTOR: Setting = Setting {
     name: "replication_factor",
     default: "3",
@@ -36,7 +27,6 @@ pub const REPLICATION_FACTOR: Setting = Setting {
     what: "replicas of a partition when there are enough nodes; of an even number one has no vote",
 };
 
-/// How often the state of a partition is saved outside of the node, in ms; 0 is never by time.
 pub const SNAPSHOT_INTERVAL: Setting = Setting {
     name: "snapshot_interval",
     default: "600000",
@@ -44,7 +34,6 @@ pub const SNAPSHOT_INTERVAL: Setting = Setting {
     what: "ms between two snapshots of a partition; 0 takes none by time",
 };
 
-/// How many snapshots of a partition are kept.
 pub const SNAPSHOT_KEEP: Setting = Setting {
     name: "snapshot_keep",
     default: "3",
@@ -52,20 +41,18 @@ pub const SNAPSHOT_KEEP: Setting = Setting {
     what: "snapshots of a partition that are kept",
 };
 
-/// How long a node is silent before its replicas are replaced by others, in ms.
 pub const REPLACE_AFTER: Setting = Setting {
     name: "replace_after",
     default: "600000",
     kind: Kind::Number { min: 10_000, max: MONTH_MS },
-    what: "ms that a node is silent before its replicas are made anew on others",
+    what: "ms of silence after which the replicas of a node are rebuilt on other nodes",
 };
 
-/// How much the nodes log.
 pub const LOG_LEVEL: Setting = Setting {
     name: "log_level",
     default: "",
     kind: Kind::Word(&["error", "warn", "info", "debug", "trace"]),
-    what: "how much the nodes log; without it each does as its configuration says",
+    what: "log level of all nodes; if unset, each node uses its own configuration",
 };
 
 /// Sets [`crate::quota::Quotas::mailbox`].
@@ -100,7 +87,6 @@ pub const FLOW_MEMORY: Setting = Setting {
     what: "bytes of arguments, state and journals that one node loads for running flows; further large flows wait",
 };
 
-/// All settings.
 pub const SETTINGS: &[Setting] = &[
     REPLICATION_FACTOR,
     SNAPSHOT_INTERVAL,
@@ -116,7 +102,6 @@ pub const SETTINGS: &[Setting] = &[
 const MONTH_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
 impl Setting {
-    /// The setting with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Self> {
         SETTINGS.iter().find(|setting| setting.name == name)
@@ -126,7 +111,7 @@ impl Setting {
     #[must_use]
     pub fn fault(&self, value: &str) -> Option<String> {
         let fits = match self.kind {
-            // Digits only: what is kept is the one way to write a number.
+            // Accept only the canonical spelling of a number.
             Kind::Number { min, max } => {
                 value.parse::<u64>().is_ok_and(|number| (min..=max).contains(&number) && number.to_string() == value)
             }
@@ -158,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_values() {
+    fn setting_defaults_are_valid() {
         for setting in SETTINGS {
             assert_eq!(Setting::named(setting.name), Some(setting));
             assert!(setting.default.is_empty() || setting.fault(setting.default).is_none(), "{}", setting.name);
@@ -170,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_named() {
+    fn invalid_value_error_names_the_range() {
         for value in ["", "0", "8", "-1", "+3", "03", " 3", "3.0", "three", "99999999999999999999999"] {
             let fault = REPLICATION_FACTOR.fault(value).expect(value);
             assert_eq!(fault, format!("`replication_factor` is a number from 1 to 7, not `{value}`"));

@@ -16,9 +16,9 @@
 //! | 08 | [`Timers`] | due u64, kind u8, invocation, completion u32 | – |
 //! | 09 | [`Outbox`] | target partition u32, seq u64 | a message for that partition |
 //! | 0A | [`Sequences`] | direction u8, partition u32 | last sequence number |
-//! | 0B | [`Ready`] | invocation | – (its attempt is due or under way) |
-//! | 0C | [`Promises`] | workflow, key, name | a promise: its result, or who waits |
-//! | 0D | [`Expiries`] | due u64, kind u8, subject | – (what is forgotten when) |
+//! | 0B | [`Ready`] | invocation | – (its attempt is due or active) |
+//! | 0C | [`Promises`] | workflow, key, name | a promise: its result, or its waiters |
+//! | 0D | [`Expiries`] | due u64, kind u8, subject | – (expiry index) |
 //! | 0E | [`Failures`] | invocation | the last failed attempts |
 //! | 0F | [`Letters`] | service, seq u64 | a dead letter |
 //! | 10 | [`LetterBounds`] | service | bounds of its dead letters |
@@ -58,25 +58,22 @@ pub trait Table {
     const TAG: u8;
     /// Name in error messages.
     const NAME: &'static str;
-    /// Typed key.
     type Key;
-    /// Typed value.
     type Value: Message + Default;
 
-    /// Appends the parts of `key` behind the tag.
+    /// Appends the parts of `key` after the tag.
     fn write_key(key: &Self::Key, out: &mut key::KeyWriter);
 
-    /// Reads the parts behind the tag; `None` when they are not a key of this table.
+    /// Reads the parts after the tag; `None` when they are not a key of this table.
     fn read_key(parts: &mut key::KeyReader<'_>) -> Option<Self::Key>;
 
-    /// Tag and parts.
     fn encode_key(key: &Self::Key) -> RowKey {
         let mut out = key::KeyWriter::new(Self::TAG);
         Self::write_key(key, &mut out);
         out.finish()
     }
 
-    /// The inverse of [`Table::encode_key`].
+    /// Returns the inverse of [`Table::encode_key`].
     ///
     /// # Errors
     /// [`ReadError`] for bytes of another table or shape.
@@ -92,7 +89,7 @@ pub trait Table {
         codec::encode(value)
     }
 
-    /// The inverse of [`Table::encode_value`].
+    /// Returns the inverse of [`Table::encode_value`].
     ///
     /// # Errors
     /// [`ReadError`] for an unknown version or malformed bytes.
@@ -127,7 +124,7 @@ macro_rules! table {
 }
 
 table! {
-    /// How far the log is applied; one row, written in the same batch as the changes it speaks of.
+    /// The applied position of the log. Written in the same batch as the changes that it covers.
     Applied, 0x01, "applied", () => AppliedRow,
     |_key, _out| {}, |_parts| { Some(()) }
 }
@@ -159,8 +156,7 @@ table! {
     |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.text()?)) }
 }
 table! {
-    /// Queued and running exclusive invocations of normal priority, in order. Which one of all lanes holds the key is
-    /// said by [`ObjectRow::holder`].
+    /// Queued and running exclusive invocations of normal priority, in order. [`ObjectRow::holder`] identifies the key holder.
     Mailboxes, 0x07, "mailboxes", (ObjectId, u64) => MailboxRow,
     |key, out| { out.text(&key.0.service); out.text(&key.0.key); out.u64(key.1); },
     |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.u64()?)) }
@@ -207,7 +203,7 @@ table! {
     |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.text()?)) }
 }
 table! {
-    /// The expiry index: what is forgotten when.
+    /// Retained data, ordered by expiry time.
     Expiries, 0x0D, "expiries", ExpiryKey => Empty,
     |key, out| {
         out.u64(key.due.0);
@@ -234,7 +230,7 @@ table! {
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
 }
 table! {
-    /// Dead letters: one-way invocations that failed, with what it takes to invoke them again.
+    /// Dead letters: failed one-way invocations with their requests.
     Letters, 0x0F, "letters", (String, u64) => LetterRow,
     |key, out| { out.text(&key.0); out.u64(key.1); }, |parts| { Some((parts.text()?, parts.u64()?)) }
 }
@@ -244,7 +240,6 @@ table! {
     |key, out| { out.text(key); }, |parts| { parts.text() }
 }
 table! {
-    /// Schedules.
     Schedules, 0x11, "schedules", ScheduleId => ScheduleRow,
     |key, out| { out.invocation(key.as_invocation()); },
     |parts| { parts.invocation().map(ScheduleId::from_invocation) }
@@ -277,7 +272,7 @@ table! {
     |_key, _out| {}, |_parts| { Some(()) }
 }
 table! {
-    /// The nodes of the cluster, those that are gone included: no id is ever given out again.
+    /// All nodes, including removed ones.
     Nodes, 0x14, "nodes", NodeId => NodeRow,
     |key, out| { out.u32(key.0); }, |parts| { parts.u32().map(NodeId) }
 }
@@ -293,7 +288,7 @@ table! {
 }
 
 table! {
-    /// Invocations that have not ended, by where they are and why.
+    /// The index of unfinished and failed invocations, by status and cause.
     Listings, 0x17, "listings", Listing => Empty,
     |key, out| {
         write_group(&key.group, out);
@@ -311,7 +306,6 @@ table! {
 }
 
 table! {
-    /// Services that run elsewhere.
     Deployments, 0x19, "deployments", String => DeploymentRow,
     |key, out| { out.text(key); }, |parts| { parts.text() }
 }
@@ -341,12 +335,11 @@ fn read_group(parts: &mut key::KeyReader<'_>) -> Option<Group> {
     })
 }
 
-/// When something is forgotten, and what.
+/// An expiry's time and subject.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExpiryKey {
-    /// Log time at which it is forgotten, never before.
+    /// Log time at which it is removed, never before.
     pub due: Millis,
-    /// What.
     pub what: Expiry,
 }
 
@@ -367,7 +360,6 @@ pub struct TimerKey {
     /// Log time at which it fires, never before.
     pub due: Millis,
     pub kind: TimerKind,
-    /// For which invocation.
     pub invocation: InvocationId,
     /// For sleeps, the completion; otherwise 0.
     pub completion: u32,

@@ -10,7 +10,7 @@ use crate::table::Table;
 
 /// Typed reads over a [`RawView`].
 pub trait View: RawView {
-    /// The row of table `T` at `key`.
+    /// Returns the row of table `T` at `key`.
     ///
     /// # Errors
     /// [`ReadError`] when the store fails or the row does not decode.

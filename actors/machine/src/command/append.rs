@@ -35,15 +35,14 @@ struct Attempt {
     seen: u32,
 }
 
-/// How a message leaves the attempt.
+/// The attempt's state after a message.
 enum Step {
-    /// It goes on.
     Continue,
-    /// It is over: finished or suspended.
+    /// Completed or suspended.
     Over,
 }
 
-/// A message that its sender should not have sent; the attempt is paused with the reason.
+/// A protocol violation, which pauses the invocation.
 struct Violation(Failure);
 
 impl Violation {
@@ -127,7 +126,7 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, message: FlowMessa
             attempt.row.full = true;
             attempt.row.full_at_bytes = attempt.row.journal_bytes;
             attempt.row.last_failure = Some(failure);
-            notify::append_and_tell(txn, attempt.id, &mut attempt.row, Code::SIGNAL, &signal::cancellation());
+            notify::append_and_notify(txn, attempt.id, &mut attempt.row, Code::SIGNAL, &signal::cancellation());
         }
     }
     match raw.code {
@@ -195,7 +194,7 @@ fn finish<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, outcome: Outcome
     complete::complete(txn, attempt.id, &attempt.row, outcome, by, true)
 }
 
-/// The target of a flow, for messages.
+/// Returns the target of a flow, for messages.
 fn describe(target: Option<&Target>) -> String {
     target.map_or_else(String::new, ToString::to_string)
 }

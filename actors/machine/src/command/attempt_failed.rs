@@ -1,11 +1,11 @@
 //! An attempt ended without a result.
 //!
-//! | case | what happens |
+//! | case | result |
 //! |---|---|
 //! | brings its request (a turn that was not in the log) | accepted first, but not started |
 //! | brings its request, the id is known | answered from the earlier one; the failure does not count |
 //! | not the current attempt, or a turn that does not hold its key | nothing |
-//! | a turn that the host ran ahead and that another class has overtaken | what the host made of it is void; it is offered again |
+//! | a turn that the host ran ahead and that another class has overtaken | its activation is invalid; it is offered again |
 //! | the handler has another form, and the journal has only the input | starts again in that form ([`form`]) |
 //! | the policy says retry | backing off, a timer tries it again |
 //! | the policy says pause | paused, for an operator |
@@ -49,7 +49,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
     }
     let Some(mut row) = txn.get::<Invocations>(&id)? else { return Ok(()) };
     if !is_current(txn, &row, &failed, accepted_here)? {
-        return tell_overtaken(txn, id, &row, &failed);
+        return offer_overtaken(txn, id, &row, &failed);
     }
     if let Some(registered) = &failed.registered
         && txn.changes_forms()
@@ -77,7 +77,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
     Ok(())
 }
 
-/// Adds the attempt to the history of failures; the oldest ones go. The caller writes the row.
+/// Adds the attempt to the bounded history of failures. The caller writes the row.
 fn remember<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -130,9 +130,9 @@ fn is_current<V: View>(
     }
 }
 
-/// Tells the host of a turn that it takes for failed although its place has not come: something of a class before it was
-/// accepted meanwhile. Nothing else would tell it to run the turn again.
-fn tell_overtaken<V: View>(
+/// Offers a failed turn to the host again if an invocation of higher priority overtook it. The host would otherwise never rerun
+/// it.
+fn offer_overtaken<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
     row: &InvocationRow,

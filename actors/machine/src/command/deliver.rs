@@ -1,6 +1,6 @@
 //! Applies messages from another partition exactly once and in order.
 //!
-//! | case | what happens |
+//! | case | result |
 //! |---|---|
 //! | the next numbers | taken, acknowledged |
 //! | numbers that were taken before | skipped, acknowledged again |
@@ -19,11 +19,11 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, delivery: Deliver) -> Result<
     let key = (Direction::Taken, from);
     let before = txn.get::<Sequences>(&key)?.unwrap_or_default().last;
     let mut last = before;
-    // Numbers beyond a u64 are behind any gap.
-    for (offset, parcel) in (0..).zip(delivery.messages) {
+    // A number that overflows counts as a gap.
+    for (offset, message) in (0..).zip(delivery.messages) {
         let Some(seq) = delivery.first.checked_add(offset).filter(|seq| *seq <= last.saturating_add(1)) else { break };
         if seq > last {
-            route::take(txn, parcel)?;
+            route::take(txn, message)?;
             last = seq;
         }
     }

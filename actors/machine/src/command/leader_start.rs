@@ -43,7 +43,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// Offers the turn that holds the key of every mailbox; its object then finds the rest. Flows that do are ready rows.
+/// Offers each mailbox's first turn to the host, which loads the rest. Flows restart through their ready rows.
 fn wake_mailboxes<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     // The key holders of objects that use a lane other than the normal one.
     let mut holders: BTreeMap<ObjectId, Option<MailboxPosition>> = BTreeMap::new();

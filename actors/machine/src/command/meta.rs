@@ -38,7 +38,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, order: MetaOrde
     Ok(())
 }
 
-/// Refuses what is not about the cluster.
+/// Refuses a command that is not a cluster order.
 pub(super) fn refuse_other<V: View>(txn: &mut Txn<'_, V>, request: u64) {
     if request != 0 {
         txn.emit(Effect::Answered { request, answer: refusal::invalid("`meta` takes orders about the cluster only") });
@@ -77,7 +77,7 @@ fn placements<V: View>(txn: &Txn<'_, V>) -> Result<Rows<Placements>, ReadError> 
     txn.scan_before::<Placements>(&from, &to, usize::MAX)
 }
 
-/// The row of a node that belongs to the cluster.
+/// Returns the row of a node that belongs to the cluster.
 fn member<V: View>(txn: &Txn<'_, V>, node: NodeId) -> Result<Result<NodeRow, Answer>, ReadError> {
     Ok(match txn.get::<Nodes>(&node)? {
         Some(row) if row.state() == NodeState::Removed => Err(gone(node)),
@@ -93,6 +93,6 @@ fn gone(node: NodeId) -> Answer {
 }
 
 #[cfg(test)]
-mod tests;
+mod builders;
 #[cfg(test)]
-mod words;
+mod tests;

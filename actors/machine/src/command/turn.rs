@@ -1,10 +1,10 @@
 //! The result of a turn.
 //!
-//! | case | what happens |
+//! | case | result |
 //! |---|---|
 //! | breaks a limit | refused, or failed when it was accepted before; nothing it did counts |
 //! | grows the state past its limit | fails with 413; nothing it did counts |
-//! | brings its request, the id is known | answered from the earlier one; what it changed is void |
+//! | brings its request, the id is known | answered from the earlier one; its changes are dropped |
 //! | brings its request, the key is free, ran on the applied state | changes, messages and outcome take effect |
 //! | brings its request, otherwise | the request goes into the mailbox and will run again; the activation is void |
 //! | from the mailbox, holds the key, ran on the applied state | changes, messages and outcome take effect |
@@ -37,7 +37,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, mut turn: Turn)
     }
 }
 
-/// The failure of a turn that did more than it may.
+/// Returns the failure of a turn that exceeds a limit.
 fn excess(turn: &Turn, sizes: &limits::SizeLimits) -> Option<Failure> {
     let too_large = |what: String| Some(Failure::new(u32::from(TOO_LARGE.0), what));
     let messages = turn.sends.len() + turn.cancels.len();
@@ -89,7 +89,7 @@ fn with_request<V: View>(
     let state = object.as_ref().map(|object| txn.get::<Objects>(object)).transpose()?.map(Option::unwrap_or_default);
     let fits = state.as_ref().is_none_or(|state| state.is_idle() && turn.base == Some(state.version()));
     if !(runs && fits) {
-        // Before the Enqueued effect, so that the host does not run it on the void state.
+        // Before the Enqueued effect, so that the host does not run it on the invalid state.
         reject(txn, object, &turn);
         return accept::accept(txn, request, invoke, First::Due);
     }
@@ -120,7 +120,7 @@ fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> 
     }
     if let Some(failure) = excess(&turn, txn.sizes()).or(state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)?)
     {
-        // It would do so again, so this is its end.
+        // A retry would exceed the limit again, so the invocation fails.
         reject(txn, object, &turn);
         return complete::complete(txn, id, &row, complete::failed(failure), By::Flow, true);
     }
@@ -145,7 +145,7 @@ fn commit<V: View>(
         let invoked_by = Bytes::copy_from_slice(&id.to_bytes());
         route::send(txn, OutboxBody::Invoke(Box::new(Invoke { invoked_by, ..send.clone() })))?;
     }
-    // Older replicas do not know them.
+    // Builds at level 1 ignore `cancels`.
     for target in turn.cancels.iter().filter(|_| txn.has_level(LEVEL_8)).cloned().collect::<Vec<_>>() {
         let (signal, result) = (Some(SignalId::Index(SIGNAL_CANCEL)), Some(SignalResult::Void(Void {})));
         route::send(txn, OutboxBody::Signal(Signal { target, signal, result, awakeable_token: Some(Bytes::new()) }))?;

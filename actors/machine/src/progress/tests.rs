@@ -30,7 +30,7 @@ fn long_flow(steps: u32) -> (World, InvocationId) {
 
 /// The whole journal was read for each result and each suspension.
 #[test]
-fn a_long_journal_is_read_once() {
+fn long_journal_is_read_once() {
     let (world, flow) = long_flow(300);
     for message in [suspend(&[10], &[]), ran(10, "late")] {
         let mut machine = world.machine.clone();
@@ -40,9 +40,9 @@ fn a_long_journal_is_read_once() {
     }
 }
 
-/// Invariant I9: what a machine remembers changes nothing.
+/// Invariant I9: the cache does not affect results.
 #[test]
-fn a_machine_that_has_just_started_answers_the_same() {
+fn machine_that_has_just_started_answers_the_same() {
     let (world, flow) = long_flow(60);
     let mut old = world.machine.clone();
     let (lives, listed) = (old.lives(), old.listed());

@@ -1,11 +1,11 @@
 //! Acceptance of an invocation.
 //!
-//! | case | what happens |
+//! | case | result |
 //! |---|---|
 //! | malformed | refused, nothing changes |
 //! | the id is known, a call of a workflow's `run` | refused with 409: it runs once |
 //! | the id is known and completed | the stored result is the answer |
-//! | the id is known and under way | the request waits for the same result, unless too many do already |
+//! | the id is known and active | the request waits for the same result, unless too many do already |
 //! | its time has not come | scheduled, a timer starts it |
 //! | an edit of a state that nothing is before | carried out by [`super::edit`] |
 //! | exclusive | takes the last place of its class in the object's mailbox |
@@ -35,9 +35,8 @@ const ALREADY_INVOKED: u32 = 409;
 /// Whether the first attempt of an invocation is still to be made when it is accepted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum First {
-    /// It is.
     Due,
-    /// It was made and failed: the caller says what follows.
+    /// The attempt already failed, and the caller sets the next status.
     Failed,
 }
 
@@ -115,12 +114,12 @@ fn accept_with<V: View>(
         txn.insert::<Invocations>(&id, &row);
         return Ok(());
     }
-    // New here, whatever is written over it before this command ends: it leaves no trace when it dies young.
+    // An insert lets the overlay drop the row if the invocation ends before the next checkpoint.
     txn.insert::<Invocations>(&id, &row);
     admit(txn, id, &mut row, work)
 }
 
-/// Lets an accepted invocation take its turn now.
+/// Queues or starts an accepted invocation.
 pub(crate) fn admit<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -140,7 +139,7 @@ pub(crate) fn admit<V: View>(
     }
 }
 
-/// The id and target of a well-formed invocation.
+/// Returns the id and target of a well-formed invocation.
 pub(crate) fn validate(invoke: &Invoke, sizes: &limits::SizeLimits) -> Result<(InvocationId, Target), Failure> {
     let invalid = |what: &str| Failure::new(u32::from(INVALID_REQUEST.0), what);
     let id = invoke.id().ok_or_else(|| invalid("the invocation id is malformed"))?;
@@ -221,7 +220,7 @@ pub(crate) fn answer_if_known<V: View>(
     Ok(false)
 }
 
-/// Whether `invoke` waits for a result of a workflow's `run` that another request has got going.
+/// Returns whether `invoke` calls a workflow's `run` that another request started.
 fn is_second_run<V: View>(txn: &Txn<'_, V>, id: InvocationId, invoke: &Invoke) -> Result<bool, ReadError> {
     let is_call = !invoke.one_way && invoke.target.as_ref().is_some_and(|target| target.run_object().is_some());
     Ok(is_call && (txn.get::<Invocations>(&id)?.is_some() || txn.get::<Completions>(&id)?.is_some()))

@@ -18,25 +18,23 @@ use crate::txn::Txn;
 /// The cause of a completion, which determines the effects sent to the host.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum By {
-    /// The record of a turn: the host knows.
+    /// A turn's record, which the host already knows.
     Turn,
-    /// The End of its own flow, or a limit that a turn broke: the host's object must look at its mailbox and state again.
+    /// A flow's End, or a turn that exceeded a limit. The host reloads the mailbox and state.
     Flow,
-    /// The failure of its last attempt, by the retry policy: as with an order.
+    /// The retry policy gave up. Handled like an order.
     Exhaustion,
     /// An operator or a parent: a running attempt has to stop.
     Order,
-    /// The machine, which carried it out as an edit: what the host made of the state is void.
+    /// An applied edit, which invalidates the host's state.
     Edit,
 }
 
-/// The outcome for a failure.
 pub(crate) fn failed(failure: Failure) -> Outcome {
     Outcome::failure(failure)
 }
 
-/// Ends an invocation that has a row, and frees its key. `keep` is false for those that never started: nothing remembers
-/// them.
+/// Ends an invocation and frees its key. `keep` is false if it never started, so no record is retained.
 pub(crate) fn complete<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -103,8 +101,7 @@ fn drop_credentials<V: View>(txn: &mut Txn<'_, V>, id: InvocationId) -> Result<(
     Ok(())
 }
 
-/// The object whose state in the host's memory is void when this ends: it left the mailbox without a turn's record, or
-/// changed the state beside the mailbox.
+/// Returns the object whose cached state this completion invalidates, because no turn's record reports the change.
 fn voided(row: &InvocationRow, by: By) -> Option<ObjectId> {
     let target = row.target.as_ref()?;
     if by == By::Edit {

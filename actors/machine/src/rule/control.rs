@@ -34,7 +34,6 @@ use abide_model::view::{ReadError, View};
 use super::{refusal, signal};
 use crate::txn::Txn;
 
-/// Carries out the order.
 pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Result<Answer, ReadError> {
     let verb = Verb::try_from(control.verb).map_err(|_| {
         ReadError("an order in the log is of a kind this build does not know: start the newer build".into())
@@ -50,10 +49,14 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Res
                 ..Signal::default()
             },
         ),
-        Verb::Kill => under_way(txn, id, kill::kill),
-        Verb::Pause => under_way(txn, id, |txn, id, row| Ok(pause::pause(txn, id, row))),
-        Verb::Resume => under_way(txn, id, |txn, id, row| Ok(resume::resume(txn, id, row, control.version.as_deref()))),
-        Verb::Reschedule => under_way(txn, id, |txn, id, row| reschedule::reschedule(txn, id, row, control.execute_at)),
+        Verb::Kill => unfinished(txn, id, kill::kill),
+        Verb::Pause => unfinished(txn, id, |txn, id, row| Ok(pause::pause(txn, id, row))),
+        Verb::Resume => {
+            unfinished(txn, id, |txn, id, row| Ok(resume::resume(txn, id, row, control.version.as_deref())))
+        }
+        Verb::Reschedule => {
+            unfinished(txn, id, |txn, id, row| reschedule::reschedule(txn, id, row, control.execute_at))
+        }
         Verb::Purge => completed(txn, id, "purged", purge::purge),
         Verb::PurgeJournal => completed(txn, id, "purged", |txn, id, row| Ok(purge::purge_journal(txn, id, row))),
         Verb::Restart => match txn.get::<Invocations>(&id)? {
@@ -66,8 +69,7 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Res
     }
 }
 
-/// An order for what is not completed.
-fn under_way<V: View>(
+fn unfinished<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
     rule: impl FnOnce(&mut Txn<'_, V>, InvocationId, InvocationRow) -> Result<Answer, ReadError>,
@@ -79,7 +81,6 @@ fn under_way<V: View>(
     }
 }
 
-/// An order for what is completed, which is then `done`.
 fn completed<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -102,7 +103,6 @@ fn has_started(row: &InvocationRow) -> bool {
     !matches!(row.status, Some(Status::Scheduled(_) | Status::Queued(_)) | None)
 }
 
-/// The word for the state of an invocation that is not completed.
 fn word(row: &InvocationRow) -> &'static str {
     row.status.as_ref().map_or("unknown", Status::word)
 }

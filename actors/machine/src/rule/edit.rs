@@ -4,7 +4,7 @@
 //! invocation. Operators can list, cancel and await it like any other. An edit after a sleeping flow waits until that flow ends.
 //! The machine applies an edit as soon as it reaches the front of the mailbox, so no edit holds the key between commands.
 //!
-//! | case | what happens |
+//! | case | result |
 //! |---|---|
 //! | does not decode, breaks a limit, or names nothing with a state | refused at acceptance |
 //! | the object is idle, or it is of a workflow, where nothing queues | carried out with its acceptance |
@@ -32,24 +32,23 @@ const CONFLICT: u32 = 409;
 
 /// The result of applying an edit.
 pub(crate) struct Edited {
-    /// Its end.
     pub(crate) outcome: Outcome,
     /// Whether the object has no field any more.
     pub(crate) emptied: bool,
 }
 
-/// The object whose state an invocation of [`abide_model::command::Form::Edit`] edits.
+/// Returns the object whose state an invocation of [`abide_model::command::Form::Edit`] edits.
 pub(crate) fn object(target: &Target) -> Option<ObjectId> {
     target.writable_object().or_else(|| target.workflow_object())
 }
 
-/// Reads the input of an edit, or says what is wrong with it.
+/// Decodes and validates the input of an edit.
 pub(crate) fn read(input: &Bytes, sizes: &SizeLimits) -> Result<StateEdit, String> {
     let edit = StateEdit::decode(input.clone()).map_err(|error| format!("the state edit does not decode: {error}"))?;
     state::excess(&edit.changes, sizes).map_or(Ok(edit), Err)
 }
 
-/// Carries out an edit that nothing is before, and ends it.
+/// Applies and completes an edit that need not queue.
 pub(crate) fn at_once<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,

@@ -1,6 +1,6 @@
 //! Removes retained data when it expires or an operator purges it.
 //!
-//! | what | goes with |
+//! | data | removed with |
 //! |---|---|
 //! | a result | its journal |
 //! | the result of a workflow's `run` | its journal, and the workflow's promises, state and row; in portions when there are many promises, the result with the last one |
@@ -18,13 +18,13 @@ use abide_model::view::{ReadError, View};
 use super::{promise, state};
 use crate::txn::Txn;
 
-/// Puts `key` into the expiry index, and tells the leader.
+/// Adds `key` to the expiry index and notifies the leader.
 pub(crate) fn set<V: View>(txn: &mut Txn<'_, V>, key: ExpiryKey) {
     txn.insert::<Expiries>(&key, &Empty {});
     txn.emit(Effect::TimerSet { due: key.due });
 }
 
-/// Forgets what is due, but not more than one command may do. Returns when the next is due, now if there is more.
+/// Removes a bounded amount of expired data. Returns the next due time, which is now if some remains.
 pub(crate) fn forget_due<V: View>(txn: &mut Txn<'_, V>) -> Result<Option<Millis>, ReadError> {
     let (from, to) = txn.floors.due::<Expiries>(txn.now());
     let due = txn.scan_before::<Expiries>(&from, &to, EXPIRIES_PER_COMMAND_MAX)?;
@@ -36,7 +36,7 @@ pub(crate) fn forget_due<V: View>(txn: &mut Txn<'_, V>) -> Result<Option<Millis>
         _ => {
             let next = next(txn)?;
             txn.floors.raise::<Expiries>(next.unwrap_or(Millis(u64::MAX)));
-            // The look did not see what this command has set before it.
+            // The scan missed the entries that this command wrote.
             txn.note_written::<Expiries>();
             next
         }
@@ -53,7 +53,7 @@ pub(crate) fn forget_due<V: View>(txn: &mut Txn<'_, V>) -> Result<Option<Millis>
     Ok(next)
 }
 
-/// When something is due after now.
+/// Returns the first due time after now.
 pub(crate) fn next<V: View>(txn: &Txn<'_, V>) -> Result<Option<Millis>, ReadError> {
     let floor = txn.floors.get::<Expiries>();
     let mut from = KeyWriter::new(Expiries::TAG);
@@ -62,7 +62,7 @@ pub(crate) fn next<V: View>(txn: &Txn<'_, V>) -> Result<Option<Millis>, ReadErro
     Ok(txn.scan_before::<Expiries>(&from.finish(), &to, 1)?.first().map(|(key, _)| key.due))
 }
 
-/// Forgets one thing, if it is still what the index says. Returns how many rows that took.
+/// Removes the subject of `key` unless the entry is stale. Returns the number of rows removed.
 fn forget<V: View>(txn: &mut Txn<'_, V>, key: &ExpiryKey) -> Result<usize, ReadError> {
     match &key.what {
         Expiry::Completion(id) => match txn.get::<Completions>(id)? {
@@ -83,10 +83,9 @@ fn forget<V: View>(txn: &mut Txn<'_, V>, key: &ExpiryKey) -> Result<usize, ReadE
     }
 }
 
-/// Forgets a completed invocation with its entries in the index. Returns how many rows that took.
+/// Removes a completed invocation and its index entries. Returns the number of rows removed.
 ///
-/// A workflow may leave behind more than one command removes: then the record stays for a moment, and a new entry in the
-/// index sees to the rest.
+/// If a workflow has too many rows for one command, its record stays and a new expiry removes the rest.
 pub(crate) fn forget_completion<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -115,7 +114,7 @@ pub(crate) fn forget_completion<V: View>(
     Ok(rows + 1)
 }
 
-/// Lets the record of a completed invocation be forgotten by the next command.
+/// Defers the removal of a record to the next command.
 fn postpone<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &CompletionRow) {
     // The new entry needs a different key, because the caller removes the old one.
     let due = if row.expires_at == txn.now().0 { txn.now().plus(1) } else { txn.now() };

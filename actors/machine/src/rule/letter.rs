@@ -3,11 +3,11 @@
 //! | an invocation fails | letter |
 //! |---|---|
 //! | cancelled or killed; an operator's edit of a state | no |
-//! | what a workflow's `run` refuses: its result is kept for whoever asks | no |
+//! | an error of a workflow's `run`, whose result is retained | no |
 //! | one-way | yes |
 //! | one-way and not accepted by its target, because it is malformed or too large | yes |
 //! | its attempts are exhausted, and no invocation or schedule waits for it | yes |
-//! | otherwise | no: whoever waits is told |
+//! | otherwise | no: the caller is notified |
 //!
 //! | order | letter there | not there |
 //! |---|---|---|
@@ -37,7 +37,7 @@ use super::complete::By;
 use super::{fresh, refusal};
 use crate::txn::Txn;
 
-/// Leaves a letter when an invocation ends so that it takes one. Its journal must still be there.
+/// Stores a dead letter if the outcome requires one. The journal must still exist.
 pub(crate) fn leave<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -60,7 +60,7 @@ pub(crate) fn leave<V: View>(
     add(txn, letter(txn, id, row, target, (argument, input.headers), failure))
 }
 
-/// As [`leave`], of a turn that was accepted and executed by one record.
+/// As [`leave`], for a turn that was accepted and executed by one record.
 pub(crate) fn leave_at_once<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -78,7 +78,7 @@ pub(crate) fn leave_at_once<V: View>(
     }
 }
 
-/// As [`leave`], of a message that its target did not accept.
+/// As [`leave`], for a message that its target did not accept.
 pub(crate) fn leave_refused<V: View>(
     txn: &mut Txn<'_, V>,
     invoke: &Invoke,

@@ -13,19 +13,18 @@ use bytes::Bytes;
 
 use crate::txn::Txn;
 
-/// Brings the index up to date with what the command has written. The first command by the rules of
-/// [`abide_model::codec::LEVEL_8`] lists everything that is there.
+/// Updates the index from the command's writes. The first command at level 8 or above indexes all existing invocations.
 pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     if !txn.lists() {
         return Ok(());
     }
     if !txn.listed {
-        let under_way =
+        let unfinished =
             txn.pick_before::<Invocations, _>(|id, row| Some(Listings::encode_key(&Listing::of(id, &row))))?;
         let failed = txn.pick_before::<Completions, _>(|id, row| {
             Listing::of_completion(id, &row).as_ref().map(Listings::encode_key)
         })?;
-        for listing in under_way.into_iter().chain(failed) {
+        for listing in unfinished.into_iter().chain(failed) {
             enter(txn, listing)?;
         }
         txn.listed = true;
@@ -51,7 +50,7 @@ pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// An invocation is listed under another encoded key, or is not any more.
+/// Adds, moves or removes a listing.
 fn change<V: View>(txn: &mut Txn<'_, V>, before: Option<RowKey>, after: Option<RowKey>) -> Result<(), ReadError> {
     if before == after {
         return Ok(());
@@ -85,7 +84,7 @@ fn leave<V: View>(txn: &mut Txn<'_, V>, listing: RowKey) -> Result<(), ReadError
     Ok(())
 }
 
-/// The encoded key of the count for `listing`, and how many there are.
+/// Returns the encoded key of the count for `listing`, and how many there are.
 fn count<V: View>(txn: &Txn<'_, V>, listing: &RowKey) -> Result<(RowKey, u64), ReadError> {
     let key = count_key(listing);
     let count = txn.get_at::<Counts>(&key)?.map_or(0, |row| row.count);

@@ -9,7 +9,7 @@
 //! | enqueued, the object is idle | is the new one |
 //! | enqueued otherwise, of whatever class | stays |
 //! | another than the holder leaves | stays; the place is a hole, which is passed later |
-//! | the holder leaves | is the first of the first lane, or nobody: the object is idle |
+//! | the holder leaves | is the first of the first lane, or none: the object is idle |
 
 use abide_model::command::{Form, Priority, Target};
 use abide_model::effect::{Effect, Work};
@@ -26,13 +26,13 @@ use super::complete::{self, By};
 use super::{edit, start};
 use crate::txn::Txn;
 
-/// The place of an invocation in the mailbox of its object.
+/// Returns the place of an invocation in the mailbox of its object.
 pub(crate) fn place(row: &InvocationRow) -> Option<MailboxPosition> {
     let class = row.target.as_ref().map_or(Priority::Normal, Target::class);
     row.mailbox_seq.map(|seq| MailboxPosition { class, seq })
 }
 
-/// Whether the invocation with `row` holds the key of its object, whose row is `state`.
+/// Returns whether the invocation with `row` holds the key of its object, whose row is `state`.
 pub(crate) fn holds(state: &ObjectRow, row: &InvocationRow) -> bool {
     state.holder().is_some_and(|holder| place(row) == Some(holder))
 }
@@ -82,7 +82,7 @@ pub(crate) fn save<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, state: &mut
     txn.put::<Objects>(object, state);
 }
 
-/// Puts an accepted invocation behind all others of its class and its object, and starts it when the object is idle.
+/// Puts an accepted invocation after all others of its class and its object, and starts it when the object is idle.
 pub(crate) fn enqueue<V: View>(
     txn: &mut Txn<'_, V>,
     object: ObjectId,
@@ -152,7 +152,7 @@ pub(crate) fn leave<V: View>(
                 complete::end(txn, id, &row, edited.outcome, By::Edit, true)?;
                 remove(txn, object, next);
                 state = txn.get::<Objects>(object)?.unwrap_or_default();
-                // The host's state is void: what it was offered has to be offered again.
+                // The host's state is invalid, so its turns must be offered again.
                 by_turn = false;
                 continue;
             }

@@ -24,7 +24,7 @@ pub(crate) fn append<V: View>(
     append_entry(txn, id, row, &JournalRow::new(message, txn.now()))
 }
 
-/// As [`append`], of an entry that says more.
+/// As [`append`], with a complete row.
 pub(crate) fn append_entry<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -41,8 +41,8 @@ pub(crate) fn append_entry<V: View>(
     index
 }
 
-/// Appends a notification and tells a running attempt; the caller writes the row.
-pub(crate) fn append_and_tell<V: View>(
+/// Appends a notification and sends it to a running attempt. The caller writes the row.
+pub(crate) fn append_and_notify<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
     row: &mut InvocationRow,
@@ -64,7 +64,7 @@ pub(crate) fn notify<V: View>(
     notification: &Notification,
 ) {
     match &row.status {
-        Some(Status::Running(_)) => append_and_tell(txn, id, row, code, notification),
+        Some(Status::Running(_)) => append_and_notify(txn, id, row, code, notification),
         Some(Status::Suspended(awaiting)) => {
             let awaited = notification.id.as_ref().is_some_and(|id| awaiting.includes(id));
             append(txn, id, row, RawMessage::new(code, notification));
@@ -77,7 +77,7 @@ pub(crate) fn notify<V: View>(
         Some(Status::Paused(_) | Status::BackingOff(_)) => {
             append(txn, id, row, RawMessage::new(code, notification));
         }
-        // A restarted invocation may wait for its key and have a sleep of its first life in its journal.
+        // A restarted invocation may have a copied sleep in its journal while it is queued.
         Some(Status::Queued(_)) if code == Code::SLEEP_DONE => {
             append(txn, id, row, RawMessage::new(code, notification));
         }
@@ -106,7 +106,7 @@ pub(crate) fn respond_here<V: View>(txn: &mut Txn<'_, V>, response: Response) ->
         return schedule::run_ended(txn, ScheduleId::from_invocation(id), sink.incarnation, &response.callee, &outcome);
     }
     let Some(mut row) = txn.get::<Invocations>(&id)? else { return Ok(()) };
-    // An earlier invocation with this id asked; this one did not.
+    // The response belongs to an earlier incarnation.
     if !row.is_incarnation(sink.incarnation) {
         return Ok(());
     }
@@ -121,7 +121,7 @@ pub(crate) fn respond_here<V: View>(txn: &mut Txn<'_, V>, response: Response) ->
     Ok(())
 }
 
-/// An invocation wants the result of another one of this partition, now or later.
+/// Sends a local invocation's result to the sink, now or when it completes.
 pub(crate) fn attach<V: View>(txn: &mut Txn<'_, V>, attach: Attach) -> Result<(), ReadError> {
     let (Some(target), Some(sink)) = (InvocationId::from_bytes(&attach.target), attach.sink) else { return Ok(()) };
     if let Some(mut row) = txn.get::<Invocations>(&target)? {
@@ -131,7 +131,7 @@ pub(crate) fn attach<V: View>(txn: &mut Txn<'_, V>, attach: Attach) -> Result<()
     respond(txn, target, &sink, Some(outcome))
 }
 
-/// Lets `sink` wait for the result of `id`, or tells it at once that too many do.
+/// Registers `sink` for the result of `id`, or fails it if there are too many waiters.
 pub(crate) fn wait<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -148,7 +148,7 @@ pub(crate) fn wait<V: View>(
     Ok(())
 }
 
-/// An invocation wants to know whether another one of this partition has a result.
+/// Sends a local invocation's result to the sink, or reports that it has none yet.
 pub(crate) fn peek<V: View>(txn: &mut Txn<'_, V>, attach: Attach) -> Result<(), ReadError> {
     let (Some(target), Some(sink)) = (InvocationId::from_bytes(&attach.target), attach.sink) else { return Ok(()) };
     let outcome = match txn.get::<Invocations>(&target)? {

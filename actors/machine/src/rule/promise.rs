@@ -13,7 +13,6 @@ use abide_model::view::{ReadError, RowKey, View};
 use super::notify;
 use crate::txn::Txn;
 
-/// The result of a promise as that of an invocation.
 fn outcome(result: PromiseResult) -> Outcome {
     match result {
         PromiseResult::Value(value) => Outcome::success(value.content),
@@ -39,7 +38,7 @@ pub(crate) fn wait<V: View>(
     Ok(fits)
 }
 
-/// Removes listeners that have ended without the promise, which live in this partition as the promise does.
+/// Removes listeners that have ended. All listeners are in the promise's partition.
 fn forget_gone<V: View>(txn: &Txn<'_, V>, row: &mut PromiseRow) -> Result<(), ReadError> {
     let mut here = Vec::new();
     for sink in std::mem::take(&mut row.listeners) {
@@ -71,7 +70,6 @@ pub(crate) fn complete<V: View>(
     Ok(true)
 }
 
-/// Whether the workflow has a promise.
 pub(crate) fn any<V: View>(txn: &Txn<'_, V>, workflow: &ObjectId) -> Result<bool, ReadError> {
     let (from, to) = bounds(workflow);
     Ok(!txn.first_keys::<Promises>(&from, &to, 1)?.is_empty())

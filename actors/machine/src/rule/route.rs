@@ -15,27 +15,27 @@ pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: OutboxBody) -> Resul
     if let OutboxBody::Invoke(invoke) = &mut body
         && !txn.has_level(LEVEL_8)
     {
-        // Replicas of builds that know none write the message without it.
+        // Builds at level 1 store the message without a token.
         invoke.awakeable_token.clear();
     }
-    let parcel = OutboxMessage::new(body);
-    let Some(key) = parcel.partition_key() else { return Ok(()) };
+    let message = OutboxMessage::new(body);
+    let Some(key) = message.partition_key() else { return Ok(()) };
     let to = PartitionId::of(key, txn.partitions());
     if to == txn.partition() {
-        txn.local.push_back(parcel);
+        txn.local.push_back(message);
         return Ok(());
     }
     let sequence = (Direction::Sent, to);
     let seq = txn.get::<Sequences>(&sequence)?.unwrap_or_default().last + 1;
     txn.put::<Sequences>(&sequence, &SequenceRow { last: seq });
-    txn.insert::<Outbox>(&(to, seq), &parcel);
-    txn.emit(Effect::Ship { to, seq, parcel });
+    txn.insert::<Outbox>(&(to, seq), &message);
+    txn.emit(Effect::Ship { to, seq, parcel: message });
     Ok(())
 }
 
 /// Takes a message that this partition received, from itself or another one.
-pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, parcel: OutboxMessage) -> Result<(), ReadError> {
-    match parcel.body {
+pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: OutboxMessage) -> Result<(), ReadError> {
+    match message.body {
         Some(OutboxBody::Invoke(invoke)) => accept::accept_committed(txn, *invoke),
         Some(OutboxBody::Response(response)) => notify::respond_here(txn, response),
         Some(OutboxBody::Signal(it)) => signal::deliver_committed(txn, &it),
@@ -48,8 +48,8 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, parcel: OutboxMessage) -> Resu
 
 /// Handles the messages that this command sent to its own partition, and those that they caused.
 pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
-    while let Some(parcel) = txn.local.pop_front() {
-        take(txn, parcel)?;
+    while let Some(message) = txn.local.pop_front() {
+        take(txn, message)?;
     }
     Ok(())
 }

@@ -12,18 +12,18 @@
 //!
 //! | order | waiting | firing | paused | over | not there |
 //! |---|---|---|---|---|---|
-//! | put | another definition and time; counters stay | as waiting; what was due is dropped | another definition | another definition and time | created |
+//! | put | another definition and time; counters stay | as waiting; the due run is dropped | another definition | another definition and time | created |
 //! | put, edit with the same times | another definition; stays due | as waiting | as put | as put | created |
 //! | put, edit of another version | 409 | 409 | 409 | 409 | 409 |
 //! | put, create only | 409 | 409 | 409 | 409 | created |
-//! | pause | paused | paused; what was due is dropped | nothing to do | paused | not found |
+//! | pause | paused | paused; the due run is dropped | nothing to do | paused | not found |
 //! | resume | nothing to do | nothing to do | waiting, or over | nothing to do | not found |
 //! | trigger | runs, beside its times and runs | as waiting | as waiting | as waiting | not found |
 //! | delete | forgotten; runs go on | as waiting | as waiting | as waiting | not found |
 //! | fire, of this time | 409 | runs | 409 | 409 | not found |
 //! | fire, of another time | 409 | 409 | 409 | 409 | not found |
 //!
-//! | a run is due while others are under way | what happens |
+//! | a run is due while others are active | result |
 //! |---|---|
 //! | allow | it runs |
 //! | skip | it is skipped |
@@ -46,7 +46,6 @@ use bytes::Bytes;
 use super::{accept, refusal, route, start};
 use crate::txn::Txn;
 
-/// Carries out the order.
 pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ScheduleOrder) -> Result<Answer, ReadError> {
     let newer =
         || ReadError("an order about a schedule is of a kind this build does not know: start the newer build".into());
@@ -56,7 +55,7 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ScheduleOrder) -> 
     };
     match action {
         ScheduleAction::Put(definition) => {
-            // Replicas of different builds would part ways if one of them took it for something else.
+            // Guessing at an unknown value would make replicas diverge.
             Overlap::try_from(definition.overlap).map_err(|_| newer())?;
             CatchUp::try_from(definition.catch_up).map_err(|_| newer())?;
             let known = txn.get::<Schedules>(&id)?;
@@ -71,7 +70,7 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ScheduleOrder) -> 
     }
 }
 
-/// An order for a schedule that is there; what it makes of the row is written unless it is refused.
+/// Applies an order to an existing schedule, and writes the row unless the order is refused.
 fn change<V: View>(
     txn: &mut Txn<'_, V>,
     id: ScheduleId,
@@ -234,7 +233,7 @@ fn fire<V: View>(
         row.last_fault = cut(&fire.fault);
     }
     let overlap = row.definition.as_ref().map_or(Overlap::Allow, ScheduleDefinition::overlap);
-    // The earliest go, as with times that were missed.
+    // Drop the earliest runs, as the catch-up policy does.
     let surplus = fire.runs.len().saturating_sub(limits::SCHEDULE_CATCH_UP_MAX);
     row.skipped = row.skipped.saturating_add(surplus as u64);
     let mut cancelled: Vec<Bytes> = Vec::new();
@@ -284,15 +283,15 @@ fn run<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow, inv
     route::send(txn, OutboxBody::Invoke(Box::new(invoke)))
 }
 
-/// A run of the schedule's life `life` has ended.
+/// Records the end of a run that this incarnation of the schedule started.
 pub(crate) fn run_ended<V: View>(
     txn: &mut Txn<'_, V>,
     id: ScheduleId,
-    life: u64,
+    incarnation: u64,
     run: &Bytes,
     outcome: &Outcome,
 ) -> Result<(), ReadError> {
-    let Some(mut row) = txn.get::<Schedules>(&id)?.filter(|row| row.life == life) else { return Ok(()) };
+    let Some(mut row) = txn.get::<Schedules>(&id)?.filter(|row| row.life == incarnation) else { return Ok(()) };
     row.active.retain(|active| active != run);
     if let Some(OutcomeKind::Failure(failure)) = &outcome.kind {
         row.failed = row.failed.saturating_add(1);
@@ -303,7 +302,7 @@ pub(crate) fn run_ended<V: View>(
     Ok(())
 }
 
-/// As much of a text as is kept for display.
+/// Truncates a fault for display.
 fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(limits::SCHEDULE_FAULT_BYTES_MAX)].to_owned()
 }

@@ -30,7 +30,7 @@ use super::complete::{self, By};
 use super::{accept, notify, start};
 use crate::txn::Txn;
 
-/// Length of a journal from which on signals of others are refused, so that they cannot keep its flow from going on.
+/// Journal length at which external signals are refused, so that they cannot starve the flow.
 const SIGNALLED_ENTRIES_MAX: u32 = limits::JOURNAL_ENTRIES_MAX - limits::JOURNAL_ENTRIES_FOR_FLOW;
 
 /// Gives the signal of a client or operator to its target.
@@ -102,8 +102,7 @@ pub(crate) fn cancellation() -> Notification {
     }
 }
 
-/// Whether `given` is the token of the awakeables of `id`. Any is when it has none: it was accepted before there were tokens, and
-/// the ids it has given out have none.
+/// Returns whether `given` is the invocation's awakeable token. An invocation without a token accepts any.
 fn is_token<V: View>(txn: &Txn<'_, V>, id: InvocationId, given: &[u8]) -> Result<bool, ReadError> {
     let entry =
         txn.get::<Journals>(&(id, 0))?.ok_or_else(|| ReadError(format!("the journal of {id} has no entry 0")))?;
@@ -123,7 +122,6 @@ fn cancel<V: View>(
         complete::complete(txn, id, &row, failure, By::Order, !not_started)?;
         return Ok(Answer::Done);
     }
-    // It has no attempt that could hear of it.
     let rests = match row.status {
         Some(Status::Paused(_)) => true,
         Some(Status::BackingOff(due)) if txn.has_level(LEVEL_8) => {

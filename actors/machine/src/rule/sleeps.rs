@@ -23,7 +23,7 @@ impl OpenSleeps {
         Ok(())
     }
 
-    /// Ends the sleep that `done` speaks of; false when none of them is open.
+    /// Ends the sleep that `done` completes. Returns false if it is not open.
     pub(crate) fn end(&mut self, done: &Notification) -> bool {
         let Some(NotificationId::Completion(completion)) = done.id else { return false };
         // If several sleeps share a completion id, the earliest one has ended.
@@ -31,13 +31,13 @@ impl OpenSleeps {
         ended.is_some_and(|ended| self.0.remove(&ended))
     }
 
-    /// The completions of the open ones, and when they are due.
+    /// Returns the completions of the open ones, and when they are due.
     pub(crate) fn into_due(self) -> impl Iterator<Item = (u32, Millis)> {
         self.0.into_iter().map(|(completion, due)| (completion, Millis(due)))
     }
 }
 
-/// The notification that ends a sleep.
+/// Returns the notification that ends a sleep.
 pub(crate) fn slept(completion: u32) -> Notification {
     Notification { id: Some(NotificationId::Completion(completion)), result: Some(NotificationResult::Void(Void {})) }
 }

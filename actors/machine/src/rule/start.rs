@@ -10,7 +10,7 @@ use crate::txn::Txn;
 
 /// Makes the next attempt of `id` due. Attempts are numbered so that late messages from an older one can be dropped.
 pub(crate) fn start<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
-    // Running invocations have their row already. For the others it is new, and leaves no trace when it dies young.
+    // Only running invocations already have a ready row. An insert lets the overlay drop a short-lived row.
     if matches!(row.status, Some(Status::Running(_))) {
         txn.put::<Ready>(&id, &Empty {});
     } else {
@@ -22,7 +22,6 @@ pub(crate) fn start<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut I
     txn.emit(Effect::Start { invocation: id });
 }
 
-/// Counts another attempt.
 pub(crate) fn begin<V: View>(txn: &Txn<'_, V>, row: &mut InvocationRow) {
     if row.attempt == 0 && txn.has_level(LEVEL_8) {
         row.started_at = txn.now().0;
@@ -40,13 +39,13 @@ pub(crate) fn rest<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut In
     txn.emit(Effect::AttemptStopped { invocation: id });
 }
 
-/// Sets a timer that is not set, and tells the leader.
+/// Inserts a new timer and notifies the leader.
 pub(crate) fn set_timer<V: View>(txn: &mut Txn<'_, V>, timer: TimerKey) {
     txn.insert::<Timers>(&timer, &Empty {});
     txn.emit(Effect::TimerSet { due: timer.due });
 }
 
-/// The invocation with its input, from the journal's first entry.
+/// Returns the invocation with its input, from the journal's first entry.
 pub(crate) fn work<V: View>(txn: &Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<Work, ReadError> {
     Work::read(id, row, txn.get::<Journals>(&(id, 0))?.as_ref())
 }

@@ -6,10 +6,10 @@
 //! Speculative turns and edits name the version they saw, so a version must never name two states, even after the object was
 //! removed. Versions written by turns differ by activation. Versions written by flows and operators exceed all removed ones.
 //!
-//! | the entry of the expiry index is due | what happens |
+//! | the entry of the expiry index is due | result |
 //! |---|---|
 //! | the state was changed since | the entry moves to the new time: one move per TTL, not one per change |
-//! | something is queued or under way | tried again one TTL later |
+//! | something is queued or active | tried again one TTL later |
 //! | otherwise | all fields and the object's row go |
 
 use abide_model::codec::LEVEL_8;
@@ -27,12 +27,12 @@ use bytes::Bytes;
 use super::{expiry, state_size};
 use crate::txn::Txn;
 
-/// Whether a field with this name and value is more than an object may have.
+/// Returns whether a field's name or value exceeds its limit.
 pub(crate) fn is_too_wide(field: &str, value: Option<&Bytes>, sizes: &limits::SizeLimits) -> bool {
     field.len() > limits::NAME_BYTES_MAX || value.is_some_and(|value| value.len() > sizes.state_value)
 }
 
-/// Says which of `changes` is more than an object may have; `None` when all are fine.
+/// Describes the change that exceeds a limit, if any.
 pub(crate) fn excess(changes: &[FieldChange], sizes: &limits::SizeLimits) -> Option<String> {
     let wide = changes.iter().find(|change| is_too_wide(&change.field, change.value.as_ref(), sizes))?;
     let name: String = wide.field.chars().take(64).collect();
@@ -54,7 +54,7 @@ pub(crate) fn write<V: View>(
     Ok(())
 }
 
-/// As [`write`], of an object whose row is known. The caller writes the row.
+/// As [`write`], for an object whose row is known. The caller writes the row.
 pub(crate) fn write_of<V: View>(
     txn: &mut Txn<'_, V>,
     object: &ObjectId,
@@ -95,7 +95,6 @@ pub(crate) fn write_of<V: View>(
     Ok(())
 }
 
-/// The value of a field.
 pub(crate) fn field<V: View>(txn: &Txn<'_, V>, object: &ObjectId, field: String) -> Result<Option<Bytes>, ReadError> {
     match txn.get::<Objects>(object)?.unwrap_or_default().fields_here()? {
         Some(mut fields) => Ok(fields.remove(&field)),
@@ -103,7 +102,7 @@ pub(crate) fn field<V: View>(txn: &Txn<'_, V>, object: &ObjectId, field: String)
     }
 }
 
-/// The names of all fields, in order.
+/// Returns the names of all fields, in order.
 pub(crate) fn names<V: View>(txn: &Txn<'_, V>, object: &ObjectId) -> Result<Vec<String>, ReadError> {
     if let Some(fields) = txn.get::<Objects>(object)?.unwrap_or_default().fields_here()? {
         return Ok(fields.into_keys().collect());
@@ -121,7 +120,7 @@ pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<
             txn.delete::<States>(&(object.clone(), field.clone()));
         }
     }
-    // Those that come next may be small.
+    // Later fields may fit inline again.
     if let Some(mut row) = row.filter(|row| row.fields.is_some() || row.state_bytes > 0 || txn.has_level(LEVEL_8)) {
         row.state_bytes = 0;
         row.fields = FieldsPlace::here(&Fields::new());
@@ -151,7 +150,7 @@ pub(crate) fn set_version<V: View>(
     Ok(())
 }
 
-/// As [`set_version`], of an object whose row is known.
+/// As [`set_version`], for an object whose row is known.
 pub(crate) fn set_version_of<V: View>(
     txn: &mut Txn<'_, V>,
     object: &ObjectId,
@@ -162,7 +161,7 @@ pub(crate) fn set_version_of<V: View>(
     row.state = Some(version);
     row.state_ttl_ms = ttl_ms;
     row.expires_at = if ttl_ms == 0 { 0 } else { txn.now().plus(ttl_ms).0 };
-    // The entry may be too early, and is set again when it is due; it may not be too late.
+    // An early entry is rescheduled when it is due, but a late one must move now.
     let fits = if ttl_ms == 0 { row.expiry_due == 0 } else { (1..=row.expires_at).contains(&row.expiry_due) };
     if !fits {
         move_entry(txn, object, &mut row);
@@ -180,8 +179,7 @@ pub(crate) fn forget_row<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, row: 
     txn.delete::<Objects>(object);
 }
 
-/// The entry of the index that is due at `due` speaks of this object. Returns how many rows went. The caller removes the
-/// entry.
+/// Handles the object's expiry entry at `due`, which the caller removes. Returns the number of rows removed.
 pub(crate) fn expire<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, due: Millis) -> Result<usize, ReadError> {
     let Some(mut row) = txn.get::<Objects>(object)?.filter(|row| row.expiry_due == due.0) else { return Ok(0) };
     let run = InvocationId::workflow(&object.service, &object.key);

@@ -23,7 +23,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     sizes(rows);
     let invocations: BTreeMap<_, _> = rows.all::<Invocations>().into_iter().collect();
 
-    // The index: what the rows say, all of it and nothing else, once there is one.
+    // The index matches the rows exactly.
     let failed = rows.all::<Completions>().into_iter().filter_map(|(id, row)| Listing::of_completion(id, &row));
     let expected = invocations.iter().map(|(id, row)| Listing::of(*id, row)).chain(failed).filter(|_| listed);
     let listings: BTreeSet<_> = rows.all::<Listings>().into_iter().map(|(listing, _)| listing).collect();
@@ -128,7 +128,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         assert!(row.listeners.len() <= SINKS_MAX);
     }
 
-    // Timers: exactly those that somebody waits for.
+    // Every timer has a waiter, and every waiter has its timer.
     let completions: BTreeMap<_, _> = rows.all::<Completions>().into_iter().collect();
     let mut sleeps: BTreeMap<InvocationId, u32> = BTreeMap::new();
     let (mut starts, mut retries, mut expiries) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
@@ -200,7 +200,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     let journals_go_first = completions.iter().filter(|(_, row)| row.journal_expires_at != 0);
     assert_eq!(journals, journals_go_first.map(|(id, row)| (*id, row.journal_expires_at)).collect());
 
-    // Failed attempts: of those who know of them.
+    // Failure histories match the `has_failures` flags.
     let failures: BTreeSet<_> = rows.all::<Failures>().into_iter().map(|(id, _)| id).collect();
     let failed = invocations.iter().filter(|(_, row)| row.has_failures).map(|(id, _)| *id);
     assert_eq!(failures, failed.collect(), "failed attempts and invocations do not match");

@@ -26,8 +26,7 @@ pub(super) fn commands(most: usize) -> impl Strategy<Value = Vec<Timed>> {
     prop::collection::vec((prop_oneof![3 => Just(0), 1 => 0..300u64], body()), 1..most)
 }
 
-/// Numbers that a command has to know, where it has [`KNOWN`], become those of the world: most commands come from somebody
-/// who is up to date.
+/// Replaces [`KNOWN`] with the current numbers, so that most commands are up to date.
 pub(super) fn aim(world: &World, mut body: Body) -> Body {
     let row = |id: &Bytes| InvocationId::from_bytes(id).and_then(|id| world.rows.row::<Invocations>(&id));
     let term_and_attempt = |id: &Bytes, term: &mut u64, attempt: &mut u32| {
@@ -81,8 +80,8 @@ pub(super) fn aim(world: &World, mut body: Body) -> Body {
         Body::Deliver(it) if it.first == u64::from(KNOWN) => {
             let taken = (Direction::Taken, it.from_partition());
             it.first = world.rows.row::<Sequences>(&taken).unwrap_or_default().last + 1;
-            for parcel in &mut it.messages {
-                match &mut parcel.body {
+            for message in &mut it.messages {
+                match &mut message.body {
                     Some(OutboxBody::Invoke(it)) => sink(&mut it.sink),
                     Some(OutboxBody::Response(it)) => sink(&mut it.sink),
                     Some(OutboxBody::Attach(it) | OutboxBody::Peek(it)) => sink(&mut it.sink),
@@ -113,7 +112,6 @@ fn attempts() -> impl Strategy<Value = u32> {
 fn body() -> impl Strategy<Value = Body> {
     let fail = (ids(), option::weighted(0.3, invokes()), terms(), attempts(), next(), lives(), any::<bool>()).prop_map(
         |(id, accept, term, attempt, next, incarnation, uncounted)| {
-            // Mostly the same id, as it should be.
             let id = accept.as_ref().map_or(id, |invoke| invoke.id.clone());
             let failure = Some(Failure::new(500, "boom"));
             Body::AttemptFailed(AttemptFailed {
@@ -163,7 +161,7 @@ fn body() -> impl Strategy<Value = Body> {
 const WORKFLOW: &str = "w2";
 
 #[test]
-fn the_workflow_is_at_home() {
+fn workflow_key_is_local() {
     assert_eq!(PartitionId::of(PartitionKey::of(WORKFLOW), 2), PartitionId(0));
 }
 
@@ -219,7 +217,7 @@ fn sinks() -> impl Strategy<Value = Sink> {
     prop_oneof![4 => of_invocation, 1 => of_schedule]
 }
 
-/// The names of two schedules: the first one's home is here, the second one's is not.
+/// Returns the names of two schedules: the first one's home is here, the second one's is not.
 fn schedule_names() -> impl Strategy<Value = String> {
     let of = |partition| {
         let here = |name: &String| PartitionId::of(ScheduleId::of(name).partition_key(), 2) == partition;
@@ -229,7 +227,7 @@ fn schedule_names() -> impl Strategy<Value = String> {
     prop_oneof![9 => of(PartitionId(0)), 1 => of(PartitionId(1))]
 }
 
-/// Ids that nobody has, mostly.
+/// Generates mostly unused ids.
 fn new_ids() -> impl Strategy<Value = Bytes> {
     prop_oneof![9 => (40..60u128).prop_map(|n| bytes(id(n))), 1 => ids()]
 }
@@ -260,7 +258,6 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
     let due = prop_oneof![6 => Just(u64::from(KNOWN)), 1 => 900..1800u64];
     let fire = (due, prop::collection::vec(invokes(), 0..4), times(), 0..3u64, "x?")
         .prop_map(|(due, runs, next, skipped, fault)| ScheduleFire { due, runs, next, skipped, fault });
-    // Mostly the id that the name gives it, as it should be.
     let puts = (put, option::weighted(0.05, ids())).prop_map(|(definition, id)| {
         let id = id.unwrap_or_else(|| Bytes::copy_from_slice(&ScheduleId::of(&definition.name).to_bytes()));
         ScheduleOrder { id, action: Some(ScheduleAction::Put(definition)), edit: None }
@@ -308,7 +305,6 @@ prop_compose! {
         let is_run = target.as_ref().is_some_and(|target| target.run_object().is_some());
         let is_edit = target.as_ref().is_some_and(|target| target.form() == Form::Edit);
         Invoke {
-            // Mostly right, as it should be.
             id: if is_run && keyed { bytes(run_id(WORKFLOW)) } else { id },
             target,
             input: if is_edit { state_edit } else { Bytes::new() },

@@ -11,7 +11,7 @@ use abide_model::view::WriteOp;
 
 use crate::testing::*;
 
-/// Applies a command as it is, without what [`World::ask`] fills in and checks: for tables that hold more than they could.
+/// Applies a command without defaults or invariant checks, for tables that a test filled directly.
 fn apply_as_is(world: &mut World, body: Body) -> Vec<Effect> {
     let transition = world.machine.apply(&world.rows, Command { request: 1, body: Some(body) }).unwrap();
     for write in transition.writes {
@@ -46,7 +46,7 @@ fn message_to_full_mailbox_in_older_entry_becomes_a_letter() {
 }
 
 #[test]
-fn a_message_over_a_limit_becomes_a_letter() {
+fn message_over_a_limit_becomes_a_letter() {
     let mut world = World::new();
     world.apply(sending(invoke(2, turn_on(&"x".repeat(KEY_BYTES_MAX + 1)))));
     assert_eq!(world.rows.all::<Letters>().len(), 1);
@@ -54,7 +54,7 @@ fn a_message_over_a_limit_becomes_a_letter() {
 
 /// A waiting caller receives the refusal, so no dead letter is stored.
 #[test]
-fn a_refusal_that_is_told_leaves_no_letter() {
+fn awaited_refusal_leaves_no_letter() {
     let mut world = World::new();
     let long = invoke(2, turn_on(&"x".repeat(KEY_BYTES_MAX + 1)));
     assert_eq!(refusal(&world.ask(5, invoked(Invoke { one_way: true, ..long.clone() }))), Some(400));
@@ -64,7 +64,7 @@ fn a_refusal_that_is_told_leaves_no_letter() {
 }
 
 #[test]
-fn a_workflow_whose_result_is_not_kept_leaves_nothing() {
+fn workflow_whose_result_is_not_kept_leaves_nothing() {
     let mut world = World::new();
     world.apply(invoked(Invoke { retention_ms: 0, journal_retention_ms: 0, ..run_call("w") }));
     world.append(run_id("w"), vec![set_state("a", "1"), complete_promise("p", "v", 1), output("done"), end()]);
@@ -85,16 +85,16 @@ fn signals_in_older_entries_leave_room_for_the_flow() {
     }
     assert_eq!(world.row(flow).journal_len, JOURNAL_ENTRIES_MAX - JOURNAL_ENTRIES_FOR_FLOW);
     assert_eq!(refused, JOURNAL_ENTRIES_FOR_FLOW + 1, "all but those that fit beside the Input");
-    // It can still be asked to stop, and goes on.
+    // It can still be asked to stop, and continues.
     let effects = apply_as_is(&mut world, signal(flow, SignalId::Index(SIGNAL_CANCEL)));
     assert!(effects.contains(&answered(1, Answer::Appended)));
     world.append(flow, vec![run(1)]);
     assert_eq!(world.status(flow), "running");
 }
 
-/// A build that knew no lives wrote none; what it has answered is so after a replay, too.
+/// Older builds wrote no incarnations. Replaying their log must give the same results.
 #[test]
-fn the_log_of_a_former_build_is_replayed_as_it_was() {
+fn log_of_a_former_build_is_replayed_as_it_was() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     let messages = vec![output("x"), end()];
@@ -104,7 +104,7 @@ fn the_log_of_a_former_build_is_replayed_as_it_was() {
 }
 
 #[test]
-fn what_is_set_while_timers_fire_is_looked_at() {
+fn row_set_while_timers_fire_is_found() {
     let mut world = World::new();
     let change = StateEdit { changes: vec![set("a", "1")], ..StateEdit::default() };
     let delayed = Invoke { execute_at: 2000, retention_ms: 5000, ..edit(1, edit_on("k"), &change) };

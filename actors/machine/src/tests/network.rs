@@ -22,7 +22,7 @@ const KEYS: u64 = 5;
 /// Flows live on the first keys and call the others, so that no two of them wait for each other.
 const FLOW_KEYS: u64 = 2;
 
-/// A partition and whoever leads it. Commands wait in `log` for their commit.
+/// A partition and its leader. Commands wait in `log` for their commit.
 struct Node {
     world: World,
     host: Host,
@@ -194,7 +194,7 @@ impl Cluster {
             let effects = node.world.ask(request, body.clone());
             node.world.ended.truncate(known);
             self.ledger.check(at, &node.world, request, &body, &effects);
-            node.host.hear(&node.world, &effects);
+            node.host.observe(&node.world, &effects);
             for effect in &effects {
                 if let Effect::Acknowledge { to, up_to } = *effect {
                     self.network.push((to.0, Body::OutboxAck(OutboxAck { by: at, up_to, cut: 0 })));
@@ -210,7 +210,7 @@ impl Cluster {
             let due: Vec<_> =
                 outbox.iter().filter(|((other, _), _)| *other == to).skip(usize::from(how % 5 == 4)).collect();
             let Some(((_, first), _)) = due.first() else { continue };
-            let messages = due.iter().take(usize::from(how % 4) + 1).map(|(_, parcel)| parcel.clone()).collect();
+            let messages = due.iter().take(usize::from(how % 4) + 1).map(|(_, message)| message.clone()).collect();
             self.network.push((to.0, Body::Deliver(Deliver { from: at, first: *first, messages, cut: 0 })));
         }
     }
@@ -228,8 +228,7 @@ impl Cluster {
         }
     }
 
-    /// A leader is gone with what it knew and with what was not committed; another one begins. Some of what was not
-    /// committed comes in late, as from a host that has not noticed yet.
+    /// Replaces the leader. Some of its uncommitted commands still arrive late.
     fn crash(&mut self, at: u32, how: u8) {
         let node = &mut self.nodes[at as usize];
         let committed = node.log.len().saturating_sub(usize::from(how % 6));
@@ -252,7 +251,7 @@ impl Cluster {
         self.propose(home(id), body);
     }
 
-    /// Heals everything and goes on until nothing is left to do.
+    /// Heals everything and continues until nothing is left to do.
     fn drain(&mut self) {
         for at in 0..PARTITIONS {
             self.crash(at, 0);
@@ -284,7 +283,6 @@ impl Cluster {
         panic!("work is left over: {:#?}", left.collect::<Vec<_>>());
     }
 
-    /// The operator goes home and leaves nothing paused.
     fn resume_all(&mut self) {
         for node in &mut self.nodes {
             for (id, row) in node.world.rows.all::<Invocations>() {
@@ -309,13 +307,13 @@ fn home(id: InvocationId) -> u32 {
     PartitionId::of(id.partition_key, PARTITIONS).0
 }
 
-/// The `n`th object key, with the point of the hash space where it lives.
+/// Returns the `n`th object key, with the point of the hash space where it lives.
 fn key(n: u64) -> (PartitionKey, String) {
     let n = n % KEYS;
     (PartitionKey(u64::MAX / KEYS * n + 1), format!("k{n}"))
 }
 
-/// The partition of an object.
+/// Returns the partition of an object.
 fn home_of(object: &ObjectId) -> u32 {
     let key = (0..KEYS).map(key).find(|(_, key)| *key == object.key).unwrap();
     PartitionId::of(key.0, PARTITIONS).0

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::arbitrary::{aim, commands};
 use crate::testing::World;
 
-/// The command as it is read by a build that knows no tokens of awakeables.
+/// Returns the command as it is read by a build that knows no tokens of awakeables.
 fn without_tokens(mut body: Body) -> Body {
     let forget = |invoke: &mut Invoke| invoke.awakeable_token.clear();
     match &mut body {
@@ -17,8 +17,8 @@ fn without_tokens(mut body: Body) -> Body {
         Body::AttemptFailed(failed) => failed.accept.as_deref_mut().into_iter().for_each(forget),
         Body::Signal(signal) => signal.awakeable_token = None,
         Body::Deliver(deliver) => {
-            for parcel in &mut deliver.messages {
-                match &mut parcel.body {
+            for message in &mut deliver.messages {
+                match &mut message.body {
                     Some(OutboxBody::Invoke(invoke)) => forget(invoke),
                     Some(OutboxBody::Signal(signal)) => signal.awakeable_token = None,
                     _ => {}
@@ -40,7 +40,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 250, ..ProptestConfig::default() })]
 
     #[test]
-    fn tokens_mean_nothing_in_entries_of_older_builds(commands in commands(40)) {
+    fn level_1_ignores_tokens(commands in commands(40)) {
         let mut newer = World::of(0, 2);
         newer.machine.set_version(codec::VERSION);
         let mut older = newer.clone();

@@ -18,7 +18,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_completed_flow_is_repeated_or_refused(
+    fn completed_flow_is_repeated_or_refused(
         steps in prop::collection::vec((prop::collection::vec(messages(), 0..4), prop_oneof![Just(0), 0..400u64]), 0..6),
         keep in 0..20u32,
         later in prop_oneof![Just(0), 0..1000u64],
@@ -32,7 +32,6 @@ proptest! {
             }
             now += wait;
             world.at(now).apply(fire());
-            // The operator insists.
             if matches!(world.status(id(1)), "paused" | "suspended") {
                 world.apply(order(id(1), Verb::Resume));
             }
@@ -49,7 +48,6 @@ proptest! {
         prop_assert_eq!(journal(&world, id(1), old.journal_len), before.clone());
         let Some(new) = world.rows.row::<Invocations>(&id(50)) else {
             prop_assert_eq!(refusal(&effects), Some(400));
-            // The beginning is always there.
             prop_assert!(keep > 1);
             return Ok(());
         };
@@ -59,9 +57,9 @@ proptest! {
         let after = journal(&world, id(50), new.journal_len);
         prop_assert_eq!(&after[..kept], &before[..kept]);
         prop_assert!(after[kept..].iter().all(|message| message.code.is_notification()));
-        // Behind those that it sent to its own key itself.
+        // After those that it sent to its own key itself.
         prop_assert!(matches!(new.status, Some(Status::Running(_) | Status::Queued(_))));
-        // Nothing of it is left behind ([`World::ask`] looks after every command).
+        // The invariant check finds any leftover rows.
         world.at(now + 300).apply(fire());
         world.apply(order(id(50), Verb::Kill));
         prop_assert!(world.timers().iter().all(|timer| timer.invocation != id(50)));

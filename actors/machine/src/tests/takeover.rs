@@ -71,7 +71,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_new_leader_finds_all_work(commands in commands(60)) {
+    fn new_leader_finds_all_work(commands in commands(60)) {
         let mut world = World::of(0, 2);
         let mut now = 1000;
         for (wait, body) in commands {
@@ -83,7 +83,7 @@ proptest! {
         let before = world.rows.clone();
         let term = world.machine.leader_term() + 1;
         prop_assert_eq!(world.apply(lead(term)), expected);
-        // Only the numbers of attempts that are under way have changed.
+        // Only the numbers of attempts that are in flight have changed.
         for (id, mut row) in before.all::<Invocations>() {
             if matches!(row.status, Some(Status::Running(_))) {
                 row.attempt += 1;

@@ -20,7 +20,7 @@ fn answers(effects: &[Effect], number: u64) -> usize {
     effects.iter().filter(to).count()
 }
 
-/// Whether somebody waits for an answer to this command.
+/// Returns whether the command expects an answer.
 fn is_request(body: &Body) -> bool {
     match body {
         Body::Invoke(_) | Body::Signal(_) | Body::Control(_) | Body::Letter(_) | Body::Schedule(_) | Body::Meta(_) => {
@@ -35,8 +35,7 @@ fn is_request(body: &Body) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 250, ..ProptestConfig::default() })]
 
-    /// Any command is taken without a panic or an error, the tables stay consistent ([`World::ask`] looks), and every
-    /// request has exactly one answer.
+    /// No command panics or fails, the tables stay consistent, and every request gets exactly one answer.
     ///
     /// A replica that was restarted before each command and read it from disk writes and causes the same (invariant I9).
     #[test]

@@ -31,7 +31,7 @@ fn is_clean(world: &World) -> bool {
 }
 
 #[test]
-fn a_run_starts_at_once_and_may_change_state() {
+fn run_starts_at_once_and_may_change_state() {
     let mut world = World::new();
     assert_eq!(world.ask(5, invoked(run_call("w"))), [accepted(5, run()), start(run())]);
     assert!(world.rows.all::<Objects>().is_empty());
@@ -49,7 +49,7 @@ fn a_run_starts_at_once_and_may_change_state() {
 }
 
 #[test]
-fn a_second_call_is_refused_while_it_runs_and_afterwards() {
+fn second_call_is_refused_while_it_runs_and_afterwards() {
     let mut running = World::new();
     running.apply(invoked(run_call("w")));
     let mut scheduled = World::new();
@@ -58,7 +58,6 @@ fn a_second_call_is_refused_while_it_runs_and_afterwards() {
         let effects = world.changes_nothing(6, invoked(run_call("w")));
         let failure = Failure::new(409, "the workflow method was already invoked");
         assert_eq!(effects, [answered(6, abide_model::effect::Answer::Refused(failure.clone()))]);
-        // As it is when an invocation calls.
         let caller = world.start_flow(1, plain_flow());
         world.append(caller, vec![call(run_call("w"), 1)]);
         let told = world.last_notification(caller);
@@ -70,7 +69,7 @@ fn a_second_call_is_refused_while_it_runs_and_afterwards() {
 }
 
 #[test]
-fn a_second_send_finds_the_first() {
+fn second_send_finds_the_first() {
     let mut world = World::new();
     world.apply(invoked(ingress_send()));
     assert_eq!(world.changes_nothing(6, invoked(ingress_send())), [known(6, run())]);
@@ -80,15 +79,13 @@ fn a_second_send_finds_the_first() {
     );
     let mut world = ended();
     assert_eq!(world.changes_nothing(8, invoked(ingress_send())), [known(8, run()), kept(run(), ok("done"), 6000)]);
-    // Of a handler too.
     let caller = world.start_flow(1, plain_flow());
     world.append(caller, vec![one_way(run_call("w"), 1)]);
     assert_eq!(world.codes(caller), [Code::INPUT, Code::ONE_WAY_CALL, Code::CALL_INVOCATION_ID]);
 }
 
-/// To wait for the result is another thing than to call.
 #[test]
-fn the_result_of_a_run_can_be_awaited() {
+fn result_of_a_run_can_be_awaited() {
     let mut world = World::new();
     world.apply(invoked(run_call("w")));
     let waiting = world.start_flow(1, plain_flow());
@@ -131,7 +128,7 @@ fn malformed_workflows_are_refused() {
 }
 
 #[test]
-fn what_a_workflow_left_goes_with_its_result() {
+fn workflow_data_expires_with_result() {
     let mut world = ended();
     let other = world.start_flow(1, beside("w2"));
     world.append(other, vec![complete_promise("p", "v", 1)]);
@@ -147,7 +144,7 @@ fn what_a_workflow_left_goes_with_its_result() {
 }
 
 #[test]
-fn a_killed_run_leaves_its_state_as_long_as_its_result() {
+fn killed_run_leaves_its_state_as_long_as_its_result() {
     let mut world = World::new();
     world.apply(invoked(run_call("w")));
     world.append(run(), vec![set_state("a", "1"), get_promise("p", 1)]);
@@ -159,7 +156,7 @@ fn a_killed_run_leaves_its_state_as_long_as_its_result() {
 
 /// The end of an edit of the workflow's state is not the end of the workflow.
 #[test]
-fn only_the_run_takes_it_along() {
+fn edit_expiry_keeps_workflow_data() {
     let mut world = World::new();
     let what = abide_model::command::StateEdit { changes: vec![set("a", "1")], ..Default::default() };
     world.apply(invoked(Invoke { retention_ms: 100, ..edit(1, edit_of("w"), &what) }));
@@ -171,7 +168,7 @@ fn only_the_run_takes_it_along() {
 }
 
 #[test]
-fn many_promises_go_in_portions_and_the_result_with_the_last() {
+fn many_promises_expire_in_batches_before_result() {
     for time in [6000, 7000] {
         let mut world = ended();
         let count = EXPIRED_ROWS_PER_COMMAND_SOFT_MAX + 10;
@@ -193,7 +190,7 @@ fn many_promises_go_in_portions_and_the_result_with_the_last() {
 
 /// No more than a bounded number waits for one result.
 #[test]
-fn too_many_that_wait_are_told_so() {
+fn excess_waiters_are_refused() {
     let mut world = World::new();
     world.apply(invoked(keyed(1, plain_flow())));
     let sinks = vec![Sink::new(far(1), 1, 1, Code::CALL_DONE); SINKS_MAX];
@@ -219,6 +216,6 @@ fn too_many_that_wait_are_told_so() {
 }
 
 #[test]
-fn a_run_lives_where_its_key_does() {
+fn run_is_in_partition_of_its_key() {
     assert_eq!(run().partition_key, PartitionKey::of("w"));
 }

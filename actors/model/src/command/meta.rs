@@ -12,7 +12,6 @@ pub struct MetaOrder {
 }
 
 impl MetaOrder {
-    /// The order to do `action`.
     #[must_use]
     pub fn new(action: MetaAction) -> Self {
         Self { action: Some(action) }
@@ -22,45 +21,33 @@ impl MetaOrder {
 /// A change to the cluster.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum MetaAction {
-    /// The first node makes the cluster.
     #[prost(message, tag = "1")]
     Found(FoundCluster),
-    /// A node wants to belong to it.
     #[prost(message, tag = "2")]
     Join(JoinNode),
-    /// A node has started.
     #[prost(message, tag = "3")]
     Announce(AnnounceNode),
-    /// A node is to be emptied, used again, or gone.
     #[prost(message, tag = "4")]
     SetNodeState(SetNodeState),
-    /// Where a partition is wanted.
     #[prost(message, tag = "5")]
     Place(PlaceReplicas),
-    /// Which node is to lead a partition.
     #[prost(message, tag = "6")]
     Pin(PinLeader),
-    /// A setting gets a value or loses it.
     #[prost(message, tag = "7")]
     SetSetting(SetSetting),
-    /// Raises the feature level to one that all nodes support.
     #[prost(message, tag = "8")]
     RaiseFeatures(RaiseFeatures),
-    /// The services of a deployment are to be used.
     #[prost(message, tag = "9")]
     Deploy(Deploy),
-    /// A deployment is forgotten.
     #[prost(message, tag = "10")]
     Undeploy(Undeploy),
 }
 
-/// The first node makes the cluster.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct FoundCluster {
-    /// Id of the cluster.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
-    /// Number of its partitions, that of meta not counted.
+    /// Number of partitions, excluding meta.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
     /// Id of the founding node: 1.
@@ -71,13 +58,11 @@ pub struct FoundCluster {
     pub info: Option<NodeInfo>,
 }
 
-/// A node wants to belong to the cluster.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct JoinNode {
-    /// The node.
     #[prost(message, optional, tag = "1")]
     pub info: Option<NodeInfo>,
-    /// The number of partitions that its settings say; 0 takes what the cluster has.
+    /// The configured number of partitions; 0 accepts the cluster's.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
 }
@@ -85,7 +70,6 @@ pub struct JoinNode {
 /// A node has started.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AnnounceNode {
-    /// Its id.
     #[prost(uint32, tag = "1")]
     pub node: u32,
     /// The node's current information. Its data directory must be the one it joined with.
@@ -93,13 +77,11 @@ pub struct AnnounceNode {
     pub info: Option<NodeInfo>,
 }
 
-/// A node is to be emptied, used again, or gone.
+/// Drains, reactivates or removes a node.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct SetNodeState {
-    /// Which node.
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// Its new state.
     #[prost(enumeration = "NodeState", tag = "2")]
     pub state: i32,
 }
@@ -107,7 +89,6 @@ pub struct SetNodeState {
 /// Where a partition is wanted.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PlaceReplicas {
-    /// Which partition.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
     /// All wanted replicas, [`crate::id::ReplicaId::to_u64`]. Without an incarnation (a node's number): the replica that
@@ -120,24 +101,21 @@ pub struct PlaceReplicas {
     pub version: u64,
 }
 
-/// Which node is to lead a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct PinLeader {
-    /// Which partition.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// Which node; 0 is any.
+    /// 0 removes the pin.
     #[prost(uint32, tag = "2")]
     pub node: u32,
 }
 
-/// A setting gets a value or loses it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SetSetting {
     /// One of [`crate::setting::SETTINGS`].
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its value; absent goes back to the default.
+    /// `None` restores the default.
     #[prost(string, optional, tag = "2")]
     pub value: Option<String>,
 }
@@ -145,30 +123,26 @@ pub struct SetSetting {
 /// Raises the feature level to one that all nodes support.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct RaiseFeatures {
-    /// The new level.
     #[prost(uint32, tag = "1")]
     pub level: u32,
 }
 
-/// The services of a deployment are to be used from now on, in place of those that had their names.
+/// Registers a deployment. Its services replace those of the same names.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Deploy {
-    /// Its id, `dp_1…`; that of a known one replaces what is known of it.
+    /// The id, `dp_1…`. An existing deployment with this id is replaced.
     #[prost(string, tag = "1")]
     pub id: String,
-    /// Where it is and what it offers.
     #[prost(message, optional, tag = "2")]
     pub row: Option<DeploymentRow>,
-    /// Present when a known deployment is changed and keeps its place among the registrations: how many changes it had when this one
-    /// was thought of ([`DeploymentRow::changes`]). Since [`LEVEL_8`](crate::codec::LEVEL_8).
+    /// If set, updates the deployment without a new revision, provided that [`DeploymentRow::changes`] still has this value.
     #[prost(uint64, optional, tag = "3")]
     pub after: Option<u64>,
 }
 
-/// A deployment is forgotten, with everything that could go on only there.
+/// Removes a deployment. Invocations that are pinned to it cannot continue.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Undeploy {
-    /// Its id.
     #[prost(string, tag = "1")]
     pub id: String,
 }

@@ -17,7 +17,7 @@ pub enum Priority {
     Low = 2,
 }
 
-/// A priority is none of the words there are.
+/// The error for a text that names no priority.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no priority: write `high`, `normal` or `low`")]
 pub struct UnknownPriority(String);
@@ -38,7 +38,7 @@ impl Priority {
         }
     }
 
-    /// The word for it in headers, options, the API and logs.
+    /// Returns the name used in headers, options, the API and logs.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -76,7 +76,7 @@ mod tests {
 
     /// Numbers and words of priorities are persisted.
     #[test]
-    fn priorities_stay() {
+    fn priority_encoding_is_stable() {
         let of = |number| Priority::try_from(number).expect("three priorities");
         assert_eq!([of(0), of(1), of(2)], [Priority::Normal, Priority::High, Priority::Low]);
         let target = Target { priority: Priority::Low as i32, ..Target::default() };

@@ -40,10 +40,9 @@ pub enum ScheduleAction {
     /// Skip everything that becomes due until it is resumed.
     #[prost(bool, tag = "3")]
     Pause(bool),
-    /// Go on.
     #[prost(message, tag = "4")]
     Resume(ScheduleNext),
-    /// Run now, beside its times.
+    /// Starts an extra run now.
     #[prost(message, tag = "5")]
     Trigger(Invoke),
     /// Deletes the schedule. Active runs continue.
@@ -57,7 +56,7 @@ pub enum ScheduleAction {
 /// When a schedule is due next.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ScheduleNext {
-    /// In ms since the Unix epoch; 0 is never again.
+    /// In ms since the Unix epoch; 0 means never again.
     #[prost(uint64, tag = "1")]
     pub due: u64,
 }
@@ -72,16 +71,12 @@ pub struct ScheduleDefinition {
     /// <time>` or `at <time>`.
     #[prost(string, tag = "2")]
     pub spec: String,
-    /// The service to invoke.
     #[prost(string, tag = "3")]
     pub service: String,
-    /// Handler.
     #[prost(string, tag = "4")]
     pub handler: String,
-    /// Key of objects.
     #[prost(string, optional, tag = "5")]
     pub key: Option<String>,
-    /// Argument.
     #[prost(bytes = "bytes", tag = "6")]
     pub input: Bytes,
     /// Headers of the Input entry.
@@ -93,7 +88,7 @@ pub struct ScheduleDefinition {
     /// The policy for a run that is due before an earlier one has ended.
     #[prost(enumeration = "Overlap", tag = "9")]
     pub overlap: i32,
-    /// When it is due first, in ms since the Unix epoch; 0 is never.
+    /// When it is due first, in ms since the Unix epoch; 0 means never.
     #[prost(uint64, tag = "10")]
     pub first_due: u64,
     /// Created only when there is none of this name; otherwise a put replaces it.
@@ -109,7 +104,7 @@ pub struct ScheduleDefinition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum CatchUp {
-    /// They are skipped.
+    /// Skips the missed runs.
     Skip = 0,
     /// One run makes up for all.
     One = 1,
@@ -121,24 +116,24 @@ pub enum CatchUp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Overlap {
-    /// It runs beside it.
+    /// Allows concurrent runs.
     Allow = 0,
-    /// It is skipped.
+    /// Skips the new run.
     Skip = 1,
-    /// The earlier one is cancelled.
+    /// Cancels the earlier run.
     CancelOther = 2,
 }
 
 /// The leader's decision for a due schedule: the runs to start and the next due time.
 #[derive(Clone, PartialEq, Message)]
 pub struct ScheduleFire {
-    /// The time that became due. Nothing happens when the schedule's is another one by now.
+    /// The due time. The command is ignored if the schedule's due time has changed.
     #[prost(uint64, tag = "1")]
     pub due: u64,
-    /// Runs, each complete but for its sink.
+    /// The runs, without their sinks.
     #[prost(message, repeated, tag = "2")]
     pub runs: Vec<Invoke>,
-    /// When it is due next, in ms since the Unix epoch; 0 is never again.
+    /// When it is due next, in ms since the Unix epoch; 0 means never again.
     #[prost(uint64, tag = "3")]
     pub next: u64,
     /// Times that the catch-up policy skips.

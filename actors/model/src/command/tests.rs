@@ -92,7 +92,7 @@ fn golden_bytes_of_orders() {
 
 /// Numbers of verbs and policies are persisted.
 #[test]
-fn numbers_of_orders_stay() {
+fn verb_numbers_are_stable() {
     let verbs = (0..8).map(|verb| Verb::try_from(verb).expect("eight verbs"));
     use Verb::{Cancel, Kill, Pause, Purge, PurgeJournal, Reschedule, Restart, Resume};
     assert!(verbs.eq([Cancel, Kill, Resume, Pause, Purge, PurgeJournal, Restart, Reschedule]));
@@ -134,7 +134,7 @@ fn golden_later_fields() {
     let (input, token) = (crate::protocol::Input::default(), Bytes::from_static(&[6]));
     assert_eq!(crate::protocol::Input { awakeable_token: token, ..input }.encode_to_vec(), [0xc2, 0x3e, 1, 6]);
 
-    // The input of an edit is without an envelope: it lies in a journal entry, which has one.
+    // An edit needs no envelope, because its journal entry has one.
     let edit = StateEdit {
         expected: Some(StateVersion { version: 4, writer: 3 }),
         replace: true,

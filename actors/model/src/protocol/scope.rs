@@ -37,7 +37,6 @@ impl<'a> Scope<'a> {
         Some((Self::new(name).ok()?, key))
     }
 
-    /// Returns the name.
     #[must_use]
     pub fn name(self) -> &'a str {
         self.0

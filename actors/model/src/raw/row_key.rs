@@ -5,13 +5,12 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::ops::Deref;
 
-/// Bytes that a key has room for without memory of its own: those of invocations and journals, and of objects with short names.
+/// Inline capacity in bytes. It fits the keys of invocations, journals and objects with short names.
 const SHORT: usize = 38;
 
 /// Table tag and table key, without the partition prefix. Ordered as its bytes are.
 ///
-/// Maps of rows compare keys all the time, which mostly differ in their first bytes: a short one lies in the map itself, and is
-/// compared eight bytes at a time.
+/// Maps compare keys often, so short keys are stored inline and compared eight bytes at a time.
 ///
 /// ```
 /// use abide_model::view::RowKey;
@@ -26,19 +25,17 @@ pub struct RowKey(Form);
 
 #[derive(Clone)]
 enum Form {
-    /// Its length, and behind its bytes zeros.
+    /// The length and the zero-padded bytes.
     Short(u8, [u8; SHORT]),
     Long(Vec<u8>),
 }
 
 impl RowKey {
-    /// No bytes yet.
     #[must_use]
     pub const fn new() -> Self {
         Self(Form::Short(0, [0; SHORT]))
     }
 
-    /// Puts `bytes` behind those that are there.
     #[inline(always)]
     #[expect(
         clippy::inline_always,
@@ -67,7 +64,7 @@ impl RowKey {
         }
     }
 
-    /// The eight bytes from `at` on, as a number that is ordered like them.
+    /// Returns the eight bytes from `at` on, as a number that is ordered like them.
     #[inline]
     fn word(short: &[u8; SHORT], at: usize) -> u64 {
         short[at..].first_chunk().map_or(0, |word| u64::from_be_bytes(*word))
@@ -156,7 +153,7 @@ mod tests {
 
     use super::*;
 
-    /// Few different bytes, so that one key is often the beginning of another one; lengths on both sides of what is short.
+    /// Generates keys from a small alphabet, so prefixes are common, with lengths around the inline capacity.
     fn bytes() -> impl Strategy<Value = Vec<u8>> {
         let byte = prop_oneof![Just(0), Just(1), Just(255)];
         prop_oneof![prop::collection::vec(byte.clone(), 0..4), prop::collection::vec(byte, 30..45)]
@@ -176,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_takes_no_more_than_its_bytes_need() {
+    fn key_takes_no_more_than_its_bytes_need() {
         assert_eq!(size_of::<RowKey>(), 40);
     }
 }

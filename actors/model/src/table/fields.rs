@@ -23,7 +23,7 @@ use crate::raw::{RawView, ReadError, RowKey};
 /// The fields of an object, by name. The values of handlers in Rust are JSON.
 pub type Fields = BTreeMap<String, Bytes>;
 
-/// Most bytes that fields take in the object's row. It is written again whenever something enters or leaves the mailbox.
+/// Maximum bytes of state in the object's row.
 pub const FIELDS_HERE_BYTES_MAX: usize = 512;
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -41,7 +41,7 @@ struct FieldHere {
 }
 
 impl FieldsPlace {
-    /// The place of these fields in the object's row; `None` when they are too large for it.
+    /// Encodes `fields` for the object's row, or returns `None` if they are too large.
     #[must_use]
     pub fn here(fields: &Fields) -> Option<Self> {
         let of = |(name, value): (&String, &Bytes)| FieldHere { name: name.clone(), value: value.clone() };
@@ -51,7 +51,7 @@ impl FieldsPlace {
 }
 
 impl ObjectRow {
-    /// The fields that lie in this row; `None` when they may be in [`States`].
+    /// Returns the inline fields, or `None` if they may be in [`States`].
     ///
     /// # Errors
     /// [`ReadError`] when they do not decode.
@@ -62,14 +62,14 @@ impl ObjectRow {
         Ok(Some(here.fields.into_iter().map(|field| (field.name, field.value)).collect()))
     }
 
-    /// Whether the object never had state, or was forgotten since.
+    /// Returns whether the object never had state, or was removed since.
     #[must_use]
     pub fn is_stateless(&self) -> bool {
         self.fields.is_none() && self.version() == StateVersion::default()
     }
 }
 
-/// Bounds `[from, to)` of the fields of an object that lie in [`States`].
+/// Returns the bounds `[from, to)` of the object's rows in [`States`].
 #[must_use]
 pub fn fields_apart(object: &ObjectId) -> (RowKey, RowKey) {
     let mut prefix = KeyWriter::new(States::TAG);
@@ -78,7 +78,7 @@ pub fn fields_apart(object: &ObjectId) -> (RowKey, RowKey) {
     prefix.prefix_bounds()
 }
 
-/// Whether `object`, whose row is `row`, has any field between two commands.
+/// Returns whether `object`, whose row is `row`, has any field between two commands.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -97,7 +97,7 @@ pub fn has_fields<V: RawView + ?Sized>(view: &V, object: &ObjectId, row: &Object
     Ok(found)
 }
 
-/// The fields of `object`, whose row is `row`, between two commands.
+/// Returns the fields of `object`, whose row is `row`, between two commands.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.

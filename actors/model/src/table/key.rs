@@ -8,25 +8,21 @@ use crate::raw::RowKey;
 pub struct KeyWriter(RowKey);
 
 impl KeyWriter {
-    /// A key of the table with this tag.
     #[must_use]
     pub fn new(tag: u8) -> Self {
         Self(RowKey::from(&[tag][..]))
     }
 
-    /// One byte.
     #[inline]
     pub fn u8(&mut self, value: u8) {
         self.0.extend(&[value]);
     }
 
-    /// Four bytes, big endian.
     #[inline]
     pub fn u32(&mut self, value: u32) {
         self.0.extend(&value.to_be_bytes());
     }
 
-    /// Eight bytes, big endian.
     #[inline]
     pub fn u64(&mut self, value: u64) {
         self.0.extend(&value.to_be_bytes());
@@ -45,13 +41,11 @@ impl KeyWriter {
         self.0.extend(&[0, 0]);
     }
 
-    /// The 24 bytes of an invocation id.
     #[inline]
     pub fn invocation(&mut self, value: InvocationId) {
         self.0.extend(&value.to_bytes());
     }
 
-    /// The key.
     #[must_use]
     pub fn finish(self) -> RowKey {
         self.0
@@ -78,13 +72,12 @@ impl KeyWriter {
 pub struct KeyReader<'a>(&'a [u8]);
 
 impl<'a> KeyReader<'a> {
-    /// A reader behind `tag`; `None` when `bytes` begins with another one.
+    /// A reader after `tag`; `None` when `bytes` begins with another one.
     #[must_use]
     pub fn new(bytes: &'a [u8], tag: u8) -> Option<Self> {
         bytes.split_first().filter(|(first, _)| **first == tag).map(|(_, rest)| Self(rest))
     }
 
-    /// Whether all parts are read.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -96,22 +89,19 @@ impl<'a> KeyReader<'a> {
         Some(*head)
     }
 
-    /// One byte.
     pub fn u8(&mut self) -> Option<u8> {
         self.take::<1>().map(|[byte]| byte)
     }
 
-    /// Four bytes, big endian.
     pub fn u32(&mut self) -> Option<u32> {
         self.take().map(u32::from_be_bytes)
     }
 
-    /// Eight bytes, big endian.
     pub fn u64(&mut self) -> Option<u64> {
         self.take().map(u64::from_be_bytes)
     }
 
-    /// The inverse of [`KeyWriter::text`].
+    /// Returns the inverse of [`KeyWriter::text`].
     pub fn text(&mut self) -> Option<String> {
         let mut text = Vec::new();
         loop {
@@ -126,7 +116,6 @@ impl<'a> KeyReader<'a> {
         }
     }
 
-    /// The 24 bytes of an invocation id.
     pub fn invocation(&mut self) -> Option<InvocationId> {
         self.take::<{ InvocationId::LEN }>().and_then(|bytes| InvocationId::from_bytes(&bytes))
     }

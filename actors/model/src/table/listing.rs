@@ -19,23 +19,17 @@ use crate::raw::{ReadError, RowKey};
 const PART_MAX: usize = 200;
 const SEARCHED_MAX: usize = 1_000;
 
-/// Where an invocation is, without what it waits for. The tags are persisted.
+/// An invocation's status without its details. The tags are persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum StatusKind {
-    /// [`Status::Scheduled`].
     Scheduled = 1,
-    /// [`Status::Queued`].
     Queued = 2,
-    /// [`Status::Running`].
     Running = 3,
-    /// [`Status::BackingOff`].
     BackingOff = 4,
-    /// [`Status::Suspended`].
     Suspended = 5,
-    /// [`Status::Paused`].
     Paused = 6,
-    /// It has ended with a failure, which is kept.
+    /// Completed with a retained failure.
     Failed = 7,
 }
 
@@ -44,7 +38,7 @@ impl StatusKind {
     pub const ALL: [Self; 7] =
         [Self::Scheduled, Self::Queued, Self::Running, Self::BackingOff, Self::Suspended, Self::Paused, Self::Failed];
 
-    /// The word for it in the API, the CLI, metrics and logs.
+    /// Returns the name used in the API, the CLI, metrics and logs.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -64,13 +58,11 @@ impl StatusKind {
 }
 
 impl Status {
-    /// As [`StatusKind::word`].
     #[must_use]
     pub fn word(&self) -> &'static str {
         self.kind().word()
     }
 
-    /// The same without what it waits for.
     #[must_use]
     pub fn kind(&self) -> StatusKind {
         match self {
@@ -84,25 +76,20 @@ impl Status {
     }
 }
 
-/// Invocations that are in the same place for the same reason: what is counted.
+/// Invocations with the same status, handler and cause, which are counted together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Group {
-    /// Where they are.
     pub status: StatusKind,
-    /// Their service.
     pub service: String,
-    /// Their handler.
     pub handler: String,
-    /// Code of the failure for which they rest, or with which they ended; 0 for others.
+    /// Code of the failure that stopped or ended them; otherwise 0.
     pub code: u32,
-    /// For those that rest because of a failure, or ended with one, the part of its message that does not differ from one to the next, at most 200
-    /// bytes; for those that wait in a mailbox the key; empty for others.
+    /// The stable part of the failure message, up to 200 bytes. For queued invocations it is the key, and otherwise empty.
     pub detail: String,
 }
 
 impl Group {
-    /// Bounds `[from, to)` of the encoded keys of what is listed with this status, and with this service and handler where they
-    /// are given.
+    /// Returns the bounds `[from, to)` of the listings with this status, and optionally this service and handler.
     #[must_use]
     pub fn listed(status: StatusKind, service: Option<&str>, handler: Option<&str>) -> (RowKey, RowKey) {
         let mut key = KeyWriter::new(Listings::TAG);
@@ -114,7 +101,7 @@ impl Group {
         key.prefix_bounds()
     }
 
-    /// The same of what is listed in this group, the oldest first.
+    /// Returns the bounds of this group's listings, which sort oldest first.
     #[must_use]
     pub fn bounds(&self) -> (RowKey, RowKey) {
         let mut key = KeyWriter::new(Listings::TAG);
@@ -126,28 +113,25 @@ impl Group {
 /// One invocation in the index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Listing {
-    /// Those it is counted with.
     pub group: Group,
-    /// When a scheduled one is due, when a running one was accepted, when another one came to where it is, last changed or ended.
+    /// The due time if scheduled, the acceptance time if running, and otherwise the time of the last change.
     pub at: Millis,
-    /// It.
     pub invocation: InvocationId,
 }
 
 impl Listing {
-    /// Where an invocation with this row is listed.
     #[must_use]
     pub fn of(invocation: InvocationId, row: &InvocationRow) -> Self {
         let (target, failure) = (row.target.as_ref(), row.last_failure.as_ref());
         Self::new(invocation, row.status.as_ref(), target, failure, row.created_at, row.modified_at)
     }
 
-    /// The encoded key of [`Listing::of`], from a stored row of which nothing else is needed.
+    /// Returns the encoded key of [`Listing::of`], from a stored row of which nothing else is needed.
     ///
     /// # Errors
     /// [`ReadError`] when it does not decode.
     pub fn key_of_stored(invocation: InvocationId, row: &[u8]) -> Result<RowKey, ReadError> {
-        // Nearly all come and go while they run.
+        // Fast path: most invocations are only ever listed as running.
         if let Some(key) = running::key(invocation, row)? {
             return Ok(key);
         }
@@ -157,7 +141,7 @@ impl Listing {
         Ok(Listings::encode_key(&listing))
     }
 
-    /// Whether both stored rows are of one invocation that runs, which is listed alike whatever else has changed.
+    /// Returns whether both versions of a row are running, in which case the listing is unchanged.
     ///
     /// # Errors
     /// [`ReadError`] when one does not decode.
@@ -165,13 +149,13 @@ impl Listing {
         Ok(running::runs(one)? && running::runs(other)?)
     }
 
-    /// Where one that has ended is listed: when it failed.
+    /// Returns the listing of a completed invocation, or `None` unless it failed.
     #[must_use]
     pub fn of_completion(invocation: InvocationId, row: &CompletionRow) -> Option<Self> {
         Self::ended(invocation, row.target.as_ref(), row.outcome.as_ref(), row.completed_at)
     }
 
-    /// The encoded key of [`Listing::of_completion`], from a stored row of which nothing else is needed.
+    /// Returns the encoded key of [`Listing::of_completion`], from a stored row of which nothing else is needed.
     ///
     /// # Errors
     /// [`ReadError`] when it does not decode.
@@ -233,8 +217,7 @@ impl Listing {
     }
 }
 
-/// The encoded key of [`Counts`] that an invocation with this encoded key of [`Listings`] is counted under: both begin with the
-/// group.
+/// Converts an encoded key of [`Listings`] to that of its group in [`Counts`].
 #[must_use]
 pub fn count_key(listing: &[u8]) -> RowKey {
     const TIME_AND_INVOCATION: usize = 8 + InvocationId::LEN;
@@ -269,10 +252,9 @@ struct EndedPart {
     completed_at: u64,
 }
 
-/// How many invocations are in a group; there is no row for none.
+/// The size of a group. Empty groups have no row.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct CountRow {
-    /// So many.
     #[prost(uint64, tag = "1")]
     pub count: u64,
 }
@@ -320,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_do_not_tell_failures_apart() {
+    fn fixed_part_ignores_numbers() {
         for (message, part) in [
             ("connection refused 10.0.0.7:25", "connection refused"),
             ("order 17 of `bob` is gone", "is gone"),
@@ -375,7 +357,7 @@ mod tests {
         assert_eq!(Counts::encode_value(&CountRow { count: 3 }).as_ref(), [1, 8, 3]);
     }
 
-    /// The same for what has failed.
+    /// These persisted bytes must never change.
     #[test]
     fn golden_listing_of_a_failure() {
         let id = InvocationId { partition_key: PartitionKey(1), unique: 2 };

@@ -7,7 +7,7 @@ use crate::command::{Holder, Next, Outcome, Priority, ScheduleDefinition, Sink, 
 use crate::id::Millis;
 use crate::protocol::{Failure, Header, NotificationId, PromiseResult, RawMessage};
 
-/// A row whose key says everything.
+/// The value of an index row.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Empty {}
 
@@ -17,7 +17,6 @@ pub struct AppliedRow {
     /// Index of the last applied entry.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// Its term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
     /// Log time, in ms since the Unix epoch.
@@ -35,24 +34,24 @@ pub struct AppliedRow {
     /// Learners of the partition's group at this index.
     #[prost(uint64, repeated, tag = "7")]
     pub learners: Vec<u64>,
-    /// Invocations that were ever recorded: the last number given out as [`InvocationRow::incarnation`].
+    /// The last assigned [`InvocationRow::incarnation`].
     #[prost(uint64, tag = "8")]
     pub lives: u64,
     /// Highest version of any removed state. Later writes to its object get higher versions, so a version never names two states.
     #[prost(uint64, tag = "9")]
     pub forgotten_version: u64,
-    /// While the members change in two steps: the voters before.
+    /// The previous voters during a joint configuration.
     #[prost(uint64, repeated, tag = "10")]
     pub voters_outgoing: Vec<u64>,
-    /// While the members change in two steps: voters that become learners with the second.
+    /// Voters that become learners when the joint configuration ends.
     #[prost(uint64, repeated, tag = "11")]
     pub learners_next: Vec<u64>,
-    /// Whether the second step follows by itself.
+    /// Whether the joint configuration ends automatically.
     #[prost(bool, tag = "12")]
     pub auto_leave: bool,
-    /// The last cut that has begun. A cut is one state of each partition, so that together they are as of one moment: none
-    /// of them has taken a message that its sender had not sent by then, nor forgotten one that its receiver had not taken.
-    /// Numbers travel with every message between partitions, after Chandy and Lamport, "Distributed Snapshots" (1985).
+    /// The last cut that has begun. A cut is a consistent set of states, one per partition: every applied message was sent, and
+    /// every removed message was applied. Messages between partitions carry the number, as in Chandy and Lamport, "Distributed
+    /// Snapshots" (1985).
     #[prost(uint64, tag = "13")]
     pub cut: u64,
     /// Whether [`super::Listings`] and [`super::Counts`] have every invocation: they are kept from then on.
@@ -65,7 +64,6 @@ pub struct AppliedRow {
 pub struct InvocationRow {
     #[prost(message, optional, tag = "1")]
     pub target: Option<Target>,
-    /// Where it is.
     #[prost(oneof = "Status", tags = "2, 3, 4, 5, 6, 7")]
     pub status: Option<Status>,
     /// Number of attempts that were started.
@@ -95,7 +93,6 @@ pub struct InvocationRow {
     /// Failed attempts since the last stored command.
     #[prost(uint32, tag = "16")]
     pub failures: u32,
-    /// The last failure.
     #[prost(message, optional, tag = "17")]
     pub last_failure: Option<Failure>,
     /// Place in the mailbox of its object, for exclusive invocations that have one: the number in the lane of its class
@@ -105,8 +102,7 @@ pub struct InvocationRow {
     /// Sleeps whose timers are set.
     #[prost(uint32, tag = "19")]
     pub open_sleeps: u32,
-    /// Tells this invocation from earlier and later ones with the same id, which an idempotency key or a workflow's key
-    /// makes possible. At least 1; 0 in rows of builds that knew no lives.
+    /// Distinguishes reuses of the same id. Starts at 1; rows of older builds have 0.
     #[prost(uint64, tag = "20")]
     pub incarnation: u64,
     /// The callers that hold a key while they wait for this invocation.
@@ -115,7 +111,7 @@ pub struct InvocationRow {
     /// How long the journal is kept, in ms.
     #[prost(uint64, tag = "22")]
     pub journal_retention_ms: u64,
-    /// The object's state expires when it was not changed for this long, in ms; 0 is never.
+    /// The object's state expires when it was not changed for this long, in ms; 0 means never.
     #[prost(uint64, tag = "23")]
     pub state_ttl_ms: u64,
     /// Whether the sender ignores the result. A failure then becomes a dead letter.
@@ -133,7 +129,7 @@ pub struct InvocationRow {
     /// Whether it has a row in [`super::Failures`].
     #[prost(bool, tag = "28")]
     pub has_failures: bool,
-    /// Log time at which its first attempt began; 0 before that, and in rows of builds that did not say.
+    /// Log time of the first attempt; 0 before it, and in rows from before level 8.
     #[prost(uint64, tag = "29")]
     pub started_at: u64,
     /// Whether it was cancelled because its journal is full.
@@ -153,21 +149,20 @@ pub struct InvocationRow {
 }
 
 impl InvocationRow {
-    /// Whether what speaks of the life `said` speaks of this one. Commands and sinks of builds that knew no lives say 0:
-    /// they are in logs that this build replays, and are taken at their word.
+    /// Returns whether `incarnation` is that of this row. Commands and sinks of older builds carry 0, which always matches.
     #[must_use]
-    pub fn is_incarnation(&self, said: u64) -> bool {
-        said == 0 || said == self.incarnation
+    pub fn is_incarnation(&self, incarnation: u64) -> bool {
+        incarnation == 0 || incarnation == self.incarnation
     }
 }
 
-/// Where an invocation is between acceptance and completion.
+/// The status of an unfinished invocation.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum Status {
     /// Waits for its time (ms since the Unix epoch).
     #[prost(uint64, tag = "2")]
     Scheduled(u64),
-    /// In the mailbox, behind others.
+    /// In the mailbox, after others.
     #[prost(message, tag = "3")]
     Queued(Empty),
     /// Its attempt is due or running.
@@ -187,19 +182,16 @@ pub enum Status {
 /// The notifications that a suspended invocation awaits. Any one of them resumes it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Awaiting {
-    /// Completion ids.
     #[prost(uint32, repeated, tag = "1")]
     pub completions: Vec<u32>,
-    /// Signal numbers.
     #[prost(uint32, repeated, tag = "2")]
     pub signals: Vec<u32>,
-    /// Signal names.
     #[prost(string, repeated, tag = "3")]
     pub names: Vec<String>,
 }
 
 impl Awaiting {
-    /// Whether a notification with this id ends the wait.
+    /// Returns whether a notification with this id ends the wait.
     #[must_use]
     pub fn includes(&self, id: &NotificationId) -> bool {
         match id {
@@ -215,7 +207,6 @@ impl Awaiting {
 pub struct CompletionRow {
     #[prost(message, optional, tag = "1")]
     pub target: Option<Target>,
-    /// How it ended.
     #[prost(message, optional, tag = "2")]
     pub outcome: Option<Outcome>,
     /// Log time of acceptance.
@@ -224,7 +215,7 @@ pub struct CompletionRow {
     /// Log time of completion.
     #[prost(uint64, tag = "4")]
     pub completed_at: u64,
-    /// Log time at which it is forgotten.
+    /// Log time at which it is removed.
     #[prost(uint64, tag = "5")]
     pub expires_at: u64,
     /// As in [`crate::command::Invoke::idempotency_key`].
@@ -236,7 +227,7 @@ pub struct CompletionRow {
     /// Number of journal entries that are kept; 0 once the journal is gone.
     #[prost(uint32, tag = "8")]
     pub journal_len: u32,
-    /// Log time at which the journal is forgotten, when that is before the result.
+    /// Log time at which the journal is removed, when that is before the result.
     #[prost(uint64, tag = "9")]
     pub journal_expires_at: u64,
     /// Attempts that were started.
@@ -263,7 +254,7 @@ pub struct CompletionRow {
     /// Whether the sender ignored the result.
     #[prost(bool, tag = "17")]
     pub one_way: bool,
-    /// Never stored: a replica has the journal in its memory, and the tables do not.
+    /// Whether the journal is only in a replica's cache. Never stored.
     #[prost(bool, tag = "18")]
     pub remembered: bool,
     /// As [`InvocationRow::started_at`].
@@ -291,7 +282,6 @@ pub struct PromiseRow {
 /// The last failed attempts of an invocation, oldest first; at most [`crate::limits::FAILURES_KEPT`].
 #[derive(Clone, PartialEq, Message)]
 pub struct FailuresRow {
-    /// Failed attempts.
     #[prost(message, repeated, tag = "1")]
     pub attempts: Vec<FailedAttempt>,
     /// Failed attempts in all, those that are not kept included.
@@ -299,10 +289,8 @@ pub struct FailuresRow {
     pub total: u32,
 }
 
-/// A failed attempt.
 #[derive(Clone, PartialEq, Message)]
 pub struct FailedAttempt {
-    /// Which attempt.
     #[prost(uint32, tag = "1")]
     pub attempt: u32,
     /// Log time of the failure.
@@ -310,7 +298,7 @@ pub struct FailedAttempt {
     pub at: u64,
     #[prost(message, optional, tag = "3")]
     pub failure: Option<Failure>,
-    /// Journal entries there were: behind which of them it failed.
+    /// Length of the journal at the failure.
     #[prost(uint32, tag = "4")]
     pub journal_len: u32,
     /// The action taken after the failure.
@@ -326,13 +314,10 @@ pub struct LetterRow {
     pub invocation: Bytes,
     #[prost(message, optional, tag = "2")]
     pub target: Option<Target>,
-    /// Argument.
     #[prost(bytes = "bytes", tag = "3")]
     pub input: Bytes,
-    /// Headers.
     #[prost(message, repeated, tag = "4")]
     pub headers: Vec<Header>,
-    /// How it ended.
     #[prost(message, optional, tag = "5")]
     pub failure: Option<Failure>,
     /// Log time of acceptance.
@@ -378,19 +363,16 @@ pub struct LetterBoundsRow {
     pub kept: u64,
 }
 
-/// A schedule.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ScheduleRow {
-    /// As its owner described it.
     #[prost(message, optional, tag = "1")]
     pub definition: Option<ScheduleDefinition>,
-    /// When it is due, in ms since the Unix epoch; 0 is never again.
+    /// When it is due, in ms since the Unix epoch; 0 means never again.
     #[prost(uint64, tag = "2")]
     pub due: u64,
-    /// Whether `due` has come and the leader is reckoning what to run.
+    /// Whether the schedule is due and waits for the leader to compute its runs.
     #[prost(bool, tag = "3")]
     pub firing: bool,
-    /// Whether it is paused.
     #[prost(bool, tag = "4")]
     pub paused: bool,
     /// Log time of creation.
@@ -420,7 +402,7 @@ pub struct ScheduleRow {
     /// The last failure of a run, or why nothing could be run.
     #[prost(string, tag = "13")]
     pub last_fault: String,
-    /// Tells this schedule from earlier ones of the same name.
+    /// The incarnation, which distinguishes schedules that reuse a name.
     #[prost(uint64, tag = "14")]
     pub life: u64,
 }
@@ -439,10 +421,8 @@ impl ScheduleRow {
     }
 }
 
-/// A journal entry.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct JournalRow {
-    /// Type code.
     #[prost(uint32, tag = "1")]
     pub code: u32,
     /// Payload, byte for byte as received.
@@ -457,23 +437,21 @@ pub struct JournalRow {
 }
 
 impl JournalRow {
-    /// The entry at `at`.
     #[must_use]
     pub fn new(message: RawMessage, at: Millis) -> Self {
         Self { code: u32::from(message.code.0), payload: message.payload, appended_at: at.0, took_ms: 0 }
     }
 
-    /// The message it holds.
     #[must_use]
     pub fn message(&self) -> RawMessage {
         RawMessage::from_stored(self.code, &self.payload)
     }
 }
 
-/// Where the fields of an object lie.
+/// The location of an object's fields.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum FieldsPlace {
-    /// Here, all of them: an encoded message, which most readers of the row have no use for.
+    /// Inline. The fields stay encoded, because most readers of the row do not need them.
     #[prost(bytes = "bytes", tag = "10")]
     Here(Bytes),
     /// In [`super::States`].
@@ -484,7 +462,6 @@ pub enum FieldsPlace {
 /// An object's version, mailbox bounds, and its state while that is small.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ObjectRow {
-    /// Which state it has.
     #[prost(message, optional, tag = "1")]
     pub state: Option<StateVersion>,
     /// Lane of normal priority: see [`Lane::head`].
@@ -493,14 +470,14 @@ pub struct ObjectRow {
     /// Lane of normal priority: see [`Lane::tail`].
     #[prost(uint64, tag = "3")]
     pub tail: u64,
-    /// Log time at which the state expires unless it is changed before; 0 is never.
+    /// Log time at which the state expires unless it is changed before; 0 means never.
     #[prost(uint64, tag = "4")]
     pub expires_at: u64,
-    /// How long the state is kept after its last change, in ms; 0 is for ever.
+    /// How long the state is kept after its last change, in ms; 0 means forever.
     #[prost(uint64, tag = "5")]
     pub state_ttl_ms: u64,
-    /// When its entry in the expiry index is due; 0 when there is none, which is when `expires_at` is 0. Never later
-    /// than `expires_at`: a change of the state moves that one only, and the entry follows when it is due.
+    /// Due time of the entry in the expiry index, or 0 if `expires_at` is 0. A state change moves only `expires_at`, and the
+    /// entry catches up when it is due.
     #[prost(uint64, tag = "6")]
     pub expiry_due: u64,
     /// Lane of high priority; absent when nothing is in it.
@@ -512,8 +489,7 @@ pub struct ObjectRow {
     /// The lane whose head holds the key; the normal one when the object is idle.
     #[prost(enumeration = "Priority", tag = "9")]
     pub holding: i32,
-    /// Where the fields of its state lie. Absent while it has none, and when they were written before rows could hold any
-    /// ([`crate::codec::LEVEL_8`]): then they are in [`super::States`].
+    /// Absent if the object has no fields, or if they were written to [`super::States`] before [`crate::codec::LEVEL_8`].
     #[prost(oneof = "FieldsPlace", tags = "10, 11")]
     pub fields: Option<FieldsPlace>,
     /// Whether the object has a row in [`super::CrowdedMailboxes`].
@@ -525,13 +501,12 @@ pub struct ObjectRow {
 }
 
 impl ObjectRow {
-    /// Whether nothing is queued or running.
+    /// Returns whether nothing is queued or running.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.head == self.tail && self.high.is_none() && self.low.is_none()
     }
 
-    /// The lane of a class.
     #[must_use]
     pub fn lane(&self, class: Priority) -> Lane {
         match class {
@@ -551,20 +526,19 @@ impl ObjectRow {
         }
     }
 
-    /// The place of the invocation that holds the key; `None` when the object is idle.
+    /// Returns the place of the invocation that holds the key, or `None` if the object is idle.
     #[must_use]
     pub fn holder(&self) -> Option<MailboxPosition> {
         let class = self.holding();
         (!self.is_idle()).then(|| MailboxPosition { class, seq: self.lane(class).head })
     }
 
-    /// Numbers of all lanes that are taken; those of cancelled invocations count until they are passed.
+    /// Returns the length of all lanes, including the holes that cancelled invocations left.
     #[must_use]
     pub fn queued(&self) -> u64 {
         Priority::ORDER.into_iter().map(|class| self.lane(class).len()).sum()
     }
 
-    /// Which state it has.
     #[must_use]
     pub fn version(&self) -> StateVersion {
         self.state.unwrap_or_default()
@@ -584,25 +558,20 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// Whether no number is taken.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.head == self.tail
     }
 
-    /// Numbers that are taken.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.tail.saturating_sub(self.head)
     }
 }
 
-/// A place in a mailbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MailboxPosition {
-    /// In which lane.
     pub class: Priority,
-    /// Its number there.
     pub seq: u64,
 }
 

@@ -190,7 +190,7 @@ fn golden_failures_letters_and_schedules() {
     );
 }
 
-/// The tables for what workflows promise and for what is forgotten: these bytes must never change.
+/// These persisted bytes must never change.
 #[test]
 fn golden_promises_and_expiries() {
     let mut invocation = vec![0, 0, 0, 0, 0, 0, 0, 7];
@@ -416,7 +416,7 @@ proptest! {
     }
 
     #[test]
-    fn a_prefix_bounds_exactly_its_extensions(service in ".{0,6}", key in ".{0,6}", other in ".{0,6}", field in ".{0,6}") {
+    fn prefix_bounds_exactly_its_extensions(service in ".{0,6}", key in ".{0,6}", other in ".{0,6}", field in ".{0,6}") {
         let mut prefix = key::KeyWriter::new(States::TAG);
         prefix.text(&service);
         prefix.text(&key);

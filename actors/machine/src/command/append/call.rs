@@ -40,7 +40,7 @@ pub(super) fn call<V: View>(
         id: Some(NotificationId::Completion(id_completion)),
         result: Some(NotificationResult::InvocationId(id.to_string())),
     };
-    notify::append_and_tell(txn, attempt.id, &mut attempt.row, Code::CALL_INVOCATION_ID, &notification);
+    notify::append_and_notify(txn, attempt.id, &mut attempt.row, Code::CALL_INVOCATION_ID, &notification);
     let mut chain = if awaited { chain(attempt) } else { Vec::new() };
     if txn.queues_cyclic_calls()
         && attempt.row.version.as_ref().is_some_and(|version| version.starts_with("dp_"))
@@ -53,7 +53,7 @@ pub(super) fn call<V: View>(
     if let (Some(completion), Some(failure)) = (result_completion, deadlock(&chain, &callee)) {
         let id = Some(NotificationId::Completion(completion));
         let notification = Notification { id, result: Some(NotificationResult::Failure(failure)) };
-        notify::append_and_tell(txn, attempt.id, &mut attempt.row, Code::CALL_DONE, &notification);
+        notify::append_and_notify(txn, attempt.id, &mut attempt.row, Code::CALL_DONE, &notification);
         return Ok(Ok(Step::Continue));
     }
     let invoke = Invoke {

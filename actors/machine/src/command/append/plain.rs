@@ -15,7 +15,7 @@ use crate::rule::sleeps::slept;
 use crate::rule::{notify, start};
 use crate::txn::Txn;
 
-/// So many entries are looked at before what is remembered of the whole journal.
+/// Number of recent entries to search before the cached progress is used.
 const LAST_ENTRIES: u32 = 16;
 
 /// Stores a step's result as its notification. The attempt already has the result, so it is notified only on request.
@@ -43,8 +43,8 @@ pub(super) fn run_completion<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attemp
     Ok(Ok(Step::Continue))
 }
 
-/// Whether a Run command with this completion is in the journal and has no result. Searched from the end: nearly always the
-/// step is among the last entries.
+/// Returns whether a Run command with this completion is in the journal and has no result. Searched from the end: nearly always
+/// the step is among the last entries.
 fn is_open_run<V: View>(txn: &mut Txn<'_, V>, attempt: &Attempt, completion: u32) -> Result<bool, ReadError> {
     let last = attempt.row.journal_len.saturating_sub(LAST_ENTRIES).max(1);
     for index in (last..attempt.row.journal_len).rev() {
@@ -83,7 +83,7 @@ pub(super) fn sleep<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: R
         start::set_timer(txn, timer);
     } else {
         let notification = slept(completion);
-        notify::append_and_tell(txn, attempt.id, &mut attempt.row, Code::SLEEP_DONE, &notification);
+        notify::append_and_notify(txn, attempt.id, &mut attempt.row, Code::SLEEP_DONE, &notification);
     }
     Ok(Ok(Step::Continue))
 }

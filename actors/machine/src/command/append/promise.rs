@@ -2,9 +2,9 @@
 //!
 //! | message | open | completed |
 //! |---|---|---|
-//! | GetPromise | told when it is completed; too many that wait are a violation | told the result at once |
-//! | PeekPromise | told that there is nothing | told the result |
-//! | CompletePromise | completed, everybody who waits is told | told 409 |
+//! | GetPromise | waits; too many waiters are a violation | returns the result at once |
+//! | PeekPromise | returns nothing | returns the result |
+//! | CompletePromise | completed, all waiters are notified | fails with 409 |
 
 use abide_model::command::{Sink, Target};
 use abide_model::id::ObjectId;
@@ -79,7 +79,6 @@ pub(super) fn complete<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw
     Ok(Ok(Step::Continue))
 }
 
-/// Which promise a GetPromise or PeekPromise names, and where the answer goes.
 fn read(attempt: &Attempt, raw: &RawMessage) -> Result<((ObjectId, String), u32), Violation> {
     let command: PromiseCommand =
         raw.decode().map_err(|_| Violation::new(format!("a {} does not decode", raw.code)))?;
@@ -106,7 +105,7 @@ fn notification_of(result: PromiseResult) -> NotificationResult {
 
 fn tell<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, code: Code, completion: u32, result: NotificationResult) {
     let notification = Notification { id: Some(NotificationId::Completion(completion)), result: Some(result) };
-    notify::append_and_tell(txn, attempt.id, &mut attempt.row, code, &notification);
+    notify::append_and_notify(txn, attempt.id, &mut attempt.row, code, &notification);
 }
 
 #[cfg(test)]

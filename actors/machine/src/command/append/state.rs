@@ -66,7 +66,7 @@ pub(super) fn read<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: Ra
     };
     attempt.append(txn, raw);
     let notification = Notification { id: Some(NotificationId::Completion(completion)), result: Some(result) };
-    notify::append_and_tell(txn, attempt.id, &mut attempt.row, code, &notification);
+    notify::append_and_notify(txn, attempt.id, &mut attempt.row, code, &notification);
     Ok(Ok(Step::Continue))
 }
 

@@ -29,7 +29,7 @@ pub(super) fn suspension<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, r
     Ok(Ok(Step::Over))
 }
 
-/// Whether something awaited is in the journal. A completion counts wherever it is; a signal only where the attempt
+/// Returns whether something awaited is in the journal. A completion counts wherever it is; a signal only where the attempt
 /// cannot have known it, since an earlier one may have been consumed.
 fn is_satisfied<V: View>(txn: &mut Txn<'_, V>, attempt: &Attempt, awaiting: &Awaiting) -> Result<bool, ReadError> {
     for index in attempt.seen.max(1)..attempt.row.journal_len {

@@ -30,7 +30,7 @@ fn messages_become_entries_byte_for_byte() {
 }
 
 #[test]
-fn only_the_current_attempt_is_heard() {
+fn stale_append_is_ignored() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     let messages = || vec![run(1)];
@@ -56,7 +56,7 @@ fn only_the_current_attempt_is_heard() {
 }
 
 #[test]
-fn no_other_place_takes_an_append() {
+fn append_is_ignored_unless_running() {
     for form in [Form::Turn, Form::Flow] {
         for place in PLACES {
             let Some(mut world) = placed(form, place) else { continue };
@@ -71,7 +71,7 @@ fn no_other_place_takes_an_append() {
 }
 
 #[test]
-fn a_stored_command_is_progress() {
+fn stored_command_is_progress() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     world.fail(flow, Next::RetryAfter(1));
@@ -84,7 +84,7 @@ fn a_stored_command_is_progress() {
 }
 
 #[test]
-fn the_last_output_is_the_result() {
+fn last_output_is_the_result() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     world.apply(invoked(invoke(2, flow_on("k"))));
@@ -97,7 +97,7 @@ fn the_last_output_is_the_result() {
 }
 
 #[test]
-fn a_turn_behind_a_flow_is_offered_when_the_flow_ends() {
+fn turn_behind_a_flow_is_offered_when_the_flow_ends() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     world.apply(invoked(invoke(2, turn_on("k"))));
@@ -106,7 +106,7 @@ fn a_turn_behind_a_flow_is_offered_when_the_flow_ends() {
 }
 
 #[test]
-fn a_failure_is_a_result_and_no_output_is_one_too() {
+fn end_with_failure_or_without_output_completes() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     let result = Some(OutputResult::Failure(Failure::new(470, "no")));
@@ -166,7 +166,7 @@ fn violations_pause() {
 /// A flow whose journal is at its limit is cancelled once, has room to undo what it did, and fails when it uses that up too. Entries
 /// of older builds pause it.
 #[test]
-fn a_full_journal_cancels_its_flow() {
+fn full_journal_cancels_its_flow() {
     let world = |journal_len, full| {
         let mut world = World::new();
         let row = InvocationRow {

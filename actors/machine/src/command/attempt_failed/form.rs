@@ -1,6 +1,6 @@
 //! An invocation takes the form that its handler has when it starts.
 //!
-//! | accepted as | registered as | what happens |
+//! | accepted as | registered as | result |
 //! |---|---|---|
 //! | exclusive | exclusive | keeps the key and starts |
 //! | exclusive | shared | frees the key and starts |

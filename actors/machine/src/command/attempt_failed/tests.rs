@@ -6,7 +6,7 @@ use crate::testing::*;
 const RETRY: Next = Next::RetryAfter(100);
 
 #[test]
-fn a_retry_waits_for_its_time() {
+fn retry_waits_for_its_time() {
     for target in [plain_flow(), plain_turn(), flow_on("k"), reader()] {
         let mut world = World::new();
         let id = world.start_flow(1, target);
@@ -27,14 +27,14 @@ fn a_retry_waits_for_its_time() {
 
 /// A delay of zero still goes through the log, or a broken handler would spin inside one command.
 #[test]
-fn a_retry_is_never_in_the_same_instant() {
+fn retry_is_never_in_the_same_instant() {
     let mut world = World::new();
     let id = world.start_flow(1, plain_flow());
     assert_eq!(world.fail(id, Next::RetryAfter(0)), [rested(id), timer_set(1001)]);
 }
 
 #[test]
-fn a_pause_waits_for_an_operator() {
+fn pause_waits_for_an_operator() {
     for next in [Some(Next::Pause(true)), None] {
         let mut world = World::new();
         let id = world.start_flow(1, flow_on("k"));
@@ -46,7 +46,7 @@ fn a_pause_waits_for_an_operator() {
 }
 
 #[test]
-fn a_failure_for_good_is_the_outcome_and_frees_the_key() {
+fn failure_for_good_is_the_outcome_and_frees_the_key() {
     let mut world = World::new();
     let id_ = world.start_flow(1, flow_on("k"));
     world.apply(invoked(invoke(2, turn_on("k"))));
@@ -92,7 +92,7 @@ fn only_the_first_turn_of_the_mailbox_can_fail() {
 
 /// The failure of a second execution comes late: a started turn is fenced by the number of its attempt.
 #[test]
-fn a_started_turn_fails_by_its_attempt_only() {
+fn started_turn_fails_by_its_attempt_only() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, turn_on("k"))));
     world.fail(id(1), RETRY);
@@ -103,7 +103,7 @@ fn a_started_turn_fails_by_its_attempt_only() {
 }
 
 #[test]
-fn a_queued_flow_cannot_fail() {
+fn queued_flow_cannot_fail() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, turn_on("k"))));
     world.apply(invoked(invoke(2, flow_on("k"))));
@@ -113,7 +113,7 @@ fn a_queued_flow_cannot_fail() {
 }
 
 #[test]
-fn a_direct_turn_that_failed_is_accepted_first() {
+fn direct_turn_that_failed_is_accepted_first() {
     let mut world = World::new();
     let effects = world.ask(5, failed_call(invoke(1, turn_on("k")), RETRY));
     assert_eq!(others(&effects), [accepted(5, id(1)), rested(id(1)), timer_set(1100)]);
@@ -123,7 +123,7 @@ fn a_direct_turn_that_failed_is_accepted_first() {
 
 /// The host is not told to make the attempt that has just failed.
 #[test]
-fn a_failed_call_is_not_started_before_its_time() {
+fn failed_call_is_not_started_before_its_time() {
     for target in [plain_turn(), reader()] {
         let mut world = World::new();
         let effects = world.ask(5, failed_call(keyed(1, target), RETRY));
@@ -134,7 +134,7 @@ fn a_failed_call_is_not_started_before_its_time() {
 }
 
 #[test]
-fn a_failed_call_may_be_paused_or_fail_for_good() {
+fn failed_call_may_be_paused_or_fail_for_good() {
     let mut world = World::new();
     let effects = world.ask(5, failed_call(keyed(1, plain_turn()), Next::Pause(true)));
     assert_eq!((effects, world.status(id(1))), (vec![accepted(5, id(1)), rested(id(1))], "paused"));
@@ -144,9 +144,9 @@ fn a_failed_call_may_be_paused_or_fail_for_good() {
     assert!(world.object().is_idle());
 }
 
-/// It ran on a state that was not its turn yet: it runs again when it is.
+/// The turn ran out of order, so it runs again when it holds the key.
 #[test]
-fn the_failure_of_a_call_that_overtook_others_does_not_count() {
+fn failure_of_a_call_that_overtook_others_does_not_count() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, turn_on("k"))));
     let effects = world.ask(5, failed_call(invoke(2, turn_on("k")), Next::Fail(true)));
@@ -155,7 +155,7 @@ fn the_failure_of_a_call_that_overtook_others_does_not_count() {
 }
 
 #[test]
-fn a_failed_call_that_is_known_is_answered_from_the_first() {
+fn failed_call_that_is_known_is_answered_from_the_first() {
     let mut world = World::new();
     world.apply(invoked(keyed(1, plain_turn())));
     assert_eq!(world.changes_nothing(6, failed_call(keyed(1, plain_turn()), Next::Fail(true))), [known(6, id(1))]);

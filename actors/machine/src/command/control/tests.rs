@@ -48,7 +48,7 @@ fn kill_ends_everything() {
 }
 
 #[test]
-fn a_malformed_target_is_nobody() {
+fn malformed_target_is_not_found() {
     let mut world = World::new();
     for verb in (0..8).map(|verb| Verb::try_from(verb).unwrap()) {
         let command = Control { target: Bytes::from_static(b"x"), verb: verb as i32, ..Control::default() };
@@ -56,9 +56,9 @@ fn a_malformed_target_is_nobody() {
     }
 }
 
-/// Replicas of different builds would part ways if one of them took it for something else.
+/// Guessing at an unknown value would make replicas diverge.
 #[test]
-fn an_order_of_a_newer_build_stops_this_one() {
+fn unknown_verb_stops_the_replica() {
     let mut world = World::new();
     let body = Some(Body::Control(Control { target: bytes(id(1)), verb: 99, ..Control::default() }));
     let error = world.machine.apply(&world.rows, Command { request: 0, body }).unwrap_err();
@@ -66,7 +66,7 @@ fn an_order_of_a_newer_build_stops_this_one() {
 }
 
 #[test]
-fn kill_takes_the_children_along() {
+fn kill_ends_callees() {
     let mut world = World::of(0, 2);
     let parent = world.start_flow(1, plain_flow());
     let away = Invoke { id: bytes(far(30)), ..invoke(30, plain_flow()) };
@@ -86,7 +86,7 @@ fn kill_takes_the_children_along() {
 }
 
 #[test]
-fn the_caller_of_a_killed_invocation_learns_it() {
+fn caller_of_a_killed_invocation_learns_it() {
     let mut world = World::new();
     let caller = world.start_flow(1, plain_flow());
     world.append(caller, vec![call(invoke(20, flow_on("k")), 1)]);
@@ -97,7 +97,7 @@ fn the_caller_of_a_killed_invocation_learns_it() {
 
 /// Calls may wait in a circle.
 #[test]
-fn kill_ends_a_circle() {
+fn kill_ends_call_cycle() {
     let mut world = World::new();
     let a = world.start_flow(1, flow_on("k"));
     let b = Invoke { idempotency_key: Some("b".into()), ..invoke(2, flow_on("q")) };
@@ -110,7 +110,7 @@ fn kill_ends_a_circle() {
 }
 
 #[test]
-fn sleeps_of_the_dead_are_forgotten() {
+fn kill_removes_sleep_timers() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     // 2 is over at once, 1 and 3 are not; 4 was waited for twice, until two times.
@@ -121,9 +121,8 @@ fn sleeps_of_the_dead_are_forgotten() {
     assert!(world.timers().is_empty());
 }
 
-/// The host asked for the first to stop; the second takes the key.
 #[test]
-fn the_next_one_goes_when_the_first_is_killed() {
+fn killed_holder_passes_the_key() {
     let mut world = World::new();
     world.start_flow(1, flow_on("k"));
     for (n, target) in [(2, turn_on("k")), (3, flow_on("k"))] {
@@ -135,7 +134,7 @@ fn the_next_one_goes_when_the_first_is_killed() {
 }
 
 #[test]
-fn a_started_turn_can_be_killed_in_the_middle_of_its_retry() {
+fn started_turn_can_be_killed_in_the_middle_of_its_retry() {
     let mut world = placed(Form::Turn, "running").unwrap();
     world.apply(invoked(invoke(2, turn_on("k"))));
     let effects = world.apply(order(id(1), Verb::Kill));
@@ -157,10 +156,8 @@ fn holes_are_skipped() {
         assert_eq!(enqueued(&effects), []);
     }
     assert_eq!((world.object().head, world.object().tail), (0, 6));
-    // To the next one that is there.
     assert_eq!(enqueued(&world.apply(order(id(1), Verb::Kill))), [id(4)]);
     assert_eq!(world.object().head, 3);
-    // And to the end when none is.
     world.apply(Body::Turn(from_mailbox(4, version(0, 0), vec![])));
     assert!(world.object().is_idle());
     assert_eq!(world.object().head, 6);
@@ -170,7 +167,7 @@ fn holes_are_skipped() {
 }
 
 #[test]
-fn a_waiter_of_a_queued_invocation_is_told_of_its_end() {
+fn ended_queued_invocation_notifies_waiter() {
     let mut world = World::new();
     let caller = world.start_flow(11, plain_flow());
     world.apply(invoked(invoke(1, turn_on("k"))));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::testing::*;
 
-fn parcel(n: u128) -> OutboxMessage {
+fn invoke_message(n: u128) -> OutboxMessage {
     OutboxMessage::new(OutboxBody::Invoke(Box::new(invoke(n, turn_on("k")))))
 }
 
@@ -25,15 +25,14 @@ fn acknowledge(up_to: u64) -> Effect {
 #[test]
 fn messages_are_taken_once_and_in_order() {
     let mut world = World::of(0, 2);
-    let effects = world.apply(deliver(1, vec![parcel(1), parcel(2)]));
+    let effects = world.apply(deliver(1, vec![invoke_message(1), invoke_message(2)]));
     assert_eq!((enqueued(&effects), effects.last().cloned()), (vec![id(1), id(2)], Some(acknowledge(2))));
-    // Again, and again with a new one behind.
-    assert_eq!(world.changes_nothing(0, deliver(1, vec![parcel(1), parcel(2)])), [acknowledge(2)]);
-    let effects = world.apply(deliver(2, vec![parcel(2), parcel(3)]));
+    assert_eq!(world.changes_nothing(0, deliver(1, vec![invoke_message(1), invoke_message(2)])), [acknowledge(2)]);
+    let effects = world.apply(deliver(2, vec![invoke_message(2), invoke_message(3)]));
     assert_eq!((enqueued(&effects), effects.last().cloned()), (vec![id(3)], Some(acknowledge(3))));
-    // A gap: the sender learns where to go on.
-    assert_eq!(world.changes_nothing(0, deliver(5, vec![parcel(5)])), [acknowledge(3)]);
-    let effects = world.apply(deliver(4, vec![parcel(4), parcel(5)]));
+    // A gap: the sender learns where to continue.
+    assert_eq!(world.changes_nothing(0, deliver(5, vec![invoke_message(5)])), [acknowledge(3)]);
+    let effects = world.apply(deliver(4, vec![invoke_message(4), invoke_message(5)]));
     assert_eq!((enqueued(&effects), effects.last().cloned()), (vec![id(4), id(5)], Some(acknowledge(5))));
     assert_eq!(world.object().tail, 5);
 }
@@ -41,20 +40,23 @@ fn messages_are_taken_once_and_in_order() {
 #[test]
 fn partitions_are_counted_apart() {
     let mut world = World::of(0, 3);
-    world.apply(deliver(1, vec![parcel(1)]));
-    let effects = world.apply(Body::Deliver(Deliver { from: 2, first: 1, messages: vec![parcel(2)], cut: 0 }));
+    world.apply(deliver(1, vec![invoke_message(1)]));
+    let effects = world.apply(Body::Deliver(Deliver { from: 2, first: 1, messages: vec![invoke_message(2)], cut: 0 }));
     assert_eq!(enqueued(&effects), [id(2)]);
     let taken = |from| world.rows.row::<Sequences>(&(Direction::Taken, PartitionId(from))).map(|row| row.last);
     assert_eq!((taken(1), taken(2)), (Some(1), Some(1)));
 }
 
 #[test]
-fn odd_numbers_are_gaps_or_old() {
+fn unexpected_numbers_are_gaps_or_duplicates() {
     let mut world = World::of(0, 2);
     assert_eq!(world.changes_nothing(0, deliver(1, vec![])), [acknowledge(0)]);
-    assert_eq!(world.changes_nothing(0, deliver(u64::MAX, vec![parcel(1), parcel(2)])), [acknowledge(0)]);
+    assert_eq!(
+        world.changes_nothing(0, deliver(u64::MAX, vec![invoke_message(1), invoke_message(2)])),
+        [acknowledge(0)]
+    );
     // Numbers start at 1: the one before is old.
-    let effects = world.apply(deliver(0, vec![parcel(1), parcel(2)]));
+    let effects = world.apply(deliver(0, vec![invoke_message(1), invoke_message(2)]));
     assert_eq!((enqueued(&effects), effects.last().cloned()), (vec![id(2)], Some(acknowledge(1))));
 }
 
@@ -79,13 +81,12 @@ fn every_kind_of_message_is_taken() {
     assert_eq!(world.codes(flow), [Code::INPUT, Code::CALL_DONE, Code::SIGNAL]);
     let kill = Control::new(flow, Verb::Kill);
     let effects = world.apply(deliver(3, vec![OutboxMessage::new(OutboxBody::Control(kill))]));
-    // Nobody waits for an answer to it.
     assert_eq!(effects[0], completed(flow, failure(409, "killed")));
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Answered { .. })));
 }
 
 #[test]
-fn a_message_without_meaning_is_taken_and_dropped() {
+fn malformed_message_is_dropped() {
     let mut world = World::of(0, 2);
     let lost =
         Response { sink: Some(Sink::new(id(99), 1, 2, Code::CALL_DONE)), outcome: Some(ok("r")), callee: Bytes::new() };
@@ -101,7 +102,7 @@ fn a_message_without_meaning_is_taken_and_dropped() {
 
 /// Skipping a message from a newer build would make replicas diverge.
 #[test]
-fn what_this_build_does_not_know_stops_it() {
+fn unknown_message_stops_the_replica() {
     let mut world = World::of(0, 2);
     let body = Some(deliver(1, vec![OutboxMessage::default()]));
     let error = world.machine.apply(&world.rows, Command { request: 0, body }).unwrap_err();

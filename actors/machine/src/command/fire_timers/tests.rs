@@ -8,7 +8,7 @@ use crate::testing::*;
 
 /// Invariant I13.
 #[test]
-fn nothing_fires_early_and_everything_once() {
+fn timer_fires_once_and_never_early() {
     let mut world = World::new();
     world.apply(invoked(Invoke { execute_at: 2000, ..invoke(1, plain_flow()) }));
     let flow = world.start_flow(2, plain_flow());
@@ -37,7 +37,7 @@ fn log_time_never_goes_back() {
 }
 
 #[test]
-fn a_sleep_reaches_its_flow_wherever_it_is() {
+fn sleep_reaches_its_flow_wherever_it_is() {
     for (place, status) in
         [("running", "running"), ("suspended", "suspended"), ("backing-off", "backing-off"), ("paused", "paused")]
     {
@@ -56,7 +56,7 @@ fn a_sleep_reaches_its_flow_wherever_it_is() {
 }
 
 #[test]
-fn a_delayed_exclusive_one_queues_when_its_time_has_come() {
+fn delayed_exclusive_invocation_queues_when_due() {
     let mut world = World::new();
     world.apply(invoked(Invoke { execute_at: 2000, ..invoke(1, turn_on("k")) }));
     world.apply(invoked(Invoke { execute_at: 2000, ..invoke(2, flow_on("q")) }));
@@ -76,7 +76,7 @@ fn timers_due_at_once_fire_in_their_order_and_in_portions() {
     }
     let effects = world.at(4000).apply(fire());
     assert_eq!(effects.len(), TIMERS_PER_COMMAND_MAX + 1);
-    // The earliest due first; the leader is told that there is more.
+    // The earliest due first; the leader is notified that there is more.
     assert_eq!((effects[0].clone(), effects.last().cloned()), (start(id(count + 9)), Some(timer_set(4000))));
     let effects = world.apply(fire());
     assert_eq!((effects.len(), effects.last().cloned()), (10, Some(start(id(0)))));
@@ -96,7 +96,7 @@ fn kept_results_expire() {
 }
 
 #[test]
-fn a_result_that_is_not_to_be_kept_leaves_nothing() {
+fn result_that_is_not_to_be_kept_leaves_nothing() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, plain_flow())));
     world.append(id(1), vec![sleep(9000, 1), output("x"), end()]);
@@ -105,7 +105,7 @@ fn a_result_that_is_not_to_be_kept_leaves_nothing() {
 
 /// A retry timer goes with the reason for it.
 #[test]
-fn an_operator_takes_the_timer_away() {
+fn order_removes_retry_timer() {
     for verb in [Verb::Resume, Verb::Kill] {
         let mut world = placed(Form::Flow, "backing-off").unwrap();
         world.apply(order(id(1), verb));

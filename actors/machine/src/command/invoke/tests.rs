@@ -28,9 +28,9 @@ fn malformed_requests_are_refused() {
     assert_eq!(refused(Invoke { input, ..invoke(1, plain_turn()) }), Some(400));
 }
 
-/// A caller inside the cluster is told as well, or it would wait for ever.
+/// A caller inside the cluster would otherwise wait forever.
 #[test]
-fn a_refused_call_fails_at_its_caller() {
+fn refused_call_fails_at_its_caller() {
     let mut world = World::new();
     let caller = world.start_flow(1, plain_flow());
     let sink = Some(Sink::new(caller, 1, 3, Code::CALL_DONE));
@@ -40,7 +40,7 @@ fn a_refused_call_fails_at_its_caller() {
 }
 
 #[test]
-fn the_input_becomes_the_first_entry() {
+fn input_becomes_the_first_entry() {
     let mut world = World::new();
     let headers = vec![Header { key: "a".into(), value: "b".into() }];
     world.apply(invoked(Invoke { headers: headers.clone(), ..invoke(1, plain_flow()) }));
@@ -51,7 +51,7 @@ fn the_input_becomes_the_first_entry() {
 }
 
 #[test]
-fn what_is_not_exclusive_starts_at_once() {
+fn shared_invocation_starts_immediately() {
     for target in [plain_turn(), plain_flow(), reader(), watcher()] {
         let mut world = World::new();
         assert_eq!(world.ask(5, invoked(invoke(1, target))), [accepted(5, id(1)), start(id(1))]);
@@ -61,7 +61,7 @@ fn what_is_not_exclusive_starts_at_once() {
 }
 
 #[test]
-fn exclusive_ones_queue_in_order() {
+fn exclusive_invocations_queue_in_order() {
     let mut world = World::new();
     let work = Work {
         id: id(1),
@@ -74,7 +74,7 @@ fn exclusive_ones_queue_in_order() {
     };
     let effects = world.ask(5, invoked(invoke(1, turn_on("k"))));
     assert_eq!(effects, [accepted(5, id(1)), Effect::Enqueued { object: object("k"), work }]);
-    // A flow behind a turn waits; the turn is run by the host without a start.
+    // A flow after a turn waits; the turn is run by the host without a start.
     let effects = world.ask(6, invoked(invoke(2, flow_on("k"))));
     assert_eq!((enqueued(&effects), others(&effects)), (vec![id(2)], vec![accepted(6, id(2))]));
     assert_eq!((world.status(id(1)), world.status(id(2))), ("pending", "pending"));
@@ -82,14 +82,14 @@ fn exclusive_ones_queue_in_order() {
 }
 
 #[test]
-fn a_flow_at_the_front_starts() {
+fn flow_at_the_front_starts() {
     let mut world = World::new();
     let effects = world.ask(5, invoked(invoke(1, flow_on("k"))));
     assert_eq!((enqueued(&effects), others(&effects)), (vec![id(1)], vec![accepted(5, id(1)), start(id(1))]));
 }
 
 #[test]
-fn a_delayed_one_waits_for_its_time_and_queues_only_then() {
+fn delayed_invocation_queues_only_when_due() {
     let mut world = World::new();
     let effects = world.ask(5, invoked(Invoke { execute_at: 1500, ..invoke(1, turn_on("k")) }));
     let due = Some(Millis(1500));
@@ -102,7 +102,7 @@ fn a_delayed_one_waits_for_its_time_and_queues_only_then() {
     assert_eq!(enqueued(&effects), [id(2)]);
 }
 
-/// The table of an object whose mailbox is at its limit, and nothing else of it: enough for the rule.
+/// Returns the table of an object whose mailbox is at its limit, and nothing else of it: enough for the rule.
 fn full() -> World {
     let mut world = World::new();
     let row = ObjectRow { head: 5, tail: 5 + limits::MAILBOX_MAX, crowded: true, ..ObjectRow::default() };
@@ -111,13 +111,13 @@ fn full() -> World {
 }
 
 #[test]
-fn a_full_mailbox_refuses() {
+fn full_mailbox_refuses() {
     let world = full();
     let command = |invoke| abide_model::command::Command { request: 5, body: Some(invoked(invoke)) };
     let apply = |invoke| world.machine.clone().apply(&world.rows, command(invoke)).unwrap();
     let transition = apply(invoke(1, turn_on("k")));
     assert_eq!((transition.writes, refusal(&transition.effects)), (vec![], Some(430)));
-    // It is not in the way of what needs no place in it now.
+    // Invocations that do not queue now are accepted.
     for fine in
         [invoke(1, reader()), invoke(1, turn_on("other")), Invoke { execute_at: 2000, ..invoke(1, turn_on("k")) }]
     {
@@ -126,7 +126,7 @@ fn a_full_mailbox_refuses() {
 }
 
 #[test]
-fn a_repetition_waits_for_the_same_result() {
+fn repetition_waits_for_the_same_result() {
     let mut world = World::new();
     world.ask(5, invoked(keyed(1, turn_on("k"))));
     assert_eq!(world.changes_nothing(6, invoked(keyed(1, turn_on("k")))), [known(6, id(1))]);
@@ -134,7 +134,7 @@ fn a_repetition_waits_for_the_same_result() {
 
 /// Invariant I3.
 #[test]
-fn a_repetition_after_the_end_gets_the_kept_result() {
+fn repetition_after_the_end_gets_the_kept_result() {
     let mut world = World::new();
     world.apply(invoked(keyed(1, turn_on("k"))));
     world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![])));
@@ -173,7 +173,7 @@ fn every_caller_of_a_repeated_call_gets_the_result() {
 }
 
 #[test]
-fn a_caller_elsewhere_is_answered_through_the_outbox() {
+fn caller_elsewhere_is_answered_through_the_outbox() {
     let mut world = World::of(0, 2);
     let sink = Sink::new(far(13), 1, 2, Code::CALL_DONE);
     world.apply(invoked(Invoke { sink: Some(sink.clone()), ..invoke(1, turn_on("k")) }));
@@ -186,7 +186,7 @@ fn a_caller_elsewhere_is_answered_through_the_outbox() {
 }
 
 #[test]
-fn nobody_is_told_twice() {
+fn caller_is_notified_once() {
     let mut world = World::new();
     let effects = world.ask(5, invoked(keyed(1, plain_flow())));
     let answers = effects.iter().filter(|it| matches!(it, Effect::Accepted { .. } | Effect::Answered { .. }));

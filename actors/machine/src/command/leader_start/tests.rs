@@ -7,7 +7,7 @@ use abide_model::id::PartitionId;
 use crate::testing::*;
 
 #[test]
-fn an_empty_partition_needs_nothing() {
+fn empty_partition_needs_nothing() {
     World::new().ignores(lead(2));
 }
 
@@ -26,7 +26,7 @@ fn attempts_are_made_again_under_new_numbers() {
 }
 
 #[test]
-fn what_rests_goes_on_resting() {
+fn stopped_invocations_stay_stopped() {
     for place in ["suspended", "backing-off", "paused", "scheduled", "completed"] {
         let mut world = placed(abide_model::command::Form::Flow, place).unwrap();
         let before = world.rows.clone();
@@ -37,7 +37,7 @@ fn what_rests_goes_on_resting() {
 }
 
 #[test]
-fn the_first_turn_of_every_mailbox_is_offered() {
+fn first_turn_of_every_mailbox_is_offered() {
     let mut world = World::new();
     for (n, target) in [(1, turn_on("a")), (2, turn_on("a")), (3, flow_on("b")), (4, turn_on("b")), (5, turn_on("c"))] {
         world.apply(invoked(invoke(n, target)));
@@ -45,7 +45,6 @@ fn the_first_turn_of_every_mailbox_is_offered() {
     world.fail(id(5), Next::Pause(true));
     let effects = world.apply(lead(2));
     assert_eq!((enqueued(&effects), others(&effects)), (vec![id(1)], vec![start(id(3))]));
-    // As it is behind a hole.
     world.apply(invoked(invoke(6, turn_on("a"))));
     world.apply(order(id(2), abide_model::command::Verb::Kill));
     world.apply(order(id(1), abide_model::command::Verb::Kill));
@@ -53,7 +52,7 @@ fn the_first_turn_of_every_mailbox_is_offered() {
 }
 
 #[test]
-fn messages_are_shipped_again_and_the_next_timer_is_told() {
+fn new_leader_resends_outbox_and_sets_timer() {
     let mut world = World::of(0, 2);
     let sends: Vec<_> = (30..32).map(|n| Invoke { id: bytes(far(n)), ..invoke(n, plain_turn()) }).collect();
     let sent = world.apply(Body::Turn(Turn { sends, ..direct(1, version(0, 0), vec![]) }));
@@ -70,7 +69,7 @@ fn messages_are_shipped_again_and_the_next_timer_is_told() {
 }
 
 #[test]
-fn the_term_only_grows() {
+fn term_only_grows() {
     let mut world = World::new();
     world.apply(lead(7));
     world.apply(lead(5));

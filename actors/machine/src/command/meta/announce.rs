@@ -2,7 +2,7 @@
 //!
 //! | case | answer |
 //! |---|---|
-//! | a node of the cluster, with its data directory | done; the row says what it said |
+//! | a node of the cluster, with its data directory | done; its information is updated |
 //! | another data directory than the one that joined | 409 |
 //! | a removed node | 410 |
 //! | an unknown node | 404 |
@@ -52,14 +52,14 @@ mod tests {
     use abide_model::table::NodeState;
 
     use super::*;
-    use crate::command::meta::words::*;
+    use crate::command::meta::builders::*;
 
     fn order(node: u32, info: NodeInfo) -> MetaAction {
         MetaAction::Announce(AnnounceNode { node, info: Some(info) })
     }
 
     #[test]
-    fn what_a_node_says_is_taken_over() {
+    fn announcement_updates_node_info() {
         let mut world = cluster(2);
         assert_eq!(unchanged(&mut world, order(1, info(1))), Answer::Done);
         let newer = NodeInfo { build: "2".into(), features: 4, address: "b:1".into(), zone: "z".into(), ..info(1) };
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_a_node_of_the_cluster_is_told() {
+    fn announcement_of_nonmember_is_refused() {
         let mut world = cluster(2);
         ask(&mut world, join(2));
         for (node, info, expected) in [

@@ -3,7 +3,7 @@
 //! | case | answer |
 //! |---|---|
 //! | a new id | stored as the latest registration |
-//! | a known id | what is known of it is replaced, as the latest registration |
+//! | a known id | replaced, as the latest registration |
 //! | a known id, and `after` | the same, but it keeps its place among the registrations |
 //! | the same, and it was changed in between | 409 |
 //! | another deployment has this address | 409: whoever registered it at the same time was faster |
@@ -78,7 +78,7 @@ mod tests {
     use abide_model::command::MetaAction;
 
     use super::*;
-    use crate::command::meta::words::*;
+    use crate::command::meta::builders::*;
 
     fn deploy(id: &str, uri: &str) -> MetaAction {
         let row = DeploymentRow { uri: uri.into(), manifest: "{}".into(), ..DeploymentRow::default() };
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_registration_has_the_highest_number() {
+    fn latest_registration_has_the_highest_number() {
         let mut world = cluster(2);
         assert_eq!(ask(&mut world, deploy("dp_a", "http://a")), Answer::Done);
         assert_eq!(ask(&mut world, deploy("dp_b", "http://b")), Answer::Done);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_keeps_its_place() {
+    fn update_keeps_revision() {
         let mut world = cluster(2);
         world.machine.set_version(codec::LEVEL_8);
         for order in [deploy("dp_a", "http://a"), deploy("dp_b", "http://b"), change("dp_a", "http://c", 0)] {
@@ -120,14 +120,13 @@ mod tests {
         let rows = world.rows.all::<Deployments>();
         let rows: Vec<_> = rows.iter().map(|(_, row)| (&*row.uri, row.revision, row.changes)).collect();
         assert_eq!(rows, [("http://c", 1, 1), ("http://b", 2, 0)]);
-        // A new registration is the latest, and its own.
         assert_eq!(ask(&mut world, deploy("dp_a", "http://c")), Answer::Done);
         assert_eq!(world.rows.all::<Deployments>()[0].1.revision, 3);
         assert_eq!(world.rows.all::<Deployments>()[0].1.changes, 0);
     }
 
     #[test]
-    fn what_cannot_be_changes_nothing() {
+    fn invalid_deployment_changes_nothing() {
         let mut world = cluster(2);
         assert_eq!(ask(&mut world, deploy("dp_a", "http://a")), Answer::Done);
         for (order, expected) in [

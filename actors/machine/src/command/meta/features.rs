@@ -3,7 +3,7 @@
 //! | level | answer |
 //! |---|---|
 //! | the one in force | done; nothing changes |
-//! | a lower one | 409: what is in use stays |
+//! | a lower one | 409: the level never falls |
 //! | a higher one that every node has | in force |
 //! | one that some node lacks | 409, [`BUILD_TOO_OLD`](abide_model::error::BUILD_TOO_OLD) |
 //!
@@ -47,14 +47,14 @@ mod tests {
     use abide_model::command::{AnnounceNode, JoinNode, MetaAction, NodeInfo};
 
     use super::*;
-    use crate::command::meta::words::*;
+    use crate::command::meta::builders::*;
 
     fn raise(level: u32) -> MetaAction {
         MetaAction::RaiseFeatures(RaiseFeatures { level })
     }
 
     #[test]
-    fn features_come_when_every_node_has_them() {
+    fn level_rises_when_all_nodes_support_it() {
         let mut world = cluster(2);
         assert_eq!(unchanged(&mut world, raise(3)), Answer::Done);
         assert_eq!(code(unchanged(&mut world, raise(2))), 419);

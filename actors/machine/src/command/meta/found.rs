@@ -69,10 +69,10 @@ mod tests {
     use abide_model::command::{MetaAction, NodeInfo};
 
     use super::*;
-    use crate::command::meta::words::*;
+    use crate::command::meta::builders::*;
 
     #[test]
-    fn the_first_node_makes_the_cluster() {
+    fn first_node_makes_the_cluster() {
         let mut world = meta();
         assert_eq!(ask(&mut world, found(2)), Answer::Done);
         let cluster = ClusterRow { cluster_id: "c".into(), partitions: 2, last_node: 1, features: 3, created_at: 1000 };
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_made_once() {
+    fn cluster_is_founded_once() {
         let mut world = meta();
         ask(&mut world, found(2));
         assert_eq!(unchanged(&mut world, found(2)), Answer::Done);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_makes_none() {
+    fn malformed_founding_is_refused() {
         let mut world = meta();
         let order = founding(2);
         for order in [

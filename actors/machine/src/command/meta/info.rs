@@ -43,7 +43,7 @@ fn is_address(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::meta::words::info;
+    use crate::command::meta::builders::info;
 
     #[test]
     fn addresses_are_a_host_and_a_port() {
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_says_is_bounded() {
+    fn node_info_is_bounded() {
         assert_eq!(fault(&info(1)), None);
         let long = || "x".repeat(NODE_TEXT_BYTES_MAX + 1);
         for info in [

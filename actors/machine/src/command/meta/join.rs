@@ -3,7 +3,7 @@
 //! | its data directory | answer |
 //! |---|---|
 //! | unknown | the next id, never given out before |
-//! | of a node of the cluster | the id of that node; what it says of itself is taken over |
+//! | of a node of the cluster | the id of that node; its information is updated |
 //! | of a removed node | 410 |
 //!
 //! | in any case | answer |
@@ -71,7 +71,7 @@ pub(super) fn carry_out<V: View>(
     Ok(Answer::Node(next))
 }
 
-/// The refusal of a build that lacks features that are in force.
+/// Returns the refusal of a build that lacks features that are active.
 pub(super) fn too_old(cluster: &ClusterRow, info: &NodeInfo) -> Option<Answer> {
     let (has, needs) = (info.features, cluster.features);
     (has < needs).then(|| {
@@ -85,14 +85,14 @@ mod tests {
     use abide_model::command::MetaAction;
 
     use super::*;
-    use crate::command::meta::words::*;
+    use crate::command::meta::builders::*;
 
     fn order(info: NodeInfo, partitions: u32) -> MetaAction {
         MetaAction::Join(JoinNode { info: Some(info), partitions })
     }
 
     #[test]
-    fn a_new_node_gets_the_next_id_and_meta() {
+    fn new_node_gets_the_next_id_and_meta() {
         let mut world = cluster(2);
         assert_eq!(ask(&mut world, join(2)), Answer::Node(NodeId(2)));
         assert_eq!(ask(&mut world, join(3)), Answer::Node(NodeId(3)));
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_one_keeps_its_id() {
+    fn known_node_keeps_its_id() {
         let mut world = cluster(2);
         ask(&mut world, join(2));
         assert_eq!(unchanged(&mut world, join(2)), Answer::Node(NodeId(2)));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_fit_is_refused() {
+    fn incompatible_node_is_refused() {
         let mut world = cluster(2);
         for (info, partitions, expected) in [
             (NodeInfo { address: "nowhere".into(), ..info(2) }, 0, 400),

@@ -42,7 +42,7 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetNodeState) -> R
     Ok(Answer::Done)
 }
 
-/// Takes the node out of all placements, or says why that cannot be.
+/// Removes the node from all placements, or returns a refusal.
 fn remove<V: View>(txn: &mut Txn<'_, V>, node: NodeId) -> Result<Option<Answer>, ReadError> {
     let others = nodes(txn)?.into_iter().filter(|(other, row)| *other != node && row.state() == NodeState::Active);
     if others.count() == 0 {
@@ -76,10 +76,10 @@ fn remove<V: View>(txn: &mut Txn<'_, V>, node: NodeId) -> Result<Option<Answer>,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::meta::words::*;
+    use crate::command::meta::builders::*;
 
     #[test]
-    fn an_empty_node_goes_for_ever() {
+    fn empty_node_is_removed_permanently() {
         let mut world = cluster(2);
         ask(&mut world, join(2));
         ask(&mut world, place(0, &[1, 2], 1));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn an_active_node_stays() {
+    fn active_node_stays() {
         let mut world = cluster(2);
         assert_eq!(code(unchanged(&mut world, state(1, NodeState::Removed))), 419);
         ask(&mut world, join(2));
@@ -111,9 +111,9 @@ mod tests {
         assert_eq!(code(unchanged(&mut world, state(3, NodeState::Active))), 404);
     }
 
-    /// Replicas of different builds would part ways if one of them took it for something else.
+    /// Guessing at an unknown value would make replicas diverge.
     #[test]
-    fn a_state_of_a_newer_build_is_not_skipped() {
+    fn state_of_a_newer_build_is_not_skipped() {
         let mut world = cluster(2);
         let order = abide_model::command::MetaAction::SetNodeState(SetNodeState { node: 1, state: 3 });
         assert!(world.machine.apply(&world.rows, command(order)).is_err());

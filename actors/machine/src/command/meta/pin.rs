@@ -41,7 +41,7 @@ mod tests {
     use abide_model::table::NodeState;
 
     use super::*;
-    use crate::command::meta::words::*;
+    use crate::command::meta::builders::*;
 
     #[test]
     fn leaders_are_pinned_and_freed() {
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn to_who_is_not_there_none_is_pinned() {
+    fn pin_to_nonmember_is_refused() {
         let mut world = cluster(2);
         ask(&mut world, join(2));
         ask(&mut world, state(2, NodeState::Removed));

@@ -1,10 +1,10 @@
 //! Sets all wanted replicas of a partition at once. The order must name the current version of the placement. A new replica gets an
 //! incarnation that its node has never used, so it cannot be mistaken for an earlier voter.
 //!
-//! | what is said of a node | wanted there before | not wanted there |
+//! | requested | wanted there before | not wanted there |
 //! |---|---|---|
-//! | the node | stays what it is | its next replica |
-//! | the replica that is wanted | stays what it is | – |
+//! | the node | unchanged | its next replica |
+//! | the replica that is wanted | unchanged | – |
 //! | its next replica | takes the place of the one before | its next replica |
 //! | any other replica | 409 | 409 |
 //! | nothing | not wanted any more | – |
@@ -15,7 +15,7 @@
 //! | no replica, or two on one node | 400 |
 //! | an unknown partition or node; a removed node | 404; 410 |
 //! | meta without one of the nodes | 409: all of them need it |
-//! | what is wanted already | done; nothing changes |
+//! | the current placement | done; nothing changes |
 
 use std::collections::BTreeSet;
 
@@ -43,15 +43,15 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: &PlaceReplicas) ->
     }
     let mut named = BTreeSet::new();
     let mut row = PlacementRow { replicas: Vec::new(), ..before.clone() };
-    for said in order.replicas.iter().map(|number| ReplicaId::from_u64(*number)) {
-        if !named.insert(said.node) {
-            return Ok(refusal::invalid(format!("{partition} cannot have two replicas on {}", said.node)));
+    for requested in order.replicas.iter().map(|number| ReplicaId::from_u64(*number)) {
+        if !named.insert(requested.node) {
+            return Ok(refusal::invalid(format!("{partition} cannot have two replicas on {}", requested.node)));
         }
-        if let Err(answer) = member(txn, said.node)? {
+        if let Err(answer) = member(txn, requested.node)? {
             return Ok(answer);
         }
-        let Some(replica) = meant(&before, said) else {
-            let text = format!("{said} is neither wanted for {partition} nor the next one of {}", said.node);
+        let Some(replica) = meant(&before, requested) else {
+            let text = format!("{requested} is neither wanted for {partition} nor the next one of {}", requested.node);
             return Ok(refusal::conflict(text));
         };
         want(&mut row, replica);
@@ -68,13 +68,13 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: &PlaceReplicas) ->
     Ok(Answer::Done)
 }
 
-/// The replica that is meant by what was said.
-fn meant(before: &PlacementRow, said: ReplicaId) -> Option<ReplicaId> {
-    let (wanted, next) = (before.on(said.node), before.next_on(said.node));
-    if said.incarnation == 0 {
+/// Resolves a requested replica against the previous placement.
+fn meant(before: &PlacementRow, requested: ReplicaId) -> Option<ReplicaId> {
+    let (wanted, next) = (before.on(requested.node), before.next_on(requested.node));
+    if requested.incarnation == 0 {
         return wanted.or(next);
     }
-    (wanted == Some(said) || next == Some(said)).then_some(said)
+    (wanted == Some(requested) || next == Some(requested)).then_some(requested)
 }
 
 /// A node of the cluster that is not among `named`.
@@ -83,7 +83,7 @@ fn left_out<V: View>(txn: &Txn<'_, V>, named: &BTreeSet<NodeId>) -> Result<Optio
     Ok(nodes.find(|(node, row)| row.state() != NodeState::Removed && !named.contains(node)).map(|(node, _)| node))
 }
 
-/// Adds a replica to what is wanted, and remembers its number.
+/// Adds a replica to the placement and records its incarnation.
 pub(super) fn want(row: &mut PlacementRow, replica: ReplicaId) {
     row.version += 1;
     let at = row.replicas.partition_point(|other| ReplicaId::from_u64(*other).node < replica.node);
@@ -98,14 +98,14 @@ pub(super) fn want(row: &mut PlacementRow, replica: ReplicaId) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::meta::words::*;
+    use crate::command::meta::builders::*;
 
     fn second(node: u32, incarnation: u32) -> u64 {
         ReplicaId { node: NodeId(node), incarnation }.to_u64()
     }
 
     #[test]
-    fn what_comes_back_to_a_node_is_another_replica() {
+    fn returning_replica_gets_new_incarnation() {
         let mut world = cluster(2);
         ask(&mut world, join(2));
         ask(&mut world, join(3));
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_placement_is_refused() {
         let mut world = cluster(2);
         for n in 2..5 {
             ask(&mut world, join(n));
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_end() {
+    fn exhausted_incarnations_are_refused() {
         let mut row = PlacementRow::default();
         row.incarnations.push(Incarnation { node: 1, last: u32::MAX });
         assert_eq!(meant(&row, ReplicaId::first(NodeId(1))), None);

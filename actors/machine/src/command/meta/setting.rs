@@ -4,7 +4,7 @@
 //! |---|---|
 //! | a known name with a value that fits | set |
 //! | a known name without a value | back at its default |
-//! | what holds already | done; nothing changes |
+//! | the current value | done; nothing changes |
 //! | an unknown name; a value that does not fit | 400 |
 
 use abide_model::command::SetSetting;
@@ -45,7 +45,7 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetSetting) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::meta::words::*;
+    use crate::command::meta::builders::*;
 
     #[test]
     fn quota_in_older_entry_is_refused() {
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn invalid_setting_is_refused() {
         let mut world = cluster(2);
         for (name, value) in [
             ("", None),

@@ -5,7 +5,7 @@ use abide_model::id::ReplicaId;
 use proptest::option;
 use proptest::prelude::*;
 
-use super::words::*;
+use super::builders::*;
 use super::*;
 use crate::testing::{World, id, invoke, invoked, order, plain_flow, refusal as refused};
 
@@ -33,7 +33,7 @@ fn meta_takes_nothing_else() {
 }
 
 #[test]
-fn an_order_of_a_newer_build_is_not_skipped() {
+fn order_of_a_newer_build_is_not_skipped() {
     for world in [World::new(), cluster(2)] {
         let command = abide_model::command::Command::new(Body::Meta(MetaOrder::default()));
         assert!(world.machine.clone().apply(&world.rows, command).is_err());
@@ -79,8 +79,7 @@ fn actions() -> impl Strategy<Value = MetaAction> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// Whatever is ordered, in whatever order: one answer, no change by a refusal, what holds of the tables holds
-    /// ([`World::ask`] looks), no id of a node comes back, and numbers of replicas only grow.
+    /// Every order gets one answer, refusals change nothing, node ids are not reused, and incarnations only grow.
     #[test]
     fn any_orders_keep_the_cluster_whole(actions in prop::collection::vec(actions(), 1..60)) {
         let mut world = cluster(2);

@@ -22,14 +22,14 @@ fn numbers(world: &World) -> Vec<u64> {
 }
 
 #[test]
-fn what_was_taken_leaves() {
+fn acknowledged_messages_are_removed() {
     let mut world = World::of(0, 2);
     for n in 1..=4 {
         send(&mut world, n);
     }
     assert_eq!(world.apply(ack(1, 2)), []);
     assert_eq!(numbers(&world), [3, 4]);
-    // Old news, and news of another partition.
+    // Stale acknowledgements and those of other partitions are ignored.
     world.ignores(ack(1, 1));
     world.ignores(ack(0, 4));
     world.ignores(ack(1, 0));

@@ -19,7 +19,7 @@ fn answer(effects: &[Effect]) -> Answer {
 }
 
 #[test]
-fn a_signal_reaches_its_target_in_every_place() {
+fn signal_reaches_its_target_in_every_place() {
     for form in FORMS {
         for place in PLACES {
             let Some(mut world) = placed(form, place) else { continue };
@@ -32,16 +32,12 @@ fn a_signal_reaches_its_target_in_every_place() {
             };
             assert_eq!(answer(&effects), expected, "{form:?} {place}");
             match place {
-                // It is told.
                 "running" => {
                     let told = |it: &Effect| matches!(it, Effect::Notify { index: 1, attempt: 1, .. });
                     assert!(effects.iter().any(told), "{effects:?}");
                 }
-                // It waited for this.
                 "suspended" => assert_eq!((effects[0].clone(), world.status(id(1))), (start(id(1)), "running")),
-                // It finds it when it is tried again.
                 "backing-off" | "paused" => assert_eq!((effects.len(), world.status(id(1))), (1, place)),
-                // Dropped.
                 _ => assert_eq!((effects.len(), &world.rows), (1, &before)),
             }
             if ["running", "suspended", "backing-off", "paused"].contains(&place) {
@@ -52,7 +48,7 @@ fn a_signal_reaches_its_target_in_every_place() {
 }
 
 #[test]
-fn a_suspended_flow_is_started_only_by_what_it_waits_for() {
+fn suspended_flow_resumes_only_on_awaited_signal() {
     let mut world = placed(Form::Flow, "suspended").unwrap();
     let effects = world.ask(5, signal(id(1), SignalId::Index(18)));
     assert_eq!((effects, world.status(id(1))), (vec![answered(5, Answer::Appended)], "suspended"));
@@ -64,7 +60,7 @@ fn a_suspended_flow_is_started_only_by_what_it_waits_for() {
 }
 
 #[test]
-fn what_a_signal_carries_is_kept() {
+fn signal_payload_is_journaled() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     let value = Value { content: Bytes::from_static(b"v") };
@@ -82,18 +78,18 @@ fn what_a_signal_carries_is_kept() {
     }
 }
 
-/// Ids of invocations can be computed from names and are told to callers: with one alone nobody completes an awakeable.
+/// Invocation ids are not secret, so they must not suffice to complete an awakeable.
 #[test]
-fn awakeables_are_completed_by_those_who_have_the_token() {
+fn awakeable_completion_requires_token() {
     let token = |byte| Bytes::from(vec![byte; 16]);
     for (has, given, expected) in [
         (token(1), Some(token(1)), Answer::Appended),
         (token(1), Some(token(2)), Answer::NotFound),
         (token(1), Some(token(1).slice(1..)), Answer::NotFound),
         (token(1), Some(Bytes::new()), Answer::NotFound),
-        // Sent by a partition whose leader had not heard of tokens yet.
+        // Sent by a leader at level 1.
         (token(1), None, Answer::Appended),
-        // Accepted before there were tokens: its ids are in the world without one.
+        // Accepted at level 1, so its awakeable ids have no token.
         (Bytes::new(), Some(Bytes::new()), Answer::Appended),
         (Bytes::new(), Some(token(1)), Answer::Appended),
     ] {
@@ -117,7 +113,7 @@ fn awakeables_are_completed_by_those_who_have_the_token() {
 }
 
 #[test]
-fn malformed_signals_find_nobody() {
+fn malformed_signal_is_not_found() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     for bad in [
@@ -129,7 +125,7 @@ fn malformed_signals_find_nobody() {
 }
 
 #[test]
-fn cancel_asks_flows_and_ends_what_cannot_listen() {
+fn cancel_signals_flows_and_ends_others() {
     for form in FORMS {
         for place in PLACES {
             let Some(mut world) = placed(form, place) else { continue };

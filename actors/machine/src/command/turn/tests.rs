@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::testing::*;
 
 #[test]
-fn a_direct_turn_on_the_applied_state_takes_effect() {
+fn direct_turn_on_the_applied_state_takes_effect() {
     let mut world = World::new();
     let changes = vec![set("n", "1"), set("m", "x")];
     let effects = world.ask(5, Body::Turn(direct(1, version(0, 0), changes)));
@@ -25,22 +25,22 @@ fn a_direct_turn_on_the_applied_state_takes_effect() {
 }
 
 #[test]
-fn a_turn_that_changes_nothing_leaves_the_version() {
+fn turn_that_changes_nothing_leaves_the_version() {
     let mut world = World::new();
     world.apply(Body::Turn(direct(1, version(0, 0), vec![])));
     assert!(world.rows.0.is_empty());
 }
 
 #[test]
-fn an_error_is_an_outcome() {
+fn error_is_an_outcome() {
     let mut world = World::new();
     let turn = Turn { outcome: Some(failure(500, "no")), ..direct(1, version(0, 0), vec![]) };
     assert_eq!(world.ask(5, Body::Turn(turn)), [accepted(5, id(1)), completed(id(1), failure(500, "no"))]);
 }
 
-/// The rejection comes before the place in the mailbox, so that the request is not run on the void state.
+/// The rejection comes before the place in the mailbox, so that the request is not run on the invalid state.
 #[test]
-fn a_direct_turn_on_another_state_goes_into_the_mailbox() {
+fn direct_turn_on_another_state_goes_into_the_mailbox() {
     for base in [Some(version(1, 9)), Some(version(0, 9)), None] {
         let mut world = World::new();
         let turn = Turn { base, ..direct(1, version(0, 0), vec![set("n", "1")]) };
@@ -52,7 +52,7 @@ fn a_direct_turn_on_another_state_goes_into_the_mailbox() {
 }
 
 #[test]
-fn a_direct_turn_overtakes_nothing() {
+fn direct_turn_overtakes_nothing() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, turn_on("k"))));
     let effects = world.ask(5, Body::Turn(direct(2, version(0, 0), vec![set("n", "1")])));
@@ -65,7 +65,7 @@ fn a_direct_turn_overtakes_nothing() {
 }
 
 #[test]
-fn a_repeated_direct_turn_is_answered_from_the_first() {
+fn repeated_direct_turn_is_answered_from_the_first() {
     let mut world = World::new();
     let turn = |n: &str, base| record(id(1), Some(keyed(1, turn_on("k"))), base, vec![set("n", n)]);
     world.ask(5, Body::Turn(turn("1", version(0, 0))));
@@ -76,7 +76,7 @@ fn a_repeated_direct_turn_is_answered_from_the_first() {
 }
 
 #[test]
-fn a_repeated_direct_turn_waits_for_the_one_in_the_mailbox() {
+fn repeated_direct_turn_waits_for_the_one_in_the_mailbox() {
     let mut world = World::new();
     world.apply(invoked(keyed(1, turn_on("k"))));
     let turn = record(id(1), Some(keyed(1, turn_on("k"))), version(0, 0), vec![set("n", "1")]);
@@ -93,18 +93,17 @@ fn turns_of_the_mailbox_take_effect_in_its_order() {
     let effects = world.apply(Body::Turn(from_mailbox(2, version(0, 0), vec![set("n", "2")])));
     assert_eq!((effects, world.field("n")), (vec![rejected()], None));
     let effects = world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![set("n", "1")])));
-    // The host runs what follows by itself.
     assert_eq!(effects, [timer_set(6000), completed(id(1), ok("ok"))]);
     let effects = world.apply(Body::Turn(from_mailbox(2, version(1, 9), vec![set("n", "2")])));
     assert_eq!(effects, [timer_set(6000), completed(id(2), ok("ok"))]);
     assert_eq!((world.object().head, world.completion(id(2)).created_at), (2, 1000));
-    // On the state before: void, it stays where it is.
+    // On the state before: invalid, it stays where it is.
     let effects = world.apply(Body::Turn(from_mailbox(3, version(1, 9), vec![set("n", "3")])));
     assert_eq!((effects, world.status(id(3)), world.field("n")), (vec![rejected()], "pending", Some("2".into())));
 }
 
 #[test]
-fn a_flow_behind_a_turn_starts_when_the_turn_is_done() {
+fn flow_behind_a_turn_starts_when_the_turn_is_done() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, turn_on("k"))));
     world.apply(invoked(invoke(2, flow_on("k"))));
@@ -114,7 +113,7 @@ fn a_flow_behind_a_turn_starts_when_the_turn_is_done() {
 
 /// Invariant I6.
 #[test]
-fn a_second_record_of_a_turn_does_nothing() {
+fn second_record_of_a_turn_does_nothing() {
     let mut world = World::new();
     world.apply(invoked(keyed(1, turn_on("k"))));
     world.apply(invoked(invoke(2, plain_turn())));
@@ -128,7 +127,7 @@ fn a_second_record_of_a_turn_does_nothing() {
     world.ignores(Body::Turn(turn));
 }
 
-/// Two states of one version are told apart by who made them, so what ran on a void state never fits.
+/// The writer distinguishes states of the same version, so a turn on an invalid state never matches.
 #[test]
 fn nothing_that_ran_on_a_killed_turn_takes_effect() {
     let mut world = World::new();
@@ -136,10 +135,9 @@ fn nothing_that_ran_on_a_killed_turn_takes_effect() {
         world.apply(invoked(invoke(n, turn_on("k"))));
     }
     let effects = world.apply(order(id(1), Verb::Kill));
-    // Tells who holds answers that what an activation made of the invocation is void.
+    // The abort invalidates the answers that the driver holds.
     assert!(effects.contains(&abort(id(1), Some("k"))));
     world.ignores(Body::Turn(from_mailbox(1, version(0, 0), vec![set("n", "void")])));
-    // The activation went on from it.
     assert_eq!(world.apply(Body::Turn(from_mailbox(2, version(1, 9), vec![set("n", "2")]))), [rejected()]);
     // Another activation makes version 1 as well, and the old one still does not fit.
     let other = Turn { activation: 10, ..from_mailbox(2, version(0, 0), vec![set("n", "other")]) };
@@ -150,7 +148,7 @@ fn nothing_that_ran_on_a_killed_turn_takes_effect() {
 
 /// A killed turn that changed no state does not invalidate the turns that ran after it.
 #[test]
-fn what_ran_behind_a_killed_turn_that_changed_nothing_takes_effect() {
+fn killed_read_only_turn_keeps_later_turns_valid() {
     let mut world = World::new();
     for n in 1..=2 {
         world.apply(invoked(invoke(n, turn_on("k"))));
@@ -162,13 +160,13 @@ fn what_ran_behind_a_killed_turn_that_changed_nothing_takes_effect() {
 }
 
 #[test]
-fn a_retried_turn_ends_by_its_record() {
+fn retried_turn_ends_by_its_record() {
     let mut world = World::new();
     for n in 1..=2 {
         world.apply(invoked(invoke(n, turn_on("k"))));
     }
     world.fail(id(1), Next::RetryAfter(10));
-    // Backing off: nothing that an earlier execution says counts.
+    // Records of earlier attempts are ignored during the backoff.
     assert_eq!(world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![set("n", "1")]))), [rejected()]);
     world.at(1010).apply(fire());
     assert_eq!(world.status(id(1)), "running");
@@ -181,7 +179,7 @@ fn a_retried_turn_ends_by_its_record() {
 }
 
 #[test]
-fn a_paused_turn_takes_no_record() {
+fn paused_turn_takes_no_record() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, turn_on("k"))));
     world.fail(id(1), Next::Pause(true));
@@ -219,7 +217,7 @@ fn sends_go_to_their_partitions_with_the_state() {
 }
 
 #[test]
-fn a_turn_takes_back_what_has_not_begun() {
+fn turn_cancels_unstarted_invocation() {
     let mut world = World::of(0, 2);
     let later = Invoke { execute_at: 5_000, ..invoke(30, turn_on("q")) };
     let first = Turn { sends: vec![later], ..direct(1, version(0, 0), vec![]) };
@@ -232,9 +230,9 @@ fn a_turn_takes_back_what_has_not_begun() {
     assert_eq!(shipped, 1, "{effects:?}");
 }
 
-/// A message to the own object stands behind the turn that sent it.
+/// A message to the own object stands after the turn that sent it.
 #[test]
-fn a_turn_may_send_to_its_own_object() {
+fn turn_may_send_to_its_own_object() {
     let mut world = World::new();
     let sends = vec![invoke(30, turn_on("k"))];
     let effects = world.ask(5, Body::Turn(Turn { sends, ..direct(1, version(0, 0), vec![set("n", "1")]) }));
@@ -244,7 +242,7 @@ fn a_turn_may_send_to_its_own_object() {
 }
 
 #[test]
-fn a_void_turn_sends_nothing() {
+fn void_turn_sends_nothing() {
     let mut world = World::new();
     let sends = vec![invoke(30, plain_turn())];
     world.apply(Body::Turn(Turn { sends, ..direct(1, version(5, 5), vec![]) }));
@@ -252,7 +250,7 @@ fn a_void_turn_sends_nothing() {
 }
 
 #[test]
-fn a_caller_inside_the_cluster_is_answered() {
+fn caller_inside_the_cluster_is_answered() {
     let mut world = World::new();
     let caller = world.start_flow(11, plain_flow());
     let sink = Some(Sink::new(caller, 1, 2, Code::CALL_DONE));
@@ -283,9 +281,9 @@ fn malformed_direct_turns_are_refused_and_void() {
     }
 }
 
-/// It would do so again, so it ends; the activation that went on from it is void.
+/// A retry would exceed the limit again. The activation becomes invalid.
 #[test]
-fn a_turn_of_the_mailbox_that_breaks_a_limit_fails() {
+fn turn_of_the_mailbox_that_breaks_a_limit_fails() {
     let mut world = World::new();
     for n in 1..=2 {
         world.apply(invoked(keyed(n, turn_on("k"))));
@@ -300,7 +298,7 @@ fn a_turn_of_the_mailbox_that_breaks_a_limit_fails() {
 }
 
 #[test]
-fn a_flow_cannot_end_by_a_record() {
+fn flow_cannot_end_by_a_record() {
     let mut world = World::new();
     world.start_flow(1, flow_on("k"));
     assert_eq!(world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![set("n", "1")]))), [rejected()]);
@@ -311,7 +309,7 @@ fn a_flow_cannot_end_by_a_record() {
 }
 
 #[test]
-fn a_direct_turn_of_later_waits_for_its_time() {
+fn delayed_direct_turn_waits() {
     let mut world = World::new();
     let accept = Some(Invoke { execute_at: 1001, ..invoke(1, turn_on("k")) });
     world.apply(Body::Turn(record(id(1), accept, version(0, 0), vec![set("n", "1")])));
@@ -319,7 +317,7 @@ fn a_direct_turn_of_later_waits_for_its_time() {
 }
 
 #[test]
-fn a_signal_does_not_disturb_a_turn() {
+fn signal_does_not_disturb_a_turn() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, plain_turn())));
     world.apply(signal(id(1), SignalId::Index(17)));

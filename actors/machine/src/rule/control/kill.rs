@@ -24,7 +24,7 @@ pub(super) fn kill<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: Invocat
     Ok(Answer::Done)
 }
 
-/// The invocations that this one created, as its journal names them.
+/// Returns the invocations that this one created, as its journal names them.
 fn children<V: View>(txn: &Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<Vec<InvocationId>, ReadError> {
     let mut children = Vec::new();
     for index in 1..row.journal_len {

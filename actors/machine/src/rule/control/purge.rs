@@ -14,7 +14,7 @@ pub(super) fn purge<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: Comple
     Ok(Answer::Done)
 }
 
-/// A journal that is gone already is no reason to refuse: what was wished for is so.
+/// Succeeds if the journal is already gone.
 pub(super) fn purge_journal<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, mut row: CompletionRow) -> Answer {
     if row.journal_len == 0 {
         return Answer::Done;

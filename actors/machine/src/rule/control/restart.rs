@@ -1,6 +1,6 @@
 //! Restarts a completed invocation as a new one, from the beginning or after a prefix of its journal.
 //!
-//! | case | what happens |
+//! | case | result |
 //! |---|---|
 //! | the run of a workflow, a state edit | 422: there is one run per key; an edit is made anew |
 //! | the journal is not kept | 410 |
@@ -98,7 +98,7 @@ fn again<V: View>(
     }
 }
 
-/// Writes the journal of the new invocation and lets it take its turn.
+/// Writes the new invocation's journal, then queues or starts it.
 fn begin<V: View>(
     txn: &mut Txn<'_, V>,
     new: InvocationId,
@@ -134,7 +134,7 @@ struct Copied {
     sleeps: OpenSleeps,
 }
 
-/// The first `keep` of `len` entries, and behind them the answers to their commands; or why that cannot be.
+/// Returns the first `keep` of `len` entries followed by their results, or a refusal.
 fn copy<V: View>(txn: &Txn<'_, V>, id: InvocationId, len: u32, keep: u32) -> Result<Result<Copied, String>, ReadError> {
     let mut copied = Copied { entries: Vec::new(), sleeps: OpenSleeps::default() };
     // Completions that kept commands wait for, with the index and kind of the command.
@@ -184,7 +184,7 @@ fn answers(
     Ok(missing.remove(&completion).is_some())
 }
 
-/// The completions that the answer to a command carries. Sleeps are looked after by [`OpenSleeps`].
+/// Returns the completion ids that a command awaits. [`OpenSleeps`] tracks those of sleeps.
 fn completions(message: &RawMessage) -> Result<Vec<u32>, CodecError> {
     Ok(match message.code {
         Code::GET_LAZY_STATE => vec![message.decode::<StateKeyCommand>()?.result_completion_id],

@@ -9,9 +9,9 @@ use super::word;
 use crate::rule::{refusal, start};
 use crate::txn::Txn;
 
-/// The pinned version after an order that wishes for `wish`: nothing keeps it, an empty one unpins.
-pub(super) fn version(pinned: Option<String>, wish: Option<&str>) -> Option<String> {
-    match wish {
+/// Returns the new pinned version. `None` keeps the pin, and an empty string removes it.
+pub(super) fn version(pinned: Option<String>, requested: Option<&str>) -> Option<String> {
+    match requested {
         None => pinned,
         Some(version) => (!version.is_empty()).then(|| version.to_owned()),
     }
@@ -21,9 +21,9 @@ pub(super) fn resume<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
     mut row: InvocationRow,
-    wish: Option<&str>,
+    requested: Option<&str>,
 ) -> Answer {
-    let wanted = version(row.version.clone(), wish);
+    let wanted = version(row.version.clone(), requested);
     match row.status {
         Some(Status::Paused(_) | Status::Suspended(_)) => {}
         Some(Status::BackingOff(due)) => {

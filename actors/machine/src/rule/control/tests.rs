@@ -12,7 +12,7 @@ mod verbs;
 
 /// The expected answer to an order.
 #[derive(Debug, PartialEq)]
-enum Said {
+enum ExpectedAnswer {
     Done,
     Appended,
     NotFound,
@@ -25,31 +25,30 @@ enum Said {
 /// The expected outcome of an order.
 #[derive(Debug, PartialEq)]
 struct Cell {
-    said: Said,
-    /// Where the invocation is afterwards.
+    said: ExpectedAnswer,
     after: &'static str,
     /// The kinds of its effects, sorted.
     effects: Vec<&'static str>,
 }
 
-fn cell(said: Said, after: &'static str, effects: &[&'static str]) -> Cell {
+fn cell(said: ExpectedAnswer, after: &'static str, effects: &[&'static str]) -> Cell {
     Cell { said, after, effects: effects.to_vec() }
 }
 
-fn said(answer: &Answer) -> Said {
+fn said(answer: &Answer) -> ExpectedAnswer {
     match answer {
-        Answer::Done => Said::Done,
-        Answer::Appended => Said::Appended,
-        Answer::NotFound => Said::NotFound,
-        Answer::AlreadyCompleted => Said::AlreadyCompleted,
+        Answer::Done => ExpectedAnswer::Done,
+        Answer::Appended => ExpectedAnswer::Appended,
+        Answer::NotFound => ExpectedAnswer::NotFound,
+        Answer::AlreadyCompleted => ExpectedAnswer::AlreadyCompleted,
         Answer::Created(new) => {
             assert_eq!(*new, id(50));
-            Said::Created
+            ExpectedAnswer::Created
         }
         Answer::Node(node) => panic!("an order about an invocation makes no node {node}"),
         Answer::Refused(failure) => {
             assert_eq!(failure.metadata[0].key, "abide-code");
-            Said::Refused(failure.code, failure.metadata[0].value.clone())
+            ExpectedAnswer::Refused(failure.code, failure.metadata[0].value.clone())
         }
     }
 }
@@ -69,41 +68,42 @@ fn kind(effect: &Effect) -> Option<&'static str> {
     })
 }
 
-fn wrong_state() -> Said {
-    Said::Refused(409, "AB0419".into())
+fn wrong_state() -> ExpectedAnswer {
+    ExpectedAnswer::Refused(409, "AB0419".into())
 }
 
-fn early() -> Said {
-    Said::Refused(425, "AB0425".into())
+fn early() -> ExpectedAnswer {
+    ExpectedAnswer::Refused(425, "AB0425".into())
 }
 
-/// The table.
 fn expected(form: Form, state: &'static str, verb: Verb) -> Cell {
     let flow = form == Form::Flow;
     let waits = matches!(state, "scheduled" | "pending" | "first");
     let refused = |said| cell(said, state, &[]);
     match (state, verb) {
-        ("unknown", _) => refused(Said::NotFound),
-        ("completed", Verb::Purge) => cell(Said::Done, "unknown", &[]),
-        ("completed", Verb::PurgeJournal) => cell(Said::Done, "completed", &[]),
-        ("completed", Verb::Restart) if flow => cell(Said::Created, "completed", &["accepted", "enqueued", "start"]),
-        ("completed", Verb::Restart) => cell(Said::Created, "completed", &["accepted", "enqueued"]),
-        ("completed", _) => refused(Said::AlreadyCompleted),
+        ("unknown", _) => refused(ExpectedAnswer::NotFound),
+        ("completed", Verb::Purge) => cell(ExpectedAnswer::Done, "unknown", &[]),
+        ("completed", Verb::PurgeJournal) => cell(ExpectedAnswer::Done, "completed", &[]),
+        ("completed", Verb::Restart) if flow => {
+            cell(ExpectedAnswer::Created, "completed", &["accepted", "enqueued", "start"])
+        }
+        ("completed", Verb::Restart) => cell(ExpectedAnswer::Created, "completed", &["accepted", "enqueued"]),
+        ("completed", _) => refused(ExpectedAnswer::AlreadyCompleted),
         (_, Verb::Purge | Verb::PurgeJournal) => refused(wrong_state()),
         (_, Verb::Restart) => refused(if waits { early() } else { wrong_state() }),
-        ("scheduled", Verb::Reschedule) => cell(Said::Done, "scheduled", &["timer"]),
+        ("scheduled", Verb::Reschedule) => cell(ExpectedAnswer::Done, "scheduled", &["timer"]),
         (_, Verb::Reschedule) => refused(wrong_state()),
-        (_, Verb::Cancel | Verb::Kill) if waits => cell(Said::Done, "unknown", &["abort", "completed"]),
+        (_, Verb::Cancel | Verb::Kill) if waits => cell(ExpectedAnswer::Done, "unknown", &["abort", "completed"]),
         (_, Verb::Pause) if waits => refused(wrong_state()),
         (_, Verb::Resume) if waits => refused(early()),
-        (_, Verb::Cancel) if !flow => cell(Said::Done, "completed", &["abort", "completed", "timer"]),
-        ("running", Verb::Cancel) => cell(Said::Appended, "running", &["notify"]),
-        (_, Verb::Cancel) => cell(Said::Appended, "running", &["start"]),
-        (_, Verb::Kill) => cell(Said::Done, "completed", &["abort", "completed", "timer"]),
-        ("running", Verb::Pause) => cell(Said::Appended, "paused", &["abort", "rested"]),
-        (_, Verb::Pause) => cell(Said::Done, "paused", &[]),
-        ("running", Verb::Resume) => refused(Said::Done),
-        (_, Verb::Resume) => cell(Said::Done, "running", &["start"]),
+        (_, Verb::Cancel) if !flow => cell(ExpectedAnswer::Done, "completed", &["abort", "completed", "timer"]),
+        ("running", Verb::Cancel) => cell(ExpectedAnswer::Appended, "running", &["notify"]),
+        (_, Verb::Cancel) => cell(ExpectedAnswer::Appended, "running", &["start"]),
+        (_, Verb::Kill) => cell(ExpectedAnswer::Done, "completed", &["abort", "completed", "timer"]),
+        ("running", Verb::Pause) => cell(ExpectedAnswer::Appended, "paused", &["abort", "rested"]),
+        (_, Verb::Pause) => cell(ExpectedAnswer::Done, "paused", &[]),
+        ("running", Verb::Resume) => refused(ExpectedAnswer::Done),
+        (_, Verb::Resume) => cell(ExpectedAnswer::Done, "running", &["start"]),
     }
 }
 
@@ -137,7 +137,7 @@ fn check(form: Form, state: &'static str, verb: Verb) {
         assert!(message.contains(named), "the refusal names the state: {message}");
         assert_eq!(world.rows, before, "a refusal changes nothing");
     }
-    if expected.said == Said::Done && expected.after == "running" && expected.effects.is_empty() {
+    if expected.said == ExpectedAnswer::Done && expected.after == "running" && expected.effects.is_empty() {
         assert_eq!(world.rows, before);
     }
 }
@@ -171,9 +171,8 @@ cells! {
         unknown = "unknown"];
 }
 
-/// No state is forgotten: what can be placed has cells.
 #[test]
-fn the_cells_are_all_there_are() {
+fn table_covers_every_status() {
     let of = |form| PLACES.into_iter().filter(move |place| placed(form, place).is_some()).count();
     assert_eq!((of(Form::Turn), of(Form::Flow)), (8, 8));
 }

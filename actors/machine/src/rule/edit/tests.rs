@@ -23,7 +23,7 @@ fn edit_of_k(n: u128, what: &StateEdit) -> Body {
     invoked(edit(n, edit_on("k"), what))
 }
 
-/// The fields `a` and `b` at version 1 by activation 9.
+/// Returns the fields `a` and `b` at version 1 by activation 9.
 fn with_state() -> World {
     let mut world = World::new();
     world.apply(Body::Turn(direct(50, version(0, 0), vec![set("a", "1"), set("b", "2")])));
@@ -31,7 +31,7 @@ fn with_state() -> World {
 }
 
 #[test]
-fn an_idle_object_is_edited_at_once() {
+fn idle_object_is_edited_at_once() {
     let mut world = with_state();
     let effects = world.ask(5, edit_of_k(1, &set_to(vec![set("a", "x"), remove("b"), set("c", "y")])));
     assert_eq!(effects, [accepted(5, id(1)), changed(object("k")), completed(id(1), ok("")), abort(id(1), Some("k"))]);
@@ -44,7 +44,7 @@ fn an_idle_object_is_edited_at_once() {
 }
 
 #[test]
-fn replacing_removes_what_is_not_named() {
+fn replace_removes_other_fields() {
     let mut world = with_state();
     world.apply(edit_of_k(1, &replace(vec![set("b", "x")])));
     assert_eq!((world.field("a"), world.field("b")), (None, Some("x".into())));
@@ -52,7 +52,7 @@ fn replacing_removes_what_is_not_named() {
 }
 
 #[test]
-fn a_result_is_kept_as_long_as_it_is_wanted() {
+fn result_is_kept_as_long_as_it_is_wanted() {
     let mut world = with_state();
     world.apply(invoked(Invoke { retention_ms: 5000, ..edit(1, edit_on("k"), &replace(vec![])) }));
     assert_eq!((world.status(id(1)), world.completion(id(1)).outcome), ("completed", Some(ok(""))));
@@ -61,7 +61,7 @@ fn a_result_is_kept_as_long_as_it_is_wanted() {
 }
 
 #[test]
-fn an_expected_state_guards_it() {
+fn edit_checks_expected_version() {
     for (expected, fits) in [(version(1, 9), true), (version(1, 0), false), (version(2, 9), false)] {
         let mut world = with_state();
         let what = StateEdit { expected: Some(expected), ..set_to(vec![set("a", "x")]) };
@@ -88,11 +88,10 @@ fn an_expected_state_guards_it() {
 }
 
 #[test]
-fn an_emptied_idle_object_leaves_nothing() {
+fn emptied_idle_object_leaves_nothing() {
     let mut world = with_state();
     world.apply(edit_of_k(1, &replace(vec![remove("a")])));
     assert!(world.rows.0.is_empty());
-    // Behind something, too, when nothing is behind it.
     let mut world = with_state();
     world.apply(invoked(invoke(1, turn_on("k"))));
     world.apply(edit_of_k(2, &replace(vec![])));
@@ -103,7 +102,7 @@ fn an_emptied_idle_object_leaves_nothing() {
 }
 
 #[test]
-fn an_emptied_object_with_work_keeps_its_mailbox() {
+fn emptied_object_with_work_keeps_its_mailbox() {
     let mut world = with_state();
     for n in [1, 3] {
         world.apply(invoked(invoke(n, turn_on("k"))));
@@ -111,14 +110,13 @@ fn an_emptied_object_with_work_keeps_its_mailbox() {
     }
     world.apply(Body::Turn(from_mailbox(1, version(1, 9), vec![])));
     assert_eq!((world.object().head, world.object().version()), (2, version(2, 0)));
-    // And one that wrote again afterwards keeps its row.
     world.apply(edit_of_k(5, &set_to(vec![set("a", "x")])));
     world.apply(Body::Turn(from_mailbox(3, version(2, 0), vec![])));
     assert_eq!((world.object().version(), world.field("a")), (version(4, 0), Some("x".into())));
 }
 
 #[test]
-fn behind_turns_it_waits_for_its_place() {
+fn edit_queues_after_turns() {
     let mut world = with_state();
     world.apply(invoked(invoke(1, turn_on("k"))));
     // Not offered to the host, which could not run it.
@@ -127,7 +125,7 @@ fn behind_turns_it_waits_for_its_place() {
     world.apply(edit_of_k(3, &set_to(vec![set("b", "y")])));
     world.apply(invoked(invoke(4, turn_on("k"))));
     let effects = world.apply(Body::Turn(from_mailbox(1, version(1, 9), vec![set("a", "t")])));
-    // One record ends the turn and all edits behind it; the next turn is offered again, on the state they left.
+    // One record ends the turn and all edits after it; the next turn is offered again, on the state they left.
     assert_eq!(
         others(&effects),
         [
@@ -149,7 +147,7 @@ fn behind_turns_it_waits_for_its_place() {
 }
 
 #[test]
-fn between_flows_it_waits_for_its_place() {
+fn edit_queues_between_flows() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     world.apply(edit_of_k(2, &set_to(vec![set("a", "x")])));
@@ -160,7 +158,7 @@ fn between_flows_it_waits_for_its_place() {
 }
 
 #[test]
-fn a_failed_edit_does_not_hold_the_key() {
+fn failed_edit_does_not_hold_the_key() {
     let mut world = with_state();
     world.apply(invoked(invoke(1, turn_on("k"))));
     world.apply(edit_of_k(2, &StateEdit { expected: Some(version(1, 9)), ..set_to(vec![set("a", "x")]) }));
@@ -175,7 +173,7 @@ fn a_failed_edit_does_not_hold_the_key() {
 
 /// However many there are: the machine goes through them in a loop.
 #[test]
-fn many_in_a_row_are_carried_out() {
+fn consecutive_edits_all_apply() {
     let mut world = World::new();
     world.apply(invoked(invoke(0, turn_on("k"))));
     for n in 1..=300u128 {
@@ -187,7 +185,7 @@ fn many_in_a_row_are_carried_out() {
 }
 
 #[test]
-fn a_queued_or_scheduled_edit_ends_by_an_order() {
+fn queued_or_scheduled_edit_ends_by_an_order() {
     for verb in [Verb::Cancel, Verb::Kill] {
         let mut world = with_state();
         world.apply(invoked(invoke(1, turn_on("k"))));
@@ -204,7 +202,7 @@ fn a_queued_or_scheduled_edit_ends_by_an_order() {
 }
 
 #[test]
-fn a_scheduled_edit_takes_its_place_when_its_time_has_come() {
+fn scheduled_edit_takes_its_place_when_its_time_has_come() {
     let mut world = with_state();
     world.apply(invoked(Invoke { execute_at: 1500, ..edit(1, edit_on("k"), &set_to(vec![set("a", "x")])) }));
     world.at(1499).apply(fire());
@@ -214,7 +212,7 @@ fn a_scheduled_edit_takes_its_place_when_its_time_has_come() {
 }
 
 #[test]
-fn a_new_leader_finds_nothing_to_do_for_it() {
+fn new_leader_does_not_start_edits() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     world.apply(edit_of_k(2, &set_to(vec![set("a", "x")])));
@@ -240,9 +238,8 @@ fn malformed_edits_are_refused() {
     }
 }
 
-/// It is no attempt of a handler, whatever a command says of it.
 #[test]
-fn it_cannot_fail_an_attempt() {
+fn edit_ignores_attempt_failure() {
     for target in [edit_on("k"), edit_of("w")] {
         let mut world = World::new();
         world.apply(failed_call(edit(1, target, &set_to(vec![set("a", "x")])), Next::Pause(true)));
@@ -256,7 +253,7 @@ fn it_cannot_fail_an_attempt() {
 
 /// A workflow has no mailbox.
 #[test]
-fn a_workflow_is_edited_at_once() {
+fn workflow_is_edited_at_once() {
     let mut world = World::new();
     world.apply(invoked(run_call("w")));
     world.append(run_id("w"), vec![set_state("a", "1")]);

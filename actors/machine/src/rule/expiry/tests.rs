@@ -22,7 +22,7 @@ fn entries(world: &World) -> usize {
 }
 
 #[test]
-fn a_journal_goes_before_its_result() {
+fn journal_expires_before_result() {
     let mut world = ended(5000, 1000);
     let row = world.completion(id(1));
     assert_eq!((row.expires_at, row.journal_expires_at, row.journal_len, entries(&world)), (6000, 2000, 3, 3));
@@ -41,7 +41,7 @@ fn a_journal_goes_before_its_result() {
 }
 
 #[test]
-fn a_journal_keeps_its_record_along() {
+fn retained_journal_keeps_its_record() {
     for (result, journal) in [(0, 1000), (500, 1000), (1000, 1000)] {
         let mut world = ended(result, journal);
         let row = world.completion(id(1));
@@ -55,7 +55,7 @@ fn a_journal_keeps_its_record_along() {
 }
 
 #[test]
-fn what_nobody_wants_is_not_kept() {
+fn zero_retention_keeps_nothing() {
     assert!(ended(0, 0).rows.0.is_empty());
     let world = ended(1000, 0);
     assert_eq!((world.completion(id(1)).journal_len, entries(&world)), (0, 0));
@@ -63,15 +63,14 @@ fn what_nobody_wants_is_not_kept() {
 
 /// A downtime over both times: the entry of the journal is found first, or goes with the result.
 #[test]
-fn both_may_be_due_at_once() {
+fn journal_and_result_expire_together() {
     let mut world = ended(5000, 1000);
     world.at(9000).apply(fire());
     assert!(world.rows.0.is_empty());
 }
 
-/// Never started, so there is nothing to look at later.
 #[test]
-fn what_never_started_leaves_nothing() {
+fn unstarted_invocation_leaves_no_record() {
     let mut world = World::new();
     let later = Invoke { execute_at: 2000, retention_ms: 5000, journal_retention_ms: 5000, ..invoke(1, plain_flow()) };
     world.apply(invoked(later));
@@ -81,7 +80,7 @@ fn what_never_started_leaves_nothing() {
 
 /// A turn that brings its request has no journal.
 #[test]
-fn a_record_without_a_journal_expires_too() {
+fn record_without_a_journal_expires_too() {
     let mut world = World::new();
     let accept = Invoke { retention_ms: 500, journal_retention_ms: 1000, ..invoke(1, turn_on("k")) };
     world.apply(Body::Turn(record(id(1), Some(accept), version(0, 0), vec![])));
@@ -111,7 +110,7 @@ fn one_command_forgets_a_bounded_number_of_rows() {
     }
     assert!(JOURNAL_ENTRIES_MAX as usize > EXPIRED_ROWS_PER_COMMAND_SOFT_MAX);
     for left in [2, 1] {
-        // The leader is told that there is more.
+        // The leader is notified that there is more.
         assert_eq!(world.at(2000).apply(fire()), [timer_set(2000)]);
         assert_eq!(
             (world.rows.all::<Completions>().len(), entries(&world)),
@@ -150,9 +149,8 @@ fn timers_come_before_expiries() {
     assert_eq!(world.status(id(1)), "unknown");
 }
 
-/// The next time is told whichever table it stands in.
 #[test]
-fn the_leader_is_told_of_the_next_expiry() {
+fn next_expiry_is_reported() {
     let mut world = ended(5000, 0);
     world.apply(invoked(Invoke { execute_at: 7000, ..invoke(2, plain_turn()) }));
     assert_eq!(world.at(1500).apply(fire()), [timer_set(6000)]);

@@ -42,7 +42,7 @@ fn with_letter() -> World {
 }
 
 #[test]
-fn a_failed_one_way_flow_leaves_a_letter() {
+fn failed_one_way_flow_leaves_a_letter() {
     let world = with_letter();
     let expected = LetterRow {
         invocation: bytes(id(1)),
@@ -62,9 +62,8 @@ fn a_failed_one_way_flow_leaves_a_letter() {
 }
 
 #[test]
-fn a_failed_one_way_turn_leaves_a_letter() {
+fn failed_one_way_turn_leaves_a_letter() {
     let failed = |turn: Turn| Body::Turn(Turn { outcome: Some(failure(400, "no")), ..turn });
-    // By the record that brings it, from the mailbox, and without a key.
     let mut world = World::new();
     world.apply(failed(record(id(1), Some(one_way_to(1, turn_on("k"))), version(0, 0), vec![])));
     world.apply(invoked(one_way_to(2, turn_on("k"))));
@@ -76,7 +75,7 @@ fn a_failed_one_way_turn_leaves_a_letter() {
 }
 
 #[test]
-fn a_success_leaves_none_nor_does_a_failure_somebody_hears_of() {
+fn success_or_awaited_failure_leaves_no_letter() {
     let mut world = World::new();
     world.apply(invoked(one_way_to(1, flow_on("k"))));
     world.append(id(1), vec![output("ok"), end()]);
@@ -87,7 +86,7 @@ fn a_success_leaves_none_nor_does_a_failure_somebody_hears_of() {
 }
 
 #[test]
-fn who_was_told_to_end_leaves_none() {
+fn cancel_or_kill_leaves_no_letter() {
     for verb in [Verb::Kill, Verb::Cancel] {
         for place in ["scheduled", "running"] {
             for target in [turn_on("k"), flow_on("k")] {
@@ -96,7 +95,7 @@ fn who_was_told_to_end_leaves_none() {
                 world.apply(invoked(Invoke { execute_at, ..one_way_to(1, target) }));
                 world.apply(order(id(1), verb));
                 if world.status(id(1)) == "running" {
-                    // A flow hears of its cancellation and ends with it.
+                    // The flow ends with its cancellation.
                     world.append(id(1), failing(409));
                 }
                 assert!(letters(&world).is_empty(), "{verb:?} {place}");
@@ -107,7 +106,7 @@ fn who_was_told_to_end_leaves_none() {
 
 /// The code alone says nothing: handlers fail with it too.
 #[test]
-fn a_conflict_of_its_own_leaves_a_letter() {
+fn conflict_of_its_own_leaves_a_letter() {
     let mut world = World::new();
     world.apply(invoked(one_way_to(1, flow_on("k"))));
     world.append(id(1), vec![run(1), ran(1, "x")]);
@@ -116,7 +115,7 @@ fn a_conflict_of_its_own_leaves_a_letter() {
 }
 
 #[test]
-fn exhausted_attempts_leave_a_letter_unless_somebody_waits() {
+fn exhausted_attempts_leave_letter_unless_awaited() {
     for target in [turn_on("k"), flow_on("k"), plain_flow(), plain_turn()] {
         let mut world = World::new();
         world.apply(invoked(invoke(1, target)));
@@ -133,14 +132,14 @@ fn exhausted_attempts_leave_a_letter_unless_somebody_waits() {
 
 /// A turn that fails with its first attempt, before it was in the log.
 #[test]
-fn a_request_that_failed_at_once_leaves_a_letter() {
+fn request_that_failed_at_once_leaves_a_letter() {
     let mut world = World::new();
     world.apply(failed_call(one_way_to(1, turn_on("k")), Next::Fail(true)));
     assert_eq!(letters(&world).len(), 1);
 }
 
 #[test]
-fn a_redriven_one_runs_again_and_its_letter_is_gone() {
+fn redrive_invokes_and_removes_letter() {
     let mut world = with_letter();
     let effects = world.ask(5, to(0, bytes(id(50))));
     assert_eq!(others(&effects), [accepted(0, id(50)), start(id(50)), answered(5, Answer::Created(id(50)))]);
@@ -158,7 +157,7 @@ fn a_redriven_one_runs_again_and_its_letter_is_gone() {
 }
 
 #[test]
-fn a_dropped_one_is_gone() {
+fn drop_removes_letter() {
     let mut world = with_letter();
     assert_eq!(world.ask(5, to(0, Bytes::new())), [answered(5, Answer::Done)]);
     assert!(letters(&world).is_empty());
@@ -168,7 +167,7 @@ fn a_dropped_one_is_gone() {
 }
 
 #[test]
-fn what_cannot_be_redriven_stays() {
+fn refused_redrive_keeps_letter() {
     let mut world = with_letter();
     world.apply(invoked(invoke(2, plain_flow())));
     for (redrive_as, code) in [(Bytes::from_static(b"x"), 400), (bytes(id(2)), 409), (bytes(id(1)), 409)] {
@@ -190,7 +189,7 @@ fn what_cannot_be_redriven_stays() {
 }
 
 #[test]
-fn the_run_of_a_workflow_is_not_redriven() {
+fn run_of_a_workflow_is_not_redriven() {
     let mut world = with_letter();
     let mut letter = letters(&world)[0].1.clone();
     letter.target = Some(Target { access: Access::Workflow as i32, ..flow_on("k") });
@@ -201,7 +200,7 @@ fn the_run_of_a_workflow_is_not_redriven() {
 
 /// Services do not push out each other's letters, and numbers are never used again.
 #[test]
-fn the_oldest_letters_go() {
+fn oldest_letters_are_dropped() {
     let mut world = with_letter();
     let letter = letters(&world)[0].1.clone();
     // As many as there may be, the oldest one being number 3.
@@ -227,7 +226,7 @@ fn the_oldest_letters_go() {
 
 /// Exceeding a limit counts like any other failure.
 #[test]
-fn a_turn_that_broke_a_limit_leaves_a_letter_when_it_is_one_way() {
+fn turn_that_broke_a_limit_leaves_a_letter_when_it_is_one_way() {
     for one_way in [false, true] {
         let mut world = World::new();
         world.apply(invoked(Invoke { one_way, ..invoke(1, turn_on("k")) }));
@@ -239,15 +238,15 @@ fn a_turn_that_broke_a_limit_leaves_a_letter_when_it_is_one_way() {
     }
 }
 
-/// Its result is kept, and told to whoever asks for it: nothing is to be done.
+/// Callers can fetch the retained result, so no operator is needed.
 #[test]
-fn what_a_workflow_refuses_is_no_letter() {
+fn workflow_error_leaves_no_letter() {
     let run = |key| Invoke { one_way: true, ..run_call(key) };
     let mut world = World::new();
     world.apply(invoked(run("w")));
     world.append(run_id("w"), failing(409));
     assert_eq!((letters(&world).len(), world.status(run_id("w"))), (0, "completed"));
-    // One whose attempts are exhausted needs somebody.
+    // Exhausted attempts need an operator.
     world.apply(invoked(run("x")));
     world.fail(run_id("x"), Next::Fail(true));
     assert_eq!(letters(&world).len(), 1);

@@ -11,7 +11,7 @@ fn counts(world: &World) -> Vec<(StatusKind, String, u32, String, u64)> {
 }
 
 #[test]
-fn invocations_are_counted_by_where_they_are_and_why() {
+fn invocations_are_counted_by_status_and_cause() {
     let mut world = World::new();
     let holder = world.start_flow(1, flow_on("k"));
     for n in 2..5 {
@@ -58,10 +58,9 @@ fn failures_are_listed_as_long_as_they_are_kept() {
     assert_eq!(counts(&world), []);
 }
 
-/// Data of builds before this one, and of a cluster that is being upgraded: the first entry by the new rules lists everything. A
-/// leader that has not heard of them goes on with older entries, and the index is kept all the same.
+/// A new leader may still write older entries after the index exists. They must maintain it too.
 #[test]
-fn what_was_there_before_is_listed_with_the_first_entry() {
+fn first_level_8_entry_indexes_existing_rows() {
     let mut world = World::new();
     world.machine.set_version(codec::VERSION);
     let old = world.start_flow(1, plain_flow());

@@ -10,7 +10,7 @@ use crate::testing::*;
 
 const BASE: abide_model::command::StateVersion = abide_model::command::StateVersion { version: 0, writer: 0 };
 
-/// The object `k`, busy with the turn 1, behind which stand the given ones.
+/// Returns the object `k`, busy with the turn 1, after which stand the given ones.
 fn busy(behind: &[(u128, Target)]) -> World {
     let mut world = World::new();
     world.apply(invoked(invoke(1, turn_on("k"))));
@@ -20,7 +20,7 @@ fn busy(behind: &[(u128, Target)]) -> World {
     world
 }
 
-/// The record of the turn `n`, which changes nothing.
+/// Returns the record of the turn `n`, which changes nothing.
 fn done(n: u128) -> Body {
     Body::Turn(Turn { changes: vec![], ..from_mailbox(n, BASE, vec![]) })
 }
@@ -65,7 +65,7 @@ fn classes_go_in_order_and_each_is_fifo() {
 }
 
 #[test]
-fn the_holder_goes_on() {
+fn holder_is_not_preempted() {
     for holder in [low(turn_on("k")), low(flow_on("k"))] {
         let mut world = World::new();
         world.apply(invoked(invoke(1, holder)));
@@ -84,7 +84,7 @@ fn the_holder_goes_on() {
 }
 
 #[test]
-fn only_the_holder_has_a_say() {
+fn only_holder_can_commit() {
     let mut world = busy(&[(2, turn_on("k")), (3, high(turn_on("k")))]);
     // The host ran 2 ahead, before 3 was there.
     world.apply(done(1));
@@ -95,7 +95,7 @@ fn only_the_holder_has_a_say() {
 }
 
 #[test]
-fn a_failure_that_was_overtaken_is_told() {
+fn overtaken_failed_turn_is_offered_again() {
     let mut world = busy(&[(2, turn_on("k")), (3, high(turn_on("k")))]);
     world.ignores(failed(id(2), 0, 0, Next::Fail(true)));
     world.apply(done(1));
@@ -107,7 +107,7 @@ fn a_failure_that_was_overtaken_is_told() {
 }
 
 #[test]
-fn a_direct_turn_meets_a_busy_object() {
+fn direct_turn_meets_a_busy_object() {
     let mut world = busy(&[(2, turn_on("k"))]);
     let direct = record(id(3), Some(invoke(3, high(turn_on("k")))), BASE, vec![]);
     let effects = world.apply(Body::Turn(direct));
@@ -122,14 +122,12 @@ fn a_direct_turn_meets_a_busy_object() {
 fn orders_in_every_lane() {
     for verb in [Verb::Cancel, Verb::Kill] {
         for lane in [high, low, |target| target] {
-            // One that waits: a hole, and the holder stays.
             let mut world = busy(&[(2, lane(turn_on("k"))), (3, lane(turn_on("k"))), (4, lane(turn_on("k")))]);
             let holder = world.object().holder();
             world.apply(order(id(2), verb));
             assert_eq!((world.object().holder(), world.status(id(2))), (holder, "unknown"));
             assert_eq!(order_of(&mut world), [1, 3, 4]);
 
-            // The holder itself: the next one is told.
             let mut world = World::new();
             for (n, target) in [(1, lane(turn_on("k"))), (2, low(turn_on("k"))), (3, high(turn_on("k")))] {
                 world.apply(invoked(invoke(n, target)));
@@ -137,7 +135,6 @@ fn orders_in_every_lane() {
             assert_eq!(enqueued(&world.apply(order(id(1), verb))), [id(3)]);
             assert_eq!(order_of(&mut world), [3, 2]);
 
-            // Everything that waits.
             let mut world = busy(&[(2, lane(turn_on("k"))), (3, lane(flow_on("k")))]);
             for n in 2..=3 {
                 world.apply(order(id(n), Verb::Kill));
@@ -149,7 +146,7 @@ fn orders_in_every_lane() {
 }
 
 #[test]
-fn a_new_leader_offers_who_holds_the_key() {
+fn new_leader_offers_key_holder() {
     let mut world = busy(&[(2, high(turn_on("k"))), (3, low(turn_on("k")))]);
     world.apply(invoked(invoke(10, low(turn_on("q")))));
     world.apply(invoked(invoke(11, high(turn_on("q")))));
@@ -164,25 +161,24 @@ fn a_new_leader_offers_who_holds_the_key() {
 }
 
 #[test]
-fn edits_are_normal() {
+fn edits_have_normal_priority() {
     let change = StateEdit { changes: vec![set("n", "1")], ..StateEdit::default() };
     let mut world = busy(&[(2, low(turn_on("k")))]);
     world.apply(invoked(edit(3, high(edit_on("k")), &change)));
     world.apply(invoked(invoke(4, high(turn_on("k")))));
     world.apply(done(1));
     assert_eq!((world.status(id(3)), world.field("n")), ("pending", None));
-    // It is carried out between the classes, and the one behind it is offered again.
+    // It is carried out between the classes, and the one after it is offered again.
     let effects = world.apply(done(4));
     assert_eq!((world.status(id(3)), world.field("n")), ("unknown", Some("1".into())));
     assert_eq!(enqueued(&effects), [id(2)]);
-    // On a free key, at once.
     let mut world = World::new();
     world.apply(invoked(edit(3, low(edit_on("k")), &change)));
     assert_eq!(world.field("n"), Some("1".into()));
 }
 
 #[test]
-fn a_delayed_one_joins_its_class_when_its_time_comes() {
+fn delayed_invocation_joins_its_class_when_due() {
     for by_order in [false, true] {
         let mut world = busy(&[(2, turn_on("k"))]);
         world.apply(invoked(Invoke { execute_at: 2000, ..invoke(3, high(turn_on("k"))) }));
@@ -199,7 +195,7 @@ fn a_delayed_one_joins_its_class_when_its_time_comes() {
 }
 
 #[test]
-fn a_repetition_keeps_the_class() {
+fn repetition_keeps_the_class() {
     let mut world = World::new();
     world.apply(invoked(keyed(1, low(flow_on("k")))));
     world.append(id(1), vec![output("ok"), end()]);
@@ -219,7 +215,7 @@ fn a_repetition_keeps_the_class() {
 }
 
 #[test]
-fn the_bound_counts_all_lanes() {
+fn bound_counts_all_lanes() {
     let mut world = busy(&[]);
     let of_lanes = [MAILBOX_MAX - 3, 1, 1];
     let row = ObjectRow {

@@ -74,7 +74,7 @@ fn finish(world: &mut World, n: u128) {
     world.append(id(n), vec![output("ok"), end()]);
 }
 
-/// The states of the table, by name.
+/// Returns the states of the table, by name.
 fn in_state(state: &str) -> World {
     let mut world = firing(Overlap::Allow);
     match state {
@@ -163,7 +163,7 @@ fn every_order_in_every_state() {
 }
 
 #[test]
-fn it_fires_at_its_times_and_never_before() {
+fn schedule_fires_when_due() {
     let mut world = waiting(definition());
     assert_eq!(world.at(1999).apply(fire()), [timer_set(2000)]);
     world.at(2000).apply(fire());
@@ -182,7 +182,7 @@ fn it_fires_at_its_times_and_never_before() {
 }
 
 #[test]
-fn a_new_leader_is_asked_again() {
+fn due_schedule_is_repeated_for_new_leader() {
     let mut world = firing(Overlap::Allow);
     let due = Effect::ScheduleDue { schedule: schedule(), row: Box::new(row(&world)) };
     assert_eq!(world.apply(lead(2)), [due]);
@@ -192,14 +192,14 @@ fn a_new_leader_is_asked_again() {
 
 /// The old leader's answer and the new one's say the same: only the first one counts.
 #[test]
-fn a_time_is_fired_once() {
+fn time_is_fired_once() {
     let mut world = firing(Overlap::Allow);
     world.apply(fired(2000, &[10], 3000));
     assert_eq!(refusal(&world.changes_nothing(5, fired(2000, &[11], 3000))), Some(409));
 }
 
 #[test]
-fn a_run_that_ends_is_counted() {
+fn run_that_ends_is_counted() {
     let mut world = firing(Overlap::Allow);
     world.apply(fired(2000, &[10, 11, 12], 3000));
     let now = row(&world);
@@ -239,12 +239,12 @@ fn overlapping_runs_are_skipped() {
 }
 
 #[test]
-fn the_other_run_is_cancelled() {
+fn other_run_is_cancelled() {
     let mut world = firing(Overlap::CancelOther);
     world.apply(fired(2000, &[10], 3000));
     world.at(3000).apply(fire());
     world.apply(fired(3000, &[11, 12], 4000));
-    // Each hears of it once, and is watched until it ends.
+    // Each run is cancelled once and tracked until it ends.
     assert_eq!(world.codes(id(10)), [Code::INPUT, Code::SIGNAL]);
     assert_eq!(world.codes(id(11)), [Code::INPUT, Code::SIGNAL]);
     assert_eq!(world.codes(id(12)), [Code::INPUT]);
@@ -255,7 +255,7 @@ fn the_other_run_is_cancelled() {
 }
 
 #[test]
-fn a_trigger_does_not_wait_for_others() {
+fn trigger_does_not_wait_for_others() {
     let mut world = firing(Overlap::Skip);
     world.apply(fired(2000, &[10], 3000));
     let trigger = |n| to(ScheduleAction::Trigger(invoke(n, plain_flow())));
@@ -279,7 +279,7 @@ fn nothing_is_due_while_paused() {
 }
 
 #[test]
-fn a_put_replaces_the_definition_and_keeps_the_counters() {
+fn put_replaces_the_definition_and_keeps_the_counters() {
     let mut world = firing(Overlap::Allow);
     world.apply(fired(2000, &[10], 3000));
     let before = row(&world);
@@ -293,7 +293,7 @@ fn a_put_replaces_the_definition_and_keeps_the_counters() {
 }
 
 #[test]
-fn it_can_be_created_paused() {
+fn schedule_can_be_created_paused() {
     let mut world = World::new();
     let definition = ScheduleDefinition { paused: true, first_due: 0, ..definition() };
     assert_eq!(world.ask(5, put(definition)), [answered(5, Answer::Done)]);
@@ -301,7 +301,7 @@ fn it_can_be_created_paused() {
 }
 
 #[test]
-fn a_one_shot_stays_listed() {
+fn one_shot_stays_listed() {
     let mut world = firing(Overlap::Allow);
     world.apply(fired(2000, &[10], 0));
     assert_eq!((found(&world), row(&world).runs), (Some("over"), 1));
@@ -310,7 +310,7 @@ fn a_one_shot_stays_listed() {
 
 /// Its runs belong to the schedule that started them, not to a later one of the same name.
 #[test]
-fn a_deleted_one_hears_of_its_runs_no_more() {
+fn deleted_schedule_ignores_its_runs() {
     let mut world = firing(Overlap::Allow);
     world.apply(fired(2000, &[10, 11], 3000));
     world.apply(to(ScheduleAction::Delete(true)));
@@ -323,7 +323,7 @@ fn a_deleted_one_hears_of_its_runs_no_more() {
 }
 
 #[test]
-fn what_could_not_be_run_is_said() {
+fn fire_fault_is_stored() {
     let mut world = firing(Overlap::Allow);
     let fault = "ä".repeat(SCHEDULE_FAULT_BYTES_MAX);
     let fire = ScheduleFire { due: 2000, skipped: 4, fault, next: 3000, runs: vec![Invoke::default()] };
@@ -339,7 +339,7 @@ fn what_could_not_be_run_is_said() {
 
 /// A full mailbox answers the schedule as it answers anybody.
 #[test]
-fn a_refused_run_is_a_failure() {
+fn refused_run_is_a_failure() {
     let mut world = firing(Overlap::Allow);
     world.apply(fired(2000, &[10], 3000));
     let sink = Some(Sink::new(schedule().as_invocation(), row(&world).life, 0, Code::SCHEDULED_RUN_DONE));
@@ -367,12 +367,11 @@ fn runs_go_to_other_partitions_and_come_back() {
     let Some(OutboxBody::Invoke(sent)) = &outbox[0].1.body else { panic!("an invocation is sent: {outbox:?}") };
     assert_eq!((sent.id.clone(), sent.schedule.as_str()), (bytes(away), NAME));
     let done = Response { sink: sent.sink.clone(), outcome: Some(ok("x")), callee: sent.id.clone() };
-    let parcel = abide_model::command::OutboxMessage::new(OutboxBody::Response(done));
-    assert_eq!(parcel.partition_key(), Some(schedule().partition_key()));
-    let deliver = abide_model::command::Deliver { from: 1 - partition, first: 1, messages: vec![parcel], cut: 0 };
+    let message = abide_model::command::OutboxMessage::new(OutboxBody::Response(done));
+    assert_eq!(message.partition_key(), Some(schedule().partition_key()));
+    let deliver = abide_model::command::Deliver { from: 1 - partition, first: 1, messages: vec![message], cut: 0 };
     world.apply(Body::Deliver(deliver));
     assert!(row(&world).active.is_empty());
-    // The other one is not told about schedules of this one.
     let mut other = home(1 - partition);
     assert_eq!(refusal(&other.changes_nothing(5, put(definition()))), Some(400));
 }
@@ -391,7 +390,7 @@ fn watched_runs_are_bounded() {
 }
 
 #[test]
-fn what_cannot_be_a_schedule_is_refused() {
+fn invalid_schedule_is_refused() {
     let long = |len: usize| "x".repeat(len + 1);
     let wrong: [fn(ScheduleDefinition) -> ScheduleDefinition; 10] = [
         |it| ScheduleDefinition { name: String::new(), ..it },
@@ -421,9 +420,9 @@ fn what_cannot_be_a_schedule_is_refused() {
     assert_eq!(refusal(&world.changes_nothing(5, Body::Schedule(Box::new(malformed)))), Some(400));
 }
 
-/// Replicas of different builds would part ways if one of them took it for something else.
+/// Guessing at an unknown value would make replicas diverge.
 #[test]
-fn what_a_newer_build_orders_stops_this_one() {
+fn unknown_action_stops_the_replica() {
     let newer = [
         Body::Schedule(Box::new(ScheduleOrder {
             id: Bytes::copy_from_slice(&schedule().to_bytes()),
@@ -443,11 +442,11 @@ fn what_a_newer_build_orders_stops_this_one() {
 
 /// A schedule and an invocation cannot be taken for each other, whatever a sink says.
 #[test]
-fn a_run_is_not_a_call() {
+fn run_is_not_a_call() {
     let mut world = firing(Overlap::Allow);
     let flow = world.start_flow(1, plain_flow());
-    let life = world.row(flow).incarnation;
-    let to_flow = Sink::new(flow, life, 1, Code::SCHEDULED_RUN_DONE);
+    let incarnation = world.row(flow).incarnation;
+    let to_flow = Sink::new(flow, incarnation, 1, Code::SCHEDULED_RUN_DONE);
     let to_schedule = Sink::new(schedule().as_invocation(), row(&world).life, 1, Code::CALL_DONE);
     let outcome = Some(Outcome { kind: Some(OutcomeKind::Success(Bytes::new())) });
     let messages = [to_flow, to_schedule].map(|sink| {

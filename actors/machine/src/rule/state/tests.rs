@@ -13,7 +13,7 @@ fn turn(n: u128, base: abide_model::command::StateVersion, ttl: u64) -> Body {
     Body::Turn(record(id(n), accept, base, vec![set("a", "1")]))
 }
 
-/// The entry of `k` in the index.
+/// Returns the entry of `k` in the index.
 fn entry(world: &World) -> Option<u64> {
     let rows = world.rows.all::<Expiries>();
     let due = rows.iter().find(|(key, _)| key.what == Expiry::State(object("k"))).map(|(key, _)| key.due.0);
@@ -26,7 +26,7 @@ fn expires_at(world: &World) -> u64 {
 }
 
 #[test]
-fn state_that_nobody_changes_expires() {
+fn unchanged_state_expires() {
     let mut world = World::new();
     let effects = world.apply(turn(1, version(0, 0), 500));
     assert!(effects.contains(&timer_set(1500)));
@@ -39,7 +39,7 @@ fn state_that_nobody_changes_expires() {
 }
 
 #[test]
-fn a_change_moves_the_end_but_not_the_entry() {
+fn change_moves_the_end_but_not_the_entry() {
     let mut world = World::new();
     world.apply(turn(1, version(0, 0), 500));
     for n in 1..5u64 {
@@ -72,7 +72,6 @@ fn every_kind_of_change_counts() {
     let what = StateEdit { changes: vec![set("a", "1")], ..StateEdit::default() };
     world.at(1200).apply(invoked(Invoke { state_ttl_ms: 500, ..edit(2, edit_on("k"), &what) }));
     assert_eq!((expires_at(&world), entry(&world)), (1700, Some(1500)));
-    // No change, no matter.
     let accept = Some(Invoke { state_ttl_ms: 9000, ..invoke(3, turn_on("k")) });
     let base = world.object().version();
     world.apply(Body::Turn(Turn { accept: accept.map(Box::new), ..record(id(3), None, base, vec![]) }));
@@ -80,7 +79,7 @@ fn every_kind_of_change_counts() {
 }
 
 #[test]
-fn a_change_without_a_ttl_makes_it_stay() {
+fn change_without_ttl_clears_expiry() {
     let mut world = World::new();
     world.apply(turn(1, version(0, 0), 500));
     world.apply(turn(2, version(1, 9), 0));
@@ -91,21 +90,20 @@ fn a_change_without_a_ttl_makes_it_stay() {
 }
 
 #[test]
-fn a_shorter_ttl_counts_from_the_change_that_has_it() {
+fn shorter_ttl_counts_from_the_change_that_has_it() {
     let mut world = World::new();
     world.apply(turn(1, version(0, 0), 5000));
     world.at(1100).apply(turn(2, version(1, 9), 500));
     assert_eq!((expires_at(&world), entry(&world)), (1600, Some(1600)));
     world.at(1600).apply(fire());
     assert!(world.rows.0.is_empty());
-    // And one without end in numbers never comes.
     let mut world = World::new();
     world.apply(turn(1, version(0, 0), u64::MAX));
     assert_eq!((expires_at(&world), world.at(1 << 60).apply(fire())), (u64::MAX, vec![timer_set(u64::MAX)]));
 }
 
 #[test]
-fn nothing_expires_under_somebodys_feet() {
+fn busy_object_does_not_expire() {
     for target in [turn_on("k"), flow_on("k")] {
         let mut world = World::new();
         world.apply(turn(1, version(0, 0), 500));
@@ -121,7 +119,7 @@ fn nothing_expires_under_somebodys_feet() {
 }
 
 #[test]
-fn a_workflow_that_runs_keeps_its_state() {
+fn workflow_that_runs_keeps_its_state() {
     let mut world = World::new();
     world.apply(invoked(Invoke { state_ttl_ms: 500, ..run_call("w") }));
     world.append(run_id("w"), vec![set_state("a", "1"), sleep(9000, 1)]);
@@ -133,7 +131,7 @@ fn a_workflow_that_runs_keeps_its_state() {
 }
 
 #[test]
-fn an_edit_that_empties_takes_the_entry_along() {
+fn emptying_edit_removes_expiry() {
     let mut world = World::new();
     world.apply(turn(1, version(0, 0), 500));
     let what = StateEdit { replace: true, ..StateEdit::default() };
@@ -143,7 +141,7 @@ fn an_edit_that_empties_takes_the_entry_along() {
 
 /// An entry that the object does not know of, as only a bug could leave it, does nothing.
 #[test]
-fn a_stray_entry_does_nothing() {
+fn stray_entry_does_nothing() {
     let mut world = World::new();
     world.apply(turn(1, version(0, 0), 0));
     let stray = ExpiryKey { due: Millis(1200), what: Expiry::State(object("k")) };
@@ -156,7 +154,7 @@ fn a_stray_entry_does_nothing() {
 
 /// The version of a removed state matches no later state, however the state was removed and written again.
 #[test]
-fn a_version_never_names_two_states() {
+fn version_never_names_two_states() {
     let edit_to = |n, what: &StateEdit, ttl| invoked(Invoke { state_ttl_ms: ttl, ..edit(n, edit_on("k"), what) });
     let a_is = |value: &str| StateEdit { changes: vec![set("a", value)], ..StateEdit::default() };
     for by_time in [true, false] {
@@ -179,19 +177,19 @@ fn a_version_never_names_two_states() {
     }
 }
 
-/// How many fields lie in the object's row, and how many apart.
+/// Returns the numbers of inline and separate fields.
 fn places(world: &World) -> (usize, usize) {
     let here = world.object().fields_here().unwrap().unwrap_or_default();
     (here.len(), world.rows.all::<States>().len())
 }
 
 #[test]
-fn small_state_lies_in_the_row_of_its_object() {
+fn small_state_is_inline() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     world.append(flow, vec![set_state("a", "1"), set_state("b", "2"), clear("a")]);
     assert_eq!(places(&world), (1, 0));
-    // Grown too large within one append, which goes on.
+    // Grown too large within one append, which continues.
     let large = "v".repeat(FIELDS_HERE_BYTES_MAX);
     world.append(flow, vec![set_state("c", &large), set_state("d", "4")]);
     assert_eq!(places(&world), (0, 3));
@@ -202,10 +200,9 @@ fn small_state_lies_in_the_row_of_its_object() {
     assert_eq!(places(&world), (1, 0));
 }
 
-/// State of before lies apart; entries of before go on writing it there, and may come after newer ones: a leader of an earlier
-/// build has not heard of the new rules yet.
+/// A new leader may write level 1 entries after newer ones, so only the row determines the layout.
 #[test]
-fn where_state_lies_is_told_by_the_row_and_not_by_the_entry() {
+fn state_layout_follows_the_row() {
     let mut world = World::new();
     world.machine.set_version(codec::VERSION);
     world.apply(turn(1, version(0, 0), 0));
@@ -222,9 +219,9 @@ fn where_state_lies_is_told_by_the_row_and_not_by_the_entry() {
 }
 
 proptest! {
-    /// Whatever is set, removed and read, in any order and size: as if it lay in a map.
+    /// State behaves like a map for any sequence of operations.
     #[test]
-    fn fields_are_what_was_set_last(
+    fn fields_behave_like_a_map(
         steps in vec((0..4usize, 0..5u8, prop_oneof![0..20usize, 100..200usize, 500..600usize], any::<bool>()), 1..60),
     ) {
         let mut world = World::new();

@@ -59,8 +59,7 @@ impl Host {
         self.activations.get_mut(object).unwrap()
     }
 
-    /// Takes in what a command caused.
-    pub(super) fn hear(&mut self, world: &World, effects: &[Effect]) {
+    pub(super) fn observe(&mut self, world: &World, effects: &[Effect]) {
         // Ignore the effects of an earlier leader's commands.
         if world.machine.leader_term() != self.term {
             return;
@@ -142,7 +141,7 @@ impl Host {
         Some(activation.run(id, None, !how.is_multiple_of(4), Vec::new()))
     }
 
-    /// Something that is under way fails.
+    /// Fails a running attempt.
     pub(super) fn fail(&mut self, world: &World, how: u8) -> Option<Body> {
         let next = Next::RetryAfter(u64::from(how));
         if how.is_multiple_of(2) {
@@ -154,7 +153,7 @@ impl Host {
         Some(failed(id, self.term, row.attempt, next))
     }
 
-    /// The next step of some flow. It adds one to the counter, calls another object, does a step, sleeps and answers.
+    /// Returns the next step of some flow. It adds one to the counter, calls another object, does a step, sleeps and answers.
     pub(super) fn step_flow(&mut self, world: &World, how: u8, now: u64, callee: Invoke) -> Option<Body> {
         let count = self.flows.len().max(1);
         let (id, flow) = self.flows.iter_mut().filter(|(_, flow)| !flow.busy).nth(usize::from(how) % count)?;
@@ -191,7 +190,7 @@ impl Activation {
     }
 }
 
-/// The mailbox in its order.
+/// Returns the mailbox in its order.
 fn mailbox(world: &World, object: &ObjectId) -> VecDeque<InvocationId> {
     let id = |row: &MailboxRow| InvocationId::from_bytes(&row.invocation).unwrap();
     let normal = world.rows.all::<Mailboxes>().into_iter().map(|((of, seq), row)| (of, (1, seq), id(&row)));
@@ -210,7 +209,7 @@ fn mailbox(world: &World, object: &ObjectId) -> VecDeque<InvocationId> {
     queue.into_iter().map(|(_, _, id)| id).collect()
 }
 
-/// Whether `work` may stand before something else.
+/// Returns whether `work` may stand before something else.
 fn stands_before_something(world: &World, object: &ObjectId, work: &Work) -> bool {
     let has = |class| world.rows.all::<Lanes>().iter().any(|((of, other, _), _)| of == object && *other == class);
     work.target.class() == Priority::High || has(Priority::Low)

@@ -34,7 +34,6 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// An id that may come.
     pub(super) fn expect(&mut self, invoke: &Invoke) {
         let (id, target) = (invoke.id().unwrap(), invoke.target.clone().unwrap());
         if target.form() == Form::Edit {
@@ -45,14 +44,12 @@ impl Ledger {
         self.targets.insert(id, target);
     }
 
-    /// Some id that was heard of.
     pub(super) fn pick(&self, which: usize) -> Option<InvocationId> {
         let open: Vec<_> =
             if which.is_multiple_of(4) { self.targets.keys().collect() } else { self.open.iter().collect() };
         open.get(which.checked_rem(open.len())?).copied().copied()
     }
 
-    /// Takes in one applied command.
     pub(super) fn check(&mut self, at: u32, world: &World, request: u64, body: &Body, effects: &[Effect]) {
         self.sends(at, body, effects);
         let mut answers = 0;
@@ -95,7 +92,7 @@ impl Ledger {
         }
         assert!(!self.ended.contains_key(&id), "I3: {id} ended and is accepted again");
         assert!(self.open.insert(id), "I3: {id} is accepted twice");
-        // Nobody is told of its place; it has one as the others do.
+        // Edits queue without an `Enqueued` effect.
         if self.edits.contains_key(&id) {
             self.line_up(self.targets[&id].exclusive_object().unwrap(), id);
         }
@@ -107,7 +104,7 @@ impl Ledger {
         }
     }
 
-    /// Takes its place behind all of its class and of those before it, and behind who has the object.
+    /// Queues an invocation after the holder and all waiters of equal or higher priority.
     fn line_up(&mut self, object: ObjectId, id: InvocationId) {
         let class = |id: &InvocationId| match (self.edits.contains_key(id), self.targets[id].priority) {
             (false, 1) => 0,
@@ -137,7 +134,7 @@ impl Ledger {
             }
             return;
         };
-        // I7: only the first can succeed, and what comes without a place only when nobody is before it.
+        // I7: only the first in line can succeed, and a direct turn only if the line is empty.
         assert!(place == Some(0) || (place.is_none() && line.is_empty()), "{id} overtakes {line:?}");
         line.pop_front();
         let n = self.counters.entry(object).or_default();
@@ -205,7 +202,6 @@ impl Ledger {
         }
     }
 
-    /// When all work is done.
     pub(super) fn close(&self) {
         assert_eq!(self.open, BTreeSet::new(), "accepted and never ended");
         assert_eq!(self.sent, self.arrived, "I16: messages arrived otherwise than they were sent");

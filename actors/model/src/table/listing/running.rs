@@ -27,7 +27,7 @@ mod target {
     pub(super) const HANDLER: u32 = 2;
 }
 
-/// Whether a stored row is of an invocation that runs.
+/// Returns whether a stored row is of an invocation that runs.
 pub(super) fn runs(stored: &[u8]) -> Result<bool, ReadError> {
     let mut fields = Fields(codec::content("invocations", stored)?);
     while let Some((tag, _)) = fields.next()? {
@@ -38,7 +38,7 @@ pub(super) fn runs(stored: &[u8]) -> Result<bool, ReadError> {
     Ok(false)
 }
 
-/// The encoded key of its listing; `None` when it does not run.
+/// Returns the encoded key of its listing, or `None` if it does not run.
 pub(super) fn key(invocation: InvocationId, stored: &[u8]) -> Result<Option<RowKey>, ReadError> {
     let mut fields = Fields(codec::content("invocations", stored)?);
     let (mut described, mut runs, mut created_at) = (Fields(&[]), false, 0);
@@ -138,7 +138,7 @@ mod tests {
     proptest! {
         /// The encoded row yields the same listing as the decoded row.
         #[test]
-        fn a_running_one_is_listed_as_its_row_says(
+        fn running_key_matches_decoded_row(
             target in proptest::option::of(("[a-c\\x00]{0,3}", "[a-c]{0,3}", proptest::option::of("[a-c]{0,2}"))),
             status in 0..7_u64,
             created_at in 0..3_u64,
@@ -166,7 +166,7 @@ mod tests {
         }
 
         #[test]
-        fn bytes_that_are_no_row_are_an_error_or_something_else(mut bytes: Vec<u8>) {
+        fn malformed_row_does_not_panic(mut bytes: Vec<u8>) {
             let id = InvocationId { partition_key: PartitionKey(1), unique: 2 };
             bytes.insert(0, codec::VERSION);
             let bytes = Bytes::from(bytes);

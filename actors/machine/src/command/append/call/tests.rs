@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::testing::*;
 
 #[test]
-fn the_callee_is_told_at_once_and_its_result_when_it_is_there() {
+fn call_receives_callee_id_then_result() {
     let mut world = World::new();
     let caller = world.start_flow(1, plain_flow());
     let effects = world.append(caller, vec![call(invoke(20, flow_on("k")), 1)]);
@@ -31,7 +31,7 @@ fn the_callee_is_told_at_once_and_its_result_when_it_is_there() {
 }
 
 #[test]
-fn nobody_waits_for_a_one_way_call() {
+fn one_way_call_has_no_sink() {
     let mut world = World::new();
     let caller = world.start_flow(1, plain_flow());
     let later = Invoke { execute_at: 5000, ..invoke(21, plain_flow()) };
@@ -42,7 +42,7 @@ fn nobody_waits_for_a_one_way_call() {
 }
 
 #[test]
-fn a_callee_elsewhere_goes_through_the_outbox() {
+fn callee_elsewhere_goes_through_the_outbox() {
     let mut world = World::of(0, 2);
     let caller = world.start_flow(1, plain_flow());
     let callee = Invoke { id: bytes(far(20)), ..invoke(20, flow_on("k")) };
@@ -55,7 +55,7 @@ fn a_callee_elsewhere_goes_through_the_outbox() {
 }
 
 #[test]
-fn a_call_that_was_made_before_is_answered_from_the_record() {
+fn call_that_was_made_before_is_answered_from_the_record() {
     let mut world = World::new();
     world.apply(invoked(keyed(20, plain_flow())));
     world.append(id(20), vec![output("r"), end()]);
@@ -65,7 +65,7 @@ fn a_call_that_was_made_before_is_answered_from_the_record() {
 }
 
 #[test]
-fn a_suspended_caller_is_started_by_the_result() {
+fn suspended_caller_is_started_by_the_result() {
     let mut world = World::new();
     let caller = world.start_flow(1, plain_flow());
     world.append(caller, vec![call(invoke(20, plain_flow()), 1), suspend(&[2], &[1])]);
@@ -76,7 +76,7 @@ fn a_suspended_caller_is_started_by_the_result() {
 }
 
 #[test]
-fn a_refused_callee_fails_the_call() {
+fn refused_callee_fails_the_call() {
     let mut world = World::new();
     let caller = world.start_flow(1, plain_flow());
     let mut target = plain_flow();
@@ -87,7 +87,7 @@ fn a_refused_callee_fails_the_call() {
 }
 
 #[test]
-fn a_result_for_a_caller_that_is_gone_is_dropped() {
+fn result_for_a_caller_that_is_gone_is_dropped() {
     let mut world = World::new();
     let caller = world.start_flow(1, plain_flow());
     world.append(caller, vec![call(invoke(20, plain_flow()), 1), output("x"), end()]);
@@ -104,7 +104,7 @@ fn refusal_of(world: &World, caller: InvocationId) -> Failure {
 }
 
 #[test]
-fn a_call_that_would_wait_for_itself_is_answered_at_once() {
+fn self_call_fails_with_deadlock() {
     let mut world = World::new();
     let caller = world.start_flow(1, flow_on("k"));
     world.append(caller, vec![call(invoke(20, turn_on("k")), 1)]);
@@ -114,20 +114,20 @@ fn a_call_that_would_wait_for_itself_is_answered_at_once() {
 }
 
 #[test]
-fn a_cycle_over_several_objects_is_named() {
+fn cycle_over_several_objects_is_named() {
     let mut world = World::new();
     let first = world.start_flow(1, flow_on("a"));
     world.append(first, vec![call(invoke(2, plain_flow()), 1)]);
     world.append(id(2), vec![call(invoke(3, flow_on("b")), 1)]);
     world.append(id(3), vec![call(invoke(4, flow_on("a")), 1)]);
     assert_eq!(refusal_of(&world, id(3)).message, "the call would wait for itself: S/a → S/b → S/a");
-    // A send, or a shared handler, waits for nobody.
+    // Sends and shared handlers cannot deadlock.
     world.append(id(3), vec![one_way(invoke(5, turn_on("a")), 3), call(invoke(6, reader()), 4)]);
     assert_eq!((world.status(id(5)), world.status(id(6))), ("pending", "running"));
 }
 
 #[test]
-fn an_unresolved_callee_pauses() {
+fn unresolved_callee_pauses() {
     for callee in [None, Some(Invoke { id: Bytes::new(), ..invoke(20, plain_flow()) })] {
         let mut world = World::new();
         let caller = world.start_flow(1, plain_flow());

@@ -33,12 +33,11 @@ fn waiting() -> (World, InvocationId) {
 }
 
 #[test]
-fn a_signal_is_delivered_in_the_same_step() {
+fn signal_is_delivered_in_the_same_step() {
     let (mut world, flow) = waiting();
     let other = world.start_flow(2, plain_flow());
     world.append(flow, vec![send_signal(other, 20)]);
     assert_eq!(world.last_notification(other).id, Some(NotificationId::SignalIndex(20)));
-    // To itself as well.
     world.append(flow, vec![send_signal(flow, 21)]);
     assert_eq!(world.codes(flow), [Code::INPUT, Code::SEND_SIGNAL, Code::SEND_SIGNAL, Code::SIGNAL]);
     world.append(flow, vec![send_signal(far(3), 22)]);
@@ -51,9 +50,9 @@ fn a_signal_is_delivered_in_the_same_step() {
     assert_eq!(world.rows.all::<Outbox>()[0].1.body, Some(OutboxBody::Signal(signal)));
 }
 
-/// Invariant I6: a waiting flow is started by the first completion; a second one is there for those who look.
+/// Invariant I6: the first completion resumes the flow, and a second one is only journaled.
 #[test]
-fn an_awakeable_is_completed_by_its_id() {
+fn awakeable_is_completed_by_its_id() {
     for (result, told) in [
         (
             AwakeableResult::Value(Value { content: "v".into() }),
@@ -75,7 +74,7 @@ fn an_awakeable_is_completed_by_its_id() {
 
 /// Flows that pass on an id from outside can be given a guessed one.
 #[test]
-fn a_flow_completes_an_awakeable_with_the_token_of_its_id() {
+fn flow_completes_an_awakeable_with_the_token_of_its_id() {
     let (token, other) = ([1; 16], [2; 16]);
     let invocation = id(2);
     let with = |token| AwakeableId { invocation, token, signal: 17 }.to_string();
@@ -125,7 +124,7 @@ fn invocations_elsewhere_get_their_token() {
 }
 
 #[test]
-fn an_attached_flow_learns_the_result() {
+fn attached_flow_learns_the_result() {
     let (mut world, flow) = waiting();
     world.apply(invoked(keyed(2, plain_flow())));
     world.append(flow, vec![wait_for(Code::ATTACH_INVOCATION, id(2), 1), suspend(&[1], &[])]);
@@ -133,14 +132,13 @@ fn an_attached_flow_learns_the_result() {
     let effects = world.append(id(2), vec![output("r"), end()]);
     assert_eq!(effects.last(), Some(&start(flow)));
     assert_eq!(world.codes(flow).last(), Some(&Code::ATTACH_DONE));
-    // Afterwards, from the record.
     world.append(flow, vec![wait_for(Code::ATTACH_INVOCATION, id(2), 2)]);
     let result = world.last_notification(flow).result;
     assert_eq!(result, Some(NotificationResult::Value(Value { content: "r".into() })));
 }
 
 #[test]
-fn a_peek_is_answered_at_once() {
+fn peek_is_answered_at_once() {
     let (mut world, flow) = waiting();
     world.apply(invoked(keyed(2, plain_flow())));
     world.append(flow, vec![wait_for(Code::GET_INVOCATION_OUTPUT, id(2), 1)]);
@@ -155,7 +153,7 @@ fn a_peek_is_answered_at_once() {
 }
 
 #[test]
-fn what_is_unknown_is_answered_with_404() {
+fn unknown_target_gets_404() {
     for code in [Code::ATTACH_INVOCATION, Code::GET_INVOCATION_OUTPUT] {
         let (mut world, flow) = waiting();
         world.append(flow, vec![wait_for(code, id(99), 1)]);
@@ -165,17 +163,17 @@ fn what_is_unknown_is_answered_with_404() {
 }
 
 #[test]
-fn questions_to_other_partitions_go_through_the_outbox() {
+fn remote_attach_uses_the_outbox() {
     let (mut world, flow) = waiting();
     let ask = |code| wait_for(code, far(9), 1);
     world.append(flow, vec![ask(Code::ATTACH_INVOCATION), ask(Code::GET_INVOCATION_OUTPUT)]);
     let attach = |code| Attach { target: bytes(far(9)), sink: Some(Sink::new(flow, 1, 1, code)) };
-    let sent: Vec<_> = world.rows.all::<Outbox>().into_iter().map(|(_, parcel)| parcel.body.unwrap()).collect();
+    let sent: Vec<_> = world.rows.all::<Outbox>().into_iter().map(|(_, message)| message.body.unwrap()).collect();
     assert_eq!(sent, [OutboxBody::Attach(attach(Code::ATTACH_DONE)), OutboxBody::Peek(attach(Code::OUTPUT_DONE))]);
 }
 
 #[test]
-fn names_of_nobody_pause() {
+fn malformed_target_pauses() {
     let bad = |code| message(code, &InvocationTarget { invocation_id: "inv_x".into(), ..InvocationTarget::default() });
     let awakeable = CompleteAwakeable { awakeable_id: "sign_x".into(), ..CompleteAwakeable::default() };
     for bad in [

@@ -7,10 +7,10 @@ use abide_model::table::Journals;
 use crate::testing::*;
 
 #[test]
-fn a_step_gets_its_result_once() {
+fn step_gets_its_result_once() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
-    // The attempt that proposes the result has it already, so nothing is told.
+    // The attempt already has the result, so it is not notified.
     let effects = world.append(flow, vec![run(1), run(2), ran(2, "b"), ran(1, "a")]);
     assert_eq!(effects, [Effect::Appended { invocation: flow, attempt: 1 }]);
     let result = Some(NotificationResult::Value(Value { content: "a".into() }));
@@ -20,9 +20,9 @@ fn a_step_gets_its_result_once() {
     assert_eq!((world.status(flow), world.row(flow).journal_len), ("paused", 5));
 }
 
-/// The code of a deployment goes on only when it has heard of its own result.
+/// A deployment's handler continues only after this notification.
 #[test]
-fn who_asks_is_told_the_result() {
+fn step_result_is_sent_on_request() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     let result = Some(RunResult::Value("a".into()));
@@ -34,7 +34,7 @@ fn who_asks_is_told_the_result() {
 }
 
 #[test]
-fn a_step_may_fail_for_good() {
+fn step_may_fail_for_good() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     let result = Some(RunResult::Failure(Failure::new(500, "x")));
@@ -55,7 +55,7 @@ fn a_step_may_fail_for_good() {
 }
 
 #[test]
-fn a_result_without_a_step_pauses() {
+fn result_without_a_step_pauses() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     world.append(flow, vec![sleep(9000, 1), ran(1, "x")]);
@@ -63,7 +63,7 @@ fn a_result_without_a_step_pauses() {
 }
 
 #[test]
-fn a_sleep_sets_a_timer() {
+fn sleep_sets_a_timer() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     let effects = world.append(flow, vec![sleep(1500, 1), sleep(1500, 2)]);
@@ -78,7 +78,7 @@ fn a_sleep_sets_a_timer() {
 }
 
 #[test]
-fn a_sleep_until_now_is_over() {
+fn sleep_until_now_is_over() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     let effects = world.append(flow, vec![sleep(1000, 1)]);
@@ -88,7 +88,7 @@ fn a_sleep_until_now_is_over() {
 
 /// Both would be one row.
 #[test]
-fn two_sleeps_that_cannot_be_told_apart_pause() {
+fn duplicate_sleep_pauses() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     world.append(flow, vec![sleep(1500, 1)]);

@@ -17,7 +17,7 @@ fn value(text: &'static str) -> NotificationResult {
     NotificationResult::Value(Value { content: text.into() })
 }
 
-/// The run of the workflow `w`, and two handlers beside it.
+/// Returns the run of the workflow `w`, and two handlers beside it.
 fn world() -> (World, InvocationId, InvocationId, InvocationId) {
     let mut world = World::new();
     world.apply(invoked(run_call("w")));
@@ -25,7 +25,7 @@ fn world() -> (World, InvocationId, InvocationId, InvocationId) {
     (world, run_id("w"), a, b)
 }
 
-/// The last entry: of which code, for which completion, with which result.
+/// Returns the last entry: of which code, for which completion, with which result.
 fn told(world: &World, id: InvocationId) -> (Code, u32, NotificationResult) {
     let last = world.last_notification(id);
     let Some(NotificationId::Completion(completion)) = last.id else { panic!("no completion: {last:?}") };
@@ -33,7 +33,7 @@ fn told(world: &World, id: InvocationId) -> (Code, u32, NotificationResult) {
 }
 
 #[test]
-fn who_waits_is_told_when_it_is_completed() {
+fn promise_completion_notifies_waiters() {
     let (mut world, run, a, b) = world();
     world.append(run, vec![get_promise("p", 1), suspend(&[1], &[])]);
     world.append(a, vec![get_promise("p", 7)]);
@@ -49,7 +49,7 @@ fn who_waits_is_told_when_it_is_completed() {
 }
 
 #[test]
-fn a_completed_promise_is_told_at_once() {
+fn completed_promise_resolves_immediately() {
     let (mut world, run, a, _) = world();
     world.append(a, vec![complete_promise("p", "v", 1)]);
     let effects = world.append(run, vec![get_promise("p", 4)]);
@@ -60,7 +60,7 @@ fn a_completed_promise_is_told_at_once() {
 }
 
 #[test]
-fn a_failure_completes_it_too() {
+fn promise_completes_with_failure() {
     let (mut world, run, a, _) = world();
     world.append(run, vec![get_promise("p", 1)]);
     let failure = Failure::new(470, "no");
@@ -73,7 +73,7 @@ fn a_failure_completes_it_too() {
 }
 
 #[test]
-fn an_open_promise_shows_nothing() {
+fn open_promise_shows_nothing() {
     let (mut world, run, ..) = world();
     world.append(run, vec![peek_promise("p", 1)]);
     assert_eq!(told(&world, run), (Code::PEEK_PROMISE_DONE, 1, NotificationResult::Void(Void {})));
@@ -82,7 +82,7 @@ fn an_open_promise_shows_nothing() {
 
 /// Invariant I6: the first completion is the only one.
 #[test]
-fn it_is_completed_once() {
+fn promise_completes_once() {
     let (mut world, run, a, b) = world();
     world.append(a, vec![complete_promise("p", "first", 1)]);
     world.append(b, vec![complete_promise("p", "second", 2)]);
@@ -113,7 +113,7 @@ fn names_and_workflows_have_promises_of_their_own() {
 
 /// Handlers may resolve what the run will wait for before it begins.
 #[test]
-fn a_workflow_need_not_run_yet() {
+fn workflow_need_not_run_yet() {
     let mut world = World::new();
     let early = world.start_flow(1, beside("w"));
     world.append(early, vec![complete_promise("p", "v", 1), output("x"), end()]);
@@ -123,13 +123,13 @@ fn a_workflow_need_not_run_yet() {
 }
 
 #[test]
-fn who_has_ended_is_not_told() {
+fn ended_waiter_is_not_notified() {
     let (mut world, run, a, b) = world();
     world.append(a, vec![get_promise("p", 1)]);
     world.apply(order(a, Verb::Kill));
     let effects = world.append(b, vec![complete_promise("p", "v", 1)]);
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Notify { invocation, .. } if *invocation == a)));
-    // Nor who has its id now.
+    // A later incarnation is not notified either.
     world.append(run, vec![get_promise("q", 1)]);
     world.apply(order(run, Verb::Kill));
     world.at(6000).apply(fire());
@@ -141,7 +141,7 @@ fn who_has_ended_is_not_told() {
 /// A promise with so many listeners, of which the first is there and the others are gone, or all are the same.
 fn crowded(world: &mut World, there: InvocationId, all: bool) {
     let incarnation = world.row(there).incarnation;
-    // Some never were, others were earlier ones of one that is there.
+    // Half are unknown ids, and half are earlier incarnations.
     let gone = |n: u32| match n % 2 {
         0 => Sink::new(id(1_000_000 + u128::from(n)), incarnation, 1, Code::GET_PROMISE_DONE),
         _ => Sink::new(there, incarnation + 100, 1, Code::GET_PROMISE_DONE),
@@ -166,7 +166,7 @@ fn listeners_are_bounded_and_those_that_ended_do_not_count() {
 }
 
 #[test]
-fn what_is_not_a_promise_of_the_workflow_pauses() {
+fn invalid_promise_command_pauses() {
     let long = "p".repeat(limits::NAME_BYTES_MAX + 1);
     let big = "v".repeat(limits::STATE_VALUE_BYTES_MAX + 1);
     let nothing = message(Code::COMPLETE_PROMISE, &CompletePromise { key: "p".into(), ..CompletePromise::default() });
@@ -198,7 +198,7 @@ fn what_is_not_a_promise_of_the_workflow_pauses() {
 
 /// Remaining waiters are notified when the workflow is removed.
 #[test]
-fn nobody_waits_for_a_workflow_that_is_gone() {
+fn workflow_removal_releases_waiters() {
     let (mut world, run, a, _) = world();
     world.append(a, vec![get_promise("p", 1), suspend(&[1], &[])]);
     world.append(run, vec![output("x"), end()]);

@@ -18,7 +18,7 @@ fn keys(completion: u32) -> FlowMessage {
 }
 
 #[test]
-fn an_append_with_writes_makes_one_version() {
+fn append_with_writes_makes_one_version() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     let effects = world.append(flow, vec![set_state("a", "1"), set_state("b", "2"), set_state("a", "3"), clear("b")]);
@@ -27,7 +27,7 @@ fn an_append_with_writes_makes_one_version() {
     assert_eq!(world.object().version(), version(1, 0));
     world.append(flow, vec![run(1)]);
     assert_eq!(world.object().version(), version(1, 0));
-    // With the end of the flow, before anybody else is told to go on.
+    // The version is published before the next invocation starts.
     world.apply(invoked(invoke(2, turn_on("k"))));
     let effects = world.append(flow, vec![set_state("a", "4"), output("x"), end()]);
     assert_eq!(effects[..2], [changed(object("k")), completed(flow, ok("x"))]);
@@ -50,7 +50,7 @@ fn writes_survive_the_failure_of_their_flow() {
 
 /// A turn that was run ahead does not fit any more.
 #[test]
-fn the_state_of_a_flow_is_nobody_elses() {
+fn flow_write_invalidates_speculative_turn() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     world.apply(invoked(invoke(2, turn_on("k"))));
@@ -92,7 +92,7 @@ fn reads_are_answered_at_once() {
 }
 
 #[test]
-fn clearing_all_takes_what_this_append_wrote() {
+fn clear_all_removes_writes_of_same_append() {
     let mut world = World::new();
     let other = world.start_flow(2, flow_on("k2"));
     world.append(other, vec![set_state("a", "other")]);
@@ -101,11 +101,10 @@ fn clearing_all_takes_what_this_append_wrote() {
     world.append(flow, vec![clear("gone"), set_state("new", "1"), clear_all(), set_state("newer", "1"), keys(1)]);
     let result = world.last_notification(flow).result;
     assert_eq!(result, Some(NotificationResult::StateKeys(StateKeys { keys: vec!["newer".into()] })));
-    // The object whose key begins alike keeps its own.
     assert_eq!(world.states().len(), 2);
 }
 
-/// Eager reads say what the flow knew; nothing follows from them.
+/// Eager reads have no effects.
 #[test]
 fn eager_reads_are_only_recorded() {
     let mut world = World::new();
@@ -116,7 +115,7 @@ fn eager_reads_are_only_recorded() {
 }
 
 #[test]
-fn state_belongs_to_those_who_may_have_it() {
+fn state_access_depends_on_handler_kind() {
     // Shared flows read; flows without a key do neither.
     for (target, request, allowed) in [
         (watcher(), get("a", 1), true),

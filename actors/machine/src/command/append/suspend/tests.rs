@@ -4,7 +4,7 @@ use abide_model::protocol::{Code, SignalId, Suspension};
 use crate::testing::*;
 
 #[test]
-fn a_flow_waits_for_what_is_not_there() {
+fn missing_notification_suspends() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     assert_eq!(world.append(flow, vec![run(1), suspend(&[1], &[1])]), [rested(flow)]);
@@ -12,18 +12,16 @@ fn a_flow_waits_for_what_is_not_there() {
 }
 
 #[test]
-fn a_flow_goes_on_at_once_when_a_completion_is_there() {
+fn present_completion_resumes_immediately() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
-    // As a deployment that cannot be told anything while it runs does it.
     assert_eq!(world.append(flow, vec![run(1), ran(1, "x"), suspend(&[1], &[1])]), [start(flow)]);
     assert_eq!(world.row(flow).attempt, 2);
 }
 
-/// Even one that the attempt may have known: what was sent to it may not have arrived when it went to sleep, and a flow
-/// that is started in vain goes to sleep again.
+/// A notification may still have been in flight at the suspension. A needless restart only suspends again.
 #[test]
-fn a_known_completion_counts() {
+fn known_completion_counts() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     world.append(flow, vec![run(1), ran(1, "x")]);
@@ -31,7 +29,7 @@ fn a_known_completion_counts() {
 }
 
 #[test]
-fn a_signal_counts_only_if_the_attempt_cannot_have_seen_it() {
+fn signal_counts_only_if_the_attempt_cannot_have_seen_it() {
     for (seen, status) in [(1, "running"), (2, "suspended")] {
         let mut world = World::new();
         let flow = world.start_flow(1, plain_flow());
@@ -55,7 +53,7 @@ fn other_signals_do_not_count() {
 }
 
 #[test]
-fn names_count() {
+fn named_signal_ends_suspension() {
     let by_name = || {
         let suspension = Suspension { waiting_named_signals: vec!["go".into()], ..Suspension::default() };
         message(Code::SUSPENSION, &suspension)
@@ -82,7 +80,7 @@ fn waiting_for_nothing_pauses() {
 }
 
 #[test]
-fn a_suspended_flow_keeps_its_key() {
+fn suspended_flow_keeps_its_key() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     world.apply(invoked(invoke(2, turn_on("k"))));
@@ -93,7 +91,7 @@ fn a_suspended_flow_keeps_its_key() {
 }
 
 #[test]
-fn going_to_sleep_is_progress() {
+fn suspension_counts_as_progress() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     world.fail(flow, abide_model::command::Next::RetryAfter(1));

@@ -32,9 +32,9 @@ fn every_holder_of_a_key_can_be_made_to_leave() {
     }
 }
 
-/// A flow that swallows its cancellation goes on; the kill that follows does not ask.
+/// A flow can ignore a cancellation, but not a kill.
 #[test]
-fn a_deaf_flow_can_be_killed() {
+fn flow_ignoring_cancel_can_be_killed() {
     let mut world = placed(Form::Flow, "suspended").unwrap();
     world.apply(order(id(1), Verb::Cancel));
     world.append(id(1), vec![suspend(&[2], &[17])]);
@@ -43,9 +43,9 @@ fn a_deaf_flow_can_be_killed() {
     assert!(world.object().is_idle());
 }
 
-/// Pausing does not free the key: the one behind it waits.
+/// Pausing does not free the key: the one after it waits.
 #[test]
-fn a_paused_holder_keeps_its_key() {
+fn paused_holder_keeps_its_key() {
     let mut world = placed(Form::Flow, "running").unwrap();
     world.apply(invoked(invoke(2, turn_on("k"))));
     assert_eq!(enqueued(&world.apply(order(id(1), Verb::Pause))), []);

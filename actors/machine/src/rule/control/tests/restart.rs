@@ -41,7 +41,7 @@ fn codes(world: &World, id: InvocationId) -> Vec<Code> {
 }
 
 #[test]
-fn from_its_start() {
+fn restart_without_prefix_begins_again() {
     for keep in [0, 1] {
         let mut world = ended(vec![]);
         let effects = world.ask(5, Body::Control(restart(keep)));
@@ -59,7 +59,7 @@ fn from_its_start() {
 
 /// Kept commands do not run again, and their results are copied.
 #[test]
-fn behind_some_of_its_journal() {
+fn restart_with_prefix_copies_results() {
     use Code as C;
     let (input, ran, called, told) = (C::INPUT, C::RUN_DONE, C::CALL_INVOCATION_ID, C::CALL_DONE);
     for (keep, expected) in [
@@ -84,7 +84,7 @@ fn behind_some_of_its_journal() {
 }
 
 #[test]
-fn a_kept_command_without_an_answer_is_named() {
+fn kept_command_without_an_answer_is_named() {
     // Entry 8 is the step that never ended.
     let mut world = ended(vec![run(9)]);
     let (code, text) = refused(&mut world, restart(9));
@@ -95,15 +95,15 @@ fn a_kept_command_without_an_answer_is_named() {
 }
 
 #[test]
-fn more_than_there_is_cannot_be_kept() {
+fn prefix_longer_than_journal_is_refused() {
     let mut world = ended(vec![]);
     assert_eq!(refused(&mut world, restart(10)).0, 400);
     assert_eq!(refused(&mut world, restart(u32::MAX)).0, 400);
 }
 
-/// A sleep that nobody waited for any more goes on until its time, or is over.
+/// A sleep that nobody waited for any more continues until its time, or is over.
 #[test]
-fn sleeps_go_on() {
+fn copied_sleeps_continue() {
     let mut world = ended(vec![sleep(3000, 7), sleep(8000, 8), sleep(500, 9)]);
     assert!(world.timers().is_empty());
     world.at(4000).apply(Body::Control(restart(12)));
@@ -124,7 +124,7 @@ fn sleeps_go_on() {
 
 /// A sleep may end while the repetition waits for its key.
 #[test]
-fn sleeps_go_on_in_the_mailbox() {
+fn copied_sleeps_continue_while_queued() {
     let mut world = ended(vec![sleep(3000, 7), sleep(3001, 8)]);
     world.apply(invoked(invoke(2, flow_on("k"))));
     world.apply(Body::Control(restart(10)));
@@ -138,7 +138,7 @@ fn sleeps_go_on_in_the_mailbox() {
 }
 
 #[test]
-fn it_waits_for_its_key() {
+fn restart_waits_for_its_key() {
     let mut world = ended(vec![]);
     world.apply(invoked(invoke(2, flow_on("k"))));
     let effects = world.apply(Body::Control(restart(1)));
@@ -149,19 +149,19 @@ fn it_waits_for_its_key() {
 }
 
 #[test]
-fn the_version_stays_unless_another_one_is_wished() {
-    for (wish, version) in [(None, Some("v1")), (Some(""), None), (Some("v2"), Some("v2"))] {
+fn restart_keeps_version_by_default() {
+    for (requested, version) in [(None, Some("v1")), (Some(""), None), (Some("v2"), Some("v2"))] {
         let mut world = World::new();
         world.apply(invoked(keyed(1, flow_on("k"))));
         let Body::Append(append) = appended(id(1), 1, 1, 1, vec![output("x"), end()]) else { unreachable!() };
         world.apply(Body::Append(abide_model::command::Append { version: "v1".into(), ..append }));
-        world.apply(Body::Control(Control { version: wish.map(Into::into), ..restart(1) }));
+        world.apply(Body::Control(Control { version: requested.map(Into::into), ..restart(1) }));
         assert_eq!(world.row(id(50)).version.as_deref(), version);
     }
 }
 
 #[test]
-fn a_journal_that_is_gone_cannot_be_restarted() {
+fn journal_that_is_gone_cannot_be_restarted() {
     let mut world = placed(Form::Flow, "completed").unwrap();
     world.apply(order(id(1), Verb::PurgeJournal));
     assert_eq!(refused(&mut world, restart(1)).0, 410);
@@ -185,7 +185,7 @@ fn runs_of_workflows_and_edits_are_not_restarted() {
 }
 
 #[test]
-fn the_new_id_has_to_be_free_and_of_this_partition() {
+fn new_id_has_to_be_free_and_of_this_partition() {
     let mut world = ended(vec![]);
     let with = |new_id: Bytes| Control { new_id, ..restart(1) };
     assert_eq!(refused(&mut world, with(bytes(id(1)))).0, 409);
@@ -198,9 +198,8 @@ fn the_new_id_has_to_be_free_and_of_this_partition() {
     assert_eq!(refused(&mut world, with(bytes(far(50)))).0, 400);
 }
 
-/// It can be repeated as often as it is asked for.
 #[test]
-fn a_restarted_one_can_be_restarted() {
+fn restart_can_be_repeated() {
     let mut world = ended(vec![]);
     world.apply(Body::Control(restart(5)));
     world.append(id(50), vec![output("x"), end()]);

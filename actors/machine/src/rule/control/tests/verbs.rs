@@ -17,7 +17,7 @@ fn reschedule(id: InvocationId, execute_at: u64) -> Body {
 }
 
 #[test]
-fn what_a_paused_attempt_still_says_is_dropped() {
+fn paused_attempt_messages_are_dropped() {
     let mut world = placed(Form::Flow, "running").unwrap();
     let told = [rested(id(1)), abort(id(1), None), answered(0, Answer::Appended)];
     assert_eq!(world.apply(order(id(1), Verb::Pause)), told);
@@ -30,9 +30,9 @@ fn what_a_paused_attempt_still_says_is_dropped() {
     assert_eq!(world.row(id(1)).journal_len, 2);
 }
 
-/// The host may have run the turn before it heard of the pause.
+/// The host may have run the turn before it received the pause.
 #[test]
-fn the_record_of_a_paused_turn_is_void() {
+fn record_of_a_paused_turn_is_void() {
     let mut world = placed(Form::Turn, "running").unwrap();
     world.apply(order(id(1), Verb::Pause));
     let record = || Body::Turn(from_mailbox(1, version(0, 0), vec![set("n", "1")]));
@@ -43,7 +43,7 @@ fn the_record_of_a_paused_turn_is_void() {
 }
 
 #[test]
-fn a_turn_without_a_key_can_be_paused() {
+fn turn_without_a_key_can_be_paused() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, plain_turn())));
     world.apply(order(id(1), Verb::Pause));
@@ -54,7 +54,7 @@ fn a_turn_without_a_key_can_be_paused() {
 }
 
 #[test]
-fn a_paused_invocation_collects_what_it_is_told() {
+fn paused_invocation_journals_notifications() {
     let mut world = placed(Form::Flow, "suspended").unwrap();
     world.apply(order(id(1), Verb::Pause));
     world.apply(signal(id(1), SignalId::Index(17)));
@@ -64,7 +64,7 @@ fn a_paused_invocation_collects_what_it_is_told() {
 }
 
 #[test]
-fn a_retry_does_not_come_out_of_a_pause() {
+fn retry_does_not_come_out_of_a_pause() {
     let mut world = placed(Form::Flow, "backing-off").unwrap();
     world.apply(order(id(1), Verb::Pause));
     assert!(world.timers().is_empty());
@@ -73,15 +73,15 @@ fn a_retry_does_not_come_out_of_a_pause() {
 }
 
 #[test]
-fn a_new_leader_leaves_paused_ones_alone() {
+fn new_leader_leaves_paused_ones_alone() {
     let mut world = placed(Form::Flow, "running").unwrap();
     world.apply(order(id(1), Verb::Pause));
     assert_eq!(world.apply(lead(2)), []);
 }
 
 #[test]
-fn resuming_takes_another_version_when_it_is_wished() {
-    for (wish, version) in [(None, Some("v1")), (Some(""), None), (Some("v2"), Some("v2"))] {
+fn resume_changes_version_on_request() {
+    for (requested, version) in [(None, Some("v1")), (Some(""), None), (Some("v2"), Some("v2"))] {
         let mut world = placed(Form::Flow, "running").unwrap();
         world.apply(Body::Append(abide_model::command::Append {
             version: "v1".into(),
@@ -91,7 +91,7 @@ fn resuming_takes_another_version_when_it_is_wished() {
             }
         }));
         world.fail(id(1), Next::Pause(true));
-        let resume = Control { version: wish.map(Into::into), ..Control::new(id(1), Verb::Resume) };
+        let resume = Control { version: requested.map(Into::into), ..Control::new(id(1), Verb::Resume) };
         world.apply(Body::Control(resume));
         assert_eq!(world.row(id(1)).version.as_deref(), version);
         assert_eq!(world.row(id(1)).failures, 0);
@@ -99,7 +99,7 @@ fn resuming_takes_another_version_when_it_is_wished() {
 }
 
 #[test]
-fn a_running_one_does_not_change_its_version() {
+fn running_invocation_keeps_its_version() {
     let mut world = placed(Form::Flow, "running").unwrap();
     let effects = world.changes_nothing(5, resume_on(id(1), "v2"));
     assert_eq!(refusal(&effects), Some(409));
@@ -107,7 +107,7 @@ fn a_running_one_does_not_change_its_version() {
 }
 
 #[test]
-fn a_purge_leaves_nothing_and_the_id_is_free() {
+fn purge_leaves_nothing_and_the_id_is_free() {
     let mut world = placed(Form::Flow, "completed").unwrap();
     world.apply(order(id(1), Verb::Purge));
     assert!(world.rows.all::<Journals>().is_empty() && world.rows.all::<Expiries>().is_empty());
@@ -115,7 +115,7 @@ fn a_purge_leaves_nothing_and_the_id_is_free() {
 }
 
 #[test]
-fn a_purged_journal_leaves_the_result() {
+fn purged_journal_leaves_the_result() {
     for journal_retention_ms in [5000, 100, 9000] {
         let mut world = World::new();
         world.apply(invoked(abide_model::command::Invoke { journal_retention_ms, ..keyed(1, flow_on("k")) }));
@@ -124,7 +124,6 @@ fn a_purged_journal_leaves_the_result() {
         assert!(world.rows.all::<Journals>().is_empty());
         assert_eq!(world.completion(id(1)).outcome, Some(ok("ok")));
         assert_eq!(world.rows.all::<Expiries>().len(), 1);
-        // Again is as well.
         assert_eq!(world.changes_nothing(5, order(id(1), Verb::PurgeJournal)), [answered(5, Answer::Done)]);
         world.at(1000 + 9000).apply(fire());
         assert!(world.rows.all::<Completions>().is_empty());
@@ -132,7 +131,7 @@ fn a_purged_journal_leaves_the_result() {
 }
 
 #[test]
-fn a_rescheduled_one_starts_at_its_new_time() {
+fn rescheduled_invocation_starts_at_new_time() {
     let mut world = placed(Form::Flow, "scheduled").unwrap();
     world.apply(reschedule(id(1), 3000));
     let timer = TimerKey { due: Millis(3000), kind: TimerKind::Start, invocation: id(1), completion: 0 };
@@ -143,7 +142,7 @@ fn a_rescheduled_one_starts_at_its_new_time() {
 }
 
 #[test]
-fn a_time_in_the_past_starts_it_now() {
+fn reschedule_into_past_starts_now() {
     for form in [Form::Turn, Form::Flow] {
         for past in [0, 999, 1000] {
             let mut world = placed(form, "scheduled").unwrap();

@@ -11,7 +11,7 @@ use abide_model::table::{NodeRow, NodeState, Nodes, PlacementRow, Placements};
 
 use crate::testing::World;
 
-/// The partition of meta before anything happened.
+/// Returns the partition of meta before anything happened.
 pub(super) fn meta() -> World {
     World::of(PartitionId::META.0, 2)
 }
@@ -68,7 +68,7 @@ pub(super) fn command(action: MetaAction) -> Command {
     Command { request: 5, body: Some(Body::Meta(MetaOrder::new(action))) }
 }
 
-/// The one answer to an order, which has no other effects.
+/// Returns the one answer to an order, which has no other effects.
 pub(super) fn ask(world: &mut World, action: MetaAction) -> Answer {
     let effects = world.ask(5, Body::Meta(MetaOrder::new(action)));
     match effects.as_slice() {
@@ -77,7 +77,7 @@ pub(super) fn ask(world: &mut World, action: MetaAction) -> Answer {
     }
 }
 
-/// The answer to an order that changes nothing.
+/// Returns the answer to an order that changes nothing.
 pub(super) fn unchanged(world: &mut World, action: MetaAction) -> Answer {
     let before = world.rows.clone();
     let answer = ask(world, action);
@@ -85,7 +85,7 @@ pub(super) fn unchanged(world: &mut World, action: MetaAction) -> Answer {
     answer
 }
 
-/// The stable code of a refusal.
+/// Returns the stable code of a refusal.
 pub(super) fn code(answer: Answer) -> u16 {
     let Answer::Refused(failure) = answer else { panic!("a refusal, not {answer:?}") };
     let code = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).expect("a refusal has a code");

@@ -10,7 +10,7 @@ use abide_model::table::Timers;
 
 use crate::testing::*;
 
-/// The second life of invocation 1, in the same place and with the same numbers as the first had.
+/// Returns a world with the second incarnation of invocation 1, in the same status as the first.
 fn second(target: Target) -> World {
     let mut world = World::new();
     world.apply(invoked(keyed(1, target.clone())));
@@ -37,7 +37,7 @@ fn append(incarnation: u64) -> Body {
 }
 
 #[test]
-fn an_append_of_the_first_is_not_heard() {
+fn stale_append_changes_nothing() {
     for target in [plain_flow(), flow_on("k")] {
         let mut world = second(target);
         world.ignores(append(1));
@@ -47,7 +47,7 @@ fn an_append_of_the_first_is_not_heard() {
 }
 
 #[test]
-fn a_record_of_a_turn_of_the_first_changes_nothing() {
+fn stale_turn_changes_nothing() {
     for (target, base) in [(turn_on("k"), Some(version(0, 0))), (plain_turn(), None)] {
         let mut world = second(target);
         let turn = |incarnation| Turn { base, incarnation, ..from_mailbox(1, version(0, 0), vec![set("a", "1")]) };
@@ -59,7 +59,7 @@ fn a_record_of_a_turn_of_the_first_changes_nothing() {
 }
 
 #[test]
-fn a_failure_of_the_first_does_not_count() {
+fn stale_failure_is_ignored() {
     for target in [plain_flow(), flow_on("k"), turn_on("k"), plain_turn()] {
         let mut world = second(target);
         let attempt = world.row(id(1)).attempt;
@@ -92,7 +92,7 @@ fn response(to: InvocationId, incarnation: u64) -> Body {
 }
 
 #[test]
-fn an_answer_to_the_first_does_not_reach_the_second() {
+fn stale_response_is_ignored() {
     let mut world = second(plain_flow());
     world.append(id(1), vec![suspend(&[2], &[])]);
     world.apply(response(id(1), 1));
@@ -102,7 +102,7 @@ fn an_answer_to_the_first_does_not_reach_the_second() {
 }
 
 #[test]
-fn a_call_of_the_first_within_the_partition_is_not_answered_to_the_second() {
+fn stale_local_response_is_ignored() {
     let mut world = World::new();
     world.apply(invoked(keyed(1, plain_flow())));
     world.append(id(1), vec![call(invoke(2, plain_flow()), 1)]);
@@ -115,7 +115,7 @@ fn a_call_of_the_first_within_the_partition_is_not_answered_to_the_second() {
 
 /// Sleeps of the first are gone with it.
 #[test]
-fn a_sleep_of_the_first_does_not_wake_the_second() {
+fn stale_sleep_does_not_wake() {
     let mut world = World::new();
     world.apply(invoked(keyed(1, plain_flow())));
     world.append(id(1), vec![sleep(7000, 1), output("x"), end()]);
@@ -126,9 +126,9 @@ fn a_sleep_of_the_first_does_not_wake_the_second() {
     assert_eq!(world.codes(id(1)), [Code::INPUT]);
 }
 
-/// Lives go on counting over a restart: they are persisted with what is applied.
+/// The applied row preserves the counter across restarts.
 #[test]
-fn no_life_is_given_twice() {
+fn incarnation_is_never_reused() {
     let mut world = second(plain_flow());
     assert_eq!(world.machine.lives(), 2);
     let applied = abide_model::table::AppliedRow {

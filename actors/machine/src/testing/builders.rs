@@ -16,12 +16,12 @@ use prost::Message;
 
 use super::World;
 
-/// The `n`th id, in the partition with the lowest keys.
+/// Returns the `n`th id, in the partition with the lowest keys.
 pub(crate) fn id(n: u128) -> InvocationId {
     InvocationId { partition_key: PartitionKey(7), unique: n }
 }
 
-/// The `n`th id, in the partition with the highest keys.
+/// Returns the `n`th id, in the partition with the highest keys.
 pub(crate) fn far(n: u128) -> InvocationId {
     InvocationId { partition_key: PartitionKey(u64::MAX), unique: n }
 }
@@ -39,12 +39,12 @@ fn target(key: Option<&str>, access: Access, form: Form) -> Target {
     Target { service, handler, key, access: access as i32, form: form as i32, ..Target::default() }
 }
 
-/// The same before everything of other priorities.
+/// Returns the same before everything of other priorities.
 pub(crate) fn high(target: Target) -> Target {
     Target { priority: Priority::High as i32, ..target }
 }
 
-/// The same behind everything of other priorities.
+/// Returns the same after everything of other priorities.
 pub(crate) fn low(target: Target) -> Target {
     Target { priority: Priority::Low as i32, ..target }
 }
@@ -79,12 +79,12 @@ pub(crate) fn plain_flow() -> Target {
     target(None, Access::Shared, Form::Flow)
 }
 
-/// The workflow `key`.
+/// Returns the workflow `key`.
 pub(crate) fn workflow(key: &str) -> ObjectId {
     ObjectId { service: "W".into(), key: key.into() }
 }
 
-/// The run of the workflow `key`.
+/// Returns the run of the workflow `key`.
 pub(crate) fn run_of(key: &str) -> Target {
     Target { service: "W".into(), workflow: true, ..target(Some(key), Access::Workflow, Form::Flow) }
 }
@@ -163,7 +163,7 @@ pub(crate) fn ok(text: &str) -> Outcome {
     Outcome::success(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// The record of a turn by activation 9 that answered `ok`.
+/// Returns the record of a turn by activation 9 that answered `ok`.
 pub(crate) fn record(id: InvocationId, accept: Option<Invoke>, base: StateVersion, changes: Vec<FieldChange>) -> Turn {
     Turn {
         id: bytes(id),
@@ -178,12 +178,12 @@ pub(crate) fn record(id: InvocationId, accept: Option<Invoke>, base: StateVersio
     }
 }
 
-/// The record of a direct exclusive turn on `k`.
+/// Returns the record of a direct exclusive turn on `k`.
 pub(crate) fn direct(n: u128, base: StateVersion, changes: Vec<FieldChange>) -> Turn {
     record(id(n), Some(invoke(n, turn_on("k"))), base, changes)
 }
 
-/// The record of a turn from the mailbox of `k`.
+/// Returns the record of a turn from the mailbox of `k`.
 pub(crate) fn from_mailbox(n: u128, base: StateVersion, changes: Vec<FieldChange>) -> Turn {
     record(id(n), None, base, changes)
 }
@@ -204,7 +204,7 @@ pub(crate) fn failed(id: InvocationId, term: u64, attempt: u32, next: Next) -> B
     })
 }
 
-/// The failure of a direct turn.
+/// Returns the failure of a direct turn.
 pub(crate) fn failed_call(invoke: Invoke, next: Next) -> Body {
     Body::AttemptFailed(AttemptFailed {
         id: invoke.id.clone(),
@@ -299,8 +299,6 @@ pub(crate) fn suspend(completions: &[u32], signals: &[u32]) -> FlowMessage {
     )
 }
 
-// Short words for what is expected.
-
 pub(crate) fn accepted(request: u64, invocation: InvocationId) -> Effect {
     Effect::Accepted { request, invocation, known: false, execute_at: None }
 }
@@ -347,7 +345,7 @@ pub(crate) fn failure(code: u32, text: &str) -> Outcome {
     Outcome::failure(Failure::new(code, text))
 }
 
-/// The ids of the Enqueued effects.
+/// Returns the ids of the Enqueued effects.
 pub(crate) fn enqueued(effects: &[Effect]) -> Vec<InvocationId> {
     let ids = effects.iter().filter_map(|effect| match effect {
         Effect::Enqueued { work, .. } => Some(work.id),
@@ -356,12 +354,12 @@ pub(crate) fn enqueued(effects: &[Effect]) -> Vec<InvocationId> {
     ids.collect()
 }
 
-/// The effects but for Enqueued, which carry a copy of the request.
+/// Returns the effects but for Enqueued, which carry a copy of the request.
 pub(crate) fn others(effects: &[Effect]) -> Vec<Effect> {
     effects.iter().filter(|effect| !matches!(effect, Effect::Enqueued { .. })).cloned().collect()
 }
 
-/// The code with which a request was refused.
+/// Returns the code with which a request was refused.
 pub(crate) fn refusal(effects: &[Effect]) -> Option<u32> {
     effects.iter().find_map(|effect| match effect {
         Effect::Answered { answer: Answer::Refused(failure), .. } => Some(failure.code),
