@@ -19,7 +19,7 @@ use abide_machine::Transition;
 use abide_model::command::{Form, Outcome, OutcomeKind};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
-use abide_model::table::{CompletionRow, Completions, Failures, InvocationRow, Invocations, Journals, Table};
+use abide_model::table::{CompletionRow, Completions, Failures, Invocations, Journals, Table};
 use abide_model::view::{RawView, ReadError, View, WriteOp};
 use bytes::Bytes;
 
@@ -154,7 +154,7 @@ impl FinishedFlows {
         let kept = transition.writes.iter().find(|write| *write.key == *Completions::encode_key(&id));
         let record = match kept.map(|write| &write.op) {
             Some(WriteOp::Put(value) | WriteOp::Insert(value)) => Completions::decode_value(value)?,
-            Some(WriteOp::Delete) | None => ended(row, outcome, now),
+            Some(WriteOp::Delete) | None => row.completion(row.target.clone(), outcome.clone(), now),
         };
         let journal_len = u32::try_from(journal.len()).unwrap_or(u32::MAX);
         let completion = Completions::encode_value(&CompletionRow { journal_len, remembered: true, ..record });
@@ -194,25 +194,6 @@ impl FinishedFlows {
             }
             _ => None,
         }
-    }
-}
-
-/// The record of a flow of which the tables keep none.
-fn ended(row: InvocationRow, outcome: &Outcome, now: Millis) -> CompletionRow {
-    CompletionRow {
-        target: row.target,
-        outcome: Some(outcome.clone()),
-        created_at: row.created_at,
-        completed_at: now.0,
-        idempotency_key: row.idempotency_key,
-        invoked_by: row.invoked_by,
-        attempt: row.attempt,
-        version: row.version.unwrap_or_default(),
-        schedule: row.schedule,
-        restarted_from: row.restarted_from,
-        one_way: row.one_way,
-        started_at: row.started_at,
-        ..CompletionRow::default()
     }
 }
 
@@ -271,7 +252,7 @@ mod tests {
     use abide_model::command::Target;
     use abide_model::id::PartitionKey;
     use abide_model::protocol::{Code, Failure, RawMessage};
-    use abide_model::table::JournalRow;
+    use abide_model::table::{InvocationRow, JournalRow};
     use abide_model::testing::{CountingView, MemoryView};
     use abide_model::view::Write;
 

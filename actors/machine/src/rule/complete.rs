@@ -159,26 +159,10 @@ fn retain<V: View>(
     let journal_expires_at = txn.now().plus(row.journal_retention_ms);
     let journal_goes_first = journal_len > 0 && journal_expires_at < expires_at;
     let record = CompletionRow {
-        target: Some(target.clone()),
-        outcome: Some(outcome.clone()),
-        created_at: row.created_at,
-        completed_at: txn.now().0,
         expires_at: expires_at.0,
-        idempotency_key: row.idempotency_key.clone(),
-        invoked_by: row.invoked_by.clone(),
         journal_len,
         journal_expires_at: if journal_goes_first { journal_expires_at.0 } else { 0 },
-        attempt: row.attempt,
-        version: row.version.clone().unwrap_or_default(),
-        schedule: row.schedule.clone(),
-        restarted_from: row.restarted_from.clone(),
-        state_ttl_ms: row.state_ttl_ms,
-        retention_ms: row.retention_ms,
-        journal_retention_ms: row.journal_retention_ms,
-        one_way: row.one_way,
-        remembered: false,
-        started_at: row.started_at,
-        execute_at: row.execute_at,
+        ..row.completion(Some(target.clone()), outcome.clone(), txn.now())
     };
     txn.insert::<Completions>(&id, &record);
     expiry::set(txn, ExpiryKey { due: expires_at, what: Expiry::Completion(id) });

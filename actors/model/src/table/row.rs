@@ -149,6 +149,30 @@ pub struct InvocationRow {
 }
 
 impl InvocationRow {
+    /// Returns the record of this invocation's completion at `now`, without a journal or an expiry.
+    #[must_use]
+    pub fn completion(&self, target: Option<Target>, outcome: Outcome, now: Millis) -> CompletionRow {
+        CompletionRow {
+            target,
+            outcome: Some(outcome),
+            completed_at: now.0,
+            created_at: self.created_at,
+            idempotency_key: self.idempotency_key.clone(),
+            invoked_by: self.invoked_by.clone(),
+            attempt: self.attempt,
+            version: self.version.clone().unwrap_or_default(),
+            schedule: self.schedule.clone(),
+            restarted_from: self.restarted_from.clone(),
+            state_ttl_ms: self.state_ttl_ms,
+            retention_ms: self.retention_ms,
+            journal_retention_ms: self.journal_retention_ms,
+            one_way: self.one_way,
+            started_at: self.started_at,
+            execute_at: self.execute_at,
+            ..CompletionRow::default()
+        }
+    }
+
     /// Returns whether `incarnation` is that of this row. Commands and sinks of older builds carry 0, which always matches.
     #[must_use]
     pub fn is_incarnation(&self, incarnation: u64) -> bool {
