@@ -148,6 +148,29 @@ impl RawMessage {
         Self { code: Code(u16::try_from(code).unwrap_or(0)), payload: payload.clone() }
     }
 
+    /// Returns the ids of the completions that answer this command. Other messages have none.
+    ///
+    /// # Errors
+    /// [`CodecError::Malformed`] if the command does not decode.
+    pub fn completion_ids(&self) -> Result<Vec<u32>, CodecError> {
+        Ok(match self.code {
+            Code::GET_LAZY_STATE => vec![self.decode::<StateKeyCommand>()?.result_completion_id],
+            Code::GET_LAZY_STATE_KEYS | Code::RUN => vec![self.decode::<PlainCommand>()?.result_completion_id],
+            Code::GET_PROMISE | Code::PEEK_PROMISE => vec![self.decode::<PromiseCommand>()?.result_completion_id],
+            Code::COMPLETE_PROMISE => vec![self.decode::<CompletePromise>()?.result_completion_id],
+            Code::ATTACH_INVOCATION | Code::GET_INVOCATION_OUTPUT => {
+                vec![self.decode::<InvocationTarget>()?.result_completion_id]
+            }
+            Code::SLEEP => vec![self.decode::<Sleep>()?.result_completion_id],
+            Code::CALL => {
+                let call: Call = self.decode()?;
+                vec![call.invocation_id_notification_idx, call.result_completion_id]
+            }
+            Code::ONE_WAY_CALL => vec![self.decode::<OneWayCall>()?.invocation_id_notification_idx],
+            _ => Vec::new(),
+        })
+    }
+
     /// Decodes the payload as `M`.
     ///
     /// # Errors

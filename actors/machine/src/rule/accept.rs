@@ -246,22 +246,14 @@ pub(crate) fn record<V: View>(
     let is_counted = txn.has_quotas() && target.form() == Form::Flow;
     InvocationRow {
         target: Some(target),
-        created_at: now.0,
         modified_at: now.0,
         journal_len: 1,
         journal_bytes: if is_counted { journal_entry_bytes(&entry.payload) } else { 0 },
         sinks: invoke.sink.iter().cloned().collect(),
-        invoked_by: invoke.invoked_by.clone(),
-        idempotency_key: invoke.idempotency_key.clone(),
-        retention_ms: invoke.retention_ms,
         incarnation,
         chain: invoke.chain.clone(),
-        journal_retention_ms: invoke.journal_retention_ms,
-        state_ttl_ms: invoke.state_ttl_ms,
-        one_way: invoke.one_way,
-        schedule: invoke.schedule.clone(),
         restarted_from: invoke.restarted_from.clone(),
-        ..InvocationRow::default()
+        ..InvocationRow::accepted(invoke, now)
     }
 }
 

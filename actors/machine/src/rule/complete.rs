@@ -118,17 +118,7 @@ pub(crate) fn complete_at_once<V: View>(
     target: Target,
     outcome: Outcome,
 ) -> Result<(), ReadError> {
-    let row = InvocationRow {
-        created_at: txn.now().0,
-        retention_ms: invoke.retention_ms,
-        journal_retention_ms: invoke.journal_retention_ms,
-        state_ttl_ms: invoke.state_ttl_ms,
-        one_way: invoke.one_way,
-        schedule: invoke.schedule.clone(),
-        idempotency_key: invoke.idempotency_key.clone(),
-        invoked_by: invoke.invoked_by.clone(),
-        ..InvocationRow::default()
-    };
+    let row = InvocationRow::accepted(invoke, txn.now());
     letter::leave_at_once(txn, id, &row, invoke, &outcome)?;
     retain(txn, id, &target, &row, &outcome, 0);
     if let Some(sink) = &invoke.sink {

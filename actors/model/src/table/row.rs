@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::command::{Holder, Next, Outcome, Priority, ScheduleDefinition, Sink, StateVersion, Target};
+use crate::command::{Holder, Invoke, Next, Outcome, Priority, ScheduleDefinition, Sink, StateVersion, Target};
 use crate::id::Millis;
 use crate::protocol::{Failure, Header, NotificationId, PromiseResult, RawMessage};
 
@@ -149,6 +149,22 @@ pub struct InvocationRow {
 }
 
 impl InvocationRow {
+    /// Returns a row with the request fields that every invocation keeps, including a turn that completes when it is accepted.
+    #[must_use]
+    pub fn accepted(invoke: &Invoke, now: Millis) -> Self {
+        Self {
+            created_at: now.0,
+            retention_ms: invoke.retention_ms,
+            journal_retention_ms: invoke.journal_retention_ms,
+            state_ttl_ms: invoke.state_ttl_ms,
+            one_way: invoke.one_way,
+            schedule: invoke.schedule.clone(),
+            idempotency_key: invoke.idempotency_key.clone(),
+            invoked_by: invoke.invoked_by.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Returns the record of this invocation's completion at `now`, without a journal or an expiry.
     #[must_use]
     pub fn completion(&self, target: Option<Target>, outcome: Outcome, now: Millis) -> CompletionRow {

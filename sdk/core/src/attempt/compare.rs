@@ -114,23 +114,7 @@ fn equal<M: DecodedMessage>(both: [&RawMessage; 2], sets: &Sets, normalize: fn(&
 
 /// Completion ids that a command uses.
 pub(super) fn completion_ids(message: &RawMessage) -> Vec<u32> {
-    let ids = match message.code {
-        Code::SLEEP => Sleep::read(message).map(|sleep| vec![sleep.result_completion_id]),
-        Code::RUN => PlainCommand::read(message).map(|run| vec![run.result_completion_id]),
-        Code::CALL => {
-            Call::read(message).map(|call| vec![call.invocation_id_notification_idx, call.result_completion_id])
-        }
-        Code::ONE_WAY_CALL => OneWayCall::read(message).map(|send| vec![send.invocation_id_notification_idx]),
-        Code::ATTACH_INVOCATION | Code::GET_INVOCATION_OUTPUT => {
-            InvocationTarget::read(message).map(|target| vec![target.result_completion_id])
-        }
-        Code::GET_PROMISE | Code::PEEK_PROMISE => {
-            PromiseCommand::read(message).map(|promise| vec![promise.result_completion_id])
-        }
-        Code::COMPLETE_PROMISE => CompletePromise::read(message).map(|complete| vec![complete.result_completion_id]),
-        _ => None,
-    };
-    ids.unwrap_or_default()
+    message.completion_ids().unwrap_or_default()
 }
 
 fn describe(message: &RawMessage) -> String {

@@ -21,10 +21,7 @@ use abide_model::codec::CodecError;
 use abide_model::command::{Access, Control, Form, Target};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
-use abide_model::protocol::{
-    Call, Code, CompletePromise, InvocationTarget, Notification, NotificationId, OneWayCall, PlainCommand,
-    PromiseCommand, RawMessage, StateKeyCommand,
-};
+use abide_model::protocol::{Code, Notification, NotificationId, RawMessage};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{CompletionRow, InvocationRow, Invocations, JournalRow, Journals, TimerKey, TimerKind};
 use abide_model::view::{ReadError, View};
@@ -186,19 +183,5 @@ fn answers(
 
 /// Returns the completion ids that a command awaits. [`OpenSleeps`] tracks those of sleeps.
 fn completions(message: &RawMessage) -> Result<Vec<u32>, CodecError> {
-    Ok(match message.code {
-        Code::GET_LAZY_STATE => vec![message.decode::<StateKeyCommand>()?.result_completion_id],
-        Code::GET_LAZY_STATE_KEYS | Code::RUN => vec![message.decode::<PlainCommand>()?.result_completion_id],
-        Code::GET_PROMISE | Code::PEEK_PROMISE => vec![message.decode::<PromiseCommand>()?.result_completion_id],
-        Code::COMPLETE_PROMISE => vec![message.decode::<CompletePromise>()?.result_completion_id],
-        Code::ATTACH_INVOCATION | Code::GET_INVOCATION_OUTPUT => {
-            vec![message.decode::<InvocationTarget>()?.result_completion_id]
-        }
-        Code::CALL => {
-            let call: Call = message.decode()?;
-            vec![call.invocation_id_notification_idx, call.result_completion_id]
-        }
-        Code::ONE_WAY_CALL => vec![message.decode::<OneWayCall>()?.invocation_id_notification_idx],
-        _ => Vec::new(),
-    })
+    if message.code == Code::SLEEP { Ok(Vec::new()) } else { message.completion_ids() }
 }
