@@ -1,4 +1,4 @@
-//! The door for requests, as clients meet it: every row of the ingress protocol that native handlers can be reached by.
+//! Tests the ingress protocol with native handlers.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ async fn value(http: &Http, key: &str) -> i64 {
     http.get(&format!("/Counter/{key}/get")).ok().await
 }
 
-/// Checks an error: status and code, who made it, and what it says.
+/// Asserts an error's status, code, source and message.
 fn is_error(answer: &Answer, status: u16, source: &str, says: &str) {
     let text = answer.text();
     assert_eq!(answer.status, status, "{text}");
@@ -28,7 +28,7 @@ fn is_error(answer: &Answer, status: u16, source: &str, says: &str) {
     assert!(answer.field("message").as_str().unwrap().contains(says), "no `{says}` in {text}");
 }
 
-/// The id of the awakeable that `Steps/{key}/wait` hands out.
+/// Returns the id of the awakeable that `Steps/{key}/wait` creates.
 async fn awakeable(program: &Program, key: &str) -> String {
     wait::until("the id is handed out", || async {
         ledger::read(&program.ledger(), key).first().cloned().ok_or("no line")
@@ -37,7 +37,7 @@ async fn awakeable(program: &Program, key: &str) -> String {
 }
 
 #[tokio::test]
-async fn calls() {
+async fn calls_return_handler_results() {
     let (_program, process) = actors();
     let http = &process.ingress;
     let answer = http.json("/Counter/c/add", 5).expect().await;
@@ -45,7 +45,7 @@ async fn calls() {
     assert_eq!(answer.header("content-type"), "application/json");
     assert!(answer.header("x-restate-id").starts_with("inv_"), "{answer:?}");
     assert_eq!(answer.header("idempotency-expires"), "");
-    // Other spellings of the same.
+    // Equivalent forms of the request.
     assert_eq!(http.json("/restate/call/Counter/c/add", 5).ok::<i64>().await, 10);
     assert_eq!(http.json("/Counter/c/add/", 5).ok::<i64>().await, 15);
     assert_eq!(http.get("/Counter/c/get").ok::<i64>().await, 15);
@@ -53,7 +53,7 @@ async fn calls() {
     // Keys are percent-decoded after the path is split.
     assert_eq!(http.json("/Counter/a%2Fb%20%C3%BC/add", 1).ok::<i64>().await, 1);
     assert_eq!(http.get("/Counter/a%2fb%20%c3%bc/get").ok::<i64>().await, 1);
-    // A service has no key, a handler may answer nothing.
+    // Services have no key, and a result may be empty.
     assert_eq!(http.json("/Echo/echo", "hello").ok::<String>().await, "hello");
     let nothing = http.post("/Echo/nothing").expect().await;
     assert_eq!((nothing.status, nothing.text().as_str(), nothing.header("content-type")), (200, "", ""));
@@ -63,7 +63,7 @@ async fn calls() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_request_is_told_and_changes_nothing() {
+async fn invalid_request_is_rejected_without_effect() {
     let (_program, process) = actors();
     let http = &process.ingress;
     http.json("/Counter/c/add", 7).ok::<i64>().await;
@@ -110,7 +110,7 @@ async fn what_is_wrong_with_a_request_is_told_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn the_failure_of_a_handler_is_its_callers_answer() {
+async fn handler_failure_reaches_caller() {
     let (_program, process) = actors();
     let http = &process.ingress;
     for code in [400, 404, 409, 422, 470, 500, 570] {
@@ -118,7 +118,7 @@ async fn the_failure_of_a_handler_is_its_callers_answer() {
         is_error(&answer, code, "invocation", &format!("refused with {code}"));
         assert!(answer.header("x-restate-id").starts_with("inv_"));
     }
-    // Neither the change nor the message remained.
+    // Both the state change and the message were discarded.
     assert_eq!(value(http, "c").await, 0);
     assert_eq!(value(http, "c-sent").await, 0);
     // A recorded failure is repeated like a result.
@@ -131,20 +131,20 @@ async fn the_failure_of_a_handler_is_its_callers_answer() {
 }
 
 #[tokio::test]
-async fn an_idempotency_key_makes_repetitions_one_invocation() {
+async fn idempotency_key_deduplicates_requests() {
     let (program, process) = actors();
     let http = &process.ingress;
     let first = http.json("/Counter/c/add", 5).key("k").expect().await;
     assert_eq!((first.status, first.text().as_str(), first.header("idempotency-expires")), (200, "5", ""));
-    // The argument of a repetition does not count.
+    // A retry's argument is ignored.
     let again = http.json("/Counter/c/add", 6).key("k").expect().await;
     assert_eq!((again.status, again.text().as_str()), (200, "5"));
     assert_eq!(again.header("x-restate-id"), first.header("x-restate-id"));
     let expires = again.header("idempotency-expires");
     assert!(expires.len() > 19 && expires.ends_with('Z') && &expires[10..11] == "T", "`{expires}`");
-    // Another target, another invocation.
+    // Idempotency keys are scoped to the target.
     assert_eq!(http.json("/Counter/d/add", 5).key("k").ok::<i64>().await, 5);
-    // At the same time.
+    // Concurrent duplicates.
     let requests = (0..20).map(|_| tokio::spawn(http.json("/Counter/c/add", 1).key("at once").answer()));
     let mut ids = BTreeSet::new();
     for request in requests.collect::<Vec<_>>() {
@@ -170,7 +170,7 @@ async fn an_idempotency_key_makes_repetitions_one_invocation() {
 }
 
 #[tokio::test]
-async fn sends_and_their_results() {
+async fn send_result_is_retrievable() {
     let (program, process) = actors();
     let http = &process.ingress;
     let sent = http.json("/Counter/c/add/send", 3).key("s").expect().await;
@@ -185,7 +185,7 @@ async fn sends_and_their_results() {
     let of_id = json!({ "target": "invocation", "invocationId": id });
     for wait in ["attach", "output"] {
         if wait == "output" {
-            // It ended when the first attach was answered.
+            // The first attach returned, so the invocation has completed.
             assert_eq!(value(http, "c").await, 3);
         }
         for request in [
@@ -208,7 +208,7 @@ async fn sends_and_their_results() {
     let attached = tokio::spawn(http.get(&format!("/restate/invocation/{waiting}/attach")).answer());
     assert_eq!(http.json(&format!("/restate/a/{ticket}/resolve"), "go").expect().await.status, 202);
     assert_eq!(attached.await.unwrap().unwrap().json::<String>(), "go");
-    // Never seen, but well formed: found by computing it, and nothing is known of it.
+    // Lookup computes an id even for an unknown invocation.
     let lookup = json!({
         "target": "idempotentInvocation", "service": "Counter", "key": "c", "handler": "add", "idempotencyKey": "never",
     });
@@ -225,7 +225,7 @@ async fn sends_and_their_results() {
 }
 
 #[tokio::test]
-async fn delays() {
+async fn send_with_delay_is_scheduled() {
     let (_program, process) = actors();
     let http = &process.ingress;
     for delay in ["200ms", "PT0.2S", "200"] {
@@ -242,7 +242,7 @@ async fn delays() {
 }
 
 #[tokio::test]
-async fn awakeables() {
+async fn awakeables_are_resolved_and_rejected() {
     let (program, process) = actors();
     let http = &process.ingress;
     for (key, path, body, expected) in [
@@ -259,10 +259,10 @@ async fn awakeables() {
             Ok(value) => assert_eq!((answer.status, answer.json::<String>().as_str()), (200, value)),
             Err(message) => is_error(&answer, 500, "invocation", message),
         }
-        // Completing it again, or later than the end, has no effect and is no error.
+        // A repeated or late completion succeeds without effect.
         assert_eq!(http.post(&path.replace("ID", &id)).body(body).expect().await.status, 202);
     }
-    // Completed while the waiting flow's process is gone and another has come.
+    // An awakeable survives a restart.
     let id = http.post("/Steps/kept/wait/send").expect().await.invocation();
     let ticket = awakeable(&program, "kept").await;
     process.kill();
@@ -273,7 +273,7 @@ async fn awakeables() {
     process.stop();
 }
 
-/// Everybody who called a handler knows the id of its invocation, and ids of workflows can be computed.
+/// Invocation ids are not secret: callers receive them, and workflow ids can be computed.
 #[tokio::test]
 async fn awakeables_cannot_be_guessed() {
     let (program, process) = actors();
@@ -284,7 +284,7 @@ async fn awakeables_cannot_be_guessed() {
     assert_eq!(given.invocation.to_string(), invocation);
     for token in [None, Some([0; 16])] {
         let guess = AwakeableId { token, ..given };
-        // Nothing tells it from an awakeable that is over.
+        // The response is the same as for a completed awakeable.
         assert_eq!(http.json(&format!("/restate/a/{guess}/resolve"), "stolen").expect().await.status, 202);
     }
     assert_eq!(http.json(&format!("/restate/a/{ticket}/resolve"), "paid").expect().await.status, 202);
@@ -306,7 +306,7 @@ async fn awakeable_id_with_padding_resolves() {
 }
 
 #[tokio::test]
-async fn health() {
+async fn health_routes_respond() {
     let (_program, process) = actors();
     let health: Value = process.ingress.get("/restate/health").ok().await;
     let services: BTreeSet<_> = health["services"].as_array().unwrap().iter().map(|s| s.as_str().unwrap()).collect();
@@ -316,7 +316,7 @@ async fn health() {
 }
 
 #[tokio::test]
-async fn a_turn_that_blocks_stops_its_thread_only_and_is_named() {
+async fn blocking_turn_stalls_only_its_thread_and_is_reported() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors")).env("ABIDE_HANDLERS__THREADS", "2");
     let process = program.start();
     let http = &process.ingress;
