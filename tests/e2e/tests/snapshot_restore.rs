@@ -582,3 +582,23 @@ async fn partition_without_sound_snapshot_is_left_out_on_request() {
     pass_coins_round(http).await;
     wait_sum(http, total).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn session_token_is_sent_by_node_and_command() {
+    const TOKEN: &str = "ABIDE_SNAPSHOT__SESSION_TOKEN";
+    let s3 = TestS3::start();
+    let location = s3.location("token");
+    let program = vault(&location).env("AWS_EC2_METADATA_DISABLED", "true").env(TOKEN, "from-node");
+    let process = program.start();
+    let cli = Cli::new(ABIDE, &process)
+        .env("AWS_EC2_METADATA_DISABLED", "true")
+        .env("ABIDE_SNAPSHOT__ACCESS_KEY_ID", test_s3::ACCESS_KEY_ID)
+        .env("ABIDE_SNAPSHOT__SECRET_ACCESS_KEY", test_s3::SECRET_ACCESS_KEY)
+        .env(TOKEN, "from-command");
+    cli.ok("snapshot create");
+    assert_eq!(s3.last_header("x-amz-security-token").as_deref(), Some("from-node"));
+    drop(process);
+
+    cli.ok(&format!("snapshot list --from {location}"));
+    assert_eq!(s3.last_header("x-amz-security-token").as_deref(), Some("from-command"));
+}
