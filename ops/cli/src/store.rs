@@ -12,6 +12,7 @@ use crate::error::CliError;
 /// The variable with the bucket's access key, which nodes also read. If it is unset, the provider chain applies.
 const KEY: &str = "ABIDE_SNAPSHOT__ACCESS_KEY_ID";
 const SECRET: &str = "ABIDE_SNAPSHOT__SECRET_ACCESS_KEY";
+const TOKEN: &str = "ABIDE_SNAPSHOT__SESSION_TOKEN";
 
 /// Parses the location of a snapshot store.
 pub(crate) fn location(text: &str) -> Result<Location, LocationError> {
@@ -22,7 +23,7 @@ pub(crate) async fn open(location: &Location) -> Result<Arc<dyn ObjectStore>, Cl
     let variable = |name| std::env::var(name).ok().filter(|value: &String| !value.is_empty());
     let credentials = match (variable(KEY), variable(SECRET)) {
         (Some(access_key_id), Some(secret_access_key)) => {
-            S3Credentials::Static { access_key_id, secret_access_key, session_token: None }
+            S3Credentials::Static { access_key_id, secret_access_key, session_token: variable(TOKEN) }
         }
         _ => S3Credentials::Chain,
     };
