@@ -45,10 +45,11 @@ use self::directory::{Directories, Directory, Handler};
 use self::error::IngressError;
 use self::path::{Route, Target, Wait};
 use self::requests::Requests;
-use crate::listener::{self, Drained, IDLE_TIME, Listener};
+use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
+use crate::open_files::ConnectionLimit;
 use crate::origin::{self, OriginPolicy};
 use crate::shares::Shares;
-use crate::upload::{Pace, Uploads};
+use crate::upload::{Pace, Uploads, unencoded};
 use abide_engine::config;
 use abide_engine::delay;
 use abide_engine::engine::Engine;
@@ -58,32 +59,25 @@ use abide_engine::request::{EngineError, InvokeRequest};
 use abide_engine::shutdown::Stop;
 
 #[derive(Clone, Debug)]
-pub struct Settings {
-    /// Most open connections.
-    pub connections_max: u32,
-    /// Most requests in flight.
-    pub requests_max: u32,
-    /// Largest request body in bytes.
-    pub body_bytes_max: usize,
-    /// How slowly a body may come.
-    pub pace: Pace,
-    /// See [`IDLE_TIME`].
-    pub idle_time: Duration,
+pub(crate) struct Settings {
+    connections: ConnectionLimit,
+    requests_max: u32,
+    body_bytes_max: usize,
+    pace: Pace,
+    idle_timeout: Duration,
     /// Whether handlers may receive credential headers.
     credentials: bool,
     origins: OriginPolicy,
 }
 
 impl Settings {
-    /// Creates the settings for an ingress at `addr`.
-    #[must_use]
-    pub fn new(config: &config::Ingress, addr: SocketAddr) -> Self {
+    pub(crate) fn new(config: &config::Ingress, addr: SocketAddr, connections: ConnectionLimit) -> Self {
         Self {
-            connections_max: config.connections_max,
+            connections,
             requests_max: config.requests_max,
             body_bytes_max: config.body_bytes_max.bytes(),
             pace: Pace::default(),
-            idle_time: IDLE_TIME,
+            idle_timeout: config.idle_timeout,
             credentials: config.credentials,
             origins: OriginPolicy::ingress(config, addr),
         }
@@ -176,9 +170,9 @@ impl<E: Requests> Front<E> {
     }
 
     async fn serve(self: Arc<Self>, listener: Listener, settings: Settings, stop: Stop, drain: Duration) -> Drained {
-        let connections = listener::Settings {
-            connections_max: settings.connections_max as usize,
-            idle_time: settings.idle_time,
+        let connections = ListenerSettings {
+            limit: settings.connections,
+            stall_timeout: STALL_TIMEOUT, idle_timeout: settings.idle_timeout,
             open: self.door.connections.clone(),
             rejections: Arc::clone(&self.rejections),
         };
@@ -226,6 +220,9 @@ impl<E: Requests> Front<E> {
         };
         counted.answered(answer.status().as_u16(), begun.elapsed());
         answer::allow_origin(&mut answer, reader);
+        if head.method == Method::HEAD {
+            answer::strip_body(&mut answer);
+        }
         answer
     }
 
@@ -284,18 +281,18 @@ impl<E: Requests> Front<E> {
             Route::ResultByBody { wait } => {
                 *counted = &directory.results;
                 allow(head, &[Method::POST], "POST")?;
-                self.result(directory, &target::read(&request::json(self.read(body).await?)?)?, wait).await
+                self.result(directory, &target::read(&request::json(self.read(head, body).await?)?)?, wait).await
             }
             Route::Lookup => {
                 *counted = &directory.lookups;
                 allow(head, &[Method::POST], "POST")?;
-                let (id, _) = target::resolve(&target::read(&request::json(self.read(body).await?)?)?, directory)?;
+                let (id, _) = target::resolve(&target::read(&request::json(self.read(head, body).await?)?)?, directory)?;
                 Ok(answer::json(StatusCode::OK, json!({ "invocationId": id.to_string() }).to_string()))
             }
             Route::Awakeable { id, resolve } => {
                 *counted = &directory.awakeables;
                 allow(head, &[Method::POST], "POST")?;
-                self.awakeable(&id, resolve, body).await
+                self.awakeable(&id, resolve, head, body).await
             }
             Route::Signal { id, name } => {
                 *counted = &directory.signals;
@@ -304,7 +301,7 @@ impl<E: Requests> Front<E> {
             }
             Route::Health => {
                 *counted = &directory.healths;
-                allow(head, &[Method::GET], "GET")?;
+                allow(head, &[Method::GET, Method::HEAD], "GET, HEAD")?;
                 match self.health.phase() {
                     Phase::Ready => Ok(answer::json(StatusCode::OK, directory.health.clone())),
                     phase => Err(IngressError::NotReady(phase)),
@@ -353,25 +350,26 @@ impl<E: Requests> Front<E> {
             });
         }
         if let Some(takes) = &handler.takes {
-            invoke.input = self.read(body).await?;
+            // A handler that takes raw bytes can decompress them itself.
+            invoke.input = self.uploads.read(body.client, body.body, body.waits).await?;
             if takes.content_type.as_deref() == Some("application/json") {
-                // Other encodings are passed on, because some SDKs read them.
-                invoke.input = request::json(invoke.input.clone()).unwrap_or_else(|_| invoke.input.clone());
+                // Other character sets are passed on, because some SDKs read them.
+                invoke.input = request::json(unencoded(&head.headers, invoke.input.clone())?).unwrap_or_else(|_| invoke.input.clone());
             }
             return request::check_media(&head.headers, &invoke.input, takes);
         }
         let content_type = request::check_content_type(&head.headers)?;
-        invoke.input = request::json(self.read(body).await?)?;
+        invoke.input = request::json(self.read(head, body).await?)?;
         content_type.check(&invoke.input)?;
         Ok(())
     }
 
-    async fn read<B>(&self, upload: Upload<B>) -> Result<Bytes, IngressError>
+    async fn read<B>(&self, head: &Parts, upload: Upload<B>) -> Result<Bytes, IngressError>
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
     {
-        Ok(self.uploads.read(upload.client, upload.body, upload.waits).await?)
+        Ok(unencoded(&head.headers, self.uploads.read(upload.client, upload.body, upload.waits).await?)?)
     }
 
     /// When a send with this query is to start; `None` is at once.
@@ -452,7 +450,7 @@ impl<E: Requests> Front<E> {
 
     /// Completions of invocations that do not wait (any more) have no effect and are no error, as in the reference. Neither are
     /// those with an id that no invocation gave out. Private handlers give theirs out as others do.
-    async fn awakeable<B>(&self, id: &str, resolve: bool, body: Upload<B>) -> Result<Answer, IngressError>
+    async fn awakeable<B>(&self, id: &str, resolve: bool, head: &Parts, body: Upload<B>) -> Result<Answer, IngressError>
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
@@ -462,7 +460,7 @@ impl<E: Requests> Front<E> {
             // Such a number is not an awakeable: 1 would cancel the invocation.
             return Err(IngressError::AwakeableId(format!("signal {} is reserved", id.signal)));
         }
-        let content = self.read(body).await?;
+        let content = self.read(head, body).await?;
         let result = if resolve {
             SignalResult::Value(Value { content })
         } else {
@@ -501,7 +499,7 @@ impl<E: Requests> Front<E> {
             return Err(IngressError::SignalName);
         }
         let content_type = request::check_content_type(&head.headers)?;
-        let content = request::json(self.read(body).await?)?;
+        let content = request::json(self.read(head, body).await?)?;
         content_type.check(&content)?;
         let result = if content.is_empty() {
             SignalResult::Void(Void {})

@@ -12,6 +12,7 @@ pub mod listener;
 pub mod node;
 
 mod log_level;
+mod open_files;
 mod operators;
 mod origin;
 mod shares;
@@ -19,6 +20,6 @@ mod upload;
 
 #[cfg(feature = "testing")]
 pub use abide_engine::testing;
-pub use abide_engine::{config, engine, request, schedule, shutdown};
+pub use abide_engine::{config, engine, request, schedule};
 pub use abide_host::print_panics_once;
 pub use node::{Node, StartError};

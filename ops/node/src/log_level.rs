@@ -13,7 +13,6 @@ pub(crate) async fn follow(cluster: Cluster, mut apply: impl FnMut(Option<&str>)
         let level = cluster.wanted().settings.get(LOG_LEVEL.name).cloned();
         if level != applied {
             apply(level.as_deref());
-            tracing::info!(level, "the log level of the cluster");
             applied = level;
         }
         tokio::select! {

@@ -4,6 +4,8 @@
 //! is either finished or durable in the log.
 
 mod disk;
+mod ports;
+mod runtimes;
 mod second_cluster;
 mod start;
 
@@ -27,8 +29,10 @@ use abide_peer::Peers;
 use abide_sdk::{Client, Registry};
 use abide_storage::{DataDir, DataDirError, StorageError};
 use tokio::task::JoinHandle as TaskHandle;
+use tokio::time::{sleep, timeout};
 
-use self::start::{Addresses, Background, Runtimes};
+use self::ports::Addresses;
+use self::runtimes::{Background, Runtimes};
 use crate::ingress::Ingress;
 use crate::listener::BindError;
 use crate::log_level;
@@ -39,6 +43,13 @@ pub const EXIT_FATAL: i32 = 70;
 pub const EXIT_REMOVED: u8 = 69;
 /// Time that a stopping node allows for transferring its leaderships.
 const RETIRE_TIME: Duration = Duration::from_secs(3);
+/// Time that requests in flight have to finish once the listeners close.
+const DRAIN_TIME: Duration = Duration::from_secs(5);
+/// Further time for each of background tasks, handler threads and peers to end before the node abandons them.
+const ABANDON_TIME: Duration = Duration::from_millis(300);
+
+// Docker kills a container 10 s after SIGTERM. One second remains for the last checkpoint.
+const _: () = assert!(RETIRE_TIME.as_millis() + DRAIN_TIME.as_millis() + 3 * ABANDON_TIME.as_millis() <= 9_000);
 
 /// The node was removed from its cluster for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -137,6 +148,7 @@ pub struct Node {
     stop: Stop,
     health: Health,
     addresses: Addresses,
+    shutdown_delay: Duration,
     /// The listeners and background tasks.
     tasks: Vec<TaskHandle<()>>,
     runtimes: Runtimes,
@@ -218,25 +230,38 @@ impl Node {
         self.runtimes.listeners.handle()
     }
 
-    /// Stops: leaderships go to other nodes, no new requests, those in flight finish (at most [`abide_engine::shutdown::DRAIN_TIME`]), everything
-    /// is written out. Blocks.
+    /// Rereads the certificates for connections between nodes. Unusable files are logged, and the previous certificates stay in use.
+    pub fn reload_certificates(&self) {
+        self.peers.reload_certificates();
+    }
+
+    /// Stops the node and blocks until its state is written.
+    ///
+    /// Health checks fail at once. The node keeps serving for `ingress.shutdown_delay` and transfers its leaderships meanwhile. It then
+    /// closes the listeners and drains the requests in flight.
     pub fn stop(self) {
+        let delay = if self.health.phase() == Phase::Ready { self.shutdown_delay } else { Duration::ZERO };
         self.health.enter(Phase::Stopping);
         let retired = self.driver.retire();
         self.runtimes.listeners.handle().block_on(async {
             // If the leadership transfer times out, the other replicas hold an election.
-            let _ = tokio::time::timeout(RETIRE_TIME, retired).await;
-        });
-        self.stop.request();
-        self.runtimes.listeners.handle().block_on(async {
-            for task in self.tasks {
-                // One that panicked is over as well.
-                let _ = task.await;
+            let _ = tokio::join!(timeout(RETIRE_TIME, retired), sleep(delay));
+            self.stop.request();
+            let ended = async {
+                for task in self.tasks {
+                    // The panic hook has already reported a failed task.
+                    let _ = task.await;
+                }
+            };
+            if timeout(DRAIN_TIME + ABANDON_TIME, ended).await.is_err() {
+                tracing::warn!("abandoning background tasks that did not stop in time");
             }
         });
         self.host.stop();
         self.driver.stop();
-        self.runtimes.peers.handle().block_on(self.peers.stop());
+        if self.runtimes.peers.handle().block_on(async { timeout(ABANDON_TIME, self.peers.stop()).await }).is_err() {
+            tracing::warn!("abandoning connections to other nodes that did not close in time");
+        }
         if self.driver_thread.join().is_err() {
             tracing::error!("the driver ended with a panic; the next start replays the log");
         }

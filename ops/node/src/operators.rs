@@ -4,6 +4,7 @@
 //! foreign host name (DNS rebinding) and those from another origin. It sends no CORS headers.
 
 mod guard;
+pub(crate) mod startup;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,10 +21,11 @@ use hyper::service::{Service, service_fn};
 use hyper_util::service::TowerToHyperService;
 
 use self::guard::{Client, Guard};
-use crate::listener::{self, Drained, IDLE_TIME, Listener};
+use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
+use crate::open_files::ConnectionLimit;
 
-/// Most open connections of operators, scrapers and probes.
-const CONNECTIONS_MAX: usize = 256;
+/// Time that a connection stays open between requests. It exceeds the idle timeouts of common proxies.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Bytes of all bodies that are being received in more than one piece.
 const BODIES_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
 
@@ -43,6 +45,7 @@ pub(crate) async fn serve(
     listener: Listener,
     api: Router,
     settings: &config::Admin,
+    limit: ConnectionLimit,
     stop: Stop,
     drain: Duration,
 ) -> Result<Drained, OpenToNetwork> {
@@ -52,9 +55,9 @@ pub(crate) async fn serve(
     }
     let door = ListenerMetrics::new("admin");
     let rejections = Arc::new(Rejections::new("admin"));
-    let listening = listener::Settings {
-        connections_max: CONNECTIONS_MAX,
-        idle_time: IDLE_TIME,
+    let listening = ListenerSettings {
+        limit,
+        stall_timeout: STALL_TIMEOUT, idle_timeout: IDLE_TIMEOUT,
         open: door.connections.clone(),
         rejections: Arc::clone(&rejections),
     };

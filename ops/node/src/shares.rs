@@ -56,6 +56,15 @@ pub(crate) struct Part {
 }
 
 impl Part {
+    pub(crate) fn client(&self) -> IpAddr {
+        self.client
+    }
+
+    /// Returns the amount that the client holds in all of its reservations.
+    pub(crate) fn client_total(&self) -> usize {
+        self.shares.taken().held.get(&self.client).copied().unwrap_or(0)
+    }
+
     /// Takes `amount` more, or nothing: then it is not there, or this client would hold more than it may.
     #[must_use]
     pub(crate) fn grow(&mut self, amount: usize) -> bool {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use abide_model::error::{self, ErrorCode};
 use bytes::{Bytes, BytesMut};
-use http::StatusCode;
+use http::{HeaderMap, StatusCode, header};
 use http_body::Body;
 use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -62,6 +62,8 @@ pub(crate) enum UploadError {
     Budget,
     #[error("the body could not be read: {0}")]
     Broken(String),
+    #[error("content-encoding {0:?} is not supported; send the body uncompressed")]
+    Encoding(http::HeaderValue),
 }
 
 impl UploadError {
@@ -71,12 +73,23 @@ impl UploadError {
             Self::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, error::TOO_LARGE, Some(Rejection::Body)),
             Self::Slow(_) => (StatusCode::REQUEST_TIMEOUT, error::TOO_SLOW, Some(Rejection::BodyTime)),
             Self::Budget => (StatusCode::TOO_MANY_REQUESTS, error::OVERLOADED, Some(Rejection::BodyBudget)),
+            Self::Encoding(_) => (StatusCode::UNSUPPORTED_MEDIA_TYPE, error::WRONG_CONTENT_TYPE, None),
             Self::Broken(_) => (StatusCode::BAD_REQUEST, error::INVALID_REQUEST, None),
         }
     }
 }
 
-/// Reads bodies.
+/// Returns `body` unless `headers` declare a content encoding for it.
+pub(crate) fn unencoded(headers: &HeaderMap, body: Bytes) -> Result<Bytes, UploadError> {
+    // Some clients put the character set into this header.
+    let is_plain = |coding: &[u8]| ["", "identity", "utf-8", "utf8"].iter().any(|name| coding.trim_ascii().eq_ignore_ascii_case(name.as_bytes()));
+    let mut values = headers.get_all(header::CONTENT_ENCODING).iter();
+    match values.find(|value| !value.as_bytes().split(|byte| *byte == b',').all(is_plain)) {
+        Some(value) if !body.is_empty() => Err(UploadError::Encoding(value.clone())),
+        _ => Ok(body),
+    }
+}
+
 pub(crate) struct Uploads {
     bytes_max: usize,
     pace: Pace,

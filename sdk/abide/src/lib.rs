@@ -206,6 +206,8 @@ mod logging;
 mod schedules;
 #[cfg(feature = "server")]
 mod server;
+#[cfg(feature = "server")]
+mod supervisor;
 #[cfg(feature = "testing")]
 pub mod testing;
 

@@ -1,4 +1,6 @@
-//! Logs to standard error, at the level that the environment or the cluster sets.
+//! Logs to standard error. The filter is the first of these that is set: the cluster setting `log_level`, `admin.log_filter`, `RUST_LOG`.
+
+use std::io::{IsTerminal as _, stderr};
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
@@ -23,29 +25,61 @@ const BELOW: [&str; 12] = [
     "tower",
 ];
 
-/// The logging of this process, whose level can be changed.
-pub(crate) struct Logging(reload::Handle<Targets, Registry>);
-
-/// Sets logging up. A program that has set up its own keeps it, and its level: then there is nothing to change.
-pub(crate) fn init() -> Option<Logging> {
-    let (filter, handle) = reload::Layer::new(of_environment());
-    let layer = fmt::layer().with_writer(std::io::stderr);
-    tracing_subscriber::registry().with(filter).with(layer).try_init().ok().map(|()| Logging(handle))
+pub(crate) struct Logging {
+    /// `None` if the program installed its own subscriber, whose filter stays unchanged.
+    handle: Option<reload::Handle<Targets, Registry>>,
+    node: Targets,
+    cluster: Option<Targets>,
 }
 
 impl Logging {
-    /// Sets the log level. `None` restores the level from the environment.
-    pub(crate) fn set(&self, level: Option<&str>) {
-        let told = level.and_then(|level| directives(level).parse().ok());
-        let filter = told.unwrap_or_else(of_environment);
-        // This fails only if the subscriber is gone, and then the filter no longer matters.
-        let _ = self.0.reload(filter);
+    pub(crate) fn init(node: Targets) -> Self {
+        let (filter, handle) = reload::Layer::new(node.clone());
+        let colour = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+        let layer = fmt::layer().with_writer(stderr).with_ansi(colour);
+        let handle = tracing_subscriber::registry().with(filter).with(layer).try_init().ok().map(|()| handle);
+        Self { handle, node, cluster: None }
+    }
+
+    pub(crate) fn set_node_filter(&mut self, filter: Targets) {
+        self.node = filter;
+        self.apply();
+    }
+
+    /// Overrides the node's filter. `None` restores it.
+    pub(crate) fn set_cluster_level(&mut self, level: Option<&str>) {
+        self.cluster = level.and_then(|level| directives(level).parse().ok());
+        self.apply();
+        tracing::info!(level, "the log level of the cluster");
+    }
+
+    fn apply(&self) {
+        if let Some(handle) = &self.handle {
+            // This fails only if the subscriber is gone, and then the filter no longer matters.
+            let _ = handle.reload(self.cluster.as_ref().unwrap_or(&self.node).clone());
+        }
     }
 }
 
-fn of_environment() -> Targets {
-    let told = std::env::var(VARIABLE).ok().and_then(|text| text.parse().ok());
-    told.unwrap_or_else(|| Targets::new().with_default(DEFAULT))
+/// Parses `admin.log_filter`. An empty setting selects the filter from the environment.
+pub(crate) fn node_filter(setting: &str) -> Result<Targets, String> {
+    let mut filter = Targets::new().with_default(DEFAULT);
+    if setting.is_empty() {
+        return Ok(std::env::var(VARIABLE).ok().and_then(|text| text.parse().ok()).unwrap_or(filter));
+    }
+    // The parser of `Targets` would read a misspelled level as a module name and silence the log.
+    let parse = |level: &str| {
+        level.trim().parse::<LevelFilter>().map_err(|_| {
+            format!("`admin.log_filter`: {level:?} is not a log level; write for example `info` or `warn,abide_peer=debug`")
+        })
+    };
+    for directive in directives(setting).split(',').filter(|directive| !directive.trim().is_empty()) {
+        filter = match directive.split_once('=') {
+            Some((target, level)) => filter.with_target(target.trim(), parse(level)?),
+            None => filter.with_default(parse(directive)?),
+        };
+    }
+    Ok(filter)
 }
 
 fn directives(level: &str) -> String {

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use abide_node::config::{Parsed, usage};
 use abide_node::node::{EXIT_REMOVED, removal_message};
 use abide_node::schedule::Schedule;
-use abide_node::{Node, shutdown};
+use abide_node::Node;
 use abide_sdk::service::Executable;
 use abide_sdk::{Client, Handlers, KeptHandlers, Keyed, Registry, RegistryBuilder, Service};
 
-use crate::logging;
+use crate::logging::{self, Logging};
+use crate::supervisor::Supervisor;
 use crate::schedules::Schedules;
 
 pub use abide_node::StartError;
@@ -110,7 +111,7 @@ impl ServerBuilder {
         self
     }
 
-    /// Starts the node inside this process and returns when it serves.
+    /// Starts the node inside this process and returns when it serves. This raises the process's soft limit of open files.
     ///
     /// # Errors
     /// [`StartError`].
@@ -120,8 +121,11 @@ impl ServerBuilder {
         blocking(move || Running::start(&config, &registry.build(), schedules)).await
     }
 
-    /// The `main` of a program that is a node: reads flags, environment and file, prints one line per surface when it is
-    /// ready, runs until SIGTERM or Ctrl-C, and stops cleanly. Ends with code 69 when the node was removed from its cluster. Run it with `--help` for the settings.
+    /// Runs the node as the program's `main`. The settings come from flags, the environment and a file; `--help` lists them.
+    ///
+    /// Once the node is ready, this prints its addresses and notifies systemd (`Type=notify`). SIGTERM and Ctrl-C stop the node, or exit
+    /// the process if the node is still starting. SIGHUP reloads the certificates and `admin.log_filter`. These signals do not regain
+    /// their default action when this returns. The exit code is 69 if the node was removed from its cluster.
     #[must_use]
     pub fn serve(self) -> ExitCode {
         self.serve_with(std::env::args_os().skip(1))
@@ -130,7 +134,8 @@ impl ServerBuilder {
     /// As [`ServerBuilder::serve`], with these flags in place of the command line: for programs that are more than a node.
     #[must_use]
     pub fn serve_with(self, flags: impl IntoIterator<Item = OsString>) -> ExitCode {
-        let config = match Config::parse(flags.into_iter(), std::env::vars_os()) {
+        let flags: Vec<_> = flags.into_iter().collect();
+        let config = match Config::parse(flags.iter().cloned(), std::env::vars_os()) {
             Ok(Parsed::Run(config)) => *config,
             Ok(Parsed::Help) => {
                 println_line(&usage());
@@ -145,9 +150,25 @@ impl ServerBuilder {
                 return ExitCode::from(EXIT_USAGE);
             }
         };
-        let logging = logging::init();
+        match logging::node_filter(&config.admin.log_filter) {
+            Ok(filter) => self.run(&config, &flags, Logging::init(filter)),
+            Err(error) => {
+                eprintln!("error: {error}");
+                ExitCode::from(EXIT_USAGE)
+            }
+        }
+    }
+
+    fn run(self, config: &Config, flags: &[OsString], mut logging: Logging) -> ExitCode {
+        let mut supervisor = match Supervisor::listen() {
+            Ok(supervisor) => supervisor,
+            Err(error) => {
+                eprintln!("error: cannot install signal handlers: {error}");
+                return ExitCode::FAILURE;
+            }
+        };
         abide_node::print_panics_once();
-        let running = match Running::start(&config, &self.registry.build(), self.schedules) {
+        let running = match Running::start(config, &self.registry.build(), self.schedules) {
             Ok(running) => running,
             Err(StartError::Removed(_)) => {
                 eprintln!("error: {}", removal_message(&config.data));
@@ -158,21 +179,9 @@ impl ServerBuilder {
                 return ExitCode::FAILURE;
             }
         };
-        if let Some(logging) = logging {
-            running.0.on_log_level(move |level| logging.set(level));
-        }
-        // Listen for signals before reporting readiness, because a service manager may stop the node immediately.
-        let signalled = {
-            let _context = running.0.runtime().enter();
-            shutdown::listen()
-        };
-        let signalled = match signalled {
-            Ok(signalled) => signalled,
-            Err(error) => {
-                eprintln!("error: cannot wait for signals: {error}");
-                return ExitCode::FAILURE;
-            }
-        };
+        let (levels, mut level) = tokio::sync::watch::channel(None);
+        running.0.on_log_level(move |level| drop(levels.send_replace(level.map(str::to_owned))));
+        supervisor.report_ready();
         println_line(&format!("ingress  http://{}", running.ingress()));
         println_line(&format!("admin    http://{}", running.admin()));
         println_line(&format!("peer     {}", running.0.peer()));
@@ -181,9 +190,13 @@ impl ServerBuilder {
             println_line(&hint(&running));
         }
         let removed = running.0.runtime().block_on(async {
-            tokio::select! {
-                _ = signalled => None,
-                removed = running.removed() => Some(removed),
+            loop {
+                tokio::select! {
+                    () = supervisor.stop.notified() => break None,
+                    removed = running.removed() => break Some(removed),
+                    () = supervisor.reload.notified() => reload(&running.0, flags, &mut logging),
+                    Ok(()) = level.changed() => logging.set_cluster_level(level.borrow().as_deref()),
+                }
             }
         });
         running.0.stop();
@@ -195,6 +208,23 @@ impl ServerBuilder {
             }
         }
     }
+}
+
+/// Rereads the log filter and the certificates. Other settings need a restart.
+fn reload(node: &Node, flags: &[OsString], logging: &mut Logging) {
+    let filter = match Config::parse(flags.iter().cloned(), std::env::vars_os()) {
+        Ok(Parsed::Run(config)) => logging::node_filter(&config.admin.log_filter),
+        Ok(Parsed::Help | Parsed::Version) => unreachable!("the same flags started the node"),
+        Err(error) => Err(error.to_string()),
+    };
+    match filter {
+        Ok(filter) => {
+            logging.set_node_filter(filter);
+            tracing::info!("reloaded the log filter");
+        }
+        Err(error) => tracing::error!(error, "cannot reload the settings; the log filter is unchanged"),
+    }
+    node.reload_certificates();
 }
 
 /// A node that serves.

@@ -91,7 +91,7 @@ async fn invalid_request_is_rejected_without_effect() {
         (http.get("/Counter/c/add"), 405, "allowed: POST"),
         (http.request(Method::DELETE, "/Counter/c/add"), 405, "allowed: POST"),
         (http.request(Method::PUT, "/Counter/c/get"), 405, "allowed: GET, POST"),
-        (http.post("/restate/health"), 405, "GET"),
+        (http.post("/restate/health"), 405, "GET, HEAD"),
         (http.get("/restate/invocation/inv_nonsense/attach"), 400, "bad invocation id"),
         (http.post("/restate/awakeables/sign_nonsense/resolve"), 400, "bad awakeable id"),
         (http.json("/restate/lookup", json!({ "target": "nothing" })), 400, "bad target"),

@@ -46,5 +46,6 @@ mod service_protocol;
 mod shutdown;
 mod slow_disk;
 mod snapshot_restore;
+mod supervision;
 mod timers;
 mod workflow;

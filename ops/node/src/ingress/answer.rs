@@ -11,6 +11,7 @@ use abide_model::protocol::{CODE_METADATA, Failure};
 use bytes::Bytes;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
+use http_body::Body as _;
 use http_body_util::Full;
 use serde::Serialize;
 
@@ -57,6 +58,12 @@ pub(super) fn empty(status: StatusCode) -> Answer {
     let mut answer = Answer::default();
     *answer.status_mut() = status;
     answer
+}
+
+/// Removes the body for a HEAD request. hyper does that only for HTTP/1.
+pub(super) fn strip_body(answer: &mut Answer) {
+    let length = std::mem::take(answer.body_mut()).size_hint().lower();
+    answer.headers_mut().insert(header::CONTENT_LENGTH, length.into());
 }
 
 /// Adds `x-restate-id`.

@@ -169,8 +169,12 @@ fn service(name: &str, kind: Kind, handlers: &[&str]) -> ServiceDescriptor {
 }
 
 fn settings() -> Settings {
-    let config = config::Ingress { connections_max: 100, ..config::Ingress::default() };
-    Settings::new(&config, config.addr)
+    let config = config::Ingress::default();
+    Settings::new(&config, config.addr, limit(100))
+}
+
+fn limit(open: usize) -> ConnectionLimit {
+    ConnectionLimit { open, refusals: 64 }
 }
 
 /// A door that is open until the value is dropped.

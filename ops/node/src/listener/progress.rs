@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Sleep, sleep};
 
-use super::Activity;
+use super::activity::ConnectionActivity;
 
 /// Time that a half-closed client may wait for its response. A disconnected client looks the same, and its request would otherwise stay in
 /// memory.
@@ -23,7 +23,7 @@ const LISTENING_TIME: Duration = Duration::from_secs(10);
 /// client that half-closes after its request still gets a response within [`LISTENING_TIME`].
 pub(super) struct Progress {
     stream: TcpStream,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     /// Places for clients that have closed their side: however many leave, few are waited for.
     places: Arc<Semaphore>,
     /// Set when this one has, and has a place.
@@ -31,7 +31,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn new(stream: TcpStream, activity: Arc<Activity>, places: Arc<Semaphore>) -> Self {
+    pub(super) fn new(stream: TcpStream, activity: Arc<ConnectionActivity>, places: Arc<Semaphore>) -> Self {
         Self { stream, activity, places, listens: None }
     }
 
@@ -48,8 +48,9 @@ impl Progress {
     }
 
     fn note(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        self.activity.blocked.store(written.is_pending(), Ordering::Relaxed);
         if let Poll::Ready(Ok(bytes)) = &written {
-            self.activity.written.fetch_add(*bytes as u64, Ordering::Relaxed);
+            self.activity.record_write(*bytes);
         }
         written
     }

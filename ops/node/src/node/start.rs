@@ -8,7 +8,7 @@
 //! | [`lead`] | the engine, in a cluster that knows it |
 //! | [`serve`] | listeners that serve operators and clients |
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
@@ -33,7 +33,6 @@ use abide_engine::membership::fitness::{check_features, level_bound};
 use abide_engine::membership::join;
 use abide_engine::membership::join::{Callers, LISTEN_TIME, Seeker};
 use abide_engine::request::Retention;
-use abide_engine::shutdown::{DRAIN_TIME, Stop};
 use abide_engine::transport::Transport;
 use abide_engine::transport::{loan, transfer};
 use abide_engine::{clock, metrics, random};
@@ -48,13 +47,13 @@ use abide_sdk::Registry;
 use abide_storage::{
     DataDir, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, FormatGuard, Identity, next_start,
 };
-use tokio::runtime::Runtime;
 
 use super::disk::DataDisk;
-use super::{EXIT_FATAL, Node, StartError, second_cluster};
+use super::ports::{Addresses, Ports, bind};
+use super::runtimes::{Runtimes, background};
+use super::{ABANDON_TIME, DRAIN_TIME, EXIT_FATAL, Node, StartError, second_cluster};
 use crate::ingress::{self, Ingress};
-use crate::listener::{Listener, Reserved};
-use crate::operators;
+use crate::open_files::FileBudget;
 
 /// The versions of the protocol between nodes that this build speaks.
 const PROTOCOL: ProtocolRange = ProtocolRange { min: 1, max: 1 };
@@ -66,18 +65,19 @@ pub(super) fn start(config: &Config, registry: &Registry) -> Result<Node, StartE
     for ignored in &config.ignored {
         tracing::warn!("{ignored} It is ignored.");
     }
+    let files = FileBudget::claim(config.ingress.connections_max as usize);
     metrics::recorder();
     let (driver, events) = DriverHandle::new(config.limits.outstanding as usize);
     let (runtimes, health) = (Runtimes::new()?, Health::default());
     let carrier = runtimes.listeners.handle().clone();
     let caller = Caller { reach: config.reach(), identity: identity(&config.deployments.identity)? };
     let deployments = Deployments::new(registry.clone(), carrier, caller, config.deployment_defaults());
-    let start = Start { config, registry, runtimes, health, driver, deployments };
-    let bound = bind(config, &start.runtimes)?;
-    let (mut member, data) = identify(&start, bound.at_peer, &bound.addresses)?;
+    let start = Start { config, registry, runtimes, health, driver, deployments, files };
+    let (ports, at_peer) = bind(config, start.runtimes.listeners.handle(), files)?;
+    let (mut member, data) = identify(&start, at_peer, &ports.addresses)?;
     let opened = open(&start, &member, data, events)?;
     let engine = lead(&start, &mut member, &opened)?;
-    serve(start, member, opened, engine, (bound.at_ingress, bound.at_admin), bound.addresses)
+    serve(start, member, opened, engine, ports)
 }
 
 /// Loads the key that signs requests to deployments. Returns `None` if `path` is empty.
@@ -99,49 +99,7 @@ struct Start<'a> {
     health: Health,
     driver: DriverHandle,
     deployments: Deployments,
-}
-
-/// Where the futures of a node run.
-pub(super) struct Runtimes {
-    /// Clients and operators.
-    pub(super) listeners: Background,
-    /// Peer traffic has its own runtime, so that client requests cannot delay the replication that they wait for.
-    pub(super) peers: Background,
-}
-
-impl Runtimes {
-    fn new() -> Result<Self, StartError> {
-        let listeners = background("abide-doors", "the runtime of the listeners")?;
-        Ok(Self { listeners, peers: background("abide-peers", "the runtime of the peers")? })
-    }
-}
-
-/// Where a node is reached.
-#[derive(Clone, Copy)]
-pub(super) struct Addresses {
-    pub(super) ingress: SocketAddr,
-    pub(super) admin: SocketAddr,
-    pub(super) peer: SocketAddr,
-}
-
-/// Addresses that are taken.
-struct Bound {
-    /// Refuses connections until the node can serve requests.
-    at_ingress: Reserved,
-    at_admin: Listener,
-    at_peer: TcpListener,
-    addresses: Addresses,
-}
-
-fn bind(config: &Config, runtimes: &Runtimes) -> Result<Bound, StartError> {
-    let _entered = runtimes.listeners.handle().enter();
-    let at_ingress = Reserved::bind(config.ingress.addr, "ingress")?;
-    let at_admin = Listener::bind(config.admin.addr, "admin")?;
-    let refused = |source| StartError::Peer { addr: config.peer.addr, source };
-    let at_peer = TcpListener::bind(config.peer.addr).map_err(refused)?;
-    let peer = at_peer.local_addr().map_err(refused)?;
-    let addresses = Addresses { ingress: at_ingress.addr(), admin: at_admin.addr(), peer };
-    Ok(Bound { at_ingress, at_admin, at_peer, addresses })
+    files: FileBudget,
 }
 
 /// The node in its cluster.
@@ -164,6 +122,7 @@ struct Member {
 
 fn identify(start: &Start<'_>, at_peer: TcpListener, addresses: &Addresses) -> Result<(Member, DataDir), StartError> {
     let Start { config, runtimes, health, driver, .. } = start;
+    let peer_settings = peer_settings(config, start.files);
     let advertised = &config.peer.advertise;
     let address = if advertised.is_empty() { addresses.peer.to_string() } else { advertised.clone() };
     let known = DataDir::look(&config.data)?;
@@ -183,7 +142,7 @@ fn identify(start: &Start<'_>, at_peer: TcpListener, addresses: &Addresses) -> R
         None => (None, next_start(0, clock)),
     };
     let peers =
-        start_peers(config, runtimes.peers.handle(), at_peer, &address, known.as_ref(), start, service.clone())?;
+        start_peers(peer_settings, runtimes.peers.handle(), at_peer, &address, known.as_ref(), start, service.clone())?;
     transport.set(peers.clone());
     let mut info = NodeInfo {
         store_uuid,
@@ -344,15 +303,14 @@ fn serve(
     member: Member,
     opened: Opened,
     engine: Engine,
-    (at_ingress, at_admin): (Reserved, Listener),
-    addresses: Addresses,
+    ports: Ports,
 ) -> Result<Node, StartError> {
     let Start { config, runtimes, health, driver, .. } = start;
     let Member { node, info, joined, peers, transport, identity, founded_here, .. } = member;
     let Opened { cluster, host, driver_thread, archive } = opened;
     let (runtime, peer_runtime) = (runtimes.listeners.handle(), runtimes.peers.handle());
-    let stop = Stop::default();
-    let mut tasks = vec![
+    let Ports { addresses, ingress: at_ingress, admin_api, admin_task, stop } = ports;
+    let mut tasks = vec![admin_task,
         peer_runtime.spawn(cluster::roster(
             cluster.clone(),
             peers.clone(),
@@ -383,12 +341,7 @@ fn serve(
 
     let recorder = metrics::recorder().clone();
     let api = abide_admin::router(&engine, transport, config, addresses.ingress, recorder, health.clone());
-    let (settings, admin_stop) = (config.admin.clone(), stop.clone());
-    tasks.push(runtime.spawn(async move {
-        if let Err(error) = operators::serve(at_admin, api, &settings, admin_stop, DRAIN_TIME).await {
-            tracing::error!(%error, "operators are not served");
-        }
-    }));
+    admin_api.send_replace(Some(api));
 
     runtime.block_on(async {
         tokio::select! {
@@ -396,7 +349,7 @@ fn serve(
             () = health.removed() => {}
         }
     });
-    let settings = ingress::Settings::new(&config.ingress, addresses.ingress);
+    let settings = ingress::Settings::new(&config.ingress, addresses.ingress, start.files.ingress);
     let at_ingress = {
         let _entered = runtime.enter();
         at_ingress.listen()?
@@ -414,6 +367,7 @@ fn serve(
         stop,
         health,
         addresses,
+        shutdown_delay: config.ingress.shutdown_delay,
         tasks,
         runtimes,
         _archive_runtime: archive_runtime,
@@ -424,35 +378,8 @@ fn serve(
     })
 }
 
-/// A runtime that may be dropped anywhere, also on a thread of another runtime.
-pub(super) struct Background(Option<Runtime>);
-
-impl Background {
-    pub(super) fn handle(&self) -> &tokio::runtime::Handle {
-        self.0.as_ref().expect("taken only when dropped").handle()
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
-    }
-}
-
-fn background(name: &'static str, what: &'static str) -> Result<Background, StartError> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name(name)
-        .enable_all()
-        .build()
-        .map(|runtime| Background(Some(runtime)))
-        .map_err(|source| StartError::System { what, source })
-}
-
 fn start_peers(
-    config: &Config,
+    settings: PeerSettings,
     runtime: &tokio::runtime::Handle,
     listener: TcpListener,
     address: &str,
@@ -468,14 +395,19 @@ fn start_peers(
         build: env!("CARGO_PKG_VERSION").to_owned(),
         address: Some(address.to_owned()),
     };
+    Ok(Peers::start(runtime, listener, identity, settings, service)?)
+}
+
+fn peer_settings(config: &Config, files: FileBudget) -> PeerSettings {
     let mode = match config.peer.tls {
         Tls::Off => TlsMode::Off,
         Tls::Allow => TlsMode::Allow,
         Tls::Require => TlsMode::Require,
     };
     let tls = (mode != TlsMode::Off).then(|| TlsSettings { mode, files: TlsFiles::in_dir(&config.peer.certs) });
-    let settings = PeerSettings { tls, allow_plain_remote: config.peer.allow_plain_remote, ..PeerSettings::default() };
-    Ok(Peers::start(runtime, listener, identity, settings, service)?)
+    let mut settings = PeerSettings { tls, allow_plain_remote: config.peer.allow_plain_remote, ..PeerSettings::default() };
+    settings.limits.connections = files.peers;
+    settings
 }
 
 /// Finds a cluster for a node with an empty folder; `None` when it is to found one.
@@ -549,6 +481,7 @@ fn host_settings(config: &Config, partitions: u32) -> HostSettings {
         retention: Retention::from(&config.retention),
         retry: config.retry.policy(),
         clock: clock::now,
+        stop_timeout: ABANDON_TIME,
         ..HostSettings::default()
     }
 }

@@ -13,7 +13,7 @@ use tracing::Instrument as _;
 
 use super::BODIES_BYTES_MAX;
 use crate::origin::{Foreign, OriginPolicy};
-use crate::upload::{Pace, Uploads};
+use crate::upload::{Pace, Uploads, unencoded};
 use abide_engine::config;
 use abide_engine::metrics::{ListenerMetrics, Rejection, Rejections};
 
@@ -52,7 +52,7 @@ pub(super) async fn check(
         return AdminError::forbidden(foreign).into_response();
     }
     let (head, body) = request.into_parts();
-    match guard.uploads.read(client, body, false).await {
+    match guard.uploads.read(client, body, false).await.and_then(|body| unencoded(&head.headers, body)) {
         Ok(body) => {
             // The span adds the client's address to every log line of the request.
             next.run(Request::from_parts(head, Body::from(body)))

@@ -76,7 +76,7 @@ async fn the_door_does_not_open_to_the_network_by_itself() {
         let settings = config::Admin { allow_remote, ..config::Admin::default() };
         let stop = Stop::default();
         stop.request();
-        serve(listener, api(), &settings, stop, Duration::ZERO).await
+        serve(listener, api(), &settings, ConnectionLimit { open: 1, refusals: 1 }, stop, Duration::ZERO).await
     };
     let refused = open(false).await.unwrap_err();
     assert!(refused.to_string().contains("admin.allow_remote = true"));

@@ -32,6 +32,20 @@ async fn refused<F: Future<Output = Reply>>(
     assert_eq!(call(door.addr, "/Greeter/echo").await.status, 200, "{reason:?} closed the door");
 }
 
+/// Opens `count` connections, each with a request in flight.
+async fn occupy(door: &Door, count: usize) -> Vec<Client> {
+    let mut clients = Vec::new();
+    for _ in 0..count {
+        let mut client = Client::connect(door.addr).await;
+        client.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
+        clients.push(client);
+    }
+    while door.engine.asked(|asked| asked.waiting.len()) < count {
+        tokio::task::yield_now().await;
+    }
+    clients
+}
+
 #[tokio::test]
 async fn url() {
     let path = |len: usize| format!("/Greeter/echo?{}", "x".repeat(len - "/Greeter/echo?".len()));
@@ -144,19 +158,14 @@ async fn idempotency_key() {
 #[tokio::test]
 async fn connections() {
     recorder();
-    let door = Door::open(Settings { connections_max: 2, ..settings() });
+    let door = Door::open(Settings { connections: limit(2), ..settings() });
     let before = counted(Rejection::Connections);
-    let mut open = Vec::new();
-    for _ in 0..2 {
-        let mut client = Client::connect(door.addr).await;
-        client.write("POST /Greeter/echo HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
-        assert_eq!(client.read().await.unwrap().status, 200);
-        open.push(client);
-    }
+    let mut open = occupy(&door, 2).await;
     let refused = call(door.addr, "/Greeter/echo").await;
     assert_eq!((refused.status, refused.header("retry-after")), (429, Some("1")));
     assert_eq!(refused.json()["abide_code"], "AB0429");
     assert!(counted(Rejection::Connections) > before);
+    door.engine.asked(|asked| asked.waiting.clear());
     open.clear();
     // The place is free as soon as the door has noticed.
     while call(door.addr, "/Greeter/echo").await.status != 200 {
@@ -168,19 +177,11 @@ async fn connections() {
 #[tokio::test]
 async fn connections_of_one_client() {
     recorder();
-    let door = Door::open(Settings { connections_max: 40, ..settings() });
-    let mut open = Vec::new();
-    let refused = loop {
-        let mut client = Client::connect(door.addr).await;
-        client.write("POST /Greeter/echo HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
-        let reply = client.read().await.unwrap();
-        if reply.status != 200 {
-            break reply;
-        }
-        open.push(client);
-    };
-    assert_eq!((refused.status, open.len()), (429, 30));
-    assert!(refused.json()["message"].as_str().unwrap().contains("your address its share"), "{refused:?}");
+    let door = Door::open(Settings { connections: limit(40), ..settings() });
+    let _open = occupy(&door, 30).await;
+    let refused = call(door.addr, "/Greeter/echo").await;
+    assert_eq!(refused.status, 429);
+    assert!(refused.json()["message"].as_str().unwrap().contains("from your address"), "{refused:?}");
     let mut other = Client::connect_from([127, 0, 0, 2], door.addr).await;
     other.write("POST /Greeter/echo HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
     assert_eq!(other.read().await.unwrap().status, 200);
@@ -192,15 +193,7 @@ async fn requests_of_one_client() {
     recorder();
     let door = Door::open(Settings { requests_max: 8, ..settings() });
     let before = counted(Rejection::Requests);
-    let mut waiting = Vec::new();
-    for count in 1..=6 {
-        let mut client = Client::connect(door.addr).await;
-        client.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
-        while door.engine.asked(|asked| asked.waiting.len()) < count {
-            tokio::task::yield_now().await;
-        }
-        waiting.push(client);
-    }
+    let mut waiting = occupy(&door, 6).await;
     let refused = call(door.addr, "/Greeter/echo").await;
     assert_eq!((refused.status, &refused.json()["abide_code"]), (429, &"AB0429".into()), "{refused:?}");
     assert!(counted(Rejection::Requests) > before);
@@ -273,7 +266,7 @@ async fn bodies_of_one_client() {
 #[tokio::test]
 async fn silent_slow_and_idle_peers_are_closed() {
     recorder();
-    let door = Door::open(Settings { idle_time: Duration::from_millis(80), ..settings() });
+    let door = Door::open(Settings { idle_timeout: Duration::from_millis(80), ..settings() });
     let before = counted(Rejection::HeadTime);
     let mut silent = Client::connect(door.addr).await;
     let mut half_preface = Client::connect(door.addr).await;
@@ -300,7 +293,7 @@ async fn silent_slow_and_idle_peers_are_closed() {
 async fn an_answer_lasts_as_long_as_its_client_gets_on() {
     // More than the operating system keeps for both ends.
     const BYTES: usize = 32 << 20;
-    let door = Door::open(Settings { idle_time: Duration::from_millis(500), ..settings() });
+    let door = Door::open(Settings { idle_timeout: Duration::from_millis(500), ..settings() });
     let result = completed(some_id(), Outcome::success(vec![b'7'; BYTES].into()));
     door.engine.asked(|asked| asked.results.insert(some_id(), Some(result)));
     let mut client = tokio::net::TcpStream::connect(door.addr).await.unwrap();

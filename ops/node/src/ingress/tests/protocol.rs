@@ -449,7 +449,7 @@ async fn pages_of_named_origins_are_served_without_credentials() {
     let named = |origins: &[&str]| {
         let origins = origins.iter().map(|origin| (*origin).to_owned()).collect();
         let config = config::Ingress { origins, ..config::Ingress::default() };
-        Door::open(Settings::new(&config, config.addr))
+        Door::open(Settings::new(&config, config.addr, limit(100)))
     };
     for (origins, told) in [(&["https://a.example"][..], "https://a.example"), (&["*"], "*")] {
         let door = named(origins);

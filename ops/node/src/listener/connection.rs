@@ -1,0 +1,230 @@
+//! Serves one connection until it ends, times out or is evicted.
+//!
+//! One periodic timer per connection enforces the timeouts, so they can fire late by up to two periods. A period counts as idle unless a
+//! request is in flight, a request began in it, or the client is still reading a response.
+//!
+//! HTTP/1.1 can announce the end of a connection only in a response. After a stop, every response therefore carries
+//! `connection: close`, and idle connections stay open for [`LINGER_TIME`], because a request may be on its way.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use abide_engine::metrics::Rejection;
+use abide_engine::shutdown::Stop;
+use abide_model::limits;
+use http::{HeaderValue, Request, Response, Version, header};
+use hyper::body::{Body, Incoming};
+use hyper::service::Service;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use metrics::Gauge;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+use super::ListenerSettings;
+use super::activity::ConnectionActivity;
+use super::progress::Progress;
+
+/// Maximum concurrent streams of an HTTP/2 connection.
+const STREAMS_MAX: u32 = 256;
+/// Size of an HTTP/1.1 connection's buffer, which bounds the request head.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
+const H2_HEADER_BYTES_MAX: u32 = 64 << 10;
+/// Interval and timeout of HTTP/2 pings.
+const PING_TIME: Duration = Duration::from_secs(30);
+/// Minimum bytes of a response that a client must read per period. Smaller amounts may be only HTTP/2 control frames.
+const PROGRESS_BYTES_MIN: u64 = 4 << 10;
+/// Time that an idle connection has for a graceful close.
+const CLOSE_TIME: Duration = Duration::from_secs(1);
+/// Time after a stop in which an open connection can still deliver one request.
+const LINGER_TIME: Duration = Duration::from_millis(250);
+/// Maximum half-closed clients that wait for a response. Requests of further ones are dropped.
+const HALF_CLOSED_MAX: usize = 256;
+
+// The ingress must reach its own limits first, because hyper's refusals have no explanation.
+const _: () = assert!(BUFFER_BYTES_MAX > limits::URL_BYTES_MAX + limits::HEADER_BYTES_MAX);
+const _: () = assert!(H2_HEADER_BYTES_MAX as usize > limits::HEADER_BYTES_MAX);
+
+/// The state that a listener's connections share.
+pub(super) struct HttpServer {
+    builder: Builder<TokioExecutor>,
+    settings: ListenerSettings,
+    stop: Stop,
+    half_closed: Arc<Semaphore>,
+}
+
+impl HttpServer {
+    pub(super) fn new(settings: ListenerSettings, stop: Stop) -> Self {
+        Self { builder: builder(), settings, stop, half_closed: Arc::new(Semaphore::new(HALF_CLOSED_MAX)) }
+    }
+
+    pub(super) async fn run<S, B>(self: Arc<Self>, stream: TcpStream, service: S, activity: Arc<ConnectionActivity>)
+    where
+        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Send + 'static,
+        S::Future: Send + 'static,
+        B: Body + Send + 'static,
+        B::Data: Send,
+        B::Error: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let ListenerSettings { stall_timeout, idle_timeout, open, rejections, .. } = &self.settings;
+        open.increment(1.0);
+        let _open = Decrement(open.clone());
+        // Responses are written whole, so Nagle's algorithm would only delay them.
+        let _ = stream.set_nodelay(true);
+        let service = Observed { inner: service, activity: Arc::clone(&activity) };
+        let io = TokioIo::new(Progress::new(stream, Arc::clone(&activity), Arc::clone(&self.half_closed)));
+        let mut connection = pin!(self.builder.serve_connection(io, service));
+        let mut stopped = pin!(self.stop.requested());
+        let mut evicted = pin!(activity.evicted.notified());
+        let period = *stall_timeout.min(idle_timeout);
+        let mut tick = pin!(sleep(period));
+        let (mut begun, mut idle_for, mut closing) = (0, Duration::ZERO, Closing::No);
+        let ended = loop {
+            tokio::select! {
+                // The connection reads a waiting request before it can be closed as idle.
+                biased;
+                () = &mut stopped, if closing == Closing::No => {
+                    closing = Closing::Linger;
+                    activity.stopping.store(true, Ordering::Relaxed);
+                    tick.as_mut().reset(Instant::now() + LINGER_TIME);
+                }
+                ended = &mut connection => break ended,
+                () = &mut evicted => {
+                    evicted.set(activity.evicted.notified());
+                    if activity.is_evictable() {
+                        if closing == Closing::Idle {
+                            return;
+                        }
+                        // One more pass sends HTTP/2's GOAWAY. A new client is waiting, so the reply is not awaited.
+                        closing = Closing::Idle;
+                        rejections.count(Rejection::Evicted);
+                        connection.as_mut().graceful_shutdown();
+                        activity.evicted.notify_one();
+                    }
+                }
+                () = &mut tick => {
+                    let before = std::mem::replace(&mut begun, activity.begun.load(Ordering::Relaxed));
+                    let reading = activity.written.swap(0, Ordering::Relaxed) >= PROGRESS_BYTES_MIN;
+                    let idle = activity.in_flight.load(Ordering::Relaxed) == 0 && before == begun && !reading;
+                    idle_for = if idle { idle_for + period } else { Duration::ZERO };
+                    let stalled = begun == 0 || activity.blocked.load(Ordering::Relaxed);
+                    let next = match closing {
+                        Closing::Idle if idle => {
+                            // The graceful close is waiting for the rest of a request head.
+                            rejections.count(Rejection::HeadTime);
+                            return;
+                        }
+                        Closing::Linger => {
+                            closing = Closing::Stop;
+                            connection.as_mut().graceful_shutdown();
+                            period
+                        }
+                        Closing::No if idle && (stalled || idle_for >= *idle_timeout) => {
+                            closing = Closing::Idle;
+                            connection.as_mut().graceful_shutdown();
+                            CLOSE_TIME
+                        }
+                        Closing::No | Closing::Idle | Closing::Stop => period,
+                    };
+                    tick.as_mut().reset(Instant::now() + next);
+                }
+            }
+        };
+        if let Err(error) = ended {
+            if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
+                rejections.count(Rejection::Malformed);
+            }
+            tracing::debug!(%error, "a connection ended with an error");
+        }
+    }
+}
+
+fn builder() -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder.http1().max_buf_size(BUFFER_BYTES_MAX);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(H2_HEADER_BYTES_MAX)
+        .initial_stream_window_size(256 << 10)
+        .initial_connection_window_size(1 << 20)
+        .keep_alive_interval(PING_TIME)
+        .keep_alive_timeout(PING_TIME);
+    builder
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Closing {
+    No,
+    Idle,
+    /// The node is stopping, and the connection still accepts a request.
+    Linger,
+    Stop,
+}
+
+struct Decrement(Gauge);
+
+impl Drop for Decrement {
+    fn drop(&mut self) {
+        self.0.decrement(1.0);
+    }
+}
+
+/// A service that records the activity of its connection.
+struct Observed<S> {
+    inner: S,
+    activity: Arc<ConnectionActivity>,
+}
+
+impl<B, S: Service<Request<Incoming>, Response = Response<B>>> Service<Request<Incoming>> for Observed<S> {
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = ObservedFuture<S::Future>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        self.activity.begun.fetch_add(1, Ordering::Relaxed);
+        self.activity.in_flight.fetch_add(1, Ordering::Relaxed);
+        let is_http1 = request.version() < Version::HTTP_2;
+        ObservedFuture { inner: self.inner.call(request), is_http1, end: RequestGuard(Arc::clone(&self.activity)) }
+    }
+}
+
+pin_project_lite::pin_project! {
+    struct ObservedFuture<F> {
+        #[pin]
+        inner: F,
+        is_http1: bool,
+        end: RequestGuard,
+    }
+}
+
+impl<B, E, F: Future<Output = Result<Response<B>, E>>> Future for ObservedFuture<F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let this = self.project();
+        this.inner.poll(cx).map_ok(|mut response| {
+            if *this.is_http1 && this.end.0.stopping.load(Ordering::Relaxed) {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        })
+    }
+}
+
+struct RequestGuard(Arc<ConnectionActivity>);
+
+impl Drop for RequestGuard {
+    fn drop(&mut self) {
+        self.0.touch();
+        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+

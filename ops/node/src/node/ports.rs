@@ -1,0 +1,52 @@
+//! Binds a node's three ports before anything is written, and starts the admin listener.
+
+use std::net::{SocketAddr, TcpListener};
+
+use abide_engine::config::Config;
+use abide_engine::shutdown::Stop;
+use axum::Router;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::{DRAIN_TIME, StartError};
+use crate::listener::{Listener, Reserved};
+use crate::open_files::FileBudget;
+use crate::operators;
+
+#[derive(Clone, Copy)]
+pub(super) struct Addresses {
+    pub(super) ingress: SocketAddr,
+    pub(super) admin: SocketAddr,
+    pub(super) peer: SocketAddr,
+}
+
+pub(super) struct Ports {
+    pub(super) addresses: Addresses,
+    /// Refuses connections until the node can serve requests.
+    pub(super) ingress: Reserved,
+    /// Passes the API to the running admin listener.
+    pub(super) admin_api: watch::Sender<Option<Router>>,
+    pub(super) admin_task: JoinHandle<()>,
+    pub(super) stop: Stop,
+}
+
+/// Returns the HTTP ports and the socket for other nodes.
+pub(super) fn bind(config: &Config, runtime: &Handle, files: FileBudget) -> Result<(Ports, TcpListener), StartError> {
+    let _entered = runtime.enter();
+    let ingress = Reserved::bind(config.ingress.addr, "ingress")?;
+    let admin = Listener::bind(config.admin.addr, "admin")?;
+    let refused = |source| StartError::Peer { addr: config.peer.addr, source };
+    let peer = TcpListener::bind(config.peer.addr).map_err(refused)?;
+    let addresses = Addresses { ingress: ingress.addr(), admin: admin.addr(), peer: peer.local_addr().map_err(refused)? };
+
+    let stop = Stop::default();
+    let (admin_api, api) = watch::channel(None);
+    let (router, settings, admin_stop) = (operators::startup::router(api), config.admin.clone(), stop.clone());
+    let admin_task = runtime.spawn(async move {
+        if let Err(error) = operators::serve(admin, router, &settings, files.admin, admin_stop, DRAIN_TIME).await {
+            tracing::error!(%error, "cannot serve the admin API");
+        }
+    });
+    Ok((Ports { addresses, ingress, admin_api, admin_task, stop }, peer))
+}

@@ -1,0 +1,46 @@
+//! The tokio runtimes of a node.
+
+use tokio::runtime::Runtime;
+
+use super::StartError;
+
+pub(super) struct Runtimes {
+    pub(super) listeners: Background,
+    /// Peer traffic has its own runtime, so that client requests cannot delay the replication that they wait for.
+    pub(super) peers: Background,
+}
+
+impl Runtimes {
+    pub(super) fn new() -> Result<Self, StartError> {
+        let listeners = background("abide-doors", "the runtime of the listeners")?;
+        Ok(Self { listeners, peers: background("abide-peers", "the runtime of the peers")? })
+    }
+}
+
+/// A runtime that may be dropped anywhere, also on a thread of another runtime.
+pub(super) struct Background(Option<Runtime>);
+
+impl Background {
+    pub(super) fn handle(&self) -> &tokio::runtime::Handle {
+        self.0.as_ref().expect("taken only when dropped").handle()
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+pub(super) fn background(name: &'static str, what: &'static str) -> Result<Background, StartError> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name(name)
+        .enable_all()
+        .build()
+        .map(|runtime| Background(Some(runtime)))
+        .map_err(|source| StartError::System { what, source })
+}
+
