@@ -41,15 +41,15 @@ use serde_json::json;
 use tower_service::Service;
 
 use self::answer::Answer;
-use self::directory::{Directories, Directory, Handler};
+use self::directory::{DirectoryCache, HandlerDirectory, PublicHandler};
 use self::error::IngressError;
-use self::path::{Route, Target, Wait};
+use self::path::{IngressRoute, ResultTarget, ResultMode};
 use self::requests::Requests;
 use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::open_files::ConnectionLimit;
 use crate::origin::{self, OriginPolicy};
 use crate::shares::Shares;
-use crate::upload::{Pace, Uploads, unencoded};
+use crate::upload::{UploadTimeouts, Uploads, unencoded};
 use abide_engine::config;
 use abide_engine::delay;
 use abide_engine::engine::Engine;
@@ -59,24 +59,24 @@ use abide_engine::request::{EngineError, InvokeRequest};
 use abide_engine::shutdown::Stop;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
+pub(crate) struct IngressSettings {
     connections: ConnectionLimit,
     requests_max: u32,
     body_bytes_max: usize,
-    pace: Pace,
+    pace: UploadTimeouts,
     idle_timeout: Duration,
     /// Whether handlers may receive credential headers.
     credentials: bool,
     origins: OriginPolicy,
 }
 
-impl Settings {
+impl IngressSettings {
     pub(crate) fn new(config: &config::Ingress, addr: SocketAddr, connections: ConnectionLimit) -> Self {
         Self {
             connections,
             requests_max: config.requests_max,
             body_bytes_max: config.body_bytes_max.bytes(),
-            pace: Pace::default(),
+            pace: UploadTimeouts::default(),
             idle_timeout: config.idle_timeout,
             credentials: config.credentials,
             origins: OriginPolicy::ingress(config, addr),
@@ -84,26 +84,26 @@ impl Settings {
     }
 }
 
-/// The ingress of a running node. Clones are the same one, also in their bounds and metrics.
+/// The ingress of a running node. Clones share their limits and metrics.
 ///
-/// It is a `tower::Service`, so that it can be a part of a web program with routes and middleware of its own; the paths are those that
-/// the node's own address serves. A client is known by axum's `ConnectInfo`, where the program asks for it; all others count as one.
+/// This `tower::Service` serves the same paths as the node's own port, so a web application can mount it behind its middleware. Limits per
+/// client use axum's `ConnectInfo`. Requests without it count as one client.
 #[derive(Clone)]
-pub struct Ingress(Arc<Front<Engine>>);
+pub struct Ingress(Arc<IngressState<Engine>>);
 
 impl Ingress {
     /// Creates the ingress and registers its counters, so that a ready node always exports them. Install the metrics recorder
     /// ([`abide_engine::metrics::recorder`]) first.
-    pub(crate) fn new(engine: Engine, settings: &Settings, health: Health) -> Self {
-        let directories = Directories::of(engine.registry().clone(), engine.driver().activity().clone());
-        Self(Arc::new(Front::new(engine, directories, settings, health)))
+    pub(crate) fn new(engine: Engine, settings: &IngressSettings, health: Health) -> Self {
+        let directories = DirectoryCache::of(engine.registry().clone(), engine.driver().activity().clone());
+        Self(Arc::new(IngressState::new(engine, directories, settings, health)))
     }
 
-    /// Serves requests until `stop` is requested, and then for at most `drain` those that are in flight.
+    /// Serves requests until `stop` is requested. Requests in flight then get up to `drain` to finish.
     pub(crate) fn serve(
         &self,
         listener: Listener,
-        settings: Settings,
+        settings: IngressSettings,
         stop: Stop,
         drain: Duration,
     ) -> impl Future<Output = Drained> + Send + 'static {
@@ -127,60 +127,58 @@ where
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let client = request.extensions().get::<ConnectInfo<SocketAddr>>();
         let client = client.map_or(Ipv4Addr::LOCALHOST.into(), |ConnectInfo(client)| client.ip());
-        let front = Arc::clone(&self.0);
-        Box::pin(async move { Ok(front.answer(client, request).await) })
+        let state = Arc::clone(&self.0);
+        Box::pin(async move { Ok(state.answer(client, request).await) })
     }
 }
 
-/// How the machine refuses a second run of a workflow.
+/// The failure code for a second run of a workflow.
 const ALREADY_INVOKED: u32 = 409;
-/// Bytes of all bodies that are being received in more than one piece.
+/// Memory budget in bytes for bodies that arrive in several chunks.
 const BODIES_BYTES_MAX: usize = 64 << 20;
 
 const _: () = assert!(BODIES_BYTES_MAX >= 2 * limits::BODY_BYTES_MAX);
 
-/// Everything a request needs.
-struct Front<E> {
+struct IngressState<E> {
     engine: E,
-    directories: Directories,
+    directories: DirectoryCache,
     uploads: Uploads,
-    /// Places of requests in flight.
-    places: Arc<Shares>,
+    request_slots: Arc<Shares>,
     origins: OriginPolicy,
     /// Whether handlers may receive credential headers.
     credentials: bool,
-    door: ListenerMetrics,
+    metrics: ListenerMetrics,
     rejections: Arc<Rejections>,
     health: Health,
 }
 
-impl<E: Requests> Front<E> {
-    fn new(engine: E, directories: Directories, settings: &Settings, health: Health) -> Self {
+impl<E: Requests> IngressState<E> {
+    fn new(engine: E, directories: DirectoryCache, settings: &IngressSettings, health: Health) -> Self {
         Self {
             engine,
             directories,
             uploads: Uploads::new(settings.body_bytes_max, BODIES_BYTES_MAX, settings.pace),
-            places: Shares::new(settings.requests_max as usize),
+            request_slots: Shares::new(settings.requests_max as usize),
             origins: settings.origins.clone(),
             credentials: settings.credentials,
-            door: ListenerMetrics::new("ingress"),
+            metrics: ListenerMetrics::new("ingress"),
             rejections: Arc::new(Rejections::new("ingress")),
             health,
         }
     }
 
-    async fn serve(self: Arc<Self>, listener: Listener, settings: Settings, stop: Stop, drain: Duration) -> Drained {
+    async fn serve(self: Arc<Self>, listener: Listener, settings: IngressSettings, stop: Stop, drain: Duration) -> Drained {
         let connections = ListenerSettings {
             limit: settings.connections,
             stall_timeout: STALL_TIMEOUT, idle_timeout: settings.idle_timeout,
-            open: self.door.connections.clone(),
+            open: self.metrics.connections.clone(),
             rejections: Arc::clone(&self.rejections),
         };
         let service = move |client: IpAddr| {
-            let front = Arc::clone(&self);
+            let state = Arc::clone(&self);
             service_fn(move |request| {
-                let front = Arc::clone(&front);
-                async move { Ok::<_, Infallible>(front.answer(client, request).await) }
+                let state = Arc::clone(&state);
+                async move { Ok::<_, Infallible>(state.answer(client, request).await) }
             })
         };
         listener.serve(service, connections, stop, drain).await
@@ -192,16 +190,16 @@ impl<E: Requests> Front<E> {
         B::Error: std::fmt::Display,
     {
         let begun = Instant::now();
-        let _in_flight = self.door.enter();
+        let _in_flight = self.metrics.enter();
         let (head, body) = request.into_parts();
-        // On one connection of HTTP/2 others would wait as well.
-        let upload = Upload { client, body, waits: head.version < Version::HTTP_2 };
+        // A waiting HTTP/2 body would block the other streams of its connection.
+        let upload = UnreadBody { client, body, waits: head.version < Version::HTTP_2 };
         let directory = self.directories.now();
         let mut counted = &directory.unknown;
-        let mut place = self.places.part(client);
+        let mut slot = self.request_slots.reservation(client);
         let (reader, answered) = match self.origins.check(&head.method, &head.uri, &head.headers) {
             Err(foreign) => (None, Err(foreign.into())),
-            Ok(reader) if !place.grow(1) => (reader, Err(IngressError::TooMany)),
+            Ok(reader) if !slot.grow(1) => (reader, Err(IngressError::TooMany)),
             Ok(reader) => tokio::select! {
                 biased;
                 answered = self.route(&directory, &head, upload, &mut counted) => (reader, answered),
@@ -229,9 +227,9 @@ impl<E: Requests> Front<E> {
     /// Routes and executes a request. Sets `counted` to the request's metrics target as soon as that is known.
     async fn route<'a, B>(
         &self,
-        directory: &'a Directory,
+        directory: &'a HandlerDirectory,
         head: &Parts,
-        body: Upload<B>,
+        body: UnreadBody<B>,
         counted: &mut &'a HandlerMetrics,
     ) -> Result<Answer, IngressError>
     where
@@ -247,7 +245,7 @@ impl<E: Requests> Front<E> {
             return Err(IngressError::NotReady(Phase::Removed));
         }
         match route {
-            Route::Invoke { scope, service, key, handler, send } => {
+            IngressRoute::Invoke { scope, service, key, handler, send } => {
                 let found = directory.get(&service).and_then(|service| service.handler(&handler));
                 let Some(found) = found else {
                     let (service, handler) = (service.into_owned(), handler.into_owned());
@@ -273,34 +271,34 @@ impl<E: Requests> Front<E> {
                 }
                 if send { self.send(invoke).await } else { self.call(invoke, found).await }
             }
-            Route::Result { of, wait } => {
+            IngressRoute::Result { of, wait } => {
                 *counted = &directory.results;
                 allow(head, &[Method::GET], "GET")?;
                 self.result(directory, &of, wait).await
             }
-            Route::ResultByBody { wait } => {
+            IngressRoute::ResultByBody { wait } => {
                 *counted = &directory.results;
                 allow(head, &[Method::POST], "POST")?;
                 self.result(directory, &target::read(&request::json(self.read(head, body).await?)?)?, wait).await
             }
-            Route::Lookup => {
+            IngressRoute::Lookup => {
                 *counted = &directory.lookups;
                 allow(head, &[Method::POST], "POST")?;
                 let (id, _) = target::resolve(&target::read(&request::json(self.read(head, body).await?)?)?, directory)?;
                 Ok(answer::json(StatusCode::OK, json!({ "invocationId": id.to_string() }).to_string()))
             }
-            Route::Awakeable { id, resolve } => {
+            IngressRoute::Awakeable { id, resolve } => {
                 *counted = &directory.awakeables;
                 allow(head, &[Method::POST], "POST")?;
                 self.awakeable(&id, resolve, head, body).await
             }
-            Route::Signal { id, name } => {
+            IngressRoute::Signal { id, name } => {
                 *counted = &directory.signals;
                 allow(head, &[Method::POST], "POST")?;
                 self.signal(directory, &id, name.into_owned(), head, body).await
             }
-            Route::Health => {
-                *counted = &directory.healths;
+            IngressRoute::Health => {
+                *counted = &directory.health_checks;
                 allow(head, &[Method::GET, Method::HEAD], "GET, HEAD")?;
                 match self.health.phase() {
                     Phase::Ready => Ok(answer::json(StatusCode::OK, directory.health.clone())),
@@ -314,16 +312,16 @@ impl<E: Requests> Front<E> {
     async fn complete<B>(
         &self,
         invoke: &mut InvokeRequest,
-        handler: &Handler,
+        handler: &PublicHandler,
         head: &Parts,
-        body: Upload<B>,
+        body: UnreadBody<B>,
         send: bool,
     ) -> Result<(), IngressError>
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
     {
-        if handler.reads && !send || handler.is_deployed && !origin::may_be_strangers(&head.headers) {
+        if handler.reads && !send || handler.is_deployed && !origin::may_be_cross_site(&head.headers) {
             allow(head, &[Method::GET, Method::POST], "GET, POST")?;
         } else {
             // Clients, especially browsers, assume that GET has no side effects.
@@ -364,7 +362,7 @@ impl<E: Requests> Front<E> {
         Ok(())
     }
 
-    async fn read<B>(&self, head: &Parts, upload: Upload<B>) -> Result<Bytes, IngressError>
+    async fn read<B>(&self, head: &Parts, upload: UnreadBody<B>) -> Result<Bytes, IngressError>
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
@@ -372,7 +370,7 @@ impl<E: Requests> Front<E> {
         Ok(unencoded(&head.headers, self.uploads.read(upload.client, upload.body, upload.waits).await?)?)
     }
 
-    /// When a send with this query is to start; `None` is at once.
+    /// Returns the start time that `query` requests, or `None` for an immediate start.
     fn start(&self, query: &str, send: bool) -> Result<Option<Millis>, IngressError> {
         // Calls take no start time, and webhooks append short names that resemble `at`.
         let known: &[&str] = if send { &["delay", "at"] } else { &["delay"] };
@@ -391,10 +389,10 @@ impl<E: Requests> Front<E> {
         Ok((at > now).then_some(at))
     }
 
-    async fn call(&self, invoke: InvokeRequest, handler: &Handler) -> Result<Answer, IngressError> {
+    async fn call(&self, invoke: InvokeRequest, handler: &PublicHandler) -> Result<Answer, IngressError> {
         let (invocation, result) = self.engine.call(invoke)?;
         match result.await.unwrap_or(Err(Refusal::OutcomeUnknown)) {
-            Ok(completion) => Ok(answer::completion(completion, handler.gives.as_ref())),
+            Ok(completion) => Ok(answer::completion(completion, handler.output_type.as_ref())),
             // Report a repeated run as the invocation's own failure, because clients retry errors of the ingress.
             Err(Refusal::Invalid(failure)) if handler.run && failure.code == ALREADY_INVOKED => {
                 let outcome = Outcome::failure(failure);
@@ -417,30 +415,30 @@ impl<E: Requests> Front<E> {
     }
 
     /// Returns the handler of an invocation if it is public. Ids are not secret: a workflow's id is derived from its key.
-    async fn shown<'a>(&self, directory: &'a Directory, id: InvocationId) -> Result<Option<&'a Handler>, IngressError> {
+    async fn public_handler<'a>(&self, directory: &'a HandlerDirectory, id: InvocationId) -> Result<Option<&'a PublicHandler>, IngressError> {
         Ok(self.engine.target(id).await?.and_then(|target| directory.handler(&target)))
     }
 
-    async fn result(&self, directory: &Directory, of: &Target<'_>, wait: Wait) -> Result<Answer, IngressError> {
+    async fn result(&self, directory: &HandlerDirectory, of: &ResultTarget<'_>, wait: ResultMode) -> Result<Answer, IngressError> {
         use abide_engine::request::EngineError::NotFound;
         let (id, named) = target::resolve(of, directory)?;
         // A handler given by name is public, or its name would not have resolved to an id.
-        let handler = if named.is_some() { named } else { self.shown(directory, id).await? };
+        let handler = if named.is_some() { named } else { self.public_handler(directory, id).await? };
         let Some(handler) = handler else {
             return match wait {
-                Wait::Attach => Ok(answer::with_id(answer::error(&IngressError::AttachNotFound), id)),
-                Wait::Output => Err(IngressError::InvocationNotFound),
+                ResultMode::Attach => Ok(answer::with_id(answer::error(&IngressError::AttachNotFound), id)),
+                ResultMode::Output => Err(IngressError::InvocationNotFound),
             };
         };
         match wait {
-            Wait::Attach => match self.engine.attach(id).await {
-                Ok(completion) => Ok(answer::completion(completion, handler.gives.as_ref())),
+            ResultMode::Attach => match self.engine.attach(id).await {
+                Ok(completion) => Ok(answer::completion(completion, handler.output_type.as_ref())),
                 // Restate's clients expect this error to appear to come from the invocation.
                 Err(NotFound(id)) => Ok(answer::with_id(answer::error(&IngressError::AttachNotFound), id)),
                 Err(error) => Err(error.into()),
             },
-            Wait::Output => match self.engine.output(id).await {
-                Ok(Some(completion)) => Ok(answer::completion(completion, handler.gives.as_ref())),
+            ResultMode::Output => match self.engine.output(id).await {
+                Ok(Some(completion)) => Ok(answer::completion(completion, handler.output_type.as_ref())),
                 Ok(None) => Err(IngressError::NotCompleted),
                 Err(NotFound(_)) => Err(IngressError::InvocationNotFound),
                 Err(error) => Err(error.into()),
@@ -448,16 +446,15 @@ impl<E: Requests> Front<E> {
         }
     }
 
-    /// Completions of invocations that do not wait (any more) have no effect and are no error, as in the reference. Neither are
-    /// those with an id that no invocation gave out. Private handlers give theirs out as others do.
-    async fn awakeable<B>(&self, id: &str, resolve: bool, head: &Parts, body: Upload<B>) -> Result<Answer, IngressError>
+    /// Completes an awakeable, even one of a private handler. As in Restate, an unknown or finished awakeable is not an error.
+    async fn awakeable<B>(&self, id: &str, resolve: bool, head: &Parts, body: UnreadBody<B>) -> Result<Answer, IngressError>
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
     {
         let id: AwakeableId = id.parse().map_err(|error| IngressError::AwakeableId(format!("{error}")))?;
         if id.signal < AwakeableId::FIRST_SIGNAL {
-            // Such a number is not an awakeable: 1 would cancel the invocation.
+            // Lower numbers are built-in signals: 1 would cancel the invocation.
             return Err(IngressError::AwakeableId(format!("signal {} is reserved", id.signal)));
         }
         let content = self.read(head, body).await?;
@@ -484,11 +481,11 @@ impl<E: Requests> Front<E> {
     /// Sends a named signal. Unlike an awakeable, a signal names its invocation, so the caller gets an error if that does not exist.
     async fn signal<B>(
         &self,
-        directory: &Directory,
+        directory: &HandlerDirectory,
         id: &str,
         name: String,
         head: &Parts,
-        body: Upload<B>,
+        body: UnreadBody<B>,
     ) -> Result<Answer, IngressError>
     where
         B: Body<Data = Bytes> + Send,
@@ -508,7 +505,7 @@ impl<E: Requests> Front<E> {
                 .map_err(|error| IngressError::SignalBody(error.to_string()))?;
             SignalResult::Value(Value { content })
         };
-        if self.shown(directory, id).await?.is_none() {
+        if self.public_handler(directory, id).await?.is_none() {
             return Err(IngressError::InvocationNotFound);
         }
         match self.engine.signal(id, name, result).await? {
@@ -524,11 +521,11 @@ impl<E: Requests> Front<E> {
     }
 }
 
-/// A body that is not read yet, and whose it is.
-struct Upload<B> {
+/// An unread request body.
+struct UnreadBody<B> {
     client: IpAddr,
     body: B,
-    /// Whether it may wait until there is room for it.
+    /// Whether the body may wait for memory.
     waits: bool,
 }
 

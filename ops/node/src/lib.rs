@@ -1,9 +1,8 @@
 //! A node: the engine with its listeners.
 //!
-//! [`Node::start`] opens the data directory, brings every partition to leadership, and begins to listen: for requests
-//! ([`ingress`]), for operators and for other nodes.
+//! [`Node::start`] opens the data directory, starts the partitions and listens for clients ([`ingress`]), operators and other nodes.
 
-// The macros write paths of the facade, which the SDK offers under its own name too.
+// The macros generate paths that start with `abide`.
 #[cfg(test)]
 extern crate abide_sdk as abide;
 

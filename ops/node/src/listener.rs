@@ -33,11 +33,9 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum connections that wait to be accepted.
 const BACKLOG: u32 = 1_024;
 
-/// An address that cannot be listened on.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {addr} ({door}): {source}; is another process using the port?")]
 pub struct BindError {
-    /// The address.
     pub addr: SocketAddr,
     /// The listener's name: `ingress` or `admin`.
     pub door: &'static str,
@@ -56,22 +54,21 @@ pub(crate) struct ListenerSettings {
     pub(crate) rejections: Arc<Rejections>,
 }
 
-/// How a listener ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Drained {
-    /// Connections that were cut because their requests did not finish in time.
+    /// Connections that were closed because their requests did not finish in time.
     pub cut: usize,
 }
 
 /// A socket that is bound but not yet listening. The operating system refuses connections immediately, so clients can try another node.
 #[derive(Debug)]
-pub struct Reserved {
+pub struct ReservedPort {
     socket: TcpSocket,
     addr: SocketAddr,
     door: &'static str,
 }
 
-impl Reserved {
+impl ReservedPort {
     /// Binds `addr`; port 0 takes a free one. Must be called inside a tokio runtime.
     ///
     /// # Errors
@@ -79,7 +76,7 @@ impl Reserved {
     pub fn bind(addr: SocketAddr, door: &'static str) -> Result<Self, BindError> {
         let bind = || {
             let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            // A restart does not wait until the connections of the process before are forgotten.
+            // A restart can bind while connections of the previous process are in TIME_WAIT.
             socket.set_reuseaddr(true)?;
             socket.bind(addr)?;
             let addr = socket.local_addr()?;
@@ -88,16 +85,15 @@ impl Reserved {
         bind().map_err(|source| BindError { addr, door, source })
     }
 
-    /// The address it is bound to, with the real port.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// From now on connections are taken, and wait to be accepted.
+    /// Starts queueing connections in the backlog.
     ///
     /// # Errors
-    /// [`BindError`] when another process began to listen there meanwhile.
+    /// [`BindError`] if another process has started listening on the address.
     pub fn listen(self) -> Result<Listener, BindError> {
         let Self { socket, addr, door } = self;
         let socket = socket.listen(BACKLOG).map_err(|source| BindError { addr, door, source })?;
@@ -105,7 +101,6 @@ impl Reserved {
     }
 }
 
-/// A socket at which connections wait to be accepted.
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
@@ -118,10 +113,9 @@ impl Listener {
     /// # Errors
     /// [`BindError`] when the operating system refuses the address.
     pub fn bind(addr: SocketAddr, door: &'static str) -> Result<Self, BindError> {
-        Reserved::bind(addr, door)?.listen()
+        ReservedPort::bind(addr, door)?.listen()
     }
 
-    /// The address it is bound to, with the real port.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.addr
@@ -285,15 +279,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reserved_address_refuses_until_it_is_listened_at() {
-        let reserved = Reserved::bind(([127, 0, 0, 1], 0).into(), "ingress").unwrap();
+    async fn reserved_address_refuses_connections_until_listen() {
+        let reserved = ReservedPort::bind(([127, 0, 0, 1], 0).into(), "ingress").unwrap();
         let addr = reserved.addr();
         let refused = TcpStream::connect(addr).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
         let listener = reserved.listen().unwrap();
         assert_eq!(listener.addr(), addr);
         TcpStream::connect(addr).await.unwrap();
-        let taken = Reserved::bind(addr, "admin").unwrap_err();
+        let taken = ReservedPort::bind(addr, "admin").unwrap_err();
         assert_eq!(taken.source.kind(), io::ErrorKind::AddrInUse, "{taken}");
     }
 }

@@ -33,7 +33,7 @@ mod tests {
     use abide_placement::Wanted;
 
     #[tokio::test]
-    async fn every_change_is_told_once() {
+    async fn each_change_is_applied_once() {
         let (cluster, stop) = (Cluster::new(NodeId(1)), Stop::default());
         let (sender, mut levels) = tokio::sync::mpsc::unbounded_channel();
         let apply = move |level: Option<&str>| sender.send(level.map(str::to_owned)).unwrap();

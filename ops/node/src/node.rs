@@ -1,4 +1,4 @@
-//! A running node: its threads, in the order in which they depend on each other.
+//! A running node.
 //!
 //! A node starts in this order: data directory, databases, handler threads, driver, listeners. It stops in reverse order, so accepted work
 //! is either finished or durable in the log.
@@ -32,14 +32,14 @@ use tokio::task::JoinHandle as TaskHandle;
 use tokio::time::{sleep, timeout};
 
 use self::ports::Addresses;
-use self::runtimes::{Background, Runtimes};
+use self::runtimes::{BackgroundRuntime, Runtimes};
 use crate::ingress::Ingress;
 use crate::listener::BindError;
 use crate::log_level;
 
 /// Exit code after a failure of the log or the tables. The outcome of requests in flight is unknown.
 pub const EXIT_FATAL: i32 = 70;
-/// Exit code of a process whose node was removed from its cluster: starting it again with this data folder is of no use.
+/// Exit code of a node that was removed from its cluster. A restart on the same data folder fails again.
 pub const EXIT_REMOVED: u8 = 69;
 /// Time that a stopping node allows for transferring its leaderships.
 const RETIRE_TIME: Duration = Duration::from_secs(3);
@@ -51,10 +51,10 @@ const ABANDON_TIME: Duration = Duration::from_millis(300);
 // Docker kills a container 10 s after SIGTERM. One second remains for the last checkpoint.
 const _: () = assert!(RETIRE_TIME.as_millis() + DRAIN_TIME.as_millis() + 3 * ABANDON_TIME.as_millis() <= 9_000);
 
-/// The node was removed from its cluster for ever.
+/// The node was permanently removed from its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this node was removed from its cluster and never comes back; to use the machine again, start with an empty data folder \
+    "this node was removed from its cluster and cannot rejoin; to use the machine again, start with an empty data folder \
      and `--join` ({code})",
     code = NODE_REMOVED
 )]
@@ -70,11 +70,11 @@ pub fn removal_message(data: &Path) -> String {
     }
 }
 
-/// Why a node did not start. Nothing was changed unless the text says so.
+/// A failure to start a node. Nothing was changed unless the message says so.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The settings cannot work.
+    /// The settings are invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The data directory was refused.
@@ -111,7 +111,7 @@ pub enum StartError {
     /// A schedule that the program declares was refused. The node was stopped again.
     #[error("schedule `{name}`: {source}")]
     Schedule {
-        /// Its name.
+        /// The schedule's name.
         name: String,
         /// The reason for the refusal.
         source: EngineError,
@@ -124,7 +124,7 @@ pub enum StartError {
         /// The error from the operating system.
         source: std::io::Error,
     },
-    /// The transport between nodes was refused.
+    /// The transport between nodes failed to start.
     #[error("{0} ({code})", code = .0.code())]
     Transport(#[from] abide_peer::PeerError),
     /// The node could not join the cluster.
@@ -137,7 +137,7 @@ pub enum StartError {
     #[error("the cluster cannot be founded: {0}")]
     Found(#[from] EngineError),
     /// The driver ended before it was ready.
-    #[error("the driver ended while starting; the log of the process has the reason")]
+    #[error("the driver ended during startup; see the log for the reason")]
     DriverGone,
 }
 
@@ -153,7 +153,7 @@ pub struct Node {
     tasks: Vec<TaskHandle<()>>,
     runtimes: Runtimes,
     /// A separate runtime, so that snapshots never delay requests.
-    _archive_runtime: Option<Background>,
+    _archive_runtime: Option<BackgroundRuntime>,
     peers: Peers,
     host: Host,
     driver: DriverHandle,
@@ -175,37 +175,33 @@ impl Node {
         Ok(node)
     }
 
-    /// The way into the node.
     #[must_use]
     pub fn engine(&self) -> &Engine {
         &self.engine
     }
 
-    /// A typed client inside the process.
+    /// Returns an in-process client.
     #[must_use]
     pub fn client(&self) -> Client {
         Client::new(Arc::new(LocalTransport::new(self.engine.clone())))
     }
 
-    /// The ingress as a part of another program.
+    /// Returns the ingress as a `tower::Service`.
     #[must_use]
     pub fn service(&self) -> Ingress {
         self.ingress.clone()
     }
 
-    /// Where requests are taken.
     #[must_use]
     pub fn ingress(&self) -> SocketAddr {
         self.addresses.ingress
     }
 
-    /// Where operators are served.
     #[must_use]
     pub fn admin(&self) -> SocketAddr {
         self.addresses.admin
     }
 
-    /// Where other nodes are served.
     #[must_use]
     pub fn peer(&self) -> SocketAddr {
         self.addresses.peer
@@ -224,7 +220,6 @@ impl Node {
         Removed
     }
 
-    /// Returns the runtime of the listeners.
     #[must_use]
     pub fn runtime(&self) -> &tokio::runtime::Handle {
         self.runtimes.listeners.handle()
@@ -263,7 +258,7 @@ impl Node {
             tracing::warn!("abandoning connections to other nodes that did not close in time");
         }
         if self.driver_thread.join().is_err() {
-            tracing::error!("the driver ended with a panic; the next start replays the log");
+            tracing::error!("the driver panicked; the next start replays the log");
         }
     }
 }

@@ -20,13 +20,13 @@ use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::service::TowerToHyperService;
 
-use self::guard::{Client, Guard};
+use self::guard::{ClientAddr, AdminGuard};
 use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::open_files::ConnectionLimit;
 
 /// Time that a connection stays open between requests. It exceeds the idle timeouts of common proxies.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Bytes of all bodies that are being received in more than one piece.
+/// Memory budget in bytes for bodies that arrive in several chunks.
 const BODIES_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
 
 /// The admin API would be exposed to the network without an explicit setting.
@@ -37,7 +37,7 @@ const BODIES_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
 )]
 pub(crate) struct OpenToNetwork(SocketAddr);
 
-/// Serves `api` until `stop` is requested, and then for at most `drain` the requests that are in flight.
+/// Serves `api` until `stop` is requested. Requests in flight then get up to `drain` to finish.
 ///
 /// # Errors
 /// [`OpenToNetwork`] when the listener is bound to an address that is not loopback and `admin.allow_remote` is not set.
@@ -53,26 +53,26 @@ pub(crate) async fn serve(
     if !addr.ip().is_loopback() && !settings.allow_remote {
         return Err(OpenToNetwork(addr));
     }
-    let door = ListenerMetrics::new("admin");
+    let metrics = ListenerMetrics::new("admin");
     let rejections = Arc::new(Rejections::new("admin"));
     let listening = ListenerSettings {
         limit,
         stall_timeout: STALL_TIMEOUT, idle_timeout: IDLE_TIMEOUT,
-        open: door.connections.clone(),
+        open: metrics.connections.clone(),
         rejections: Arc::clone(&rejections),
     };
-    let router = guarded(api, Guard::new(settings, rejections, door));
+    let router = guarded(api, AdminGuard::new(settings, rejections, metrics));
     let service = move |client| {
         let router = TowerToHyperService::new(router.clone());
         service_fn(move |mut request: Request<Incoming>| {
-            request.extensions_mut().insert(Client(client));
+            request.extensions_mut().insert(ClientAddr(client));
             router.call(request)
         })
     };
     Ok(listener.serve(service, listening, stop, drain).await)
 }
 
-fn guarded(api: Router, guard: Guard) -> Router {
+fn guarded(api: Router, guard: AdminGuard) -> Router {
     api.layer(middleware::from_fn_with_state(Arc::new(guard), guard::check))
 }
 

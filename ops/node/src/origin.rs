@@ -18,9 +18,8 @@ use abide_engine::config::{self, ANY};
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
 
-/// A request that is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Foreign {
+pub(crate) enum OriginError {
     #[error(
         "the host `{host}` is not a name of this node; use localhost or an address, or add the name to `{setting}`"
     )]
@@ -67,23 +66,23 @@ impl OriginPolicy {
         method: &Method,
         uri: &Uri,
         headers: &HeaderMap,
-    ) -> Result<Option<HeaderValue>, Foreign> {
+    ) -> Result<Option<HeaderValue>, OriginError> {
         let text = |name: &HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let host = uri.authority().map(|authority| authority.as_str()).or_else(|| text(&header::HOST));
-        // Browsers always name one; old tools do not.
+        // Browsers always send a host, but old tools may not.
         if let (Some(names), Some(host)) = (&self.hosts, host)
-            && !is_ours(host, names)
+            && !is_known_host(host, names)
         {
             let host = host.chars().take(SHOWN_MAX).collect();
-            return Err(Foreign::Host { host, setting: self.hosts_setting });
+            return Err(OriginError::Host { host, setting: self.hosts_setting });
         }
         let origin = text(&header::ORIGIN);
         match (text(&FETCH_SITE), origin) {
             // `none` means that the user entered the URL.
             (Some("same-origin" | "none"), _) | (None, None) => return Ok(None),
-            // A link that was followed: the page before does not get the answer, and GET changes nothing.
+            // A followed link is safe: the linking page cannot read the response, and GET changes nothing.
             (Some(_), None) if method == Method::GET && text(&FETCH_MODE) == Some("navigate") => return Ok(None),
-            (None, Some(origin)) if host.is_some_and(|host| is_own(origin, host)) => return Ok(None),
+            (None, Some(origin)) if host.is_some_and(|host| is_same_origin(origin, host)) => return Ok(None),
             _ => {}
         }
         if self.origins.iter().any(|known| known == ANY) {
@@ -98,17 +97,17 @@ impl OriginPolicy {
             Some(origin) => format!("`{}`", origin.chars().take(SHOWN_MAX).collect::<String>()),
             None => "another origin".to_owned(),
         };
-        Err(Foreign::Origin { origin, advice: self.advice })
+        Err(OriginError::Origin { origin, advice: self.advice })
     }
 }
 
 /// Returns whether a foreign page may have caused an admitted GET request. The cause may be a followed link or, on untrusted connections
 /// where browsers report no source, an image. The page cannot read the response, but the request must not change anything.
-pub(crate) fn may_be_strangers(headers: &HeaderMap) -> bool {
+pub(crate) fn may_be_cross_site(headers: &HeaderMap) -> bool {
     let text = |name: &HeaderName| headers.get(name).map(HeaderValue::as_bytes);
     match text(&FETCH_SITE) {
         Some(site) => !matches!(site, b"same-origin" | b"none"),
-        // So all browsers begin to name themselves, and hardly anything else does.
+        // Every browser's user agent has this prefix, and few others do.
         None => text(&header::USER_AGENT).is_some_and(|agent| agent.starts_with(b"Mozilla/")),
     }
 }
@@ -116,8 +115,8 @@ pub(crate) fn may_be_strangers(headers: &HeaderMap) -> bool {
 /// Maximum length of a foreign name quoted in a refusal.
 const SHOWN_MAX: usize = 100;
 
-/// Whether `host`, with or without a port, is an address, a name of loopback, or one of `names`.
-fn is_ours(host: &str, names: &[String]) -> bool {
+/// Returns whether `host`, with or without a port, is an IP address, a loopback name or one of `names`.
+fn is_known_host(host: &str, names: &[String]) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
@@ -131,7 +130,7 @@ fn is_ours(host: &str, names: &[String]) -> bool {
 }
 
 /// Returns whether `origin` has the same name and port as `host`. Another port on the same machine is a different origin.
-fn is_own(origin: &str, host: &str) -> bool {
+fn is_same_origin(origin: &str, host: &str) -> bool {
     let authority = origin.split_once("://").map(|(_, authority)| authority);
     authority.is_some_and(|authority| authority.eq_ignore_ascii_case(host))
 }
@@ -145,7 +144,7 @@ mod tests {
         OriginPolicy::ingress(&config::Ingress { hosts, origins, ..config::Ingress::default() }, addr.parse().unwrap())
     }
 
-    fn check(policy: &OriginPolicy, method: &Method, headers: &[(&str, &str)]) -> Result<Option<String>, Foreign> {
+    fn check(policy: &OriginPolicy, method: &Method, headers: &[(&str, &str)]) -> Result<Option<String>, OriginError> {
         let mut map = HeaderMap::new();
         for (name, value) in headers {
             map.insert(HeaderName::try_from(*name).unwrap(), HeaderValue::try_from(*value).unwrap());
@@ -155,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn names_matter_on_loopback_or_when_there_are_some() {
+    fn host_is_checked_on_loopback_or_with_configured_names() {
         let ours = ["localhost", "LOCALHOST:8080", "a.localhost", "localhost.", "127.0.0.1:1", "10.0.0.1", "[::1]:80"];
         let foreign =
             ["", "evil.example", "localhost.evil.example:80", "notlocalhost", "localhost@evil.example", "a:b"];
@@ -184,23 +183,23 @@ mod tests {
         let policy = ingress("127.0.0.1:8080", &[], &[]);
         let host = ("host", "localhost:8080");
         for (method, headers, fine) in [
-            // Not a browser, and `fetch` of programs that run without one.
+            // Clients other than browsers, including server-side `fetch`.
             (Method::POST, &[][..], true),
             (Method::POST, &[("sec-fetch-mode", "cors")], true),
             // Same-origin pages, with and without a secure context, and behind a proxy that changes `Host`.
             (Method::POST, &[("origin", "http://localhost:8080")], true),
             (Method::POST, &[("origin", "http://localhost:8080"), ("sec-fetch-site", "same-origin")], true),
             (Method::POST, &[("origin", "https://app.example"), ("sec-fetch-site", "same-origin")], true),
-            // Typed, and a link that was followed.
+            // A typed URL and a followed link.
             (Method::GET, &[("sec-fetch-site", "none"), ("sec-fetch-mode", "navigate")], true),
             (Method::GET, &[("sec-fetch-site", "cross-site"), ("sec-fetch-mode", "navigate")], true),
-            // A form, or `fetch` with text: no preflight, and the page does not care for the answer.
+            // Forms and plain-text `fetch` need no preflight.
             (Method::POST, &[("origin", "https://evil.example")], false),
             (Method::POST, &[("origin", "null")], false),
             (Method::POST, &[("origin", "")], false),
             (Method::POST, &[("origin", "http://localhost:3000"), ("sec-fetch-site", "same-site")], false),
             (Method::POST, &[("sec-fetch-site", "cross-site"), ("sec-fetch-mode", "navigate")], false),
-            // `fetch` that wants to read the answer, an image, a preflight.
+            // A CORS `fetch`, an image and a preflight.
             (Method::GET, &[("origin", "https://evil.example"), ("sec-fetch-site", "cross-site")], false),
             (Method::GET, &[("sec-fetch-site", "cross-site"), ("sec-fetch-mode", "no-cors")], false),
             (Method::OPTIONS, &[("origin", "https://evil.example")], false),
@@ -212,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn named_origins_may_read_answers() {
+    fn configured_origins_may_read_responses() {
         let host = ("host", "localhost:8080");
         let own = [host, ("origin", "http://localhost:8080")];
         let named = [host, ("origin", "https://App.example"), ("sec-fetch-site", "cross-site")];

@@ -1,6 +1,6 @@
 //! Shares a limited resource among clients, so that no single client can exhaust it.
 //!
-//! A fixed share per client would not work behind a proxy, where all requests come from one address. Instead, a client may hold [`LEAD`]
+//! A fixed share per client would not work behind a proxy, where all requests come from one address. Instead, a client may hold [`FREE_MULTIPLE`]
 //! times the free amount. A single client gets three quarters of the total. Its share shrinks as others take more, and some always remains
 //! for the next client.
 
@@ -13,32 +13,32 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 /// The multiple of the free amount that one client may hold.
-const LEAD: usize = 3;
+const FREE_MULTIPLE: usize = 3;
 
 /// Tracks the free amount and the amount that each client holds.
 pub(crate) struct Shares {
-    taken: Mutex<Taken>,
+    taken: Mutex<ShareLedger>,
     /// Notified on every release.
     returned: Notify,
 }
 
-struct Taken {
+struct ShareLedger {
     free: usize,
-    /// Clients that hold something.
+    /// Clients that hold nothing have no entry.
     held: HashMap<IpAddr, usize>,
 }
 
 impl Shares {
     pub(crate) fn new(amount: usize) -> Arc<Self> {
-        Arc::new(Self { taken: Mutex::new(Taken { free: amount, held: HashMap::new() }), returned: Notify::new() })
+        Arc::new(Self { taken: Mutex::new(ShareLedger { free: amount, held: HashMap::new() }), returned: Notify::new() })
     }
 
     /// Creates an empty reservation for the client at `address`.
-    pub(crate) fn part(self: &Arc<Self>, address: IpAddr) -> Part {
-        Part { shares: Arc::clone(self), client: client(address), amount: 0 }
+    pub(crate) fn reservation(self: &Arc<Self>, address: IpAddr) -> Reservation {
+        Reservation { shares: Arc::clone(self), client: client(address), amount: 0 }
     }
 
-    fn taken(&self) -> MutexGuard<'_, Taken> {
+    fn taken(&self) -> MutexGuard<'_, ShareLedger> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -48,14 +48,14 @@ impl Shares {
     }
 }
 
-/// Given back when it is dropped.
-pub(crate) struct Part {
+/// An amount that one client holds until this is dropped.
+pub(crate) struct Reservation {
     shares: Arc<Shares>,
     client: IpAddr,
     amount: usize,
 }
 
-impl Part {
+impl Reservation {
     pub(crate) fn client(&self) -> IpAddr {
         self.client
     }
@@ -65,12 +65,12 @@ impl Part {
         self.shares.taken().held.get(&self.client).copied().unwrap_or(0)
     }
 
-    /// Takes `amount` more, or nothing: then it is not there, or this client would hold more than it may.
+    /// Reserves `amount` more. Returns `false` if that exceeds the free amount or the client's share.
     #[must_use]
     pub(crate) fn grow(&mut self, amount: usize) -> bool {
         let mut taken = self.shares.taken();
         let held = taken.held.get(&self.client).copied().unwrap_or(0).saturating_add(amount);
-        if amount > taken.free || held > LEAD.saturating_mul(taken.free) {
+        if amount > taken.free || held > FREE_MULTIPLE.saturating_mul(taken.free) {
             return false;
         }
         taken.free -= amount;
@@ -79,9 +79,9 @@ impl Part {
         true
     }
 
-    /// Like [`Part::grow`], but waits for capacity and returns `false` at `until`. Only an empty part may wait, because parts that hold
+    /// Like [`Reservation::grow`], but waits for capacity and returns `false` at `until`. Only an empty reservation may wait, because those that hold
     /// capacity could deadlock.
-    pub(crate) async fn grow_patiently(&mut self, amount: usize, until: Instant) -> bool {
+    pub(crate) async fn grow_or_wait(&mut self, amount: usize, until: Instant) -> bool {
         debug_assert_eq!(self.amount, 0);
         let shares = Arc::clone(&self.shares);
         loop {
@@ -98,7 +98,7 @@ impl Part {
     }
 }
 
-impl Drop for Part {
+impl Drop for Reservation {
     fn drop(&mut self) {
         if self.amount == 0 {
             return;
@@ -128,18 +128,18 @@ fn client(address: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
-    fn take_all(shares: &Arc<Shares>, address: &str) -> (Part, usize) {
-        let mut part = shares.part(address.parse().unwrap());
+    fn take_all(shares: &Arc<Shares>, address: &str) -> (Reservation, usize) {
+        let mut part = shares.reservation(address.parse().unwrap());
         let taken = std::iter::from_fn(|| part.grow(1).then_some(())).count();
         (part, taken)
     }
 
     #[test]
-    fn whoever_takes_all_leaves_some_to_the_next() {
+    fn greedy_client_leaves_capacity_for_others() {
         let shares = Shares::new(1_000);
         let (first, taken) = take_all(&shares, "10.0.0.1");
         assert_eq!(taken, 750);
-        // The same client by another connection.
+        // An IPv4-mapped address is the same client.
         assert_eq!(take_all(&shares, "::ffff:10.0.0.1").1, 0);
         let (_second, taken) = take_all(&shares, "10.0.0.2");
         assert_eq!(taken, 188);
@@ -149,14 +149,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_waits_gets_what_others_give_back() {
+    async fn waiter_receives_released_capacity() {
         let shares = Shares::new(100);
         let (first, taken) = take_all(&shares, "10.0.0.1");
-        let mut second = shares.part("10.0.0.1".parse().unwrap());
+        let mut second = shares.reservation("10.0.0.1".parse().unwrap());
         let second_from_now = || Instant::now() + std::time::Duration::from_secs(1);
-        assert!(!second.grow_patiently(taken, second_from_now()).await);
+        assert!(!second.grow_or_wait(taken, second_from_now()).await);
         let until = second_from_now();
-        let waits = tokio::spawn(async move { second.grow_patiently(taken, until).await });
+        let waits = tokio::spawn(async move { second.grow_or_wait(taken, until).await });
         tokio::task::yield_now().await;
         drop(first);
         assert!(waits.await.unwrap());
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_taken_beyond_the_amount_and_all_is_given_back() {
+    fn reservations_stay_within_the_total_and_are_released() {
         for amount in 0..4 {
             let shares = Shares::new(amount);
             let (part, taken) = take_all(&shares, "::1");
@@ -173,12 +173,12 @@ mod tests {
             assert_eq!((shares.free(), shares.taken().held.len()), (amount, 0));
         }
         let shares = Shares::new(10);
-        assert!(!shares.part("::1".parse().unwrap()).grow(11));
+        assert!(!shares.reservation("::1".parse().unwrap()).grow(11));
         assert_eq!(shares.free(), 10);
     }
 
     #[test]
-    fn one_network_of_ipv6_is_one_client() {
+    fn ipv6_network_counts_as_one_client() {
         let client = |text: &str| client(text.parse().unwrap());
         assert_eq!(client("2001:db8:1:2:3::4"), client("2001:db8:1:2:ffff::"));
         assert_ne!(client("2001:db8:1:2::"), client("2001:db8:1:3::"));

@@ -13,30 +13,29 @@ use http_body::Body;
 use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::shares::{Part, Shares};
+use crate::shares::{Reservation, Shares};
 use abide_engine::metrics::Rejection;
 
-/// Minimum bytes of a body that must arrive per [`Pace::piece`].
+/// Minimum bytes of a body that must arrive per [`UploadTimeouts::piece`].
 const PIECE_BYTES: usize = 64 << 10;
-/// Shorter bodies count only while they are received: they may wait for long in places that are bounded by number.
+/// Shorter bodies count against the budget only while they arrive. Afterwards, queues bound them by number.
 const COUNTED_BYTES_MIN: usize = 64 << 10;
-/// How long a body waits until there is room for it.
-const ROOM_TIME: Duration = Duration::from_secs(30);
-/// The rest of a refused body is read for this time at most.
+/// Maximum time that a body waits for memory.
+const MEMORY_WAIT_TIME: Duration = Duration::from_secs(30);
+/// Maximum time spent draining a refused body.
 const DISCARD_TIME: Duration = Duration::from_secs(2);
-/// And this many bytes of it.
+/// Maximum bytes drained from a refused body.
 const DISCARD_BYTES: usize = 64 << 20;
 
-/// How slowly a body may come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pace {
-    /// It has to be complete within this time.
+pub struct UploadTimeouts {
+    /// Time limit for the whole body.
     pub whole: Duration,
     /// Time limit for each 64 KiB of the body, or its remainder. It ends a stalled upload long before `whole` does.
     pub piece: Duration,
 }
 
-impl Default for Pace {
+impl Default for UploadTimeouts {
     fn default() -> Self {
         Self { whole: Duration::from_secs(60), piece: Duration::from_secs(10) }
     }
@@ -48,16 +47,15 @@ pub(crate) enum UploadError {
     #[error("the body is larger than {limit} bytes")]
     TooLarge { limit: usize },
     #[error(
-        "the body came too slowly and was given up: at least {} KiB have to arrive every {:?}, and all of it within {:?}; send it again",
+        "the body arrived too slowly: at least {} KiB must arrive every {:?}, and all of it within {:?}; send it again",
         PIECE_BYTES >> 10,
         .0.piece,
         .0.whole
     )]
-    Slow(Pace),
+    Slow(UploadTimeouts),
     #[error(
-        "the bodies being received take as much memory as they may, or those from your address their share of it, and did so for {} s; \
-         nothing was accepted, try again later",
-        ROOM_TIME.as_secs()
+        "the memory for request bodies, or your address's share of it, is exhausted; \
+         nothing was accepted, try again later"
     )]
     Budget,
     #[error("the body could not be read: {0}")]
@@ -92,14 +90,14 @@ pub(crate) fn unencoded(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Uploa
 
 pub(crate) struct Uploads {
     bytes_max: usize,
-    pace: Pace,
-    /// Bytes of bodies that came in more than one piece and are not in the log yet.
+    pace: UploadTimeouts,
+    /// Budget for bodies that arrived in several chunks and are not in the log yet.
     memory: Arc<Shares>,
 }
 
 impl Uploads {
-    /// Takes bodies of at most `bytes_max` each, and `memory` together.
-    pub(crate) fn new(bytes_max: usize, memory: usize, pace: Pace) -> Self {
+    /// Limits each body to `bytes_max` bytes, and all together to `memory`.
+    pub(crate) fn new(bytes_max: usize, memory: usize, pace: UploadTimeouts) -> Self {
         Self { bytes_max, pace, memory: Shares::new(memory) }
     }
 
@@ -140,7 +138,7 @@ impl Uploads {
         let (mut due, mut arrived) = (begun + self.pace.piece, 0);
         let mut first = Bytes::new();
         let mut joined = BytesMut::new();
-        let mut held: Option<Part> = None;
+        let mut held: Option<Reservation> = None;
         while !body.is_end_stream() {
             let frame = timeout_at(due.min(begun + self.pace.whole), body.frame()).await;
             let Some(frame) = frame.map_err(|_| UploadError::Slow(self.pace))? else { break };
@@ -161,11 +159,11 @@ impl Uploads {
             }
             // The body counts against the budget once its second chunk arrives. A body with a declared length waits until all of it fits,
             // which applies backpressure to the client. Other bodies reserve memory per chunk and are refused when none is left.
-            let part = held.get_or_insert_with(|| self.memory.part(client));
+            let part = held.get_or_insert_with(|| self.memory.reservation(client));
             if announced > 0 {
                 if joined.is_empty() {
                     let asked = Instant::now();
-                    if !part.grow_patiently(announced, asked + ROOM_TIME).await {
+                    if !part.grow_or_wait(announced, asked + MEMORY_WAIT_TIME).await {
                         return Err(UploadError::Budget);
                     }
                     joined.reserve(announced);
@@ -190,7 +188,7 @@ impl Uploads {
 /// A body that counts against the budget until it is dropped, after it is logged or refused.
 struct Received {
     bytes: Bytes,
-    _part: Part,
+    _part: Reservation,
 }
 
 impl AsRef<[u8]> for Received {
@@ -211,7 +209,7 @@ async fn discard<B: Body<Data = Bytes>>(mut body: Pin<&mut B>) {
             }
         }
     };
-    // Past either bound the connection is closed on the client.
+    // The connection closes if the body exceeds either bound.
     let _ = timeout(DISCARD_TIME, rest).await;
 }
 
@@ -248,7 +246,7 @@ mod tests {
         Pieces(sizes.iter().map(|size| Bytes::from(vec![b'x'; *size])).collect())
     }
 
-    /// The same, of known length.
+    /// A body with a declared length.
     struct Announced(Pieces);
 
     impl Body for Announced {
@@ -267,7 +265,7 @@ mod tests {
         }
     }
 
-    /// A body that goes on when the other end sends, and ends with it.
+    /// A body that streams from a channel.
     struct Fed(mpsc::UnboundedReceiver<Bytes>);
 
     impl Body for Fed {
@@ -284,7 +282,7 @@ mod tests {
 
     #[tokio::test]
     async fn bodies_are_joined_and_bounded() {
-        let uploads = Uploads::new(10, MEMORY, Pace::default());
+        let uploads = Uploads::new(10, MEMORY, UploadTimeouts::default());
         assert_eq!(uploads.read(ONE, Full::<Bytes>::default(), true).await.unwrap(), "");
         assert_eq!(uploads.read(ONE, Full::from("0123456789"), true).await.unwrap(), "0123456789");
         assert_eq!(uploads.read(ONE, pieces(&[]), true).await.unwrap(), "");
@@ -297,8 +295,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_bodies_together_are_bounded() {
-        let uploads = Uploads::new(MEMORY * 2, MEMORY, Pace::default());
+    async fn bodies_beyond_the_budget_are_refused() {
+        let uploads = Uploads::new(MEMORY * 2, MEMORY, UploadTimeouts::default());
         let refused = uploads.read(ONE, pieces(&[MEMORY / 2, MEMORY / 2, 1]), true).await;
         assert!(matches!(refused, Err(UploadError::Budget)));
         assert_eq!(uploads.memory.free(), MEMORY);
@@ -306,8 +304,8 @@ mod tests {
 
     /// A body holds its memory until it is dropped, and the next body waits for that memory.
     #[tokio::test(start_paused = true)]
-    async fn who_says_how_much_waits_for_room() {
-        let uploads = Arc::new(Uploads::new(MEMORY, MEMORY, Pace::default()));
+    async fn body_with_declared_length_waits_for_memory() {
+        let uploads = Arc::new(Uploads::new(MEMORY, MEMORY, UploadTimeouts::default()));
         let half = || Announced(pieces(&[MEMORY / 4, MEMORY / 4]));
         let first = uploads.read(ONE, Announced(pieces(&[MEMORY / 2, MEMORY / 4])), true).await.unwrap();
         assert!(matches!(uploads.read(ONE, half(), true).await, Err(UploadError::Budget)));
@@ -315,17 +313,16 @@ mod tests {
             let uploads = Arc::clone(&uploads);
             tokio::spawn(async move { uploads.read(ONE, half(), true).await })
         };
-        tokio::time::sleep(ROOM_TIME / 2).await;
+        tokio::time::sleep(MEMORY_WAIT_TIME / 2).await;
         drop(first);
         assert_eq!(waits.await.unwrap().unwrap().len(), MEMORY / 2);
         assert_eq!(uploads.memory.free(), MEMORY);
     }
 
-    /// Eight bodies that stood still took all memory for a minute.
     #[tokio::test(start_paused = true)]
-    async fn bodies_that_stand_still_leave_room_for_others_and_are_given_up() {
+    async fn stalled_bodies_time_out_without_blocking_others() {
         const LARGEST: usize = 8 << 20;
-        let uploads = Arc::new(Uploads::new(LARGEST, MEMORY, Pace::default()));
+        let uploads = Arc::new(Uploads::new(LARGEST, MEMORY, UploadTimeouts::default()));
         let (mut feeds, mut standing) = (Vec::new(), Vec::new());
         for _ in 0..32 {
             let (feed, body) = mpsc::unbounded_channel();
@@ -350,14 +347,14 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
-        assert!(slow >= 5 && refused >= 24, "{slow} were given up, {refused} refused");
+        assert!(slow >= 5 && refused >= 24, "{slow} timed out, {refused} refused");
         assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
         assert_eq!(uploads.memory.free(), MEMORY);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_may_be_slow_while_it_gets_on() {
-        let uploads = Uploads::new(8 << 20, MEMORY, Pace::default());
+    async fn slow_body_is_accepted_within_both_time_limits() {
+        let uploads = Uploads::new(8 << 20, MEMORY, UploadTimeouts::default());
         for (bytes, fits) in [(64 << 10, true), (1 << 10, false)] {
             let (feed, body) = mpsc::unbounded_channel();
             tokio::spawn(async move {
@@ -371,7 +368,7 @@ mod tests {
             let read = uploads.read(ONE, Fed(body), true).await;
             assert_eq!(read.is_ok(), fits, "{bytes} bytes every 9 s: {read:?}");
         }
-        // Not for ever.
+        // Steady progress does not extend the limit for the whole body.
         let (feed, body) = mpsc::unbounded_channel();
         tokio::spawn(async move {
             while feed.send(Bytes::from(vec![0; 64 << 10])).is_ok() {
@@ -381,6 +378,6 @@ mod tests {
         let begun = Instant::now();
         let error = uploads.read(ONE, Fed(body), true).await.unwrap_err();
         assert_eq!(begun.elapsed().as_secs(), 60);
-        assert!(error.to_string().contains("64 KiB have to arrive every 10s, and all of it within 60s"), "{error}");
+        assert!(error.to_string().contains("64 KiB must arrive every 10s, and all of it within 60s"), "{error}");
     }
 }

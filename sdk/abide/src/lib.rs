@@ -40,19 +40,19 @@
 //!
 //! #[handlers]
 //! impl Approval {
-//!     /// Waits for somebody's word for at most a week.
+//!     /// Waits up to a week for a decision.
 //!     async fn run(&mut self, cx: &mut Flow, subject: String) -> Result<bool, Terminal> {
 //!         self.subject = subject;
 //!         let week = Duration::from_secs(7 * 24 * 60 * 60);
-//!         match cx.timeout(week, cx.promise::<bool>("word")).await {
-//!             Ok(word) => word,
+//!         match cx.timeout(week, cx.promise::<bool>("decision")).await {
+//!             Ok(decision) => decision,
 //!             Err(_elapsed) => Ok(false),
 //!         }
 //!     }
 //!
-//!     /// The first word counts; a later one fails with code 409.
-//!     async fn decide(&self, cx: &mut Flow, word: bool) -> Result<(), Terminal> {
-//!         cx.promise("word").resolve(&word).await
+//!     /// The first decision counts; a later one fails with code 409.
+//!     async fn decide(&self, cx: &mut Flow, approved: bool) -> Result<(), Terminal> {
+//!         cx.promise("decision").resolve(&approved).await
 //!     }
 //!
 //!     fn subject(&self, _cx: &Read) -> String {
@@ -90,7 +90,7 @@
 //!     }
 //! }
 //!
-//! /// Letters had no stamps.
+//! /// Version 1 had no `stamp` step.
 //! #[handlers(version = 1)]
 //! impl Letter {
 //!     #[handler(name = "send")]

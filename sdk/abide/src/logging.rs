@@ -10,7 +10,7 @@ use tracing_subscriber::{Registry, fmt, reload};
 const VARIABLE: &str = "RUST_LOG";
 const DEFAULT: LevelFilter = LevelFilter::WARN;
 /// Dependencies whose level is capped under `debug` and `trace`, because their details are irrelevant to the node.
-const BELOW: [&str; 12] = [
+const QUIET_DEPENDENCIES: [&str; 12] = [
     "actix",
     "aws_config",
     "aws_smithy_runtime",
@@ -86,7 +86,7 @@ fn directives(level: &str) -> String {
     if !matches!(level, "debug" | "trace") {
         return level.to_owned();
     }
-    let below = BELOW.iter().map(|library| format!("{library}=info"));
+    let below = QUIET_DEPENDENCIES.iter().map(|library| format!("{library}=info"));
     std::iter::once(level.to_owned()).chain(below).collect::<Vec<_>>().join(",")
 }
 
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn libraries_below_keep_quiet() {
+    fn debug_level_excludes_dependencies() {
         assert_eq!(directives("error"), "error");
         let debug = directives("debug");
         assert!(debug.starts_with("debug,") && debug.contains(",h2=info,"), "{debug}");

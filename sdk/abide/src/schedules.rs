@@ -16,8 +16,8 @@ impl Schedules {
         Self(engine)
     }
 
-    /// At most `limit` schedules, from 1 to 1000, after the one named `after`. Their order is the platform's own, and does
-    /// not change. There may be more when `limit` are returned.
+    /// Returns up to `limit` schedules (1 to 1000) after the one named `after`. The order is unspecified but stable. More may follow a
+    /// full page.
     ///
     /// # Errors
     /// [`EngineError::Refused`].
@@ -25,7 +25,7 @@ impl Schedules {
         self.0.schedules_list(after, limit).await
     }
 
-    /// Everything known about a schedule.
+    /// Returns a schedule's definition and state.
     ///
     /// # Errors
     /// [`EngineError::UnknownSchedule`].
@@ -42,7 +42,7 @@ impl Schedules {
         self.0.schedules_put(schedule, false).await
     }
 
-    /// Creates a schedule, unless there is one of this name.
+    /// Creates a schedule unless its name is taken.
     ///
     /// # Errors
     /// [`EngineError::ScheduleExists`], and as [`Schedules::put`].
@@ -58,7 +58,7 @@ impl Schedules {
         self.0.schedules_pause(name).await
     }
 
-    /// Goes on with the first time to come.
+    /// Resumes a paused schedule from its next due time.
     ///
     /// # Errors
     /// [`EngineError::UnknownSchedule`]; [`EngineError::Invalid`] when its rule cannot be read.
@@ -69,7 +69,7 @@ impl Schedules {
     /// Starts an extra run now, even if the schedule is paused. Returns the id of the run.
     ///
     /// # Errors
-    /// [`EngineError::UnknownSchedule`], or why its handler cannot be invoked.
+    /// [`EngineError::UnknownSchedule`], or the error from invoking the handler.
     pub async fn trigger(&self, name: &str) -> Result<InvocationId, EngineError> {
         self.0.schedules_trigger(name).await
     }

@@ -1,4 +1,4 @@
-//! The node inside a program.
+//! Runs a node inside a program.
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -25,12 +25,12 @@ pub use abide_node::node::Removed;
 /// Exit code for a command line or configuration that cannot be used.
 const EXIT_USAGE: u8 = 2;
 
-/// The entrance: `Server::builder()`.
+/// The entry point for running a node. See [`Server::builder`].
 #[derive(Debug)]
 pub struct Server;
 
 impl Server {
-    /// A node without handlers yet.
+    /// Returns a builder without handlers.
     #[must_use]
     pub fn builder() -> ServerBuilder {
         ServerBuilder { registry: Registry::builder(), schedules: Vec::new(), config: Config::default(), hint: None }
@@ -78,8 +78,7 @@ impl ServerBuilder {
         self
     }
 
-    /// As [`ServerBuilder::keep`], for code that is made by hand: of a service with `#[service(bound_with)]`, an
-    /// [`abide_sdk::Executor::with`].
+    /// Like [`ServerBuilder::keep`], but takes an executable. For `#[service(bound_with)]`, create it with [`abide_sdk::Executor::with`].
     #[must_use]
     pub fn keep_with(mut self, service: Arc<dyn Executable>) -> Self {
         self.registry = self.registry.keep_with(service);
@@ -96,15 +95,15 @@ impl ServerBuilder {
         self
     }
 
-    /// The settings; the default keeps its data in `./abide-data`. [`ServerBuilder::serve`] reads them from the command
-    /// line and the environment instead.
+    /// Sets the configuration for [`ServerBuilder::start`]. The default stores data in `./abide-data`. [`ServerBuilder::serve`] reads the
+    /// command line and the environment instead.
     #[must_use]
     pub fn config(mut self, config: Config) -> Self {
         self.config = config;
         self
     }
 
-    /// Text that [`ServerBuilder::serve`] prints once the node is ready, for example requests to try.
+    /// Sets text that [`ServerBuilder::serve`] prints once the node is ready, for example requests to try.
     #[must_use]
     pub fn hint(mut self, hint: impl FnOnce(&Running) -> String + 'static) -> Self {
         self.hint = Some(Box::new(hint));
@@ -131,18 +130,18 @@ impl ServerBuilder {
         self.serve_with(std::env::args_os().skip(1))
     }
 
-    /// As [`ServerBuilder::serve`], with these flags in place of the command line: for programs that are more than a node.
+    /// Like [`ServerBuilder::serve`], but reads `flags` instead of the command line.
     #[must_use]
     pub fn serve_with(self, flags: impl IntoIterator<Item = OsString>) -> ExitCode {
         let flags: Vec<_> = flags.into_iter().collect();
         let config = match Config::parse(flags.iter().cloned(), std::env::vars_os()) {
             Ok(Parsed::Run(config)) => *config,
             Ok(Parsed::Help) => {
-                println_line(&usage());
+                print_line(&usage());
                 return ExitCode::SUCCESS;
             }
             Ok(Parsed::Version) => {
-                println_line(concat!("abide ", env!("CARGO_PKG_VERSION")));
+                print_line(concat!("abide ", env!("CARGO_PKG_VERSION")));
                 return ExitCode::SUCCESS;
             }
             Err(error) => {
@@ -182,12 +181,12 @@ impl ServerBuilder {
         let (levels, mut level) = tokio::sync::watch::channel(None);
         running.0.on_log_level(move |level| drop(levels.send_replace(level.map(str::to_owned))));
         supervisor.report_ready();
-        println_line(&format!("ingress  http://{}", running.ingress()));
-        println_line(&format!("admin    http://{}", running.admin()));
-        println_line(&format!("peer     {}", running.0.peer()));
-        println_line(&format!("data     {}", config.data.display()));
+        print_line(&format!("ingress  http://{}", running.ingress()));
+        print_line(&format!("admin    http://{}", running.admin()));
+        print_line(&format!("peer     {}", running.0.peer()));
+        print_line(&format!("data     {}", config.data.display()));
         if let Some(hint) = self.hint {
-            println_line(&hint(&running));
+            print_line(&hint(&running));
         }
         let removed = running.0.runtime().block_on(async {
             loop {
@@ -227,11 +226,11 @@ fn reload(node: &Node, flags: &[OsString], logging: &mut Logging) {
     node.reload_certificates();
 }
 
-/// A node that serves.
+/// A running node.
 pub struct Running(Node);
 
 impl Running {
-    /// Blocks.
+    /// Blocks until the node is ready.
     fn start(config: &Config, registry: &Registry, schedules: Vec<Schedule>) -> Result<Self, StartError> {
         if let Some(conflict) = registry.conflict() {
             return Err(StartError::System { what: "the node", source: std::io::Error::other(conflict) });
@@ -247,7 +246,7 @@ impl Running {
         Ok(Self(node))
     }
 
-    /// Typed clients inside the process, without HTTP.
+    /// Returns an in-process client, which bypasses HTTP.
     #[must_use]
     pub fn client(&self) -> Client {
         self.0.client()
@@ -272,30 +271,30 @@ impl Running {
         self.0.service()
     }
 
-    /// The schedules of the node, those that were declared and all others.
+    /// Returns a handle to all schedules, including those that the program did not declare.
     #[must_use]
     pub fn schedules(&self) -> Schedules {
         Schedules::new(self.0.engine().clone())
     }
 
-    /// Where requests are taken.
+    /// Returns the address of the ingress.
     #[must_use]
     pub fn ingress(&self) -> SocketAddr {
         self.0.ingress()
     }
 
-    /// Where operators are served.
+    /// Returns the address of the admin API.
     #[must_use]
     pub fn admin(&self) -> SocketAddr {
         self.0.admin()
     }
 
-    /// Waits until the node was removed from its cluster. It refuses all requests from then on: stop it.
+    /// Waits until the node is removed from its cluster. It then refuses all requests and should be stopped.
     pub async fn removed(&self) -> Removed {
         self.0.removed().await
     }
 
-    /// Stops the node: requests in flight finish, everything is written out.
+    /// Stops the node after `ingress.shutdown_delay`. Requests in flight get up to 5 s to finish.
     pub async fn stop(self) {
         blocking(move || self.0.stop()).await;
     }
@@ -310,7 +309,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     receiver.await.expect("the thread sends before it ends")
 }
 
-/// The program's output. A reader that went away is no reason to stop.
-fn println_line(line: &str) {
+/// Prints to standard output without panicking on a closed pipe.
+fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -125,7 +125,7 @@ async fn invocations_are_signalled_and_stopped() {
 }
 
 #[tokio::test]
-async fn sends_wait_for_their_time() {
+async fn delayed_send_waits_for_its_time() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
     let client = node.client();
@@ -137,7 +137,7 @@ async fn sends_wait_for_their_time() {
 }
 
 #[tokio::test]
-async fn a_call_that_waits_for_itself_is_told_so() {
+async fn call_to_own_key_reports_a_deadlock() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
     let answer = tokio::time::timeout(Duration::from_secs(10), node.client().object::<Desk>("a").ask_itself().call());

@@ -1,4 +1,4 @@
-//! A node as a part of a web program.
+//! A node embedded in a web application.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -56,7 +56,7 @@ async fn ask(router: &Router, path: &str, token: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn a_web_program_has_a_node_behind_its_own_middleware() {
+async fn mounted_ingress_runs_behind_middleware() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = Config { data: dir.path().join("data"), partitions: 1, ..Config::default() };
     (config.ingress.addr, config.admin.addr) = ("127.0.0.1:0".parse().unwrap(), "127.0.0.1:0".parse().unwrap());

@@ -1,4 +1,4 @@
-//! Schedules that a program declares, and those that it changes.
+//! Declaring and changing schedules from a program.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
@@ -47,7 +47,7 @@ async fn names(node: &Running) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_is_declared_is_there_and_stays_as_an_operator_left_it() {
+async fn declared_schedule_stays_paused_across_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), [schedule("yearly", "add").paused(), schedule("yearly", "add")]).await.unwrap();
     assert_eq!(node.schedules().describe("yearly").await.unwrap().status(), "waiting", "the later one counts");
@@ -65,9 +65,8 @@ async fn what_is_declared_is_there_and_stays_as_an_operator_left_it() {
     node.stop().await;
 }
 
-/// The data directory is free again.
 #[tokio::test]
-async fn a_schedule_that_cannot_be_is_named_at_the_start() {
+async fn invalid_schedule_fails_the_start_and_releases_the_folder() {
     let dir = tempfile::tempdir().unwrap();
     let Err(refused) = start(dir.path(), [schedule("good", "add"), schedule("bad", "subtract")]).await else {
         panic!("it started")
@@ -80,7 +79,7 @@ async fn a_schedule_that_cannot_be_is_named_at_the_start() {
 }
 
 #[tokio::test]
-async fn a_program_changes_its_schedules() {
+async fn schedules_are_created_changed_and_deleted_at_runtime() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), []).await.unwrap();
     let schedules = node.schedules();

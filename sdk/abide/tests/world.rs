@@ -1,4 +1,4 @@
-//! The test world, tried on a bank.
+//! Tests of `World`, using a bank as the example.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ struct Account {
     paid: Vec<String>,
 }
 
-/// To whom, and how much.
+/// The recipient and the amount.
 type Transfer = (String, i64);
 
 #[handlers]
@@ -68,20 +68,17 @@ impl Account {
         Ok(())
     }
 
-    /// Fails for good after some time.
     #[handler(retry(max_attempts = 4, exhausted = "fail"))]
     async fn despair(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.run("try", || async { Err(StepError::from(std::io::Error::other("out of luck"))) }).await
     }
 
-    /// Tries without end.
     #[handler(retry(initial = "1s", factor = 1.0))]
     async fn hope(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         let step = cx.run("try", || async { Err(StepError::from(std::io::Error::other("out of luck"))) });
         step.retry(RetryPolicy::forever()).await
     }
 
-    /// Waits for someone's word.
     async fn wait_for_word(&mut self, cx: &mut Flow) -> Result<String, Terminal> {
         let (id, word) = cx.awakeable::<String>();
         cx.run("tell the id", move || async move { Ok(id.to_string()) }).await?;
@@ -107,7 +104,7 @@ fn bank() -> WorldBuilder {
 }
 
 #[abide::test(world = bank())]
-async fn a_month_passes_at_once(world: World) {
+async fn advance_skips_a_month(world: World) {
     let began = Instant::now();
     let account = world.client().object::<Account>("alice");
     account.deposit(100).await.unwrap();
@@ -122,9 +119,8 @@ async fn a_month_passes_at_once(world: World) {
     eprintln!("a month took {:?}", began.elapsed());
 }
 
-/// An await moves the time as far as it needs, and no further.
 #[abide::test(bind(Account))]
-async fn awaiting_moves_the_time(world: World) -> Result<(), Box<dyn std::error::Error>> {
+async fn await_advances_time_only_as_needed(world: World) -> Result<(), Box<dyn std::error::Error>> {
     let client = world.client();
     client.object::<Account>("alice").deposit(1).await?;
     assert_eq!(world.elapsed(), Duration::ZERO);
@@ -135,7 +131,7 @@ async fn awaiting_moves_the_time(world: World) -> Result<(), Box<dyn std::error:
 
 /// A flow may call a key that comes from user input. Retrying an invalid key would lock the flow's own key for an hour.
 #[abide::test(world = bank())]
-async fn a_flow_that_calls_nobody_fails_at_once(world: World) {
+async fn call_with_an_empty_key_fails_without_retries(world: World) {
     let account = world.client().object::<Account>("a");
     let begun = world.now();
     let refused = account.pay_out((String::new(), 5)).await.unwrap_err();
@@ -165,7 +161,7 @@ async fn move_money(world: World) {
     }
     let paying = client.object::<Account>("alice").pay_out(("bob".into(), 30)).send();
     let paying = paying.await.unwrap();
-    // Behind the flow in one mailbox, and beside it.
+    // One transfer queues after the flow, and the others run concurrently with it.
     let behind = client.object::<Account>("alice").transfer(("carol".into(), 1)).send();
     behind.await.unwrap();
     for _ in 0..3 {
@@ -194,7 +190,6 @@ fn money_survives_a_crash_at_every_commit() {
     assert!(runs > 20, "{runs} runs");
 }
 
-/// Calls of one key that overtake each other's commits: each counts once, whatever crashes.
 #[test]
 fn concurrent_calls_count_once() {
     let build = || bank().seed(5);
@@ -241,7 +236,7 @@ fn money_survives_a_bad_network_and_a_slow_disk() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn same_seed_gives_the_same_trace() {
     let run = |seed| {
         bank().seed(seed).run(async |world| {
             world.faults().lose_messages(0.3);
@@ -271,7 +266,7 @@ fn failure(test: impl FnOnce() + std::panic::UnwindSafe) -> String {
 }
 
 #[test]
-fn a_test_that_waits_in_vain_says_what_is_blocked() {
+fn blocked_test_lists_unfinished_invocations() {
     let text = failure(|| {
         bank().run(async |world| {
             world.client().object::<Account>("alice").wait_for_word().await.unwrap();
@@ -285,7 +280,7 @@ fn a_test_that_waits_in_vain_says_what_is_blocked() {
 }
 
 #[test]
-fn a_test_that_waits_for_endless_retries_says_so() {
+fn endless_retries_fail_the_test() {
     let text = failure(|| {
         bank().patience(200).run(async |world| {
             world.client().object::<Account>("alice").hope().await.unwrap();
@@ -295,7 +290,7 @@ fn a_test_that_waits_for_endless_retries_says_so() {
 }
 
 #[test]
-fn a_failing_assertion_stays_what_it_is() {
+fn failed_assertion_keeps_its_message() {
     let text = failure(|| {
         bank().run(async |world| {
             world.client().object::<Account>("alice").deposit(1).await.unwrap();
@@ -305,7 +300,7 @@ fn a_failing_assertion_stays_what_it_is() {
     assert!(text.contains("the sum"), "{text}");
 }
 
-/// How often [`Careless::choose`] ran: what a flow must not depend on.
+/// Counts the runs of [`Careless::choose`], which makes that flow nondeterministic.
 static CHOICES: AtomicU32 = AtomicU32::new(0);
 
 #[object]
@@ -315,7 +310,7 @@ struct Careless {
 
 #[handlers]
 impl Careless {
-    /// Takes another way each time it runs.
+    /// Uses a different step name in each attempt.
     async fn choose(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         let way = format!("way {}", CHOICES.fetch_add(1, Ordering::Relaxed));
         self.chosen = Some(cx.run(&way.clone(), move || async move { Ok(way) }).await?);
@@ -325,7 +320,7 @@ impl Careless {
 
 /// Only a crash exposes this bug.
 #[test]
-fn a_flow_that_is_not_deterministic_is_found() {
+fn nondeterministic_flow_is_detected() {
     let text = failure(|| {
         crash_at_every_commit(
             || World::builder().bind::<Careless>().seed(1),
@@ -340,7 +335,7 @@ fn a_flow_that_is_not_deterministic_is_found() {
 
 /// Steps are executed at least once and recorded exactly once.
 #[test]
-fn a_step_may_run_twice_and_counts_once() {
+fn repeated_step_is_recorded_once() {
     let executed: Arc<Mutex<BTreeMap<String, u32>>> = Arc::default();
     let log = Arc::clone(&executed);
     let build = move || {
@@ -381,7 +376,7 @@ impl Printer {
 }
 
 #[abide::test(bind(Account), seed = 3, partitions = 1, crash_at_every_commit)]
-async fn the_attribute_takes_options(world: World) {
+async fn test_attribute_accepts_options(world: World) {
     assert_eq!(world.seed(), 3);
     world.client().object::<Account>("alice").deposit(1).await.unwrap();
     assert_eq!(world.state::<Account>("alice").balance, 1);
@@ -389,7 +384,7 @@ async fn the_attribute_takes_options(world: World) {
 
 /// Prints the figure quoted in the guide. It is not asserted, because it depends on the machine's load.
 #[test]
-fn a_simple_test_says_how_long_it_takes() {
+fn simple_test_reports_its_duration() {
     let rounds = 20;
     let began = Instant::now();
     for _ in 0..rounds {

@@ -57,7 +57,7 @@ async fn fill_and_compare(program: &mut Program, make_room: impl FnOnce(&mut Pro
     }
     let ended = process.ended();
     assert_eq!(ended.code, Some(EXIT_FATAL), "{ended:?}");
-    assert!(ended.stderr.contains("cannot go on"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("exiting after a fatal error"), "{}", ended.stderr);
     assert!(!ended.stderr.contains("panicked"), "{}", ended.stderr);
 
     make_room(program);

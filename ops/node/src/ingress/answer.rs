@@ -15,7 +15,7 @@ use http_body::Body as _;
 use http_body_util::Full;
 use serde::Serialize;
 
-use super::directory::Given;
+use super::directory::OutputType;
 use super::error::IngressError;
 
 /// A response of the ingress. It is never streamed.
@@ -26,10 +26,9 @@ const ERROR_SOURCE: HeaderName = HeaderName::from_static("x-restate-error-source
 const IDEMPOTENCY_EXPIRES: HeaderName = HeaderName::from_static("idempotency-expires");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// The origin of an error.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Source {
+enum ErrorSource {
     Invocation,
     Ingress,
 }
@@ -38,14 +37,13 @@ enum Source {
 struct ErrorBody<'a> {
     code: u32,
     message: &'a str,
-    source: Source,
+    source: ErrorSource,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     metadata: BTreeMap<&'a str, &'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     abide_code: Option<String>,
 }
 
-/// A JSON document.
 pub(super) fn json(status: StatusCode, body: impl Into<Bytes>) -> Answer {
     let mut answer = Response::new(Full::new(body.into()));
     *answer.status_mut() = status;
@@ -53,7 +51,6 @@ pub(super) fn json(status: StatusCode, body: impl Into<Bytes>) -> Answer {
     answer
 }
 
-/// Status without a body.
 pub(super) fn empty(status: StatusCode) -> Answer {
     let mut answer = Answer::default();
     *answer.status_mut() = status;
@@ -73,24 +70,24 @@ pub(super) fn with_id(mut answer: Answer, id: InvocationId) -> Answer {
     answer
 }
 
-/// The end of an invocation: its output as it is, or its failure as an error. The output is labelled as its handler `gives` it.
-pub(super) fn completion(completion: Completion, gives: Option<&Given>) -> Answer {
+/// Returns an invocation's output or failure. `output_type` is the handler's declared content type.
+pub(super) fn completion(completion: Completion, output_type: Option<&OutputType>) -> Answer {
     let mut answer = match completion.outcome.kind {
-        Some(OutcomeKind::Success(output)) => success(output, gives),
+        Some(OutcomeKind::Success(output)) => success(output, output_type),
         Some(OutcomeKind::Failure(failure)) => self::failure(&failure),
-        // An outcome is written by this version's machine with one of both; absent only after damage.
+        // Only damaged data lacks both.
         None => self::failure(&Failure::new(500, "the stored outcome is empty")),
     };
     if let Some(expires_at) = completion.expires_at {
-        let value = HeaderValue::try_from(Time(expires_at).to_string()).expect("dates are digits and signs");
+        let value = HeaderValue::try_from(Time(expires_at).to_string()).expect("timestamps are ASCII");
         answer.headers_mut().insert(IDEMPOTENCY_EXPIRES, value);
     }
     with_id(answer, completion.invocation)
 }
 
-fn success(output: Bytes, gives: Option<&Given>) -> Answer {
-    let (content_type, always) = match gives {
-        Some(Given { content_type, always }) => (content_type.clone(), *always),
+fn success(output: Bytes, output_type: Option<&OutputType>) -> Answer {
+    let (content_type, always) = match output_type {
+        Some(OutputType { content_type, always }) => (content_type.clone(), *always),
         None => (Some(JSON), false),
     };
     let content_type = content_type.filter(|_| always || !output.is_empty());
@@ -101,26 +98,24 @@ fn success(output: Bytes, gives: Option<&Given>) -> Answer {
     answer
 }
 
-/// The failure of an invocation.
 fn failure(failure: &Failure) -> Answer {
-    let metadata = failure.metadata.iter().map(|fact| (fact.key.as_str(), fact.value.as_str())).collect();
+    let metadata = failure.metadata.iter().map(|entry| (entry.key.as_str(), entry.value.as_str())).collect();
     let mismatch = failure.code == u32::from(error::JOURNAL_MISMATCH.0);
-    let told = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).map(|fact| fact.value.clone());
+    let declared = failure.metadata.iter().find(|entry| entry.key == CODE_METADATA).map(|entry| entry.value.clone());
     let body = ErrorBody {
         code: failure.code,
         message: &failure.message,
-        source: Source::Invocation,
+        source: ErrorSource::Invocation,
         metadata,
-        abide_code: told.or_else(|| mismatch.then(|| error::JOURNAL_MISMATCH.to_string())),
+        abide_code: declared.or_else(|| mismatch.then(|| error::JOURNAL_MISMATCH.to_string())),
     };
     error_json(status_of(failure.code), &body)
 }
 
-/// An error of the ingress.
 pub(super) fn error(error: &IngressError) -> Answer {
     let class = error.class();
     let message = error.to_string();
-    let source = if matches!(error, IngressError::AttachNotFound) { Source::Invocation } else { Source::Ingress };
+    let source = if matches!(error, IngressError::AttachNotFound) { ErrorSource::Invocation } else { ErrorSource::Ingress };
     let mut answer = error_json(class.status, &body(class.status, class.code, &message, source));
     if let Some(seconds) = error.retry_after() {
         answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
@@ -134,32 +129,32 @@ pub(super) fn error(error: &IngressError) -> Answer {
     }
 }
 
-fn body(status: StatusCode, code: ErrorCode, message: &str, source: Source) -> ErrorBody<'_> {
+fn body(status: StatusCode, code: ErrorCode, message: &str, source: ErrorSource) -> ErrorBody<'_> {
     ErrorBody {
         code: u32::from(status.as_u16()),
         message,
         source,
         metadata: BTreeMap::new(),
-        // Nothing went wrong when a result is not there yet.
+        // A pending result is not an error.
         abide_code: (status.as_u16() != 470).then(|| code.to_string()),
     }
 }
 
 fn error_json(status: StatusCode, body: &ErrorBody<'_>) -> Answer {
-    let mut answer = json(status, serde_json::to_vec(body).expect("texts and numbers"));
+    let mut answer = json(status, serde_json::to_vec(body).expect("strings and numbers serialize"));
     let source = match body.source {
-        Source::Invocation => "invocation",
-        Source::Ingress => "ingress",
+        ErrorSource::Invocation => "invocation",
+        ErrorSource::Ingress => "ingress",
     };
     answer.headers_mut().insert(ERROR_SOURCE, HeaderValue::from_static(source));
     answer
 }
 
-/// The status for a failure's code: the code itself when it is that of an error, else 500. The body has it in any case.
+/// Maps a failure code to an HTTP error status, with 500 as the fallback. The body keeps the original code.
 pub(super) fn status_of(code: u32) -> StatusCode {
     match u16::try_from(code) {
         Ok(code @ 400..=999) => StatusCode::from_u16(code).expect("400 to 999 are statuses"),
-        // A failure is never answered like a success.
+        // A failure must not look like a success.
         Ok(_) | Err(_) => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
@@ -177,12 +172,12 @@ pub(super) fn allow_origin(answer: &mut Answer, reader: Option<HeaderValue>) {
     }
 }
 
-/// The answer to a browser that asks whether it may send a request with these headers.
+/// Responds to a CORS preflight.
 pub(super) fn preflight(requested_headers: Option<&HeaderValue>) -> Answer {
     let mut answer = empty(StatusCode::OK);
     let headers = answer.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST"));
-    // Repeated, because `*` would not include `authorization`.
+    // Echo the list, because `*` does not cover `authorization`.
     let allowed = requested_headers.cloned().unwrap_or(HeaderValue::from_static("*"));
     headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
     headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("3600"));
@@ -194,19 +189,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_labelled_as_their_handler_says() {
+    fn output_has_the_declared_content_type() {
         let png = || Some(HeaderValue::from_static("image/png"));
-        for (output, gives, expected) in [
+        for (output, output_type, expected) in [
             ("1", None, Some("application/json")),
             ("", None, None),
-            ("1", Some(Given { content_type: png(), always: false }), Some("image/png")),
-            ("", Some(Given { content_type: png(), always: false }), None),
-            ("", Some(Given { content_type: png(), always: true }), Some("image/png")),
-            ("1", Some(Given { content_type: None, always: false }), None),
+            ("1", Some(OutputType { content_type: png(), always: false }), Some("image/png")),
+            ("", Some(OutputType { content_type: png(), always: false }), None),
+            ("", Some(OutputType { content_type: png(), always: true }), Some("image/png")),
+            ("1", Some(OutputType { content_type: None, always: false }), None),
         ] {
-            let answer = success(Bytes::from(output), gives.as_ref());
+            let answer = success(Bytes::from(output), output_type.as_ref());
             let found = answer.headers().get(header::CONTENT_TYPE).map(|it| it.to_str().unwrap());
-            assert_eq!(found, expected, "{output:?} {gives:?}");
+            assert_eq!(found, expected, "{output:?} {output_type:?}");
         }
     }
 

@@ -19,34 +19,28 @@ use serde_json::json;
 use abide_engine::activity::Activity;
 use abide_engine::metrics::{HandlerMetrics, UNKNOWN};
 
-/// All services.
-pub(super) struct Directory {
-    services: HashMap<String, Service>,
+pub(super) struct HandlerDirectory {
+    services: HashMap<String, ServiceEntry>,
     /// The body of `/restate/health`.
     pub(super) health: Bytes,
     /// Requests that reach no public handler.
     pub(super) unknown: HandlerMetrics,
-    /// Requests for results.
     pub(super) results: HandlerMetrics,
-    /// Requests for ids.
     pub(super) lookups: HandlerMetrics,
-    /// Completions of awakeables.
     pub(super) awakeables: HandlerMetrics,
-    /// Named signals.
     pub(super) signals: HandlerMetrics,
-    /// Requests for the node's health.
-    pub(super) healths: HandlerMetrics,
+    pub(super) health_checks: HandlerMetrics,
 }
 
-/// The directory as of now: services come and go with their deployments.
-pub(super) struct Directories {
+/// Caches the directory, which changes with the deployments.
+pub(super) struct DirectoryCache {
     /// Absent where nothing changes.
     source: Option<(Registry, Activity)>,
-    /// With the revision of the registry that it was made of.
-    current: RwLock<(u64, Arc<Directory>)>,
+    /// The directory and the registry revision that it reflects.
+    current: RwLock<(u64, Arc<HandlerDirectory>)>,
 }
 
-impl Directories {
+impl DirectoryCache {
     /// Creates a directory that follows the changes of `registry`.
     pub(super) fn of(registry: Registry, activity: Activity) -> Self {
         let current = read(&registry, &activity);
@@ -55,11 +49,11 @@ impl Directories {
 
     #[cfg(test)]
     pub(super) fn fixed<'a>(services: impl Iterator<Item = &'a ServiceDescriptor>) -> Self {
-        let directory = Arc::new(Directory::new(services, &Activity::default()));
+        let directory = Arc::new(HandlerDirectory::new(services, &Activity::default()));
         Self { source: None, current: RwLock::new((0, directory)) }
     }
 
-    pub(super) fn now(&self) -> Arc<Directory> {
+    pub(super) fn now(&self) -> Arc<HandlerDirectory> {
         let (revision, directory) = self.current.read().unwrap_or_else(PoisonError::into_inner).clone();
         match &self.source {
             Some((registry, _)) if registry.revision() != revision => self.renew(),
@@ -68,7 +62,7 @@ impl Directories {
     }
 
     #[cold]
-    fn renew(&self) -> Arc<Directory> {
+    fn renew(&self) -> Arc<HandlerDirectory> {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         if let Some((registry, activity)) = &self.source
             && registry.revision() != current.0
@@ -79,27 +73,25 @@ impl Directories {
     }
 }
 
-fn read(registry: &Registry, activity: &Activity) -> (u64, Arc<Directory>) {
+fn read(registry: &Registry, activity: &Activity) -> (u64, Arc<HandlerDirectory>) {
     // Read the revision first, so that a concurrent change causes another refresh.
     let revision = registry.revision();
     let services: Vec<_> = registry.services().collect();
-    (revision, Arc::new(Directory::new(services.iter().map(|service| service.descriptor()), activity)))
+    (revision, Arc::new(HandlerDirectory::new(services.iter().map(|service| service.descriptor()), activity)))
 }
 
-/// A service.
-pub(super) struct Service {
+pub(super) struct ServiceEntry {
     pub(super) kind: Kind,
-    /// Those that are public.
-    handlers: HashMap<String, Handler>,
-    /// The names of the others.
+    /// Public handlers only.
+    handlers: HashMap<String, PublicHandler>,
     private: HashSet<String>,
 }
 
 /// A public handler.
-pub(super) struct Handler {
-    /// Whether it only reads the state of its key: it can neither change anything nor send.
+pub(super) struct PublicHandler {
+    /// Whether the handler only reads state, without writes or messages.
     pub(super) reads: bool,
-    /// Whether it is in a deployment, whose callers may use the methods of the service protocol.
+    /// Whether the handler runs in a deployment, for which the service protocol also allows GET.
     pub(super) is_deployed: bool,
     /// Whether requests may choose their priority.
     pub(super) request_priority: bool,
@@ -108,24 +100,23 @@ pub(super) struct Handler {
     /// The input type that a deployment declares. `None` means JSON.
     pub(super) takes: Option<Media>,
     /// The output type that a deployment declares. `None` means JSON.
-    pub(super) gives: Option<Given>,
-    /// The credentials that it is given, in lower case ([`Options::credentials`]).
+    pub(super) output_type: Option<OutputType>,
+    /// The credential headers that the handler receives, in lower case ([`Options::credentials`]).
     pub(super) credentials: &'static [&'static str],
-    /// Whether it is the run of a workflow.
+    /// Whether this is a workflow's `run` handler.
     pub(super) run: bool,
     pub(super) metrics: HandlerMetrics,
 }
 
-/// How the answers of a handler are labelled.
+/// The content type of a handler's responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Given {
-    /// `None` for none.
+pub(super) struct OutputType {
     pub(super) content_type: Option<HeaderValue>,
-    /// Also when the answer is empty.
+    /// Whether empty responses carry the content type too.
     pub(super) always: bool,
 }
 
-impl Given {
+impl OutputType {
     fn of(payload: &Payload) -> Option<Self> {
         let media = media(payload)?;
         let content_type = media.content_type.as_deref().and_then(|it| it.parse().ok());
@@ -136,10 +127,10 @@ impl Given {
 /// The service label of operations that are not invocations; the prefix is reserved for the platform.
 const PLATFORM: &str = "restate";
 
-impl Directory {
+impl HandlerDirectory {
     pub(super) fn new<'a>(services: impl Iterator<Item = &'a ServiceDescriptor>, activity: &Activity) -> Self {
         let services: HashMap<_, _> =
-            services.map(|descriptor| (descriptor.name.clone(), Service::new(descriptor, activity))).collect();
+            services.map(|descriptor| (descriptor.name.clone(), ServiceEntry::new(descriptor, activity))).collect();
         let public = services.iter().filter(|(_, service)| !service.handlers.is_empty());
         let mut names: Vec<_> = public.map(|(name, _)| name).collect();
         names.sort();
@@ -152,41 +143,40 @@ impl Directory {
             lookups: HandlerMetrics::new(PLATFORM, "lookup"),
             awakeables: HandlerMetrics::new(PLATFORM, "awakeable"),
             signals: HandlerMetrics::new(PLATFORM, "signal"),
-            healths: HandlerMetrics::new(PLATFORM, "health"),
+            health_checks: HandlerMetrics::new(PLATFORM, "health"),
         }
     }
 
-    /// A service with public handlers.
-    pub(super) fn get(&self, service: &str) -> Option<&Service> {
+    /// Returns the service if it has a public handler.
+    pub(super) fn get(&self, service: &str) -> Option<&ServiceEntry> {
         self.services.get(service).filter(|found| !found.handlers.is_empty())
     }
 
-    /// The kind of a service, private ones included.
+    /// Returns the kind of a service, even a private one.
     pub(super) fn kind(&self, service: &str) -> Option<Kind> {
         self.services.get(service).map(|found| found.kind)
     }
 
-    /// Whether the outside may not call a handler that there is.
     pub(super) fn is_private(&self, service: &str, handler: &str) -> bool {
         self.services.get(service).is_some_and(|found| found.private.contains(handler))
     }
 
     /// Returns the handler of `target` if it is public. A service that this node lacks gives `None`, because it may be private.
-    pub(super) fn handler(&self, target: &Target) -> Option<&Handler> {
+    pub(super) fn handler(&self, target: &Target) -> Option<&PublicHandler> {
         self.get(&target.service)?.handler(&target.handler)
     }
 }
 
-impl Service {
+impl ServiceEntry {
     fn new(descriptor: &ServiceDescriptor, activity: &Activity) -> Self {
         let public = descriptor.handlers.iter().enumerate().filter(|(_, handler)| handler.public);
         let handlers = public.map(|(number, handler)| {
             let options = descriptor.options_of(number);
-            let entry = Handler {
+            let entry = PublicHandler {
                 reads: descriptor.kind.is_keyed() && handler.access == Access::Shared && handler.form == Form::Turn,
                 is_deployed: media(&handler.input).is_some(),
                 takes: media(&handler.input).cloned(),
-                gives: Given::of(&handler.output),
+                output_type: OutputType::of(&handler.output),
                 request_priority: options.request_priority.unwrap_or_default(),
                 priority_warning: Once::new(),
                 credentials: options.credentials.unwrap_or(&PASSED_BY_DEFAULT),
@@ -201,12 +191,12 @@ impl Service {
         Self { kind: descriptor.kind, handlers, private: private.map(|handler| handler.name.clone()).collect() }
     }
 
-    /// How the outside runs it as a workflow, if it can.
-    pub(super) fn run(&self) -> Option<&Handler> {
+    /// Returns the workflow's `run` handler if it is public.
+    pub(super) fn run(&self) -> Option<&PublicHandler> {
         self.handlers.values().find(|handler| handler.run)
     }
 
-    pub(super) fn handler(&self, name: &str) -> Option<&Handler> {
+    pub(super) fn handler(&self, name: &str) -> Option<&PublicHandler> {
         self.handlers.get(name)
     }
 }
@@ -223,9 +213,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_follows_the_registry() {
+    fn directory_is_rebuilt_when_the_registry_changes() {
         let registry = Registry::default();
-        let directories = Directories::of(registry.clone(), Activity::default());
+        let directories = DirectoryCache::of(registry.clone(), Activity::default());
         let before = directories.now();
         assert!(Arc::ptr_eq(&before, &directories.now()));
         registry.deploy([], []);

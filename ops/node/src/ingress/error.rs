@@ -7,7 +7,7 @@ use abide_model::limits;
 use http::StatusCode;
 
 use super::path::PathError;
-use crate::origin::Foreign;
+use crate::origin::OriginError;
 use crate::upload::UploadError;
 use abide_engine::delay::whole_seconds;
 use abide_engine::health::Phase;
@@ -49,14 +49,14 @@ pub(super) enum IngressError {
     #[error("the request has more than {} headers or {} bytes of them", limits::HEADERS_MAX, limits::HEADER_BYTES_MAX)]
     HeadersTooLarge,
     #[error(
-        "the node has as many requests in flight as it may, or your address its share of them; nothing was accepted, try again \
+        "too many requests in flight, in total or from your address (`ingress.requests_max`); nothing was accepted, try again \
          later"
     )]
     TooMany,
     #[error(transparent)]
     Upload(#[from] UploadError),
     #[error(transparent)]
-    Foreign(#[from] Foreign),
+    OriginError(#[from] OriginError),
     #[error("the key is longer than {} bytes", limits::KEY_BYTES_MAX)]
     KeyTooLong,
     #[error("the idempotency key is longer than {} bytes", limits::IDEMPOTENCY_KEY_BYTES_MAX)]
@@ -73,9 +73,9 @@ pub(super) enum IngressError {
          {{\"target\":\"workflow\",\"workflowName\",\"workflowKey\"}}"
     )]
     LookupBody(String),
-    #[error("the name of a signal is at most {} bytes long", limits::NAME_BYTES_MAX)]
+    #[error("the signal's name is longer than {} bytes", limits::NAME_BYTES_MAX)]
     SignalName,
-    #[error("a signal carries JSON, or nothing: {0}")]
+    #[error("a signal's body must be JSON or empty: {0}")]
     SignalBody(String),
     #[error("the invocation was already completed")]
     AlreadyCompleted,
@@ -108,28 +108,26 @@ fn advice(refusal: &Refusal, invocation: &InvocationId) -> String {
     }
 }
 
-/// How an error is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Class {
+pub(super) struct ErrorClass {
     /// Status, which is also the `code` of the body.
     pub(super) status: StatusCode,
-    /// Stable code.
     pub(super) code: ErrorCode,
     /// Whether repeating the request a little later may succeed.
-    pub(super) again: bool,
+    pub(super) retryable: bool,
     /// The exceeded limit, if any, for metrics.
     pub(super) rejection: Option<Rejection>,
 }
 
 impl IngressError {
-    pub(super) fn class(&self) -> Class {
-        let class = |status: u16, code| Class {
-            status: StatusCode::from_u16(status).expect("a literal below"),
+    pub(super) fn class(&self) -> ErrorClass {
+        let class = |status: u16, code| ErrorClass {
+            status: StatusCode::from_u16(status).expect("the statuses below are valid"),
             code,
-            again: false,
+            retryable: false,
             rejection: None,
         };
-        let limit = |status, rejection| Class { rejection: Some(rejection), ..class(status, error::TOO_LARGE) };
+        let limit = |status, rejection| ErrorClass { rejection: Some(rejection), ..class(status, error::TOO_LARGE) };
         match self {
             Self::BadPath(_)
             | Self::PathEncoding
@@ -145,7 +143,7 @@ impl IngressError {
             | Self::LookupBody(_)
             | Self::ReasonEncoding => class(400, error::INVALID_REQUEST),
             Self::IdempotencyKeyEncoding => {
-                Class { rejection: Some(Rejection::IdempotencyKey), ..class(400, error::INVALID_REQUEST) }
+                ErrorClass { rejection: Some(Rejection::IdempotencyKey), ..class(400, error::INVALID_REQUEST) }
             }
             Self::ContentType(_) | Self::Media { .. } => class(400, error::WRONG_CONTENT_TYPE),
             Self::Method(_) => class(405, error::INVALID_REQUEST),
@@ -159,21 +157,21 @@ impl IngressError {
             Self::KeyTooLong => limit(400, Rejection::Key),
             Self::IdempotencyKeyTooLong => limit(400, Rejection::IdempotencyKey),
             Self::TooMany => {
-                Class { again: true, rejection: Some(Rejection::Requests), ..class(429, error::OVERLOADED) }
+                ErrorClass { retryable: true, rejection: Some(Rejection::Requests), ..class(429, error::OVERLOADED) }
             }
             Self::Upload(error) => {
                 let (status, code, rejection) = error.class();
-                Class { status, code, again: status == StatusCode::TOO_MANY_REQUESTS, rejection }
+                ErrorClass { status, code, retryable: status == StatusCode::TOO_MANY_REQUESTS, rejection }
             }
-            Self::Foreign(foreign) => {
+            Self::OriginError(foreign) => {
                 let rejection = match foreign {
-                    Foreign::Host { .. } => Rejection::Host,
-                    Foreign::Origin { .. } => Rejection::Origin,
+                    OriginError::Host { .. } => Rejection::Host,
+                    OriginError::Origin { .. } => Rejection::Origin,
                 };
-                Class { rejection: Some(rejection), ..class(403, error::FORBIDDEN) }
+                ErrorClass { rejection: Some(rejection), ..class(403, error::FORBIDDEN) }
             }
-            Self::NotReady(Phase::Removed) => Class { again: true, ..class(503, error::NODE_REMOVED) },
-            Self::NotReady(_) => Class { again: true, ..class(503, error::SHUTTING_DOWN) },
+            Self::NotReady(Phase::Removed) => ErrorClass { retryable: true, ..class(503, error::NODE_REMOVED) },
+            Self::NotReady(_) => ErrorClass { retryable: true, ..class(503, error::SHUTTING_DOWN) },
             Self::Engine(engine) => match engine {
                 EngineError::Refused(refusal) => of_refusal(refusal),
                 EngineError::UnknownService { .. } | EngineError::UnknownHandler { .. } | EngineError::NotFound(_) => {
@@ -188,7 +186,7 @@ impl IngressError {
         }
     }
 
-    /// Seconds after which repeating the request may succeed; `None` when it will not.
+    /// Returns the seconds until a retry may succeed, or `None` if the error is not transient.
     pub(super) fn retry_after(&self) -> Option<u64> {
         let refusal = match self {
             Self::Engine(EngineError::Refused(refusal)) | Self::Refused { refusal, .. } => Some(refusal),
@@ -196,11 +194,11 @@ impl IngressError {
         };
         match refusal {
             Some(Refusal::RateLimited { retry_after }) => Some(whole_seconds(*retry_after)),
-            _ => self.class().again.then_some(1),
+            _ => self.class().retryable.then_some(1),
         }
     }
 
-    /// The invocation the error is about, for `x-restate-id`.
+    /// Returns the invocation for `x-restate-id`.
     pub(super) fn invocation(&self) -> Option<InvocationId> {
         match self {
             Self::Refused { invocation, .. } | Self::Engine(EngineError::Unknown { invocation }) => Some(*invocation),
@@ -209,8 +207,8 @@ impl IngressError {
     }
 }
 
-fn of_refusal(refusal: &Refusal) -> Class {
-    let (status, again) = match refusal {
+fn of_refusal(refusal: &Refusal) -> ErrorClass {
+    let (status, retryable) = match refusal {
         Refusal::Overloaded | Refusal::MailboxFull | Refusal::RateLimited { .. } => {
             (StatusCode::TOO_MANY_REQUESTS, true)
         }
@@ -223,7 +221,7 @@ fn of_refusal(refusal: &Refusal) -> Class {
         Refusal::Invalid(failure) => of_failure(failure.code).unwrap_or_else(|| refusal.code()),
         refusal => refusal.code(),
     };
-    Class { status, code, again, rejection: None }
+    ErrorClass { status, code, retryable, rejection: None }
 }
 
 /// Maps the status of a refusal by the machine to its stable error code.
@@ -264,12 +262,12 @@ mod tests {
     use abide_model::protocol::Failure;
 
     use super::*;
-    use crate::upload::Pace;
+    use crate::upload::UploadTimeouts;
 
     const ID: InvocationId = InvocationId { partition_key: PartitionKey(1), unique: 1 };
 
     #[test]
-    fn errors_of_the_engine_keep_their_code() {
+    fn engine_errors_keep_their_code() {
         let service = || "S".to_owned();
         for (error, status, code) in [
             (EngineError::UnknownService { service: service() }, 404, "AB0404"),
@@ -287,12 +285,12 @@ mod tests {
         ] {
             let class = IngressError::from(error).class();
             assert_eq!((class.status.as_u16(), class.code.to_string().as_str()), (status, code));
-            assert_eq!(class.again, matches!(status, 429 | 503), "{status}");
+            assert_eq!(class.retryable, matches!(status, 429 | 503), "{status}");
         }
     }
 
     #[test]
-    fn an_unknown_outcome_says_how_to_learn_it() {
+    fn unknown_outcome_names_the_invocation() {
         let error = IngressError::Refused { refusal: Refusal::OutcomeUnknown, invocation: ID };
         let text = error.to_string();
         assert!(text.contains("same idempotency key") && text.contains(&ID.to_string()), "{text}");
@@ -308,11 +306,11 @@ mod tests {
             IngressError::UrlTooLong,
             IngressError::HeadersTooLarge,
             UploadError::TooLarge { limit: 1 }.into(),
-            UploadError::Slow(Pace::default()).into(),
+            UploadError::Slow(UploadTimeouts::default()).into(),
             UploadError::Budget.into(),
             IngressError::TooMany,
-            Foreign::Host { host: "h".to_owned(), setting: "s" }.into(),
-            Foreign::Origin { origin: "o".to_owned(), advice: "" }.into(),
+            OriginError::Host { host: "h".to_owned(), setting: "s" }.into(),
+            OriginError::Origin { origin: "o".to_owned(), advice: "" }.into(),
             IngressError::KeyTooLong,
             IngressError::IdempotencyKeyTooLong,
             IngressError::IdempotencyKeyEncoding,

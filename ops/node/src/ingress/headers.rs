@@ -20,20 +20,19 @@ use abide_sdk::service::Options;
 use http::header::{self, HeaderName};
 use http::request::Parts;
 
-use super::directory::Handler;
+use super::directory::PublicHandler;
 use super::request::IDEMPOTENCY_KEY;
 use abide_engine::request::Freshness;
 
 const IDEMPOTENCY_EXPIRES: HeaderName = HeaderName::from_static("idempotency-expires");
 const INGRESS_PATH: &str = "x-restate-ingress-path";
-/// Beginnings of the names that belong to the platform.
+/// Reserved name prefixes.
 const PLATFORM: [&str; 2] = ["x-abide-", "x-restate-"];
-/// The platform's headers that callers may set.
-const OF_CALLERS: [&str; 2] = [Freshness::HEADER, Priority::HEADER];
+/// The reserved headers that callers may set.
+const CALLER_HEADERS: [&str; 2] = [Freshness::HEADER, Priority::HEADER];
 
-/// The headers that `handler` gets: the path as received, then those of the request that are for it, in their order. Values that
-/// are not UTF-8 are shown with replacement characters.
-pub(super) fn for_handler(head: &Parts, handler: &Handler) -> Vec<Header> {
+/// Returns the raw path, followed by the headers that `handler` receives, in request order. Invalid UTF-8 is replaced.
+pub(super) fn for_handler(head: &Parts, handler: &PublicHandler) -> Vec<Header> {
     let mut headers = Vec::with_capacity(head.headers.len() + 1);
     let path = head.uri.path_and_query().map_or("", |path| path.as_str());
     headers.push(Header { key: INGRESS_PATH.to_owned(), value: path.to_owned() });
@@ -46,7 +45,7 @@ pub(super) fn for_handler(head: &Parts, handler: &Handler) -> Vec<Header> {
     headers
 }
 
-fn is_for(name: &HeaderName, handler: &Handler) -> bool {
+fn is_for(name: &HeaderName, handler: &PublicHandler) -> bool {
     if [header::CONNECTION, header::HOST, IDEMPOTENCY_KEY, IDEMPOTENCY_EXPIRES].contains(name) {
         return false;
     }
@@ -54,7 +53,7 @@ fn is_for(name: &HeaderName, handler: &Handler) -> bool {
     if CREDENTIALS.contains(&name) {
         return handler.credentials.contains(&name);
     }
-    !PLATFORM.iter().any(|prefix| name.starts_with(prefix)) || OF_CALLERS.contains(&name)
+    !PLATFORM.iter().any(|prefix| name.starts_with(prefix)) || CALLER_HEADERS.contains(&name)
 }
 
 #[cfg(test)]
@@ -64,7 +63,6 @@ mod tests {
     use super::*;
     use abide_engine::metrics::HandlerMetrics;
 
-    /// The names of the headers that a handler with these credentials gets of a request with these.
     fn given(credentials: &'static [&'static str], headers: &[(&str, &str)]) -> Vec<String> {
         let mut request = Request::builder().uri("http://h/Counter/k/add?a=b");
         for (name, value) in headers {
@@ -72,13 +70,13 @@ mod tests {
         }
         let head = request.body(()).unwrap().into_parts().0;
         let metrics = HandlerMetrics::new("Counter", "add");
-        let (takes, gives) = (None, None);
+        let (takes, output_type) = (None, None);
         let (reads, is_deployed) = (false, false);
-        let handler = Handler {
+        let handler = PublicHandler {
             reads,
             is_deployed,
             takes,
-            gives,
+            output_type,
             request_priority: true,
             priority_warning: std::sync::Once::new(),
             credentials,
@@ -91,7 +89,7 @@ mod tests {
     const PATH: &str = "x-restate-ingress-path: /Counter/k/add?a=b";
 
     #[test]
-    fn handlers_see_the_path_and_the_headers_that_are_theirs() {
+    fn handler_receives_the_path_and_ordinary_headers() {
         let headers = given(
             &[],
             &[
@@ -109,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_outside_speaks_for_the_platform() {
+    fn reserved_headers_from_clients_are_dropped() {
         let headers = given(
             &[],
             &[

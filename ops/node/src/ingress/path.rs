@@ -8,16 +8,14 @@ use percent_encoding::percent_decode_str;
 
 /// Whether a request waits for an invocation's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wait {
-    /// Wait for it.
+pub(super) enum ResultMode {
     Attach,
     /// Return the result if it is available, without waiting.
     Output,
 }
 
-/// A path understood.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Route<'a> {
+pub(super) enum IngressRoute<'a> {
     /// `/{service}[/{key}]/{handler}[/send]`, `/restate[/scope/{scope}]/call|send/…`.
     Invoke {
         scope: Option<Scope<'a>>,
@@ -27,45 +25,39 @@ pub(super) enum Route<'a> {
         send: bool,
     },
     /// `/restate/invocation/…`, `/restate/workflow/…`, `/restate/attach|output/{id}`.
-    Result { of: Target<'a>, wait: Wait },
+    Result { of: ResultTarget<'a>, wait: ResultMode },
     /// `/restate/attach|output` with a target in the body.
-    ResultByBody { wait: Wait },
+    ResultByBody { wait: ResultMode },
     /// `/restate/lookup` with a target in the body.
     Lookup,
     /// `/restate/awakeables/{id}/resolve|reject`, `/restate/a/…`.
     Awakeable { id: Cow<'a, str>, resolve: bool },
-    /// `/restate/invocation/{id}/signal/{name}`; not in the reference.
+    /// `/restate/invocation/{id}/signal/{name}`, which Restate does not have.
     Signal { id: Cow<'a, str>, name: Cow<'a, str> },
     /// `/restate/health`.
     Health,
 }
 
-/// Which invocation is meant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Target<'a> {
-    /// By its id.
+pub(super) enum ResultTarget<'a> {
     Id(Cow<'a, str>),
-    /// The one that an idempotency key names.
     Idempotent {
         service: Cow<'a, str>,
         key: Option<Cow<'a, str>>,
         handler: Cow<'a, str>,
         idempotency_key: Cow<'a, str>,
     },
-    /// The run of a workflow.
     Workflow { name: Cow<'a, str>, key: Cow<'a, str> },
 }
 
-/// Why a path asks for nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PathError {
     /// The path matches no route. The text names the expected form.
     Shape(&'static str),
     /// A segment is not UTF-8 once decoded.
     Encoding,
-    /// It has the shape of an invocation, but the service is not bound.
+    /// The path has the form of a call, but the service is not bound.
     UnknownService(String),
-    /// The scope's name is not valid.
     Scope(InvalidScope),
 }
 
@@ -75,11 +67,11 @@ const UNKEYED: &str = "the service has no keys: expected /{service}/{handler}[/s
 const RESERVED: &str =
     "expected /restate/{call,send,scope,invocation,workflow,attach,output,lookup,awakeables,a,health}/…";
 
-/// More segments than any shape has.
+/// Exceeds the number of segments of every route.
 const SEGMENTS_MAX: usize = 8;
 
-/// Understands `path`. `kind` knows the bound services.
-pub(super) fn parse(path: &str, kind: impl Fn(&str) -> Option<Kind>) -> Result<Route<'_>, PathError> {
+/// Parses `path`. `kind` looks up a bound service.
+pub(super) fn parse(path: &str, kind: impl Fn(&str) -> Option<Kind>) -> Result<IngressRoute<'_>, PathError> {
     let path = path.strip_prefix('/').ok_or(PathError::Shape(SHAPES))?;
     let path = path.strip_suffix('/').unwrap_or(path);
     let mut buffer = [""; SEGMENTS_MAX];
@@ -98,13 +90,13 @@ pub(super) fn parse(path: &str, kind: impl Fn(&str) -> Option<Kind>) -> Result<R
     }
 }
 
-/// `send` is known from the prefix, or is the optional last segment.
+/// `send` is set if the path's prefix decides it. Otherwise an optional last segment does.
 fn invoke<'a>(
     segments: &[&'a str],
     send: Option<bool>,
     scope: Option<Scope<'a>>,
     kind: impl Fn(&str) -> Option<Kind>,
-) -> Result<Route<'a>, PathError> {
+) -> Result<IngressRoute<'a>, PathError> {
     let longest = if send.is_some() { 3 } else { 4 };
     if !(2..=longest).contains(&segments.len()) {
         return Err(PathError::Shape(SHAPES));
@@ -120,13 +112,13 @@ fn invoke<'a>(
         ([handler, "send"], None) => (decode(handler)?, true),
         _ => return Err(PathError::Shape(if kind.is_keyed() { KEYED } else { UNKEYED })),
     };
-    Ok(Route::Invoke { scope, service, key, handler, send })
+    Ok(IngressRoute::Invoke { scope, service, key, handler, send })
 }
 
-fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Result<Route<'a>, PathError> {
+fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Result<IngressRoute<'a>, PathError> {
     let wait = |text: &str| match text {
-        "attach" => Some(Wait::Attach),
-        "output" => Some(Wait::Output),
+        "attach" => Some(ResultMode::Attach),
+        "output" => Some(ResultMode::Output),
         _ => None,
     };
     let route = match *segments {
@@ -136,31 +128,31 @@ fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Re
             let scope = Scope::new(name).map_err(PathError::Scope)?;
             return invoke(rest, Some(verb == "send"), Some(scope), kind);
         }
-        ["health"] => Some(Route::Health),
-        ["lookup"] => Some(Route::Lookup),
-        [verb] => wait(verb).map(|wait| Route::ResultByBody { wait }),
+        ["health"] => Some(IngressRoute::Health),
+        ["lookup"] => Some(IngressRoute::Lookup),
+        [verb] => wait(verb).map(|wait| IngressRoute::ResultByBody { wait }),
         [verb, id] if wait(verb).is_some() => {
-            let of = Target::Id(decode(id)?);
-            wait(verb).map(|wait| Route::Result { of, wait })
+            let of = ResultTarget::Id(decode(id)?);
+            wait(verb).map(|wait| IngressRoute::Result { of, wait })
         }
         ["awakeables" | "a", id, verb @ ("resolve" | "reject")] => {
-            Some(Route::Awakeable { id: decode(id)?, resolve: verb == "resolve" })
+            Some(IngressRoute::Awakeable { id: decode(id)?, resolve: verb == "resolve" })
         }
         ["workflow", name, key, verb] => {
-            let of = Target::Workflow { name: decode(name)?, key: decode(key)? };
-            wait(verb).map(|wait| Route::Result { of, wait })
+            let of = ResultTarget::Workflow { name: decode(name)?, key: decode(key)? };
+            wait(verb).map(|wait| IngressRoute::Result { of, wait })
         }
-        ["invocation", id, "signal", name] => Some(Route::Signal { id: decode(id)?, name: decode(name)? }),
+        ["invocation", id, "signal", name] => Some(IngressRoute::Signal { id: decode(id)?, name: decode(name)? }),
         ["invocation", ref target @ .., verb] => {
             let of = match *target {
-                [id] => Some(Target::Id(decode(id)?)),
-                [service, handler, idempotency_key] => Some(Target::Idempotent {
+                [id] => Some(ResultTarget::Id(decode(id)?)),
+                [service, handler, idempotency_key] => Some(ResultTarget::Idempotent {
                     service: decode(service)?,
                     key: None,
                     handler: decode(handler)?,
                     idempotency_key: decode(idempotency_key)?,
                 }),
-                [service, key, handler, idempotency_key] => Some(Target::Idempotent {
+                [service, key, handler, idempotency_key] => Some(ResultTarget::Idempotent {
                     service: decode(service)?,
                     key: Some(decode(key)?),
                     handler: decode(handler)?,
@@ -168,7 +160,7 @@ fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Re
                 }),
                 _ => None,
             };
-            of.zip(wait(verb)).map(|(of, wait)| Route::Result { of, wait })
+            of.zip(wait(verb)).map(|(of, wait)| IngressRoute::Result { of, wait })
         }
         _ => None,
     };
@@ -196,30 +188,30 @@ mod tests {
         }
     }
 
-    fn invoke<'a>(service: &'a str, key: Option<&'a str>, handler: &'a str, send: bool) -> Route<'a> {
-        Route::Invoke { scope: None, service: service.into(), key: key.map(Into::into), handler: handler.into(), send }
+    fn invoke<'a>(service: &'a str, key: Option<&'a str>, handler: &'a str, send: bool) -> IngressRoute<'a> {
+        IngressRoute::Invoke { scope: None, service: service.into(), key: key.map(Into::into), handler: handler.into(), send }
     }
 
-    fn result(of: Target<'_>, wait: Wait) -> Route<'_> {
-        Route::Result { of, wait }
+    fn result(of: ResultTarget<'_>, wait: ResultMode) -> IngressRoute<'_> {
+        IngressRoute::Result { of, wait }
     }
 
     #[test]
-    fn paths_of_the_protocol() {
-        let id = Target::Id("inv_1x".into());
-        let unkeyed = Target::Idempotent {
+    fn protocol_paths_are_parsed() {
+        let id = ResultTarget::Id("inv_1x".into());
+        let unkeyed = ResultTarget::Idempotent {
             service: "Greeter".into(),
             key: None,
             handler: "hi".into(),
             idempotency_key: "i k".into(),
         };
-        let keyed = Target::Idempotent {
+        let keyed = ResultTarget::Idempotent {
             service: "Counter".into(),
             key: Some("k".into()),
             handler: "add".into(),
             idempotency_key: "i".into(),
         };
-        let workflow = Target::Workflow { name: "W".into(), key: "k".into() };
+        let workflow = ResultTarget::Workflow { name: "W".into(), key: "k".into() };
         for (path, route) in [
             ("/Greeter/hi", invoke("Greeter", None, "hi", false)),
             ("/Greeter/hi/", invoke("Greeter", None, "hi", false)),
@@ -234,21 +226,21 @@ mod tests {
             ("/Counter/restate/add", invoke("Counter", Some("restate"), "add", false)),
             ("/restate/call/Greeter/hi", invoke("Greeter", None, "hi", false)),
             ("/restate/send/Counter/k/add", invoke("Counter", Some("k"), "add", true)),
-            ("/restate/invocation/inv_1x/attach", result(id.clone(), Wait::Attach)),
-            ("/restate/invocation/inv_1x/output/", result(id.clone(), Wait::Output)),
-            ("/restate/invocation/Greeter/hi/i%20k/output", result(unkeyed, Wait::Output)),
-            ("/restate/invocation/Counter/k/add/i/attach", result(keyed, Wait::Attach)),
-            ("/restate/workflow/W/k/attach", result(workflow, Wait::Attach)),
-            ("/restate/attach/inv_1x", result(id.clone(), Wait::Attach)),
-            ("/restate/output/inv_1x", result(id, Wait::Output)),
-            ("/restate/attach", Route::ResultByBody { wait: Wait::Attach }),
-            ("/restate/output", Route::ResultByBody { wait: Wait::Output }),
-            ("/restate/lookup", Route::Lookup),
-            ("/restate/awakeables/sign_1/resolve", Route::Awakeable { id: "sign_1".into(), resolve: true }),
-            ("/restate/a/sign_1/reject", Route::Awakeable { id: "sign_1".into(), resolve: false }),
-            ("/restate/invocation/inv_1x/signal/a%20b", Route::Signal { id: "inv_1x".into(), name: "a b".into() }),
-            ("/restate/invocation/inv_1x/signal/attach", Route::Signal { id: "inv_1x".into(), name: "attach".into() }),
-            ("/restate/health", Route::Health),
+            ("/restate/invocation/inv_1x/attach", result(id.clone(), ResultMode::Attach)),
+            ("/restate/invocation/inv_1x/output/", result(id.clone(), ResultMode::Output)),
+            ("/restate/invocation/Greeter/hi/i%20k/output", result(unkeyed, ResultMode::Output)),
+            ("/restate/invocation/Counter/k/add/i/attach", result(keyed, ResultMode::Attach)),
+            ("/restate/workflow/W/k/attach", result(workflow, ResultMode::Attach)),
+            ("/restate/attach/inv_1x", result(id.clone(), ResultMode::Attach)),
+            ("/restate/output/inv_1x", result(id, ResultMode::Output)),
+            ("/restate/attach", IngressRoute::ResultByBody { wait: ResultMode::Attach }),
+            ("/restate/output", IngressRoute::ResultByBody { wait: ResultMode::Output }),
+            ("/restate/lookup", IngressRoute::Lookup),
+            ("/restate/awakeables/sign_1/resolve", IngressRoute::Awakeable { id: "sign_1".into(), resolve: true }),
+            ("/restate/a/sign_1/reject", IngressRoute::Awakeable { id: "sign_1".into(), resolve: false }),
+            ("/restate/invocation/inv_1x/signal/a%20b", IngressRoute::Signal { id: "inv_1x".into(), name: "a b".into() }),
+            ("/restate/invocation/inv_1x/signal/attach", IngressRoute::Signal { id: "inv_1x".into(), name: "attach".into() }),
+            ("/restate/health", IngressRoute::Health),
         ] {
             assert_eq!(parse(path, kind), Ok(route), "{path}");
         }
@@ -290,19 +282,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_understood_or_refused(path in ".{0,80}") {
+        fn arbitrary_text_does_not_panic(path in ".{0,80}") {
             let _ = parse(&path, kind);
         }
 
         #[test]
-        fn any_bytes_as_a_key_survive(bytes in proptest::collection::vec(any::<u8>(), 1..40)) {
+        fn encoded_keys_round_trip(bytes in proptest::collection::vec(any::<u8>(), 1..40)) {
             let key = String::from_utf8_lossy(&bytes).into_owned();
             let path = format!("/Counter/{}/add", percent_encoding::utf8_percent_encode(&key, percent_encoding::NON_ALPHANUMERIC));
             prop_assert_eq!(parse(&path, kind), Ok(invoke("Counter", Some(&key), "add", false)));
         }
 
         #[test]
-        fn prefixes_and_segments_in_any_order(segments in proptest::collection::vec(
+        fn arbitrary_segment_order_does_not_panic(segments in proptest::collection::vec(
             prop_oneof![
                 Just("restate"), Just("call"), Just("send"), Just("invocation"), Just("workflow"), Just("attach"),
                 Just("output"), Just("a"), Just("resolve"), Just("Counter"), Just("Greeter"), Just("%f"), Just("")

@@ -24,7 +24,7 @@ pub(super) fn check_head(head: &Parts) -> Result<(), IngressError> {
     Ok(())
 }
 
-/// The idempotency key; an empty one counts.
+/// Returns the idempotency key. An empty key is valid.
 pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, IngressError> {
     let Some(value) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
     check_idempotency_key(value.len())?;
@@ -40,8 +40,7 @@ pub(super) fn check_key(key: Option<&str>) -> Result<(), IngressError> {
     if key.is_some_and(|key| key.len() > limits::KEY_BYTES_MAX) { Err(IngressError::KeyTooLong) } else { Ok(()) }
 }
 
-/// Whether native handlers can read the body: JSON, or nothing at all. Known before the body is read, except whether a
-/// body without a content type is empty.
+/// Refuses content types other than JSON before the body is read. [`ContentType::check`] handles a missing one afterwards.
 pub(super) fn check_content_type(headers: &HeaderMap) -> Result<ContentType, IngressError> {
     let Some(value) = headers.get(header::CONTENT_TYPE) else { return Ok(ContentType::Absent) };
     let media_type = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
@@ -103,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn content_types() {
+    fn content_type_must_be_json_or_absent() {
         for (value, expected) in [
             (Some("application/json"), Some(ContentType::Json)),
             (Some("Application/JSON; charset=utf-8"), Some(ContentType::Json)),
@@ -121,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_deployment_does_not_take_is_told() {
+    fn media_mismatch_names_both_types() {
         let takes = Media { content_type: Some("application/json".into()), always: true, schema: None };
         let json = head(&[("content-type", "application/json")]).headers;
         assert!(check_media(&json, &Bytes::from("1"), &takes).is_ok());

@@ -7,9 +7,9 @@ use abide_model::protocol::scope::Scope;
 use abide_sdk::service::Kind;
 use serde::Deserialize;
 
-use super::directory::{Directory, Handler, Service};
+use super::directory::{HandlerDirectory, PublicHandler, ServiceEntry};
 use super::error::IngressError;
-use super::path::Target;
+use super::path::ResultTarget;
 use super::request::{check_idempotency_key, check_key};
 
 /// The body of `POST /restate/attach|output|lookup`.
@@ -33,16 +33,15 @@ enum TargetBody {
     },
 }
 
-/// The invocation that a JSON body means.
-pub(super) fn read(body: &[u8]) -> Result<Target<'static>, IngressError> {
+pub(super) fn read(body: &[u8]) -> Result<ResultTarget<'static>, IngressError> {
     let body: TargetBody = serde_json::from_slice(body).map_err(|error| IngressError::LookupBody(error.to_string()))?;
     Ok(match body {
-        TargetBody::Invocation { invocation_id } => Target::Id(Cow::Owned(invocation_id)),
+        TargetBody::Invocation { invocation_id } => ResultTarget::Id(Cow::Owned(invocation_id)),
         TargetBody::IdempotentInvocation { service, mut key, handler, mut idempotency_key, scope } => {
             if let Some(name) = scope {
                 parse_scope(&name)?.qualify_request(key.as_mut(), Some(&mut idempotency_key));
             }
-            Target::Idempotent {
+            ResultTarget::Idempotent {
                 service: service.into(),
                 key: key.map(Cow::Owned),
                 handler: handler.into(),
@@ -53,7 +52,7 @@ pub(super) fn read(body: &[u8]) -> Result<Target<'static>, IngressError> {
             if let Some(name) = scope {
                 workflow_key = parse_scope(&name)?.qualify(&workflow_key);
             }
-            Target::Workflow { name: workflow_name.into(), key: workflow_key.into() }
+            ResultTarget::Workflow { name: workflow_name.into(), key: workflow_key.into() }
         }
     })
 }
@@ -63,17 +62,17 @@ fn parse_scope(name: &str) -> Result<Scope<'_>, IngressError> {
 }
 
 /// Returns the id of a target, and its handler if the target names one. The invocation need not exist, but a named handler must exist and
-/// be public. A target given by id is not checked here, see [`Directory::handler`].
+/// be public. A target given by id is not checked here, see [`HandlerDirectory::handler`].
 pub(super) fn resolve<'a>(
-    target: &Target<'_>,
-    directory: &'a Directory,
-) -> Result<(InvocationId, Option<&'a Handler>), IngressError> {
+    target: &ResultTarget<'_>,
+    directory: &'a HandlerDirectory,
+) -> Result<(InvocationId, Option<&'a PublicHandler>), IngressError> {
     match target {
-        Target::Id(id) => {
+        ResultTarget::Id(id) => {
             let id = id.parse().map_err(|error| IngressError::InvocationId(format!("{error}")))?;
             Ok((id, None))
         }
-        Target::Idempotent { service, key, handler, idempotency_key } => {
+        ResultTarget::Idempotent { service, key, handler, idempotency_key } => {
             let Some(found) = directory.get(service) else {
                 return Err(IngressError::UnknownService(service.to_string()));
             };
@@ -84,7 +83,7 @@ pub(super) fn resolve<'a>(
             match (found.kind, key) {
                 (Kind::Service, Some(_)) => return Err(IngressError::BadPath("the service has no keys")),
                 (Kind::Object | Kind::Workflow, None) => {
-                    return Err(IngressError::BadPath("the service has keys: name one"));
+                    return Err(IngressError::BadPath("the service requires a key"));
                 }
                 (Kind::Service, None) | (Kind::Object | Kind::Workflow, Some(_)) => {}
             }
@@ -92,7 +91,7 @@ pub(super) fn resolve<'a>(
             check_idempotency_key(idempotency_key.len())?;
             Ok((InvocationId::idempotent(service, key.as_deref(), handler, idempotency_key), Some(runs)))
         }
-        Target::Workflow { name, key } => match directory.get(name).map(Service::run) {
+        ResultTarget::Workflow { name, key } => match directory.get(name).map(ServiceEntry::run) {
             None => Err(IngressError::UnknownService(name.to_string())),
             Some(None) => Err(IngressError::NotAWorkflow(name.to_string())),
             Some(run) => {

@@ -168,9 +168,9 @@ fn service(name: &str, kind: Kind, handlers: &[&str]) -> ServiceDescriptor {
     }
 }
 
-fn settings() -> Settings {
+fn settings() -> IngressSettings {
     let config = config::Ingress::default();
-    Settings::new(&config, config.addr, limit(100))
+    IngressSettings::new(&config, config.addr, limit(100))
 }
 
 fn limit(open: usize) -> ConnectionLimit {
@@ -178,7 +178,7 @@ fn limit(open: usize) -> ConnectionLimit {
 }
 
 /// A door that is open until the value is dropped.
-struct Door {
+struct TestIngress {
     addr: SocketAddr,
     engine: Fake,
     health: Health,
@@ -186,12 +186,12 @@ struct Door {
     served: JoinHandle<Drained>,
 }
 
-impl Door {
-    fn open(settings: Settings) -> Self {
+impl TestIngress {
+    fn open(settings: IngressSettings) -> Self {
         Self::open_with(settings, Duration::from_secs(2))
     }
 
-    fn open_with(settings: Settings, drain: Duration) -> Self {
+    fn open_with(settings: IngressSettings, drain: Duration) -> Self {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into(), "ingress").unwrap();
         let addr = listener.addr();
         let engine = Fake::default();
@@ -209,13 +209,13 @@ impl Door {
             private::all(service("Vaults", Kind::Object, &["hidden"])),
             private::all(service("Payroll", Kind::Workflow, &["run", "echo"])),
         ];
-        let front = Front::new(engine.clone(), Directories::fixed(services.iter()), &settings, health.clone());
+        let front = IngressState::new(engine.clone(), DirectoryCache::fixed(services.iter()), &settings, health.clone());
         let served = tokio::spawn(Arc::new(front).serve(listener, settings, stop.clone(), drain));
         Self { addr, engine, health, stop, served }
     }
 }
 
-impl Drop for Door {
+impl Drop for TestIngress {
     fn drop(&mut self) {
         self.stop.request();
     }

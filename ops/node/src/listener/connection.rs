@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ListenerSettings;
 use super::activity::ConnectionActivity;
-use super::progress::Progress;
+use super::progress::TrackedStream;
 
 /// Maximum concurrent streams of an HTTP/2 connection.
 const STREAMS_MAX: u32 = 256;
@@ -78,7 +78,7 @@ impl HttpServer {
         // Responses are written whole, so Nagle's algorithm would only delay them.
         let _ = stream.set_nodelay(true);
         let service = Observed { inner: service, activity: Arc::clone(&activity) };
-        let io = TokioIo::new(Progress::new(stream, Arc::clone(&activity), Arc::clone(&self.half_closed)));
+        let io = TokioIo::new(TrackedStream::new(stream, Arc::clone(&activity), Arc::clone(&self.half_closed)));
         let mut connection = pin!(self.builder.serve_connection(io, service));
         let mut stopped = pin!(self.stop.requested());
         let mut evicted = pin!(activity.evicted.notified());

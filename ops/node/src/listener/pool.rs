@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::activity::{ConnectionActivity, EVICTION_AGE};
 use crate::open_files::ConnectionLimit;
-use crate::shares::{Part, Shares};
+use crate::shares::{Reservation, Shares};
 
 /// Maximum wait for a connection to become evictable. The listener accepts nothing meanwhile.
 const WAIT_TIME: Duration = EVICTION_AGE.saturating_mul(2);
@@ -57,13 +57,13 @@ impl ConnectionPool {
         }
     }
 
-    pub(super) fn reserve(&self, client: IpAddr) -> Option<Part> {
-        let mut slot = self.slots.part(client);
+    pub(super) fn reserve(&self, client: IpAddr) -> Option<Reservation> {
+        let mut slot = self.slots.reservation(client);
         slot.grow(1).then_some(slot)
     }
 
-    pub(super) async fn reserve_or_evict(&mut self, client: IpAddr) -> Option<Part> {
-        let mut slot = self.slots.part(client);
+    pub(super) async fn reserve_or_evict(&mut self, client: IpAddr) -> Option<Reservation> {
+        let mut slot = self.slots.reservation(client);
         let begun = Instant::now();
         let deadline = if begun < self.may_wait_from { begun } else { begun + WAIT_TIME };
         let mut waited = false;
@@ -93,7 +93,7 @@ impl ConnectionPool {
 
     /// Returns the next connection to evict for `slot`, and the time from which it may be evicted. A client that holds more than half of
     /// all slots can evict only its own connections.
-    fn longest_idle(&self, slot: &Part) -> Option<(Instant, &ConnectionActivity)> {
+    fn longest_idle(&self, slot: &Reservation) -> Option<(Instant, &ConnectionActivity)> {
         let only_own = slot.client_total() > self.limit / 2;
         self.open
             .values()
@@ -102,7 +102,7 @@ impl ConnectionPool {
             .min_by_key(|(at, _)| *at)
     }
 
-    pub(super) fn spawn<F>(&mut self, slot: Part, serve: impl FnOnce(Arc<ConnectionActivity>) -> F)
+    pub(super) fn spawn<F>(&mut self, slot: Reservation, serve: impl FnOnce(Arc<ConnectionActivity>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {

@@ -17,22 +17,22 @@ use super::activity::ConnectionActivity;
 
 /// Time that a half-closed client may wait for its response. A disconnected client looks the same, and its request would otherwise stay in
 /// memory.
-const LISTENING_TIME: Duration = Duration::from_secs(10);
+const HALF_CLOSE_TIME: Duration = Duration::from_secs(10);
 
 /// A stream whose writes count as activity, because a client may still be reading a response long after the HTTP layer received it. A
-/// client that half-closes after its request still gets a response within [`LISTENING_TIME`].
-pub(super) struct Progress {
+/// client that half-closes after its request still gets a response within [`HALF_CLOSE_TIME`].
+pub(super) struct TrackedStream {
     stream: TcpStream,
     activity: Arc<ConnectionActivity>,
-    /// Places for clients that have closed their side: however many leave, few are waited for.
-    places: Arc<Semaphore>,
-    /// Set when this one has, and has a place.
-    listens: Option<(Pin<Box<Sleep>>, OwnedSemaphorePermit)>,
+    /// Limits the half-closed clients of a listener.
+    permits: Arc<Semaphore>,
+    /// The deadline and permit, once this client has half-closed.
+    half_closed: Option<(Pin<Box<Sleep>>, OwnedSemaphorePermit)>,
 }
 
-impl Progress {
-    pub(super) fn new(stream: TcpStream, activity: Arc<ConnectionActivity>, places: Arc<Semaphore>) -> Self {
-        Self { stream, activity, places, listens: None }
+impl TrackedStream {
+    pub(super) fn new(stream: TcpStream, activity: Arc<ConnectionActivity>, permits: Arc<Semaphore>) -> Self {
+        Self { stream, activity, permits, half_closed: None }
     }
 
     /// Resolves once no request is in flight or the client counts as disconnected.
@@ -40,14 +40,14 @@ impl Progress {
         if self.activity.in_flight.load(Ordering::Relaxed) == 0 {
             return Poll::Ready(());
         }
-        if self.listens.is_none() {
-            let place = Arc::clone(&self.places).try_acquire_owned().ok();
-            self.listens = place.map(|place| (Box::pin(sleep(LISTENING_TIME)), place));
+        if self.half_closed.is_none() {
+            let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
+            self.half_closed = permit.map(|permit| (Box::pin(sleep(HALF_CLOSE_TIME)), permit));
         }
-        self.listens.as_mut().map_or(Poll::Ready(()), |(end, _)| end.as_mut().poll(cx))
+        self.half_closed.as_mut().map_or(Poll::Ready(()), |(end, _)| end.as_mut().poll(cx))
     }
 
-    fn note(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn record(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         self.activity.blocked.store(written.is_pending(), Ordering::Relaxed);
         if let Poll::Ready(Ok(bytes)) = &written {
             self.activity.record_write(*bytes);
@@ -56,9 +56,9 @@ impl Progress {
     }
 }
 
-impl AsyncRead for Progress {
+impl AsyncRead for TrackedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.listens.is_some() {
+        if self.half_closed.is_some() {
             return self.poll_gone(cx).map(Ok);
         }
         let before = buf.filled().len();
@@ -68,10 +68,10 @@ impl AsyncRead for Progress {
     }
 }
 
-impl AsyncWrite for Progress {
+impl AsyncWrite for TrackedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.note(written)
+        self.record(written)
     }
 
     fn poll_write_vectored(
@@ -80,7 +80,7 @@ impl AsyncWrite for Progress {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.note(written)
+        self.record(written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::{DRAIN_TIME, StartError};
-use crate::listener::{Listener, Reserved};
+use crate::listener::{Listener, ReservedPort};
 use crate::open_files::FileBudget;
 use crate::operators;
 
@@ -24,7 +24,7 @@ pub(super) struct Addresses {
 pub(super) struct Ports {
     pub(super) addresses: Addresses,
     /// Refuses connections until the node can serve requests.
-    pub(super) ingress: Reserved,
+    pub(super) ingress: ReservedPort,
     /// Passes the API to the running admin listener.
     pub(super) admin_api: watch::Sender<Option<Router>>,
     pub(super) admin_task: JoinHandle<()>,
@@ -34,7 +34,7 @@ pub(super) struct Ports {
 /// Returns the HTTP ports and the socket for other nodes.
 pub(super) fn bind(config: &Config, runtime: &Handle, files: FileBudget) -> Result<(Ports, TcpListener), StartError> {
     let _entered = runtime.enter();
-    let ingress = Reserved::bind(config.ingress.addr, "ingress")?;
+    let ingress = ReservedPort::bind(config.ingress.addr, "ingress")?;
     let admin = Listener::bind(config.admin.addr, "admin")?;
     let refused = |source| StartError::Peer { addr: config.peer.addr, source };
     let peer = TcpListener::bind(config.peer.addr).map_err(refused)?;

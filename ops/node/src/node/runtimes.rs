@@ -5,9 +5,9 @@ use tokio::runtime::Runtime;
 use super::StartError;
 
 pub(super) struct Runtimes {
-    pub(super) listeners: Background,
+    pub(super) listeners: BackgroundRuntime,
     /// Peer traffic has its own runtime, so that client requests cannot delay the replication that they wait for.
-    pub(super) peers: Background,
+    pub(super) peers: BackgroundRuntime,
 }
 
 impl Runtimes {
@@ -18,15 +18,15 @@ impl Runtimes {
 }
 
 /// A runtime that may be dropped anywhere, also on a thread of another runtime.
-pub(super) struct Background(Option<Runtime>);
+pub(super) struct BackgroundRuntime(Option<Runtime>);
 
-impl Background {
+impl BackgroundRuntime {
     pub(super) fn handle(&self) -> &tokio::runtime::Handle {
         self.0.as_ref().expect("taken only when dropped").handle()
     }
 }
 
-impl Drop for Background {
+impl Drop for BackgroundRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -34,13 +34,13 @@ impl Drop for Background {
     }
 }
 
-pub(super) fn background(name: &'static str, what: &'static str) -> Result<Background, StartError> {
+pub(super) fn background(name: &'static str, what: &'static str) -> Result<BackgroundRuntime, StartError> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name(name)
         .enable_all()
         .build()
-        .map(|runtime| Background(Some(runtime)))
+        .map(|runtime| BackgroundRuntime(Some(runtime)))
         .map_err(|source| StartError::System { what, source })
 }
 

@@ -1,12 +1,12 @@
 //! Starts a node in five steps, each of which uses the result of the previous one.
 //!
-//! | step | then there is |
+//! | step | result |
 //! |---|---|
-//! | [`bind`] | the addresses: one in use is found before anything is written |
-//! | [`identify`] | a data folder, a node id, and the transport to other nodes |
-//! | [`open`] | the databases, the handler threads and the driver; every partition of which no other node has a replica has its leader |
-//! | [`lead`] | the engine, in a cluster that knows it |
-//! | [`serve`] | listeners that serve operators and clients |
+//! | [`bind`] | the ports, and an admin listener that reports the start |
+//! | [`identify`] | a data folder, a node id and the transport to other nodes |
+//! | [`open`] | the databases, handler threads and driver; partitions with a single replica have a leader |
+//! | [`lead`] | the engine, registered with its cluster |
+//! | [`serve`] | the admin API, the ingress and the background tasks |
 
 use std::net::TcpListener;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -55,7 +55,7 @@ use super::{ABANDON_TIME, DRAIN_TIME, EXIT_FATAL, Node, StartError, second_clust
 use crate::ingress::{self, Ingress};
 use crate::open_files::FileBudget;
 
-/// The versions of the protocol between nodes that this build speaks.
+/// The supported versions of the peer protocol.
 const PROTOCOL: ProtocolRange = ProtocolRange { min: 1, max: 1 };
 /// The folder in the data directory that holds diagnostics of a faulty replica.
 const EVIDENCE: &str = "evidence";
@@ -72,7 +72,7 @@ pub(super) fn start(config: &Config, registry: &Registry) -> Result<Node, StartE
     let carrier = runtimes.listeners.handle().clone();
     let caller = Caller { reach: config.reach(), identity: identity(&config.deployments.identity)? };
     let deployments = Deployments::new(registry.clone(), carrier, caller, config.deployment_defaults());
-    let start = Start { config, registry, runtimes, health, driver, deployments, files };
+    let start = StartContext { config, registry, runtimes, health, driver, deployments, files };
     let (ports, at_peer) = bind(config, start.runtimes.listeners.handle(), files)?;
     let (mut member, data) = identify(&start, at_peer, &ports.addresses)?;
     let opened = open(&start, &member, data, events)?;
@@ -92,7 +92,7 @@ fn identity(path: &Path) -> Result<Option<Arc<DeploymentIdentity>>, StartError> 
 }
 
 /// Inputs shared by all startup steps.
-struct Start<'a> {
+struct StartContext<'a> {
     config: &'a Config,
     registry: &'a Registry,
     runtimes: Runtimes,
@@ -102,8 +102,7 @@ struct Start<'a> {
     files: FileBudget,
 }
 
-/// The node in its cluster.
-struct Member {
+struct NodeMembership {
     identity: Identity,
     node: NodeId,
     /// Distinguishes this process from earlier ones of the same node.
@@ -120,8 +119,8 @@ struct Member {
     transport: Transport,
 }
 
-fn identify(start: &Start<'_>, at_peer: TcpListener, addresses: &Addresses) -> Result<(Member, DataDir), StartError> {
-    let Start { config, runtimes, health, driver, .. } = start;
+fn identify(start: &StartContext<'_>, at_peer: TcpListener, addresses: &Addresses) -> Result<(NodeMembership, DataDir), StartError> {
+    let StartContext { config, runtimes, health, driver, .. } = start;
     let peer_settings = peer_settings(config, start.files);
     let advertised = &config.peer.advertise;
     let address = if advertised.is_empty() { addresses.peer.to_string() } else { advertised.clone() };
@@ -170,30 +169,30 @@ fn identify(start: &Start<'_>, at_peer: TcpListener, addresses: &Addresses) -> R
         }
     };
     let identity = data.identity().clone();
-    let node = NodeId(u32::try_from(identity.node_id).expect("node ids are given out as 32-bit numbers"));
+    let node = NodeId(u32::try_from(identity.node_id).expect("node ids fit in 32 bits"));
     info.store_uuid.clone_from(&identity.store_uuid);
     peers.set_cluster(identity.cluster_id.clone());
     peers.set_node(node.0);
     let is_known = known.is_some();
     let founded_here = data.founded_at()?.is_some_and(|address| address == info.address);
-    Ok((Member { identity, node, start, info, is_known, founded_here, joined, peers, service, transport }, data))
+    Ok((NodeMembership { identity, node, start, info, is_known, founded_here, joined, peers, service, transport }, data))
 }
 
 /// The components that [`open`] starts.
-struct Opened {
+struct OpenedNode {
     cluster: Cluster,
     host: Host,
     driver_thread: JoinHandle<()>,
-    /// Where snapshots go, if anywhere, and those that wait for it.
+    /// The snapshot destination and its upload queue, if configured.
     archive: Option<(SnapshotLocation, Unsaved)>,
 }
 
-fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Result<Opened, StartError> {
-    let Start { config, registry, runtimes, driver, deployments, .. } = start;
-    let Member { identity, node, transport, .. } = member;
+fn open(start: &StartContext<'_>, member: &NodeMembership, data: DataDir, events: Events) -> Result<OpenedNode, StartError> {
+    let StartContext { config, registry, runtimes, driver, deployments, .. } = start;
+    let NodeMembership { identity, node, transport, .. } = member;
     let mut begun = Instant::now();
     let mut step = |name| metrics::started(name, std::mem::replace(&mut begun, Instant::now()).elapsed());
-    // One after the other: when the log is refused, nothing may have been written to the tables.
+    // Open the log first, so that a refused log leaves the tables untouched.
     let log = FjallLog::open(&data.log_dir(), FjallLogSettings::default())?;
     let state = Arc::new(FjallState::open(&data.state_dir(), FjallStateSettings::default())?);
     step("databases");
@@ -222,7 +221,7 @@ fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Re
         finished_bytes: config.retention.recent.bytes(),
     };
     let archive = SnapshotLocation::of(&config.snapshot, &identity.cluster_id, partitions)
-        .map(|place| (place, Unsaved::default()));
+        .map(|location| (location, Unsaved::default()));
     let surroundings = Surroundings {
         events,
         host: host.handle(),
@@ -241,32 +240,32 @@ fn open(start: &Start<'_>, member: &Member, data: DataDir, events: Events) -> Re
     step("logs");
     let (ready, is_ready) = std::sync::mpsc::channel();
     let driver_thread = spawn("abide-driver", move || {
-        let tell = || {
+        let report_ready = || {
             disk.clear_suspect();
             // The receiver is gone if startup was abandoned.
             let _ = ready.send(());
         };
-        let run = AssertUnwindSafe(|| opened.run(tell));
+        let run = AssertUnwindSafe(|| opened.run(report_ready));
         // The databases are still open here: closing them could wait for the disk that just failed.
         match catch_unwind(run) {
             Ok(Ok(())) => {}
             Ok(Err(fatal @ (Fatal::Storage(_) | Fatal::Partition(PartitionError::State { .. })))) => {
-                give_up(&disk.record_failure(&fatal.to_string()))
+                exit_fatally(&disk.record_failure(&fatal.to_string()))
             }
-            Ok(Err(fatal)) => give_up(&fatal.to_string()),
-            Err(_) => give_up("the driver panicked"),
+            Ok(Err(fatal)) => exit_fatally(&fatal.to_string()),
+            Err(_) => exit_fatally("the driver panicked"),
         }
-        // The directory is free for others only when nothing of this node can write to it any more.
+        // Unlock the directory only after the databases are closed.
         drop(opened);
         drop(data);
     })?;
     is_ready.recv().map_err(|_| StartError::DriverGone)?;
     step("replay");
-    Ok(Opened { cluster, host, driver_thread, archive })
+    Ok(OpenedNode { cluster, host, driver_thread, archive })
 }
 
-fn lead(start: &Start<'_>, member: &mut Member, opened: &Opened) -> Result<Engine, StartError> {
-    let Start { config, registry, runtimes, driver, .. } = start;
+fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNode) -> Result<Engine, StartError> {
+    let StartContext { config, registry, runtimes, driver, .. } = start;
     let (cluster, runtime) = (&opened.cluster, runtimes.listeners.handle());
     if member.is_known {
         runtime.block_on(check_cluster(cluster, &member.peers, &config.cluster.join, &member.info.address))?;
@@ -291,7 +290,7 @@ fn lead(start: &Start<'_>, member: &mut Member, opened: &Opened) -> Result<Engin
             runtime.block_on(found)?;
         }
     } else if cluster.wanted().nodes.is_empty() && member.is_known {
-        // It joined, and was stopped before it knew the others.
+        // The node joined earlier, but stopped before it received the cluster's tables.
         let joined = join_cluster(config, runtimes, &member.peers, member.service.callers(), &member.info)?;
         member.joined = Some(joined);
     }
@@ -299,15 +298,15 @@ fn lead(start: &Start<'_>, member: &mut Member, opened: &Opened) -> Result<Engin
 }
 
 fn serve(
-    start: Start<'_>,
-    member: Member,
-    opened: Opened,
+    start: StartContext<'_>,
+    member: NodeMembership,
+    opened: OpenedNode,
     engine: Engine,
     ports: Ports,
 ) -> Result<Node, StartError> {
-    let Start { config, runtimes, health, driver, .. } = start;
-    let Member { node, info, joined, peers, transport, identity, founded_here, .. } = member;
-    let Opened { cluster, host, driver_thread, archive } = opened;
+    let StartContext { config, runtimes, health, driver, .. } = start;
+    let NodeMembership { node, info, joined, peers, transport, identity, founded_here, .. } = member;
+    let OpenedNode { cluster, host, driver_thread, archive } = opened;
     let (runtime, peer_runtime) = (runtimes.listeners.handle(), runtimes.peers.handle());
     let Ports { addresses, ingress: at_ingress, admin_api, admin_task, stop } = ports;
     let mut tasks = vec![admin_task,
@@ -324,14 +323,14 @@ fn serve(
         runtime.spawn(archive::export_ages(cluster.clone(), identity.partitions, stop.clone())),
     ];
     let too_old = announce(engine.clone(), peers.clone(), config.cluster.join.clone(), node, info);
-    runtime.spawn(async move { give_up(&too_old.await.to_string()) });
+    runtime.spawn(async move { exit_fatally(&too_old.await.to_string()) });
     if founded_here {
         runtime.spawn(second_cluster::watch(cluster.clone(), health.clone(), config.data.clone()));
     }
     let archive_runtime = match archive {
-        Some((place, unsaved)) => {
+        Some((location, unsaved)) => {
             let archive_runtime = background("abide-archive", "the runtime of the archive")?;
-            let (archive, orders) = Archive::new(place, cluster.clone(), driver.clone(), unsaved);
+            let (archive, orders) = Archive::new(location, cluster.clone(), driver.clone(), unsaved);
             engine.set_archive(archive.clone());
             tasks.push(archive_runtime.handle().spawn(archive.keep(orders, stop.clone())));
             Some(archive_runtime)
@@ -349,7 +348,7 @@ fn serve(
             () = health.removed() => {}
         }
     });
-    let settings = ingress::Settings::new(&config.ingress, addresses.ingress, start.files.ingress);
+    let settings = ingress::IngressSettings::new(&config.ingress, addresses.ingress, start.files.ingress);
     let at_ingress = {
         let _entered = runtime.enter();
         at_ingress.listen()?
@@ -410,7 +409,7 @@ fn peer_settings(config: &Config, files: FileBudget) -> PeerSettings {
     settings
 }
 
-/// Finds a cluster for a node with an empty folder; `None` when it is to found one.
+/// Joins a cluster from an empty folder. Returns `None` if this node must found one.
 fn join_or_found(
     config: &Config,
     runtimes: &Runtimes,
@@ -424,7 +423,7 @@ fn join_or_found(
     Ok(runtimes.listeners.handle().block_on(seeker.join_or_found(listen))?)
 }
 
-/// Asks for a node's number again: it has one, but not the tables of its cluster.
+/// Repeats the join of a node that has an id but lacks the cluster's tables.
 fn join_cluster(
     config: &Config,
     runtimes: &Runtimes,
@@ -462,7 +461,7 @@ fn open_data(config: &Config, joined: Option<&Joined>, store_uuid: &str) -> Resu
 
 fn host_settings(config: &Config, partitions: u32) -> HostSettings {
     let threads = match config.handlers.threads as usize {
-        // The others carry requests, the log and other nodes. With a thread for each of two processors a node answers a third fewer reads.
+        // Half of the processors remain for requests, the log and peers. On two processors, a second thread costs a third of the reads.
         0 => {
             let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
             (processors / 2).clamp(1, HANDLER_THREADS_MAX as usize)
@@ -474,7 +473,7 @@ fn host_settings(config: &Config, partitions: u32) -> HostSettings {
         threads,
         idle: config.handlers.idle,
         suspend_after: config.handlers.suspend_after,
-        // Threads share nothing, so each gets its part.
+        // Threads share no objects, so the limits are divided among them.
         objects: (config.handlers.objects as usize).div_ceil(threads),
         object_bytes: config.handlers.object_bytes.bytes().div_ceil(threads),
         mailbox: config.limits.outstanding as usize,
@@ -494,7 +493,7 @@ fn spawn(name: &'static str, run: impl FnOnce() + Send + 'static) -> Result<Join
 }
 
 /// Ends the process at once, because the outcome of writes in flight is unknown and nothing may be acknowledged after them.
-fn give_up(reason: &str) -> ! {
-    tracing::error!(reason, "cannot go on; the process ends, a restart finds everything that was acknowledged");
+fn exit_fatally(reason: &str) -> ! {
+    tracing::error!(reason, "exiting after a fatal error; a restart recovers everything that was acknowledged");
     std::process::exit(EXIT_FATAL)
 }

@@ -12,42 +12,40 @@ use axum::response::{IntoResponse, Response};
 use tracing::Instrument as _;
 
 use super::BODIES_BYTES_MAX;
-use crate::origin::{Foreign, OriginPolicy};
-use crate::upload::{Pace, Uploads, unencoded};
+use crate::origin::{OriginError, OriginPolicy};
+use crate::upload::{UploadTimeouts, Uploads, unencoded};
 use abide_engine::config;
 use abide_engine::metrics::{ListenerMetrics, Rejection, Rejections};
 
-/// Where a request comes from; part of each one.
+/// A request extension with the client's address.
 #[derive(Clone, Copy)]
-pub(super) struct Client(pub(super) IpAddr);
+pub(super) struct ClientAddr(pub(super) IpAddr);
 
-/// The state of the layer in front of every path.
-pub(super) struct Guard {
+pub(super) struct AdminGuard {
     origins: OriginPolicy,
     uploads: Uploads,
     rejections: Arc<Rejections>,
-    door: ListenerMetrics,
+    metrics: ListenerMetrics,
 }
 
-impl Guard {
-    pub(super) fn new(settings: &config::Admin, rejections: Arc<Rejections>, door: ListenerMetrics) -> Self {
-        let uploads = Uploads::new(BODY_BYTES_MAX, BODIES_BYTES_MAX, Pace::default());
-        Self { origins: OriginPolicy::admin(settings), uploads, rejections, door }
+impl AdminGuard {
+    pub(super) fn new(settings: &config::Admin, rejections: Arc<Rejections>, metrics: ListenerMetrics) -> Self {
+        let uploads = Uploads::new(BODY_BYTES_MAX, BODIES_BYTES_MAX, UploadTimeouts::default());
+        Self { origins: OriginPolicy::admin(settings), uploads, rejections, metrics }
     }
 }
 
-/// The layer in front of every path.
 pub(super) async fn check(
-    State(guard): State<Arc<Guard>>,
-    Extension(Client(client)): Extension<Client>,
+    State(guard): State<Arc<AdminGuard>>,
+    Extension(ClientAddr(client)): Extension<ClientAddr>,
     request: Request,
     next: Next,
 ) -> Response {
-    let _in_flight = guard.door.enter();
+    let _in_flight = guard.metrics.enter();
     if let Err(foreign) = guard.origins.check(request.method(), request.uri(), request.headers()) {
         guard.rejections.count(match foreign {
-            Foreign::Host { .. } => Rejection::Host,
-            Foreign::Origin { .. } => Rejection::Origin,
+            OriginError::Host { .. } => Rejection::Host,
+            OriginError::Origin { .. } => Rejection::Origin,
         });
         return AdminError::forbidden(foreign).into_response();
     }

@@ -15,11 +15,10 @@ fn api() -> Router {
     Router::new().route("/version", get(|| async { "{}" })).route("/state", post(|_: Bytes| async { "{}" }))
 }
 
-/// Sends a request as a client on this machine does.
 async fn send(request: Request<Body>) -> (u16, Value) {
-    let client = Client(std::net::Ipv4Addr::LOCALHOST.into());
+    let client = ClientAddr(std::net::Ipv4Addr::LOCALHOST.into());
     let guard =
-        Guard::new(&config::Admin::default(), Arc::new(Rejections::new("admin")), ListenerMetrics::new("admin"));
+        AdminGuard::new(&config::Admin::default(), Arc::new(Rejections::new("admin")), ListenerMetrics::new("admin"));
     let response = guarded(api(), guard).layer(Extension(client)).oneshot(request).await.unwrap();
     let status = response.status().as_u16();
     assert!(response.headers().get(header::ACCESS_CONTROL_ALLOW_ORIGIN).is_none());
@@ -57,9 +56,8 @@ async fn foreign_hosts_and_origins_are_refused() {
     }
 }
 
-/// A body that stood still kept its connection for ever, and there are 256 of them.
 #[tokio::test(start_paused = true)]
-async fn bodies_have_bounds() {
+async fn stalled_and_oversized_bodies_are_refused() {
     let silent = futures_util::stream::pending::<Result<Bytes, std::io::Error>>();
     let large = vec![b' '; BODY_BYTES_MAX + 1];
     for (body, expected) in [(Body::from_stream(silent), (408, "AB0408")), (large.into(), (413, "AB0413"))] {
@@ -70,7 +68,7 @@ async fn bodies_have_bounds() {
 }
 
 #[tokio::test]
-async fn the_door_does_not_open_to_the_network_by_itself() {
+async fn non_loopback_address_needs_allow_remote() {
     let open = |allow_remote: bool| async move {
         let listener = Listener::bind(([0, 0, 0, 0], 0).into(), "admin").unwrap();
         let settings = config::Admin { allow_remote, ..config::Admin::default() };

@@ -6,13 +6,12 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// One connection, with what was read beyond the last response.
-pub(super) struct Client {
+/// A connection with its read buffer.
+pub(super) struct RawClient {
     stream: TcpStream,
     bytes: Vec<u8>,
 }
 
-/// A response read whole.
 #[derive(Debug)]
 pub(super) struct Reply {
     pub(super) status: u16,
@@ -20,7 +19,7 @@ pub(super) struct Reply {
     pub(super) body: String,
 }
 
-impl Client {
+impl RawClient {
     pub(super) async fn connect(addr: SocketAddr) -> Self {
         Self { stream: TcpStream::connect(addr).await.unwrap(), bytes: Vec::new() }
     }
@@ -30,19 +29,19 @@ impl Client {
         let _ = self.stream.write_all(bytes.as_ref()).await;
     }
 
-    /// Closes this side: nothing more is sent, and what comes is read.
+    /// Half-closes the connection.
     pub(super) async fn end(&mut self) {
         self.stream.shutdown().await.unwrap();
     }
 
-    /// From an address of this machine that is not 127.0.0.1, so that it counts as another client.
+    /// Connects from another loopback address, which counts as another client.
     pub(super) async fn connect_from(address: [u8; 4], addr: SocketAddr) -> Self {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind((address, 0).into()).unwrap();
         Self { stream: socket.connect(addr).await.unwrap(), bytes: Vec::new() }
     }
 
-    /// The next response; `None` when the connection ends first.
+    /// Returns the next response, or `None` if the connection ends first.
     pub(super) async fn read(&mut self) -> Option<Reply> {
         let mut reply = self.read_head().await?;
         let length: usize = reply.header("content-length").map_or(0, |length| length.parse().unwrap());
@@ -59,7 +58,6 @@ impl Client {
         Some(reply)
     }
 
-    /// The head of the next response.
     pub(super) async fn read_head(&mut self) -> Option<Reply> {
         let head_len = loop {
             if let Some(at) = self.bytes.windows(4).position(|window| window == b"\r\n\r\n") {
@@ -78,7 +76,7 @@ impl Client {
         (self.stream.read_buf(&mut self.bytes).await.ok()? > 0).then_some(())
     }
 
-    /// Whether the peer has closed the connection, waiting for it.
+    /// Waits until the server closes the connection.
     pub(super) async fn closed(&mut self) -> bool {
         let mut rest = Vec::new();
         matches!(self.stream.read_to_end(&mut rest).await, Ok(_) | Err(_))
@@ -90,7 +88,7 @@ impl Reply {
         self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 
-    /// All of it but the time of day.
+    /// Returns the head and body without the `date` header.
     pub(super) fn text(&self) -> String {
         let head: Vec<_> = self.head.lines().filter(|line| !line.starts_with("date: ")).collect();
         format!("{}\n{}", head.join("\n"), self.body)
@@ -103,7 +101,7 @@ impl Reply {
 
 /// Sends one request on a connection of its own.
 pub(super) async fn request(addr: SocketAddr, line: &str, headers: &[(&str, &str)], body: &str) -> Reply {
-    let mut client = Client::connect(addr).await;
+    let mut client = RawClient::connect(addr).await;
     let mut head = format!("{line} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n", body.len());
     for (name, value) in headers {
         head.push_str(&format!("{name}: {value}\r\n"));
@@ -112,7 +110,6 @@ pub(super) async fn request(addr: SocketAddr, line: &str, headers: &[(&str, &str
     client.read().await.expect("a response")
 }
 
-/// A JSON request.
 pub(super) async fn post(addr: SocketAddr, path: &str, body: &str) -> Reply {
     request(addr, &format!("POST {path}"), &[("content-type", "application/json")], body).await
 }
@@ -122,7 +119,6 @@ pub(super) async fn call(addr: SocketAddr, path: &str) -> Reply {
     request(addr, &format!("POST {path}"), &[], "").await
 }
 
-/// A GET request.
 pub(super) async fn get(addr: SocketAddr, path: &str) -> Reply {
     request(addr, &format!("GET {path}"), &[], "").await
 }

@@ -11,8 +11,7 @@ pub(super) fn all(mut service: ServiceDescriptor) -> ServiceDescriptor {
     service
 }
 
-/// Requests with something private in place of `$`, with the header and the body that they take. Everything that a path of the
-/// ingress can name is here: handlers, what is computed from their names, and ids.
+/// Request lines and bodies in which `$` stands for a handler. The four lists cover every route that names a handler or an invocation.
 const BY_HANDLER: [(&str, &str); 17] = [
     ("POST /Counter/k/$", "1"),
     ("GET /Counter/k/$", ""),
@@ -76,17 +75,17 @@ const BY_ID: [(&str, &str); 7] = [
 ];
 const INVOCATION: &str = r#"{"target":"invocation","invocationId":"$"}"#;
 
-/// The answer, with `$` in place of the name again.
-async fn ask(door: &Door, (line, body): (&str, &str), name: &str) -> (Reply, String) {
+/// Sends the request for `name`. Returns the reply, and its text with `$` in place of the name.
+async fn ask(ingress: &TestIngress, (line, body): (&str, &str), name: &str) -> (Reply, String) {
     let headers = [("content-type", "application/json")];
-    let reply = request(door.addr, &line.replace('$', name), &headers, &body.replace('$', name)).await;
+    let reply = request(ingress.addr, &line.replace('$', name), &headers, &body.replace('$', name)).await;
     let text = reply.text().replace(name, "$").replace(&name.to_ascii_lowercase(), "$");
     (reply, text)
 }
 
 #[tokio::test]
-async fn calls_of_private_handlers_are_refused_and_nothing_else_knows_them() {
-    let door = Door::open(settings());
+async fn private_handlers_refuse_calls_and_are_otherwise_unknown() {
+    let ingress = TestIngress::open(settings());
     // There are results to be had.
     let id = InvocationId::idempotent;
     for id in [
@@ -95,16 +94,16 @@ async fn calls_of_private_handlers_are_refused_and_nothing_else_knows_them() {
         id("Vaults", Some("k"), "hidden", "i"),
         InvocationId::workflow("Payroll", "k"),
     ] {
-        door.engine.asked(|asked| asked.results.insert(id, Some(completed(id, Outcome::success("7".into())))));
+        ingress.engine.asked(|asked| asked.results.insert(id, Some(completed(id, Outcome::success("7".into())))));
     }
-    // Names of one length, so that the answers are.
+    // The names have equal lengths, so that `content-length` matches.
     for (requests, private, nothing) in [
         (&BY_HANDLER[..], "hidden", "absent"),
         (&BY_SERVICE[..], "Vaults", "Nobody"),
         (&BY_WORKFLOW[..], "Payroll", "Nothing"),
     ] {
         for request in requests {
-            let (reply, found) = ask(&door, *request, private).await;
+            let (reply, found) = ask(&ingress, *request, private).await;
             let path = request.0.split_once(' ').unwrap().1;
             if !path.starts_with("/restate/")
                 || path.starts_with("/restate/call/")
@@ -115,42 +114,42 @@ async fn calls_of_private_handlers_are_refused_and_nothing_else_knows_them() {
                 continue;
             }
             assert_eq!(reply.status, 404, "{request:?}: {found}");
-            assert_eq!(found, ask(&door, *request, nothing).await.1, "{request:?}");
+            assert_eq!(found, ask(&ingress, *request, nothing).await.1, "{request:?}");
         }
     }
-    assert!(door.engine.asked(|asked| asked.requests.is_empty()));
+    assert!(ingress.engine.asked(|asked| asked.requests.is_empty()));
 }
 
 /// Ids are not secret: callers receive them, and the ids of idempotent requests and workflows are derived from names.
 #[tokio::test]
 async fn invocations_of_private_handlers_are_unknown() {
-    let door = Door::open(settings());
+    let ingress = TestIngress::open(settings());
     let absent = InvocationId { unique: 8, ..some_id() };
     for (n, (service, handler)) in
         (100..).zip([("Counter", "hidden"), ("Vaults", "hidden"), ("Payroll", "run"), ("OfAnotherNode", "add")])
     {
         let private = InvocationId { unique: n, ..some_id() };
-        door.engine.asked(|asked| {
+        ingress.engine.asked(|asked| {
             asked.results.insert(private, Some(completed(private, Outcome::success("7".into()))));
             asked.targets.insert(private, target(service, handler));
         });
         for request in BY_ID {
-            let (reply, found) = ask(&door, request, &private.to_string()).await;
+            let (reply, found) = ask(&ingress, request, &private.to_string()).await;
             assert_eq!(reply.status, 404, "{service}/{handler}: {request:?}: {found}");
-            assert_eq!(found, ask(&door, request, &absent.to_string()).await.1, "{service}/{handler}: {request:?}");
+            assert_eq!(found, ask(&ingress, request, &absent.to_string()).await.1, "{service}/{handler}: {request:?}");
         }
-        let heard = door.engine.asked(|asked| asked.signals.iter().any(|(id, ..)| *id == private));
+        let heard = ingress.engine.asked(|asked| asked.signals.iter().any(|(id, ..)| *id == private));
         assert!(!heard, "{service}/{handler}");
     }
 }
 
 /// A workflow whose run is private can have public handlers beside it.
 #[tokio::test]
-async fn a_private_run_has_no_result_to_be_read() {
+async fn private_run_has_no_readable_result() {
     let mut workflow = service("Payroll", Kind::Workflow, &["run", "echo"]);
     workflow.handlers[0].public = false;
-    let directory = Directory::new([&workflow].into_iter(), &Activity::default());
-    let of = path::Target::Workflow { name: "Payroll".into(), key: "k".into() };
+    let directory = HandlerDirectory::new([&workflow].into_iter(), &Activity::default());
+    let of = path::ResultTarget::Workflow { name: "Payroll".into(), key: "k".into() };
     assert!(matches!(target::resolve(&of, &directory), Err(IngressError::NotAWorkflow(_))));
     assert!(directory.handler(&super::target("Payroll", "echo")).is_some());
     assert!(directory.handler(&super::target("Payroll", "run")).is_none());

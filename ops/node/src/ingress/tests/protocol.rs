@@ -5,14 +5,14 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::client::{Client, call, get, post, request};
+use super::client::{RawClient, call, get, post, request};
 use super::*;
 
 #[tokio::test]
-async fn a_call_is_answered_with_the_output() {
-    let door = Door::open(settings());
+async fn call_returns_the_output() {
+    let ingress = TestIngress::open(settings());
     let reply = request(
-        door.addr,
+        ingress.addr,
         "POST /Counter/a%20b/add?x=1",
         &[
             ("content-type", "application/json"),
@@ -28,7 +28,7 @@ async fn a_call_is_answered_with_the_output() {
     assert_eq!(reply.header("x-restate-id").unwrap(), some_id().to_string().to_ascii_lowercase());
     assert_eq!(reply.header("idempotency-expires"), None);
     assert_eq!(reply.header("x-restate-error-source"), None);
-    let asked = door.engine.last_request();
+    let asked = ingress.engine.last_request();
     assert_eq!((asked.service.as_str(), asked.key.as_deref(), asked.handler.as_str()), ("Counter", Some("a b"), "add"));
     assert_eq!(asked.idempotency_key.as_deref(), Some("tx"));
     let headers: Vec<_> = asked.headers.iter().map(|header| format!("{}={}", header.key, header.value)).collect();
@@ -44,76 +44,75 @@ async fn a_call_is_answered_with_the_output() {
 }
 
 #[tokio::test]
-async fn an_empty_output_has_no_content_type() {
-    let door = Door::open(settings());
-    let reply = call(door.addr, "/restate/call/Greeter/echo/").await;
+async fn empty_output_has_no_content_type() {
+    let ingress = TestIngress::open(settings());
+    let reply = call(ingress.addr, "/restate/call/Greeter/echo/").await;
     assert_eq!((reply.status, reply.body.as_str()), (200, ""));
     assert_eq!(reply.header("content-type"), None);
-    assert_eq!(door.engine.last_request().key, None);
+    assert_eq!(ingress.engine.last_request().key, None);
 }
 
 #[tokio::test]
-async fn a_result_from_the_record_says_until_when_it_is_kept() {
-    let door = Door::open(settings());
-    let reply = post(door.addr, "/Greeter/again", "1").await;
+async fn stored_result_reports_its_expiry() {
+    let ingress = TestIngress::open(settings());
+    let reply = post(ingress.addr, "/Greeter/again", "1").await;
     assert_eq!(reply.header("idempotency-expires"), Some("2026-11-23t06:47:12.191z"));
 }
 
 #[tokio::test]
 async fn sends_are_accepted() {
-    let door = Door::open(settings());
+    let ingress = TestIngress::open(settings());
     let id = some_id().to_string();
-    let reply = post(door.addr, "/Greeter/echo/send", "1").await;
+    let reply = post(ingress.addr, "/Greeter/echo/send", "1").await;
     assert_eq!(reply.status, 202);
     assert_eq!(reply.json(), json!({ "invocationId": id, "status": "Accepted" }));
     assert_eq!(reply.header("x-restate-id").unwrap(), id.to_ascii_lowercase());
-    assert_eq!(door.engine.last_request().execute_at, None);
+    assert_eq!(ingress.engine.last_request().execute_at, None);
 
-    let delayed = post(door.addr, "/restate/send/Counter/k/add?delay=PT60S", "1").await.json();
+    let delayed = post(ingress.addr, "/restate/send/Counter/k/add?delay=PT60S", "1").await.json();
     assert_eq!(
         delayed,
         json!({ "invocationId": id, "status": "Accepted", "executionTime": "2026-11-23T06:48:12.191Z" })
     );
-    assert_eq!(door.engine.last_request().execute_at, Some(NOW.plus(60_000)));
+    assert_eq!(ingress.engine.last_request().execute_at, Some(NOW.plus(60_000)));
 
     let headers = [("idempotency-key", "known"), ("content-type", "application/json")];
-    let known = request(door.addr, "POST /Greeter/echo/send?delay=0", &headers, "1").await;
+    let known = request(ingress.addr, "POST /Greeter/echo/send?delay=0", &headers, "1").await;
     assert_eq!(known.json()["status"], "PreviouslyAccepted");
 }
 
 #[tokio::test]
-async fn priorities_are_checked_and_handed_on() {
-    let door = Door::open(settings());
+async fn priority_is_validated_and_forwarded() {
+    let ingress = TestIngress::open(settings());
     for word in ["high", "normal", "low"] {
         let headers = [("x-abide-priority", word), ("content-type", "application/json")];
-        let reply = request(door.addr, "POST /Counter/k/add", &headers, "1").await;
+        let reply = request(ingress.addr, "POST /Counter/k/add", &headers, "1").await;
         assert_eq!(reply.status, 200);
-        let headers = door.engine.last_request().headers;
+        let headers = ingress.engine.last_request().headers;
         assert_eq!(Priority::of_headers(&headers).unwrap().unwrap().word(), word);
     }
     for line in ["POST /Counter/k/add", "POST /Counter/k/add/send"] {
-        let reply = request(door.addr, line, &[("x-abide-priority", "urgent")], "").await;
+        let reply = request(ingress.addr, line, &[("x-abide-priority", "urgent")], "").await;
         let body = reply.json();
         assert_eq!((reply.status, &body["abide_code"]), (400, &"AB0400".into()));
         assert!(body["message"].as_str().unwrap().contains("write `high`, `normal` or `low`"), "{body}");
     }
-    assert_eq!(door.engine.asked(|asked| asked.requests.len()), 3);
+    assert_eq!(ingress.engine.asked(|asked| asked.requests.len()), 3);
 }
 
 #[tokio::test]
 async fn priority_without_permission_is_ignored() {
-    let door = Door::open(settings());
+    let ingress = TestIngress::open(settings());
     for word in ["high", "urgent"] {
-        let reply = request(door.addr, "POST /Counter/k/echo", &[("x-abide-priority", word)], "").await;
+        let reply = request(ingress.addr, "POST /Counter/k/echo", &[("x-abide-priority", word)], "").await;
         assert_eq!(reply.status, 200, "{reply:?}");
-        assert_eq!(Priority::of_headers(&door.engine.last_request().headers), Ok(None));
+        assert_eq!(Priority::of_headers(&ingress.engine.last_request().headers), Ok(None));
     }
 }
 
-/// Every error that the ingress makes: status, code of the body, stable code, source.
 #[tokio::test]
-async fn errors_of_the_ingress() {
-    let door = Door::open(settings());
+async fn ingress_errors_have_status_code_and_source() {
+    let ingress = TestIngress::open(settings());
     for (line, status, code, message) in [
         ("GET /", 400, "AB0400", "bad path"),
         ("POST /Counter/add", 400, "AB0400", "expected /{object}/{key}/{handler}"),
@@ -137,7 +136,7 @@ async fn errors_of_the_ingress() {
         ("POST /restate/attach", 400, "AB0400", "bad target"),
         ("GET /restate/invocation/Nobody/h/i/attach", 404, "AB0404", "`Nobody`"),
         ("GET /restate/invocation/Greeter/nothing/i/attach", 404, "AB0404", "`nothing`"),
-        ("GET /restate/invocation/Counter/add/i/attach", 400, "AB0400", "name one"),
+        ("GET /restate/invocation/Counter/add/i/attach", 400, "AB0400", "requires a key"),
         ("GET /restate/workflow/Nobody/k/attach", 404, "AB0404", "`Nobody`"),
         ("GET /restate/workflow/Counter/k/output", 400, "AB0400", "not a workflow"),
         ("POST /Greeter/refuse", 429, "AB0429", "try again later"),
@@ -147,7 +146,7 @@ async fn errors_of_the_ingress() {
         ("POST /Greeter/vanish", 504, "AB0504", &*format!("ask for the result of `{}`", some_id())),
         ("POST /Greeter/invalid", 409, "AB0419", "not like that"),
     ] {
-        let reply = request(door.addr, line, &[], "").await;
+        let reply = request(ingress.addr, line, &[], "").await;
         let body = reply.json();
         assert_eq!(reply.status, status, "{line}: {reply:?}");
         assert_eq!(body["code"], status, "{line}");
@@ -163,9 +162,9 @@ async fn errors_of_the_ingress() {
 }
 
 #[tokio::test]
-async fn the_failure_of_an_invocation_is_its_own() {
-    let door = Door::open(settings());
-    let reply = post(door.addr, "/Greeter/fail", "1").await;
+async fn handler_failure_has_the_invocation_as_source() {
+    let ingress = TestIngress::open(settings());
+    let reply = post(ingress.addr, "/Greeter/fail", "1").await;
     assert_eq!(reply.status, 418);
     assert_eq!(
         reply.json(),
@@ -177,7 +176,7 @@ async fn the_failure_of_an_invocation_is_its_own() {
 
 #[tokio::test]
 async fn native_handlers_take_json() {
-    let door = Door::open(settings());
+    let ingress = TestIngress::open(settings());
     for (content_type, body, status) in [
         (Some("application/json"), "1", 200),
         (Some("application/json; charset=utf-8"), "", 200),
@@ -187,7 +186,7 @@ async fn native_handlers_take_json() {
         (Some("text/plain"), "", 400),
     ] {
         let headers: Vec<_> = content_type.iter().map(|value| ("content-type", *value)).collect();
-        let reply = request(door.addr, "POST /Greeter/echo", &headers, body).await;
+        let reply = request(ingress.addr, "POST /Greeter/echo", &headers, body).await;
         assert_eq!(reply.status, status, "{content_type:?} {body}");
         if status == 400 {
             assert_eq!(reply.json()["abide_code"], "AB0415");
@@ -198,10 +197,10 @@ async fn native_handlers_take_json() {
 
 #[tokio::test]
 async fn results_are_found_by_every_name() {
-    let door = Door::open(settings());
+    let ingress = TestIngress::open(settings());
     let idempotent = InvocationId::idempotent("Counter", Some("k"), "add", "i");
     let running = some_id();
-    door.engine.asked(|asked| {
+    ingress.engine.asked(|asked| {
         asked.results.insert(idempotent, Some(completed(idempotent, Outcome::success("7".into()))));
         asked.results.insert(running, None);
     });
@@ -209,12 +208,12 @@ async fn results_are_found_by_every_name() {
         r#"{"target":"idempotentInvocation","service":"Counter","key":"k","handler":"add","idempotencyKey":"i"}"#;
     for verb in ["attach", "output"] {
         for reply in [
-            get(door.addr, &format!("/restate/invocation/{idempotent}/{verb}")).await,
-            get(door.addr, &format!("/restate/invocation/Counter/k/add/i/{verb}")).await,
-            get(door.addr, &format!("/restate/{verb}/{idempotent}")).await,
-            post(door.addr, &format!("/restate/{verb}"), body).await,
+            get(ingress.addr, &format!("/restate/invocation/{idempotent}/{verb}")).await,
+            get(ingress.addr, &format!("/restate/invocation/Counter/k/add/i/{verb}")).await,
+            get(ingress.addr, &format!("/restate/{verb}/{idempotent}")).await,
+            post(ingress.addr, &format!("/restate/{verb}"), body).await,
             post(
-                door.addr,
+                ingress.addr,
                 &format!("/restate/{verb}"),
                 &json!({ "target": "invocation", "invocationId": idempotent.to_string() }).to_string(),
             )
@@ -224,20 +223,20 @@ async fn results_are_found_by_every_name() {
             assert_eq!(reply.header("x-restate-id").unwrap(), idempotent.to_string().to_ascii_lowercase());
         }
     }
-    let lookup = post(door.addr, "/restate/lookup", body).await;
+    let lookup = post(ingress.addr, "/restate/lookup", body).await;
     assert_eq!((lookup.status, lookup.json()), (200, json!({ "invocationId": idempotent.to_string() })));
 
-    let not_ready = get(door.addr, &format!("/restate/output/{running}")).await;
+    let not_ready = get(ingress.addr, &format!("/restate/output/{running}")).await;
     assert_eq!(not_ready.status, 470);
     assert_eq!(
         not_ready.json(),
         json!({ "code": 470, "message": "the invocation exists but has not completed yet", "source": "ingress" })
     );
     let unknown = InvocationId::idempotent("Counter", Some("k"), "add", "other");
-    let output = get(door.addr, &format!("/restate/output/{unknown}")).await;
+    let output = get(ingress.addr, &format!("/restate/output/{unknown}")).await;
     assert_eq!((output.status, &output.json()["message"]), (404, &Value::from("invocation not found")));
     assert_eq!(output.header("x-restate-error-source"), Some("ingress"));
-    let attach = get(door.addr, &format!("/restate/attach/{unknown}")).await;
+    let attach = get(ingress.addr, &format!("/restate/attach/{unknown}")).await;
     assert_eq!((attach.status, &attach.json()["message"]), (404, &Value::from("not found")));
     assert_eq!(attach.header("x-restate-error-source"), Some("invocation"));
     assert_eq!(attach.header("x-restate-id").unwrap(), unknown.to_string().to_ascii_lowercase());
@@ -245,7 +244,7 @@ async fn results_are_found_by_every_name() {
 
 #[tokio::test]
 async fn awakeables_are_completed() {
-    let door = Door::open(settings());
+    let ingress = TestIngress::open(settings());
     let id = AwakeableId { invocation: some_id(), token: Some([3; 16]), signal: 17 };
     let elsewhere = InvocationId { unique: 8, ..some_id() };
     let done = AwakeableId { invocation: elsewhere, token: None, signal: 18 };
@@ -254,10 +253,10 @@ async fn awakeables_are_completed() {
         (format!("/restate/a/{id}/reject"), "no luck"),
         (format!("/restate/a/{done}/resolve"), ""),
     ] {
-        let reply = request(door.addr, &format!("POST {path}"), &[("content-type", "text/odd")], body).await;
+        let reply = request(ingress.addr, &format!("POST {path}"), &[("content-type", "text/odd")], body).await;
         assert_eq!((reply.status, reply.body.as_str()), (202, ""), "{path}");
     }
-    let completions = door.engine.asked(|asked| std::mem::take(&mut asked.completions));
+    let completions = ingress.engine.asked(|asked| std::mem::take(&mut asked.completions));
     let value =
         |content: &'static str| SignalResult::Value(abide_model::protocol::Value { content: Bytes::from(content) });
     assert_eq!(
@@ -265,14 +264,14 @@ async fn awakeables_are_completed() {
         [(id, value("\"yes\"")), (id, SignalResult::Failure(Failure::new(500, "no luck"))), (done, value("")),]
     );
     let cancel = AwakeableId { signal: 1, ..id };
-    let refused = post(door.addr, &format!("/restate/a/{cancel}/resolve"), "").await;
+    let refused = post(ingress.addr, &format!("/restate/a/{cancel}/resolve"), "").await;
     assert_eq!(refused.status, 400);
-    assert!(door.engine.asked(|asked| asked.completions.is_empty()));
+    assert!(ingress.engine.asked(|asked| asked.completions.is_empty()));
 }
 
 #[tokio::test]
-async fn sends_start_at_a_time() {
-    let door = Door::open(settings());
+async fn send_with_at_starts_at_that_time() {
+    let ingress = TestIngress::open(settings());
     for (at, expected) in [
         ("2026-11-23T06:48:12.191Z", Some(NOW.plus(60_000))),
         ("2026-11-23T07:48:12.191+01:00", Some(NOW.plus(60_000))),
@@ -280,56 +279,56 @@ async fn sends_start_at_a_time() {
         ("1795416432191", None),
         ("0", None),
     ] {
-        let reply = post(door.addr, &format!("/Counter/k/add/send?at={at}"), "1").await;
+        let reply = post(ingress.addr, &format!("/Counter/k/add/send?at={at}"), "1").await;
         assert_eq!(reply.status, 202, "{at}");
-        assert_eq!(door.engine.last_request().execute_at, expected, "{at}");
+        assert_eq!(ingress.engine.last_request().execute_at, expected, "{at}");
     }
 }
 
 #[tokio::test]
-async fn a_refusal_by_rate_says_when_to_come_again() {
-    let door = Door::open(settings());
-    let reply = post(door.addr, "/Greeter/limited", "1").await;
+async fn rate_limit_sets_retry_after() {
+    let ingress = TestIngress::open(settings());
+    let reply = post(ingress.addr, "/Greeter/limited", "1").await;
     assert_eq!((reply.status, reply.header("retry-after")), (429, Some("3")));
 }
 
 #[tokio::test]
-async fn workflows_have_paths_of_their_own() {
-    let door = Door::open(settings());
+async fn workflow_result_is_found_by_key() {
+    let ingress = TestIngress::open(settings());
     let run = InvocationId::workflow("Signup", "a b");
-    door.engine.asked(|asked| asked.results.insert(run, Some(completed(run, Outcome::success("7".into())))));
+    ingress.engine.asked(|asked| asked.results.insert(run, Some(completed(run, Outcome::success("7".into())))));
     for verb in ["attach", "output"] {
-        let by_path = get(door.addr, &format!("/restate/workflow/Signup/a%20b/{verb}")).await;
+        let by_path = get(ingress.addr, &format!("/restate/workflow/Signup/a%20b/{verb}")).await;
         let body = r#"{"target":"workflow","workflowName":"Signup","workflowKey":"a b"}"#;
-        let by_body = post(door.addr, &format!("/restate/{verb}"), body).await;
+        let by_body = post(ingress.addr, &format!("/restate/{verb}"), body).await;
         for reply in [by_path, by_body] {
             assert_eq!((reply.status, reply.body.as_str()), (200, "7"), "{reply:?}");
         }
-        let lookup = post(door.addr, "/restate/lookup", body).await;
+        let lookup = post(ingress.addr, "/restate/lookup", body).await;
         assert_eq!(lookup.json(), json!({ "invocationId": run.to_string() }));
     }
-    let sent = post(door.addr, "/Signup/a%20b/echo/send", "1").await;
+    let sent = post(ingress.addr, "/Signup/a%20b/echo/send", "1").await;
     assert_eq!(sent.status, 202);
-    let asked = door.engine.last_request();
+    let asked = ingress.engine.last_request();
     assert_eq!((asked.key.as_deref(), asked.handler.as_str()), (Some("a b"), "echo"));
-    assert_eq!(post(door.addr, "/Signup/echo", "1").await.status, 400);
+    assert_eq!(post(ingress.addr, "/Signup/echo", "1").await.status, 400);
     // The error for a repeated run comes from the invocation. Other refusals come from the ingress.
-    let again = post(door.addr, "/Signup/a/run", "1").await;
+    let again = post(ingress.addr, "/Signup/a/run", "1").await;
     assert_eq!((again.status, again.header("x-restate-error-source")), (409, Some("invocation")));
     assert!(again.header("x-restate-id").is_some());
-    let refused = post(door.addr, "/Signup/a/invalid", "1").await;
+    let refused = post(ingress.addr, "/Signup/a/invalid", "1").await;
     assert_eq!((refused.status, refused.header("x-restate-error-source")), (409, Some("ingress")));
 }
 
 #[tokio::test]
 async fn named_signals_are_delivered() {
-    let door = Door::open(settings());
+    let ingress = TestIngress::open(settings());
     let path = format!("/restate/invocation/{}/signal", some_id());
     for (name, body) in [("go", "{\"x\":1}"), ("a%20b", "")] {
-        let reply = post(door.addr, &format!("{path}/{name}"), body).await;
+        let reply = post(ingress.addr, &format!("{path}/{name}"), body).await;
         assert_eq!((reply.status, reply.body.as_str()), (202, ""), "{name}");
     }
-    let signals = door.engine.asked(|asked| std::mem::take(&mut asked.signals));
+    let signals = ingress.engine.asked(|asked| std::mem::take(&mut asked.signals));
     let value = SignalResult::Value(abide_model::protocol::Value { content: Bytes::from("{\"x\":1}") });
     assert_eq!(
         signals,
@@ -346,45 +345,45 @@ async fn named_signals_are_delivered() {
         (format!("/restate/invocation/{unknown}/signal/go"), "1", 404, "AB0404"),
         (format!("/restate/invocation/{over}/signal/go"), "1", 409, "AB0419"),
     ] {
-        let reply = post(door.addr, &path, body).await;
+        let reply = post(ingress.addr, &path, body).await;
         assert_eq!((reply.status, &reply.json()["abide_code"]), (status, &Value::from(code)), "{path}");
     }
 }
 
 #[tokio::test]
-async fn health_follows_the_node() {
-    let door = Door::open(settings());
-    let reply = get(door.addr, "/restate/health").await;
+async fn health_reports_the_phase() {
+    let ingress = TestIngress::open(settings());
+    let reply = get(ingress.addr, "/restate/health").await;
     assert_eq!((reply.status, reply.json()), (200, json!({ "services": ["Counter", "Greeter", "Signup"] })));
-    door.health.enter(Phase::Stopping);
-    let stopping = get(door.addr, "/restate/health").await;
+    ingress.health.enter(Phase::Stopping);
+    let stopping = get(ingress.addr, "/restate/health").await;
     assert_eq!((stopping.status, &stopping.json()["message"]), (503, &Value::from("the node is stopping")));
 }
 
 #[tokio::test]
-async fn a_removed_node_keeps_nobody_waiting() {
-    let door = Door::open(settings());
-    let addr = door.addr;
+async fn removed_node_fails_pending_and_new_requests() {
+    let ingress = TestIngress::open(settings());
+    let addr = ingress.addr;
     let waiting = tokio::spawn(async move { post(addr, "/Greeter/wait", "1").await });
-    while door.engine.asked(|asked| asked.waiting.is_empty()) {
+    while ingress.engine.asked(|asked| asked.waiting.is_empty()) {
         tokio::task::yield_now().await;
     }
-    door.health.enter(Phase::Removed);
+    ingress.health.enter(Phase::Removed);
     let reply = waiting.await.unwrap();
     assert_eq!((reply.status, &reply.json()["abide_code"]), (504, &Value::from("AB0504")));
     for path in ["/Greeter/echo", "/Greeter/wait"] {
-        let reply = post(door.addr, path, "1").await;
+        let reply = post(ingress.addr, path, "1").await;
         assert_eq!((reply.status, &reply.json()["abide_code"]), (503, &Value::from("AB0480")), "{path}");
     }
-    let health = get(door.addr, "/restate/health").await;
+    let health = get(ingress.addr, "/restate/health").await;
     let message = "the node is removed from its cluster";
     assert_eq!((health.status, &health.json()["message"]), (503, &Value::from(message)));
 }
 
-/// GET is for what changes nothing; a browser sends it for any page, and repeats it as it likes.
+/// Browsers send and repeat GET requests freely.
 #[tokio::test]
-async fn what_may_change_something_is_asked_for_by_post() {
-    let door = Door::open(settings());
+async fn handlers_with_side_effects_require_post() {
+    let ingress = TestIngress::open(settings());
     for (method, path, status, allowed) in [
         ("GET", "/Counter/k/look", 200, None),
         ("POST", "/Counter/k/look", 200, None),
@@ -398,22 +397,21 @@ async fn what_may_change_something_is_asked_for_by_post() {
         ("PUT", "/Counter/k/look", 405, Some("get, post")),
         ("HEAD", "/Counter/k/add", 405, Some("post")),
     ] {
-        let before = door.engine.asked(|asked| asked.requests.len());
-        let mut client = Client::connect(door.addr).await;
+        let before = ingress.engine.asked(|asked| asked.requests.len());
+        let mut client = RawClient::connect(ingress.addr).await;
         client.write(format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")).await;
         let head = client.read_head().await.unwrap();
         assert_eq!((head.status, head.header("allow")), (status, allowed), "{method} {path}");
-        assert_eq!(door.engine.asked(|asked| asked.requests.len()) - before, usize::from(status == 200));
+        assert_eq!(ingress.engine.asked(|asked| asked.requests.len()) - before, usize::from(status == 200));
     }
 }
 
-/// A page of any origin could call every public handler and read the answer.
 #[tokio::test]
 async fn pages_of_other_origins_reach_no_handler() {
-    let door = Door::open(settings());
+    let ingress = TestIngress::open(settings());
     let awakeable = AwakeableId { invocation: some_id(), token: Some([3; 16]), signal: 17 };
-    let (own, page) = (format!("http://{}", door.addr), "https://a.example");
-    let host = door.addr.to_string();
+    let (own, page) = (format!("http://{}", ingress.addr), "https://a.example");
+    let host = ingress.addr.to_string();
     for line in [
         "POST /Greeter/echo".to_owned(),
         "POST /Greeter/echo/send".to_owned(),
@@ -425,14 +423,14 @@ async fn pages_of_other_origins_reach_no_handler() {
         "GET /nothing".to_owned(),
     ] {
         // A form, or a `fetch` without a preflight, can send this request.
-        let reply = request(door.addr, &line, &[("origin", page), ("content-type", "text/plain")], "").await;
+        let reply = request(ingress.addr, &line, &[("origin", page), ("content-type", "text/plain")], "").await;
         let body = reply.json();
         assert_eq!((reply.status, &body["abide_code"]), (403, &"AB0403".into()), "{line}");
         assert!(body["message"].as_str().unwrap().contains("add the origin to `ingress.origins`"), "{body}");
         assert_eq!(reply.header("access-control-allow-origin"), None, "{line}");
     }
-    assert!(door.engine.asked(|asked| asked.requests.is_empty() && asked.signals.is_empty()));
-    let mut client = Client::connect(door.addr).await;
+    assert!(ingress.engine.asked(|asked| asked.requests.is_empty() && asked.signals.is_empty()));
+    let mut client = RawClient::connect(ingress.addr).await;
     client.write(format!("POST /Greeter/echo HTTP/1.1\r\nhost: {host}\r\norigin: {own}\r\n\r\n")).await;
     let reply = client.read().await.unwrap();
     assert_eq!((reply.status, reply.header("access-control-allow-origin")), (200, None));
@@ -449,36 +447,36 @@ async fn pages_of_named_origins_are_served_without_credentials() {
     let named = |origins: &[&str]| {
         let origins = origins.iter().map(|origin| (*origin).to_owned()).collect();
         let config = config::Ingress { origins, ..config::Ingress::default() };
-        Door::open(Settings::new(&config, config.addr, limit(100)))
+        TestIngress::open(IngressSettings::new(&config, config.addr, limit(100)))
     };
-    for (origins, told) in [(&["https://a.example"][..], "https://a.example"), (&["*"], "*")] {
-        let door = named(origins);
+    for (origins, allowed) in [(&["https://a.example"][..], "https://a.example"), (&["*"], "*")] {
+        let ingress = named(origins);
         let headers = [
             ("origin", "https://a.example"),
             ("access-control-request-method", "POST"),
             ("access-control-request-headers", "authorization, idempotency-key"),
         ];
-        let preflight = request(door.addr, "OPTIONS /Greeter/echo", &headers, "").await;
+        let preflight = request(ingress.addr, "OPTIONS /Greeter/echo", &headers, "").await;
         assert_eq!(preflight.status, 200);
-        assert_eq!(preflight.header("access-control-allow-origin"), Some(told));
+        assert_eq!(preflight.header("access-control-allow-origin"), Some(allowed));
         assert_eq!(preflight.header("access-control-allow-methods"), Some("get, post"));
         assert_eq!(preflight.header("access-control-allow-headers"), Some("authorization, idempotency-key"));
         for line in ["POST /Greeter/echo", "GET /nothing"] {
-            let reply = request(door.addr, line, &[("origin", "https://a.example")], "").await;
-            assert_eq!(reply.header("access-control-allow-origin"), Some(told), "{line}");
+            let reply = request(ingress.addr, line, &[("origin", "https://a.example")], "").await;
+            assert_eq!(reply.header("access-control-allow-origin"), Some(allowed), "{line}");
             assert_eq!(reply.header("access-control-expose-headers"), Some("*"), "{line}");
             assert_eq!(reply.header("access-control-allow-credentials"), None, "{line}");
         }
-        let elsewhere = call(door.addr, "/Greeter/echo").await;
+        let elsewhere = call(ingress.addr, "/Greeter/echo").await;
         assert_eq!((elsewhere.status, elsewhere.header("access-control-allow-origin")), (200, None));
         assert!(elsewhere.header("vary").unwrap().starts_with("origin"));
     }
 }
 
 #[tokio::test]
-async fn one_connection_serves_many_requests() {
-    let door = Door::open(settings());
-    let mut client = Client::connect(door.addr).await;
+async fn connection_serves_pipelined_requests() {
+    let ingress = TestIngress::open(settings());
+    let mut client = RawClient::connect(ingress.addr).await;
     let one = "POST /Greeter/echo HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 1\r\n\r\n7";
     // Pipelined: answers come in order.
     client.write(one.repeat(3)).await;
@@ -492,14 +490,14 @@ async fn one_connection_serves_many_requests() {
 }
 
 #[tokio::test]
-async fn the_same_port_speaks_http_2() {
-    let door = Door::open(settings());
-    let stream = TcpStream::connect(door.addr).await.unwrap();
+async fn same_port_serves_http2() {
+    let ingress = TestIngress::open(settings());
+    let stream = TcpStream::connect(ingress.addr).await.unwrap();
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
     let requests = (0..20).map(|n| {
-        let request = Request::post(format!("http://{}/Counter/k{n}/echo", door.addr))
+        let request = Request::post(format!("http://{}/Counter/k{n}/echo", ingress.addr))
             .header("content-type", "application/json")
             .body(Full::<Bytes>::from(n.to_string()))
             .unwrap();
@@ -514,50 +512,50 @@ async fn the_same_port_speaks_http_2() {
 }
 
 #[tokio::test]
-async fn a_stop_lets_requests_in_flight_finish_and_takes_no_new_connections() {
-    let mut door = Door::open(settings());
-    let mut idle = Client::connect(door.addr).await;
-    let mut busy = Client::connect(door.addr).await;
+async fn stop_drains_requests_and_refuses_new_connections() {
+    let mut ingress = TestIngress::open(settings());
+    let mut idle = RawClient::connect(ingress.addr).await;
+    let mut busy = RawClient::connect(ingress.addr).await;
     busy.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
-    while door.engine.asked(|asked| asked.waiting.is_empty()) {
+    while ingress.engine.asked(|asked| asked.waiting.is_empty()) {
         tokio::task::yield_now().await;
     }
-    door.stop.request();
+    ingress.stop.request();
     assert!(idle.closed().await);
-    let (id, responder) = door.engine.asked(|asked| asked.waiting.pop()).unwrap();
+    let (id, responder) = ingress.engine.asked(|asked| asked.waiting.pop()).unwrap();
     responder.send(Ok(completed(id, Outcome::success("1".into())))).unwrap();
     assert_eq!(busy.read().await.unwrap().body, "1");
-    assert_eq!((&mut door.served).await.unwrap(), Drained { cut: 0 });
-    assert!(TcpStream::connect(door.addr).await.is_err());
+    assert_eq!((&mut ingress.served).await.unwrap(), Drained { cut: 0 });
+    assert!(TcpStream::connect(ingress.addr).await.is_err());
 }
 
 #[tokio::test]
-async fn a_stop_cuts_what_does_not_finish_in_time() {
-    let mut door = Door::open_with(settings(), Duration::from_millis(50));
-    let mut busy = Client::connect(door.addr).await;
+async fn stop_closes_connections_after_the_drain_time() {
+    let mut ingress = TestIngress::open_with(settings(), Duration::from_millis(50));
+    let mut busy = RawClient::connect(ingress.addr).await;
     busy.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
-    while door.engine.asked(|asked| asked.waiting.is_empty()) {
+    while ingress.engine.asked(|asked| asked.waiting.is_empty()) {
         tokio::task::yield_now().await;
     }
-    door.stop.request();
-    assert_eq!((&mut door.served).await.unwrap(), Drained { cut: 1 });
+    ingress.stop.request();
+    assert_eq!((&mut ingress.served).await.unwrap(), Drained { cut: 1 });
     assert!(busy.read().await.is_none());
 }
 
-/// As `nc` does: it got nothing unless the result was there already.
+/// `nc` half-closes after its request.
 #[tokio::test]
-async fn a_client_that_has_said_all_is_answered() {
-    let door = Door::open(settings());
-    let mut client = Client::connect(door.addr).await;
+async fn half_closed_client_gets_its_response() {
+    let ingress = TestIngress::open(settings());
+    let mut client = RawClient::connect(ingress.addr).await;
     client.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n").await;
     client.end().await;
     let (id, responder) = loop {
-        if let Some(waiting) = door.engine.asked(|asked| asked.waiting.pop()) {
+        if let Some(waiting) = ingress.engine.asked(|asked| asked.waiting.pop()) {
             break waiting;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     };
-    // It has time to notice that the client has closed its side.
+    // Give the listener time to notice the half-close.
     tokio::time::sleep(Duration::from_millis(100)).await;
     responder.send(Ok(completed(id, Outcome::success("1".into())))).expect("the request is still there");
     assert_eq!(client.read().await.unwrap().body, "1");
