@@ -12,7 +12,6 @@ mod error;
 mod headers;
 mod path;
 mod request;
-mod requests;
 mod target;
 
 use std::convert::Infallible;
@@ -24,11 +23,10 @@ use std::time::{Duration, Instant};
 
 use abide_api::Time;
 use abide_host::port::{Completion, Refusal};
-use abide_model::command::{Outcome, Priority};
+use abide_model::command::Outcome;
 use abide_model::effect::Answer as Verdict;
 use abide_model::id::{AwakeableId, InvocationId, Millis};
 use abide_model::limits;
-use abide_model::protocol::credentials::is_credential;
 use abide_model::protocol::{Failure, SignalResult, Value, Void};
 use axum::extract::ConnectInfo;
 use bytes::Bytes;
@@ -43,8 +41,7 @@ use tower_service::Service;
 use self::answer::Answer;
 use self::directory::{DirectoryCache, HandlerDirectory, PublicHandler};
 use self::error::IngressError;
-use self::path::{IngressRoute, ResultTarget, ResultMode};
-use self::requests::Requests;
+use self::path::{IngressRoute, ResultMode, ResultTarget};
 use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::open_files::ConnectionLimit;
 use crate::origin::{self, OriginPolicy};
@@ -89,14 +86,13 @@ impl IngressSettings {
 /// This `tower::Service` serves the same paths as the node's own port, so a web application can mount it behind its middleware. Limits per
 /// client use axum's `ConnectInfo`. Requests without it count as one client.
 #[derive(Clone)]
-pub struct Ingress(Arc<IngressState<Engine>>);
+pub struct Ingress(Arc<IngressState>);
 
 impl Ingress {
     /// Creates the ingress and registers its counters, so that a ready node always exports them. Install the metrics recorder
     /// ([`abide_engine::metrics::recorder`]) first.
     pub(crate) fn new(engine: Engine, settings: &IngressSettings, health: Health) -> Self {
-        let directories = DirectoryCache::of(engine.registry().clone(), engine.driver().activity().clone());
-        Self(Arc::new(IngressState::new(engine, directories, settings, health)))
+        Self(Arc::new(IngressState::new(engine, settings, health)))
     }
 
     /// Serves requests until `stop` is requested. Requests in flight then get up to `drain` to finish.
@@ -139,8 +135,8 @@ const BODIES_BYTES_MAX: usize = 64 << 20;
 
 const _: () = assert!(BODIES_BYTES_MAX >= 2 * limits::BODY_BYTES_MAX);
 
-struct IngressState<E> {
-    engine: E,
+struct IngressState {
+    engine: Engine,
     directories: DirectoryCache,
     uploads: Uploads,
     request_slots: Arc<Shares>,
@@ -152,11 +148,11 @@ struct IngressState<E> {
     health: Health,
 }
 
-impl<E: Requests> IngressState<E> {
-    fn new(engine: E, directories: DirectoryCache, settings: &IngressSettings, health: Health) -> Self {
+impl IngressState {
+    fn new(engine: Engine, settings: &IngressSettings, health: Health) -> Self {
         Self {
+            directories: DirectoryCache::new(engine.registry().clone(), engine.driver().activity().clone()),
             engine,
-            directories,
             uploads: Uploads::new(settings.body_bytes_max, BODIES_BYTES_MAX, settings.pace),
             request_slots: Shares::new(settings.requests_max as usize),
             origins: settings.origins.clone(),
@@ -167,10 +163,17 @@ impl<E: Requests> IngressState<E> {
         }
     }
 
-    async fn serve(self: Arc<Self>, listener: Listener, settings: IngressSettings, stop: Stop, drain: Duration) -> Drained {
+    async fn serve(
+        self: Arc<Self>,
+        listener: Listener,
+        settings: IngressSettings,
+        stop: Stop,
+        drain: Duration,
+    ) -> Drained {
         let connections = ListenerSettings {
             limit: settings.connections,
-            stall_timeout: STALL_TIMEOUT, idle_timeout: settings.idle_timeout,
+            stall_timeout: STALL_TIMEOUT,
+            idle_timeout: settings.idle_timeout,
             open: self.metrics.connections.clone(),
             rejections: Arc::clone(&self.rejections),
         };
@@ -255,16 +258,19 @@ impl<E: Requests> IngressState<E> {
                     return Err(IngressError::UnknownHandler { service, handler });
                 };
                 *counted = &found.metrics;
+                allow_invocation(head, found, send)?;
+                request::check_key(key.as_deref())?;
+                headers::warn_of_ignored_priority(head, found, &service, &handler);
+                // The body is read last, so that an invalid head is refused first.
                 let mut invoke = InvokeRequest {
                     service: service.into_owned(),
                     handler: handler.into_owned(),
                     key: key.map(|key| key.into_owned()),
-                    input: Bytes::new(),
-                    headers: Vec::new(),
-                    idempotency_key: None,
-                    execute_at: None,
+                    idempotency_key: request::idempotency_key(&head.headers)?,
+                    execute_at: self.start(head.uri.query().unwrap_or_default(), send)?,
+                    headers: headers::for_handler(head, found, self.credentials),
+                    input: self.input(found, head, body).await?,
                 };
-                self.complete(&mut invoke, found, head, body, send).await?;
                 if let Some(scope) = scope {
                     scope.qualify_request(invoke.key.as_mut(), invoke.idempotency_key.as_mut());
                     invoke.headers.push(scope.header());
@@ -284,7 +290,8 @@ impl<E: Requests> IngressState<E> {
             IngressRoute::Lookup => {
                 *counted = &directory.lookups;
                 allow(head, &[Method::POST], "POST")?;
-                let (id, _) = target::resolve(&target::read(&request::json(self.read(head, body).await?)?)?, directory)?;
+                let (id, _) =
+                    target::resolve(&target::read(&request::json(self.read(head, body).await?)?)?, directory)?;
                 Ok(answer::json(StatusCode::OK, json!({ "invocationId": id.to_string() }).to_string()))
             }
             IngressRoute::Awakeable { id, resolve } => {
@@ -308,58 +315,34 @@ impl<E: Requests> IngressState<E> {
         }
     }
 
-    /// Validates a request and copies its contents into `invoke`.
-    async fn complete<B>(
-        &self,
-        invoke: &mut InvokeRequest,
-        handler: &PublicHandler,
-        head: &Parts,
-        body: UnreadBody<B>,
-        send: bool,
-    ) -> Result<(), IngressError>
+    /// Reads the body and checks it against the handler's input type.
+    async fn input<B>(&self, handler: &PublicHandler, head: &Parts, body: UnreadBody<B>) -> Result<Bytes, IngressError>
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
     {
-        if handler.reads && !send || handler.is_deployed && !origin::may_be_cross_site(&head.headers) {
-            allow(head, &[Method::GET, Method::POST], "GET, POST")?;
+        let Some(takes) = &handler.takes else { return self.read_json(head, body).await };
+        let input = if takes.content_type.as_deref() == Some("application/json") {
+            // Other character sets are passed on, because some SDKs read them.
+            let input = self.read(head, body).await?;
+            request::json(input.clone()).unwrap_or(input)
         } else {
-            // Clients, especially browsers, assume that GET has no side effects.
-            allow(head, &[Method::POST], "POST")?;
-        }
-        request::check_key(invoke.key.as_deref())?;
-        invoke.idempotency_key = request::idempotency_key(&head.headers)?;
-        invoke.execute_at = self.start(head.uri.query().unwrap_or_default(), send)?;
-        invoke.headers = headers::for_handler(head, handler);
-        if !self.credentials {
-            invoke.headers.retain(|header| !is_credential(&header.key));
-        }
-        if handler.request_priority {
-            Priority::of_headers(&invoke.headers)
-                .map_err(|error| EngineError::Invalid { reason: error.to_string() })?;
-        } else if invoke.headers.iter().any(|header| header.key == Priority::HEADER) {
-            invoke.headers.retain(|header| header.key != Priority::HEADER);
-            handler.priority_warning.call_once(|| {
-                tracing::warn!(
-                    service = invoke.service,
-                    handler = invoke.handler,
-                    "the header `x-abide-priority` is ignored; declare the handler with `request_priority = true` to honour it"
-                );
-            });
-        }
-        if let Some(takes) = &handler.takes {
             // A handler that takes raw bytes can decompress them itself.
-            invoke.input = self.uploads.read(body.client, body.body, body.waits).await?;
-            if takes.content_type.as_deref() == Some("application/json") {
-                // Other character sets are passed on, because some SDKs read them.
-                invoke.input = request::json(unencoded(&head.headers, invoke.input.clone())?).unwrap_or_else(|_| invoke.input.clone());
-            }
-            return request::check_media(&head.headers, &invoke.input, takes);
-        }
+            self.uploads.read(body.client, body.body, body.waits).await?
+        };
+        request::check_media(&head.headers, &input, takes)?;
+        Ok(input)
+    }
+
+    async fn read_json<B>(&self, head: &Parts, body: UnreadBody<B>) -> Result<Bytes, IngressError>
+    where
+        B: Body<Data = Bytes> + Send,
+        B::Error: std::fmt::Display,
+    {
         let content_type = request::check_content_type(&head.headers)?;
-        invoke.input = request::json(self.read(head, body).await?)?;
-        content_type.check(&invoke.input)?;
-        Ok(())
+        let json = request::json(self.read(head, body).await?)?;
+        content_type.check(&json)?;
+        Ok(json)
     }
 
     async fn read<B>(&self, head: &Parts, upload: UnreadBody<B>) -> Result<Bytes, IngressError>
@@ -415,11 +398,20 @@ impl<E: Requests> IngressState<E> {
     }
 
     /// Returns the handler of an invocation if it is public. Ids are not secret: a workflow's id is derived from its key.
-    async fn public_handler<'a>(&self, directory: &'a HandlerDirectory, id: InvocationId) -> Result<Option<&'a PublicHandler>, IngressError> {
+    async fn public_handler<'a>(
+        &self,
+        directory: &'a HandlerDirectory,
+        id: InvocationId,
+    ) -> Result<Option<&'a PublicHandler>, IngressError> {
         Ok(self.engine.target(id).await?.and_then(|target| directory.handler(&target)))
     }
 
-    async fn result(&self, directory: &HandlerDirectory, of: &ResultTarget<'_>, wait: ResultMode) -> Result<Answer, IngressError> {
+    async fn result(
+        &self,
+        directory: &HandlerDirectory,
+        of: &ResultTarget<'_>,
+        wait: ResultMode,
+    ) -> Result<Answer, IngressError> {
         use abide_engine::request::EngineError::NotFound;
         let (id, named) = target::resolve(of, directory)?;
         // A handler given by name is public, or its name would not have resolved to an id.
@@ -447,7 +439,13 @@ impl<E: Requests> IngressState<E> {
     }
 
     /// Completes an awakeable, even one of a private handler. As in Restate, an unknown or finished awakeable is not an error.
-    async fn awakeable<B>(&self, id: &str, resolve: bool, head: &Parts, body: UnreadBody<B>) -> Result<Answer, IngressError>
+    async fn awakeable<B>(
+        &self,
+        id: &str,
+        resolve: bool,
+        head: &Parts,
+        body: UnreadBody<B>,
+    ) -> Result<Answer, IngressError>
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
@@ -495,9 +493,7 @@ impl<E: Requests> IngressState<E> {
         if name.len() > limits::NAME_BYTES_MAX {
             return Err(IngressError::SignalName);
         }
-        let content_type = request::check_content_type(&head.headers)?;
-        let content = request::json(self.read(head, body).await?)?;
-        content_type.check(&content)?;
+        let content = self.read_json(head, body).await?;
         let result = if content.is_empty() {
             SignalResult::Void(Void {})
         } else {
@@ -527,6 +523,15 @@ struct UnreadBody<B> {
     body: B,
     /// Whether the body may wait for memory.
     waits: bool,
+}
+
+fn allow_invocation(head: &Parts, handler: &PublicHandler, send: bool) -> Result<(), IngressError> {
+    if handler.reads && !send || handler.is_deployed && !origin::may_be_cross_site(&head.headers) {
+        allow(head, &[Method::GET, Method::POST], "GET, POST")
+    } else {
+        // Clients, especially browsers, assume that GET has no side effects.
+        allow(head, &[Method::POST], "POST")
+    }
 }
 
 fn allow(head: &Parts, methods: &[Method], names: &'static str) -> Result<(), IngressError> {

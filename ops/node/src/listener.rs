@@ -148,7 +148,9 @@ impl Listener {
             };
             match accepted {
                 Ok((stream, client)) => match pool.reserve_or_evict(client.ip()).await {
-                    Some(slot) => pool.spawn(slot, |activity| Arc::clone(&server).run(stream, service(client.ip()), activity)),
+                    Some(slot) => {
+                        pool.spawn(slot, |activity| Arc::clone(&server).run(stream, service(client.ip()), activity))
+                    }
                     None => pool.refuse(stream),
                 },
                 Err(error) => {
@@ -201,7 +203,13 @@ mod tests {
 
     fn serve(listener: Listener, stop: &Stop) -> tokio::task::JoinHandle<Drained> {
         let rejections = Arc::new(Rejections::new("ingress"));
-        let settings = ListenerSettings { limit: ConnectionLimit { open: 100, refusals: 10 }, stall_timeout: STALL_TIMEOUT, idle_timeout: IDLE_TIMEOUT, open: Gauge::noop(), rejections };
+        let settings = ListenerSettings {
+            limit: ConnectionLimit { open: 100, refusals: 10 },
+            stall_timeout: STALL_TIMEOUT,
+            idle_timeout: IDLE_TIMEOUT,
+            open: Gauge::noop(),
+            rejections,
+        };
         let service = |_| hyper::service::service_fn(|_| std::future::ready(Ok(Response::new(String::new()))));
         tokio::spawn(listener.serve(service, settings, stop.clone(), STALL_TIMEOUT))
     }

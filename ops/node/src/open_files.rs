@@ -46,7 +46,7 @@ impl FileBudget {
 
     fn divide(limit: usize, connections_max: usize) -> Self {
         // A very low limit still leaves clients a quarter, because small databases keep few files open.
-let reserve = (limit / 2).clamp(RESERVE_MIN, RESERVE_MAX).min(limit / 4 * 3);
+        let reserve = (limit / 2).clamp(RESERVE_MIN, RESERVE_MAX).min(limit / 4 * 3);
         let clients = limit - reserve;
         let refusals = (clients / 16).min(REFUSALS_MAX);
         let admin = (clients / 8).min(ADMIN_CONNECTIONS_MAX);
@@ -74,12 +74,9 @@ mod tests {
 
     #[test]
     fn budget_grows_with_the_limit_up_to_the_setting() {
-        for (limit, expected) in [
-            (256, (48, 8, 24)),
-            (1_024, (384, 64, 64)),
-            (14_480, (10_000, 256, 512)),
-            (usize::MAX, (10_000, 256, 512)),
-        ] {
+        for (limit, expected) in
+            [(256, (48, 8, 24)), (1_024, (384, 64, 64)), (14_480, (10_000, 256, 512)), (usize::MAX, (10_000, 256, 512))]
+        {
             let budget = FileBudget::divide(limit, 10_000);
             assert_eq!((budget.ingress.open, budget.admin.open, budget.peers), expected, "{limit}");
         }

@@ -20,7 +20,7 @@ use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::service::TowerToHyperService;
 
-use self::guard::{ClientAddr, AdminGuard};
+use self::guard::{AdminGuard, ClientAddr};
 use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::open_files::ConnectionLimit;
 
@@ -57,7 +57,8 @@ pub(crate) async fn serve(
     let rejections = Arc::new(Rejections::new("admin"));
     let listening = ListenerSettings {
         limit,
-        stall_timeout: STALL_TIMEOUT, idle_timeout: IDLE_TIMEOUT,
+        stall_timeout: STALL_TIMEOUT,
+        idle_timeout: IDLE_TIMEOUT,
         open: metrics.connections.clone(),
         rejections: Arc::clone(&rejections),
     };

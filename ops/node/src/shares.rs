@@ -30,7 +30,10 @@ struct ShareLedger {
 
 impl Shares {
     pub(crate) fn new(amount: usize) -> Arc<Self> {
-        Arc::new(Self { taken: Mutex::new(ShareLedger { free: amount, held: HashMap::new() }), returned: Notify::new() })
+        Arc::new(Self {
+            taken: Mutex::new(ShareLedger { free: amount, held: HashMap::new() }),
+            returned: Notify::new(),
+        })
     }
 
     /// Creates an empty reservation for the client at `address`.

@@ -80,7 +80,9 @@ impl UploadError {
 /// Returns `body` unless `headers` declare a content encoding for it.
 pub(crate) fn unencoded(headers: &HeaderMap, body: Bytes) -> Result<Bytes, UploadError> {
     // Some clients put the character set into this header.
-    let is_plain = |coding: &[u8]| ["", "identity", "utf-8", "utf8"].iter().any(|name| coding.trim_ascii().eq_ignore_ascii_case(name.as_bytes()));
+    let is_plain = |coding: &[u8]| {
+        ["", "identity", "utf-8", "utf8"].iter().any(|name| coding.trim_ascii().eq_ignore_ascii_case(name.as_bytes()))
+    };
     let mut values = headers.get_all(header::CONTENT_ENCODING).iter();
     match values.find(|value| !value.as_bytes().split(|byte| *byte == b',').all(is_plain)) {
         Some(value) if !body.is_empty() => Err(UploadError::Encoding(value.clone())),

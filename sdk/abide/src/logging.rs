@@ -70,7 +70,9 @@ pub(crate) fn node_filter(setting: &str) -> Result<Targets, String> {
     // The parser of `Targets` would read a misspelled level as a module name and silence the log.
     let parse = |level: &str| {
         level.trim().parse::<LevelFilter>().map_err(|_| {
-            format!("`admin.log_filter`: {level:?} is not a log level; write for example `info` or `warn,abide_peer=debug`")
+            format!(
+                "`admin.log_filter`: {level:?} is not a log level; write for example `info` or `warn,abide_peer=debug`"
+            )
         })
     };
     for directive in directives(setting).split(',').filter(|directive| !directive.trim().is_empty()) {

@@ -6,16 +6,16 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use abide_node::Node;
 use abide_node::config::{Parsed, usage};
 use abide_node::node::{EXIT_REMOVED, removal_message};
 use abide_node::schedule::Schedule;
-use abide_node::Node;
 use abide_sdk::service::Executable;
 use abide_sdk::{Client, Handlers, KeptHandlers, Keyed, Registry, RegistryBuilder, Service};
 
 use crate::logging::{self, Logging};
-use crate::supervisor::Supervisor;
 use crate::schedules::Schedules;
+use crate::supervisor::Supervisor;
 
 pub use abide_node::StartError;
 pub use abide_node::config::Config;

@@ -28,7 +28,8 @@ impl Supervisor {
     pub(crate) fn listen() -> io::Result<Self> {
         let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP])?;
         let (starting, started) = mpsc::channel();
-        let supervisor = Self { stop: Arc::default(), reload: Arc::default(), starting: Some(starting), signals: signals.handle() };
+        let supervisor =
+            Self { stop: Arc::default(), reload: Arc::default(), starting: Some(starting), signals: signals.handle() };
         let (stop, reload) = (Arc::clone(&supervisor.stop), Arc::clone(&supervisor.reload));
         std::thread::Builder::new().name("abide-signals".to_owned()).spawn(move || {
             for signal in &mut signals {

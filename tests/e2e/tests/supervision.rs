@@ -163,7 +163,9 @@ async fn health_checks_accept_head() {
 async fn compressed_body_gets_415() {
     let program = Program::new(ACTORS);
     let process = program.start();
-    for (http, path) in [(&process.ingress, "/Counter/c/add"), (&process.ingress, "/restate/lookup"), (&process.admin, "/query")] {
+    for (http, path) in
+        [(&process.ingress, "/Counter/c/add"), (&process.ingress, "/restate/lookup"), (&process.admin, "/query")]
+    {
         for encoding in ["gzip", "identity, BR"] {
             let answer = http.json(path, 1).header("content-encoding", encoding).expect().await;
             assert!(answer.status == 415 && answer.text().contains(encoding), "{path}: {answer:?}");

@@ -115,7 +115,8 @@ fn failure(failure: &Failure) -> Answer {
 pub(super) fn error(error: &IngressError) -> Answer {
     let class = error.class();
     let message = error.to_string();
-    let source = if matches!(error, IngressError::AttachNotFound) { ErrorSource::Invocation } else { ErrorSource::Ingress };
+    let source =
+        if matches!(error, IngressError::AttachNotFound) { ErrorSource::Invocation } else { ErrorSource::Ingress };
     let mut answer = error_json(class.status, &body(class.status, class.code, &message, source));
     if let Some(seconds) = error.retry_after() {
         answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));

@@ -34,40 +34,28 @@ pub(super) struct HandlerDirectory {
 
 /// Caches the directory, which changes with the deployments.
 pub(super) struct DirectoryCache {
-    /// Absent where nothing changes.
-    source: Option<(Registry, Activity)>,
+    registry: Registry,
+    activity: Activity,
     /// The directory and the registry revision that it reflects.
     current: RwLock<(u64, Arc<HandlerDirectory>)>,
 }
 
 impl DirectoryCache {
-    /// Creates a directory that follows the changes of `registry`.
-    pub(super) fn of(registry: Registry, activity: Activity) -> Self {
-        let current = read(&registry, &activity);
-        Self { source: Some((registry, activity)), current: RwLock::new(current) }
-    }
-
-    #[cfg(test)]
-    pub(super) fn fixed<'a>(services: impl Iterator<Item = &'a ServiceDescriptor>) -> Self {
-        let directory = Arc::new(HandlerDirectory::new(services, &Activity::default()));
-        Self { source: None, current: RwLock::new((0, directory)) }
+    pub(super) fn new(registry: Registry, activity: Activity) -> Self {
+        let current = RwLock::new(read(&registry, &activity));
+        Self { registry, activity, current }
     }
 
     pub(super) fn now(&self) -> Arc<HandlerDirectory> {
         let (revision, directory) = self.current.read().unwrap_or_else(PoisonError::into_inner).clone();
-        match &self.source {
-            Some((registry, _)) if registry.revision() != revision => self.renew(),
-            _ => directory,
-        }
+        if self.registry.revision() == revision { directory } else { self.renew() }
     }
 
     #[cold]
     fn renew(&self) -> Arc<HandlerDirectory> {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some((registry, activity)) = &self.source
-            && registry.revision() != current.0
-        {
-            *current = read(registry, activity);
+        if self.registry.revision() != current.0 {
+            *current = read(&self.registry, &self.activity);
         }
         Arc::clone(&current.1)
     }
@@ -215,7 +203,7 @@ mod tests {
     #[test]
     fn directory_is_rebuilt_when_the_registry_changes() {
         let registry = Registry::default();
-        let directories = DirectoryCache::of(registry.clone(), Activity::default());
+        let directories = DirectoryCache::new(registry.clone(), Activity::default());
         let before = directories.now();
         assert!(Arc::ptr_eq(&before, &directories.now()));
         registry.deploy([], []);

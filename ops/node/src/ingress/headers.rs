@@ -14,6 +14,7 @@
 
 use abide_model::command::Priority;
 use abide_model::protocol::Header;
+use abide_model::protocol::credentials::is_credential;
 use abide_sdk::service::CREDENTIALS;
 #[cfg(doc)]
 use abide_sdk::service::Options;
@@ -28,21 +29,31 @@ const IDEMPOTENCY_EXPIRES: HeaderName = HeaderName::from_static("idempotency-exp
 const INGRESS_PATH: &str = "x-restate-ingress-path";
 /// Reserved name prefixes.
 const PLATFORM: [&str; 2] = ["x-abide-", "x-restate-"];
-/// The reserved headers that callers may set.
-const CALLER_HEADERS: [&str; 2] = [Freshness::HEADER, Priority::HEADER];
 
 /// Returns the raw path, followed by the headers that `handler` receives, in request order. Invalid UTF-8 is replaced.
-pub(super) fn for_handler(head: &Parts, handler: &PublicHandler) -> Vec<Header> {
+pub(super) fn for_handler(head: &Parts, handler: &PublicHandler, credentials: bool) -> Vec<Header> {
     let mut headers = Vec::with_capacity(head.headers.len() + 1);
     let path = head.uri.path_and_query().map_or("", |path| path.as_str());
     headers.push(Header { key: INGRESS_PATH.to_owned(), value: path.to_owned() });
     for (name, value) in &head.headers {
-        if is_for(name, handler) {
+        if is_for(name, handler) && (credentials || !is_credential(name.as_str())) {
             let value = String::from_utf8_lossy(value.as_bytes()).into_owned();
             headers.push(Header { key: name.as_str().to_owned(), value });
         }
     }
     headers
+}
+
+pub(super) fn warn_of_ignored_priority(head: &Parts, found: &PublicHandler, service: &str, handler: &str) {
+    if !found.request_priority && head.headers.contains_key(Priority::HEADER) {
+        found.priority_warning.call_once(|| {
+            tracing::warn!(
+                service,
+                handler,
+                "the header `x-abide-priority` is ignored; declare the handler with `request_priority = true` to honour it"
+            );
+        });
+    }
 }
 
 fn is_for(name: &HeaderName, handler: &PublicHandler) -> bool {
@@ -53,7 +64,10 @@ fn is_for(name: &HeaderName, handler: &PublicHandler) -> bool {
     if CREDENTIALS.contains(&name) {
         return handler.credentials.contains(&name);
     }
-    !PLATFORM.iter().any(|prefix| name.starts_with(prefix)) || CALLER_HEADERS.contains(&name)
+    if name == Priority::HEADER {
+        return handler.request_priority;
+    }
+    !PLATFORM.iter().any(|prefix| name.starts_with(prefix)) || name == Freshness::HEADER
 }
 
 #[cfg(test)]
@@ -83,7 +97,7 @@ mod tests {
             run: false,
             metrics,
         };
-        for_handler(&head, &handler).iter().map(|header| format!("{}: {}", header.key, header.value)).collect()
+        for_handler(&head, &handler, true).iter().map(|header| format!("{}: {}", header.key, header.value)).collect()
     }
 
     const PATH: &str = "x-restate-ingress-path: /Counter/k/add?a=b";

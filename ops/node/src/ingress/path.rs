@@ -47,7 +47,10 @@ pub(super) enum ResultTarget<'a> {
         handler: Cow<'a, str>,
         idempotency_key: Cow<'a, str>,
     },
-    Workflow { name: Cow<'a, str>, key: Cow<'a, str> },
+    Workflow {
+        name: Cow<'a, str>,
+        key: Cow<'a, str>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,7 +192,13 @@ mod tests {
     }
 
     fn invoke<'a>(service: &'a str, key: Option<&'a str>, handler: &'a str, send: bool) -> IngressRoute<'a> {
-        IngressRoute::Invoke { scope: None, service: service.into(), key: key.map(Into::into), handler: handler.into(), send }
+        IngressRoute::Invoke {
+            scope: None,
+            service: service.into(),
+            key: key.map(Into::into),
+            handler: handler.into(),
+            send,
+        }
     }
 
     fn result(of: ResultTarget<'_>, wait: ResultMode) -> IngressRoute<'_> {
@@ -238,8 +247,14 @@ mod tests {
             ("/restate/lookup", IngressRoute::Lookup),
             ("/restate/awakeables/sign_1/resolve", IngressRoute::Awakeable { id: "sign_1".into(), resolve: true }),
             ("/restate/a/sign_1/reject", IngressRoute::Awakeable { id: "sign_1".into(), resolve: false }),
-            ("/restate/invocation/inv_1x/signal/a%20b", IngressRoute::Signal { id: "inv_1x".into(), name: "a b".into() }),
-            ("/restate/invocation/inv_1x/signal/attach", IngressRoute::Signal { id: "inv_1x".into(), name: "attach".into() }),
+            (
+                "/restate/invocation/inv_1x/signal/a%20b",
+                IngressRoute::Signal { id: "inv_1x".into(), name: "a b".into() },
+            ),
+            (
+                "/restate/invocation/inv_1x/signal/attach",
+                IngressRoute::Signal { id: "inv_1x".into(), name: "attach".into() },
+            ),
             ("/restate/health", IngressRoute::Health),
         ] {
             assert_eq!(parse(path, kind), Ok(route), "{path}");

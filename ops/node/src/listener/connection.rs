@@ -227,4 +227,3 @@ impl Drop for RequestGuard {
         self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
-

@@ -170,4 +170,3 @@ async fn send_refusal(mut stream: TcpStream) -> io::Result<()> {
     while stream.read(&mut sink).await? > 0 {}
     Ok(())
 }
-

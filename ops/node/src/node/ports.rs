@@ -38,7 +38,8 @@ pub(super) fn bind(config: &Config, runtime: &Handle, files: FileBudget) -> Resu
     let admin = Listener::bind(config.admin.addr, "admin")?;
     let refused = |source| StartError::Peer { addr: config.peer.addr, source };
     let peer = TcpListener::bind(config.peer.addr).map_err(refused)?;
-    let addresses = Addresses { ingress: ingress.addr(), admin: admin.addr(), peer: peer.local_addr().map_err(refused)? };
+    let addresses =
+        Addresses { ingress: ingress.addr(), admin: admin.addr(), peer: peer.local_addr().map_err(refused)? };
 
     let stop = Stop::default();
     let (admin_api, api) = watch::channel(None);

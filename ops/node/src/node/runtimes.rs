@@ -43,4 +43,3 @@ pub(super) fn background(name: &'static str, what: &'static str) -> Result<Backg
         .map(|runtime| BackgroundRuntime(Some(runtime)))
         .map_err(|source| StartError::System { what, source })
 }
-

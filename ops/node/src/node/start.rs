@@ -119,7 +119,11 @@ struct NodeMembership {
     transport: Transport,
 }
 
-fn identify(start: &StartContext<'_>, at_peer: TcpListener, addresses: &Addresses) -> Result<(NodeMembership, DataDir), StartError> {
+fn identify(
+    start: &StartContext<'_>,
+    at_peer: TcpListener,
+    addresses: &Addresses,
+) -> Result<(NodeMembership, DataDir), StartError> {
     let StartContext { config, runtimes, health, driver, .. } = start;
     let peer_settings = peer_settings(config, start.files);
     let advertised = &config.peer.advertise;
@@ -175,7 +179,10 @@ fn identify(start: &StartContext<'_>, at_peer: TcpListener, addresses: &Addresse
     peers.set_node(node.0);
     let is_known = known.is_some();
     let founded_here = data.founded_at()?.is_some_and(|address| address == info.address);
-    Ok((NodeMembership { identity, node, start, info, is_known, founded_here, joined, peers, service, transport }, data))
+    Ok((
+        NodeMembership { identity, node, start, info, is_known, founded_here, joined, peers, service, transport },
+        data,
+    ))
 }
 
 /// The components that [`open`] starts.
@@ -187,7 +194,12 @@ struct OpenedNode {
     archive: Option<(SnapshotLocation, Unsaved)>,
 }
 
-fn open(start: &StartContext<'_>, member: &NodeMembership, data: DataDir, events: Events) -> Result<OpenedNode, StartError> {
+fn open(
+    start: &StartContext<'_>,
+    member: &NodeMembership,
+    data: DataDir,
+    events: Events,
+) -> Result<OpenedNode, StartError> {
     let StartContext { config, registry, runtimes, driver, deployments, .. } = start;
     let NodeMembership { identity, node, transport, .. } = member;
     let mut begun = Instant::now();
@@ -309,7 +321,8 @@ fn serve(
     let OpenedNode { cluster, host, driver_thread, archive } = opened;
     let (runtime, peer_runtime) = (runtimes.listeners.handle(), runtimes.peers.handle());
     let Ports { addresses, ingress: at_ingress, admin_api, admin_task, stop } = ports;
-    let mut tasks = vec![admin_task,
+    let mut tasks = vec![
+        admin_task,
         peer_runtime.spawn(cluster::roster(
             cluster.clone(),
             peers.clone(),
@@ -404,7 +417,8 @@ fn peer_settings(config: &Config, files: FileBudget) -> PeerSettings {
         Tls::Require => TlsMode::Require,
     };
     let tls = (mode != TlsMode::Off).then(|| TlsSettings { mode, files: TlsFiles::in_dir(&config.peer.certs) });
-    let mut settings = PeerSettings { tls, allow_plain_remote: config.peer.allow_plain_remote, ..PeerSettings::default() };
+    let mut settings =
+        PeerSettings { tls, allow_plain_remote: config.peer.allow_plain_remote, ..PeerSettings::default() };
     settings.limits.connections = files.peers;
     settings
 }

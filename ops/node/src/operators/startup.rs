@@ -19,6 +19,7 @@ async fn forward(State(mut api): State<watch::Receiver<Option<Router>>>, request
     let api = api.wait_for(|api| is_probe || api.is_some()).await.ok().and_then(|api| api.clone());
     match api {
         Some(mut api) => api.call(request).await.into_response(),
-        None => AdminError::new(StatusCode::SERVICE_UNAVAILABLE, SHUTTING_DOWN, "the node is starting".to_owned()).into_response(),
+        None => AdminError::new(StatusCode::SERVICE_UNAVAILABLE, SHUTTING_DOWN, "the node is starting".to_owned())
+            .into_response(),
     }
 }

@@ -28,22 +28,22 @@ async fn refused<F: Future<Output = Reply>>(
     assert_eq!((reply.status, reply.json()["abide_code"].as_str()), (status, Some(code)), "{reason:?}: {reply:?}");
     assert_eq!(reply.header("x-restate-error-source"), Some("ingress"));
     assert!(counted(reason) > before, "{reason:?} is not counted");
-    assert!(ingress.engine.asked(|asked| asked.requests.is_empty()), "{reason:?} reached the engine");
-    assert_eq!(call(ingress.addr, "/Greeter/echo").await.status, 200, "{reason:?} closed the door");
+    assert_eq!(ingress.calls(), 0, "{reason:?} reached the engine");
+    assert_eq!(call(ingress.addr, "/Greeter/echo").await.status, 200, "{reason:?} stopped the ingress");
 }
 
 /// Opens `count` connections, each with a request in flight.
-async fn occupy(ingress: &TestIngress, count: usize) -> Vec<RawClient> {
+async fn occupy(ingress: &TestIngress, count: usize) -> Vec<(RawClient, AwakeableId)> {
     let mut clients = Vec::new();
     for _ in 0..count {
-        let mut client = RawClient::connect(ingress.addr).await;
-        client.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
-        clients.push(client);
-    }
-    while ingress.engine.asked(|asked| asked.waiting.len()) < count {
-        tokio::task::yield_now().await;
+        clients.push(ingress.wait().await);
     }
     clients
+}
+
+/// Returns the JSON number 1, padded with spaces.
+fn padded(bytes: usize) -> String {
+    " ".repeat(bytes - 1) + "1"
 }
 
 #[tokio::test]
@@ -90,8 +90,8 @@ async fn large_declared_body_gets_413() {
     })
     .await;
     let ingress = TestIngress::open(settings);
-    let body = "1".repeat(1000);
-    assert_eq!(post(ingress.addr, "/Greeter/echo", &body).await.body, body);
+    let body = padded(1000);
+    assert_eq!(post(ingress.addr, "/Greeter/echo", &body).await.body, "1");
 }
 
 #[tokio::test]
@@ -113,8 +113,8 @@ async fn large_chunked_body_gets_413() {
 #[tokio::test]
 async fn largest_body_is_served() {
     let ingress = TestIngress::open(settings());
-    let body = "1".repeat(32 << 20);
-    assert_eq!(post(ingress.addr, "/Greeter/echo", &body).await.body.len(), 32 << 20);
+    let body = padded(32 << 20);
+    assert_eq!(post(ingress.addr, "/Greeter/echo", &body).await.body, "1");
     assert_eq!(post(ingress.addr, "/Greeter/echo", &"1".repeat((32 << 20) + 1)).await.status, 413);
 }
 
@@ -160,13 +160,14 @@ async fn connection_beyond_busy_ones_gets_429() {
     recorder();
     let ingress = TestIngress::open(IngressSettings { connections: limit(2), ..settings() });
     let before = counted(Rejection::Connections);
-    let mut open = occupy(&ingress, 2).await;
+    let open = occupy(&ingress, 2).await;
     let refused = call(ingress.addr, "/Greeter/echo").await;
     assert_eq!((refused.status, refused.header("retry-after")), (429, Some("1")));
     assert_eq!(refused.json()["abide_code"], "AB0429");
     assert!(counted(Rejection::Connections) > before);
-    ingress.engine.asked(|asked| asked.waiting.clear());
-    open.clear();
+    for (_client, id) in open {
+        ingress.release(id).await;
+    }
     // The slot is free once the listener notices the close.
     while call(ingress.addr, "/Greeter/echo").await.status != 200 {
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -226,7 +227,7 @@ async fn rapid_resets_close_the_connection() {
         client.write([frame(1, 5, stream, head), frame(3, 0, stream, &8_u32.to_be_bytes())].concat()).await;
     }
     assert!(tokio::time::timeout(Duration::from_secs(20), client.closed()).await.unwrap());
-    let reached = ingress.engine.asked(|asked| asked.requests.len());
+    let reached = ingress.log.lock().unwrap().waiting.len();
     assert!(reached < 1_000, "{reached} of {STREAMS} reached the engine");
     assert_eq!(call(ingress.addr, "/Greeter/echo").await.status, 200);
 }
@@ -235,7 +236,7 @@ async fn rapid_resets_close_the_connection() {
 async fn client_at_its_body_share_does_not_block_others() {
     recorder();
     let ingress = TestIngress::open(settings());
-    let large = "1".repeat(8 << 20);
+    let large = padded(8 << 20);
     let head = format!(
         "POST /Greeter/echo HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
         large.len()
@@ -274,26 +275,23 @@ async fn silent_slow_and_idle_peers_are_closed() {
     idle.write("POST /Greeter/echo HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
     assert_eq!(idle.read().await.unwrap().status, 200);
     // A connection with a request in flight is never idle.
-    let mut busy = RawClient::connect(ingress.addr).await;
-    busy.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
+    let (mut busy, id) = ingress.wait().await;
     for peer in [&mut silent, &mut half_preface, &mut half_head, &mut idle] {
         assert!(tokio::time::timeout(Duration::from_secs(5), peer.closed()).await.unwrap());
     }
     assert!(counted(Rejection::HeadTime) > before);
-    let (id, responder) = ingress.engine.asked(|asked| asked.waiting.pop()).unwrap();
-    responder.send(Ok(completed(id, Outcome::success("1".into())))).unwrap();
+    ingress.release(id).await;
     assert_eq!(busy.read().await.unwrap().status, 200);
 }
 
 #[tokio::test]
 async fn slow_reader_outlasts_the_idle_timeout() {
     // This exceeds the socket buffers of both ends.
-    const BYTES: usize = 32 << 20;
+    const BYTES: usize = 31 << 20;
     let ingress = TestIngress::open(IngressSettings { idle_timeout: Duration::from_millis(500), ..settings() });
-    let result = completed(some_id(), Outcome::success(vec![b'7'; BYTES].into()));
-    ingress.engine.asked(|asked| asked.results.insert(some_id(), Some(result)));
     let mut client = tokio::net::TcpStream::connect(ingress.addr).await.unwrap();
-    let request = format!("GET /restate/invocation/{}/attach HTTP/1.1\r\nhost: localhost\r\n\r\n", some_id());
+    let head = "POST /Greeter/repeat HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json";
+    let request = format!("{head}\r\ncontent-length: 8\r\n\r\n{BYTES}");
     client.write_all(request.as_bytes()).await.unwrap();
     let (mut taken, mut piece) = (0, vec![0; BYTES / 128]);
     while taken < BYTES {

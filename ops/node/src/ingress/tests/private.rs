@@ -1,15 +1,10 @@
 //! A call to a private handler is refused as private. All other requests treat the handler as nonexistent.
 
-use super::client::{Reply, request};
-use super::*;
+use abide_engine::activity::Activity;
+use abide_model::command::Target;
 
-/// The service with private handlers only.
-pub(super) fn all(mut service: ServiceDescriptor) -> ServiceDescriptor {
-    for handler in &mut service.handlers {
-        handler.public = false;
-    }
-    service
-}
+use super::client::{Reply, post, request};
+use super::*;
 
 /// Request lines and bodies in which `$` stands for a handler. The four lists cover every route that names a handler or an invocation.
 const BY_HANDLER: [(&str, &str); 17] = [
@@ -83,19 +78,31 @@ async fn ask(ingress: &TestIngress, (line, body): (&str, &str), name: &str) -> (
     (reply, text)
 }
 
+/// Invokes each private handler, bypassing the ingress. The last invocation waits for the signal `go`.
+async fn invoke_private(ingress: &TestIngress) -> Vec<InvocationId> {
+    let mut ids = Vec::new();
+    for (service, key, handler) in [
+        ("Counter", Some("k"), "hidden"),
+        ("Greeter", None, "hidden"),
+        ("Vaults", Some("k"), "hidden"),
+        ("Payroll", Some("k"), "run"),
+    ] {
+        let request = InvokeRequest {
+            service: service.into(),
+            key: key.map(Into::into),
+            handler: handler.into(),
+            idempotency_key: (handler != "run").then(|| "i".into()),
+            ..InvokeRequest::default()
+        };
+        ids.push(ingress.node.engine.send(request).await.unwrap().invocation);
+    }
+    ids
+}
+
 #[tokio::test]
 async fn private_handlers_refuse_calls_and_are_otherwise_unknown() {
     let ingress = TestIngress::open(settings());
-    // There are results to be had.
-    let id = InvocationId::idempotent;
-    for id in [
-        id("Counter", Some("k"), "hidden", "i"),
-        id("Greeter", None, "hidden", "i"),
-        id("Vaults", Some("k"), "hidden", "i"),
-        InvocationId::workflow("Payroll", "k"),
-    ] {
-        ingress.engine.asked(|asked| asked.results.insert(id, Some(completed(id, Outcome::success("7".into())))));
-    }
+    invoke_private(&ingress).await;
     // The names have equal lengths, so that `content-length` matches.
     for (requests, private, nothing) in [
         (&BY_HANDLER[..], "hidden", "absent"),
@@ -117,40 +124,39 @@ async fn private_handlers_refuse_calls_and_are_otherwise_unknown() {
             assert_eq!(found, ask(&ingress, *request, nothing).await.1, "{request:?}");
         }
     }
-    assert!(ingress.engine.asked(|asked| asked.requests.is_empty()));
+    assert_eq!(post(ingress.addr, "/Counter/k/add", "0").await.body, "1");
 }
 
 /// Ids are not secret: callers receive them, and the ids of idempotent requests and workflows are derived from names.
 #[tokio::test]
 async fn invocations_of_private_handlers_are_unknown() {
     let ingress = TestIngress::open(settings());
-    let absent = InvocationId { unique: 8, ..some_id() };
-    for (n, (service, handler)) in
-        (100..).zip([("Counter", "hidden"), ("Vaults", "hidden"), ("Payroll", "run"), ("OfAnotherNode", "add")])
-    {
-        let private = InvocationId { unique: n, ..some_id() };
-        ingress.engine.asked(|asked| {
-            asked.results.insert(private, Some(completed(private, Outcome::success("7".into()))));
-            asked.targets.insert(private, target(service, handler));
-        });
+    let ids = invoke_private(&ingress).await;
+    for id in &ids {
         for request in BY_ID {
-            let (reply, found) = ask(&ingress, request, &private.to_string()).await;
-            assert_eq!(reply.status, 404, "{service}/{handler}: {request:?}: {found}");
-            assert_eq!(found, ask(&ingress, request, &absent.to_string()).await.1, "{service}/{handler}: {request:?}");
+            let (reply, found) = ask(&ingress, request, &id.to_string()).await;
+            assert_eq!(reply.status, 404, "{request:?}: {found}");
+            assert_eq!(found, ask(&ingress, request, &UNKNOWN_ID.to_string()).await.1, "{request:?}");
         }
-        let heard = ingress.engine.asked(|asked| asked.signals.iter().any(|(id, ..)| *id == private));
-        assert!(!heard, "{service}/{handler}");
     }
+    // The client's signal was not delivered, so the workflow returns this one.
+    let (engine, run) = (&ingress.node.engine, ids[3]);
+    engine.signal(run, "go".into(), SignalResult::Value(Value { content: "2".into() })).await.unwrap();
+    assert_eq!(engine.attach(run).await.unwrap().outcome, Outcome::success("2".into()));
 }
 
 /// A workflow whose run is private can have public handlers beside it.
 #[tokio::test]
 async fn private_run_has_no_readable_result() {
-    let mut workflow = service("Payroll", Kind::Workflow, &["run", "echo"]);
+    let mut workflow = services::registry(Arc::default()).get("Signup").unwrap().descriptor().clone();
     workflow.handlers[0].public = false;
     let directory = HandlerDirectory::new([&workflow].into_iter(), &Activity::default());
-    let of = path::ResultTarget::Workflow { name: "Payroll".into(), key: "k".into() };
+    let of = ResultTarget::Workflow { name: "Signup".into(), key: "k".into() };
     assert!(matches!(target::resolve(&of, &directory), Err(IngressError::NotAWorkflow(_))));
-    assert!(directory.handler(&super::target("Payroll", "echo")).is_some());
-    assert!(directory.handler(&super::target("Payroll", "run")).is_none());
+    for (service, handler, visible) in
+        [("Signup", "name", true), ("Signup", "run", false), ("OnAnotherNode", "name", false)]
+    {
+        let target = Target { service: service.into(), handler: handler.into(), ..Target::default() };
+        assert_eq!(directory.handler(&target).is_some(), visible, "{service}/{handler}");
+    }
 }

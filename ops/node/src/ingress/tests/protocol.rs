@@ -1,5 +1,6 @@
 //! Paths, headers, codes and bodies of service protocol §4.
 
+use abide_model::command::Priority;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
@@ -13,7 +14,7 @@ async fn call_returns_the_output() {
     let ingress = TestIngress::open(settings());
     let reply = request(
         ingress.addr,
-        "POST /Counter/a%20b/add?x=1",
+        "POST /Greeter/ech%6f?x=1",
         &[
             ("content-type", "application/json"),
             ("idempotency-key", "tx"),
@@ -25,60 +26,47 @@ async fn call_returns_the_output() {
     .await;
     assert_eq!((reply.status, reply.body.as_str()), (200, "42"));
     assert_eq!(reply.header("content-type"), Some("application/json"));
-    assert_eq!(reply.header("x-restate-id").unwrap(), some_id().to_string().to_ascii_lowercase());
+    let id = InvocationId::idempotent("Greeter", None, "echo", "tx");
+    assert_eq!(reply.header("x-restate-id").unwrap(), id.to_string().to_ascii_lowercase());
     assert_eq!(reply.header("idempotency-expires"), None);
     assert_eq!(reply.header("x-restate-error-source"), None);
-    let asked = ingress.engine.last_request();
-    assert_eq!((asked.service.as_str(), asked.key.as_deref(), asked.handler.as_str()), ("Counter", Some("a b"), "add"));
-    assert_eq!(asked.idempotency_key.as_deref(), Some("tx"));
-    let headers: Vec<_> = asked.headers.iter().map(|header| format!("{}={}", header.key, header.value)).collect();
+    let headers: Vec<_> =
+        ingress.last_headers().iter().map(|header| format!("{}={}", header.key, header.value)).collect();
     assert_eq!(
         headers,
-        [
-            "x-restate-ingress-path=/Counter/a%20b/add?x=1",
-            "content-length=2",
-            "content-type=application/json",
-            "x-own=1"
-        ]
+        ["x-restate-ingress-path=/Greeter/ech%6f?x=1", "content-length=2", "content-type=application/json", "x-own=1"]
     );
 }
 
 #[tokio::test]
 async fn empty_output_has_no_content_type() {
     let ingress = TestIngress::open(settings());
-    let reply = call(ingress.addr, "/restate/call/Greeter/echo/").await;
+    let reply = call(ingress.addr, "/restate/call/Greeter/prioritized/").await;
     assert_eq!((reply.status, reply.body.as_str()), (200, ""));
     assert_eq!(reply.header("content-type"), None);
-    assert_eq!(ingress.engine.last_request().key, None);
 }
 
 #[tokio::test]
 async fn stored_result_reports_its_expiry() {
     let ingress = TestIngress::open(settings());
-    let reply = post(ingress.addr, "/Greeter/again", "1").await;
-    assert_eq!(reply.header("idempotency-expires"), Some("2026-11-23t06:47:12.191z"));
+    let call = || request(ingress.addr, "POST /Greeter/echo", &[("idempotency-key", "i")], "");
+    let before = ingress.node.engine.clock();
+    call().await;
+    let expires = call().await.header("idempotency-expires").unwrap().to_uppercase();
+    assert!(abide_api::input::time(&expires).unwrap() > before, "{expires}");
+    assert_eq!(ingress.calls(), 1);
 }
 
 #[tokio::test]
 async fn sends_are_accepted() {
     let ingress = TestIngress::open(settings());
-    let id = some_id().to_string();
-    let reply = post(ingress.addr, "/Greeter/echo/send", "1").await;
-    assert_eq!(reply.status, 202);
-    assert_eq!(reply.json(), json!({ "invocationId": id, "status": "Accepted" }));
-    assert_eq!(reply.header("x-restate-id").unwrap(), id.to_ascii_lowercase());
-    assert_eq!(ingress.engine.last_request().execute_at, None);
-
-    let delayed = post(ingress.addr, "/restate/send/Counter/k/add?delay=PT60S", "1").await.json();
-    assert_eq!(
-        delayed,
-        json!({ "invocationId": id, "status": "Accepted", "executionTime": "2026-11-23T06:48:12.191Z" })
-    );
-    assert_eq!(ingress.engine.last_request().execute_at, Some(NOW.plus(60_000)));
-
-    let headers = [("idempotency-key", "known"), ("content-type", "application/json")];
-    let known = request(ingress.addr, "POST /Greeter/echo/send?delay=0", &headers, "1").await;
-    assert_eq!(known.json()["status"], "PreviouslyAccepted");
+    let id = InvocationId::idempotent("Greeter", None, "echo", "i").to_string();
+    for (query, status) in [("", "Accepted"), ("?delay=0", "PreviouslyAccepted")] {
+        let reply =
+            request(ingress.addr, &format!("POST /Greeter/echo/send{query}"), &[("idempotency-key", "i")], "").await;
+        assert_eq!((reply.status, reply.json()), (202, json!({ "invocationId": id, "status": status })));
+        assert_eq!(reply.header("x-restate-id").unwrap(), id.to_ascii_lowercase());
+    }
 }
 
 #[tokio::test]
@@ -86,27 +74,27 @@ async fn priority_is_validated_and_forwarded() {
     let ingress = TestIngress::open(settings());
     for word in ["high", "normal", "low"] {
         let headers = [("x-abide-priority", word), ("content-type", "application/json")];
-        let reply = request(ingress.addr, "POST /Counter/k/add", &headers, "1").await;
+        let reply = request(ingress.addr, "POST /Greeter/prioritized", &headers, "").await;
         assert_eq!(reply.status, 200);
-        let headers = ingress.engine.last_request().headers;
+        let headers = ingress.last_headers();
         assert_eq!(Priority::of_headers(&headers).unwrap().unwrap().word(), word);
     }
-    for line in ["POST /Counter/k/add", "POST /Counter/k/add/send"] {
+    for line in ["POST /Greeter/prioritized", "POST /Greeter/prioritized/send"] {
         let reply = request(ingress.addr, line, &[("x-abide-priority", "urgent")], "").await;
         let body = reply.json();
         assert_eq!((reply.status, &body["abide_code"]), (400, &"AB0400".into()));
         assert!(body["message"].as_str().unwrap().contains("write `high`, `normal` or `low`"), "{body}");
     }
-    assert_eq!(ingress.engine.asked(|asked| asked.requests.len()), 3);
+    assert_eq!(ingress.calls(), 3);
 }
 
 #[tokio::test]
 async fn priority_without_permission_is_ignored() {
     let ingress = TestIngress::open(settings());
     for word in ["high", "urgent"] {
-        let reply = request(ingress.addr, "POST /Counter/k/echo", &[("x-abide-priority", word)], "").await;
+        let reply = request(ingress.addr, "POST /Greeter/echo", &[("x-abide-priority", word)], "").await;
         assert_eq!(reply.status, 200, "{reply:?}");
-        assert_eq!(Priority::of_headers(&ingress.engine.last_request().headers), Ok(None));
+        assert_eq!(Priority::of_headers(&ingress.last_headers()), Ok(None));
     }
 }
 
@@ -130,7 +118,6 @@ async fn ingress_errors_have_status_code_and_source() {
         ("POST /Counter/k/add/send?at=1&delay=1s", 400, "AB0400", "exclude each other"),
         ("GET /restate/invocation/inv_x/signal/go", 405, "AB0400", "POST"),
         ("POST /restate/invocation/inv_x/signal/go", 400, "AB0400", "bad invocation id"),
-        ("POST /Greeter/limited", 429, "AB0431", "a rate limit is reached"),
         ("GET /restate/invocation/inv_x/attach", 400, "AB0400", "bad invocation id"),
         ("POST /restate/a/sign_x/resolve", 400, "AB0400", "bad awakeable id"),
         ("POST /restate/attach", 400, "AB0400", "bad target"),
@@ -139,12 +126,6 @@ async fn ingress_errors_have_status_code_and_source() {
         ("GET /restate/invocation/Counter/add/i/attach", 400, "AB0400", "requires a key"),
         ("GET /restate/workflow/Nobody/k/attach", 404, "AB0404", "`Nobody`"),
         ("GET /restate/workflow/Counter/k/output", 400, "AB0400", "not a workflow"),
-        ("POST /Greeter/refuse", 429, "AB0429", "try again later"),
-        ("POST /Greeter/full", 429, "AB0430", "mailbox is full"),
-        ("POST /Greeter/stop", 503, "AB0503", "shutting down"),
-        ("POST /Greeter/lost", 504, "AB0504", "same idempotency key"),
-        ("POST /Greeter/vanish", 504, "AB0504", &*format!("ask for the result of `{}`", some_id())),
-        ("POST /Greeter/invalid", 409, "AB0419", "not like that"),
     ] {
         let reply = request(ingress.addr, line, &[], "").await;
         let body = reply.json();
@@ -154,21 +135,52 @@ async fn ingress_errors_have_status_code_and_source() {
         assert_eq!(body["abide_code"], code, "{line}");
         assert!(body["message"].as_str().unwrap().contains(message), "{line}: {body}");
         assert_eq!(reply.header("x-restate-error-source"), Some("ingress"), "{line}");
-        assert_eq!(reply.header("retry-after").is_some(), matches!(status, 429 | 503), "{line}");
+        assert_eq!(reply.header("retry-after"), None, "{line}");
         assert_eq!(reply.header("allow").is_some(), status == 405, "{line}");
-        let id_is_known = status >= 409 && !line.contains("refuse") && !line.contains("limited");
-        assert_eq!(reply.header("x-restate-id").is_some(), id_is_known, "{line}");
+        assert_eq!(reply.header("x-restate-id"), None, "{line}");
     }
+}
+
+#[tokio::test]
+async fn refusals_have_status_code_and_invocation_id() {
+    for (refusal, status, code, retry_after) in [
+        (Refusal::Overloaded, 429, "AB0429", Some("1")),
+        (Refusal::MailboxFull, 429, "AB0430", Some("1")),
+        (Refusal::RateLimited { retry_after: Duration::from_millis(2_001) }, 429, "AB0431", Some("3")),
+        (Refusal::ShuttingDown, 503, "AB0503", Some("1")),
+        (Refusal::OutcomeUnknown, 504, "AB0504", None),
+        (Refusal::Invalid(Failure::new(409, "conflict")), 409, "AB0419", None),
+    ] {
+        let message = refusal.to_string();
+        let (head, body) = answer::error(&IngressError::Refused { refusal, invocation: UNKNOWN_ID }).into_parts();
+        let body: Value = serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap();
+        assert_eq!((head.status.as_u16(), &body["abide_code"]), (status, &json!(code)));
+        assert!(body["message"].as_str().unwrap().starts_with(&message), "{body}");
+        assert_eq!(head.headers.get("retry-after").map(|value| value.to_str().unwrap()), retry_after);
+        assert_eq!(head.headers["x-restate-error-source"], "ingress");
+        assert_eq!(head.headers["x-restate-id"], UNKNOWN_ID.to_string());
+    }
+}
+
+#[tokio::test]
+async fn call_that_the_engine_drops_has_an_unknown_outcome() {
+    let ingress = TestIngress::open(settings());
+    let (mut client, id) = ingress.wait().await;
+    ingress.node.engine.driver().stop();
+    let reply = client.read().await.unwrap();
+    assert_eq!((reply.status, &reply.json()["abide_code"]), (504, &json!("AB0504")));
+    assert!(reply.body.contains(&id.invocation.to_string()), "{reply:?}");
 }
 
 #[tokio::test]
 async fn handler_failure_has_the_invocation_as_source() {
     let ingress = TestIngress::open(settings());
-    let reply = post(ingress.addr, "/Greeter/fail", "1").await;
+    let reply = call(ingress.addr, "/Greeter/fail").await;
+    let error = r#"{"code":418,"message":"no coffee"}"#;
     assert_eq!(reply.status, 418);
     assert_eq!(
         reply.json(),
-        json!({ "code": 418, "message": "no coffee", "source": "invocation", "metadata": { "abide-error": "{}" } })
+        json!({ "code": 418, "message": "no coffee", "source": "invocation", "metadata": { "abide-error": error } })
     );
     assert_eq!(reply.header("x-restate-error-source"), Some("invocation"));
     assert!(reply.header("x-restate-id").is_some());
@@ -199,11 +211,14 @@ async fn native_handlers_take_json() {
 async fn results_are_found_by_every_name() {
     let ingress = TestIngress::open(settings());
     let idempotent = InvocationId::idempotent("Counter", Some("k"), "add", "i");
-    let running = some_id();
-    ingress.engine.asked(|asked| {
-        asked.results.insert(idempotent, Some(completed(idempotent, Outcome::success("7".into()))));
-        asked.results.insert(running, None);
-    });
+    let (_client, AwakeableId { invocation: running, .. }) = ingress.wait().await;
+    request(
+        ingress.addr,
+        "POST /Counter/k/add",
+        &[("idempotency-key", "i"), ("content-type", "application/json")],
+        "7",
+    )
+    .await;
     let body =
         r#"{"target":"idempotentInvocation","service":"Counter","key":"k","handler":"add","idempotencyKey":"i"}"#;
     for verb in ["attach", "output"] {
@@ -245,58 +260,51 @@ async fn results_are_found_by_every_name() {
 #[tokio::test]
 async fn awakeables_are_completed() {
     let ingress = TestIngress::open(settings());
-    let id = AwakeableId { invocation: some_id(), token: Some([3; 16]), signal: 17 };
-    let elsewhere = InvocationId { unique: 8, ..some_id() };
-    let done = AwakeableId { invocation: elsewhere, token: None, signal: 18 };
-    for (path, body) in [
-        (format!("/restate/awakeables/{id}/resolve"), "\"yes\""),
-        (format!("/restate/a/{id}/reject"), "no luck"),
-        (format!("/restate/a/{done}/resolve"), ""),
-    ] {
-        let reply = request(ingress.addr, &format!("POST {path}"), &[("content-type", "text/odd")], body).await;
-        assert_eq!((reply.status, reply.body.as_str()), (202, ""), "{path}");
+    for (prefix, verb, body, status) in [("awakeables", "resolve", "\"yes\"", 200), ("a", "reject", "no luck", 500)] {
+        let (mut client, id) = ingress.wait().await;
+        let cancel = AwakeableId { signal: 1, ..id };
+        assert_eq!(post(ingress.addr, &format!("/restate/a/{cancel}/resolve"), "").await.status, 400);
+        for id in [AwakeableId { invocation: UNKNOWN_ID, token: None, signal: 18 }, id] {
+            let line = format!("POST /restate/{prefix}/{id}/{verb}");
+            let reply = request(ingress.addr, &line, &[("content-type", "text/odd")], body).await;
+            assert_eq!((reply.status, reply.body.as_str()), (202, ""), "{line}");
+        }
+        let result = client.read().await.unwrap();
+        assert!(result.status == status && result.body.contains(body), "{result:?}");
     }
-    let completions = ingress.engine.asked(|asked| std::mem::take(&mut asked.completions));
-    let value =
-        |content: &'static str| SignalResult::Value(abide_model::protocol::Value { content: Bytes::from(content) });
-    assert_eq!(
-        completions,
-        [(id, value("\"yes\"")), (id, SignalResult::Failure(Failure::new(500, "no luck"))), (done, value("")),]
-    );
-    let cancel = AwakeableId { signal: 1, ..id };
-    let refused = post(ingress.addr, &format!("/restate/a/{cancel}/resolve"), "").await;
-    assert_eq!(refused.status, 400);
-    assert!(ingress.engine.asked(|asked| asked.completions.is_empty()));
 }
 
 #[tokio::test]
 async fn send_with_at_starts_at_that_time() {
     let ingress = TestIngress::open(settings());
     for (at, expected) in [
-        ("2026-11-23T06:48:12.191Z", Some(NOW.plus(60_000))),
-        ("2026-11-23T07:48:12.191+01:00", Some(NOW.plus(60_000))),
-        ("1795416432192", Some(NOW.plus(1))),
-        ("1795416432191", None),
+        ("2090-01-01T00:00:00.191Z", Some(FUTURE.plus(191))),
+        ("2090-01-01T01:00:00+01:00", Some(FUTURE)),
+        ("3786912000001", Some(FUTURE.plus(1))),
+        (&ingress.node.engine.clock().0.to_string(), None),
         ("0", None),
     ] {
-        let reply = post(ingress.addr, &format!("/Counter/k/add/send?at={at}"), "1").await;
-        assert_eq!(reply.status, 202, "{at}");
-        assert_eq!(ingress.engine.last_request().execute_at, expected, "{at}");
+        assert_eq!(ingress.start_time(&format!("at={at}")).await, expected, "{at}");
     }
 }
 
 #[tokio::test]
 async fn rate_limit_sets_retry_after() {
     let ingress = TestIngress::open(settings());
-    let reply = post(ingress.addr, "/Greeter/limited", "1").await;
-    assert_eq!((reply.status, reply.header("retry-after")), (429, Some("3")));
+    assert_eq!(call(ingress.addr, "/Greeter/limited").await.status, 200);
+    let reply = call(ingress.addr, "/Greeter/limited").await;
+    assert_eq!(
+        (reply.status, &reply.json()["abide_code"], reply.header("x-restate-id")),
+        (429, &json!("AB0431"), None)
+    );
+    assert!(reply.header("retry-after").unwrap().parse::<u32>().unwrap() > 1, "{reply:?}");
 }
 
 #[tokio::test]
 async fn workflow_result_is_found_by_key() {
     let ingress = TestIngress::open(settings());
     let run = InvocationId::workflow("Signup", "a b");
-    ingress.engine.asked(|asked| asked.results.insert(run, Some(completed(run, Outcome::success("7".into())))));
+    assert_eq!(post(ingress.addr, "/Signup/a%20b/run", "7").await.status, 200);
     for verb in ["attach", "output"] {
         let by_path = get(ingress.addr, &format!("/restate/workflow/Signup/a%20b/{verb}")).await;
         let body = r#"{"target":"workflow","workflowName":"Signup","workflowKey":"a b"}"#;
@@ -307,43 +315,33 @@ async fn workflow_result_is_found_by_key() {
         let lookup = post(ingress.addr, "/restate/lookup", body).await;
         assert_eq!(lookup.json(), json!({ "invocationId": run.to_string() }));
     }
-    let sent = post(ingress.addr, "/Signup/a%20b/echo/send", "1").await;
-    assert_eq!(sent.status, 202);
-    let asked = ingress.engine.last_request();
-    assert_eq!((asked.key.as_deref(), asked.handler.as_str()), (Some("a b"), "echo"));
-    assert_eq!(post(ingress.addr, "/Signup/echo", "1").await.status, 400);
+    assert_eq!(call(ingress.addr, "/Signup/a%20b/name/send").await.status, 202);
+    assert_eq!(call(ingress.addr, "/Signup/a%20b/name").await.json(), "a b");
+    assert_eq!(call(ingress.addr, "/Signup/name").await.status, 400);
     // The error for a repeated run comes from the invocation. Other refusals come from the ingress.
-    let again = post(ingress.addr, "/Signup/a/run", "1").await;
+    let again = post(ingress.addr, "/Signup/a%20b/run", "1").await;
     assert_eq!((again.status, again.header("x-restate-error-source")), (409, Some("invocation")));
     assert!(again.header("x-restate-id").is_some());
-    let refused = post(ingress.addr, "/Signup/a/invalid", "1").await;
-    assert_eq!((refused.status, refused.header("x-restate-error-source")), (409, Some("ingress")));
+    let refused = request(ingress.addr, "POST /Signup/a/run", &[("idempotency-key", "i")], "").await;
+    assert_eq!((refused.status, refused.header("x-restate-error-source")), (400, Some("ingress")));
 }
 
 #[tokio::test]
 async fn named_signals_are_delivered() {
     let ingress = TestIngress::open(settings());
-    let path = format!("/restate/invocation/{}/signal", some_id());
+    let sent = call(ingress.addr, "/Greeter/signals/send").await.json();
+    let id = sent["invocationId"].as_str().unwrap();
+    let path = format!("/restate/invocation/{id}/signal");
     for (name, body) in [("go", "{\"x\":1}"), ("a%20b", "")] {
         let reply = post(ingress.addr, &format!("{path}/{name}"), body).await;
         assert_eq!((reply.status, reply.body.as_str()), (202, ""), "{name}");
     }
-    let signals = ingress.engine.asked(|asked| std::mem::take(&mut asked.signals));
-    let value = SignalResult::Value(abide_model::protocol::Value { content: Bytes::from("{\"x\":1}") });
-    assert_eq!(
-        signals,
-        [
-            (some_id(), "go".into(), value),
-            (some_id(), "a b".into(), SignalResult::Void(abide_model::protocol::Void {})),
-        ]
-    );
-    let unknown = InvocationId { unique: 8, ..some_id() };
-    let over = InvocationId { unique: 9, ..some_id() };
+    assert_eq!(get(ingress.addr, &format!("/restate/attach/{id}")).await.json(), json!({ "x": 1 }));
     for (path, body, status, code) in [
         (format!("{path}/go"), "not json", 400, "AB0400"),
         (format!("{path}/{}", "n".repeat(257)), "1", 400, "AB0400"),
-        (format!("/restate/invocation/{unknown}/signal/go"), "1", 404, "AB0404"),
-        (format!("/restate/invocation/{over}/signal/go"), "1", 409, "AB0419"),
+        (format!("/restate/invocation/{UNKNOWN_ID}/signal/go"), "1", 404, "AB0404"),
+        (format!("{path}/go"), "1", 409, "AB0419"),
     ] {
         let reply = post(ingress.addr, &path, body).await;
         assert_eq!((reply.status, &reply.json()["abide_code"]), (status, &Value::from(code)), "{path}");
@@ -363,13 +361,9 @@ async fn health_reports_the_phase() {
 #[tokio::test]
 async fn removed_node_fails_pending_and_new_requests() {
     let ingress = TestIngress::open(settings());
-    let addr = ingress.addr;
-    let waiting = tokio::spawn(async move { post(addr, "/Greeter/wait", "1").await });
-    while ingress.engine.asked(|asked| asked.waiting.is_empty()) {
-        tokio::task::yield_now().await;
-    }
+    let (mut waiting, _) = ingress.wait().await;
     ingress.health.enter(Phase::Removed);
-    let reply = waiting.await.unwrap();
+    let reply = waiting.read().await.unwrap();
     assert_eq!((reply.status, &reply.json()["abide_code"]), (504, &Value::from("AB0504")));
     for path in ["/Greeter/echo", "/Greeter/wait"] {
         let reply = post(ingress.addr, path, "1").await;
@@ -385,39 +379,39 @@ async fn removed_node_fails_pending_and_new_requests() {
 async fn handlers_with_side_effects_require_post() {
     let ingress = TestIngress::open(settings());
     for (method, path, status, allowed) in [
-        ("GET", "/Counter/k/look", 200, None),
-        ("POST", "/Counter/k/look", 200, None),
-        ("GET", "/Counter/k/look/send", 405, Some("post")),
+        ("GET", "/Counter/k/get", 200, None),
+        ("POST", "/Counter/k/get", 200, None),
+        ("GET", "/Counter/k/get/send", 405, Some("post")),
         ("GET", "/Counter/k/add", 405, Some("post")),
         ("GET", "/Counter/k/add/send", 405, Some("post")),
         ("GET", "/restate/call/Counter/k/add", 405, Some("post")),
         ("GET", "/restate/send/Counter/k/add", 405, Some("post")),
-        ("GET", "/Greeter/look", 405, Some("post")),
+        ("GET", "/Greeter/echo", 405, Some("post")),
         ("GET", "/Signup/k/run", 405, Some("post")),
-        ("PUT", "/Counter/k/look", 405, Some("get, post")),
+        ("PUT", "/Counter/k/get", 405, Some("get, post")),
         ("HEAD", "/Counter/k/add", 405, Some("post")),
     ] {
-        let before = ingress.engine.asked(|asked| asked.requests.len());
         let mut client = RawClient::connect(ingress.addr).await;
         client.write(format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")).await;
         let head = client.read_head().await.unwrap();
         assert_eq!((head.status, head.header("allow")), (status, allowed), "{method} {path}");
-        assert_eq!(ingress.engine.asked(|asked| asked.requests.len()) - before, usize::from(status == 200));
     }
+    assert_eq!(post(ingress.addr, "/Counter/k/add", "0").await.body, "0");
+    assert_eq!(ingress.calls(), 0);
 }
 
 #[tokio::test]
 async fn pages_of_other_origins_reach_no_handler() {
     let ingress = TestIngress::open(settings());
-    let awakeable = AwakeableId { invocation: some_id(), token: Some([3; 16]), signal: 17 };
+    let awakeable = AwakeableId { invocation: UNKNOWN_ID, token: Some([3; 16]), signal: 17 };
     let (own, page) = (format!("http://{}", ingress.addr), "https://a.example");
     let host = ingress.addr.to_string();
     for line in [
         "POST /Greeter/echo".to_owned(),
         "POST /Greeter/echo/send".to_owned(),
-        "GET /Counter/k/look".to_owned(),
+        "GET /Counter/k/get".to_owned(),
         format!("POST /restate/a/{awakeable}/resolve"),
-        format!("GET /restate/attach/{}", some_id()),
+        format!("GET /restate/attach/{UNKNOWN_ID}"),
         "GET /restate/health".to_owned(),
         "OPTIONS /Greeter/echo".to_owned(),
         "GET /nothing".to_owned(),
@@ -429,14 +423,14 @@ async fn pages_of_other_origins_reach_no_handler() {
         assert!(body["message"].as_str().unwrap().contains("add the origin to `ingress.origins`"), "{body}");
         assert_eq!(reply.header("access-control-allow-origin"), None, "{line}");
     }
-    assert!(ingress.engine.asked(|asked| asked.requests.is_empty() && asked.signals.is_empty()));
+    assert_eq!(ingress.calls(), 0);
     let mut client = RawClient::connect(ingress.addr).await;
     client.write(format!("POST /Greeter/echo HTTP/1.1\r\nhost: {host}\r\norigin: {own}\r\n\r\n")).await;
     let reply = client.read().await.unwrap();
     assert_eq!((reply.status, reply.header("access-control-allow-origin")), (200, None));
     // DNS rebinding: to the browser the page and the node have one origin.
     for (method, origin) in [("GET", ""), ("POST", "origin: http://evil.example\r\n")] {
-        client.write(format!("{method} /Counter/k/look HTTP/1.1\r\nhost: evil.example\r\n{origin}\r\n")).await;
+        client.write(format!("{method} /Counter/k/get HTTP/1.1\r\nhost: evil.example\r\n{origin}\r\n")).await;
         let reply = client.read().await.unwrap();
         assert_eq!((reply.status, &reply.json()["abide_code"]), (403, &"AB0403".into()), "{method}");
     }
@@ -497,7 +491,7 @@ async fn same_port_serves_http2() {
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
     let requests = (0..20).map(|n| {
-        let request = Request::post(format!("http://{}/Counter/k{n}/echo", ingress.addr))
+        let request = Request::post(format!("http://{}/Counter/k{n}/add", ingress.addr))
             .header("content-type", "application/json")
             .body(Full::<Bytes>::from(n.to_string()))
             .unwrap();
@@ -515,15 +509,10 @@ async fn same_port_serves_http2() {
 async fn stop_drains_requests_and_refuses_new_connections() {
     let mut ingress = TestIngress::open(settings());
     let mut idle = RawClient::connect(ingress.addr).await;
-    let mut busy = RawClient::connect(ingress.addr).await;
-    busy.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
-    while ingress.engine.asked(|asked| asked.waiting.is_empty()) {
-        tokio::task::yield_now().await;
-    }
+    let (mut busy, id) = ingress.wait().await;
     ingress.stop.request();
     assert!(idle.closed().await);
-    let (id, responder) = ingress.engine.asked(|asked| asked.waiting.pop()).unwrap();
-    responder.send(Ok(completed(id, Outcome::success("1".into())))).unwrap();
+    ingress.release(id).await;
     assert_eq!(busy.read().await.unwrap().body, "1");
     assert_eq!((&mut ingress.served).await.unwrap(), Drained { cut: 0 });
     assert!(TcpStream::connect(ingress.addr).await.is_err());
@@ -532,11 +521,7 @@ async fn stop_drains_requests_and_refuses_new_connections() {
 #[tokio::test]
 async fn stop_closes_connections_after_the_drain_time() {
     let mut ingress = TestIngress::open_with(settings(), Duration::from_millis(50));
-    let mut busy = RawClient::connect(ingress.addr).await;
-    busy.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
-    while ingress.engine.asked(|asked| asked.waiting.is_empty()) {
-        tokio::task::yield_now().await;
-    }
+    let (mut busy, _) = ingress.wait().await;
     ingress.stop.request();
     assert_eq!((&mut ingress.served).await.unwrap(), Drained { cut: 1 });
     assert!(busy.read().await.is_none());
@@ -546,18 +531,11 @@ async fn stop_closes_connections_after_the_drain_time() {
 #[tokio::test]
 async fn half_closed_client_gets_its_response() {
     let ingress = TestIngress::open(settings());
-    let mut client = RawClient::connect(ingress.addr).await;
-    client.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n").await;
+    let (mut client, id) = ingress.wait().await;
     client.end().await;
-    let (id, responder) = loop {
-        if let Some(waiting) = ingress.engine.asked(|asked| asked.waiting.pop()) {
-            break waiting;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    };
     // Give the listener time to notice the half-close.
     tokio::time::sleep(Duration::from_millis(100)).await;
-    responder.send(Ok(completed(id, Outcome::success("1".into())))).expect("the request is still there");
+    ingress.release(id).await;
     assert_eq!(client.read().await.unwrap().body, "1");
     assert!(client.closed().await);
 }

@@ -6,15 +6,13 @@ use super::*;
 #[tokio::test]
 async fn send_with_a_clear_time_is_delayed() {
     let ingress = TestIngress::open(settings());
-    for (query, at) in [
-        ("delay=1000", Some(NOW.plus(1_000))),
-        ("delay=2H&utm_source=mail", Some(NOW.plus(7_200_000))),
-        ("at=1795417200", Some(Millis(1_795_417_200_000))),
-        ("t=1795417200&relay=1&replay=5s", None),
-    ] {
-        assert_eq!(post(ingress.addr, &format!("/Counter/k/add/send?{query}"), "1").await.status, 202, "{query}");
-        assert_eq!(ingress.engine.last_request().execute_at, at, "{query}");
+    for (query, ms) in [("delay=100000", 100_000), ("delay=PT60S", 60_000), ("delay=2H&utm_source=mail", 7_200_000)] {
+        let earliest = ingress.node.engine.clock().plus(ms);
+        let at = ingress.start_time(query).await.unwrap();
+        assert!((earliest..=ingress.node.engine.clock().plus(ms)).contains(&at), "{query}");
     }
+    assert_eq!(ingress.start_time("at=3786912000").await, Some(FUTURE));
+    assert_eq!(ingress.start_time("t=3786912000&relay=1&replay=5s").await, None);
 }
 
 #[tokio::test]
@@ -30,7 +28,7 @@ async fn send_with_an_unclear_time_is_refused() {
         let reply = post(ingress.addr, &format!("/Counter/k/add/send?{query}"), "1").await;
         assert!(reply.status == 400 && reply.text().contains(cause), "{query}: {reply:?}");
     }
-    assert!(ingress.engine.asked(|asked| asked.requests.is_empty()));
+    assert_eq!(post(ingress.addr, "/Counter/k/add", "0").await.body, "0");
 }
 
 #[tokio::test]
@@ -42,7 +40,7 @@ async fn call_with_a_parameter_that_resembles_at_runs() {
 #[tokio::test]
 async fn body_with_bom_is_accepted_and_other_encodings_are_named() {
     let ingress = TestIngress::open(settings());
-    assert_eq!(post(ingress.addr, "/Greeter/echo", "\u{feff}[1]\r\n").await.body, "[1]\r\n");
+    assert_eq!(post(ingress.addr, "/Greeter/echo", "\u{feff}[1]\r\n").await.body, "[1]");
     for (body, cause) in [(&b"\xff\xfe1\0"[..], "byte-order mark"), (b"1\0", "UTF-16"), (b"\"\xe4\"", "not UTF-8")] {
         let mut client = RawClient::connect(ingress.addr).await;
         let head = "POST /Greeter/echo/send HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json";
