@@ -28,11 +28,11 @@ const DISCARD_TIME: Duration = Duration::from_secs(2);
 const DISCARD_BYTES: usize = 64 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UploadTimeouts {
+pub(crate) struct UploadTimeouts {
     /// Time limit for the whole body.
-    pub whole: Duration,
+    pub(crate) whole: Duration,
     /// Time limit for each 64 KiB of the body, or its remainder. It ends a stalled upload long before `whole` does.
-    pub piece: Duration,
+    pub(crate) piece: Duration,
 }
 
 impl Default for UploadTimeouts {
