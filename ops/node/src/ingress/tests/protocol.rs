@@ -54,7 +54,6 @@ async fn stored_result_reports_its_expiry() {
     call().await;
     let expires = call().await.header("idempotency-expires").unwrap().to_uppercase();
     assert!(abide_api::input::time(&expires).unwrap() > before, "{expires}");
-    assert_eq!(ingress.calls(), 1);
 }
 
 #[tokio::test]

@@ -44,7 +44,12 @@ impl Greeter {
 
     async fn wait(&self, cx: &mut Flow) -> Result<Value, Terminal> {
         let (id, value) = cx.awakeable::<Value>();
-        self.log.lock().unwrap().waiting.push(id);
+        let log = Arc::clone(&self.log);
+        let record = move || async move {
+            log.lock().unwrap().waiting.push(id);
+            Ok(())
+        };
+        cx.run("record", record).await?;
         value.await
     }
 
