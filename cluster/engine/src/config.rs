@@ -124,7 +124,8 @@ pub struct Admin {
 pub struct Peer {
     /// Listen address for other nodes.
     pub addr: SocketAddr,
-    /// The `host:port` at which other nodes reach this one. If empty, the node uses `peer.addr`.
+    /// The `host:port` at which other nodes reach this one. If empty, the node uses `peer.addr`. Set it if that
+    /// is a wildcard such as `0.0.0.0:5122` and the cluster spans machines.
     pub advertise: String,
     /// Mutual TLS between nodes: `off`, `allow` (while migrating) or `require`.
     pub tls: Tls,

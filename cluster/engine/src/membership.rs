@@ -60,5 +60,6 @@ pub mod controller;
 pub mod fitness;
 pub mod join;
 mod service;
+mod wildcard;
 
 pub use service::PeerService;

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 
 use super::fitness::{too_old, until_too_old};
 use super::join::{JoinError, PAUSE, meta, resolve};
+use super::wildcard;
 use crate::cluster::Cluster;
 use crate::cluster::wire::{Addresses, NodeAddress, PeerRequest, PeerResponse, Request};
 use crate::engine::Engine;
@@ -58,6 +59,11 @@ fn are_strangers(met: &[Met]) -> bool {
 /// old for the cluster, then or later. The node must stop in that case.
 pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: NodeId, info: NodeInfo) -> JoinError {
     let (own, cluster) = (info.address.clone(), engine.cluster().clone());
+    if cluster.wanted().nodes.len() > 1
+        && let Some(problem) = wildcard::problem("this node", &own)
+    {
+        tracing::warn!("{problem}");
+    }
     let refused = async move {
         tokio::select! {
             refused = tell_meta(&engine, node, info) => refused,

@@ -15,6 +15,7 @@ use abide_peer::{AskError, Declined, Peers};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::wildcard;
 use crate::cluster::wire::{Join, Joined, NodeAddress, PeerRequest, PeerResponse, Request};
 use crate::engine::Engine;
 use crate::request::EngineError;
@@ -175,6 +176,9 @@ impl Seeker<'_> {
             if empty {
                 round.empty.insert(address);
             }
+        }
+        if let Some(problem) = wildcard::problem("this node", &self.join.address) {
+            round.reason = format!("{}; {problem}", round.reason);
         }
         Ok(Err(round))
     }

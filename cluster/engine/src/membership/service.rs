@@ -13,6 +13,7 @@ use metrics::{Counter, counter};
 use tokio::time::Instant;
 
 use super::join::{self, Callers, EMPTY};
+use super::wildcard;
 use crate::cluster::wire::{Addresses, PeerRequest, PeerResponse, Reply, Request, WireRefusal};
 use crate::cluster::{Claim, Unreached};
 use crate::driver::{DriverHandle, PeerInput, decode_frame};
@@ -65,6 +66,13 @@ impl PeerService {
         let request: Request =
             codec::decode("a request", &request).map_err(|error| decline(NOT_UNDERSTOOD, &error.to_string()))?;
         let ask = request.ask.ok_or_else(|| decline(NOT_UNDERSTOOD, "unknown request type"))?;
+        if let PeerRequest::Join(join) = &ask
+            && let Err(refusal) =
+                wildcard::check_join(&join.address, from.remote, self.engine.get().map(Engine::cluster))
+        {
+            tracing::warn!(remote = %from.remote, %refusal, "refused a joining node");
+            return Ok(PeerResponse::Refused(refusal.into()));
+        }
         if self.empty.load(Ordering::Acquire) {
             return Err(decline(EMPTY, "the node belongs to no cluster yet"));
         }
