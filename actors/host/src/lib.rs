@@ -16,7 +16,7 @@
 //! | `turn` | runs one turn or read of user code |
 //! | [`admission`] | converts requests into invocations |
 //! | `outgoing` | resolves the sends and calls of handlers |
-//! | [`metrics`] | every metric by name |
+//! | `metrics` | every metric by name |
 //!
 //! A turn that blocks holds up its own shard only. Flows run on worker threads (`flow::pool`), and consensus runs elsewhere.
 
@@ -31,7 +31,7 @@ mod flow;
 pub mod format;
 mod guard;
 mod host;
-pub mod metrics;
+mod metrics;
 mod object;
 mod outgoing;
 pub mod port;

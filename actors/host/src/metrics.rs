@@ -1,24 +1,13 @@
 //! Metrics of the host, prefixed `abide_host_`. Label values are registered services and handlers or the constants below, never keys.
 //!
-//! The host creates its handles at startup, so install the process's recorder first.
+//! The host creates its handles at startup, so install the process's recorder first. The inventory in `abide-engine`
+//! describes the metrics.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use ::metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use abide_sdk::service::ServiceDescriptor;
-
-/// A metric as people find it in the documentation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MetricDoc {
-    pub name: &'static str,
-    /// `counter`, `gauge` or `histogram`.
-    pub kind: &'static str,
-    pub labels: &'static [&'static str],
-    /// Empty for plain numbers.
-    pub unit: &'static str,
-    pub help: &'static str,
-}
 
 const ACTIVATIONS: &str = "abide_host_activations";
 const ACTIVATED: &str = "abide_host_activated_total";
@@ -34,64 +23,6 @@ const FLOW_SUSPENSIONS: &str = "abide_host_flow_suspensions_total";
 const ATTEMPT_FAILURES: &str = "abide_host_attempt_failures_total";
 const SPECULATION_REJECTED: &str = "abide_host_speculation_rejected_total";
 const OVERLOADED: &str = "abide_host_overload_rejections_total";
-
-pub const INVENTORY: &[MetricDoc] = &[
-    doc(ACTIVATIONS, "gauge", &["shard"], "objects", "Objects in memory."),
-    doc(ACTIVATED, "counter", &[], "objects", "Objects that were brought into memory."),
-    doc(PASSIVATED, "counter", &[], "objects", "Objects that left memory because they were idle."),
-    doc(EVICTED, "counter", &[], "objects", "Objects that left memory before their time to make room for others."),
-    doc(MAILBOX_DEPTH, "gauge", &["shard"], "calls", "Direct calls that wait for a handler thread."),
-    doc(
-        LOCAL_QUEUE_DEPTH,
-        "gauge",
-        &["shard"],
-        "calls",
-        "Direct calls that wait for their object's state. Sampled when idle objects are looked for.",
-    ),
-    doc(
-        DIRECT_CALLS,
-        "counter",
-        &["result"],
-        "calls",
-        "Direct calls by what became of them: turn (ran, proposed), read (ran, no record), queued (placed in the \
-         mailbox), failed (its attempt failed), refused.",
-    ),
-    doc(TURN_SECONDS, "histogram", &["service", "handler"], "seconds", "Execution of one turn or read by user code."),
-    doc(FLOWS_ACTIVE, "gauge", &["shard"], "flows", "Attempts of flows in memory."),
-    doc(FLOW_ATTEMPTS, "counter", &[], "attempts", "Attempts of flows that were started."),
-    doc(FLOW_SUSPENSIONS, "counter", &[], "attempts", "Attempts of flows that were put away because they only waited."),
-    doc(
-        ATTEMPT_FAILURES,
-        "counter",
-        &["kind"],
-        "attempts",
-        "Attempts of turns and flows that ended without a result: panic, mismatch (journal or code), error, no-code (of the pinned version).",
-    ),
-    doc(
-        SPECULATION_REJECTED,
-        "counter",
-        &[],
-        "activations",
-        "Activations that were void because a turn ran on a state that was not committed in the end.",
-    ),
-    doc(
-        OVERLOADED,
-        "counter",
-        &["bound"],
-        "calls",
-        "Direct calls that were refused at a bound: mailbox (of a thread), object, log (the partition's queue).",
-    ),
-];
-
-const fn doc(
-    name: &'static str,
-    kind: &'static str,
-    labels: &'static [&'static str],
-    unit: &'static str,
-    help: &'static str,
-) -> MetricDoc {
-    MetricDoc { name, kind, labels, unit, help }
-}
 
 /// The cause of a failed attempt, as labelled in metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,20 +129,6 @@ impl ServiceMetrics {
                 "a turn blocked its thread, and all objects there; make the handler an `async fn`, and wrap the slow call in \
                  `tokio::task::spawn_blocking` inside `cx.run`"
             );
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_carry_prefix_kind_and_help() {
-        for metric in INVENTORY {
-            assert!(metric.name.starts_with("abide_host_"), "{}", metric.name);
-            assert_eq!(metric.kind == "counter", metric.name.ends_with("_total"), "{}", metric.name);
-            assert!(!metric.help.is_empty() && !metric.unit.is_empty(), "{}", metric.name);
         }
     }
 }

@@ -17,7 +17,7 @@
 
 #[cfg(feature = "certs")]
 pub mod certs;
-pub mod metrics;
+mod metrics;
 
 mod error;
 mod identity;

@@ -1,4 +1,4 @@
-//! Transport metrics. The node includes them in its inventory.
+//! Transport metrics. The inventory in `abide-engine` describes them.
 
 use metrics::{Counter, Gauge, counter, gauge};
 
@@ -7,59 +7,6 @@ use crate::{
     identity::NodeId,
     refusal::Refusal,
 };
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MetricDoc {
-    pub name: &'static str,
-    /// `counter` or `gauge`.
-    pub kind: &'static str,
-    pub labels: &'static [&'static str],
-    pub unit: &'static str,
-    pub help: &'static str,
-}
-
-const fn doc(
-    name: &'static str,
-    kind: &'static str,
-    labels: &'static [&'static str],
-    unit: &'static str,
-    help: &'static str,
-) -> MetricDoc {
-    MetricDoc { name, kind, labels, unit, help }
-}
-
-const PEER: &[&str] = &["peer"];
-
-/// All metrics of this crate. `peer` is the number of the other node.
-pub const INVENTORY: &[MetricDoc] = &[
-    doc(FRAMES_SENT, "counter", PEER, "frames", "One-way frames written to the node."),
-    doc(BYTES_SENT, "counter", PEER, "bytes", "Bytes of frames written to the node."),
-    doc(BATCHES_SENT, "counter", PEER, "messages", "Batches of frames written to the node."),
-    doc(FRAMES_RECEIVED, "counter", PEER, "frames", "One-way frames delivered from the node."),
-    doc(BYTES_RECEIVED, "counter", PEER, "bytes", "Bytes of frames delivered from the node."),
-    doc(
-        DROPPED,
-        "counter",
-        &["peer", "reason"],
-        "frames",
-        "Frames that were not sent (full, not_connected, too_large, disconnected) or not delivered (old_boot, superseded, \
-         banned). Raft sends again.",
-    ),
-    doc(QUEUE_BYTES, "gauge", PEER, "bytes", "Bytes of frames that wait to be written."),
-    doc(CONNECTED, "gauge", PEER, "connections", "1 while frames and requests can be sent to the node."),
-    doc(INBOUND, "gauge", &[], "connections", "Open connections that other nodes opened."),
-    doc(CONNECTS, "counter", &["peer", "result"], "attempts", "Attempts to connect to the node, by `ok` and `failed`."),
-    doc(
-        ASKS,
-        "counter",
-        &["peer", "result"],
-        "requests",
-        "Requests to the node, by `ok`, `declined`, `not_sent`, `unknown` and `full` (too many pending requests).",
-    ),
-    doc(WAITING, "gauge", PEER, "requests", "Requests awaiting a response from the node."),
-    doc(REFUSALS, "counter", &["reason"], "handshakes", "Incoming handshakes that this node refused."),
-    doc(RELOAD_FAILURES, "counter", &[], "attempts", "Times that changed certificate files could not be used."),
-];
 
 const FRAMES_SENT: &str = "abide_peer_frames_sent_total";
 const BYTES_SENT: &str = "abide_peer_bytes_sent_total";
@@ -192,18 +139,4 @@ pub(crate) fn refused(refusal: Refusal) {
 
 pub(crate) fn tls_reload_failed() {
     counter!(RELOAD_FAILURES).increment(1);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_follow_the_rules() {
-        for metric in INVENTORY {
-            assert!(metric.name.starts_with("abide_peer_"), "{}", metric.name);
-            assert_eq!(metric.name.ends_with("_total"), metric.kind == "counter", "{}", metric.name);
-            assert!(metric.help.ends_with('.'), "{}", metric.name);
-        }
-    }
 }

@@ -119,6 +119,8 @@ async fn prometheus_scrapes_and_queries_latency() {
     let median = prometheus.becomes_positive(&quantile).await;
     assert!(median < 5.0, "{median} s");
     prometheus.becomes_positive("rate(abide_log_fsync_seconds_count[2s])").await;
+    prometheus.becomes_positive("rate(process_cpu_seconds_total[2s])").await;
+    prometheus.becomes_positive("process_open_fds / process_max_fds").await;
     load.abort();
     process.stop();
 }
@@ -195,6 +197,8 @@ async fn counters_are_exported_before_first_event() {
     let missing: Vec<_> = counters
         .filter(|row| !row[2].split(", ").any(|label| label == "peer"))
         .map(|row| row[0].trim_matches('`').to_owned())
+        // This estimate has a series only for the handlers and activities that were sampled.
+        .filter(|name| name != "abide_flow_seconds_total")
         .filter(|name| !is_there(name))
         .collect();
     assert!(missing.is_empty(), "{missing:?}");

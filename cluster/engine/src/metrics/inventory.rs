@@ -43,44 +43,12 @@ const fn doc(
 const HANDLER: &[&str] = &["service", "handler"];
 const LISTENER: &[&str] = &["door"];
 const PARTITION: &[&str] = &["partition"];
+const PEER: &[&str] = &["peer"];
 
-/// All metrics of the process: those of the node, then those of the host and of the transport between nodes.
-pub const INVENTORY: &[MetricDoc] = &ALL;
-
-const HOST: &[abide_host::metrics::MetricDoc] = abide_host::metrics::INVENTORY;
-const PEERS: &[abide_peer::metrics::MetricDoc] = abide_peer::metrics::INVENTORY;
-
-const ALL: [MetricDoc; NODE.len() + HOST.len() + PEERS.len()] = {
-    let mut all = [NODE[0]; NODE.len() + HOST.len() + PEERS.len()];
-    let mut at = 0;
-    while at < all.len() {
-        all[at] = if at < NODE.len() {
-            NODE[at]
-        } else if at < NODE.len() + HOST.len() {
-            let of = &HOST[at - NODE.len()];
-            doc(of.name, kind(of.kind), of.labels, of.unit, of.help)
-        } else {
-            let of = &PEERS[at - NODE.len() - HOST.len()];
-            doc(of.name, kind(of.kind), of.labels, of.unit, of.help)
-        };
-        at += 1;
-    }
-    all
-};
-
-const fn kind(word: &str) -> MetricKind {
-    match word.as_bytes() {
-        b"counter" => Counter,
-        b"gauge" => Gauge,
-        b"histogram" => Histogram,
-        _ => panic!("there are three kinds of metrics"),
-    }
-}
-
-/// The metrics of this crate, by duty.
+/// All metrics of the process, including those that `abide-host` and `abide-peer` record.
 #[rustfmt::skip]
-const NODE: &[MetricDoc] = &[
-    doc("abide_build_info", Gauge, &["version"], "", "Always 1; the label is the version of the node."),
+pub const INVENTORY: &[MetricDoc] = &[
+    doc("abide_build_info", Gauge, &["version", "commit"], "", "Always 1. The labels identify the build; `commit` is empty if it is unknown."),
     doc("abide_start_seconds", Gauge, &["step"], "seconds", "Duration of each step of the last start: databases (check and open), logs (read), replay (apply the entries after the last checkpoint)."),
     doc("abide_process_resident_bytes", Gauge, &[], "bytes", "Resident memory of the process."),
     doc("abide_process_cpu_seconds", Gauge, &[], "seconds", "Processor time of the process since its start, user and system."),
@@ -144,6 +112,36 @@ const NODE: &[MetricDoc] = &[
     doc("abide_snapshot_uploaded_bytes_total", Counter, &[], "bytes", "Bytes of uploaded parts."),
     doc("abide_snapshot_parts_total", Counter, &["how"], "parts", "Parts of snapshots: uploaded, or reused because the store had them."),
     doc("abide_snapshots_removed_total", Counter, &[], "snapshots", "Snapshots removed because there are enough newer ones."),
+
+    doc("abide_host_activations", Gauge, &["shard"], "objects", "Objects in memory."),
+    doc("abide_host_activated_total", Counter, &[], "objects", "Objects loaded into memory."),
+    doc("abide_host_passivated_total", Counter, &[], "objects", "Objects that left memory because they were idle."),
+    doc("abide_host_evicted_total", Counter, &[], "objects", "Objects evicted early to make room for others."),
+    doc("abide_host_mailbox_depth", Gauge, &["shard"], "calls", "Direct calls that wait for a handler thread."),
+    doc("abide_host_local_queue_depth", Gauge, &["shard"], "calls", "Direct calls that wait for their object's state. Sampled during the scan for idle objects."),
+    doc("abide_host_direct_calls_total", Counter, &["result"], "calls", "Direct calls by outcome: turn (ran, proposed), read (ran, no record), queued (placed in the mailbox), failed (its attempt failed), refused."),
+    doc("abide_host_turn_seconds", Histogram, &["service", "handler"], "seconds", "Execution of one turn or read by user code."),
+    doc("abide_host_flows_active", Gauge, &["shard"], "flows", "Attempts of flows in memory."),
+    doc("abide_host_flow_attempts_total", Counter, &[], "attempts", "Attempts of flows that were started."),
+    doc("abide_host_flow_suspensions_total", Counter, &[], "attempts", "Flow attempts that suspended while waiting."),
+    doc("abide_host_attempt_failures_total", Counter, &["kind"], "attempts", "Attempts of turns and flows that ended without a result: panic, mismatch (journal or code), error, no-code (of the pinned version)."),
+    doc("abide_host_speculation_rejected_total", Counter, &[], "activations", "Activations discarded because a turn ran on state that was never committed."),
+    doc("abide_host_overload_rejections_total", Counter, &["bound"], "calls", "Direct calls refused at a limit: mailbox (of a thread), object, log (the partition's queue)."),
+
+    doc("abide_peer_frames_sent_total", Counter, PEER, "frames", "One-way frames written to the node."),
+    doc("abide_peer_bytes_sent_total", Counter, PEER, "bytes", "Bytes of frames written to the node."),
+    doc("abide_peer_batches_sent_total", Counter, PEER, "messages", "Batches of frames written to the node."),
+    doc("abide_peer_frames_received_total", Counter, PEER, "frames", "One-way frames delivered from the node."),
+    doc("abide_peer_bytes_received_total", Counter, PEER, "bytes", "Bytes of frames delivered from the node."),
+    doc("abide_peer_frames_dropped_total", Counter, &["peer", "reason"], "frames", "Frames that were not sent (full, not_connected, too_large, disconnected) or not delivered (old_boot, superseded, banned). Raft sends again."),
+    doc("abide_peer_queue_bytes", Gauge, PEER, "bytes", "Bytes of frames that wait to be written."),
+    doc("abide_peer_connected", Gauge, PEER, "connections", "1 while frames and requests can be sent to the node."),
+    doc("abide_peer_inbound_connections", Gauge, &[], "connections", "Open connections that other nodes opened."),
+    doc("abide_peer_connects_total", Counter, &["peer", "result"], "attempts", "Attempts to connect to the node, by `ok` and `failed`."),
+    doc("abide_peer_asks_total", Counter, &["peer", "result"], "requests", "Requests to the node, by `ok`, `declined`, `not_sent`, `unknown` and `full` (too many pending requests)."),
+    doc("abide_peer_requests_waiting", Gauge, PEER, "requests", "Requests awaiting a response from the node."),
+    doc("abide_peer_handshakes_refused_total", Counter, &["reason"], "handshakes", "Incoming handshakes that this node refused."),
+    doc("abide_peer_certificate_reload_failures_total", Counter, &[], "attempts", "Times that changed certificate files could not be used."),
 ];
 
 /// Conventional names under which `/metrics` repeats a gauge: the alias, its type and the original.
@@ -176,12 +174,10 @@ pub fn inventory_table() -> String {
             doc.help
         ));
     }
-    out.push_str(
-        "\n## Aliases\n\nThese names follow the conventions of Prometheus and work with existing dashboards.\n\n",
-    );
-    out.push_str("| name | kind | same values as |\n|---|---|---|\n");
     for (alias, kind, original) in ALIASES {
-        out.push_str(&format!("| `{alias}` | {} | `{original}` |\n", kind.word()));
+        let doc = INVENTORY.iter().find(|doc| doc.name == *original).expect("every alias names a metric");
+        let (kind, labels, unit) = (kind.word(), doc.labels.join(", "), doc.unit);
+        out.push_str(&format!("| `{alias}` | {kind} | {labels} | {unit} | Same values as `{original}`. |\n"));
     }
     out
 }
