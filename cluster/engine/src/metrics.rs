@@ -51,9 +51,14 @@ pub fn recorder() -> &'static PrometheusHandle {
             tracing::info!("metrics go to the recorder of the embedding program; /metrics stays empty");
         }
         describe();
-        metrics::gauge!("abide_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
         handle
     })
+}
+
+/// Exports the node's version, given as `release` or `release (commit)`.
+pub fn set_version(version: &'static str) {
+    let (release, commit) = version.trim_end_matches(')').split_once(" (").unwrap_or((version, ""));
+    metrics::gauge!("abide_build_info", "version" => release, "commit" => commit).set(1.0);
 }
 
 /// Records the duration of a startup step.

@@ -50,7 +50,7 @@ const GLOBAL_HEADING: &str = "Global options";
 
 /// Inspect and control an Abide node or cluster.
 #[derive(Parser)]
-#[command(name = "abide", version, after_help = EXIT_CODES, propagate_version = false)]
+#[command(name = "abide", version = abide::VERSION, after_help = EXIT_CODES, propagate_version = false)]
 struct Cli {
     #[command(flatten)]
     global: Global,

@@ -166,8 +166,8 @@ impl Node {
     ///
     /// # Errors
     /// [`StartError`].
-    pub fn start(config: &Config, registry: &Registry) -> Result<Self, StartError> {
-        let node = start::start(config, registry)?;
+    pub fn start(config: &Config, registry: &Registry, version: &'static str) -> Result<Self, StartError> {
+        let node = start::start(config, registry, version)?;
         if node.health.phase() == Phase::Removed {
             node.stop();
             return Err(Removed.into());

@@ -141,7 +141,7 @@ impl ServerBuilder {
                 return ExitCode::SUCCESS;
             }
             Ok(Parsed::Version) => {
-                print_line(concat!("abide ", env!("CARGO_PKG_VERSION")));
+                print_line(&format!("abide {}", crate::VERSION));
                 return ExitCode::SUCCESS;
             }
             Err(error) => {
@@ -235,7 +235,7 @@ impl Running {
         if let Some(conflict) = registry.conflict() {
             return Err(StartError::System { what: "the node", source: std::io::Error::other(conflict) });
         }
-        let node = Node::start(config, registry)?;
+        let node = Node::start(config, registry, crate::VERSION)?;
         for schedule in schedules {
             let name = schedule.name.clone();
             if let Err(source) = node.runtime().block_on(node.engine().schedules_declare_at_start(schedule)) {

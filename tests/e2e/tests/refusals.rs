@@ -61,6 +61,19 @@ async fn changed_partition_count_is_refused() {
     process.stop();
 }
 
+#[tokio::test]
+async fn partitions_not_given_come_from_the_folder() {
+    let exe = env!("CARGO_BIN_EXE_e2e-actors");
+    let first = Program::new(exe).env("ABIDE_PARTITIONS", "2");
+    let second = Program::at(exe, first.path(""));
+    for (program, total) in [(&first, 1), (&second, 2)] {
+        let process = program.start();
+        assert_eq!(process.ingress.json("/Counter/c/add", 1).ok::<i64>().await, total);
+        process.stop();
+    }
+    refused(&second.env("ABIDE_PARTITIONS", "8"), &first.data(), &["has 2 partitions", "DD005"]);
+}
+
 #[test]
 fn directory_with_foreign_files_is_refused() {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors"));

@@ -229,7 +229,8 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
             continue;
         };
         let short = name[PREFIX.len()..].to_ascii_lowercase();
-        if is_for_cli(&short, &value) {
+        // `ABIDE_COMMIT` is an input of the build.
+        if short == "commit" || is_for_cli(&short, &value) {
             continue;
         }
         if short == "config" {

@@ -34,12 +34,23 @@ fn elsewhere(name: &str) -> bool {
     name.starts_with("abide_host_") || name.starts_with("abide_peer_")
 }
 
+#[test]
+fn inventory_lists_metrics_of_host_and_peer_crates() {
+    let sources = ["actors/host", "cluster/peer"].map(|folder| {
+        std::fs::read_to_string(format!("{}/../../{folder}/src/metrics.rs", env!("CARGO_MANIFEST_DIR"))).unwrap()
+    });
+    let recorded: BTreeSet<_> =
+        sources.iter().flat_map(|source| source.split('"')).filter(|text| elsewhere(text)).collect();
+    assert_eq!(recorded, INVENTORY.iter().map(|doc| doc.name).filter(|name| elsewhere(name)).collect());
+}
+
 /// The typed handles register the names, kinds and labels that the inventory lists.
 #[test]
 fn handles_and_inventory_agree() {
     let handle = recorder();
     // Starting an engine registers its metrics.
     Headless::default().stop().unwrap();
+    set_version("0.1.0 (abc1234)");
     started("replay", Duration::from_millis(120));
     let driver = DriverMetrics::new(2);
     driver.entry_proposed(3);
@@ -101,6 +112,7 @@ fn handles_and_inventory_agree() {
     for name in kinds.keys().filter(|name| name.starts_with("abide_")) {
         assert!(documented.contains(name.as_str()), "{name} is not in the inventory");
     }
+    assert!(page.contains("abide_build_info{version=\"0.1.0\",commit=\"abc1234\"} 1"));
     assert!(page.contains("abide_invocations{partition=\"p1\",status=\"paused\"} 2"));
     assert!(page.contains("abide_ingress_requests_total{service=\"S\",handler=\"h\",class=\"4xx\"} 1"));
 }

@@ -11,7 +11,7 @@ async fn health_version_and_metrics() {
     }
     assert_eq!(api.send(Method::GET, "/v1/version", "").await.0, 400);
     let (status, page) = api.send(Method::GET, "/metrics", "").await;
-    assert!(status == 200 && page.as_str().unwrap().contains("# TYPE abide_build_info gauge"), "{page}");
+    assert!(status == 200 && page.as_str().unwrap().contains("# TYPE abide_process_open_files gauge"), "{page}");
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
         ("source", format!("{address} ({})", cluster.asked)),
         ("nodes", count_nodes(&cluster.nodes)),
         ("partitions", count_partitions(&cluster.partitions)),
+        ("builds", builds(&cluster.nodes)),
         ("features", format!("level {}", cluster.features)),
         ("backup", cluster.backups.as_ref().map(|backups| backup(backups, style)).unwrap_or_default()),
         ("settings", settings.collect::<Vec<_>>().join(", ")),
@@ -28,6 +29,15 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
     }
     out.push_str(&format!("\n{}\n{}", nodes::list(&cluster.nodes, style), problems(&cluster.problems, style)));
     out
+}
+
+/// Lists the distinct builds, because a narrow terminal drops that column of the table.
+fn builds(nodes: &[Node]) -> String {
+    let members = nodes.iter().filter(|node| node.state != Some(NodeState::Removed));
+    let mut builds: Vec<_> = members.filter_map(|node| node.build.as_deref()).collect();
+    builds.sort_unstable();
+    builds.dedup();
+    builds.join(", ")
 }
 
 fn backup(backups: &Backups, style: &Style) -> String {

@@ -90,6 +90,7 @@ fn status_shows_nodes_and_problems() {
            source      http://127.0.0.1:9070 (n1)\n  \
            nodes       2 nodes, 1 not alive\n  \
            partitions  2 partitions and meta, which n1 leads; 1 without a leader\n  \
+           builds      0.1.0\n  \
            features    level 1\n  \
            settings    replication_factor 3\n\
          \n\

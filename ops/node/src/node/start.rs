@@ -60,19 +60,20 @@ const PROTOCOL: ProtocolRange = ProtocolRange { min: 1, max: 1 };
 /// The folder in the data directory that holds diagnostics of a faulty replica.
 const EVIDENCE: &str = "evidence";
 
-pub(super) fn start(config: &Config, registry: &Registry) -> Result<Node, StartError> {
+pub(super) fn start(config: &Config, registry: &Registry, version: &'static str) -> Result<Node, StartError> {
     config.validate()?;
     for ignored in &config.ignored {
         tracing::warn!("{ignored} It is ignored.");
     }
     let files = FileBudget::claim(config.ingress.connections_max as usize);
     metrics::recorder();
+    metrics::set_version(version);
     let (driver, events) = DriverHandle::new(config.limits.outstanding as usize);
     let (runtimes, health) = (Runtimes::new()?, Health::default());
     let carrier = runtimes.listeners.handle().clone();
     let caller = Caller { reach: config.reach(), identity: identity(&config.deployments.identity)? };
     let deployments = Deployments::new(registry.clone(), carrier, caller, config.deployment_defaults());
-    let start = StartContext { config, registry, runtimes, health, driver, deployments, files };
+    let start = StartContext { config, registry, runtimes, health, driver, deployments, files, version };
     let (ports, at_peer) = bind(config, start.runtimes.listeners.handle(), files)?;
     let (mut member, data) = identify(&start, at_peer, &ports.addresses)?;
     let opened = open(&start, &member, data, events)?;
@@ -95,6 +96,7 @@ fn identity(path: &Path) -> Result<Option<Arc<DeploymentIdentity>>, StartError> 
 struct StartContext<'a> {
     config: &'a Config,
     registry: &'a Registry,
+    version: &'static str,
     runtimes: Runtimes,
     health: Health,
     driver: DriverHandle,
@@ -124,7 +126,7 @@ fn identify(
     at_peer: TcpListener,
     addresses: &Addresses,
 ) -> Result<(NodeMembership, DataDir), StartError> {
-    let StartContext { config, runtimes, health, driver, .. } = start;
+    let StartContext { config, runtimes, health, driver, version, .. } = start;
     let peer_settings = peer_settings(config, start.files);
     let advertised = &config.peer.advertise;
     let address = if advertised.is_empty() { addresses.peer.to_string() } else { advertised.clone() };
@@ -144,18 +146,18 @@ fn identify(
         }
         None => (None, next_start(0, clock)),
     };
-    let peers =
-        start_peers(peer_settings, runtimes.peers.handle(), at_peer, &address, known.as_ref(), start, service.clone())?;
-    transport.set(peers.clone());
     let mut info = NodeInfo {
         store_uuid,
         address,
         ingress: addresses.ingress.to_string(),
         admin: addresses.admin.to_string(),
         zone: config.cluster.zone.clone(),
-        build: env!("CARGO_PKG_VERSION").to_owned(),
+        build: (*version).to_owned(),
         features: codec::features(),
     };
+    let peers =
+        start_peers(peer_settings, runtimes.peers.handle(), at_peer, &info, known.as_ref(), start, service.clone())?;
+    transport.set(peers.clone());
     let joined = match &known {
         None => join_or_found(config, runtimes, &peers, service.callers(), &info)?,
         Some(_) => None,
@@ -394,7 +396,7 @@ fn start_peers(
     settings: PeerSettings,
     runtime: &tokio::runtime::Handle,
     listener: TcpListener,
-    address: &str,
+    info: &NodeInfo,
     known: Option<&Identity>,
     start: u64,
     service: PeerService,
@@ -404,8 +406,8 @@ fn start_peers(
         node: known.and_then(|of| u32::try_from(of.node_id).ok()),
         boot_id: start,
         protocol: PROTOCOL,
-        build: env!("CARGO_PKG_VERSION").to_owned(),
-        address: Some(address.to_owned()),
+        build: info.build.clone(),
+        address: Some(info.address.clone()),
     };
     Ok(Peers::start(runtime, listener, identity, settings, service)?)
 }
@@ -460,7 +462,8 @@ fn open_data(config: &Config, joined: Option<&Joined>, store_uuid: &str) -> Resu
         (Some(joined), _) => joined.partitions,
         // A joined node has the partitions of its cluster.
         (None, Some(known)) if known.node_id != u64::from(FOUNDER.0) => known.partitions,
-        (None, _) => config.partitions,
+        (None, Some(known)) => config.required_partitions().unwrap_or(known.partitions),
+        (None, None) => config.partitions,
     };
     let expected = Expected {
         cluster: joined.map(|joined| joined.cluster_id.clone()),
