@@ -141,7 +141,7 @@ async fn invalid_schedule_error_names_the_cause() {
         (json!({ "overlap": "queue" }), "unknown variant `queue`, expected one of `allow`, `skip`, `cancel-other`"),
         (json!({ "headers": { "x-abide-schedule": "me" } }), "the header `x-abide-schedule` is set for each run"),
         (json!({ "headers": { "no spaces": "v" } }), "`no spaces` is not a valid header name"),
-        (json!({ "headers": { "x": "a\nb" } }), "the value of the header `x` has characters"),
+        (json!({ "headers": { "x": "a\nb" } }), "the value of the header `x` contains invalid characters"),
         (json!({ "input": "x".repeat(70_000) }), "the input of the schedule is longer than 65536 bytes"),
         (json!({ "key": "k".repeat(5_000) }), "the key of the schedule is longer than 4096 bytes"),
     ] {

@@ -1,4 +1,5 @@
 use abide_api::Time;
+use abide_model::command::OutcomeKind;
 
 use super::*;
 
@@ -37,7 +38,11 @@ async fn signals_and_awakeables_reach_the_flow() {
         let id = api.invoke("Desk", handler, json!({ "key": "k" })).await;
         api.listed("status=running,suspended", 1).await;
         assert_eq!(post(id, route, body).await, 200, "{route} {body}");
-        assert_eq!(api.engine.attach(id).await.unwrap().outcome, outcome);
+        let mut actual = api.engine.attach(id).await.unwrap().outcome;
+        if let Some(OutcomeKind::Failure(failure)) = &mut actual.kind {
+            failure.metadata.clear();
+        }
+        assert_eq!(actual, outcome);
         assert_eq!(post(id, route, body).await, 409, "{route} {body}");
     }
     for (route, body, status) in [

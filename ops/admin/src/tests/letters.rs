@@ -27,9 +27,10 @@ async fn letters_are_paged_and_described() {
     let all = letters(&api, 3).await;
     let expected = json!({
         "service": "Counter", "invocation_id": id.to_string(), "target": "Counter/k/refuse", "input_bytes": 4,
-        "target_service_name": "Counter", "target_handler_name": "refuse", "failure": { "code": 418, "message": "no" },
+        "target_service_name": "Counter", "target_handler_name": "refuse",
     });
     assert_fields(&all[0], &expected);
+    assert_fields(&all[0]["failure"], &json!({ "code": 418, "message": "no" }));
     let first = api.get("/deadletters?limit=1").await;
     let rest = api.get(&format!("/deadletters?after={}", first["next"].as_str().unwrap())).await;
     assert_eq!((&first["deadletters"], rest), (&json!(all[..1]), json!({ "deadletters": all[1..] })));
