@@ -174,8 +174,7 @@ fn every_route_of_the_admin_api_is_described() {
     let document: Value = serde_json::from_str(&read("ops/openapi.json")).unwrap();
     let described: BTreeSet<_> = document["paths"].as_object().unwrap().keys().map(|path| shape(path)).collect();
     let mut served = BTreeSet::new();
-    for file in ["lib.rs", "deployments.rs", "schedules.rs", "cluster.rs", "snapshots.rs", "query.rs"] {
-        let text = read(&format!("ops/admin/src/{file}"));
+    for (_, text) in texts("ops/admin/src", ".rs") {
         let routes =
             text.split(".route(").skip(1).filter_map(|route| route.trim_start().strip_prefix('"')?.split('"').next());
         served.extend(routes.filter(|path| !path.starts_with("/v1/")).map(shape));
