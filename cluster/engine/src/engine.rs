@@ -11,6 +11,7 @@ mod now;
 mod order;
 pub(crate) mod replay;
 mod route;
+#[cfg(feature = "testing")]
 mod rule;
 mod schedules;
 mod serve;

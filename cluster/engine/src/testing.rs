@@ -326,29 +326,29 @@ impl World {
     pub fn state<T: Entity>(&self, key: &str) -> T {
         let object = ObjectId { service: T::NAME.to_owned(), key: key.to_owned() };
         let machine = self.inner.machine.borrow();
-        let fields = machine.driver().state(&object).expect("the model disk can be read");
+        let fields = machine.driver().inspect().state(&object).expect("the model disk can be read");
         T::load(&fields).unwrap_or_else(|error| panic!("the state of {}/{key}: {error}", T::NAME))
     }
 
     /// Everything known about an invocation; `None` when nothing is kept of it.
     #[must_use]
     pub fn invocation(&self, id: InvocationId) -> Option<InvocationDetails> {
-        self.inner.machine.borrow().driver().invocation(id).expect("the model disk can be read")
+        self.inner.machine.borrow().driver().inspect().invocation(id).expect("the model disk can be read")
     }
 
     /// Everything known about a schedule; `None` when there is none of this name.
     #[must_use]
     pub fn schedule(&self, name: &str) -> Option<ScheduleDetails> {
         let machine = self.inner.machine.borrow();
-        machine.driver().schedule(ScheduleId::of(name)).expect("the model disk can be read")
+        machine.driver().inspect().schedule(ScheduleId::of(name)).expect("the model disk can be read")
     }
 
     /// Invocations that are not completed.
     #[must_use]
     pub fn unfinished(&self) -> Vec<InvocationDetails> {
         let machine = self.inner.machine.borrow();
-        let ids = machine.driver().unfinished().expect("the model disk can be read");
-        let details = ids.into_iter().map(|id| machine.driver().invocation(id));
+        let ids = machine.driver().inspect().unfinished().expect("the model disk can be read");
+        let details = ids.into_iter().map(|id| machine.driver().inspect().invocation(id));
         details.filter_map(|details| details.expect("the model disk can be read")).collect()
     }
 

@@ -1,168 +1,197 @@
-//! Reacts to a slow disk, which [`super::disk_health`] detects.
-//!
-//! * The node transfers its leaderships to voters with better disks, even while a sync hangs.
-//! * It notices a new leader immediately and redirects waiting requests, although a replica with a write in flight cannot act
-//!   yet.
-//! * It lets other nodes campaign first and reports that it should not receive leaderships.
-//! * It writes periodically to detect when the disk has recovered.
+//! The log of all partitions: the next batch, the batch in flight and the health of the disk.
 
+mod health;
+mod log;
+
+use std::sync::Arc;
 use std::time::Duration;
 
-use abide_host::Refusal;
 use abide_model::id::{Millis, PartitionId};
-use abide_partition::{Input, Kind, Message};
-use abide_storage::{LogStore, StateStore};
+use abide_storage::{LogBatch, LogEntry, LogStore, LogWrite, StorageError};
+use crossbeam_channel::Receiver;
 use tokio::time::Instant;
 
-use super::disk_health::{self, DiskHealth, DiskState, Heir};
-use super::{Driver, Fatal};
-use crate::cluster::{LastStatus, node_of};
+use super::fatal::Fatal;
+use super::settings::Writers;
+use crate::cluster::Cluster;
+use crate::metrics::DriverMetrics;
+use health::{DiskHealth, DiskState};
+pub(super) use log::WrittenBatch;
+use log::{LogWriter, WriteReport};
 
-/// Maximum age of a usable report on a peer's disk. Nodes report five times a second.
-const TOLD_MAX: Duration = Duration::from_secs(1);
-/// A replica that was told to stand for election has this long to win it, before one is told again.
-const ELECTION_TIME: Duration = Duration::from_secs(1);
-/// After this long without a sync a disk that was slow is asked again.
+/// Idle time after which an unhealthy disk gets a test write.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The disk of the log.
-pub(super) struct Disk {
-    pub(super) health: DiskHealth,
-    begun: Instant,
-    /// When the last sync ended, or was asked for.
-    last_sync: Instant,
-    /// The disk health last passed to this node's replicas.
-    told_healthy: bool,
+/// A range of entries that a replica needs from its log.
+#[derive(Clone, Copy)]
+pub(super) struct LogFetch {
+    pub(super) partition: PartitionId,
+    pub(super) low: u64,
+    pub(super) high: u64,
+    pub(super) max_bytes: u64,
 }
 
-impl Disk {
-    pub(super) fn new(now: Instant) -> Self {
-        Self { health: DiskHealth::new(), begun: now, last_sync: now, told_healthy: true }
+pub(super) struct Disk<L> {
+    log: LogWriter<L>,
+    /// The next batch, with at most one write per partition.
+    unwritten: LogBatch,
+    /// Reads that wait for the batch in flight.
+    deferred: Vec<LogFetch>,
+    inline: bool,
+    health: DiskHealth,
+    opened: Instant,
+    /// The end of the last sync, or the start of the last probe.
+    last_sync: Instant,
+    /// The last value that [`Disk::take_health_change`] returned.
+    was_healthy: bool,
+    cluster: Cluster,
+    metrics: Arc<DriverMetrics>,
+}
+
+impl<L: LogStore> Disk<L> {
+    pub(super) fn new(
+        store: L,
+        writers: Writers,
+        cluster: &Cluster,
+        metrics: &Arc<DriverMetrics>,
+        now: Instant,
+    ) -> Self {
+        Self {
+            log: LogWriter::start(store, writers),
+            unwritten: LogBatch::default(),
+            deferred: Vec::new(),
+            inline: false,
+            health: DiskHealth::new(),
+            opened: now,
+            last_sync: now,
+            was_healthy: true,
+            cluster: cluster.clone(),
+            metrics: Arc::clone(metrics),
+        }
     }
 
-    /// A sync ended, and took so long.
-    pub(super) fn synced(&mut self, took: Duration) {
+    /// Selects whether the driver's own thread writes. This saves a wakeup on a node that has no peers to answer.
+    pub(super) fn set_inline(&mut self, inline: bool) {
+        self.inline = inline;
+    }
+
+    pub(super) fn queue(&mut self, write: LogWrite, sync: bool) {
+        self.unwritten.writes.push(write);
+        self.unwritten.sync |= sync;
+    }
+
+    pub(super) fn is_writing(&self) -> bool {
+        self.log.is_writing()
+    }
+
+    pub(super) fn can_begin_write(&self) -> bool {
+        !self.log.is_writing() && !self.unwritten.writes.is_empty()
+    }
+
+    /// Starts the queued batch, which holds `commands` new commands.
+    pub(super) fn begin_write(&mut self, commands: usize) -> Result<(), Fatal> {
+        self.log.begin(std::mem::take(&mut self.unwritten), commands, self.inline)
+    }
+
+    /// Waits up to `timeout` for the batch in flight, and returns it if it is written.
+    pub(super) fn wait(&mut self, timeout: Duration) -> Result<Option<WrittenBatch>, Fatal> {
+        Ok(self.log.wait(timeout)?.inspect(|written| self.metrics.synced(written.commands, written.took)))
+    }
+
+    /// Returns the channel of the log thread. Pass its messages to [`Disk::on_report`].
+    pub(super) fn reports(&self) -> Receiver<WriteReport<L>> {
+        self.log.done()
+    }
+
+    pub(super) fn on_report(&mut self, report: WriteReport<L>) -> Result<(), Fatal> {
+        self.log.take(report)
+    }
+
+    /// Waits for the batch in flight and returns the log store.
+    pub(super) fn store(&mut self) -> Result<&mut L, Fatal> {
+        self.log.store()
+    }
+
+    /// Drops a partition's queued write and commits `write` synchronously in its place.
+    pub(super) fn overwrite(&mut self, write: LogWrite) -> Result<(), Fatal> {
+        self.unwritten.writes.retain(|queued| queued.partition != write.partition);
+        self.log.commit(write)
+    }
+
+    /// Reads entries, of which a trimmed range has none. Defers the read and returns `None` while a batch is in flight.
+    pub(super) fn fetch(&mut self, fetch: LogFetch) -> Result<Option<Vec<LogEntry>>, Fatal> {
+        if self.log.is_writing() {
+            self.deferred.push(fetch);
+            return Ok(None);
+        }
+        match self.log.store()?.entries(fetch.partition.0, fetch.low, fetch.high, fetch.max_bytes) {
+            Err(StorageError::NotInLog { .. }) => Ok(Some(Vec::new())),
+            entries => Ok(Some(entries?)),
+        }
+    }
+
+    pub(super) fn take_deferred(&mut self) -> Vec<LogFetch> {
+        std::mem::take(&mut self.deferred)
+    }
+
+    /// Updates the health with a written batch. Returns whether its sync was long.
+    pub(super) fn record_sync(&mut self, written: &WrittenBatch) -> bool {
+        if !written.sync {
+            return false;
+        }
         self.last_sync = Instant::now();
-        self.health.synced(took, self.begun.elapsed());
+        self.health.synced(written.delay, self.opened.elapsed());
+        written.took >= health::LONG
     }
 
-    /// Whether leaders may come to this node.
+    /// Updates the health with the age of the sync in flight.
+    pub(super) fn record_wait(&mut self) {
+        if let Some(age) = self.log.syncing_for() {
+            self.health.waits(age, self.opened.elapsed());
+        }
+    }
+
+    /// Returns whether this node may receive leaderships.
     pub(super) fn is_healthy(&self) -> bool {
         self.health.state() == DiskState::Healthy
     }
-}
 
-impl<L: LogStore, S: StateStore> Driver<L, S> {
-    /// Looks at the disk, and hands leaderships over while it is slow. Called every tick, and after every sync that was long.
-    pub(super) fn guard_disk(&mut self) -> Result<(), Fatal> {
-        let syncing_for = self.log.syncing_for();
-        if let Some(age) = syncing_for {
-            self.disk.health.waits(age, self.disk.begun.elapsed());
-        }
-        if self.cluster.space().is_low() {
-            // A slow disk is better than a full one.
-            self.hand_over(Duration::MAX, "almost full")?;
-        }
-        let healthy = self.disk.is_healthy();
-        if std::mem::replace(&mut self.disk.told_healthy, healthy) != healthy {
-            self.tell_of_disk(healthy)?;
-        }
-        if healthy {
-            return Ok(());
-        }
-        if self.disk.health.is_slow() {
-            self.hand_over(self.disk.health.delay(), "slow")?;
-        }
-        let idle = self.disk.last_sync.elapsed() >= PROBE_INTERVAL && !self.log.is_writing();
-        // One that has a vote has written before.
-        let free = |slot: &&super::Slot<S>| slot.partition.is_voter() && !slot.partition.is_writing();
-        if idle && let Some((id, _)) = self.slots.iter().find(|(_, slot)| free(slot)) {
-            self.disk.last_sync = Instant::now();
-            self.handle(*id, Input::Probe)?;
-        }
-        Ok(())
+    /// Returns whether this node should give its leaderships up. A recovering disk is neither healthy nor slow.
+    pub(super) fn is_slow(&self) -> bool {
+        self.health.is_slow()
     }
 
-    fn tell_of_disk(&mut self, healthy: bool) -> Result<(), Fatal> {
-        let sync_ms = Millis::of(self.disk.health.delay());
+    pub(super) fn delay(&self) -> Duration {
+        self.health.delay()
+    }
+
+    /// Logs and returns [`Disk::is_healthy`] if it changed since the last call.
+    pub(super) fn take_health_change(&mut self) -> Option<bool> {
+        let healthy = self.is_healthy();
+        if std::mem::replace(&mut self.was_healthy, healthy) == healthy {
+            return None;
+        }
+        let sync_ms = Millis::of(self.delay());
         if healthy {
-            tracing::info!("the disk is well again: leaders may come back");
+            tracing::info!("the log disk has recovered; this node may lead again");
         } else if self.cluster.is_alone() {
-            tracing::warn!(sync_ms, "the disk of the log is slow: every request waits for it; look at the disk");
+            tracing::warn!(sync_ms, "the log disk is slow and delays every request; check the disk");
         } else {
             tracing::warn!(
                 sync_ms,
-                "the disk of the log is slow: leaders go to other nodes until it has been well for a while; look at the disk, \
-                 and drain the node if it stays so"
+                "the log disk is slow, so other nodes lead until it recovers; check the disk or drain this node"
             );
         }
         self.metrics.set_disk_slow(!healthy);
-        for id in self.hosted() {
-            self.handle(id, Input::Yield(!healthy))?;
+        Some(healthy)
+    }
+
+    /// Returns whether an unhealthy disk has been idle long enough for a test write. If so, restarts the interval.
+    pub(super) fn take_probe(&mut self) -> bool {
+        let due = !self.is_healthy() && self.last_sync.elapsed() >= PROBE_INTERVAL && !self.log.is_writing();
+        if due {
+            self.last_sync = Instant::now();
         }
-        Ok(())
+        due
     }
-
-    /// Hands every leadership over for which there is a better node.
-    fn hand_over(&mut self, own_delay: Duration, fault: &str) -> Result<(), Fatal> {
-        let told = self.cluster.statuses();
-        for id in self.hosted() {
-            if !self.leads(id) || self.slots[&id].partition.is_alone() {
-                continue;
-            }
-            let slot = &self.slots[&id];
-            if slot.urged.is_some_and(|at| at.elapsed() < ELECTION_TIME) {
-                continue;
-            }
-            let stats = slot.partition.stats();
-            let follows = |of: &&abide_partition::Progress| {
-                of.active && of.matched > 0 && !of.snapshot && stats.members.voters.contains(&of.replica)
-            };
-            let heirs = stats.progress.iter().filter(follows).filter_map(|progress| {
-                let told = told.get(&node_of(progress.replica)).filter(|told| is_of_use(told))?;
-                Some(Heir {
-                    replica: progress.replica,
-                    matched: progress.matched,
-                    delay: Duration::from_millis(told.status.disk_delay_ms),
-                    leads: told.status.replicas.iter().filter(|replica| replica.leads).count(),
-                })
-            });
-            let Some(heir) = disk_health::choose(heirs, stats.last, own_delay) else { continue };
-            if let Some(slot) = self.slots.get_mut(&id) {
-                if slot.urged.is_none() {
-                    tracing::info!(partition = %id, to = %node_of(heir), "leadership is handed over: the disk is {fault}");
-                }
-                slot.urged = Some(Instant::now());
-            }
-            self.handle(id, Input::Transfer { replica: heir })?;
-        }
-        Ok(())
-    }
-
-    /// Checks an unprocessed message for a new leader. A replica cannot process it during a write, but waiting requests can be
-    /// redirected immediately.
-    pub(super) fn hear(&mut self, id: PartitionId, message: &Message) {
-        let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.partition.is_writing()) else { return };
-        let Some(term) = slot.partition.leading().filter(|_| slot.deposed.is_none()) else { return };
-        // Only a leader says these.
-        let leads = matches!(message.kind(), Kind::Append | Kind::Heartbeat);
-        if !leads || message.term <= term || !slot.partition.members().contains(message.from) {
-            return;
-        }
-        slot.deposed = Some(message.term);
-        tracing::info!(partition = %id, leader = %node_of(message.from), term = message.term, "another node leads");
-        self.cluster.leads(id, message.term, Some(node_of(message.from)));
-        self.lose(id, Refusal::Interrupted);
-    }
-
-    /// Whether a replica that leads waits for the disk: what is asked of it would wait as well, so it stays outside, where
-    /// the queue has a bound.
-    pub(super) fn is_stuck(&self) -> bool {
-        self.log.is_writing() && self.slots.iter().any(|(id, slot)| slot.partition.is_writing() && self.leads(*id))
-    }
-}
-
-/// Whether a node that said this can take a leadership over.
-fn is_of_use(told: &LastStatus) -> bool {
-    told.connected && told.at.elapsed() < TOLD_MAX && !told.status.stopping && !told.status.disk_low
 }

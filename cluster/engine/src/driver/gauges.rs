@@ -1,112 +1,133 @@
-//! Counts invocations by status for the metrics, with a fixed amount of work per refresh.
-//!
-//! The table of counts has a row for every key with waiting invocations, so it grows with the data. A refresh reads a slice of
-//! each status, and the next one continues after it.
+//! Refreshes the gauges and warns of crowded mailboxes. Read errors are ignored, because the next command reports them.
+
+mod counts;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
 
-use abide_model::table::{Counts, StatusKind, Table as _};
-use abide_model::view::RawView;
+use abide_model::id::{Millis, PartitionId};
+use abide_model::table::key::KeyWriter;
+use abide_model::table::{LetterBounds, Table as _, TimerKind, Timers};
+use abide_model::view::View;
+use abide_storage::StateStore;
+use tokio::time::Instant;
 
-/// Rows that one refresh reads per status and partition.
-const ROWS_PER_REFRESH_MAX: usize = 256;
+use super::attempts::Attempts;
+use super::periodic::Periodic;
+use super::replicas::Replicas;
+use super::requests::Requests;
+use crate::clock;
+use crate::cluster::Cluster;
+use crate::metrics::DriverMetrics;
+use counts::InvocationCounts;
 
-/// The invocations of one partition that have not ended or have failed.
-#[derive(Default)]
-pub(super) struct InvocationCounts(BTreeMap<StatusKind, Scan>);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two warnings of the same severity for one partition.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const TIMERS_COUNTED_MAX: u64 = 1_000;
 
-#[derive(Default)]
-struct Scan {
-    /// The key at which the scan in progress continues.
-    next: Option<Vec<u8>>,
-    /// The sum of the rows before `next`.
-    partial: u64,
-    /// The sum of the last complete scan.
-    total: u64,
+pub(super) struct Gauges {
+    refresh: Periodic,
+    partitions: u32,
+    invocations: BTreeMap<PartitionId, InvocationCounts>,
+    /// The time of the last warning, by partition and by whether the mailbox was full.
+    mailbox_warnings: BTreeMap<(PartitionId, bool), Instant>,
+    cluster: Cluster,
+    metrics: Arc<DriverMetrics>,
 }
 
-impl InvocationCounts {
-    pub(super) fn refresh(&mut self, view: &impl RawView) {
-        for status in StatusKind::ALL {
-            let scan = self.0.entry(status).or_default();
-            let from = scan.next.take().unwrap_or_else(|| vec![Counts::TAG, status as u8]);
-            let mut left = ROWS_PER_REFRESH_MAX;
-            // A store that fails to read stops the driver at the next command.
-            let _ = view.scan_raw(&from, &[Counts::TAG, status as u8 + 1], &mut |key, value| {
-                scan.partial += Counts::decode_value(value).map_or(0, |row| row.count);
-                left -= 1;
-                if left > 0 {
-                    return ControlFlow::Continue(());
-                }
-                scan.next = Some([key, &[0]].concat());
-                ControlFlow::Break(())
-            });
-            if scan.next.is_none() {
-                scan.total = std::mem::take(&mut scan.partial);
+impl Gauges {
+    pub(super) fn new(partitions: u32, cluster: &Cluster, metrics: &Arc<DriverMetrics>, now: Instant) -> Self {
+        Self {
+            refresh: Periodic::new(REFRESH_INTERVAL, now),
+            partitions,
+            invocations: BTreeMap::new(),
+            mailbox_warnings: BTreeMap::new(),
+            cluster: cluster.clone(),
+            metrics: Arc::clone(metrics),
+        }
+    }
+
+    pub(super) fn refresh(
+        &mut self,
+        replicas: &Replicas<impl StateStore>,
+        attempts: &Attempts,
+        requests: &mut Requests,
+    ) {
+        if !self.refresh.take(Instant::now()) {
+            return;
+        }
+        requests.renew_flow_samples();
+        let space = self.cluster.space();
+        self.metrics.set_disk_space(space.free, space.reserve);
+        self.report_mailboxes(replicas);
+        attempts.set_gauges();
+        self.metrics.set_clock(clock::off(), clock::ahead());
+        self.invocations.retain(|id, _| replicas.get(*id).is_some());
+        for (id, partition) in replicas.iter() {
+            let (stats, view) = (partition.stats(), partition.view());
+            self.metrics.set_replica(id, &stats);
+            self.metrics.set_timers_due(id, count_due_timers(view, stats.timers_from, clock::now()));
+            self.metrics.set_letters(id, count_dead_letters(view));
+            let counts = self.invocations.entry(id).or_default();
+            if stats.leading {
+                counts.refresh(view);
+            } else {
+                *counts = InvocationCounts::default();
             }
+            self.metrics.set_invocations(id, &counts.totals());
         }
     }
 
-    /// Returns the counts. A growing backlog shows before its scan is complete.
-    pub(super) fn totals(&self) -> BTreeMap<StatusKind, u64> {
-        self.0.iter().map(|(status, scan)| (*status, scan.total.max(scan.partial))).collect()
+    /// Counts the crowded mailboxes of each partition that this node leads, and warns of the longest.
+    fn report_mailboxes(&mut self, replicas: &Replicas<impl StateStore>) {
+        let limit = replicas.quotas().mailbox;
+        for id in (0..self.partitions).map(PartitionId) {
+            let found = replicas.leads(id).then(|| abide_inspect::crowded_mailboxes(replicas.view(id), limit));
+            let crowded = found.and_then(Result::ok).unwrap_or_default();
+            let full = crowded.iter().filter(|mailbox| mailbox.is_full()).count();
+            self.metrics.set_mailboxes(id, crowded.len() as u64, full as u64);
+            let Some(longest) = crowded.iter().max_by_key(|mailbox| mailbox.queued) else { continue };
+            let warning = (id, longest.is_full());
+            if self.mailbox_warnings.get(&warning).is_some_and(|last| last.elapsed() < WARNING_INTERVAL) {
+                continue;
+            }
+            self.mailbox_warnings.insert(warning, Instant::now());
+            let state = if longest.is_full() { "full and refuses clients" } else { "half full" };
+            tracing::warn!(
+                service = ?longest.service,
+                key = ?longest.key,
+                queued = longest.queued,
+                limit,
+                others = crowded.len() - 1,
+                "a mailbox is {state}; `abide status` shows the invocation that holds its key"
+            );
+        }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::cell::Cell;
+fn count_due_timers(view: &impl View, from: Millis, now: Millis) -> u64 {
+    let end = now.plus(1);
+    let mut begin = KeyWriter::new(Timers::TAG);
+    begin.u64(from.min(end).0);
+    let mut to = KeyWriter::new(Timers::TAG);
+    to.u64(end.0);
+    let mut count = 0;
+    let _ = view.scan_bytes::<Timers>(&begin.finish(), &to.finish(), &mut |key, _| {
+        count += u64::from(key.kind != TimerKind::Expire);
+        if count < TIMERS_COUNTED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    count
+}
 
-    use abide_model::table::{CountRow, Group};
-    use abide_model::view::ReadError;
-    use bytes::Bytes;
-
-    use super::*;
-
-    #[derive(Default)]
-    struct CountingView {
-        rows: BTreeMap<Vec<u8>, Bytes>,
-        visited: Cell<usize>,
-    }
-
-    impl RawView for CountingView {
-        fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-            Ok(self.rows.get(key).cloned())
-        }
-
-        fn scan_raw(
-            &self,
-            from: &[u8],
-            to: &[u8],
-            visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-        ) -> Result<(), ReadError> {
-            let _ = self.rows.range(from.to_vec()..to.to_vec()).try_for_each(|(key, value)| {
-                self.visited.set(self.visited.get() + 1);
-                visit(key, value)
-            });
-            Ok(())
-        }
-    }
-
-    #[test]
-    fn refresh_with_many_groups_visits_few_rows_and_reaches_the_exact_total() {
-        let mut view = CountingView::default();
-        for (status, key) in (0..12_000).map(|key| (StatusKind::Queued, key)).chain([(StatusKind::Paused, 0)]) {
-            let group = Group { status, service: "S".into(), handler: "h".into(), code: 0, detail: key.to_string() };
-            view.rows.insert(Counts::encode_key(&group).to_vec(), Counts::encode_value(&CountRow { count: 2 }));
-        }
-        let mut counts = InvocationCounts::default();
-        for _ in 0..50 {
-            counts.refresh(&view);
-            assert!(view.visited.take() <= ROWS_PER_REFRESH_MAX + 1);
-            assert!(counts.totals()[&StatusKind::Queued] > 0);
-            assert_eq!(counts.totals()[&StatusKind::Paused], 2);
-        }
-        assert_eq!(counts.totals()[&StatusKind::Queued], 24_000);
-        view.rows.clear();
-        counts.refresh(&view);
-        counts.refresh(&view);
-        assert!(counts.totals().values().all(|count| *count == 0));
-    }
+fn count_dead_letters(view: &impl View) -> u64 {
+    let (from, to) = LetterBounds::whole();
+    let mut count = 0;
+    let _ = view.scan_bytes::<LetterBounds>(&from, &to, &mut |_, bounds| {
+        count += bounds.count;
+        ControlFlow::Continue(())
+    });
+    count
 }

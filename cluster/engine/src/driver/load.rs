@@ -7,25 +7,22 @@ use std::ops::ControlFlow;
 use abide_host::{HostEvent, Queued, StartAttempt};
 use abide_model::command::{Form, Priority};
 use abide_model::effect::Work;
-use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId};
-use abide_model::table::key::KeyWriter;
+use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::table::{
-    self, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, LetterBounds, MailboxRow, Mailboxes, ObjectRow,
-    Objects, Status, Table, TimerKind, Timers,
+    self, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, MailboxRow, Mailboxes, ObjectRow, Objects, Status,
+    Table,
 };
 use abide_model::view::{ReadError, View};
 use abide_sdk::attempt::Weight;
 use abide_storage::{Overlay, StateStore};
 use bytes::Bytes;
 
-/// Mailbox elements that travel with an object's state.
+/// Maximum number of mailbox entries loaded with an object's state.
 const QUEUE_MAX: usize = 256;
-/// Inputs of these elements, in bytes; the first one travels whatever its size.
+/// Maximum bytes of their inputs. The first entry is loaded regardless of its size.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
-/// Due timers are counted up to here.
-const TIMERS_COUNTED_MAX: u64 = 1_000;
 
-/// An object's applied state, and the first of its mailbox.
+/// Loads an object's applied state and the head of its mailbox.
 pub(super) fn object<V: View>(view: &V, object: ObjectId, activation: ActivationId) -> Result<HostEvent, ReadError> {
     let row = view.get::<Objects>(&object)?.unwrap_or_default();
     let fields = fields(view, &object, &row)?;
@@ -72,7 +69,7 @@ fn mailbox<V: View>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<Vec<
     Ok(ids)
 }
 
-/// Adds a lane in its order, until there are more than [`QUEUE_MAX`].
+/// Appends a lane to `ids`, until there are more than [`QUEUE_MAX`].
 fn lane_of<V: View>(
     view: &V,
     object: &ObjectId,
@@ -96,7 +93,7 @@ fn lane_of<V: View>(
     }
 }
 
-/// An attempt that is due, or `None` when it no longer is.
+/// Loads an attempt. Returns `None` if the invocation is no longer running.
 pub(super) fn attempt<S: StateStore>(
     view: &Overlay<S>,
     partition: PartitionId,
@@ -136,39 +133,12 @@ pub(super) fn attempt<S: StateStore>(
     }))
 }
 
-/// Timers that should have fired, for the metric. A view that fails to read stops the driver elsewhere.
-pub(super) fn timers_due<V: View>(view: &V, from: Millis, now: Millis) -> u64 {
-    let end = now.plus(1);
-    let mut begin = KeyWriter::new(Timers::TAG);
-    begin.u64(from.min(end).0);
-    let mut to = KeyWriter::new(Timers::TAG);
-    to.u64(end.0);
-    let mut count = 0;
-    let _ = view.scan_bytes::<Timers>(&begin.finish(), &to.finish(), &mut |key, _| {
-        count += u64::from(key.kind != TimerKind::Expire);
-        if count < TIMERS_COUNTED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    });
-    count
-}
-
-/// Dead letters of all services, for the metric.
-pub(super) fn letters<V: View>(view: &V) -> u64 {
-    let (from, to) = LetterBounds::whole();
-    let mut count = 0;
-    let _ = view.scan_bytes::<LetterBounds>(&from, &to, &mut |_, bounds| {
-        count += bounds.count;
-        ControlFlow::Continue(())
-    });
-    count
-}
-
-/// As [`fields`], of an object whose row is not known.
+/// Loads an object's applied state.
 pub(super) fn state<V: View>(view: &V, object: &ObjectId) -> Result<Fields, ReadError> {
     fields(view, object, &view.get::<Objects>(object)?.unwrap_or_default())
 }
 
-/// The state of an object, with memory of its own: the host keeps it as long as the object is active, and a value of the store
-/// is a slice of the block that it was read with.
+/// Copies an object's fields. A stored value is a slice of a whole block, which an active object would otherwise pin.
 fn fields<V: View>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<Fields, ReadError> {
     let mut fields = table::fields(view, object, row)?;
     fields.values_mut().for_each(|value| *value = Bytes::copy_from_slice(value));

@@ -1,258 +1,348 @@
-//! Manages the local replicas. They are opened from disk, created when their group contacts them, and deleted when it removes
-//! them.
+//! The local replicas: their inputs and outputs, leadership, checkpoints and snapshots.
+//!
+//! Other components read a [`Partition`] directly, but change it only through [`Replicas`], which tracks pending outputs.
 
-use abide_host::{HostEvent, Refusal};
-use abide_model::id::{NodeId, PartitionId, ReplicaId};
-use abide_model::table::Applied;
-use abide_model::view::View;
-use abide_partition::{Input, Partition, PartitionSettings};
-use abide_storage::{
-    GENERATIONS, HardState, LogPosition, LogReset, LogStore, LogWrite, Overlay, Owner, RecoveredLog, StateStore,
-    generations,
-};
+mod checkpoint;
+mod evidence;
+mod leadership;
+mod lifecycle;
+mod meta;
+mod review;
+mod rounds;
+mod snapshots;
+mod status;
+mod successor;
+mod sweeper;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use abide_model::command::Command;
+use abide_model::id::{NodeId, PartitionId, PartitionKey};
+use abide_partition::{Input, Output, Partition, PartitionError};
+use abide_storage::{LogStore, Overlay, StateStore};
 use tokio::time::Instant;
 
-use super::answer::What;
-use super::gauges::InvocationCounts;
-use super::rounds::Rounds;
-use super::snapshots::Exports;
-use super::{Driver, Fatal, Slot};
+use super::disk::{Disk, LogFetch, WrittenBatch};
+use super::fatal::Fatal;
+use super::periodic::Periodic;
+use super::settings::DriverSettings;
 use crate::clock;
-use crate::cluster::node_of;
+use crate::cluster::{Cluster, node_of};
+use crate::deployments::Deployments;
+use crate::metrics::DriverMetrics;
+use checkpoint::Checkpoints;
+pub(super) use lifecycle::Presence;
+pub(super) use review::Review;
+use rounds::{ReadNames, Rounds};
+pub(crate) use snapshots::{Exported, Load, Loaded, Sending, SnapshotSender};
+use snapshots::{Exports, Restores};
+use sweeper::Sweeper;
+#[cfg(test)]
+pub(super) use sweeper::tests::GatedState;
 
-/// The node that founds a cluster: the first voter of every group.
-pub const FOUNDER: NodeId = NodeId(1);
+pub(super) struct Replicas<S> {
+    open: BTreeMap<PartitionId, LocalReplica<S>>,
+    state: Arc<S>,
+    settings: DriverSettings,
+    checkpoints: Checkpoints,
+    sweeper: Sweeper,
+    snapshot_sender: Option<SnapshotSender>,
+    restores: Restores,
+    read_names: ReadNames,
+    review: Periodic,
+    /// Commands proposed since the last batch began.
+    proposed: usize,
+    /// Whether the meta tables changed since they were last published.
+    meta_changed: bool,
+    /// The active feature level.
+    features: u32,
+    deployments: Option<Deployments>,
+    cluster: Cluster,
+    metrics: Arc<DriverMetrics>,
+}
 
-impl<L: LogStore, S: StateStore> Driver<L, S> {
-    /// Opens what the disk holds. The founding node has a replica of every group from the beginning.
-    pub(super) fn open_replicas(&mut self) -> Result<(), Fatal> {
-        let mut groups: Vec<PartitionId> = (0..self.settings.partitions).map(PartitionId).collect();
-        groups.extend(self.settings.meta.then_some(PartitionId::META));
-        let mut present = BTreeMap::new();
-        for id in groups {
-            let recovered = self.recover(id)?;
-            present.insert(id, recovered.generation);
-            let replica = match recovered.owner {
-                Some(Owner { removed: true, replica }) => {
-                    self.cluster.note_removed_replica(id, replica);
-                    continue;
-                }
-                Some(Owner { replica, .. }) => ReplicaId::from_u64(replica),
-                // This is the first start, or the folder predates replication.
-                None if self.settings.node == FOUNDER => ReplicaId::first(FOUNDER),
-                None => continue,
-            };
-            self.open_replica(id, replica, recovered)?;
-        }
-        self.sweep_rest(&present)
+struct LocalReplica<S> {
+    partition: Partition<S>,
+    opened: Instant,
+    /// Whether the partition may have outputs.
+    dirty: bool,
+    /// The time of the first proposal since the last apply.
+    proposed_at: Option<Instant>,
+    last_checkpoint: Instant,
+    /// Commands applied since the last checkpoint.
+    commands: usize,
+    /// Applied index that is synced in the state store.
+    durable: u64,
+    rounds: Rounds,
+    exports: Exports,
+    leads_since: Option<Instant>,
+    /// Consecutive comparisons in which its hash differed and no hash had a majority.
+    disputes: u32,
+    /// See [`crate::cluster::wire::ReplicaStatus::copy_of`].
+    copy_of: Option<u64>,
+    /// The replica has diverged and no longer answers requests.
+    condemned: bool,
+    /// The term of a newer leader, which the partition learns only after its write is durable.
+    deposed: Option<u64>,
+    /// The start of the last leadership transfer that the disk caused.
+    handover_at: Option<Instant>,
+}
+
+impl<S: StateStore> LocalReplica<S> {
+    fn handle(&mut self, input: Input) -> Result<(), Fatal> {
+        self.dirty = true;
+        Ok(self.partition.handle(input, clock::now())?)
     }
 
-    /// Removes what the last process left of snapshots that it was loading, and of rows that it was removing. `present` is the
-    /// generation that the log of each partition names.
-    fn sweep_rest(&mut self, present: &BTreeMap<PartitionId, u8>) -> Result<(), Fatal> {
-        for (partition, generation) in generations(&*self.state)? {
-            let id = PartitionId(partition);
-            if present.get(&id).is_some_and(|present| *present != generation) {
-                self.sweeper.sweep(id, generation);
-            }
+    fn leadership(&self) -> Option<u64> {
+        self.partition.leading().filter(|_| !self.condemned && self.deposed.is_none())
+    }
+}
+
+impl<S: StateStore> Replicas<S> {
+    pub(super) fn new(
+        settings: DriverSettings,
+        state: &Arc<S>,
+        snapshot_sender: Option<SnapshotSender>,
+        deployments: Option<Deployments>,
+        cluster: &Cluster,
+        metrics: &Arc<DriverMetrics>,
+        now: Instant,
+    ) -> Self {
+        Self {
+            open: BTreeMap::new(),
+            state: Arc::clone(state),
+            checkpoints: Checkpoints::start(Arc::clone(state), settings.writers),
+            sweeper: Sweeper::start(Arc::clone(state) as Arc<dyn StateStore>, settings.writers),
+            snapshot_sender,
+            restores: Restores::default(),
+            read_names: ReadNames::new(settings.node, settings.start),
+            review: Periodic::new(review::INTERVAL, now),
+            proposed: 0,
+            meta_changed: true,
+            // Without a meta group no other build shares the log.
+            features: if settings.meta { 0 } else { abide_model::codec::features() },
+            settings,
+            deployments,
+            cluster: cluster.clone(),
+            metrics: Arc::clone(metrics),
         }
-        Ok(())
     }
 
-    /// The log of a partition, without what its tables have already.
-    fn recover(&mut self, id: PartitionId) -> Result<RecoveredLog, Fatal> {
-        let state = Arc::clone(&self.state);
-        Ok(self.log.store()?.recover_behind(id.0, &mut |generation| {
-            let tables = Overlay::open(id.0, generation, Arc::clone(&state));
-            // Why they cannot be read is said when the replica is opened.
-            tables.get::<Applied>(&()).ok().flatten().map_or(0, |applied| applied.index)
-        })?)
+    pub(super) fn partition_of(&self, key: PartitionKey) -> PartitionId {
+        PartitionId::of(key, self.settings.partitions)
     }
 
-    fn open_replica(&mut self, id: PartitionId, replica: ReplicaId, recovered: RecoveredLog) -> Result<(), Fatal> {
-        let overlay = Overlay::open(id.0, recovered.generation, Arc::clone(&self.state));
-        let settings = PartitionSettings {
-            replica: replica.to_u64(),
-            bootstrap_voters: vec![ReplicaId::first(FOUNDER).to_u64()],
-            tail_bytes_max: self.settings.tail_bytes,
-            election_ticks: self.settings.election_ticks,
-            bounds: self.settings.bounds,
-            finished_bytes: self.settings.finished_bytes / self.settings.partitions.max(1) as usize,
-            ..PartitionSettings::single(id, self.settings.partitions)
-        };
-        let mut partition = Partition::open(settings, recovered, overlay)?;
-        partition.handle(Input::Features(self.features), clock::now())?;
-        partition.set_quotas(self.quotas());
-        partition.handle(Input::Yield(!self.disk.is_healthy()), clock::now())?;
-        let durable = partition.applied_index();
-        self.cluster.note_applied(id, durable);
-        self.cluster.note_cut(partition.last_cut());
-        let slot = Slot {
-            opened: Instant::now(),
-            partition,
-            dirty: true,
-            proposed_at: None,
-            last_checkpoint: Instant::now(),
-            commands: 0,
-            durable,
-            rounds: Rounds::default(),
-            exports: Exports::default(),
-            leads_since: None,
-            disputes: 0,
-            copy_of: None,
-            condemned: false,
-            deposed: None,
-            urged: None,
-            invocations: InvocationCounts::default(),
-        };
-        self.slots.insert(id, slot);
-        self.cluster.set_hosted(id, true);
-        Ok(())
+    /// Returns the number of partitions in the cluster.
+    pub(super) fn partition_count(&self) -> u32 {
+        self.settings.partitions
     }
 
-    /// Makes sure that the replica a message is for exists, if it may: a group has taken it as a member and speaks to it
-    /// for the first time. Whether it does.
-    pub(super) fn host_replica(&mut self, id: PartitionId, replica: ReplicaId) -> Result<bool, Fatal> {
-        let known = id == PartitionId::META || id.0 < self.settings.partitions;
-        if !known || !self.settings.meta || replica.node != self.settings.node {
-            return Ok(false);
-        }
-        if let Some(slot) = self.slots.get(&id) {
-            let mine = ReplicaId::from_u64(slot.partition.replica());
-            if mine.incarnation >= replica.incarnation {
-                return Ok(mine == replica);
-            }
-            // The group has a newer one here, so it has let this one go.
-            self.remove_replica(id)?;
-        }
-        let recovered = self.recover(id)?;
-        if recovered.owner.is_some_and(|owner| ReplicaId::from_u64(owner.replica).incarnation >= replica.incarnation) {
-            return Ok(false);
-        }
-        tracing::info!(partition = %id, %replica, "a replica begins");
-        self.open_replica(id, replica, recovered)?;
-        Ok(true)
+    pub(super) fn ids(&self) -> Vec<PartitionId> {
+        self.open.keys().copied().collect()
     }
 
-    /// Deletes the local replica after its group removed it. Its id stays recorded and is never reused (rule P9).
-    pub(super) fn remove_replica(&mut self, id: PartitionId) -> Result<(), Fatal> {
-        let Some(slot) = self.slots.remove(&id) else { return Ok(()) };
-        self.cluster.set_hosted(id, false);
-        let replica = slot.partition.replica();
-        tracing::info!(partition = %id, replica = %ReplicaId::from_u64(replica), "a replica is removed");
-        let before = slot.partition.generation();
-        // The next generation may be being loaded for it.
-        let reset = LogReset { start: LogPosition::default(), generation: (before + 2) % GENERATIONS };
-        let write = LogWrite {
-            partition: id.0,
-            // Its votes end with its replica id. A later replica here starts with an empty log and nothing committed.
-            hard_state: Some(HardState::default()),
-            reset: Some(reset),
-            owner: Some(Owner { replica, removed: true }),
-            ..LogWrite::default()
-        };
-        // Drop the pending write of the removed replica.
-        self.unwritten.writes.retain(|write| write.partition != id.0);
-        self.log.commit(write)?;
-        self.cluster.note_removed_replica(id, replica);
-        self.lose(id, Refusal::Interrupted);
-        self.forget_restore(id);
-        self.sweeper.sweep(id, before);
-        Ok(())
+    pub(super) fn iter(&self) -> impl Iterator<Item = (PartitionId, &Partition<S>)> {
+        self.open.iter().map(|(id, local)| (*id, &local.partition))
     }
 
-    /// This node leads: requests for the partition are for it.
-    pub(super) fn leading(&mut self, id: PartitionId, term: u64) -> Result<(), Fatal> {
-        tracing::info!(partition = %id, term, "leading");
-        if let Some(slot) = self.slots.get_mut(&id) {
-            // An earlier leader's clock may have been ahead: what waits in the log was reckoned from it.
-            clock::raise(slot.partition.log_time());
-            slot.leads_since = Some(Instant::now());
-            (slot.deposed, slot.urged) = (None, None);
-            slot.rounds.void();
-        }
-        for shard in &mut self.outbox {
-            shard.push(HostEvent::Leading { partition: id, leadership: term });
-        }
-        // Before requests come here: what threads do that have not heard of this leadership is refused.
-        self.flush_host();
-        self.cluster.leads(id, term, Some(self.settings.node));
-        // Join a cut that began while the partition had no leader.
-        self.handle(id, Input::Cut { number: self.cluster.cut() })
+    pub(super) fn get(&self, id: PartitionId) -> Option<&Partition<S>> {
+        self.open.get(&id).map(|local| &local.partition)
     }
 
-    /// This node does not lead (any more).
-    pub(super) fn following(&mut self, id: PartitionId, term: u64, leader: Option<u64>) -> Result<(), Fatal> {
-        self.cluster.leads(id, term, leader.map(node_of));
-        let led = self.slots.get_mut(&id).and_then(|slot| {
-            slot.rounds.void();
-            slot.proposed_at = None;
-            (slot.deposed, slot.urged) = (None, None);
-            slot.exports.clear();
-            slot.leads_since.take()
-        });
-        if led.is_some() {
-            tracing::info!(partition = %id, term, "no longer leading");
-            self.cluster.leads_not(id, self.settings.node);
-            self.lose(id, Refusal::Interrupted);
-        }
-        Ok(())
+    /// Panics unless this node has a replica of the partition.
+    pub(super) fn partition(&self, id: PartitionId) -> &Partition<S> {
+        &self.open[&id].partition
     }
 
-    /// Hands leaderships over while the node is about to stop, as often as it gets them.
-    pub(super) fn retire(&mut self) -> Result<(), Fatal> {
-        if self.retiring.is_none() {
+    /// Returns the applied tables. Panics unless this node has a replica of the partition.
+    pub(super) fn view(&self, id: PartitionId) -> &Overlay<S> {
+        self.partition(id).view()
+    }
+
+    /// Returns whether a replica exists here and has not diverged.
+    pub(super) fn is_readable(&self, id: PartitionId) -> bool {
+        self.open.get(&id).is_some_and(|local| !local.condemned)
+    }
+
+    /// Returns the term in which this node leads the partition with complete tables.
+    pub(super) fn leadership(&self, id: PartitionId) -> Option<u64> {
+        self.open.get(&id)?.leadership()
+    }
+
+    pub(super) fn leads(&self, id: PartitionId) -> bool {
+        self.leadership(id).is_some()
+    }
+
+    /// Passes an input to the partition's replica, if there is one.
+    pub(super) fn handle(&mut self, id: PartitionId, input: Input) -> Result<(), Fatal> {
+        let Some(local) = self.open.get_mut(&id) else { return Ok(()) };
+        local.handle(input)
+    }
+
+    pub(super) fn broadcast(&mut self, input: impl Fn() -> Input) -> Result<(), Fatal> {
+        self.open.values_mut().try_for_each(|local| local.handle(input()))
+    }
+
+    /// Proposes a command if this node leads the partition, and drops it otherwise.
+    pub(super) fn propose(&mut self, id: PartitionId, command: Command) -> Result<(), Fatal> {
+        let Some(local) = self.open.get_mut(&id).filter(|local| local.partition.leading().is_some()) else {
             return Ok(());
-        }
-        let statuses = self.cluster.statuses();
-        // A node that stops as well would hand the leadership back.
-        let stays =
-            |replica| statuses.get(&node_of(replica)).is_none_or(|told| told.connected && !told.status.stopping);
-        let mut left = false;
-        for id in self.hosted() {
-            let partition = &self.slots[&id].partition;
-            if partition.leading().is_none() {
-                continue;
+        };
+        local.proposed_at.get_or_insert_with(Instant::now);
+        self.proposed += 1;
+        local.handle(Input::Propose(command))
+    }
+
+    /// Returns the number of commands proposed since the last call.
+    pub(super) fn take_proposed(&mut self) -> usize {
+        std::mem::take(&mut self.proposed)
+    }
+
+    /// Advances raft's time. `alone` means that the cluster has no other node.
+    pub(super) fn tick(&mut self, alone: bool) -> Result<(), Fatal> {
+        for local in self.open.values_mut() {
+            // A replica with a write in flight skips ticks, because it would otherwise process them all at once.
+            if !local.partition.is_writing() {
+                local.handle(Input::Tick)?;
             }
-            let stats = partition.stats();
-            let voters = &stats.members.voters;
-            let heirs = stats.progress.iter().filter(|progress| progress.active && voters.contains(&progress.replica));
-            let heirs = heirs.filter(|progress| stays(progress.replica));
-            if let Some(heir) = heirs.max_by_key(|progress| progress.matched).copied() {
-                left = true;
-                self.handle(id, Input::Transfer { replica: heir.replica })?;
-            }
-        }
-        if !left {
-            for done in self.retiring.iter_mut().flat_map(std::mem::take) {
-                let _ = done.send(());
+            // Other nodes forward requests even before they have replicas.
+            if !alone {
+                local.partition.remember();
             }
         }
         Ok(())
     }
 
-    /// Drops all state that depends on leading the partition, and fails its waiting requests.
-    pub(super) fn lose(&mut self, id: PartitionId, refusal: Refusal) {
-        let partitions = self.settings.partitions;
-        let of =
-            |invocation: abide_model::id::InvocationId| PartitionId::of(invocation.partition_key, partitions) == id;
-        self.waiters.lose(id, partitions, &refusal);
-        for held in self.answers.lose(id) {
-            match held.what {
-                What::Answer { call, .. } => drop(call.responder.send(Err(Refusal::NotLeader))),
-                What::Query(query) => query.refuse(Refusal::NotLeader),
-                What::Activate(object) => self.not_leading(object),
+    /// Makes each group probe its replicas on `node`, because messages to them are being lost.
+    pub(super) fn on_disconnect(&mut self, node: NodeId) -> Result<(), Fatal> {
+        for local in self.open.values_mut() {
+            let members = local.partition.members();
+            for replica in members.all().into_iter().filter(|replica| node_of(*replica) == node) {
+                local.handle(Input::Unreachable { replica })?;
+                local.handle(Input::LeaderGone { replica })?;
             }
         }
-        self.starts.retain(|invocation| !of(*invocation));
-        self.loans.lose(of);
-        self.carried.forget(of);
-        let next = self.attempts.lose(of);
-        self.starts.extend(next);
-        for shard in &mut self.outbox {
-            shard.push(HostEvent::Lost { partition: id });
+        Ok(())
+    }
+
+    pub(super) fn fetch(&mut self, fetch: LogFetch, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
+        let Some(entries) = disk.fetch(fetch)? else { return Ok(()) };
+        self.handle(fetch.partition, Input::Fetched { low: fetch.low, entries })
+    }
+
+    pub(super) fn on_written(&mut self, written: &WrittenBatch, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
+        for fetch in disk.take_deferred() {
+            self.fetch(fetch, disk)?;
         }
+        for id in &written.partitions {
+            self.handle(*id, Input::Persisted)?;
+        }
+        let was_long = disk.record_sync(written);
+        if was_long {
+            // Hand over before further proposals wait for this disk.
+            self.check_disk(disk)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_applied(&mut self, id: PartitionId, index: u64, commands: usize) {
+        self.metrics.applied(commands);
+        self.meta_changed |= id == PartitionId::META;
+        self.cluster.note_applied(id, index);
+        let Some(local) = self.open.get_mut(&id) else { return };
+        local.commands += commands;
+        if local.partition.leading().is_some() {
+            self.metrics.entry_proposed(commands);
+            if let Some(at) = local.proposed_at.take() {
+                self.metrics.committed(at.elapsed());
+            }
+        }
+    }
+
+    pub(super) fn has_work(&self, now: Instant) -> bool {
+        self.open.values().any(|local| local.dirty || local.rounds.is_due(now))
+    }
+
+    pub(super) fn any_dirty(&self) -> bool {
+        self.open.values().any(|local| local.dirty)
+    }
+
+    pub(super) fn is_dirty(&self, id: PartitionId) -> bool {
+        self.open.get(&id).is_some_and(|local| local.dirty)
+    }
+
+    pub(super) fn mark_dirty(&mut self, id: PartitionId) {
+        self.open.entry(id).and_modify(|local| local.dirty = true);
+    }
+
+    pub(super) fn take_dirty(&mut self, id: PartitionId) -> bool {
+        self.open.get_mut(&id).is_some_and(|local| std::mem::take(&mut local.dirty))
+    }
+
+    /// Returns the next output, and turns waiting proposals into entries.
+    pub(super) fn poll_output(&mut self, id: PartitionId) -> Result<Option<Output>, PartitionError> {
+        let Some(local) = self.open.get_mut(&id) else { return Ok(None) };
+        local.partition.poll_output()
+    }
+
+    /// Returns the next output without creating entries.
+    pub(super) fn take_output(&mut self, id: PartitionId) -> Option<Output> {
+        self.open.get_mut(&id)?.partition.take_output()
+    }
+
+    /// Returns whether a leader waits for the disk, so that new requests could only queue.
+    pub(super) fn is_stalled(&self, disk: &Disk<impl LogStore>) -> bool {
+        disk.is_writing()
+            && self.open.values().any(|local| local.partition.is_writing() && local.leadership().is_some())
+    }
+
+    /// Returns whether checkpoints are so far behind that new work must wait.
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.overlay_bytes() > 2 * self.settings.overlay_bytes
+    }
+
+    /// Returns whether checkpoints are so far behind that entries and deliveries from other nodes are dropped. The limit is above
+    /// that for requests, because dropped messages have to be sent again.
+    pub(super) fn is_flooded(&self) -> bool {
+        self.overlay_bytes() > 3 * self.settings.overlay_bytes
+    }
+
+    fn overlay_bytes(&self) -> usize {
+        self.open.values().map(|local| local.partition.view().bytes()).sum()
+    }
+
+    /// Returns whether this node has room for more entries of a partition that it follows. Meta is small and always has room.
+    pub(super) fn has_room_for_entries(&self, partition: PartitionId) -> bool {
+        // A replica that the quorum needs goes on, so that purges commit. New invocations are refused meanwhile.
+        let saves_space = self.cluster.space().is_critical()
+            && self.cluster.full_voter(&self.open[&partition].partition.members()).is_none();
+        partition == PartitionId::META || !(saves_space || self.is_flooded())
+    }
+
+    /// Stops the background threads and writes the tables, so that the next start replays nothing.
+    pub(super) fn close(&mut self) -> Result<(), Fatal> {
+        self.sweeper.finish();
+        self.checkpoints.finish(&mut self.open)
+    }
+}
+
+#[cfg(test)]
+impl<S: StateStore> Replicas<S> {
+    pub(super) fn partition_mut(&mut self, id: PartitionId) -> &mut Partition<S> {
+        &mut self.open.get_mut(&id).unwrap().partition
+    }
+
+    pub(super) fn set_overlay_bytes(&mut self, bytes: usize) {
+        self.settings.overlay_bytes = bytes;
+    }
+
+    pub(super) fn make_review_due(&mut self) {
+        self.review.make_due();
+    }
+
+    pub(super) fn features(&self) -> u32 {
+        self.features
     }
 }

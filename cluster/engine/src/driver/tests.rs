@@ -2,10 +2,13 @@
 
 use abide::prelude::*;
 use abide_host::{Host, HostSettings};
+use abide_model::command::Command;
 use abide_model::command::OutcomeKind;
+use abide_model::id::{InvocationId, NodeId};
 use abide_model::id::{ObjectId, ReplicaId};
 use abide_model::protocol::{Header, SignalResult, Value};
 use abide_storage::{CommitOutcome, MemLog, MemState};
+use tokio::sync::oneshot;
 
 use super::*;
 use crate::engine::Order;
@@ -19,66 +22,59 @@ mod group;
 mod schedules;
 mod snapshots;
 
-/// Creates a driver whose loop is not running, and its handler threads.
-fn still() -> (Driver<MemLog, MemState>, Host) {
-    let (driver, host, _) = asked();
-    (driver, host)
-}
-
-/// The same, with the way to it.
-pub(super) fn asked() -> (Driver<MemLog, MemState>, Host, DriverHandle) {
-    let registry = Registry::builder().bind::<Counter>().build();
+/// Opens a driver whose loop does not run, and starts its handler threads.
+fn open_driver<S: StateStore>(
+    state: S,
+    settings: DriverSettings,
+    cluster: Cluster,
+    post: Option<Arc<dyn FrameSender>>,
+) -> (Driver<MemLog, S>, Host, DriverHandle) {
+    let registry = Registry::builder().bind::<Counter>().bind::<Signup>().build();
     let (handle, events) = DriverHandle::new(1024);
-    let host = Host::start(registry.clone(), handle.clone(), HostSettings::default()).unwrap();
-    let cluster = Cluster::new(FOUNDER);
+    let host_settings = HostSettings { partitions: 1, ..HostSettings::default() };
+    let host = Host::start(registry.clone(), handle.clone(), host_settings).unwrap();
     let surroundings = Surroundings {
         events,
         host: host.handle(),
         cluster,
-        post: None,
+        post,
         snapshots: None,
         lender: None,
         unsaved: None,
         deployments: None,
     };
-    let settings =
-        DriverSettings { meta: true, checkpoint_interval: Duration::from_secs(3600), ..settings(1, 1 << 20) };
-    let state = Arc::new(MemState::new());
-    let mut driver = Driver::open(MemLog::new(), &state, settings, surroundings, &registry).unwrap();
+    let mut driver = Driver::open(MemLog::new(), &Arc::new(state), settings, surroundings, &registry).unwrap();
     driver.lead().unwrap();
     (driver, host, handle)
 }
 
-/// Few bytes and little time are no reason for a checkpoint, but many commands are: a crash would have them executed again.
-#[test]
-fn many_commands_make_a_checkpoint_due() {
-    let (mut driver, host) = still();
-    let id = PartitionId(0);
-    driver.begin_checkpoints().unwrap();
-    assert!(!driver.slots[&id].partition.view().is_frozen());
-    driver.slots.get_mut(&id).unwrap().commands = 1 << 20;
-    driver.begin_checkpoints().unwrap();
-    assert!(driver.slots[&id].partition.view().is_frozen());
-    assert_eq!(driver.slots[&id].commands, 0);
-    host.stop();
+pub(super) fn idle_driver() -> (Driver<MemLog, MemState>, Host) {
+    let (driver, host, _) = idle_driver_with_handle();
+    (driver, host)
+}
+
+pub(super) fn idle_driver_with_handle() -> (Driver<MemLog, MemState>, Host, DriverHandle) {
+    let settings =
+        DriverSettings { meta: true, checkpoint_interval: Duration::from_secs(3600), ..settings(1, 1 << 20) };
+    open_driver(MemState::new(), settings, Cluster::new(FOUNDER), None)
 }
 
 /// A removed replica leaves only the record that its id is used.
 #[test]
-fn another_replica_begins_where_one_was_removed() {
-    let (mut driver, host) = still();
+fn removed_replica_is_replaced_only_by_a_newer_incarnation() {
+    let (mut driver, host) = idle_driver();
     let (id, first) = (PartitionId(0), ReplicaId::first(FOUNDER));
-    assert!(driver.slots[&id].partition.stats().committed > 0);
+    assert!(driver.replicas.partition(id).stats().committed > 0);
     driver.remove_replica(id).unwrap();
-    assert!(!driver.host_replica(id, first).unwrap());
-    assert!(driver.host_replica(id, ReplicaId { incarnation: first.incarnation + 1, ..first }).unwrap());
-    let begun = driver.slots[&id].partition.stats();
+    assert!(!driver.ensure_replica(id, first).unwrap());
+    assert!(driver.ensure_replica(id, ReplicaId { incarnation: first.incarnation + 1, ..first }).unwrap());
+    let begun = driver.replicas.partition(id).stats();
     assert_eq!((begun.term, begun.committed, begun.applied), (0, 0, 0));
     host.stop();
 }
 
 #[test]
-fn what_was_answered_is_there_after_a_crash() {
+fn acknowledged_writes_survive_a_crash() {
     let world = Headless::default();
     for n in 1..=20 {
         assert_eq!(world.call("a", "add", "1"), Some(Ok(n.to_string())));
@@ -90,7 +86,7 @@ fn what_was_answered_is_there_after_a_crash() {
 }
 
 #[test]
-fn many_at_once_share_writes_and_keep_their_order() {
+fn concurrent_turns_share_writes_and_keep_their_order() {
     let world = Headless::default();
     let before = world.log.commits();
     let receivers: Vec<_> =
@@ -103,9 +99,8 @@ fn many_at_once_share_writes_and_keep_their_order() {
     world.stop().unwrap();
 }
 
-/// Messages go to other partitions exactly once, whether or not a crash falls in between.
 #[test]
-fn messages_arrive_once_over_a_crash() {
+fn messages_across_a_crash_arrive_once() {
     let mut world = Headless::default();
     for round in 0..5 {
         for n in 0..10 {
@@ -126,7 +121,7 @@ fn messages_arrive_once_over_a_crash() {
 }
 
 #[test]
-fn a_flow_sleeps_and_finishes() {
+fn sleeping_flow_finishes() {
     let world = Headless::default();
     assert_eq!(world.call("a", "slowly", "7"), Some(Ok("7".into())));
     assert_eq!(world.value("a"), 7);
@@ -153,9 +148,8 @@ fn nothing_is_acknowledged_after_a_failed_write() {
     }
 }
 
-/// An overlay far too small for the work slows it down and loses nothing; the log is cut behind the checkpoints.
 #[test]
-fn a_tiny_overlay_only_slows_down() {
+fn tiny_overlay_loses_nothing_and_trims_the_log() {
     let world = Headless::start(MemLog::new(), MemState::new(), 4 << 10);
     for n in 0..300 {
         world.call(&format!("k{n}"), "add", "1").unwrap().unwrap();
@@ -169,7 +163,7 @@ fn a_tiny_overlay_only_slows_down() {
 }
 
 #[test]
-fn a_clean_stop_leaves_nothing_to_replay() {
+fn clean_stop_leaves_nothing_to_replay() {
     let world = Headless::default();
     world.call("a", "add", "5").unwrap().unwrap();
     let state = Arc::clone(&world.state);
@@ -177,9 +171,8 @@ fn a_clean_stop_leaves_nothing_to_replay() {
     assert_eq!(state.unsynced(), 0);
 }
 
-/// An idempotent request that comes twice at once is executed once, and both get its result.
 #[test]
-fn concurrent_repetitions_are_one_invocation() {
+fn concurrent_idempotent_requests_share_one_invocation() {
     let world = Headless::default();
     let receivers: Vec<_> =
         (0..10).map(|_| world.engine.call(Headless::request("a", "add", "3", Some("key"))).unwrap()).collect();
@@ -193,10 +186,9 @@ fn concurrent_repetitions_are_one_invocation() {
     world.stop().unwrap();
 }
 
-/// While a flow holds the key, requests of all classes queue; they run class by class, over a crash as well, and so
-/// does what a flow and a turn send.
+/// Requests and messages queue while a flow holds the key. Their order survives a crash.
 #[test]
-fn a_busy_object_takes_its_mailbox_by_class() {
+fn busy_object_runs_its_mailbox_by_priority() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     for crash in [false, true] {
         let mut world = Headless::default();
@@ -231,7 +223,7 @@ fn a_busy_object_takes_its_mailbox_by_class() {
         let object = ObjectId { service: "Counter".into(), key: "a".into() };
         let deadline = Instant::now() + Duration::from_secs(10);
         while runtime.block_on(world.engine.state(object.clone())).unwrap().queued < 9 {
-            assert!(Instant::now() < deadline, "what was sent did not arrive");
+            assert!(Instant::now() < deadline, "the messages did not arrive");
             std::thread::sleep(Duration::from_millis(5));
         }
         let go = SignalResult::Value(Value { content: "\"go\"".into() });
@@ -247,7 +239,7 @@ fn a_busy_object_takes_its_mailbox_by_class() {
 /// Cancelling an invocation queued after a running flow reloads the activation, which may have depended on it. Reads are still
 /// answered.
 #[test]
-fn a_read_is_answered_after_a_cancellation_behind_the_head() {
+fn read_after_cancelling_a_queued_invocation_is_answered() {
     let world = Headless::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     assert_eq!(world.value("a"), 0);

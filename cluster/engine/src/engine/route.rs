@@ -2,7 +2,7 @@
 //!
 //! An invocation gets its id once, and every retry uses that id. A leader recognizes an executed id from its tables or its recent
 //! results ([`abide_partition::Recent`]). Therefore no request runs twice, and a failover causes no error. If the leader cannot
-//! determine whether the request ran, the caller receives an unknown outcome. `driver::dispatch::copies` lists the cases.
+//! determine whether the request ran, the caller receives an unknown outcome. `driver::requests::copies` lists the cases.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +21,7 @@ use super::Engine;
 use crate::cluster::wire::{Forwarded, InvocationRef, PeerRequest, PeerResponse, Proposal, Request};
 use crate::cluster::{AskFailed, Route};
 use crate::config;
-use crate::driver::{Query, Rule, SendCopy};
+use crate::driver::{Query, SendCopy};
 use crate::random;
 use crate::request::{Accepted, Freshness};
 
@@ -422,10 +422,10 @@ impl Engine {
     /// Adjusts the refusal of a request's last copy. An earlier `interrupted` copy may have been accepted, so the outcome is then
     /// unknown.
     fn after(&self, interrupted: bool, refusal: Refusal) -> Refusal {
+        #[cfg(feature = "testing")]
+        let interrupted = self.alter_interrupted(interrupted);
         match refusal {
-            Refusal::NotLeader | Refusal::Overloaded | Refusal::MailboxFull | Refusal::ShuttingDown
-                if interrupted && self.keeps(Rule::RefusalsAreTrue) =>
-            {
+            Refusal::NotLeader | Refusal::Overloaded | Refusal::MailboxFull | Refusal::ShuttingDown if interrupted => {
                 Refusal::OutcomeUnknown
             }
             refusal => refusal,
@@ -537,7 +537,9 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(engine: &'a Engine, partition: PartitionId, waits: bool) -> Self {
-        let (now, waits) = (Instant::now(), waits && engine.keeps(Rule::WaitsLast));
+        #[cfg(feature = "testing")]
+        let waits = engine.alter_waits(waits);
+        let now = Instant::now();
         Self { engine, partition, waits, lost: now, asked: now, failed: None, busy: PAUSE }
     }
 

@@ -1,28 +1,28 @@
-//! Routing rules that the simulator can break on purpose. `driver::rule` lists them with the driver's rules.
+//! Breaks routing rules for the simulator's canaries. `driver::rule` lists the rules.
+
+use std::sync::Arc;
 
 use super::Engine;
 use crate::driver::Rule;
-#[cfg(feature = "testing")]
 use crate::driver::inspect::Probe;
 
 impl Engine {
-    /// Lets `probe` say from now on which rules are kept.
-    #[cfg(feature = "testing")]
-    pub(crate) fn watch(&self, probe: std::sync::Arc<dyn Probe>) {
-        // It is watched from its beginning.
+    /// Lets `probe` select the broken rules. Only the first call has an effect.
+    pub(crate) fn watch(&self, probe: Arc<dyn Probe>) {
         let _ = self.0.probe.set(probe);
     }
 
-    /// Whether a rule holds: always, but in a simulation that breaks it.
-    #[cfg(feature = "testing")]
-    pub(super) fn keeps(&self, rule: Rule) -> bool {
-        self.0.probe.get().is_none_or(|probe| probe.keeps(rule))
+    /// Hides that an earlier copy of a request may have run.
+    pub(super) fn alter_interrupted(&self, interrupted: bool) -> bool {
+        interrupted && !self.breaks(Rule::RefusalsAreTrue)
     }
 
-    /// Whether a rule holds: always.
-    #[cfg(not(feature = "testing"))]
-    #[expect(clippy::unused_self, reason = "as in a simulation")]
-    pub(super) fn keeps(&self, _: Rule) -> bool {
-        true
+    /// Hides that a request awaits the result of an invocation.
+    pub(super) fn alter_waits(&self, waits: bool) -> bool {
+        waits && !self.breaks(Rule::WaitsLast)
+    }
+
+    fn breaks(&self, rule: Rule) -> bool {
+        self.0.probe.get().is_some_and(|probe| !probe.keeps(rule))
     }
 }

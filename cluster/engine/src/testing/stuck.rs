@@ -28,7 +28,7 @@ pub(super) fn report<L: LogStore, S: StateStore>(driver: &Driver<L, S>, cause: &
              or `WorldBuilder::patience` is too small"
         ),
     };
-    let unfinished = match driver.unfinished() {
+    let unfinished = match driver.inspect().unfinished() {
         Ok(unfinished) => unfinished,
         Err(error) => return format!("{text}\n  (what is blocked cannot be read: {error})"),
     };
@@ -36,7 +36,7 @@ pub(super) fn report<L: LogStore, S: StateStore>(driver: &Driver<L, S>, cause: &
         text.push_str("\n  no invocation is unfinished: what the test awaits is not in the world");
     }
     for id in unfinished.iter().take(DESCRIBED_MAX) {
-        describe(&mut text, *id, driver.invocation(*id).ok().flatten());
+        describe(&mut text, *id, driver.inspect().invocation(*id).ok().flatten());
     }
     if unfinished.len() > DESCRIBED_MAX {
         let _ = write!(text, "\n  … and {} more", unfinished.len() - DESCRIBED_MAX);

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use super::*;
 use crate::request::Pending;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The keys of the steps that have begun, once for each execution.
 static BEGUN: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -60,7 +60,7 @@ fn call(world: &Headless, key: &str, handler: &str) -> (InvocationId, Pending) {
 }
 
 async fn begun(key: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while count(&BEGUN, key) == 0 {
         assert!(Instant::now() < deadline, "the step of {key} does not begin");
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -68,7 +68,7 @@ async fn begun(key: &str) {
 }
 
 async fn succeeds(call: (InvocationId, Pending)) {
-    let completion = tokio::time::timeout(PATIENCE, call.1).await.unwrap().unwrap().unwrap();
+    let completion = tokio::time::timeout(TIMEOUT, call.1).await.unwrap().unwrap().unwrap();
     assert!(!completion.outcome.is_failure(), "{completion:?}");
 }
 
@@ -103,7 +103,7 @@ async fn more_blocking_steps_than_threads_leave_room_for_other_flows() {
     let keys: Vec<_> = (0..60).map(|number| format!("many-{number}")).collect();
     let calls: Vec<_> = keys.iter().map(|key| call(&world, key, "blocks")).collect();
     let running = || keys.iter().map(|key| count(&BEGUN, key)).sum::<usize>();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while running() < 31 {
         assert!(Instant::now() < deadline, "only {} steps run", running());
         tokio::time::sleep(Duration::from_millis(5)).await;

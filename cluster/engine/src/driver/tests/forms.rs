@@ -58,9 +58,7 @@ fn start(form: &str, log: MemLog, state: MemState) -> Headless {
         _ => builder.bind::<failing::Counter>(),
     };
     Headless::start_prepared(builder.build(), log, state, 1 << 20, |driver| {
-        for id in driver.hosted() {
-            driver.handle(id, Input::Features(abide_model::codec::features())).unwrap();
-        }
+        driver.replicas.broadcast(|| Input::Features(abide_model::codec::features())).unwrap();
     })
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 
 use abide_model::command::FireTimers;
+use abide_partition::Partition;
 use bytes::Bytes;
 
 use super::*;
@@ -23,6 +24,7 @@ impl FrameSender for Frames {
 /// The replicas of one partition. The first one leads.
 struct Group {
     drivers: Vec<Driver<MemLog, MemState>>,
+    clusters: Vec<Cluster>,
     sent: Vec<Arc<Frames>>,
     _hosts: Vec<Host>,
 }
@@ -34,23 +36,10 @@ fn replica(node: u32) -> u64 {
 impl Group {
     fn new(voters: u32, learners: u32) -> Self {
         let nodes = || (1..=voters + learners).map(NodeId);
-        let (mut drivers, mut sent, mut hosts) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut drivers, mut clusters, mut sent, mut hosts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for node in nodes() {
-            let registry = Registry::builder().build();
-            let (handle, events) = DriverHandle::new(1024);
-            let host = Host::start(registry.clone(), handle, HostSettings::default()).unwrap();
             let (cluster, frames) = (Cluster::new(node), Arc::new(Frames::default()));
             cluster.set_contacts(nodes().filter(|other| *other != node).collect());
-            let surroundings = Surroundings {
-                events,
-                host: host.handle(),
-                cluster,
-                post: Some(Arc::clone(&frames) as Arc<dyn FrameSender>),
-                snapshots: None,
-                lender: None,
-                unsaved: None,
-                deployments: None,
-            };
             let settings = DriverSettings {
                 node,
                 meta: true,
@@ -58,46 +47,46 @@ impl Group {
                 checkpoint_interval: Duration::from_secs(3600),
                 ..settings(1, 1 << 20)
             };
-            let state = Arc::new(MemState::new());
-            let mut driver = Driver::open(MemLog::new(), &state, settings, surroundings, &registry).unwrap();
-            // Only `Group::tick` lets time pass.
-            driver.chores.tick.interval = Duration::from_secs(3600);
-            driver.lead().unwrap();
+            let sender = Arc::clone(&frames) as Arc<dyn FrameSender>;
+            let (driver, host, _) = open_driver(MemState::new(), settings, cluster.clone(), Some(sender));
+            clusters.push(cluster);
             drivers.push(driver);
             sent.push(frames);
             hosts.push(host);
         }
-        let mut group = Self { drivers, sent, _hosts: hosts };
+        let mut group = Self { drivers, clusters, sent, _hosts: hosts };
         let learners = (voters + 1..=voters + learners).map(replica).collect();
-        let wish = GroupChange { voters: (1..=voters).map(replica).collect(), learners, ..GroupChange::default() };
-        group.drivers[0].wish(wish).unwrap();
+        let change = GroupChange { voters: (1..=voters).map(replica).collect(), learners, ..GroupChange::default() };
+        group.drivers[0].replicas.change_group(change).unwrap();
         group.tick(10);
-        assert!(group.drivers[0].leads(P0) && !group.partition(0).members().is_joint());
+        assert!(group.drivers[0].replicas.leads(P0) && !group.partition(0).members().is_joint());
         group
     }
 
-    fn partition(&self, place: usize) -> &Partition<MemState> {
-        &self.drivers[place].slots[&P0].partition
+    fn partition(&self, index: usize) -> &Partition<MemState> {
+        self.drivers[index].replicas.partition(P0)
     }
 
     /// Steps every driver once and delivers its frames.
     fn step(&mut self) {
-        for place in 0..self.drivers.len() {
-            self.drivers[place].step().unwrap();
-            let from = self.drivers[place].settings.node;
-            for (to, frame) in std::mem::take(&mut *self.sent[place].0.lock().unwrap()) {
+        for index in 0..self.drivers.len() {
+            self.drivers[index].step().unwrap();
+            let from = self.clusters[index].node();
+            for (to, frame) in std::mem::take(&mut *self.sent[index].0.lock().unwrap()) {
                 for input in decode_frame(from, &frame) {
-                    self.drivers[to.0 as usize - 1].peer(input).unwrap();
+                    self.drivers[to.0 as usize - 1].on_peer_input(input).unwrap();
                 }
             }
         }
     }
 
+    /// Advances raft's time, which passes only here.
     fn tick(&mut self, ticks: usize) {
         for _ in 0..ticks {
             for driver in &mut self.drivers {
-                let now = Instant::now();
-                (driver.chores.tick.next, driver.chores.status.next, driver.chores.watch.next) = (now, now, now);
+                driver.due.tick_once();
+                driver.peers.make_status_due();
+                driver.replicas.make_review_due();
             }
             (0..8).for_each(|_| self.step());
         }
@@ -105,24 +94,24 @@ impl Group {
 
     fn append(&mut self, entries: usize) {
         for _ in 0..entries {
-            self.drivers[0].propose(P0, Command::new(Body::FireTimers(FireTimers {}))).unwrap();
+            self.drivers[0].replicas.propose(P0, Command::new(Body::FireTimers(FireTimers {}))).unwrap();
             self.step();
         }
         self.tick(1);
     }
 
     /// Starts a linearizable read. It has no target, so the driver answers it without a handler.
-    fn read(&mut self, place: usize) -> crate::request::Pending {
+    fn read(&mut self, index: usize) -> crate::request::Pending {
         let (responder, answer) = oneshot::channel();
         let invoke = abide_model::command::Invoke::default();
         let read = Query::Read { partition: P0, invoke, freshness: Freshness::Linear, responder };
-        self.drivers[place].query(read).unwrap();
+        self.drivers[index].on_event(Event::Query(Box::new(read))).unwrap();
         answer
     }
 
-    fn retire(&mut self, place: usize) -> oneshot::Receiver<()> {
+    fn retire(&mut self, index: usize) -> oneshot::Receiver<()> {
         let (done, retired) = oneshot::channel();
-        self.drivers[place].take(Event::Retire(done)).unwrap();
+        self.drivers[index].on_event(Event::Retire(done)).unwrap();
         retired
     }
 }
@@ -142,7 +131,7 @@ fn read_during_a_round_starts_the_next_round_without_a_tick() {
 fn nodes_stopping_together_do_not_pass_leadership_around() {
     let mut group = Group::new(3, 0);
     let term = group.partition(0).stats().term;
-    let retired = [0, 1, 2].map(|place| group.retire(place));
+    let retired = [0, 1, 2].map(|index| group.retire(index));
     group.step();
     group.tick(20);
     assert_eq!(group.partition(0).stats().term, term);
@@ -159,7 +148,7 @@ fn stopping_leader_skips_a_node_that_has_retired() {
         assert!(retired.try_recv().is_ok());
         let _retired = group.retire(0);
         group.tick(5);
-        assert!(group.drivers[staying].leads(P0));
+        assert!(group.drivers[staying].replicas.leads(P0));
         assert_eq!(group.partition(0).stats().term, term + 1);
     }
 }
@@ -168,8 +157,8 @@ fn stopping_leader_skips_a_node_that_has_retired() {
 fn follower_with_a_hanging_checkpoint_stops_appending_and_catches_up_later() {
     let mut group = Group::new(3, 0);
     let follower = &mut group.drivers[2];
-    follower.settings.overlay_bytes = 1;
-    let (hanging, _) = follower.slots.get_mut(&P0).unwrap().partition.begin_checkpoint().unwrap();
+    follower.replicas.set_overlay_bytes(1);
+    let (hanging, _) = follower.replicas.partition_mut(P0).begin_checkpoint().unwrap();
     let before = group.partition(2).stats();
     group.append(20);
     group.tick(30);
@@ -178,8 +167,8 @@ fn follower_with_a_hanging_checkpoint_stops_appending_and_catches_up_later() {
     assert!(group.partition(0).applied_index() >= before.last + 20);
 
     let follower = &mut group.drivers[2];
-    follower.state.write(hanging.writes()).unwrap();
-    follower.slots.get_mut(&P0).unwrap().partition.end_checkpoint();
+    follower.replicas.view(P0).base().write(hanging.writes()).unwrap();
+    follower.replicas.partition_mut(P0).end_checkpoint();
     group.tick(10);
     assert_eq!(group.partition(2).applied_index(), group.partition(0).applied_index());
 }
@@ -190,12 +179,12 @@ fn only_voter_keeps_its_replica_when_the_learner_diverges() {
     group.append(64);
     group.tick(1);
     let voter = &mut group.drivers[0];
-    let mut status = (*voter.cluster.statuses()[&NodeId(2)].status).clone();
+    let mut status = (*group.clusters[0].statuses()[&NodeId(2)].status).clone();
     status.replicas[0].hashes[0].hash ^= 1;
-    voter.cluster.told(NodeId(2), status);
-    voter.chores.watch.next = Instant::now();
-    voter.watch_replicas().unwrap();
-    assert!(voter.leads(P0));
+    group.clusters[0].told(NodeId(2), status);
+    voter.replicas.make_review_due();
+    voter.review_replicas().unwrap();
+    assert!(voter.replicas.leads(P0));
 }
 
 #[test]
@@ -205,9 +194,9 @@ fn reads_without_a_quorum_are_bounded_and_dropped_with_their_callers() {
     assert_eq!(reads.last_mut().unwrap().try_recv(), Ok(Err(abide_host::Refusal::Overloaded)));
     reads.truncate(3);
     let follower = &mut group.drivers[1];
-    follower.chores.tick.next = Instant::now();
+    follower.due.tick_once();
     follower.step().unwrap();
-    assert_eq!(follower.answers.lose(P0).len(), 3);
+    assert_eq!(follower.requests.drain_held(P0), 3);
 }
 
 #[test]
@@ -227,8 +216,8 @@ fn reads_after_the_quorum_returns_run_in_several_passes() {
 #[test]
 fn copy_becomes_a_witness_after_applying_entries() {
     let mut group = Group::new(3, 0);
-    let reported = |group: &Group| group.drivers[0].cluster.statuses()[&NodeId(3)].status.replicas[0].copy_of;
-    group.drivers[2].note_copy(P0);
+    let reported = |group: &Group| group.clusters[0].statuses()[&NodeId(3)].status.replicas[0].copy_of;
+    group.drivers[2].replicas.note_copy(P0);
     group.tick(2);
     assert_eq!(reported(&group), Some(replica(1)));
     group.append(64);
@@ -239,20 +228,19 @@ fn copy_becomes_a_witness_after_applying_entries() {
 #[test]
 fn full_disk_refuses_invocations_only_when_the_quorum_needs_it() {
     let full = crate::cluster::DiskSpace { free: 1, reserve: 100 };
-    let refusing =
-        |group: &Group| group.drivers.iter().filter(|driver| driver.cluster.check_space(P0).is_err()).count();
+    let refusing = |group: &Group| group.clusters.iter().filter(|cluster| cluster.check_space(P0).is_err()).count();
     let mut group = Group::new(3, 0);
-    group.drivers[2].cluster.set_space(full);
+    group.clusters[2].set_space(full);
     let before = group.partition(2).applied_index();
     group.append(5);
     assert_eq!((refusing(&group), group.partition(2).applied_index()), (0, before));
 
-    group.drivers[0].cluster.set_space(full);
+    group.clusters[0].set_space(full);
     group.tick(10);
-    assert!(group.drivers[1].leads(P0), "the node with room takes over, and still commits");
+    assert!(group.drivers[1].replicas.leads(P0), "the node with room takes over, and still commits");
     assert_eq!(refusing(&group), 3);
 
-    group.drivers[0].cluster.set_space(crate::cluster::DiskSpace { free: 100, ..full });
+    group.clusters[0].set_space(crate::cluster::DiskSpace { free: 100, ..full });
     group.tick(1);
     assert_eq!(refusing(&group), 0);
 }

@@ -1,4 +1,4 @@
-//! Schedules through the whole driver: the machine asks, the node answers, handlers run.
+//! Schedules, from the machine's effect to the handler's run.
 
 use abide_host::Refusal;
 use abide_model::command::{CatchUp, Overlap, ScheduleAction};
@@ -9,6 +9,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::clock;
 use crate::engine::Declared;
 use crate::request::EngineError;
 use crate::schedule::{Schedule, ScheduleChange, ScheduleDetails, When, order};
@@ -44,18 +45,17 @@ impl Headless {
         assert_eq!(receiver.blocking_recv().unwrap(), Ok(Answer::Done));
     }
 
-    /// Waits for something that is bound to happen.
     fn until(&self, what: &str, holds: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(10);
         while !holds(self) {
-            assert!(Instant::now() < deadline, "waited in vain: {what}");
+            assert!(Instant::now() < deadline, "timed out waiting for {what}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 }
 
 #[test]
-fn a_schedule_runs_again_and_again_also_after_a_crash() {
+fn periodic_schedule_continues_after_a_crash() {
     let mut world = Headless::default();
     world.put(ticking("tick", "a"));
     world.until("the first run", |world| world.value("a") >= 1);
@@ -74,7 +74,7 @@ fn a_schedule_runs_again_and_again_also_after_a_crash() {
 
 /// The schedule becomes due while the node is down, and the restart is early enough to count as on time.
 #[test]
-fn what_is_due_at_a_restart_is_run() {
+fn schedule_due_during_downtime_runs_once() {
     let world = Headless::default();
     let at = clock::now().plus(300);
     world.put(Schedule::at("once", at.0.to_string()).call("Counter", "add").key("a").input(&5));
@@ -118,9 +118,9 @@ fn missed_times_are_caught_up_by_the_policy() {
     world.stop().unwrap();
 }
 
-/// A handler that is gone, and a rule of which nothing can be made, stop neither the driver nor the other schedules.
+/// A missing handler or an invalid rule stops neither the driver nor other schedules.
 #[test]
-fn faults_are_recorded() {
+fn broken_schedule_records_its_fault() {
     let world = Headless::default();
     let past = Millis(clock::now().0 - 100);
     world.put_overdue(&Schedule::every("gone", "1h").call("Nobody", "add"), past);
@@ -145,7 +145,7 @@ fn faults_are_recorded() {
 }
 
 #[test]
-fn orders_about_schedules() {
+fn schedule_operations_change_its_status() {
     let world = Headless::default();
     let engine = world.engine.clone();
     runtime().block_on(async {
@@ -189,7 +189,7 @@ fn orders_about_schedules() {
 }
 
 #[test]
-fn what_cannot_run_is_refused_when_it_is_handed_in() {
+fn invalid_schedule_is_refused_on_creation() {
     let world = Headless::default();
     let put = |schedule: Schedule| runtime().block_on(world.engine.schedules_put(schedule, false)).unwrap_err();
     assert!(matches!(put(Schedule::cron("a", "@daily").call("Nobody", "x")), EngineError::UnknownService { .. }));
@@ -207,9 +207,8 @@ fn what_cannot_run_is_refused_when_it_is_handed_in() {
     world.stop().unwrap();
 }
 
-/// Pages go over all partitions, each schedule is on one of them.
 #[test]
-fn all_schedules_are_listed() {
+fn schedule_pages_list_each_schedule_once() {
     let world = Headless::default();
     for n in 0..25 {
         world.put(Schedule::cron(format!("s{n}"), "@daily").call("Counter", "add").key("k").input(&1));

@@ -1,34 +1,17 @@
-//! Snapshots of other nodes, and what becomes of the tasks that send and load them.
+//! Loading, refusing and sweeping snapshots from other nodes.
 
 use abide_partition::{Kind, Message, SnapshotPoint};
 use abide_storage::{GENERATIONS, generations, load_rows};
 use bytes::Bytes;
 
 use super::*;
-use crate::driver::sweeper::tests::Slow;
-use crate::driver::{Load, Loaded};
+use crate::driver::replicas::GatedState;
 
 const P0: PartitionId = PartitionId(0);
 
-/// A node that may have company, with one partition, and without a thread for its driver.
 fn driver<S: StateStore>(state: S, writers: Writers) -> (Driver<MemLog, S>, Host) {
-    let registry = Registry::builder().bind::<Counter>().build();
-    let (handle, events) = DriverHandle::new(1024);
-    let host = Host::start(registry.clone(), handle, HostSettings::default()).unwrap();
-    let cluster = Cluster::new(FOUNDER);
-    let surroundings = Surroundings {
-        events,
-        host: host.handle(),
-        cluster,
-        post: None,
-        snapshots: None,
-        lender: None,
-        unsaved: None,
-        deployments: None,
-    };
     let settings = DriverSettings { meta: true, writers, ..settings(1, 1 << 20) };
-    let mut driver = Driver::open(MemLog::new(), &Arc::new(state), settings, surroundings, &registry).unwrap();
-    driver.lead().unwrap();
+    let (driver, host, _) = open_driver(state, settings, Cluster::new(FOUNDER), None);
     (driver, host)
 }
 
@@ -42,12 +25,12 @@ fn fill(load: &Load) {
 
 /// A replica loads one snapshot at a time. If it missed the end of a load, it would refuse snapshots until the next restart.
 #[test]
-fn a_load_that_ends_in_any_way_makes_room_for_the_next_one() {
+fn interrupted_load_makes_room_for_the_next() {
     let state = MemState::new();
     let (mut driver, host) = driver(state.clone(), Writers::InPlace);
     let load = begin(&mut driver).unwrap();
     fill(&load);
-    driver.look_after_snapshots().unwrap();
+    driver.replicas.poll_snapshots().unwrap();
     assert!(begin(&mut driver).is_none(), "one at a time");
     assert!(generations(&state).unwrap().contains(&(0, load.generation)), "its rows stay while it is held");
     std::thread::spawn(move || {
@@ -56,7 +39,7 @@ fn a_load_that_ends_in_any_way_makes_room_for_the_next_one() {
     })
     .join()
     .unwrap_err();
-    driver.look_after_snapshots().unwrap();
+    driver.replicas.poll_snapshots().unwrap();
     assert!(!generations(&state).unwrap().iter().any(|(partition, generation)| (*partition, *generation) == (0, 1)));
     assert!(begin(&mut driver).is_some());
     host.stop();
@@ -64,7 +47,7 @@ fn a_load_that_ends_in_any_way_makes_room_for_the_next_one() {
 
 /// Refusing a snapshot notifies the loading task and removes the rows.
 #[test]
-fn a_snapshot_of_no_use_is_removed() {
+fn outdated_snapshot_is_removed() {
     let state = MemState::new();
     let (mut driver, host) = driver(state.clone(), Writers::InPlace);
     let load = begin(&mut driver).unwrap();
@@ -73,13 +56,13 @@ fn a_snapshot_of_no_use_is_removed() {
     let snapshot = Some(SnapshotPoint { index: 1, term: 1, members: None });
     let message =
         Message { kind: Kind::Snapshot as i32, to: replica, from: 9, term: 1, snapshot, ..Message::default() };
-    let (installed, mut told) = oneshot::channel();
+    let (installed, mut outcome) = oneshot::channel();
     assert!(load.loaded.send(Loaded { message: Box::new(message), installed }).is_ok());
-    driver.look_after_snapshots().unwrap();
+    driver.replicas.poll_snapshots().unwrap();
     assert!(begin(&mut driver).is_none(), "the replica has not answered");
     driver.pump().unwrap();
-    assert!(told.try_recv().is_err_and(|error| error == oneshot::error::TryRecvError::Closed));
-    assert_eq!(driver.slots[&P0].partition.generation(), 0);
+    assert!(outcome.try_recv().is_err_and(|error| error == oneshot::error::TryRecvError::Closed));
+    assert_eq!(driver.replicas.partition(P0).generation(), 0);
     assert!(!generations(&state).unwrap().contains(&(0, 1)));
     assert!(begin(&mut driver).is_some());
     host.stop();
@@ -87,17 +70,17 @@ fn a_snapshot_of_no_use_is_removed() {
 
 /// Sweeping an interrupted snapshot would silently delete the rows of a new one in the same generation.
 #[test]
-fn nothing_is_loaded_where_rows_are_being_removed() {
-    let (tell, go) = crossbeam_channel::unbounded();
+fn generation_being_swept_refuses_loads() {
+    let (release, go) = crossbeam_channel::unbounded();
     let rows = MemState::new();
-    let (mut driver, host) = driver(Slow { rows: rows.clone(), go }, Writers::Threads);
+    let (mut driver, host) = driver(GatedState { rows: rows.clone(), go }, Writers::Threads);
     let load = begin(&mut driver).unwrap();
-    tell.send(()).unwrap();
+    release.send(()).unwrap();
     fill(&load);
     drop(load);
-    driver.look_after_snapshots().unwrap();
+    driver.replicas.poll_snapshots().unwrap();
     assert!(begin(&mut driver).is_none(), "the rows of the last one are still there");
-    tell.send(()).unwrap();
+    release.send(()).unwrap();
     let load = loop {
         match begin(&mut driver) {
             Some(load) => break load,
@@ -106,13 +89,13 @@ fn nothing_is_loaded_where_rows_are_being_removed() {
     };
     assert_eq!(generations(&rows).unwrap(), []);
     assert_eq!(load.generation, 1);
-    drop(tell);
+    drop(release);
     host.stop();
 }
 
 /// Startup removes the snapshot rows that a killed process left in any generation.
 #[test]
-fn a_start_removes_what_nobody_reads() {
+fn startup_removes_unused_generations() {
     let state = MemState::new();
     for generation in [0, 1, 5, GENERATIONS - 1] {
         load_rows(&state, 0, generation, [(Bytes::from_static(b"\xF0"), Bytes::new())]).unwrap();
@@ -128,14 +111,15 @@ fn restored_level_cluster_not_founded_is_adopted_and_kept() {
     driver.adopt_restored_level(9).unwrap();
     driver.adopt_restored_level(8).unwrap();
     driver.lead().unwrap();
-    assert_eq!(driver.features, 9);
+    assert_eq!(driver.replicas.features(), 9);
     host.stop();
 }
 
 #[test]
 fn snapshot_low_space_on_needed_voter_is_loaded() {
-    let (mut driver, host) = driver(MemState::new(), Writers::InPlace);
-    driver.cluster.set_space(crate::cluster::DiskSpace { free: 1, reserve: 100 });
+    let (cluster, settings) = (Cluster::new(FOUNDER), DriverSettings { meta: true, ..settings(1, 1 << 20) });
+    let (mut driver, host, _) = open_driver(MemState::new(), settings, cluster.clone(), None);
+    cluster.set_space(crate::cluster::DiskSpace { free: 1, reserve: 100 });
     assert!(begin(&mut driver).is_some());
     host.stop();
 }

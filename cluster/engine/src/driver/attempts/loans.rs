@@ -1,0 +1,364 @@
+//! Runs attempts on a node that has their code.
+//!
+//! A flow stays on the code version that it started on. During an upgrade, the partition's leader may lack that version. The
+//! leader then *lends* the attempt to a node that has it. Only user code runs there: commands still go through the leader's log,
+//! and the leader forwards notifications. Every command carries the term and attempt number, so a superseded attempt has no
+//! effect (`ops/decisions/0009`).
+//!
+//! A loan lasts as long as its two tasks ([`crate::transport::loan`]). If either ends or lags too far, its channel closes. The
+//! leader then starts a new attempt, and the borrower drops the old one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use abide_host::{HostEvent, Refusal, StartAttempt};
+use abide_model::command::{AttemptFailed, Body, Command, Form, Next};
+use abide_model::error::NO_CODE;
+use abide_model::id::{InvocationId, NodeId};
+use abide_model::protocol::Failure;
+use abide_model::table::JournalRow;
+use abide_sdk::Registry;
+use abide_storage::StateStore;
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::Attempts;
+use crate::cluster::Cluster;
+use crate::cluster::wire::{CodeStatus, NodeStatus};
+use crate::driver::fatal::Fatal;
+use crate::driver::host::HostQueue;
+use crate::driver::load::journal;
+use crate::driver::replicas::Replicas;
+
+/// Maximum number of queued messages to or from one attempt. Exceeding it ends the loan.
+const QUEUED_MAX: usize = 4_096;
+/// Maximum number of attempts lent to one node. Each holds a request open, and two nodes allow only 4,096 of those. Further
+/// attempts wait as if no node had their code.
+const LENT_MAX: usize = 1_024;
+/// Largest attempt that is lent, with its journal and state: it travels as one request. A larger one waits for its code here.
+/// Builds before log format 9 accept requests of up to 32 MiB.
+const LOAN_BYTES_MAX: usize = 30 << 20;
+/// Delay before the attempt that follows a broken loan.
+const PAUSE_MS: u64 = 500;
+
+/// An event from the leader's log for a lent attempt.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum AttemptEvent {
+    /// The machine appended an entry to its journal.
+    Entry { index: u32, entry: JournalRow },
+    /// The attempt's proposal is durable.
+    Durable,
+}
+
+/// An attempt for another node and its later events. Dropping the receiver ends the loan.
+pub struct Loan {
+    pub(crate) start: StartAttempt,
+    pub(crate) news: mpsc::Receiver<AttemptEvent>,
+}
+
+/// Sends a loan to a node.
+pub(crate) type Lender = Arc<dyn Fn(NodeId, Loan) + Send + Sync>;
+
+/// An event from another node or from a loan's task.
+pub(crate) enum LoanEvent {
+    /// Runs an attempt and sends its commands to `deeds`. Closing that channel ends the loan.
+    Borrow { start: Box<StartAttempt>, deeds: mpsc::Sender<Body> },
+    /// Events from the leader's log for a borrowed attempt.
+    AttemptEvent {
+        id: InvocationId,
+        attempt: u32,
+        news: Vec<AttemptEvent>,
+        responder: oneshot::Sender<Result<(), Refusal>>,
+    },
+    /// Commands from a lent attempt.
+    Deeds { id: InvocationId, attempt: u32, bodies: Vec<Body>, responder: oneshot::Sender<Result<(), Refusal>> },
+}
+
+/// An attempt that another node runs.
+struct Lent {
+    to: NodeId,
+    term: u64,
+    attempt: u32,
+    incarnation: u64,
+    /// `None` after the channel overflowed.
+    news: Option<mpsc::Sender<AttemptEvent>>,
+}
+
+/// An attempt that runs here for another node.
+struct Borrowed {
+    attempt: u32,
+    /// `None` after the channel overflowed.
+    deeds: Option<mpsc::Sender<Body>>,
+}
+
+/// All loans of this node, in both directions.
+pub(super) struct Loans {
+    registry: Registry,
+    /// The code versions that this node advertises.
+    code: Vec<CodeStatus>,
+    lender: Option<Lender>,
+    lent: BTreeMap<InvocationId, Lent>,
+    borrowed: BTreeMap<InvocationId, Borrowed>,
+}
+
+impl Loans {
+    pub(super) fn new(registry: &Registry, lender: Option<Lender>) -> Self {
+        let status = |descriptor: &abide_sdk::service::ServiceDescriptor, current| CodeStatus {
+            service: descriptor.name.clone(),
+            version: descriptor.version.clone(),
+            current,
+        };
+        let current = registry.bound().map(|service| status(service.descriptor(), true));
+        let kept = registry.bound_kept().map(|service| status(service.descriptor(), false));
+        let code = current.chain(kept).collect();
+        Self { registry: registry.clone(), code, lender, lent: BTreeMap::new(), borrowed: BTreeMap::new() }
+    }
+
+    pub(super) fn code(&self) -> Vec<CodeStatus> {
+        self.code.clone()
+    }
+
+    pub(super) fn borrowed(&self) -> usize {
+        self.borrowed.len()
+    }
+
+    fn has_code(&self, service: &str, version: Option<&str>) -> bool {
+        match version {
+            Some(version) => self.registry.version(service, version).is_some(),
+            None => self.registry.get(service).is_some(),
+        }
+    }
+
+    /// Returns a node that has the attempt's code, if this node lacks it.
+    fn choose_borrower(&self, cluster: &Cluster, start: &StartAttempt) -> Option<NodeId> {
+        let (service, version) = (&start.work.target.service, start.version.as_deref());
+        if self.lender.is_none() || start.work.target.form() != Form::Flow || self.has_code(service, version) {
+            return None;
+        }
+        if start.stored.is_some() || bytes(start) > LOAN_BYTES_MAX {
+            return None;
+        }
+        let has_code = |status: &NodeStatus| {
+            status
+                .code
+                .iter()
+                .any(|code| code.service == *service && version.map_or(code.current, |version| code.version == version))
+        };
+        let has_room = |node: NodeId| self.lent.values().filter(|lent| lent.to == node).count() < LENT_MAX;
+        let (reports, now) = (cluster.statuses(), Instant::now());
+        let able: Vec<NodeId> = reports
+            .iter()
+            .filter(|(node, report)| {
+                **node != cluster.node()
+                    && report.is_alive(now)
+                    && !report.status.stopping
+                    && has_code(&report.status)
+                    && has_room(**node)
+            })
+            .map(|(node, _)| *node)
+            .collect();
+        // Spread the attempts over the candidates.
+        let number = start.work.id.unique % u128::try_from(able.len().max(1)).unwrap_or(1);
+        able.get(usize::try_from(number).unwrap_or(0)).copied()
+    }
+
+    fn lend(&mut self, to: NodeId, start: StartAttempt) {
+        let Some(lender) = &self.lender else { return };
+        let (sender, news) = mpsc::channel(QUEUED_MAX);
+        let StartAttempt { term, attempt, .. } = start;
+        let lent = Lent { to, term, attempt, incarnation: start.work.incarnation, news: Some(sender) };
+        self.lent.insert(start.work.id, lent);
+        lender(to, Loan { start, news });
+    }
+
+    /// Forwards an event to the borrower of its attempt. Returns `false` if the event is for a local thread.
+    pub(super) fn forward(&mut self, invocation: InvocationId, event: &HostEvent) -> bool {
+        let Some(lent) = self.lent.get_mut(&invocation) else { return false };
+        let (attempt, event) = match event {
+            HostEvent::Notify { attempt, index, entry, .. } => {
+                (*attempt, AttemptEvent::Entry { index: *index, entry: entry.clone() })
+            }
+            HostEvent::Appended { attempt, .. } => (*attempt, AttemptEvent::Durable),
+            _ => return false,
+        };
+        if attempt == lent.attempt && lent.news.as_ref().is_some_and(|sender| sender.try_send(event).is_err()) {
+            lent.news = None;
+        }
+        true
+    }
+
+    /// Ends an attempt, and stops it on the borrower if it was lent.
+    pub(super) fn end(&mut self, invocation: InvocationId) {
+        self.lent.remove(&invocation);
+    }
+
+    /// Ends the loans that match `of`, in both directions.
+    pub(super) fn abandon(&mut self, of: impl Fn(InvocationId) -> bool) {
+        self.lent.retain(|id, _| !of(*id));
+        self.borrowed.retain(|id, _| !of(*id));
+    }
+
+    pub(super) fn send_to_lender(&mut self, body: Body) {
+        let Some((id, attempt)) = attempt_of(&body) else { return };
+        if let Some(borrowed) = self.borrowed.get_mut(&id)
+            && borrowed.attempt == attempt
+            && borrowed.deeds.as_ref().is_some_and(|sender| sender.try_send(body).is_err())
+        {
+            borrowed.deeds = None;
+        }
+    }
+
+    /// Removes and returns the lent and the borrowed attempts whose channel has closed.
+    fn take_broken(&mut self) -> (Vec<(InvocationId, Lent)>, Vec<InvocationId>) {
+        let gone = |lent: &Lent| lent.news.as_ref().is_none_or(mpsc::Sender::is_closed);
+        let lent = self.lent.extract_if(.., |_, lent| gone(lent)).collect();
+        let gone = |borrowed: &Borrowed| borrowed.deeds.as_ref().is_none_or(mpsc::Sender::is_closed);
+        let borrowed = self.borrowed.extract_if(.., |_, borrowed| gone(borrowed)).map(|(id, _)| id).collect();
+        (lent, borrowed)
+    }
+}
+
+/// Returns the invocation and the attempt that produced a command, if an attempt did.
+pub(crate) fn attempt_of(body: &Body) -> Option<(InvocationId, u32)> {
+    let (id, attempt) = match body {
+        Body::Append(append) => (&append.id, append.attempt),
+        Body::AttemptFailed(failed) if failed.accept.is_none() => (&failed.id, failed.attempt),
+        _ => return None,
+    };
+    Some((InvocationId::from_bytes(id)?, attempt))
+}
+
+/// Estimates the bytes of an attempt's input, journal and state.
+pub(super) fn bytes(start: &StartAttempt) -> usize {
+    const HEAD: usize = 64;
+    let journal: usize = start.journal.iter().map(|entry| entry.payload.len() + HEAD).sum();
+    let fields: usize = start.fields.iter().map(|(field, value)| field.len() + value.len() + HEAD).sum();
+    start.work.input.len() + journal + fields
+}
+
+impl Attempts {
+    /// Runs an attempt here, or lends it if only another node has its code.
+    pub(super) fn run_or_lend(&mut self, mut start: StartAttempt, host: &mut HostQueue) {
+        if start.stored.is_some() && !self.loans.has_code(&start.work.target.service, start.version.as_deref()) {
+            // Another node cannot read this node's store.
+            journal::load_whole(&mut start, LOAN_BYTES_MAX);
+        }
+        let invocation = start.work.id;
+        self.loans.end(invocation);
+        if let Some(node) = self.loans.choose_borrower(&self.cluster, &start) {
+            tracing::debug!(%invocation, %node, version = start.version, "lending an attempt to a node with its code");
+            self.metrics.attempt_lent();
+            return self.loans.lend(node, start);
+        }
+        // This attempt replaces one that was borrowed from the previous leader.
+        self.loans.borrowed.remove(&invocation);
+        host.push(invocation.partition_key, HostEvent::Start(Box::new(start)));
+    }
+
+    /// Sends a command to the leader that lent its attempt. Drops other commands.
+    pub(crate) fn send_to_lender(&mut self, body: Body) {
+        self.loans.send_to_lender(body);
+    }
+
+    /// Retries lent attempts and aborts borrowed ones whose channel has closed.
+    pub(crate) fn end_broken_loans(
+        &mut self,
+        replicas: &mut Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        if !self.may_borrow {
+            // Their leaders choose other borrowers.
+            for borrowed in self.loans.borrowed.values_mut() {
+                borrowed.deeds = None;
+            }
+        }
+        let (lent, borrowed) = self.loans.take_broken();
+        for (invocation, Lent { to, term, attempt, incarnation, .. }) in lent {
+            let text = format!("{NO_CODE}: {to}, which has the code of the attempt, let go of it; another one begins");
+            let body = Body::AttemptFailed(AttemptFailed {
+                id: Bytes::copy_from_slice(&invocation.to_bytes()),
+                accept: None,
+                term,
+                attempt,
+                failure: Some(Failure::new(u32::from(NO_CODE.0), text)),
+                next: Some(Next::RetryAfter(PAUSE_MS)),
+                incarnation,
+                uncounted: true,
+                registered: None,
+            });
+            let partition = replicas.partition_of(invocation.partition_key);
+            replicas.propose(partition, Command::new(body))?;
+        }
+        for invocation in borrowed {
+            host.push(invocation.partition_key, HostEvent::Abort { invocation, object: None });
+        }
+        Ok(())
+    }
+
+    pub(crate) fn on_loan_event(
+        &mut self,
+        event: LoanEvent,
+        replicas: &mut Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        match event {
+            LoanEvent::Borrow { start, deeds } => self.borrow(start, deeds, replicas, host),
+            LoanEvent::AttemptEvent { id, attempt, news, responder } => {
+                let _ = responder.send(self.notify_borrowed(id, attempt, news, host));
+            }
+            LoanEvent::Deeds { id, attempt, bodies, responder } => {
+                let partition = replicas.partition_of(id.partition_key);
+                if !replicas.leads(partition) || self.loans.lent.get(&id).is_none_or(|lent| lent.attempt != attempt) {
+                    let _ = responder.send(Err(Refusal::NotFound));
+                    return Ok(());
+                }
+                for body in bodies {
+                    replicas.propose(partition, Command::new(body))?;
+                }
+                let _ = responder.send(Ok(()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs an attempt for another node. A refusal drops the channel, which ends the loan.
+    fn borrow(
+        &mut self,
+        start: Box<StartAttempt>,
+        deeds: mpsc::Sender<Body>,
+        replicas: &Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) {
+        let has_code = self.loans.has_code(&start.work.target.service, start.version.as_deref());
+        if replicas.leads(start.partition) || !has_code || !self.may_borrow {
+            return;
+        }
+        let invocation = start.work.id;
+        self.loans.borrowed.insert(invocation, Borrowed { attempt: start.attempt, deeds: Some(deeds) });
+        host.push(invocation.partition_key, HostEvent::Start(start));
+    }
+
+    fn notify_borrowed(
+        &mut self,
+        invocation: InvocationId,
+        attempt: u32,
+        news: Vec<AttemptEvent>,
+        host: &mut HostQueue,
+    ) -> Result<(), Refusal> {
+        if self.loans.borrowed.get(&invocation).is_none_or(|borrowed| borrowed.attempt != attempt) {
+            return Err(Refusal::NotFound);
+        }
+        for event in news {
+            let event = match event {
+                AttemptEvent::Entry { index, entry } => HostEvent::Notify { invocation, attempt, index, entry },
+                AttemptEvent::Durable => HostEvent::Appended { invocation, attempt },
+            };
+            self.notify(invocation, event, host);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

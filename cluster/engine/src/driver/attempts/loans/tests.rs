@@ -1,0 +1,224 @@
+//! Tests which node runs an attempt and when a loan ends.
+
+use std::sync::Mutex;
+
+use abide_model::command::{Access, Append, Target};
+use abide_model::effect::Work;
+use abide_model::id::{PartitionId, PartitionKey};
+use abide_sdk::attempt::Weight;
+use abide_sdk::service::{Executable, Fields, Instance, Kind, Options, ServiceDescriptor, StateError};
+
+use super::*;
+use crate::cluster::SILENCE_MAX;
+
+const OTHER: NodeId = NodeId(2);
+
+struct IdleService(ServiceDescriptor);
+
+impl Executable for IdleService {
+    fn descriptor(&self) -> &ServiceDescriptor {
+        &self.0
+    }
+
+    fn instantiate(&self, _: &Fields) -> Result<Box<dyn Instance>, StateError> {
+        unreachable!("nothing is run")
+    }
+}
+
+fn bound(version: &str) -> Arc<dyn Executable> {
+    Arc::new(IdleService(ServiceDescriptor {
+        name: "Order".into(),
+        kind: Kind::Object,
+        version: version.into(),
+        options: Options::default(),
+        handlers: Vec::new(),
+        documentation: None,
+    }))
+}
+
+fn registry() -> Registry {
+    Registry::builder().with(bound("3")).keep_with(bound("2")).build()
+}
+
+fn id(unique: u128) -> InvocationId {
+    InvocationId { partition_key: PartitionKey(0), unique }
+}
+
+fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
+    let target = Target {
+        service: "Order".into(),
+        key: Some("k".into()),
+        handler: "ship".into(),
+        access: Access::Exclusive as i32,
+        form: form as i32,
+        ..Target::default()
+    };
+    StartAttempt {
+        stored: None,
+        last_failure: None,
+        partition: PartitionId(0),
+        object: target.object(),
+        work: Work {
+            id: id(unique),
+            target,
+            input: Bytes::new(),
+            headers: Vec::new(),
+            failures: 0,
+            incarnation: 1,
+            awaited: false,
+        },
+        term: 5,
+        attempt: 2,
+        version: version.map(str::to_owned),
+        idempotency_key: None,
+        weight: Weight::default(),
+        failures: 0,
+        journal: Vec::new(),
+        fields: abide_host::Fields::new(),
+    }
+}
+
+/// The loans made so far, each with its borrower.
+type SentLoans = Arc<Mutex<Vec<(NodeId, Loan)>>>;
+
+/// Creates the loans of node 1 and a record of those that it sends.
+fn loans() -> (Loans, SentLoans) {
+    let lent = Arc::new(Mutex::new(Vec::new()));
+    let into = Arc::clone(&lent);
+    let lender: Lender = Arc::new(move |node, loan| into.lock().unwrap().push((node, loan)));
+    (Loans::new(&registry(), Some(lender)), lent)
+}
+
+fn report(cluster: &Cluster, node: NodeId, version: &str, current: bool, stopping: bool) {
+    let code = vec![CodeStatus { service: "Order".into(), version: version.into(), current }];
+    cluster.told(node, NodeStatus { code, stopping, ..NodeStatus::default() });
+}
+
+#[tokio::test(start_paused = true)]
+async fn attempt_is_lent_only_if_its_code_is_missing_here() {
+    let (loans, _) = loans();
+    let cluster = Cluster::new(NodeId(1));
+    let elsewhere = |version, form| loans.choose_borrower(&cluster, &start(7, version, form));
+    assert_eq!(elsewhere(Some("1"), Form::Flow), None, "no node has the code");
+    report(&cluster, OTHER, "1", true, false);
+    assert_eq!(elsewhere(Some("1"), Form::Flow), Some(OTHER));
+    for here in [Some("3"), Some("2"), None] {
+        assert_eq!(elsewhere(here, Form::Flow), None, "this one has {here:?}");
+    }
+    assert_eq!(elsewhere(Some("4"), Form::Flow), None);
+    assert_eq!(elsewhere(Some("1"), Form::Turn), None, "turns are not pinned");
+    let entry = JournalRow { payload: vec![0; LOAN_BYTES_MAX].into(), ..JournalRow::default() };
+    let large = StartAttempt { journal: vec![entry], ..start(7, Some("1"), Form::Flow) };
+    assert_eq!(loans.choose_borrower(&cluster, &large), None, "no request has room for it");
+    // Two candidates share the work.
+    report(&cluster, NodeId(3), "1", false, false);
+    let to = |unique| loans.choose_borrower(&cluster, &start(unique, Some("1"), Form::Flow));
+    assert_eq!((to(0), to(1), to(2)), (Some(OTHER), Some(NodeId(3)), Some(OTHER)));
+    report(&cluster, OTHER, "1", true, true);
+    assert_eq!(to(0), Some(NodeId(3)), "the other one is stopping");
+    cluster.silent(NodeId(3));
+    assert_eq!(to(0), None, "the only one left is not connected");
+    report(&cluster, NodeId(3), "1", false, false);
+    tokio::time::advance(SILENCE_MAX).await;
+    assert_eq!(to(0), None, "all reports are stale");
+}
+
+#[tokio::test]
+async fn unpinned_attempt_needs_the_borrowers_current_version() {
+    let cluster = Cluster::new(NodeId(1));
+    let lender: Lender = Arc::new(|_, _| ());
+    let loans = Loans::new(&Registry::builder().build(), Some(lender));
+    report(&cluster, OTHER, "1", false, false);
+    assert_eq!(
+        loans.choose_borrower(&cluster, &start(0, None, Form::Flow)),
+        None,
+        "it is kept there for old flows only"
+    );
+    report(&cluster, OTHER, "1", true, false);
+    assert_eq!(loans.choose_borrower(&cluster, &start(0, None, Form::Flow)), Some(OTHER));
+    let alone = Loans::new(&Registry::builder().build(), None);
+    assert_eq!(alone.choose_borrower(&cluster, &start(0, None, Form::Flow)), None);
+}
+
+#[test]
+fn loans_per_borrower_are_limited() {
+    let (mut loans, _lent) = loans();
+    let cluster = Cluster::new(NodeId(1));
+    report(&cluster, OTHER, "1", true, false);
+    for unique in 0..LENT_MAX as u128 {
+        let start = start(unique, Some("1"), Form::Flow);
+        assert_eq!(loans.choose_borrower(&cluster, &start), Some(OTHER));
+        loans.lend(OTHER, start);
+    }
+    let next = start(u128::MAX, Some("1"), Form::Flow);
+    assert_eq!(loans.choose_borrower(&cluster, &next), None);
+    loans.end(id(0));
+    assert_eq!(loans.choose_borrower(&cluster, &next), Some(OTHER));
+}
+
+#[test]
+fn events_of_a_lent_attempt_reach_its_borrower() {
+    let (mut loans, lent) = loans();
+    loans.lend(OTHER, start(7, Some("1"), Form::Flow));
+    let durable = |attempt| HostEvent::Appended { invocation: id(7), attempt };
+    assert!(loans.forward(id(7), &durable(2)));
+    assert!(loans.forward(id(7), &durable(1)), "events of an earlier attempt are dropped");
+    assert!(!loans.forward(id(7), &HostEvent::Abort { invocation: id(7), object: None }), "the local object needs it");
+    assert!(!loans.forward(id(8), &durable(2)));
+    let (to, mut loan) = lent.lock().unwrap().pop().unwrap();
+    assert_eq!((to, loan.news.try_recv(), loan.news.try_recv().is_err()), (OTHER, Ok(AttemptEvent::Durable), true));
+    loans.end(id(7));
+    assert!(loan.news.is_closed(), "the closed channel stops the borrower");
+    assert!(loans.take_broken().0.is_empty(), "an attempt that is over needs no other");
+}
+
+#[test]
+fn closed_or_full_channel_breaks_the_loan() {
+    let (mut loans, lent) = loans();
+    for unique in [1, 2, 3] {
+        loans.lend(OTHER, start(unique, Some("1"), Form::Flow));
+    }
+    let mut carried = std::mem::take(&mut *lent.lock().unwrap());
+    assert!(loans.take_broken().0.is_empty());
+    drop(carried.remove(0));
+    for _ in 0..=QUEUED_MAX {
+        loans.forward(id(2), &HostEvent::Appended { invocation: id(2), attempt: 2 });
+    }
+    let (broken, _) = loans.take_broken();
+    let broken: Vec<_> = broken.iter().map(|(id, lent)| (id.unique, lent.to, lent.term, lent.attempt)).collect();
+    assert_eq!(broken, [(1, OTHER, 5, 2), (2, OTHER, 5, 2)]);
+    assert!(loans.take_broken().0.is_empty(), "each is reported once");
+    loans.abandon(|_| true);
+    assert!(carried.iter().all(|(_, loan)| loan.news.is_closed()));
+}
+
+#[test]
+fn commands_of_a_borrowed_attempt_reach_its_lender() {
+    let (mut loans, _) = loans();
+    let (sender, mut deeds) = mpsc::channel(1);
+    loans.borrowed.insert(id(7), Borrowed { attempt: 2, deeds: Some(sender) });
+    let append = |unique, attempt| {
+        let id = Bytes::copy_from_slice(&id(unique).to_bytes());
+        Body::Append(Append { id, attempt, ..Append::default() })
+    };
+    for (unique, attempt) in [(7, 1), (8, 2), (7, 2)] {
+        loans.send_to_lender(append(unique, attempt));
+    }
+    assert_eq!((deeds.try_recv(), deeds.try_recv().is_err()), (Ok(append(7, 2)), true));
+    assert_eq!(loans.take_broken().1, []);
+    loans.send_to_lender(append(7, 2));
+    loans.send_to_lender(append(7, 2));
+    assert_eq!(loans.take_broken().1, [id(7)], "the channel is full");
+    let (sender, deeds) = mpsc::channel(1);
+    loans.borrowed.insert(id(9), Borrowed { attempt: 1, deeds: Some(sender) });
+    drop(deeds);
+    assert_eq!((loans.take_broken().1, loans.borrowed()), (vec![id(9)], 0));
+}
+
+#[test]
+fn command_identifies_its_attempt() {
+    let id = InvocationId { partition_key: PartitionKey(0), unique: 7 };
+    let of = Bytes::copy_from_slice(&id.to_bytes());
+    assert_eq!(attempt_of(&Body::Append(Append { id: of, attempt: 2, ..Append::default() })), Some((id, 2)));
+    assert_eq!(attempt_of(&Body::AttemptFailed(AttemptFailed::default())), None, "it has no id");
+}

@@ -1,0 +1,118 @@
+//! Work that time triggers: raft ticks, timers, schedules and delayed acknowledgements.
+
+mod acks;
+mod schedules;
+mod timers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use abide_model::command::{Body, OutboxAck};
+use abide_model::id::{Millis, PartitionId, ScheduleId};
+use abide_storage::StateStore;
+use tokio::time::Instant;
+
+use super::fatal::Fatal;
+use super::peers::Peers;
+use super::periodic::Periodic;
+use super::replicas::Replicas;
+use crate::clock;
+use crate::cluster::Cluster;
+use crate::metrics::DriverMetrics;
+use crate::schedule::Runner;
+use acks::Acks;
+use schedules::DueSchedules;
+use timers::TimerPacer;
+
+/// Length of a raft tick. An election begins after 8 to 14 of them without a leader.
+pub(super) const TICK: Duration = Duration::from_millis(50);
+
+pub(super) struct Due {
+    tick: Periodic,
+    timers: TimerPacer,
+    schedules: DueSchedules,
+    acks: Acks,
+    metrics: Arc<DriverMetrics>,
+}
+
+impl Due {
+    pub(super) fn new(runner: Runner, cluster: &Cluster, metrics: &Arc<DriverMetrics>, now: Instant) -> Self {
+        Self {
+            tick: Periodic::new(TICK, now),
+            timers: TimerPacer::new(now),
+            schedules: DueSchedules::new(runner, cluster.clone()),
+            acks: Acks::default(),
+            metrics: Arc::clone(metrics),
+        }
+    }
+
+    /// Returns whether a tick is due. If so, schedules the next one.
+    pub(super) fn take_tick(&mut self) -> bool {
+        self.tick.take(Instant::now())
+    }
+
+    pub(super) fn time_to_tick(&self) -> Duration {
+        self.tick.remaining()
+    }
+
+    /// Returns the time until the next timer, schedule or acknowledgement is due.
+    pub(super) fn time_to_work(
+        &self,
+        now: Instant,
+        backlog: impl FnOnce() -> usize,
+        replicas: &Replicas<impl StateStore>,
+    ) -> Option<Duration> {
+        if self.schedules.can_fire(replicas) {
+            return Some(Duration::ZERO);
+        }
+        let time = clock::now();
+        // The end of a write wakes the driver anyway.
+        let idle = replicas.iter().filter(|(_, partition)| !partition.is_writing());
+        let timer = idle.filter_map(|(_, partition)| partition.poll_timeout()).min();
+        let timer = timer.map(|due| self.timers.time_to_fire(due, time, now, backlog));
+        let ack = self.acks.next_due().map(|due| due.saturating_duration_since(now));
+        timer.into_iter().chain(ack).chain(self.schedules.time_to_early()).min()
+    }
+
+    /// Fires due timers, unless the `backlog` of events is too long.
+    pub(super) fn fire_timers(
+        &mut self,
+        backlog: usize,
+        replicas: &mut Replicas<impl StateStore>,
+    ) -> Result<(), Fatal> {
+        self.timers.fire(backlog, replicas)
+    }
+
+    pub(super) fn count_fired_timer(&self, due: Millis, at: Millis) {
+        self.metrics.timer_fired(Duration::from_millis(at.0.saturating_sub(due.0)));
+    }
+
+    pub(super) fn add_schedule(&mut self, schedule: ScheduleId) {
+        self.schedules.push(schedule);
+    }
+
+    pub(super) fn fire_schedules(&mut self, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
+        self.schedules.fire(replicas)
+    }
+
+    pub(super) fn add_ack(&mut self, to: PartitionId, ack: OutboxAck) {
+        self.acks.add(to, ack, Instant::now());
+    }
+
+    pub(super) fn send_acks(
+        &mut self,
+        replicas: &mut Replicas<impl StateStore>,
+        peers: &mut Peers,
+    ) -> Result<(), Fatal> {
+        for (to, ack) in self.acks.take(Instant::now(), |to| replicas.is_dirty(to)) {
+            peers.propose(to, Body::OutboxAck(ack), replicas)?;
+        }
+        Ok(())
+    }
+
+    /// Makes one tick due and suppresses further ones.
+    #[cfg(test)]
+    pub(super) fn tick_once(&mut self) {
+        self.tick = Periodic::new(Duration::from_secs(3600), Instant::now());
+    }
+}

@@ -1,0 +1,128 @@
+//! Proposes the runs of due schedules.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use abide_model::command::ScheduleAction;
+use abide_model::id::{Millis, ScheduleId};
+use abide_model::table::Schedules;
+use abide_model::view::View as _;
+use abide_storage::StateStore;
+
+use crate::clock;
+use crate::cluster::Cluster;
+use crate::driver::fatal::{Fatal, check_read};
+use crate::driver::replicas::Replicas;
+use crate::schedule::{Runner, order};
+
+/// Schedules that one pass fires, so that a restart with many due schedules does not delay other requests.
+const FIRED_PER_PASS_MAX: usize = 16;
+/// Runs after which a pass fires no further schedule. Each run carries a copy of the input.
+const RUNS_PER_PASS_SOFT_MAX: usize = 100;
+
+/// A FIFO queue of the schedules that are due by log time.
+pub(super) struct DueSchedules {
+    runner: Runner,
+    cluster: Cluster,
+    due: VecDeque<ScheduleId>,
+    early: EarlySchedules,
+}
+
+/// Schedules that wait for the wall clock. Calendars follow it, and log time can be ahead of it.
+#[derive(Default)]
+struct EarlySchedules {
+    until: BTreeMap<ScheduleId, Millis>,
+    /// A lower bound of the times in `until`.
+    next: Option<Millis>,
+}
+
+impl EarlySchedules {
+    fn wait(&mut self, schedule: ScheduleId, until: Millis) {
+        self.until.insert(schedule, until);
+        self.next = Some(self.next.map_or(until, |next| next.min(until)));
+    }
+
+    fn take_due(&mut self, now: Millis) -> Vec<ScheduleId> {
+        if self.next.is_none_or(|next| next > now) {
+            return Vec::new();
+        }
+        let due: Vec<_> = self.until.iter().filter(|(_, until)| **until <= now).map(|(id, _)| *id).collect();
+        self.until.retain(|_, until| *until > now);
+        self.next = self.until.values().min().copied();
+        due
+    }
+}
+
+impl DueSchedules {
+    pub(super) fn new(runner: Runner, cluster: Cluster) -> Self {
+        Self { runner, cluster, due: VecDeque::new(), early: EarlySchedules::default() }
+    }
+
+    /// Returns the time until the wall clock reaches the next waiting schedule.
+    pub(super) fn time_to_early(&self) -> Option<Duration> {
+        let next = self.early.next?;
+        Some(Duration::from_millis(next.0.saturating_sub(clock::wall().0)))
+    }
+
+    pub(super) fn push(&mut self, schedule: ScheduleId) {
+        self.due.push_back(schedule);
+    }
+
+    /// Proposes the runs of due schedules. Reads each row again and skips schedules that are no longer firing.
+    pub(super) fn fire(&mut self, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
+        let now = clock::wall();
+        let due = self.early.take_due(now);
+        self.due.extend(due);
+        if !self.can_fire(replicas) {
+            return Ok(());
+        }
+        let mut runs = 0;
+        for _ in 0..FIRED_PER_PASS_MAX {
+            if runs >= RUNS_PER_PASS_SOFT_MAX {
+                break;
+            }
+            let Some(id) = self.due.pop_front() else { break };
+            let partition = replicas.partition_of(id.partition_key());
+            // The new leader fires the schedule.
+            if !replicas.leads(partition) {
+                continue;
+            }
+            let row = check_read(partition, replicas.view(partition).get::<Schedules>(&id))?;
+            if let Some(row) = row.filter(|row| row.firing) {
+                if row.due > now.0 {
+                    self.early.wait(id, Millis(row.due));
+                    continue;
+                }
+                let fire = self.runner.fire(&row, now);
+                runs += fire.runs.len();
+                replicas.propose(partition, order(id, ScheduleAction::Fire(fire)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a due schedule may propose its runs. They wait while checkpoints lag or the disk is almost full.
+    pub(super) fn can_fire(&self, replicas: &Replicas<impl StateStore>) -> bool {
+        !self.due.is_empty() && !replicas.is_over_budget() && !self.cluster.space().is_low()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn early_schedule_waits_for_the_wall_clock() {
+        let mut early = EarlySchedules::default();
+        let [one, two] = ["one", "two"].map(ScheduleId::of);
+        assert_eq!(early.take_due(Millis(u64::MAX)), []);
+        early.wait(one, Millis(50));
+        early.wait(two, Millis(30));
+        assert_eq!((early.next, early.take_due(Millis(29))), (Some(Millis(30)), vec![]));
+        // The schedule changed while it waited.
+        early.wait(two, Millis(60));
+        assert_eq!(early.take_due(Millis(30)), []);
+        assert_eq!((early.take_due(Millis(50)), early.next), (vec![one], Some(Millis(60))));
+        assert_eq!((early.take_due(Millis(70)), early.next), (vec![two], None));
+    }
+}

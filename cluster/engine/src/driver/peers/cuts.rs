@@ -1,0 +1,83 @@
+//! Captures cuts for the archive: consistent states of all partitions. `abide_partition` describes the protocol.
+//!
+//! The node that begins a cut assigns the next number. The number spreads through status reports and messages between partitions.
+//! It reaches all partitions of a node at once.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use abide_model::id::PartitionId;
+use abide_partition::Input;
+use abide_storage::StateStore;
+use tokio::sync::Notify;
+
+use super::Peers;
+use crate::driver::fatal::Fatal;
+use crate::driver::replicas::{Exported, Replicas};
+
+/// The newest state of each partition that awaits its upload. Clones share the queue.
+#[derive(Clone, Default)]
+pub struct Unsaved(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    states: Mutex<BTreeMap<PartitionId, Arc<Exported>>>,
+    arrived: Notify,
+}
+
+impl Unsaved {
+    fn states(&self) -> MutexGuard<'_, BTreeMap<PartitionId, Arc<Exported>>> {
+        self.0.states.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a state and replaces the partition's earlier one.
+    pub(super) fn put(&self, state: Arc<Exported>) {
+        self.states().insert(state.partition, state);
+        self.0.arrived.notify_one();
+    }
+
+    pub(crate) fn take(&self) -> Option<Arc<Exported>> {
+        self.states().pop_first().map(|(_, state)| state)
+    }
+
+    /// Requeues a state after a failed upload, unless a newer one has arrived.
+    pub(crate) fn put_back(&self, state: Arc<Exported>) {
+        self.states().entry(state.partition).or_insert(state);
+    }
+
+    pub(crate) fn retain(&self, mut keep: impl FnMut(&Exported) -> bool) {
+        self.states().retain(|_, state| keep(state));
+    }
+
+    pub(crate) fn has(&self, partition: PartitionId) -> bool {
+        self.states().contains_key(&partition)
+    }
+
+    /// Waits until a state has arrived since the last call.
+    pub(crate) async fn arrived(&self) {
+        self.0.arrived.notified().await;
+    }
+}
+
+impl Peers {
+    /// Passes the state that a local leader captured to the archive.
+    pub(crate) fn on_cut(&mut self, id: PartitionId, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
+        let Some(state) = replicas.take_cut(id) else { return Ok(()) };
+        let number = state.cut;
+        if let Some(unsaved) = &self.unsaved {
+            unsaved.put(Arc::new(state));
+        }
+        self.join_cut(number, replicas)
+    }
+
+    /// Begins a cut in all local partitions before their next command. Otherwise a client could read one partition after the cut
+    /// and write the result to another before it.
+    pub(crate) fn join_cut(&mut self, number: u64, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
+        if number <= self.cluster.cut() {
+            return Ok(());
+        }
+        self.cluster.note_cut(number);
+        self.make_status_due();
+        replicas.broadcast(|| Input::Cut { number })
+    }
+}

@@ -1,0 +1,249 @@
+//! Checkpoints: a thread writes and syncs the frozen overlays. The log may be trimmed only afterwards (rule P6).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use abide_model::id::PartitionId;
+use abide_partition::Input;
+use abide_storage::{Checkpoint, StateStore, StorageError};
+use crossbeam_channel::{Receiver, Sender, TryRecvError};
+use tokio::time::Instant;
+
+use super::{LocalReplica, Replicas};
+use crate::driver::fatal::Fatal;
+use crate::driver::settings::Writers;
+
+/// Commands applied between two checkpoints, across all partitions. After a crash a node replays at most twice this number: the
+/// commands of the checkpoint in flight and those since it began.
+const REPLAY_COMMANDS_SOFT_MAX: usize = 32_768;
+
+/// Time for the checkpoint thread to report an error after the store has begun to refuse reads.
+const REPORT_TIME: Duration = Duration::from_millis(100);
+
+/// Writes checkpoints to the state store, each atomically, and syncs them together.
+type WriteOut = Arc<dyn Fn(&[&Checkpoint]) -> Result<(), StorageError> + Send + Sync>;
+
+/// The driver's handle to the checkpoint writer.
+pub(super) struct Checkpoints {
+    worker: CheckpointWorker,
+    done: Receiver<CheckpointReport>,
+    write: WriteOut,
+}
+
+enum CheckpointWorker {
+    Thread { jobs: Sender<CheckpointJob>, thread: JoinHandle<()> },
+    InPlace { report: Sender<CheckpointReport> },
+    Finished,
+}
+
+struct CheckpointJob {
+    partition: PartitionId,
+    generation: u8,
+    through: u64,
+    checkpoint: Checkpoint,
+}
+
+pub(crate) struct CheckpointReport {
+    partition: PartitionId,
+    generation: u8,
+    through: u64,
+    elapsed: Duration,
+    result: Result<(), StorageError>,
+}
+
+impl Checkpoints {
+    pub(super) fn start<S: StateStore>(state: Arc<S>, writers: Writers) -> Self {
+        // Each partition has at most one job in flight, which bounds both queues.
+        let (report, done) = crossbeam_channel::unbounded::<CheckpointReport>();
+        let write: WriteOut = Arc::new(move |checkpoints| {
+            for checkpoint in checkpoints {
+                state.write(checkpoint.writes())?;
+            }
+            state.sync()
+        });
+        let worker = match writers {
+            Writers::InPlace => CheckpointWorker::InPlace { report },
+            Writers::Threads => {
+                let (jobs, queue) = crossbeam_channel::unbounded::<CheckpointJob>();
+                let run = Arc::clone(&write);
+                let thread = std::thread::Builder::new()
+                    .name("abide-checkpoint".into())
+                    .spawn(move || run_worker(&queue, &report, &run))
+                    .expect("the system can start a thread");
+                CheckpointWorker::Thread { jobs, thread }
+            }
+        };
+        Self { worker, done, write }
+    }
+
+    fn submit(&self, job: CheckpointJob) -> Result<(), Fatal> {
+        let taken = match &self.worker {
+            CheckpointWorker::Thread { jobs, .. } => jobs.send(job).is_ok(),
+            CheckpointWorker::InPlace { report } => work(vec![job], report, &self.write).is_some(),
+            CheckpointWorker::Finished => false,
+        };
+        if taken { Ok(()) } else { Err(Fatal::CheckpointThread) }
+    }
+
+    /// Returns the error of a failed checkpoint if `fatal` is only its consequence, and otherwise `fatal`.
+    pub(super) fn root_cause(&self, fatal: Fatal) -> Fatal {
+        if !matches!(
+            fatal,
+            Fatal::CheckpointThread | Fatal::Partition(_) | Fatal::Storage(StorageError::Poisoned { .. })
+        ) {
+            return fatal;
+        }
+        let mut reports = std::iter::from_fn(|| self.done.recv_timeout(REPORT_TIME).ok());
+        reports.find_map(|done| done.result.err()).map_or(fatal, Fatal::Storage)
+    }
+
+    /// Stops the thread and writes the remaining changes of all partitions.
+    pub(super) fn finish<S: StateStore>(
+        &mut self,
+        open: &mut BTreeMap<PartitionId, LocalReplica<S>>,
+    ) -> Result<(), Fatal> {
+        if let CheckpointWorker::Thread { jobs, thread } =
+            std::mem::replace(&mut self.worker, CheckpointWorker::Finished)
+        {
+            drop(jobs);
+            thread.join().map_err(|_| Fatal::CheckpointThread)?;
+        }
+        for done in self.done.try_iter() {
+            done.result?;
+        }
+        loop {
+            let mut rest = Vec::new();
+            for local in open.values_mut() {
+                // The frozen layer is durable: the thread wrote it (an error returned above), or this loop did.
+                local.partition.end_checkpoint();
+                rest.extend(local.partition.begin_checkpoint().map(|(checkpoint, _)| checkpoint));
+            }
+            if rest.is_empty() {
+                return Ok(());
+            }
+            (self.write)(&rest.iter().collect::<Vec<_>>())?;
+        }
+    }
+}
+
+/// Writes queued jobs and reports them once they are durable, until the driver disconnects.
+fn run_worker(queue: &Receiver<CheckpointJob>, report: &Sender<CheckpointReport>, write: &WriteOut) {
+    while let Ok(first) = queue.recv() {
+        let mut jobs = vec![first];
+        jobs.extend(queue.try_iter());
+        if work(jobs, report, write) != Some(true) {
+            return;
+        }
+    }
+}
+
+/// Writes and reports `jobs`. Returns whether all are durable, or `None` if the driver has disconnected.
+fn work(jobs: Vec<CheckpointJob>, report: &Sender<CheckpointReport>, write: &WriteOut) -> Option<bool> {
+    let started = Instant::now();
+    let mut result = write(&jobs.iter().map(|job| &job.checkpoint).collect::<Vec<_>>());
+    let durable = result.is_ok();
+    for CheckpointJob { partition, generation, through, .. } in jobs {
+        // An error is reported once; it ends the driver.
+        let result = std::mem::replace(&mut result, Ok(()));
+        report.send(CheckpointReport { partition, generation, through, elapsed: started.elapsed(), result }).ok()?;
+    }
+    Some(durable)
+}
+
+impl<S: StateStore> Replicas<S> {
+    /// Begins the checkpoints that are due by size, length or age, or because an export holds writes back.
+    pub(crate) fn begin_checkpoints(&mut self) -> Result<(), Fatal> {
+        let total: usize = self.open.values().map(|local| local.partition.view().active_bytes()).sum();
+        let length: usize = self.open.values().map(|local| local.commands).sum();
+        let by_size = total > self.settings.overlay_bytes || length > REPLAY_COMMANDS_SOFT_MAX;
+        let now = Instant::now();
+        for (&id, local) in &mut self.open {
+            let by_age = now.duration_since(local.last_checkpoint) > self.settings.checkpoint_interval;
+            let view = local.partition.view();
+            if !(by_size || by_age || view.is_sealed()) || view.is_frozen() {
+                continue;
+            }
+            (local.last_checkpoint, local.commands) = (now, 0);
+            let generation = local.partition.generation();
+            if let Some((checkpoint, through)) = local.partition.begin_checkpoint() {
+                self.checkpoints.submit(CheckpointJob { partition: id, generation, through, checkpoint })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the channel of the checkpoint thread. Pass its messages to [`Replicas::on_checkpoint`].
+    pub(crate) fn checkpoint_reports(&self) -> Receiver<CheckpointReport> {
+        self.checkpoints.done.clone()
+    }
+
+    pub(crate) fn poll_checkpoints(&mut self) -> Result<(), Fatal> {
+        loop {
+            match self.checkpoints.done.try_recv() {
+                Ok(done) => self.on_checkpoint(done)?,
+                Err(TryRecvError::Empty) => return Ok(()),
+                Err(TryRecvError::Disconnected) => return Err(Fatal::CheckpointThread),
+            }
+        }
+    }
+
+    pub(crate) fn root_cause(&self, fatal: Fatal) -> Fatal {
+        self.checkpoints.root_cause(fatal)
+    }
+
+    /// Frees the memory of a durable checkpoint and trims the log up to it.
+    pub(crate) fn on_checkpoint(&mut self, done: CheckpointReport) -> Result<(), Fatal> {
+        let CheckpointReport { partition, generation, through, elapsed, result } = done;
+        result?;
+        self.metrics.checkpointed(elapsed);
+        // A snapshot may have replaced this generation, or the replica may have been removed.
+        let local = self.open.get_mut(&partition).filter(|local| local.partition.generation() == generation);
+        let Some(local) = local else {
+            // The checkpoint may have written rows after the generation was swept.
+            self.sweeper.sweep(partition, generation);
+            return Ok(());
+        };
+        local.partition.end_checkpoint();
+        local.durable = local.durable.max(through);
+        let trimmed = local.partition.log_start();
+        self.metrics.trimmed(through.saturating_sub(trimmed));
+        self.handle(partition, Input::Trim { through })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::tests::idle_driver;
+
+    /// The number of commands bounds the replay after a crash, however small they are.
+    #[test]
+    fn many_commands_make_a_checkpoint_due() {
+        let (mut driver, host) = idle_driver();
+        let id = PartitionId(0);
+        driver.replicas.begin_checkpoints().unwrap();
+        assert!(!driver.replicas.open[&id].partition.view().is_frozen());
+        driver.replicas.open.get_mut(&id).unwrap().commands = 1 << 20;
+        driver.replicas.begin_checkpoints().unwrap();
+        assert!(driver.replicas.open[&id].partition.view().is_frozen());
+        assert_eq!(driver.replicas.open[&id].commands, 0);
+        host.stop();
+    }
+
+    #[test]
+    fn ended_checkpoint_thread_is_reported_with_its_storage_error() {
+        let (mut driver, host) = idle_driver();
+        let (checkpoint, through) =
+            driver.replicas.open.values_mut().next().unwrap().partition.begin_checkpoint().unwrap();
+        let full: WriteOut =
+            Arc::new(|_| Err(StorageError::Indeterminate { store: "state", reason: "No space left".into() }));
+        let (report, done) = crossbeam_channel::unbounded();
+        work(vec![CheckpointJob { partition: PartitionId(0), generation: 0, through, checkpoint }], &report, &full);
+        let checkpoints = Checkpoints { worker: CheckpointWorker::Finished, done, write: full };
+        let fatal = checkpoints.root_cause(Fatal::CheckpointThread);
+        assert!(fatal.to_string().contains("No space left"), "{fatal}");
+        host.stop();
+    }
+}

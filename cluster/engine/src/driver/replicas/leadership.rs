@@ -1,0 +1,186 @@
+//! Gains, loses and transfers leaderships.
+//!
+//! A slow disk has these effects:
+//!
+//! * The node transfers its leaderships to voters with better disks, even while a sync hangs.
+//! * It notices a new leader immediately and redirects waiting requests, although a replica with a write in flight cannot act
+//!   yet.
+//! * It lets other nodes campaign first and reports that it should not receive leaderships.
+//! * It writes periodically to detect when the disk has recovered.
+
+use std::time::Duration;
+
+use abide_host::HostEvent;
+use abide_model::id::PartitionId;
+use abide_partition::{Input, Kind, Message};
+use abide_storage::{LogStore, StateStore};
+use tokio::time::Instant;
+
+use super::Replicas;
+use super::successor::{self, Successor};
+use crate::clock;
+use crate::cluster::wire::GroupChange;
+use crate::cluster::{LastStatus, node_of};
+use crate::driver::disk::Disk;
+use crate::driver::fatal::Fatal;
+use crate::driver::host::HostQueue;
+
+/// Maximum age of a usable report on a peer's disk. Nodes report five times a second.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
+/// Time for a successor to win its election before the transfer is repeated.
+const ELECTION_TIME: Duration = Duration::from_secs(1);
+
+impl<S: StateStore> Replicas<S> {
+    pub(crate) fn campaign_where_alone(&mut self) -> Result<(), Fatal> {
+        let mut alone = self.open.values_mut().filter(|local| local.partition.is_alone());
+        alone.try_for_each(|local| local.handle(Input::Campaign))
+    }
+
+    /// Announces a new leadership to the handler threads and the router.
+    pub(crate) fn lead(&mut self, id: PartitionId, term: u64, host: &mut HostQueue) -> Result<(), Fatal> {
+        tracing::info!(partition = %id, term, "leading");
+        if let Some(local) = self.open.get_mut(&id) {
+            // An earlier leader's clock may have been ahead, and the timers in the log are based on it.
+            clock::raise(local.partition.log_time());
+            local.leads_since = Some(Instant::now());
+            (local.deposed, local.handover_at) = (None, None);
+            local.rounds.void();
+        }
+        host.broadcast(|| HostEvent::Leading { partition: id, leadership: term });
+        // Flush before requests are routed here, because output under an older leadership is refused.
+        host.flush();
+        self.cluster.leads(id, term, Some(self.settings.node));
+        // Join a cut that began while the partition had no leader.
+        self.handle(id, Input::Cut { number: self.cluster.cut() })
+    }
+
+    /// Records that the replica follows `leader`. Returns whether it led until now.
+    pub(crate) fn follow(&mut self, id: PartitionId, term: u64, leader: Option<u64>) -> bool {
+        self.cluster.leads(id, term, leader.map(node_of));
+        let led = self.open.get_mut(&id).and_then(|local| {
+            local.rounds.void();
+            local.proposed_at = None;
+            (local.deposed, local.handover_at) = (None, None);
+            local.exports.clear();
+            local.leads_since.take()
+        });
+        if led.is_some() {
+            tracing::info!(partition = %id, term, "no longer leading");
+            self.cluster.leads_not(id, self.settings.node);
+        }
+        led.is_some()
+    }
+
+    /// Returns whether an unprocessed message reveals a newer leader, and routes requests there. A replica cannot process the
+    /// message during a write, but its waiting requests can be redirected immediately.
+    pub(crate) fn depose_early(&mut self, id: PartitionId, message: &Message) -> bool {
+        let Some(local) = self.open.get_mut(&id).filter(|local| local.partition.is_writing()) else { return false };
+        let Some(term) = local.partition.leading().filter(|_| local.deposed.is_none()) else { return false };
+        // Only a leader sends these kinds.
+        let leads = matches!(message.kind(), Kind::Append | Kind::Heartbeat);
+        if !leads || message.term <= term || !local.partition.members().contains(message.from) {
+            return false;
+        }
+        local.deposed = Some(message.term);
+        tracing::info!(partition = %id, leader = %node_of(message.from), term = message.term, "another node leads");
+        self.cluster.leads(id, message.term, Some(node_of(message.from)));
+        true
+    }
+
+    /// Changes the members or the leader of a group, if this node leads it.
+    pub(crate) fn change_group(&mut self, change: GroupChange) -> Result<(), Fatal> {
+        let partition = PartitionId(change.partition);
+        if !self.leads(partition) {
+            return Ok(());
+        }
+        let GroupChange { voters, learners, transfer_to, .. } = change;
+        if transfer_to > 0 {
+            self.handle(partition, Input::Transfer { replica: transfer_to })
+        } else {
+            self.handle(partition, Input::ChangeMembers { voters, learners })
+        }
+    }
+
+    /// Transfers each leadership that a voter on a running node can take. Returns whether there was any.
+    pub(crate) fn transfer_all(&mut self) -> Result<bool, Fatal> {
+        let statuses = self.cluster.statuses();
+        // A node that stops as well would hand the leadership back.
+        let stays =
+            |replica| statuses.get(&node_of(replica)).is_none_or(|report| report.connected && !report.status.stopping);
+        let mut transferring = false;
+        for local in self.open.values_mut().filter(|local| local.partition.leading().is_some()) {
+            let stats = local.partition.stats();
+            let voters = &stats.members.voters;
+            let candidates =
+                stats.progress.iter().filter(|progress| progress.active && voters.contains(&progress.replica));
+            let candidates = candidates.filter(|progress| stays(progress.replica));
+            if let Some(candidate) = candidates.max_by_key(|progress| progress.matched).copied() {
+                transferring = true;
+                local.handle(Input::Transfer { replica: candidate.replica })?;
+            }
+        }
+        Ok(transferring)
+    }
+
+    /// Hands leaderships over while the disk is slow or almost full. Runs on every tick and after every long sync.
+    pub(crate) fn check_disk(&mut self, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
+        disk.record_wait();
+        if self.cluster.space().is_low() {
+            // A slow disk is better than a full one.
+            self.hand_over(Duration::MAX, "almost full")?;
+        }
+        if let Some(healthy) = disk.take_health_change() {
+            self.broadcast(|| Input::Yield(!healthy))?;
+        }
+        if disk.is_healthy() {
+            return Ok(());
+        }
+        if disk.is_slow() {
+            self.hand_over(disk.delay(), "slow")?;
+        }
+        // A voter has written before, so it has a hard state to write again.
+        let idle = self.open.values_mut().find(|local| local.partition.is_voter() && !local.partition.is_writing());
+        if let Some(local) = idle
+            && disk.take_probe()
+        {
+            local.handle(Input::Probe)?;
+        }
+        Ok(())
+    }
+
+    /// Transfers each leadership for which a voter has a better disk.
+    fn hand_over(&mut self, own_delay: Duration, fault: &str) -> Result<(), Fatal> {
+        let reports = self.cluster.statuses();
+        for (id, local) in &mut self.open {
+            if local.leadership().is_none() || local.partition.is_alone() {
+                continue;
+            }
+            if local.handover_at.is_some_and(|at| at.elapsed() < ELECTION_TIME) {
+                continue;
+            }
+            let stats = local.partition.stats();
+            let follows = |of: &&abide_partition::Progress| {
+                of.active && of.matched > 0 && !of.snapshot && stats.members.voters.contains(&of.replica)
+            };
+            let candidates = stats.progress.iter().filter(follows).filter_map(|progress| {
+                let report = reports.get(&node_of(progress.replica)).filter(|report| can_lead(report))?;
+                Some(Successor {
+                    replica: progress.replica,
+                    matched: progress.matched,
+                    delay: Duration::from_millis(report.status.disk_delay_ms),
+                    leads: report.status.replicas.iter().filter(|replica| replica.leads).count(),
+                })
+            });
+            let Some(candidate) = successor::choose(candidates, stats.last, own_delay) else { continue };
+            if local.handover_at.replace(Instant::now()).is_none() {
+                tracing::info!(partition = %id, to = %node_of(candidate), "transferring leadership: the disk is {fault}");
+            }
+            local.handle(Input::Transfer { replica: candidate })?;
+        }
+        Ok(())
+    }
+}
+
+fn can_lead(report: &LastStatus) -> bool {
+    report.connected && report.at.elapsed() < REPORT_AGE_MAX && !report.status.stopping && !report.status.disk_low
+}

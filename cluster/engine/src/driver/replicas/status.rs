@@ -1,0 +1,52 @@
+//! Describes the local replicas for status reports.
+
+use abide_model::id::{Millis, PartitionId};
+use abide_storage::StateStore;
+
+use super::{LocalReplica, Replicas};
+use crate::cluster::Saved;
+use crate::cluster::wire::{FollowerStatus, HashPoint, ReplicaStatus, SavedStatus};
+
+/// Hash points per report. Peers need several, because they may be slightly ahead or behind.
+const REPORTED_HASHES: usize = 16;
+
+impl<S: StateStore> Replicas<S> {
+    pub(crate) fn statuses(&self) -> Vec<ReplicaStatus> {
+        self.open.iter().map(|(id, local)| replica_status(*id, local, self.cluster.saved(*id))).collect()
+    }
+
+    pub(crate) fn leads_any(&self) -> bool {
+        self.open.values().any(|local| local.leads_since.is_some())
+    }
+}
+
+fn replica_status<S: StateStore>(id: PartitionId, local: &LocalReplica<S>, saved: Option<Saved>) -> ReplicaStatus {
+    let stats = local.partition.stats();
+    let hashes = local.partition.hash_points().iter().rev().take(REPORTED_HASHES);
+    ReplicaStatus {
+        partition: id.0,
+        replica: local.partition.replica(),
+        term: stats.term,
+        leads: stats.leading && local.deposed.is_none(),
+        first: stats.first,
+        last: stats.last,
+        committed: stats.committed,
+        applied: stats.applied,
+        durable: local.durable,
+        copy_of: local.copy_of,
+        members: stats.leading.then_some(stats.members),
+        progress: stats
+            .progress
+            .iter()
+            .map(|progress| FollowerStatus {
+                replica: progress.replica,
+                matched: progress.matched,
+                active: progress.active,
+                snapshot: progress.snapshot,
+            })
+            .collect(),
+        hashes: hashes.map(|(index, hash)| HashPoint { index: *index, hash: *hash }).collect(),
+        leads_for_ms: local.leads_since.map_or(0, |since| Millis::of(since.elapsed())),
+        saved: saved.map(SavedStatus::from),
+    }
+}

@@ -1,0 +1,368 @@
+//! Serves queries and the requests of handler threads, and answers callers once their results are committed.
+
+mod copies;
+mod held;
+mod query;
+mod waiters;
+
+use abide_host::{Completion, DirectCall, HostEvent, HostRequest, Job, Refusal, Responder};
+use abide_model::command::{Command, Form, Invoke, Outcome, OutcomeKind, Target};
+use abide_model::effect::Answer;
+use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
+use abide_model::table::{Completions, Invocations, Table as _};
+use abide_model::view::{RawView as _, View as _};
+use abide_storage::StateStore;
+
+use super::attempts::Attempts;
+use super::fatal::{Fatal, check_read};
+use super::host::HostQueue;
+use super::load;
+use super::replicas::Replicas;
+use crate::metrics::{self, FlowTimes};
+use crate::request::Freshness;
+use copies::CallCopy;
+use held::{Held, HeldQueues, HeldWork, QUERIES_PER_PASS_MAX};
+pub(crate) use query::{Query, SendCopy};
+use waiters::Waiters;
+
+/// Bits of an activation id that count within a term.
+const ACTIVATION_COUNTER_BITS: u32 = 40;
+
+pub(super) struct Requests {
+    waiters: Waiters,
+    held: HeldQueues,
+    /// The number of activations so far.
+    activations: u64,
+    completions: metrics::Completions,
+    flow_times: FlowTimes,
+}
+
+impl Requests {
+    pub(super) fn new(completions: metrics::Completions) -> Self {
+        Self {
+            waiters: Waiters::default(),
+            held: HeldQueues::default(),
+            activations: 0,
+            completions,
+            flow_times: FlowTimes::default(),
+        }
+    }
+
+    /// Executes a handler thread's request if it belongs to the current leadership. A handler from an earlier leadership
+    /// may still be running, but its caller has already retried with the new leader.
+    pub(super) fn on_host_request(
+        &mut self,
+        request: HostRequest,
+        replicas: &mut Replicas<impl StateStore>,
+        attempts: &mut Attempts,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        let HostRequest { partition, leadership, job } = request;
+        let current = replicas.leadership(partition);
+        if current != Some(leadership) {
+            refuse_job(job, current.is_some(), attempts, host);
+            return Ok(());
+        }
+        let (round, work) = match job {
+            Job::Propose { body, waiter } => {
+                let request =
+                    waiter.map_or(0, |waiter| self.waiters.call(partition, waiter.id, None, waiter.responder));
+                return replicas.propose(partition, Command { request, body: Some(body) });
+            }
+            Job::Answer { activation, outcome, call } => {
+                (replicas.next_round(partition), HeldWork::Answer { activation, outcome, call })
+            }
+            // No read round is needed: each use of the state goes through the log or waits for its own round.
+            Job::Activate { object } => (0, HeldWork::Activate(object)),
+        };
+        self.held.hold(partition, Held { ticket: replicas.partition(partition).ticket(), round, work });
+        Ok(())
+    }
+
+    pub(super) fn on_query(
+        &mut self,
+        query: Query,
+        replicas: &mut Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        let partition = query.partition();
+        // A follower serves only inspections and reads.
+        let refused = match &query {
+            Query::Look { .. } | Query::Read { .. } => !replicas.is_readable(partition),
+            Query::Call { leadership: Some(named), .. } => replicas.leadership(partition) != Some(*named),
+            _ => !replicas.leads(partition),
+        };
+        if refused {
+            query.refuse(Refusal::NotLeader);
+            return Ok(());
+        }
+        match query {
+            Query::Call { invoke, responder, .. } => self.propose_call(partition, invoke, responder, replicas),
+            Query::Again { invoke, since, responder, .. } => {
+                self.call_copy(CallCopy { partition, invoke, since, start_over: None, responder }, replicas, host)
+            }
+            Query::PassedOn { invoke, since, forgotten, responder, .. } => self.call_copy(
+                CallCopy { partition, invoke, since, start_over: Some(forgotten), responder },
+                replicas,
+                host,
+            ),
+            Query::Send { invoke, copy, responder, .. } => self.send_copy(partition, invoke, copy, responder, replicas),
+            Query::Control { partition, body, responder } => {
+                let request = self.waiters.control(partition, responder);
+                replicas.propose(partition, Command { request, body: Some(body) })
+            }
+            Query::Read { freshness, .. } if is_fresh(partition, freshness, replicas) => {
+                self.run_read(query, replicas, host)
+            }
+            Query::Attach { .. } | Query::Output { .. } | Query::Look { .. } | Query::Read { .. } => {
+                let round = replicas.next_round(partition);
+                if round == 0 {
+                    return self.run_read(query, replicas, host);
+                }
+                self.held.hold(partition, Held { ticket: 0, round, work: HeldWork::Query(Box::new(query)) });
+                Ok(())
+            }
+        }
+    }
+
+    /// Runs the held work whose earlier records are applied and whose round is confirmed.
+    pub(super) fn release_held(
+        &mut self,
+        replicas: &mut Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        for id in replicas.ids() {
+            let mut cost = 0;
+            while let Some(held) = self.held.take_if(id, |held| replicas.has_reached(id, held.ticket, held.round)) {
+                cost += held.work.cost();
+                match held.work {
+                    HeldWork::Answer { activation, outcome, call } => self.answer(activation, outcome, call, host),
+                    HeldWork::Activate(object) => self.activate(id, object, replicas, host)?,
+                    HeldWork::Query(query) => self.run_read(*query, replicas, host)?,
+                }
+                if cost >= QUERIES_PER_PASS_MAX {
+                    // The next pass starts at once and runs the rest.
+                    replicas.mark_dirty(id);
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers a query from tables that are known to be fresh enough.
+    fn run_read(
+        &mut self,
+        query: Query,
+        replicas: &mut Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        match query {
+            Query::Attach { partition, id, responder } => self.attach(partition, id, responder, replicas),
+            Query::Output { partition, id, responder } => {
+                let found = stored_result(partition, id, replicas)?;
+                let known = found.is_some() || is_active(partition, id, replicas)?;
+                let _ = responder.send(if known { Ok(found) } else { Err(Refusal::NotFound) });
+                Ok(())
+            }
+            Query::Look { partition, look, .. } => {
+                check_read(partition, look(Ok(&replicas.partition(partition).looked())))
+            }
+            Query::Read { partition, invoke, responder, .. } => {
+                run_shared_turn(partition, invoke, responder, replicas, host)
+            }
+            other => self.on_query(other, replicas, host),
+        }
+    }
+
+    fn attach(
+        &mut self,
+        partition: PartitionId,
+        id: InvocationId,
+        responder: Responder,
+        replicas: &Replicas<impl StateStore>,
+    ) -> Result<(), Fatal> {
+        if let Some(completion) = stored_result(partition, id, replicas)? {
+            let _ = responder.send(Ok(completion));
+        } else if is_active(partition, id, replicas)? {
+            self.waiters.attach(id, responder);
+        } else if let Err(responder) = self.waiters.join(id, None, responder) {
+            let _ = responder.send(Err(Refusal::NotFound));
+        }
+        Ok(())
+    }
+
+    /// Returns the result of a turn that wrote nothing. Runs the turn again if its activation is void.
+    fn answer(&mut self, activation: ActivationId, outcome: Outcome, call: Box<DirectCall>, host: &mut HostQueue) {
+        let Some(invocation) = call.invoke.id() else { return };
+        let object = call.invoke.target.as_ref().and_then(Target::object);
+        if self.held.is_void(activation, object.as_ref()) {
+            host.push(invocation.partition_key, HostEvent::Call(call));
+            return;
+        }
+        if let Some(target) = &call.invoke.target {
+            self.count_completion(target, &outcome);
+        }
+        let _ = call.responder.send(Ok(Completion { invocation, outcome, expires_at: None }));
+    }
+
+    fn activate(
+        &mut self,
+        id: PartitionId,
+        object: ObjectId,
+        replicas: &Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        self.activations += 1;
+        let partition = replicas.partition(id);
+        let activation = activation_id(partition.leading(), self.activations);
+        let key = PartitionKey::of(&object.key);
+        host.push(key, check_read(id, load::object(partition.view(), object, activation))?);
+        Ok(())
+    }
+
+    pub(super) fn void_activation(&mut self, activation: ActivationId) {
+        self.held.void(activation);
+    }
+
+    /// Voids the pending results of all activations of `object` so far.
+    pub(super) fn void_object(&mut self, id: PartitionId, object: ObjectId, replicas: &Replicas<impl StateStore>) {
+        let term = replicas.get(id).and_then(|partition| partition.leading());
+        self.held.disturb(object, activation_id(term, self.activations));
+    }
+
+    pub(super) fn on_accepted(
+        &mut self,
+        request: u64,
+        invocation: InvocationId,
+        known: bool,
+        execute_at: Option<Millis>,
+    ) {
+        self.waiters.accepted(request, invocation, known, execute_at);
+    }
+
+    pub(super) fn on_answered(&mut self, request: u64, answer: Answer) {
+        self.waiters.answered(request, answer);
+    }
+
+    pub(super) fn on_completed(
+        &mut self,
+        completion: &Completion,
+        target: &Target,
+        replicas: &Replicas<impl StateStore>,
+    ) {
+        // An answer from a stored result is not another execution.
+        if completion.expires_at.is_none() {
+            self.count_completion(target, &completion.outcome);
+            self.sample_flow(completion.invocation, target, replicas);
+        }
+        self.waiters.completed(completion);
+    }
+
+    fn count_completion(&mut self, target: &Target, outcome: &Outcome) {
+        let success = matches!(outcome.kind, Some(OutcomeKind::Success(_)));
+        self.completions.count(&target.service, &target.handler, success);
+    }
+
+    /// Records how a finished flow spent its time, if its journal is still in memory.
+    fn sample_flow(&mut self, invocation: InvocationId, target: &Target, replicas: &Replicas<impl StateStore>) {
+        if target.form() != Form::Flow || !self.flow_times.wants_another() {
+            return;
+        }
+        let Some(partition) = replicas.get(replicas.partition_of(invocation.partition_key)) else { return };
+        // The next command reports a failed read.
+        if let Ok(Some(found)) = abide_inspect::describe(&partition.looked(), invocation) {
+            let parts = abide_inspect::spent(&found, found.modified_at);
+            self.flow_times.count(&target.service, &target.handler, &parts);
+        }
+    }
+
+    /// Renews the budget for sampling flows. Call it once per second.
+    pub(super) fn renew_flow_samples(&mut self) {
+        self.flow_times.next_second();
+    }
+
+    /// Drops the held queries whose callers have gone.
+    pub(super) fn drop_abandoned(&mut self) {
+        self.held.drop_abandoned();
+    }
+
+    /// Fails the requests of a partition that this node no longer leads.
+    pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas<impl StateStore>, host: &mut HostQueue) {
+        self.waiters.abandon(id, replicas.partition_count(), &Refusal::Interrupted);
+        for held in self.held.abandon(id) {
+            match held.work {
+                HeldWork::Answer { call, .. } => drop(call.responder.send(Err(Refusal::NotLeader))),
+                HeldWork::Query(query) => query.refuse(Refusal::NotLeader),
+                HeldWork::Activate(object) => host.push_for(object, |object| HostEvent::NotLeading { object }),
+            }
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn drain_held(&mut self, id: PartitionId) -> usize {
+        self.held.abandon(id).len()
+    }
+}
+
+/// Refuses a job from an earlier leadership, or from a thread that has not yet learned that leadership was lost.
+fn refuse_job(job: Job, leads: bool, attempts: &mut Attempts, host: &mut HostQueue) {
+    match job {
+        Job::Propose { waiter: Some(waiter), .. } => drop(waiter.responder.send(Err(Refusal::NotLeader))),
+        Job::Propose { body, waiter: None } => attempts.send_to_lender(body),
+        Job::Answer { call, .. } => drop(call.responder.send(Err(Refusal::NotLeader))),
+        // The object is about to learn of the new leadership and then retries. A refusal could arrive after work of that
+        // leadership and void it.
+        Job::Activate { .. } if leads => {}
+        Job::Activate { object } => host.push_for(object, |object| HostEvent::NotLeading { object }),
+    }
+}
+
+/// Returns whether the local replica satisfies `freshness` without a read round.
+fn is_fresh(partition: PartitionId, freshness: Freshness, replicas: &Replicas<impl StateStore>) -> bool {
+    match freshness {
+        Freshness::Stale => true,
+        Freshness::Linear => false,
+        Freshness::Bounded(bound) => replicas.is_within(partition, bound),
+    }
+}
+
+fn run_shared_turn(
+    partition: PartitionId,
+    invoke: Invoke,
+    responder: Responder,
+    replicas: &Replicas<impl StateStore>,
+    host: &mut HostQueue,
+) -> Result<(), Fatal> {
+    let Some(object) = invoke.target.as_ref().and_then(Target::object) else {
+        let _ = responder.send(Err(Refusal::NotLeader));
+        return Ok(());
+    };
+    let fields = check_read(partition, load::state(replicas.view(partition), &object))?;
+    let call = Box::new(DirectCall { partition, invoke: Box::new(invoke), leadership: None, responder });
+    host.push(PartitionKey::of(&object.key), HostEvent::Read { call, fields });
+    Ok(())
+}
+
+fn stored_result(
+    partition: PartitionId,
+    id: InvocationId,
+    replicas: &Replicas<impl StateStore>,
+) -> Result<Option<Completion>, Fatal> {
+    let row = check_read(partition, replicas.view(partition).get::<Completions>(&id))?;
+    Ok(row.map(|row| Completion {
+        invocation: id,
+        outcome: row.outcome.unwrap_or_default(),
+        expires_at: Some(Millis(row.expires_at)),
+    }))
+}
+
+fn is_active(partition: PartitionId, id: InvocationId, replicas: &Replicas<impl StateStore>) -> Result<bool, Fatal> {
+    let row = replicas.view(partition).get_raw(&Invocations::encode_key(&id));
+    Ok(check_read(partition, row)?.is_some())
+}
+
+/// Combines the term with a counter, so that the id is unique among all leaders.
+fn activation_id(term: Option<u64>, counter: u64) -> ActivationId {
+    ActivationId((term.unwrap_or(0) << ACTIVATION_COUNTER_BITS) | counter)
+}

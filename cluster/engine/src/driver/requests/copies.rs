@@ -1,0 +1,195 @@
+//! Runs a request once, however many copies of it reach the leader and in whatever order.
+//!
+//! A node retries a request when its connection or the leader fails, and the retry can overtake the first copy. Each copy
+//! carries `since`, an index that was applied before the first copy left.
+//!
+//! | the leader finds | first copy | retry |
+//! |---|---|---|
+//! | the request proposed or active | joins it | joins it |
+//! | no end of the id after `since` | runs | runs |
+//! | the request's result in memory | is returned to the sender | gets the result |
+//! | a stored result that may be the request's | is returned to the sender | gets the result |
+//! | nothing conclusive | is returned to the sender | outcome unknown |
+//!
+//! A sender that still waits for its first copy has sent no other, so it starts over with a newer `since`.
+//! A stored result of an earlier request is answered through the log, because a deposed leader may have missed its purge.
+
+use abide_host::{Completion, DirectCall, HostEvent, Refusal, Responder};
+use abide_model::command::{Body, Command, Form, Invoke, Target};
+use abide_model::id::{InvocationId, Millis, PartitionId};
+use abide_model::table::{Completions, Invocations};
+use abide_model::view::View;
+use abide_partition::Recent;
+use abide_storage::StateStore;
+use tokio::sync::oneshot;
+
+use super::query::SendCopy;
+use super::waiters::SendResponder;
+use super::{Requests, is_active, stored_result};
+use crate::driver::fatal::{Fatal, check_read};
+use crate::driver::host::HostQueue;
+use crate::driver::replicas::Replicas;
+use crate::request::Accepted;
+
+/// A forwarded or retried call.
+pub(super) struct CallCopy {
+    pub(super) partition: PartitionId,
+    pub(super) invoke: Invoke,
+    pub(super) since: u64,
+    /// Receives the new `since`. Only a first copy has it.
+    pub(super) start_over: Option<oneshot::Sender<u64>>,
+    pub(super) responder: Responder,
+}
+
+impl Requests {
+    pub(super) fn propose_call(
+        &mut self,
+        partition: PartitionId,
+        invoke: Invoke,
+        responder: Responder,
+        replicas: &mut Replicas<impl StateStore>,
+    ) -> Result<(), Fatal> {
+        let Some(id) = invoke.id() else { return Ok(()) };
+        let request = self.waiters.call(partition, id, run_caller(&invoke), responder);
+        replicas.propose(partition, Command { request, body: Some(Body::Invoke(Box::new(invoke))) })
+    }
+
+    pub(super) fn call_copy(
+        &mut self,
+        copy: CallCopy,
+        replicas: &mut Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        let CallCopy { partition, invoke, since, start_over, responder } = copy;
+        let Some(id) = invoke.id() else { return Ok(()) };
+        let replica = replicas.partition(partition);
+        let (recent, applied) = (replica.recent(id, invoke.request_token, since), replica.applied_index());
+        let (is_active, stored) = (is_active(partition, id, replicas)?, stored_result(partition, id, replicas)?);
+        let is_known = is_active || stored.is_some();
+        // Without a token the memory cannot tell the callers of a workflow apart, but the tables can.
+        if let (Recent::Done(outcome), None) = (&recent, &start_over)
+            && (invoke.request_token != 0 || !is_known)
+        {
+            let expires_at = stored.and_then(|stored| stored.expires_at);
+            let _ = responder.send(Ok(Completion { invocation: id, outcome: (**outcome).clone(), expires_at }));
+            return Ok(());
+        }
+        let Err(responder) = self.waiters.join(id, run_caller(&invoke), responder) else { return Ok(()) };
+        let may_attach = is_known && is_same_caller(partition, id, &invoke, replicas)?;
+        let is_turn = invoke.target.as_ref().map_or(Form::Turn, Target::form) == Form::Turn;
+        match (recent, start_over) {
+            // A second proposal could be applied after the end of the first, and would then run again.
+            _ if is_active && may_attach => self.waiters.attach(id, responder),
+            (Recent::NotDone, Some(_)) if is_turn && !is_known => {
+                run_directly(partition, id, invoke, responder, replicas, host);
+            }
+            (Recent::NotDone, _) => return self.propose_call(partition, invoke, responder, replicas),
+            (_, Some(start_over)) => drop(start_over.send(applied)),
+            (_, None) if may_attach => return self.attach(partition, id, responder, replicas),
+            // The machine refuses the second caller of a workflow's run.
+            (_, None) if is_known => return self.propose_call(partition, invoke, responder, replicas),
+            (_, None) => drop(responder.send(Err(Refusal::OutcomeUnknown))),
+        }
+        Ok(())
+    }
+
+    pub(super) fn send_copy(
+        &mut self,
+        partition: PartitionId,
+        invoke: Invoke,
+        copy: SendCopy,
+        responder: SendResponder,
+        replicas: &mut Replicas<impl StateStore>,
+    ) -> Result<(), Fatal> {
+        let Some(id) = invoke.id() else { return Ok(()) };
+        let (SendCopy::First { since, .. } | SendCopy::Retry { since, .. }) = copy else {
+            return self.propose_send(partition, id, invoke, responder, replicas);
+        };
+        let Err(responder) = self.waiters.join_send(id, invoke.request_token, responder) else { return Ok(()) };
+        let replica = replicas.partition(partition);
+        let (recent, applied) = (replica.recent(id, invoke.request_token, since), replica.applied_index());
+        let accepted =
+            |at: u64| Ok(Accepted { invocation: id, known: true, execute_at: (at > 0).then_some(Millis(at)) });
+        let answer = match (recent, copy, known_start(partition, id, replicas)?) {
+            // The memory holds no creations without a token, so only the tables show that such a request is active.
+            (Recent::NotDone, _, Some(at)) if invoke.request_token == 0 => accepted(at.unwrap_or(invoke.execute_at)),
+            (Recent::NotDone, ..) | (Recent::Unknown, SendCopy::Retry { retained: true, .. }, None) => {
+                return self.propose_send(partition, id, invoke, responder, replicas);
+            }
+            (_, SendCopy::First { start_over, .. }, _) => {
+                let _ = start_over.send(applied);
+                return Ok(());
+            }
+            (Recent::Done(_), ..) => accepted(invoke.execute_at),
+            (Recent::Unknown, _, Some(at)) => accepted(at.unwrap_or(invoke.execute_at)),
+            (Recent::Unknown, _, None) => Err(Refusal::OutcomeUnknown),
+        };
+        let _ = responder.send(answer);
+        Ok(())
+    }
+
+    fn propose_send(
+        &mut self,
+        partition: PartitionId,
+        id: InvocationId,
+        invoke: Invoke,
+        responder: SendResponder,
+        replicas: &mut Replicas<impl StateStore>,
+    ) -> Result<(), Fatal> {
+        let request = self.waiters.send(partition, id, invoke.request_token, responder);
+        replicas.propose(partition, Command { request, body: Some(Body::Invoke(Box::new(invoke))) })
+    }
+}
+
+fn run_directly(
+    partition: PartitionId,
+    id: InvocationId,
+    invoke: Invoke,
+    responder: Responder,
+    replicas: &Replicas<impl StateStore>,
+    host: &mut HostQueue,
+) {
+    if !host.handle().has_room(id.partition_key) {
+        let _ = responder.send(Err(Refusal::Overloaded));
+        return;
+    }
+    let call =
+        DirectCall { partition, invoke: Box::new(invoke), leadership: replicas.leadership(partition), responder };
+    // This queue orders the call after the event that announces the leadership to the handler thread.
+    host.push(id.partition_key, HostEvent::Call(Box::new(call)));
+}
+
+/// Returns whether `invoke` may get the result of the known invocation `id`. A workflow's run answers only its own caller.
+fn is_same_caller(
+    partition: PartitionId,
+    id: InvocationId,
+    invoke: &Invoke,
+    replicas: &Replicas<impl StateStore>,
+) -> Result<bool, Fatal> {
+    let Some(caller) = run_caller(invoke) else { return Ok(true) };
+    let view = replicas.view(partition);
+    let key = match check_read(partition, view.get::<Invocations>(&id))? {
+        Some(row) => row.idempotency_key,
+        None => check_read(partition, view.get::<Completions>(&id))?.and_then(|row| row.idempotency_key),
+    };
+    Ok(key.as_deref() == Some(caller))
+}
+
+/// Returns `Some` if the tables know `id`, with the execution time of a delayed invocation if they store it.
+fn known_start(
+    partition: PartitionId,
+    id: InvocationId,
+    replicas: &Replicas<impl StateStore>,
+) -> Result<Option<Option<u64>>, Fatal> {
+    let view = replicas.view(partition);
+    let at = match check_read(partition, view.get::<Invocations>(&id))? {
+        Some(row) => Some(row.execute_at),
+        None => check_read(partition, view.get::<Completions>(&id))?.map(|row| row.execute_at),
+    };
+    Ok(at.map(|at| (at > 0).then_some(at)))
+}
+
+/// Returns the key that the engine gave this call of a workflow's run, or `None` for other handlers.
+fn run_caller(invoke: &Invoke) -> Option<&str> {
+    invoke.target.as_ref()?.run_object().map(|_| invoke.idempotency_key.as_deref().unwrap_or_default())
+}

@@ -1,0 +1,131 @@
+//! Holds read results and object activations until earlier records are applied. They need no record of their own.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+
+use abide_host::{DirectCall, Refusal};
+use abide_model::command::Outcome;
+use abide_model::id::{ActivationId, ObjectId, PartitionId};
+
+use super::query::Query;
+
+/// Maximum number of void activations and disturbed objects to remember. Older ones have no results in flight.
+const VOID_MAX: usize = 65_536;
+/// Reads that may wait in one partition. Further ones are refused as overloaded.
+const HELD_MAX: usize = 16_384;
+/// Queries that one pass runs per partition, so that a backlog does not delay ticks and writes.
+pub(super) const QUERIES_PER_PASS_MAX: usize = 256;
+/// An inspection scans many rows, so it counts as this many queries.
+const INSPECTION_COST: usize = 32;
+
+#[derive(Default)]
+pub(super) struct HeldQueues {
+    held: BTreeMap<PartitionId, VecDeque<Held>>,
+    void: BTreeSet<ActivationId>,
+    /// The last void activation of each object whose invocation was aborted. Activations up to it may have run that invocation
+    /// and built on its result.
+    disturbed: HashMap<ObjectId, ActivationId>,
+    disturbed_order: VecDeque<(ObjectId, ActivationId)>,
+}
+
+/// Work that waits for earlier records.
+pub(super) struct Held {
+    /// Identifies the records that must be applied first.
+    pub(super) ticket: u64,
+    /// The read round that must be confirmed first, or 0.
+    pub(super) round: u64,
+    pub(super) work: HeldWork,
+}
+
+pub(super) enum HeldWork {
+    Answer {
+        activation: ActivationId,
+        outcome: Outcome,
+        call: Box<DirectCall>,
+    },
+    /// An object to load. Loading it earlier would miss the in-flight writes of its previous activation.
+    Activate(ObjectId),
+    Query(Box<Query>),
+}
+
+impl HeldWork {
+    /// Returns its share of [`QUERIES_PER_PASS_MAX`].
+    pub(super) fn cost(&self) -> usize {
+        match self {
+            Self::Query(query) if matches!(**query, Query::Look { .. }) => INSPECTION_COST,
+            Self::Query(_) => 1,
+            Self::Answer { .. } | Self::Activate(_) => 0,
+        }
+    }
+}
+
+impl HeldQueues {
+    /// Queues `held`, or refuses it if the queue is full. Activations always fit, because an object requests one at a time.
+    pub(super) fn hold(&mut self, partition: PartitionId, held: Held) {
+        let queue = self.held.entry(partition).or_default();
+        let is_full = queue.len() >= HELD_MAX;
+        match held.work {
+            HeldWork::Query(query) if is_full => query.refuse(Refusal::Overloaded),
+            HeldWork::Answer { call, .. } if is_full => drop(call.responder.send(Err(Refusal::Overloaded))),
+            _ => queue.push_back(held),
+        }
+    }
+
+    /// Drops the queries whose callers have gone. Results need no such care: only a leader holds them, and a leader without a
+    /// quorum steps down.
+    pub(super) fn drop_abandoned(&mut self) {
+        for queue in self.held.values_mut() {
+            queue.retain(|held| !matches!(&held.work, HeldWork::Query(query) if query.is_abandoned_read()));
+        }
+    }
+
+    /// Voids the pending results of an activation.
+    pub(super) fn void(&mut self, activation: ActivationId) {
+        self.void.insert(activation);
+        if self.void.len() > VOID_MAX {
+            self.void.pop_first();
+        }
+    }
+
+    /// Voids the pending results of the activations of `object` up to `last`.
+    pub(super) fn disturb(&mut self, object: ObjectId, last: ActivationId) {
+        self.disturbed.insert(object.clone(), last);
+        self.disturbed_order.push_back((object, last));
+        if self.disturbed_order.len() > VOID_MAX
+            && let Some((oldest, last)) = self.disturbed_order.pop_front()
+            && self.disturbed.get(&oldest) == Some(&last)
+        {
+            self.disturbed.remove(&oldest);
+        }
+    }
+
+    pub(super) fn is_void(&self, activation: ActivationId, object: Option<&ObjectId>) -> bool {
+        self.void.contains(&activation)
+            || object.and_then(|object| self.disturbed.get(object)).is_some_and(|last| activation <= *last)
+    }
+
+    /// Removes the oldest element of a partition if it is ready.
+    pub(super) fn take_if(&mut self, partition: PartitionId, is_ready: impl FnOnce(&Held) -> bool) -> Option<Held> {
+        self.held.get_mut(&partition)?.pop_front_if(|held| is_ready(held))
+    }
+
+    pub(super) fn abandon(&mut self, partition: PartitionId) -> VecDeque<Held> {
+        self.held.remove(&partition).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disturbed_object_voids_only_its_earlier_activations() {
+        let object = |key: &str| ObjectId { service: "Account".into(), key: key.into() };
+        let mut queues = HeldQueues::default();
+        queues.disturb(object("a"), ActivationId(5));
+        assert!(queues.is_void(ActivationId(5), Some(&object("a"))));
+        assert!(!queues.is_void(ActivationId(6), Some(&object("a"))));
+        assert!(!queues.is_void(ActivationId(5), Some(&object("b"))));
+        queues.void(ActivationId(9));
+        assert!(queues.is_void(ActivationId(9), None));
+    }
+}

@@ -1,0 +1,106 @@
+//! Requests to a partition from the ingress, the admin API, local clients and other nodes.
+
+use std::sync::Weak;
+
+use abide_host::{Completion, Refusal, Responder};
+use abide_model::command::{Body, Invoke};
+use abide_model::effect::Answer;
+use abide_model::id::{InvocationId, PartitionId};
+use abide_model::view::{RawView, ReadError};
+use tokio::sync::oneshot;
+
+use crate::request::{Accepted, Freshness};
+
+/// Reads a partition's tables and answers the caller, or passes on the refusal. It runs on the driver thread, so it must read a
+/// bounded number of rows.
+pub(crate) type Inspection = Box<dyn FnOnce(Result<&dyn RawView, Refusal>) -> Result<(), ReadError> + Send>;
+
+/// Which copy of a send the leader received. `since` is an index that was applied before the first copy left.
+#[derive(Debug)]
+pub(crate) enum SendCopy {
+    /// No other copy exists, or an older node sent it without an index.
+    Unchecked,
+    /// A forwarded first copy. If a retry may have overtaken it, it is dropped and `start_over` receives a newer index.
+    First { since: u64, start_over: oneshot::Sender<u64> },
+    /// With `retained`, the retention outlasts the retries, so the tables would still show an earlier copy.
+    Retry { since: u64, retained: bool },
+}
+
+/// A request to the tables of a partition.
+pub(crate) enum Query {
+    /// Accepts an invocation and answers with its result. See [`abide_host::DirectCall::leadership`].
+    Call { partition: PartitionId, invoke: Invoke, leadership: Option<u64>, responder: Responder },
+    /// Accepts an invocation and answers once it is committed.
+    Send {
+        partition: PartitionId,
+        invoke: Invoke,
+        copy: SendCopy,
+        responder: oneshot::Sender<Result<Accepted, Refusal>>,
+    },
+    /// Waits for an invocation's result.
+    Attach { partition: PartitionId, id: InvocationId, responder: Responder },
+    /// Returns an invocation's result, if it has one.
+    Output { partition: PartitionId, id: InvocationId, responder: oneshot::Sender<Result<Option<Completion>, Refusal>> },
+    /// Retries a call that may have run. `since` is an index that was applied before its first copy left.
+    Again { partition: PartitionId, invoke: Invoke, since: u64, responder: Responder },
+    /// The first copy of a forwarded call, with `since` as in [`Query::Again`]. If a retry may have overtaken it, it is dropped
+    /// and `forgotten` receives a newer index.
+    PassedOn {
+        partition: PartitionId,
+        invoke: Invoke,
+        since: u64,
+        forgotten: oneshot::Sender<u64>,
+        responder: Responder,
+    },
+    /// Runs a shared turn on the local replica once that is fresh enough.
+    Read { partition: PartitionId, invoke: Invoke, freshness: Freshness, responder: Responder },
+    /// Inspects the tables. `caller` is alive while the result is awaited.
+    Look { partition: PartitionId, look: Inspection, caller: Weak<()> },
+    /// A signal or an operator's order.
+    Control { partition: PartitionId, body: Body, responder: oneshot::Sender<Result<Answer, Refusal>> },
+}
+
+impl Query {
+    /// Answers the query with `refusal`.
+    pub(crate) fn refuse(self, refusal: Refusal) {
+        // Send errors are ignored, because the caller may have stopped waiting.
+        match self {
+            Self::Call { responder, .. }
+            | Self::Attach { responder, .. }
+            | Self::Read { responder, .. }
+            | Self::Again { responder, .. }
+            | Self::PassedOn { responder, .. } => {
+                let _ = responder.send(Err(refusal));
+            }
+            Self::Send { responder, .. } => drop(responder.send(Err(refusal))),
+            Self::Output { responder, .. } => drop(responder.send(Err(refusal))),
+            Self::Control { responder, .. } => drop(responder.send(Err(refusal))),
+            // An inspection without tables reads nothing, so it cannot fail.
+            Self::Look { look, .. } => drop(look(Err(refusal))),
+        }
+    }
+
+    /// Returns whether the query changes nothing and its caller has gone.
+    pub(super) fn is_abandoned_read(&self) -> bool {
+        match self {
+            Self::Attach { responder, .. } | Self::Read { responder, .. } => responder.is_closed(),
+            Self::Output { responder, .. } => responder.is_closed(),
+            Self::Look { caller, .. } => caller.strong_count() == 0,
+            _ => false,
+        }
+    }
+
+    pub(crate) fn partition(&self) -> PartitionId {
+        match self {
+            Self::Call { partition, .. }
+            | Self::Send { partition, .. }
+            | Self::Attach { partition, .. }
+            | Self::Output { partition, .. }
+            | Self::Again { partition, .. }
+            | Self::PassedOn { partition, .. }
+            | Self::Read { partition, .. }
+            | Self::Look { partition, .. }
+            | Self::Control { partition, .. } => *partition,
+        }
+    }
+}
