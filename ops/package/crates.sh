@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Packages the crates, unpacks them into PROJECT/vendor, and makes cargo use them there in place of crates.io.
+set -euo pipefail
+mkdir -p "${1:?usage: $0 PROJECT}"
+project=$(cd "$1" && pwd)
+config=$project/.cargo/config.toml
+marker="# Written by Abide's crates.sh."
+if [ -e "$config" ] && grep -qvE "^($marker|\[patch.crates-io\]|abide[a-z-]* = .*)\$" "$config"; then
+    echo "error: $config has other settings; move it away, run this again, and merge the two files" >&2
+    exit 2
+fi
+
+stage=$(mktemp -d)
+trap 'rm -rf "$stage"' EXIT
+# The project's first build compiles the packages, so cargo need not verify them here.
+cargo package --quiet --locked --no-verify --allow-dirty --package 'abide*' \
+    --manifest-path "$(dirname "$0")/../../Cargo.toml" --target-dir "$stage"
+
+mkdir -p "$project/.cargo"
+printf '%s\n[patch.crates-io]\n' "$marker" >"$config"
+for archive in "$stage"/package/*.crate; do
+    name=$(basename "$archive" | sed 's/-[0-9].*//')
+    rm -rf "${project:?}/vendor/$name"
+    mkdir -p "$project/vendor/$name"
+    # Archives have fixed file times. Without -m, cargo would not notice an update.
+    tar -xzmf "$archive" --strip-components 1 -C "$project/vendor/$name"
+    # Cargo warns about unused patches, and programs do not need the command's crates.
+    case $name in abide-cli | abide-restore) continue ;; esac
+    echo "$name = { path = \"vendor/$name\" }" >>"$config"
+done
