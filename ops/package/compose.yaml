@@ -1,0 +1,53 @@
+# Three nodes and Prometheus on one machine. Ports are published on loopback only.
+name: abide
+
+x-node: &node
+  image: abide:0.1.0
+  pull_policy: never
+  restart: unless-stopped
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  extra_hosts: ["host.docker.internal:host-gateway"]
+
+x-settings: &settings
+  ABIDE_ADMIN__ADDR: 0.0.0.0:9070
+  ABIDE_ADMIN__ALLOW_REMOTE: "true"
+  ABIDE_ADMIN__HOSTS: node1,node2,node3
+  ABIDE_INGRESS__HOSTS: node1,node2,node3
+  ABIDE_PEER__ADDR: 0.0.0.0:5122
+  ABIDE_PEER__ALLOW_PLAIN_REMOTE: "true"
+  ABIDE_CLUSTER__JOIN: node1:5122,node2:5122,node3:5122
+
+services:
+  node1:
+    <<: *node
+    environment:
+      <<: *settings
+      ABIDE_PEER__ADVERTISE: node1:5122
+    ports: ["127.0.0.1:8080:8080", "127.0.0.1:9070:9070"]
+    volumes: ["node1:/data"]
+  node2:
+    <<: *node
+    environment:
+      <<: *settings
+      ABIDE_PEER__ADVERTISE: node2:5122
+    ports: ["127.0.0.1:8082:8080", "127.0.0.1:9072:9070"]
+    volumes: ["node2:/data"]
+  node3:
+    <<: *node
+    environment:
+      <<: *settings
+      ABIDE_PEER__ADVERTISE: node3:5122
+    ports: ["127.0.0.1:8083:8080", "127.0.0.1:9073:9070"]
+    volumes: ["node3:/data"]
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    ports: ["127.0.0.1:9090:9090"]
+    volumes: ["./prometheus.yaml:/etc/prometheus/prometheus.yml:ro", "prometheus:/prometheus"]
+
+volumes:
+  node1:
+  node2:
+  node3:
+  prometheus:

@@ -1,0 +1,119 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "abide.name" . }}
+  labels: {{- include "abide.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ include "abide.peers" . }}
+  replicas: {{ int .Values.replicas }}
+  # The first node founds the cluster only after all others have reported an empty folder.
+  podManagementPolicy: Parallel
+  # A restarted node gets time to catch up before the next one stops.
+  minReadySeconds: 10
+  selector:
+    matchLabels: {{- include "abide.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "abide.labels" . | nindent 8 }}
+      {{- $checksum := include (print .Template.BasePath "/settings.yaml") . | sha256sum }}
+      {{- $defaults := dict "checksum/settings" $checksum "prometheus.io/scrape" "true" "prometheus.io/port" "9070" }}
+      annotations: {{- mergeOverwrite $defaults .Values.podAnnotations | toYaml | nindent 8 }}
+    spec:
+      serviceAccountName: {{ include "abide.name" . }}
+      # A Service named abide would add ABIDE_* variables, which look like settings.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ add .Values.preStopSeconds 25 }}
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- if .Values.affinity }}
+      affinity: {{ toJson .Values.affinity }}
+      {{- else }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "abide.selector" . | nindent 20 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: abide
+          image: "{{ required "set image.repository to the image that you pushed" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          envFrom:
+            - configMapRef:
+                name: {{ include "abide.name" . }}
+            {{- with .Values.snapshots.credentialsSecret }}
+            - secretRef:
+                name: {{ quote . }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: ABIDE_PEER__ADVERTISE
+              value: $(POD_NAME).{{ include "abide.peers" . }}:5122
+            {{- range .Values.env }}
+            - {{ toJson . }}
+            {{- end }}
+          ports:
+            - { name: ingress, containerPort: 8080 }
+            - { name: admin, containerPort: 9070 }
+            - { name: peer, containerPort: 5122 }
+          startupProbe:
+            httpGet: { path: /health, port: admin }
+            periodSeconds: 2
+            failureThreshold: 300
+          readinessProbe:
+            httpGet: { path: /health, port: admin }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          livenessProbe:
+            httpGet: { path: /version, port: admin }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          {{- with int .Values.preStopSeconds }}
+          lifecycle:
+            preStop:
+              sleep:
+                seconds: {{ . }}
+          {{- end }}
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: tmp, mountPath: /tmp }
+            {{- if .Values.peerTlsSecret }}
+            - { name: certs, mountPath: /certs, readOnly: true }
+            {{- end }}
+      volumes:
+        - { name: tmp, emptyDir: {} }
+        {{- with .Values.peerTlsSecret }}
+        - name: certs
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 0440
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}

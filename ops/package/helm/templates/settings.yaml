@@ -1,0 +1,44 @@
+{{- $name := include "abide.name" . }}
+{{- $join := list }}
+{{- range until (int .Values.replicas) }}
+{{- $join = append $join (printf "%s-%d.%s:5122" $name . (include "abide.peers" $)) }}
+{{- end }}
+{{- $host := printf "%s.%s" $name .Release.Namespace }}
+{{- $hosts := list $name $host (print $host ".svc") (print $host ".svc.cluster.local") }}
+{{- $env := dict
+  "DATA" "/data"
+  "INGRESS__ADDR" "0.0.0.0:8080"
+  "INGRESS__SHUTDOWN_DELAY" "2s"
+  "ADMIN__ADDR" "0.0.0.0:9070"
+  "ADMIN__ALLOW_REMOTE" true
+  "ADMIN__HOSTS" $hosts
+  "PEER__ADDR" "0.0.0.0:5122"
+  "CLUSTER__JOIN" $join
+  "DEPLOYMENTS__PRIVATE" true
+}}
+{{- if .Values.peerTlsSecret }}
+{{- $env = merge $env (dict "PEER__TLS" "require" "PEER__CERTS" "/certs") }}
+{{- else }}
+{{- $env = set $env "PEER__ALLOW_PLAIN_REMOTE" true }}
+{{- end }}
+{{- with .Values.snapshots.to }}
+{{- $env = set $env "SNAPSHOT__TO" . }}
+{{- end }}
+{{- range $section, $content := .Values.settings }}
+{{- if kindIs "map" $content }}
+{{- range $key, $value := $content }}
+{{- $env = set $env (printf "%s__%s" $section $key | upper) $value }}
+{{- end }}
+{{- else }}
+{{- $env = set $env ($section | replace "." "__" | upper) $content }}
+{{- end }}
+{{- end -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "abide.labels" . | nindent 4 }}
+data:
+  {{- range $key, $value := $env }}
+  ABIDE_{{ $key }}: {{ include "abide.value" $value | quote }}
+  {{- end }}

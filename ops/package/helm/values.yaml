@@ -1,0 +1,48 @@
+# Drain and remove a node before you lower this number, and delete its volume afterwards.
+replicas: 3
+
+# The abide image, or any image whose program calls `Server::serve`.
+image:
+  # Required, because no image is published.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+storage:
+  size: 10Gi
+  className: ""
+
+snapshots:
+  # s3://bucket/prefix?region=...
+  to: ""
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without it, nodes use the service account's role.
+  credentialsSecret: ""
+
+# A Secret with ca.pem, node.pem and node-key.pem. Without it, traffic between nodes is not encrypted.
+peerTlsSecret: ""
+
+# The policy opens the ingress to all pods, the peer port to the nodes, and the admin port to `adminFrom`.
+networkPolicy:
+  enabled: true
+  # NetworkPolicy peers, such as Prometheus. The admin port has no authentication.
+  adminFrom: []
+
+# Settings in the layout of abide.toml, for example `retention: {completed: 7d}`.
+settings: {}
+env: []
+
+# Time for load balancers to drop a pod before it gets SIGTERM.
+preStopSeconds: 5
+
+resources:
+  requests:
+    cpu: 500m
+    memory: 512Mi
+serviceAccountAnnotations: {}
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+# Replaces the default, which prefers one node per machine.
+affinity: {}
