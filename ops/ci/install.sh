@@ -1,9 +1,16 @@
 #!/usr/bin/env bash
-# Installs what the tests need beyond a Rust toolchain: Prometheus with promtool, curl, Chromium with its driver, and what makes
-# and cuts networks of namespaces. Debian and Ubuntu; can be run again at any time. Needs root, or sudo without a password.
+# Installs the programs that the tests need beyond a Rust toolchain, on Debian or Ubuntu. Needs root or passwordless sudo,
+# and micromamba unless Helm and Compose are installed.
 set -euo pipefail
 
-packages=(prometheus curl iproute2 iptables chromium chromium-driver)
+packages=(prometheus curl iproute2 iptables chromium chromium-driver buildah jq procps shellcheck systemd)
+
+# Debian 12 packages neither Helm nor Compose 2.
+tools=$(cd "$(dirname "$0")/../.." && pwd)/target/tools
+PATH=$tools/bin:$PATH
+if ! command -v helm >/dev/null || ! command -v docker-compose >/dev/null; then
+    micromamba create --quiet --yes --prefix "$tools" --channel conda-forge kubernetes-helm docker-compose
+fi
 
 as_root() {
     if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo --non-interactive "$@"; fi

@@ -1,0 +1,48 @@
+# shellcheck shell=bash
+# Shared by the package tests. Sourcing it restarts the test in its own network, mount and process namespaces,
+# so that ports, users and processes disappear with the test.
+set -euo pipefail
+if [ $$ != 1 ]; then
+    exec unshare --net --mount --pid --fork --kill-child --mount-proc bash "$0" "$@"
+fi
+repository=$(cd "$(dirname "$0")/../.." && pwd)
+work=$(mktemp -d)
+chmod 755 "$work"
+cd "$work"
+ip link set lo up
+export no_proxy='*' AWS_EC2_METADATA_DISABLED=true
+
+finish() {
+    local status=$?
+    [ "$status" = 0 ] || tail -n 30 ./*.log >&2 || true
+    rm -rf --one-file-system "$work" 2>/dev/null || true
+    exit "$status"
+}
+trap finish EXIT
+
+fail() {
+    echo "FAILED: $1" >&2
+    exit 1
+}
+
+expect() {
+    [ "$2" = "$3" ] || fail "$1: expected $3, got $2"
+}
+
+request() {
+    curl --silent --show-error --fail-with-body --max-time 60 "$@"
+}
+
+eventually() {
+    local deadline=$((SECONDS + 90))
+    until "$@" >eventually.log 2>&1; do
+        [ "$SECONDS" -lt "$deadline" ] || fail "timed out: $*"
+        sleep 0.1
+    done
+}
+
+# Starts the Python sample on the address $1 and registers it at the admin address $2.
+deploy_sample() {
+    (cd "$repository/samples/services/python" && exec .venv/bin/hypercorn --bind "$1" service:app) >service.log 2>&1 &
+    eventually request "$2/deployments" --json "{\"uri\":\"http://$1\"}"
+}

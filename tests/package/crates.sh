@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# The README's lines turn an empty folder into a program on the packaged crates, without our lock file.
+set -euo pipefail
+repository=$(cd "$(dirname "$0")/../.." && pwd)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$repository/target}")/outside
+export CARGO_TARGET_DIR
+mkdir "$work/abide"
+git -C "$repository" ls-files -z | tar -C "$repository" --null -T - -c | tar -x -C "$work/abide"
+cd "$work/abide"
+eval "$(sed -n '/^ops\/package\/crates.sh/,/^cargo run/p' README.md | sed '$d')"
+
+# The command depends on the remaining packages and on the feature s3, so one build covers them all.
+echo 'abide-restore = { path = "vendor/abide-restore" }' >>.cargo/config.toml
+cargo add --quiet abide-cli --path vendor/abide-cli
+cargo build --quiet
+for package in vendor/*; do
+    ls "$package"/{README.md,LICENSE-MIT,LICENSE-APACHE} >/dev/null
+done
+bash "$repository/tests/package/account.sh" "$CARGO_TARGET_DIR/debug/hello"

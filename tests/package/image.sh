@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# The image in the folder $1 runs as its user on an fsGroup volume, and SIGTERM loses no answer.
+# shellcheck source=tests/package/common.sh
+source "$(dirname "$0")/common.sh"
+
+buildah=(buildah --storage-driver vfs --root "$work/store" --runroot "$work/run")
+container=$("${buildah[@]}" from --quiet "docker-archive:$1/abide-image.tar")
+mapfile -t command < <("${buildah[@]}" inspect "$container" | jq -r '.OCIv1.config | .Entrypoint + .Cmd | .[]')
+install -d -o 0 -g 65532 -m 2775 volume volume/lost+found
+
+start() {
+    "${buildah[@]}" run --isolation chroot --volume "$work/volume:/data" --env ABIDE_DEPLOYMENTS__LOOPBACK=true \
+        "$container" "${command[@]}" >>node.log 2>&1 &
+    runtime=$!
+    eventually request 127.0.0.1:9070/health
+}
+
+# Adds items without retries until the health check fails, as a load balancer would.
+client() {
+    while request 127.0.0.1:8080/restate/health >/dev/null 2>&1; do
+        request -w '\n' 127.0.0.1:8080/Basket/b/add --json '"x"' >>answers
+    done
+}
+
+start
+node=$(pgrep --exact abide)
+expect user "$(stat -c %u volume/IDENTITY)" 65532
+deploy_sample 127.0.0.1:9080 127.0.0.1:9070
+clients=()
+for _ in 1 2 3 4; do
+    client &
+    clients+=($!)
+done
+eventually grep -x 40 answers
+signalled=$(date +%s%3N)
+kill -TERM "$node"
+wait "$runtime" || fail "the node did not stop cleanly"
+elapsed=$(($(date +%s%3N) - signalled))
+for pid in "${clients[@]}"; do
+    wait "$pid" || fail "a request was not answered"
+done
+
+start
+expect "stored items" "$(request -X POST 127.0.0.1:8080/Basket/b/items | jq length)" "$(wc -l <answers)"
+echo "image: $(wc -l <answers) answers, stopped in $elapsed ms"

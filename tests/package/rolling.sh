@@ -1,0 +1,90 @@
+#!/usr/bin/env bash
+# Three nodes with the chart's settings survive a rolling restart. Each pod is a network namespace. A new pod has a new
+# address, its name resolves only once it is ready, and requests still arrive after SIGTERM. Clients never retry.
+# shellcheck source=tests/package/common.sh
+source "$(dirname "$0")/common.sh"
+
+abide=$1/abide
+mapfile -t settings < <(helm template abide "$repository/ops/package/helm" --show-only templates/settings.yaml \
+    --set image.repository=abide,peerTlsSecret=certs,settings.peer.certs="$work/certs/node" |
+    sed -n 's/^  \(ABIDE_[A-Z_]*\): "\(.*\)"$/\1=\2/p')
+"$abide" cluster certs create --dir certs >certs.log
+# Kubernetes mounts a Secret with this mode.
+chmod 440 certs/node/*
+
+mount -t tmpfs tmpfs /run
+echo 'hosts: files' >nsswitch.conf
+touch hosts
+mount --bind nsswitch.conf /etc/nsswitch.conf
+mount --bind hosts /etc/hosts
+ip link add br0 up type bridge
+ip addr add 10.77.0.254/24 dev br0
+
+created=0 addresses=() pids=() namespaces=()
+
+create_pod() {
+    created=$((created + 1))
+    local namespace=pod$created
+    namespaces[$1]=$namespace addresses[$1]=10.77.0.$created
+    ip netns add "$namespace"
+    ip link add "$namespace" master br0 up type veth peer name eth0 netns "$namespace"
+    ip -n "$namespace" addr add "${addresses[$1]}/24" dev eth0
+    ip -n "$namespace" link set eth0 up
+    ip -n "$namespace" link set lo up
+    ip netns exec "$namespace" env "${settings[@]}" "ABIDE_DATA=data-$1" "ABIDE_PEER__ADVERTISE=abide-$1.abide-peers:5122" \
+        "$abide" serve >>"abide-$1.log" 2>&1 &
+    pids[$1]=$!
+}
+
+# Updates the names and the load balancer's list.
+publish() {
+    local pod
+    for pod in "${!addresses[@]}"; do echo "${addresses[$pod]} abide-$pod.abide-peers"; done >hosts
+    printf '%s\n' "${addresses[@]}" >endpoints.new
+    mv endpoints.new endpoints
+}
+
+settled() {
+    request "${addresses[0]}:9070/cluster" |
+        jq -e '(.problems | length) == 0 and (.nodes | length) == 3'
+}
+
+client() {
+    until [ -e stop ]; do
+        request -w '\n' "$(shuf -n 1 endpoints):8080/Basket/b$1/add" --json '"x"' >>"answers-$1.log"
+        sleep 0.05
+    done
+}
+
+for pod in 0 1 2; do create_pod "$pod"; done
+publish
+for address in "${addresses[@]}"; do eventually request "$address:9070/health"; done
+eventually settled
+deploy_sample 10.77.0.254:9080 "${addresses[0]}:9070"
+for address in "${addresses[@]}"; do eventually request -X POST "$address:8080/Basket/b/items"; done
+clients=()
+for key in 0 1 2 3; do
+    client "$key" &
+    clients+=($!)
+done
+
+for pod in 2 1 0; do
+    kill -TERM "${pids[$pod]}"
+    sleep 0.5
+    unset "addresses[$pod]"
+    publish
+    wait "${pids[$pod]}" || fail "abide-$pod did not stop cleanly"
+    ip netns delete "${namespaces[$pod]}"
+    create_pod "$pod"
+    eventually request "${addresses[$pod]}:9070/health"
+    publish
+    eventually settled
+done
+
+touch stop
+for key in "${!clients[@]}"; do
+    wait "${clients[$key]}" || fail "a request was not answered"
+    stored=$(request -X POST "${addresses[0]}:8080/Basket/b$key/items" | jq length)
+    expect "answers of client $key" "$(cat "answers-$key.log")" "$(seq "$stored")"
+done
+echo "rolling restart: $(cat answers-*.log | wc -l) answers"

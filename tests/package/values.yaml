@@ -1,0 +1,12 @@
+# Turns on every optional part of the chart.
+replicas: 5
+image: { repository: abide, tag: test, pullSecrets: [{ name: registry }] }
+storage: { className: fast }
+snapshots: { to: "s3://backups/abide?region=eu-west-1", credentialsSecret: bucket }
+peerTlsSecret: certs
+networkPolicy:
+  adminFrom: [{ podSelector: { matchLabels: { app: prometheus } } }]
+settings:
+  partitions: 16
+  limits: { flows: 2000000 }
+env: [{ name: NO_COLOR, value: "1" }]
