@@ -70,17 +70,17 @@ impl Row {
 impl Table {
     #[must_use]
     pub fn markdown(&self) -> String {
-        let mut text = String::from("# What faults cost a cluster of three\n\n");
+        let mut text = String::from("# Cost of faults on three nodes\n\n");
         for note in &self.notes {
             let _ = writeln!(text, "* {note}");
         }
         text.push_str(
             "\nTimes are *median / worst* over the runs, in milliseconds. An operation's latency contains all its attempts.\n\
-             A gap is a time in which no client got any answer. Asked again: attempts that were not accepted, and those whose\n\
-             outcome nobody knew. Errors: operations given up without a definite answer. Waits: calls and attaches for a result that\n\
-             comes after the last run, and how often their clients had to ask again because the node that they had asked was gone.\n\n\
+             A gap is a period in which no client got a response. Retries: attempts that were not accepted + attempts with an\n\
+             unknown outcome. Errors: operations abandoned without a definite response. Waits: calls and attaches whose result\n\
+             arrives after the last run + their retries after their node went down.\n\n\
              | fault | runs | operations | max client latency | longest gap without a completion | recovery after the fault | \
-             asked again | errors | waits | lost acknowledged | double effects | otherwise wrong |\n\
+             retries | errors | waits | lost acknowledged | double effects | otherwise wrong |\n\
              |---|---|---|---|---|---|---|---|---|---|---|---|\n",
         );
         for row in &self.rows {

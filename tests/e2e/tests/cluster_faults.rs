@@ -61,28 +61,28 @@ async fn make(plan: Plan) {
     ));
     let (registers, ledgers, bankers) = (mix.registers, mix.ledgers, mix.bankers);
     table.notes.push(format!(
-        "{} clients, {registers} of registers, {ledgers} of ledgers and {bankers} of the bank, each with one operation at a \
-         time and up to {:?} of rest. A node that does not answer within {:?} is given up for the next one: that is in the \
-         latency of every operation that was with a node that neither answers nor refuses.",
+        "{} clients, {registers} for registers, {ledgers} for ledgers and {bankers} for the bank. Each runs one operation at a \
+         time and pauses up to {:?} in between. After {:?} without a response, a client tries the next node. Latencies \
+         include this timeout.",
         registers + ledgers + bankers,
         mix.rest,
         mix.attempt,
     ));
     let lasting = Fault::ALL.iter().filter(|fault| !fault.duration().is_zero());
     let lasting: Vec<_> = lasting.map(|fault| format!("{} {:?}", fault.name(), fault.duration())).collect();
-    table.notes.push(format!("Faults last: {}.", lasting.join(", ")));
+    table.notes.push(format!("Fault durations: {}.", lasting.join(", ")));
     table.notes.push(format!(
         "{WAITS} more clients wait for one result each through all runs of a fault: calls with and without an idempotency key, and \
-         attaches. They are in no other column."
+         attaches. They count only under waits."
     ));
     table.notes.push(format!(
         "Two more clients reuse idempotency keys after retentions of 0 and 1 s, and one overfills mailboxes of {MAILBOX_MAX}. They \
          count in the last three columns only."
     ));
     table.notes.push(
-        "clock-ahead-at-restart: the node is killed, comes back an hour ahead, and its clock is corrected while it runs. \
-         node-joins: recovery is from when the fourth node serves until it has its replicas; it is emptied and removed before the \
-         next one."
+        "clock-ahead-at-restart: the node is killed, restarts an hour ahead, and its clock is corrected while it runs. \
+         node-joins: recovery lasts from when the fourth node serves until it has its replicas. The node is drained and removed \
+         between runs."
             .to_owned(),
     );
     let mut cluster = plan.start(NODES).await;
