@@ -49,7 +49,7 @@ pub trait FrameSender: Send + Sync {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum AskFailed {
+pub(crate) enum RequestFailure {
     /// The node did not receive the request.
     #[error("node not reached: {0}")]
     NotSent(String),
@@ -59,13 +59,13 @@ pub(crate) enum AskFailed {
 }
 
 /// Sends requests to other nodes.
-pub(crate) trait Asker: Send + Sync {
+pub(crate) trait PeerRequester: Send + Sync {
     fn ask(
         &self,
         to: NodeId,
         request: wire::Request,
         patience: Duration,
-    ) -> Pin<Box<dyn Future<Output = Result<wire::PeerResponse, AskFailed>> + Send + '_>>;
+    ) -> Pin<Box<dyn Future<Output = Result<wire::PeerResponse, RequestFailure>> + Send + '_>>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub(crate) enum Route {
     /// Another node is the last known leader.
     There(NodeId),
     /// No leader is known.
-    Nobody,
+    NoLeader,
 }
 
 /// This node's view of the cluster. Clones share it.
@@ -188,7 +188,7 @@ impl LastStatus {
     }
 
     /// Returns how long the node's replica had lagged without progress at the time of the report.
-    pub fn stands_still(&self, partition: PartitionId) -> Duration {
+    pub fn stalled_for(&self, partition: PartitionId) -> Duration {
         self.pace.get(&partition).map_or(Duration::ZERO, |pace| self.at.saturating_duration_since(pace.at))
     }
 }
@@ -231,7 +231,7 @@ impl Cluster {
         match leaders.get(&partition).and_then(|leader| leader.node) {
             Some(node) if node == self.0.node => Route::Here,
             Some(node) => Route::There(node),
-            None => Route::Nobody,
+            None => Route::NoLeader,
         }
     }
 
@@ -256,7 +256,7 @@ impl Cluster {
     }
 
     /// Forgets `node` as the leader of `partition`.
-    pub(crate) fn leads_not(&self, partition: PartitionId, node: NodeId) {
+    pub(crate) fn forget_leader(&self, partition: PartitionId, node: NodeId) {
         let mut leaders = self.0.leaders.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = leaders.get_mut(&partition).filter(|known| known.node == Some(node)) {
             known.node = None;
@@ -318,12 +318,12 @@ impl Cluster {
         report.or_else(|| self.wanted().nodes.get(&node).map(|row| row.address().to_owned()))
     }
 
-    pub(crate) fn told_addresses(&self) -> Vec<NodeAddress> {
+    pub(crate) fn reported_addresses(&self) -> Vec<NodeAddress> {
         self.all_addresses().iter().collect()
     }
 
     /// Returns this node's address and the reported addresses that the meta tables lack.
-    pub(crate) fn news_of_addresses(&self) -> Vec<NodeAddress> {
+    pub(crate) fn unrecorded_addresses(&self) -> Vec<NodeAddress> {
         let wanted = self.wanted();
         let listed =
             |of: &NodeAddress| wanted.nodes.get(&NodeId(of.node)).is_some_and(|row| row.address() == of.address);
@@ -438,7 +438,7 @@ impl Cluster {
         self.changed();
     }
 
-    pub fn told(&self, node: NodeId, status: NodeStatus) {
+    pub fn record_status(&self, node: NodeId, status: NodeStatus) {
         self.locate(&status.addresses);
         let connected = !self.all_unreached().contains_key(&node);
         for replica in &status.replicas {
@@ -538,7 +538,7 @@ pub async fn roster(cluster: Cluster, peers: Peers, seeds: Vec<NodeAddress>, hea
 /// Waits until this node knows each partition's leader and progress, so that its first requests are not delayed. The wait times
 /// out, so a leaderless partition does not block the others.
 pub async fn until_known(cluster: &Cluster, partitions: u32) {
-    let known = |partition| cluster.route(partition) != Route::Nobody && cluster.applied(partition) > 0;
+    let known = |partition| cluster.route(partition) != Route::NoLeader && cluster.applied(partition) > 0;
     let until = Instant::now() + KNOWN_TIMEOUT;
     while Instant::now() < until && !(0..partitions).map(PartitionId).all(known) {
         // Poll, because status reports do not wake watchers.
@@ -561,20 +561,20 @@ mod tests {
     fn route_follows_highest_term() {
         let cluster = Cluster::new(NodeId(1));
         let route = || cluster.route(PartitionId(0));
-        assert_eq!(route(), Route::Nobody);
+        assert_eq!(route(), Route::NoLeader);
         cluster.leads(PartitionId(0), 3, Some(NodeId(2)));
         assert_eq!(route(), Route::There(NodeId(2)));
         cluster.leads(PartitionId(0), 2, Some(NodeId(3)));
         cluster.leads(PartitionId(0), 3, None);
         assert_eq!(route(), Route::There(NodeId(2)));
         cluster.leads(PartitionId(0), 4, None);
-        assert_eq!(route(), Route::Nobody);
+        assert_eq!(route(), Route::NoLeader);
         cluster.leads(PartitionId(0), 4, Some(NodeId(1)));
         assert_eq!(route(), Route::Here);
-        cluster.leads_not(PartitionId(0), NodeId(2));
+        cluster.forget_leader(PartitionId(0), NodeId(2));
         assert_eq!(route(), Route::Here);
-        cluster.leads_not(PartitionId(0), NodeId(1));
-        assert_eq!(route(), Route::Nobody);
+        cluster.forget_leader(PartitionId(0), NodeId(1));
+        assert_eq!(route(), Route::NoLeader);
     }
 
     #[test]
@@ -583,7 +583,7 @@ mod tests {
         let saved = |index, created_at| Saved { index, created_at: Millis(created_at), bytes: 9 };
         cluster.note_saved(p1, saved(7, 100));
         let replica = ReplicaStatus { partition: 1, saved: Some(saved(8, 200).into()), ..ReplicaStatus::default() };
-        cluster.told(NodeId(2), NodeStatus { replicas: vec![replica], ..NodeStatus::default() });
+        cluster.record_status(NodeId(2), NodeStatus { replicas: vec![replica], ..NodeStatus::default() });
         cluster.note_saved(p1, saved(7, 150));
         assert_eq!(cluster.saved(p1), Some(saved(8, 200)));
         assert_eq!(cluster.saved(PartitionId(0)), None);
@@ -595,7 +595,7 @@ mod tests {
         let leads =
             |partition| ReplicaStatus { partition, term: 1, leads: true, applied: 5, ..ReplicaStatus::default() };
         let report = |replicas| NodeStatus { replicas, ..NodeStatus::default() };
-        cluster.told(NodeId(2), report(vec![leads(0)]));
+        cluster.record_status(NodeId(2), report(vec![leads(0)]));
         until_known(&cluster, 1).await;
         assert_eq!(begun.elapsed(), Duration::ZERO);
         // The second partition has a leader but no known applied index.
@@ -603,7 +603,7 @@ mod tests {
         let speaker = cluster.clone();
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(50)).await;
-            speaker.told(NodeId(2), report(vec![leads(1)]));
+            speaker.record_status(NodeId(2), report(vec![leads(1)]));
         });
         until_known(&cluster, 2).await;
         assert!((50..60).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
@@ -616,7 +616,7 @@ mod tests {
         let (cluster, n2) = (Cluster::new(NodeId(1)), NodeId(2));
         cluster.silent(n2);
         assert!(!cluster.statuses().contains_key(&n2), "the node never reported");
-        cluster.told(n2, NodeStatus { boot: 7, ..NodeStatus::default() });
+        cluster.record_status(n2, NodeStatus { boot: 7, ..NodeStatus::default() });
         tokio::time::advance(Duration::from_millis(300)).await;
         assert!(cluster.statuses()[&n2].is_alive(Instant::now()));
         cluster.silent(n2);
@@ -624,7 +624,7 @@ mod tests {
         let report = cluster.statuses()[&n2].clone();
         assert!(!report.is_alive(Instant::now()), "at once");
         assert_eq!((report.silent(Instant::now()), report.status.boot), (Duration::from_millis(500), 7));
-        cluster.told(n2, NodeStatus { boot: 8, ..NodeStatus::default() });
+        cluster.record_status(n2, NodeStatus { boot: 8, ..NodeStatus::default() });
         assert!(cluster.statuses()[&n2].is_alive(Instant::now()));
         tokio::time::advance(SILENCE_MAX).await;
         assert!(!cluster.statuses()[&n2].is_alive(Instant::now()), "a silent node is not alive");
@@ -649,10 +649,10 @@ mod tests {
         assert_eq!(cluster.address(NodeId(2)).as_deref(), Some("b:2"));
         assert_eq!(cluster.address(NodeId(1)).as_deref(), Some("a:1"), "peers cannot change this node's address");
         assert_eq!(cluster.address(NodeId(9)), None, "no node of the cluster");
-        assert_eq!(cluster.news_of_addresses(), [at(1, 7, "a:1"), at(2, 5, "b:2")]);
+        assert_eq!(cluster.unrecorded_addresses(), [at(1, 7, "a:1"), at(2, 5, "b:2")]);
         want("b:2");
-        assert_eq!(cluster.news_of_addresses(), [at(1, 7, "a:1")]);
-        assert_eq!(cluster.told_addresses().len(), 3);
+        assert_eq!(cluster.unrecorded_addresses(), [at(1, 7, "a:1")]);
+        assert_eq!(cluster.reported_addresses().len(), 3);
     }
 
     #[tokio::test(start_paused = true)]
@@ -661,8 +661,8 @@ mod tests {
         let still = async |applied| {
             tokio::time::advance(Duration::from_secs(1)).await;
             let replica = ReplicaStatus { replica: 2, applied, ..ReplicaStatus::default() };
-            cluster.told(n2, NodeStatus { replicas: vec![replica], ..NodeStatus::default() });
-            cluster.statuses()[&n2].stands_still(p0).as_secs()
+            cluster.record_status(n2, NodeStatus { replicas: vec![replica], ..NodeStatus::default() });
+            cluster.statuses()[&n2].stalled_for(p0).as_secs()
         };
         assert_eq!([still(7).await, still(7).await], [0, 0], "it has everything");
         cluster.note_applied(p0, 9);
@@ -673,7 +673,7 @@ mod tests {
         cluster.silent(n2);
         tokio::time::advance(Duration::from_secs(60)).await;
         assert_eq!(still(9).await, 0, "it was away");
-        assert_eq!(cluster.statuses()[&n2].stands_still(PartitionId(5)), Duration::ZERO);
+        assert_eq!(cluster.statuses()[&n2].stalled_for(PartitionId(5)), Duration::ZERO);
     }
 
     #[test]

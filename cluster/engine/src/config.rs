@@ -50,7 +50,7 @@ pub struct Config {
     /// The listener for other nodes.
     pub peer: Peer,
     /// The cluster that the node belongs to.
-    pub cluster: ClusterOf,
+    pub cluster: ClusterConfig,
     /// The store for backups.
     pub snapshot: Snapshot,
     /// Limits on work in progress.
@@ -147,7 +147,7 @@ pub enum Tls {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct ClusterOf {
+pub struct ClusterConfig {
     /// Peer addresses of the cluster that a new node joins. If all listed nodes are new, the first one founds the
     /// cluster. With an empty list, the node founds its own.
     pub join: Vec<String>,
@@ -360,7 +360,7 @@ impl Default for Config {
             ingress: Ingress::default(),
             admin: Admin::default(),
             peer: Peer::default(),
-            cluster: ClusterOf::default(),
+            cluster: ClusterConfig::default(),
             snapshot: Snapshot::default(),
             limits: Limits::default(),
             handlers: Handlers::default(),
@@ -411,7 +411,7 @@ impl Default for Peer {
     }
 }
 
-impl Default for ClusterOf {
+impl Default for ClusterConfig {
     fn default() -> Self {
         Self {
             join: Vec::new(),

@@ -41,7 +41,7 @@ pub use self::order::{Deployment, Order};
 use self::serve::Serving;
 use crate::archive::Archive;
 use crate::clock;
-use crate::cluster::{Asker, Cluster};
+use crate::cluster::{Cluster, PeerRequester};
 use crate::deployments::Deployments;
 use crate::driver::DriverHandle;
 use crate::random;
@@ -54,9 +54,9 @@ pub use schedules::{Declared, SCHEDULES_PER_PAGE_MAX};
 
 /// The entry point of a running node. Clones share it.
 #[derive(Clone)]
-pub struct Engine(Arc<Inner>);
+pub struct Engine(Arc<EngineInner>);
 
-struct Inner {
+struct EngineInner {
     registry: Registry,
     driver: DriverHandle,
     host: HostHandle,
@@ -65,7 +65,7 @@ struct Inner {
     limiter: Limiter,
     cluster: Cluster,
     /// `None` for an engine that can have no peers.
-    others: Option<Others>,
+    others: Option<PeerAccess>,
     /// Forwarded invocations in flight on this node.
     serving: Serving,
     archive: OnceLock<Archive>,
@@ -77,18 +77,18 @@ struct Inner {
 
 /// The resources for sending requests to other nodes.
 #[derive(Clone)]
-pub struct Others {
-    pub(crate) asker: Arc<dyn Asker>,
+pub struct PeerAccess {
+    pub(crate) requester: Arc<dyn PeerRequester>,
     /// Runs the tasks that await responses.
     pub(crate) runtime: Tasks,
     /// Time a request waits for its partition to have a leader.
     pub(crate) leader_patience: Duration,
 }
 
-impl Others {
+impl PeerAccess {
     #[must_use]
     pub fn new(transport: Transport, runtime: Handle, leader_patience: Duration) -> Self {
-        Self { asker: Arc::new(transport), runtime: runtime.into(), leader_patience }
+        Self { requester: Arc::new(transport), runtime: runtime.into(), leader_patience }
     }
 }
 
@@ -104,11 +104,11 @@ impl Engine {
         partitions: u32,
         retention: Retention,
         cluster: Cluster,
-        others: Option<Others>,
+        others: Option<PeerAccess>,
     ) -> Self {
         let limiter = Limiter::new(&registry);
         let (serving, archive) = (Serving::default(), OnceLock::new());
-        Self(Arc::new(Inner {
+        Self(Arc::new(EngineInner {
             registry,
             driver,
             host,
@@ -345,7 +345,7 @@ impl Engine {
         let described = &executable.descriptor().handlers[index];
         let options = executable.descriptor().options_of(index);
         let (access, form) = (described.access, described.form);
-        let wish = HandlerRequest {
+        let request = HandlerRequest {
             key,
             input,
             headers,
@@ -354,7 +354,7 @@ impl Engine {
             attachable: one_way,
             one_way,
         };
-        let admitted = admit(&*executable, index, &options, wish, self.0.retention, self.clock(), random::u128);
+        let admitted = admit(&*executable, index, &options, request, self.0.retention, self.clock(), random::u128);
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
         self.0.host.format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
         if one_way || !route::is_read(&invoke) {

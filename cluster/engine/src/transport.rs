@@ -16,7 +16,7 @@ use abide_peer::{AskError, Lasts, NotSent, Peers, SendError};
 use bytes::Bytes;
 
 use crate::cluster::wire::{Forwarded, FullStatus, PeerRequest, PeerResponse, Reply, Request};
-use crate::cluster::{AskFailed, Asker, FrameSender};
+use crate::cluster::{FrameSender, PeerRequester, RequestFailure};
 
 /// The connection to other nodes. Frames sent before [`Transport::set`] are dropped.
 #[derive(Clone, Default)]
@@ -48,15 +48,15 @@ impl FrameSender for Transport {
     }
 }
 
-impl Asker for Transport {
+impl PeerRequester for Transport {
     fn ask(
         &self,
         to: NodeId,
         request: Request,
         patience: Duration,
-    ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, RequestFailure>> + Send + '_>> {
         Box::pin(async move {
-            let peers = self.peers().ok_or_else(|| AskFailed::NotSent("the node is starting".into()))?;
+            let peers = self.peers().ok_or_else(|| RequestFailure::NotSent("the node is starting".into()))?;
             let lasts = request.ask.as_ref().map_or(Lasts::Moment, lasts);
             let request = codec::encode(&request);
             answered(peers.wait(to.0, request, lasts, patience).await)
@@ -64,7 +64,7 @@ impl Asker for Transport {
     }
 }
 
-fn answered(reply: Result<Bytes, AskError>) -> Result<PeerResponse, AskFailed> {
+fn answered(reply: Result<Bytes, AskError>) -> Result<PeerResponse, RequestFailure> {
     match reply {
         // The queue for the node is full, which callers treat like an overloaded node.
         Err(AskError::NotSent(NotSent::Full)) => Ok(PeerResponse::Refused(Refusal::Overloaded.into())),
@@ -96,18 +96,18 @@ fn lasts(ask: &PeerRequest) -> Lasts {
     }
 }
 
-pub(crate) fn read_reply(reply: &Bytes) -> Result<PeerResponse, AskFailed> {
-    let reply: Reply = codec::decode("a reply", reply).map_err(|error| AskFailed::Unknown(error.to_string()))?;
-    reply.told.ok_or_else(|| AskFailed::Unknown("this build does not know the response type".into()))
+pub(crate) fn read_reply(reply: &Bytes) -> Result<PeerResponse, RequestFailure> {
+    let reply: Reply = codec::decode("a reply", reply).map_err(|error| RequestFailure::Unknown(error.to_string()))?;
+    reply.response.ok_or_else(|| RequestFailure::Unknown("this build does not know the response type".into()))
 }
 
-pub(crate) fn failed(error: AskError) -> AskFailed {
+pub(crate) fn failed(error: AskError) -> RequestFailure {
     match error {
-        AskError::NotSent(reason) => AskFailed::NotSent(reason.to_string()),
-        AskError::Unknown(reason) => AskFailed::Unknown(reason),
+        AskError::NotSent(reason) => RequestFailure::NotSent(reason.to_string()),
+        AskError::Unknown(reason) => RequestFailure::Unknown(reason),
         // A node declines before it does anything.
-        AskError::Declined(declined) => AskFailed::NotSent(declined.message),
-        other => AskFailed::Unknown(other.to_string()),
+        AskError::Declined(declined) => RequestFailure::NotSent(declined.message),
+        other => RequestFailure::Unknown(other.to_string()),
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
         let full = answered(Err(AskError::NotSent(NotSent::Full)));
         assert_eq!(full, Ok(PeerResponse::Refused(Refusal::Overloaded.into())));
         let away = answered(Err(AskError::NotSent(NotSent::NotConnected)));
-        assert!(matches!(away, Err(AskFailed::NotSent(_))), "{away:?}");
+        assert!(matches!(away, Err(RequestFailure::NotSent(_))), "{away:?}");
     }
 
     #[test]

@@ -73,7 +73,7 @@ impl Cluster {
         let leader = match self.route(partition) {
             Route::Here => self.node(),
             Route::There(node) => node,
-            Route::Nobody => return own_low.then_some(self.node()),
+            Route::NoLeader => return own_low.then_some(self.node()),
         };
         if self.is_low(leader) == Some(true) {
             return Some(leader);

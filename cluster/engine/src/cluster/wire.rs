@@ -16,7 +16,7 @@ mod loan;
 
 pub use backup::BackupStatus;
 pub use full::FullStatus;
-pub(crate) use loan::{AttemptCommands, AttemptNews, CodeStatus, WireAttempt, WireNews};
+pub(crate) use loan::{AttemptCommands, AttemptEvents, CodeStatus, WireAttempt, WireAttemptEvent};
 
 use crate::activity::HandlerActivity;
 use crate::request::Accepted;
@@ -228,7 +228,7 @@ pub(crate) enum PeerRequest {
     Run(WireAttempt),
     /// Delivers events to a lent attempt.
     #[prost(message, tag = "10")]
-    AttemptEvent(AttemptNews),
+    AttemptEvent(AttemptEvents),
     /// Proposes the commands of a lent attempt.
     #[prost(message, tag = "11")]
     Deeds(AttemptCommands),
@@ -349,7 +349,7 @@ pub struct SavedPartition {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Reply {
     #[prost(oneof = "PeerResponse", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16")]
-    pub(crate) told: Option<PeerResponse>,
+    pub(crate) response: Option<PeerResponse>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -667,13 +667,13 @@ mod tests {
 
     #[test]
     fn replies_are_golden_and_round_trip() {
-        for (told, bytes) in [
+        for (response, bytes) in [
             (PeerResponse::NoResult(true), &[1, 32, 1][..]),
             (PeerResponse::Refused(Refusal::NotLeader.into()), &[1, 58, 2, 8, 6]),
             (PeerResponse::Overtaken(300), &[1, 72, 172, 2]),
             (PeerResponse::Met(Addresses::default()), &[1, 114, 0]),
         ] {
-            let reply = Reply { told: Some(told) };
+            let reply = Reply { response: Some(response) };
             assert_eq!(codec::encode(&reply), bytes);
             assert_eq!(codec::decode::<Reply>("a reply", &codec::encode(&reply)).unwrap(), reply);
         }

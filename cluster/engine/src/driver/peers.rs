@@ -102,7 +102,7 @@ impl Peers {
         replicas: &mut Replicas<impl StateStore>,
     ) -> Result<(), Fatal> {
         let cut = status.cut;
-        self.cluster.told(from, status);
+        self.cluster.record_status(from, status);
         self.join_cut(cut, replicas)
     }
 
@@ -131,7 +131,7 @@ impl Peers {
             stopping: stopping || self.retiring.is_some(),
             code: attempts.code(),
             disk_delay_ms: Millis::of(disk.delay()),
-            addresses: self.cluster.news_of_addresses(),
+            addresses: self.cluster.unrecorded_addresses(),
             clock: clock::system().0,
             logs_ahead_ms: clock::ahead(),
             cut: self.cluster.cut(),
@@ -143,7 +143,7 @@ impl Peers {
         for node in self.cluster.contacts() {
             self.outgoing.status(node, status.clone());
         }
-        self.cluster.told(self.node, status);
+        self.cluster.record_status(self.node, status);
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use abide_model::id::{InvocationId, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
 use super::Engine;
-use crate::cluster::wire::{AttemptCommands, AttemptNews, PeerResponse, WireAttempt};
+use crate::cluster::wire::{AttemptCommands, AttemptEvents, PeerResponse, WireAttempt};
 use crate::driver::{AttemptEvent, LoanEvent, attempt_of};
 use crate::transport::loan;
 
@@ -21,13 +21,13 @@ impl Engine {
         let (id, partition, number) = (start.work.id, start.partition, start.attempt);
         let (sender, deeds) = mpsc::channel(COMMANDS_MAX);
         self.0.driver.loan(LoanEvent::Borrow { start: Box::new(start), deeds: sender })?;
-        loan::forward_commands(&*others.asker, lender, partition, id, number, deeds).await;
+        loan::forward_commands(&*others.requester, lender, partition, id, number, deeds).await;
         Ok(PeerResponse::Noted(true))
     }
 
-    pub(super) async fn serve_news(&self, events: AttemptNews) -> Result<PeerResponse, Refusal> {
+    pub(super) async fn serve_attempt_events(&self, events: AttemptEvents) -> Result<PeerResponse, Refusal> {
         let id = InvocationId::from_bytes(&events.id).ok_or(Refusal::NotFound)?;
-        let read = |news: crate::cluster::wire::WireNews| match news.entry {
+        let read = |news: crate::cluster::wire::WireAttemptEvent| match news.entry {
             Some(entry) => AttemptEvent::Entry { index: news.index, entry },
             None => AttemptEvent::Durable,
         };
@@ -38,7 +38,7 @@ impl Engine {
         Ok(PeerResponse::Noted(true))
     }
 
-    pub(super) async fn serve_deeds(&self, deeds: AttemptCommands) -> Result<PeerResponse, Refusal> {
+    pub(super) async fn serve_attempt_commands(&self, deeds: AttemptCommands) -> Result<PeerResponse, Refusal> {
         let id = InvocationId::from_bytes(&deeds.id).ok_or(Refusal::NotFound)?;
         let mut bodies = Vec::with_capacity(deeds.commands.len());
         for command in deeds.commands {

@@ -114,7 +114,7 @@ impl Engine {
                 Ok(PeerResponse::Waits(awaiting)) => Some(awaiting),
                 _ => None,
             },
-            Route::Nobody => None,
+            Route::NoLeader => None,
         }
     }
 
@@ -305,7 +305,7 @@ impl Engine {
             && cluster.space().is_critical()
             && matches!(cluster.route(partition), Route::There(_));
         if self.0.others.is_none() || (cluster.hosts(partition) && !is_stalled) {
-            return Ok(self.look_here(partition, look).await?);
+            return Ok(self.read_local(partition, look).await?);
         }
         let view = RemoteView { engine: self.clone(), partition, runtime: Handle::current() };
         let seen = tokio::task::spawn_blocking(move || look(&view)).await.map_err(|_| Refusal::OutcomeUnknown)?;
@@ -313,7 +313,7 @@ impl Engine {
     }
 
     /// Reads the local replica on the driver's thread, once it has applied all acknowledged writes.
-    pub(super) async fn look_here<T: Send + 'static>(
+    pub(super) async fn read_local<T: Send + 'static>(
         &self,
         partition: PartitionId,
         look: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
@@ -374,7 +374,7 @@ impl RemoteView {
         let found = self.runtime.block_on(async {
             match self.engine.0.cluster.route(self.partition) {
                 Route::There(node) => self.engine.ask(node, PeerRequest::Rows(rows), READ_TIMEOUT).await,
-                Route::Here | Route::Nobody => Err(Refusal::NotLeader),
+                Route::Here | Route::NoLeader => Err(Refusal::NotLeader),
             }
         });
         match found {

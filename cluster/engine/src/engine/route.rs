@@ -19,20 +19,20 @@ use tokio::time::Instant;
 
 use super::Engine;
 use crate::cluster::wire::{Forwarded, InvocationRef, PeerRequest, PeerResponse, Proposal, Request};
-use crate::cluster::{AskFailed, Route};
+use crate::cluster::{RequestFailure, Route};
 use crate::config;
 use crate::driver::{Query, SendCopy};
 use crate::random;
 use crate::request::{Accepted, Freshness};
 
 /// Effectively unlimited, because a call takes as long as its handler.
-const CALL_PATIENCE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Timeout of requests that do not wait for a handler.
-const ASK_PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time a local read waits for the leader's confirmation before it is forwarded.
-const READ_PATIENCE: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum wait for a partition's applied index. It spans several status reports.
-const INDEX_PATIENCE: Duration = Duration::from_secs(2);
+const INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 /// Size from which a waiting call releases its flow's argument.
 const LARGE_BYTES_MIN: usize = 64 << 10;
 /// Minimum retention of the results of such flows.
@@ -98,7 +98,7 @@ impl Engine {
             let (here, answer) = oneshot::channel();
             let query = Query::Read { partition, invoke: invoke.clone(), freshness, responder: here };
             let asked = match engine.0.driver.query(query) {
-                Ok(()) => tokio::time::timeout(READ_PATIENCE, answer).await,
+                Ok(()) => tokio::time::timeout(READ_TIMEOUT, answer).await,
                 Err(refusal) => Ok(Ok(Err(refusal))),
             };
             match asked {
@@ -186,11 +186,11 @@ impl Engine {
         let mut since = if repeats_freely { 0 } else { self.index_before(partition).await };
         // The first copy cannot be a duplicate.
         let mut repeated = None;
-        let mut search = Search::new(self, partition, true);
+        let mut search = LeaderSearch::new(self, partition, true);
         loop {
             let route = search.next().await;
             let asked = match route {
-                Route::Nobody => return Err(self.after(repeated.is_some(), Refusal::NotLeader)),
+                Route::NoLeader => return Err(self.after(repeated.is_some(), Refusal::NotLeader)),
                 Route::Here => match repeated {
                     Some(since) => self.result_again(partition, invoke.clone(), since).await,
                     // No earlier copy was accepted, and no later one is sent while this one is in flight.
@@ -203,8 +203,9 @@ impl Engine {
                         repeated: repeated.is_some(),
                         since,
                     };
-                    let told = self.ask_leader(partition, node, PeerRequest::Call(forwarded), CALL_PATIENCE).await;
-                    match told {
+                    let response =
+                        self.request_leader(partition, node, PeerRequest::Call(forwarded), CALL_TIMEOUT).await;
+                    match response {
                         Ok(PeerResponse::Completed(completion)) => completion.read().ok_or(Refusal::OutcomeUnknown),
                         // The first copy was rejected and no other is in flight, so starting over is safe.
                         Ok(PeerResponse::Overtaken(now)) if repeated.is_none() => {
@@ -236,7 +237,7 @@ impl Engine {
     /// Returns the highest known applied index, and waits briefly if none is known. Without it, a later leader cannot
     /// prove that a copy has not run.
     async fn index_before(&self, partition: PartitionId) -> u64 {
-        let until = Instant::now() + INDEX_PATIENCE;
+        let until = Instant::now() + INDEX_TIMEOUT;
         loop {
             let index = self.0.cluster.applied(partition);
             if index > 0 || Instant::now() >= until {
@@ -253,7 +254,7 @@ impl Engine {
         let since = if self.0.others.is_none() { 0 } else { self.index_before(partition).await.max(1) };
         let since = Arc::new(AtomicU64::new(since));
         let (shared, begun) = (shares_its_id(&invoke), Instant::now());
-        let accepted = self.route(partition, Copies::InvocationRef, move |engine, route, repeated| {
+        let accepted = self.route(partition, RetryEffect::Deduplicated, move |engine, route, repeated| {
             let (invoke, since) = (invoke.clone(), Arc::clone(&since));
             let retained = invoke.retention_ms > Millis::of(begun.elapsed() + RETENTION_MARGIN);
             Box::pin(async move {
@@ -272,7 +273,7 @@ impl Engine {
                         } else {
                             PeerRequest::Send(forwarded)
                         };
-                        match engine.ask_leader(partition, node, ask, ASK_PATIENCE).await? {
+                        match engine.request_leader(partition, node, ask, REQUEST_TIMEOUT).await? {
                             PeerResponse::Accepted(accepted) => break accepted.read().ok_or(Refusal::OutcomeUnknown),
                             PeerResponse::Overtaken(now) if !repeated => {
                                 since.store(start_over(index, now).await, Ordering::Relaxed)
@@ -280,7 +281,7 @@ impl Engine {
                             _ => break Err(Refusal::OutcomeUnknown),
                         }
                     },
-                    Route::Nobody => Err(Refusal::NotLeader),
+                    Route::NoLeader => Err(Refusal::NotLeader),
                 }
             })
         });
@@ -290,17 +291,20 @@ impl Engine {
     }
 
     pub(super) async fn route_attach(&self, partition: PartitionId, id: InvocationId) -> Result<Completion, Refusal> {
-        self.route(partition, Copies::Wait, move |engine, route, _| {
+        self.route(partition, RetryEffect::Wait, move |engine, route, _| {
             Box::pin(async move {
                 match route {
                     Route::Here => engine.attach_here(partition, id).await,
                     Route::There(node) => {
-                        match engine.ask_leader(partition, node, PeerRequest::Attach(known(id)), CALL_PATIENCE).await? {
+                        match engine
+                            .request_leader(partition, node, PeerRequest::Attach(known(id)), CALL_TIMEOUT)
+                            .await?
+                        {
                             PeerResponse::Completed(completion) => completion.read().ok_or(Refusal::OutcomeUnknown),
                             _ => Err(Refusal::OutcomeUnknown),
                         }
                     }
-                    Route::Nobody => Err(Refusal::NotLeader),
+                    Route::NoLeader => Err(Refusal::NotLeader),
                 }
             })
         })
@@ -312,12 +316,15 @@ impl Engine {
         partition: PartitionId,
         id: InvocationId,
     ) -> Result<Option<Completion>, Refusal> {
-        self.route(partition, Copies::Look, move |engine, route, _| {
+        self.route(partition, RetryEffect::ReadOnly, move |engine, route, _| {
             Box::pin(async move {
                 match route {
                     Route::Here => engine.output_here(partition, id).await,
                     Route::There(node) => {
-                        match engine.ask_leader(partition, node, PeerRequest::Output(known(id)), ASK_PATIENCE).await? {
+                        match engine
+                            .request_leader(partition, node, PeerRequest::Output(known(id)), REQUEST_TIMEOUT)
+                            .await?
+                        {
                             PeerResponse::Completed(completion) => {
                                 completion.read().map(Some).ok_or(Refusal::OutcomeUnknown)
                             }
@@ -325,7 +332,7 @@ impl Engine {
                             _ => Err(Refusal::OutcomeUnknown),
                         }
                     }
-                    Route::Nobody => Err(Refusal::NotLeader),
+                    Route::NoLeader => Err(Refusal::NotLeader),
                 }
             })
         })
@@ -334,7 +341,7 @@ impl Engine {
 
     /// Orders are not idempotent, so an unknown outcome is not retried. Completing an awakeable is the exception.
     pub(super) async fn route_control(&self, partition: PartitionId, body: Body) -> Result<Answer, Refusal> {
-        let copies = if completes_awakeable(&body) { Copies::InvocationRef } else { Copies::Anew };
+        let copies = if completes_awakeable(&body) { RetryEffect::Deduplicated } else { RetryEffect::RunsAgain };
         self.route(partition, copies, move |engine, route, repeated| {
             let body = body.clone();
             Box::pin(async move {
@@ -342,12 +349,15 @@ impl Engine {
                     Route::Here => engine.control_here(partition, body).await,
                     Route::There(node) => {
                         let proposal = Proposal { partition: partition.0, command: Some(Command::new(body)) };
-                        match engine.ask_leader(partition, node, PeerRequest::Control(proposal), ASK_PATIENCE).await? {
+                        match engine
+                            .request_leader(partition, node, PeerRequest::Control(proposal), REQUEST_TIMEOUT)
+                            .await?
+                        {
                             PeerResponse::Answered(answer) => answer.read().ok_or(Refusal::OutcomeUnknown),
                             _ => Err(Refusal::OutcomeUnknown),
                         }
                     }
-                    Route::Nobody => Err(Refusal::NotLeader),
+                    Route::NoLeader => Err(Refusal::NotLeader),
                 }?;
                 // The first copy may have caused this refusal by letting the invocation complete.
                 if repeated && answer != Answer::Appended { Err(Refusal::OutcomeUnknown) } else { Ok(answer) }
@@ -394,24 +404,24 @@ impl Engine {
     async fn route<T>(
         &self,
         partition: PartitionId,
-        copies: Copies,
+        copies: RetryEffect,
         ask: impl Fn(Self, Route, bool) -> BoxFuture<'static, Result<T, Refusal>>,
     ) -> Result<T, Refusal> {
-        let mut search = Search::new(self, partition, copies == Copies::Wait);
+        let mut search = LeaderSearch::new(self, partition, copies == RetryEffect::Wait);
         let (mut interrupted, mut taken) = (false, false);
         loop {
             let route = search.next().await;
-            if route == Route::Nobody {
+            if route == Route::NoLeader {
                 return Err(self.after(taken, Refusal::NotLeader));
             }
             let asked = ask(self.clone(), route, interrupted).await;
             if matches!(asked, Err(Refusal::Interrupted)) {
                 // Without peers, an interruption means that this node is stopping.
-                if copies == Copies::Anew || self.0.others.is_none() {
+                if copies == RetryEffect::RunsAgain || self.0.others.is_none() {
                     return Err(Refusal::OutcomeUnknown);
                 }
                 interrupted = true;
-                taken = copies == Copies::InvocationRef;
+                taken = copies == RetryEffect::Deduplicated;
             }
             if let Some(result) = search.ended(route, interrupted, asked) {
                 return result.map_err(|refusal| self.after(taken, refusal));
@@ -434,7 +444,7 @@ impl Engine {
 
     /// Like [`Engine::ask`], but gives up once the partition has another leader. A hung or isolated node would never
     /// respond.
-    async fn ask_leader(
+    async fn request_leader(
         &self,
         partition: PartitionId,
         node: NodeId,
@@ -444,7 +454,7 @@ impl Engine {
         let mut changes = self.0.cluster.changes();
         let replaced = async {
             while matches!(self.0.cluster.route(partition), Route::There(leader) if leader == node)
-                || self.0.cluster.route(partition) == Route::Nobody
+                || self.0.cluster.route(partition) == Route::NoLeader
             {
                 if changes.changed().await.is_err() {
                     return;
@@ -455,7 +465,7 @@ impl Engine {
         };
         tokio::select! {
             biased;
-            told = self.ask(node, ask, patience) => told,
+            response = self.ask(node, ask, patience) => response,
             () = replaced => Err(Refusal::Interrupted),
         }
     }
@@ -468,24 +478,24 @@ impl Engine {
         patience: Duration,
     ) -> Result<PeerResponse, Refusal> {
         let Some(others) = &self.0.others else { return Err(Refusal::NotLeader) };
-        match others.asker.ask(node, Request { ask: Some(ask) }, patience).await {
+        match others.requester.ask(node, Request { ask: Some(ask) }, patience).await {
             Ok(PeerResponse::Refused(refusal)) => Err(refusal.read()),
-            Ok(told) => Ok(told),
-            Err(AskFailed::NotSent(_)) => Err(Refusal::NotLeader),
-            Err(AskFailed::Unknown(_)) => Err(Refusal::Interrupted),
+            Ok(response) => Ok(response),
+            Err(RequestFailure::NotSent(_)) => Err(Refusal::NotLeader),
+            Err(RequestFailure::Unknown(_)) => Err(Refusal::Interrupted),
         }
     }
 }
 
 /// The effect of retrying a request whose first copy may have been accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Copies {
+enum RetryEffect {
     /// It runs again.
-    Anew,
+    RunsAgain,
     /// The leader recognizes it and repeats the first answer.
-    InvocationRef,
+    Deduplicated,
     /// It changes nothing.
-    Look,
+    ReadOnly,
     /// It changes nothing, and waits as long as the first one would have.
     Wait,
 }
@@ -519,7 +529,7 @@ pub(super) fn known(id: InvocationId) -> InvocationRef {
 }
 
 /// The search for a partition's leader, for one request.
-struct Search<'a> {
+struct LeaderSearch<'a> {
     engine: &'a Engine,
     partition: PartitionId,
     /// Whether the answer may take as long as an invocation does.
@@ -535,7 +545,7 @@ struct Search<'a> {
     busy: Duration,
 }
 
-impl<'a> Search<'a> {
+impl<'a> LeaderSearch<'a> {
     fn new(engine: &'a Engine, partition: PartitionId, waits: bool) -> Self {
         #[cfg(feature = "testing")]
         let waits = engine.alter_waits(waits);
@@ -543,7 +553,7 @@ impl<'a> Search<'a> {
         Self { engine, partition, waits, lost: now, asked: now, failed: None, busy: PAUSE }
     }
 
-    /// Returns the next route to try, or `Nobody` after the leader timeout.
+    /// Returns the next route to try, or `NoLeader` after the leader timeout.
     async fn next(&mut self) -> Route {
         let cluster = &self.engine.0.cluster;
         let patience = self.engine.0.others.as_ref().map(|others| others.leader_patience);
@@ -553,18 +563,18 @@ impl<'a> Search<'a> {
             let route = cluster.route(self.partition);
             let now = Instant::now();
             let tried = self.failed.filter(|(failed, until)| *failed == route && *until > now);
-            if route != Route::Nobody && tried.is_none() {
+            if route != Route::NoLeader && tried.is_none() {
                 self.asked = now;
                 return route;
             }
             if now >= until {
-                return Route::Nobody;
+                return Route::NoLeader;
             }
             tokio::select! {
                 biased;
                 changed = changes.changed() => {
                     if changed.is_err() {
-                        return Route::Nobody;
+                        return Route::NoLeader;
                     }
                 }
                 () = tokio::time::sleep_until(tried.map_or(until, |(_, at)| at.min(until))) => {}
@@ -599,7 +609,7 @@ impl<'a> Search<'a> {
         }
         self.failed = Some((route, now + PAUSE));
         if let Route::There(node) = route {
-            self.engine.0.cluster.leads_not(self.partition, node);
+            self.engine.0.cluster.forget_leader(self.partition, node);
         }
         None
     }

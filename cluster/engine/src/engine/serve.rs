@@ -125,8 +125,8 @@ impl Engine {
                 Ok(PeerResponse::Activity(Activities { handlers: self.0.driver.activity().report() }))
             }
             PeerRequest::Run(attempt) => self.serve_run(attempt).await,
-            PeerRequest::AttemptEvent(news) => self.serve_news(news).await,
-            PeerRequest::Deeds(deeds) => self.serve_deeds(deeds).await,
+            PeerRequest::AttemptEvent(news) => self.serve_attempt_events(news).await,
+            PeerRequest::Deeds(deeds) => self.serve_attempt_commands(deeds).await,
             // `PeerService` handles these itself.
             PeerRequest::Join(_) | PeerRequest::Meet(_) => Err(Refusal::NotFound),
         };
@@ -211,7 +211,7 @@ impl Engine {
     async fn serve_rows(&self, rows: Rows) -> Result<RowsFound, Refusal> {
         let Rows { partition, from, to, limit } = rows;
         let limit = limit.min(ROWS_MAX) as usize;
-        let found = self.look_here(PartitionId(partition), move |view| {
+        let found = self.read_local(PartitionId(partition), move |view| {
             let mut found = RowsFound::default();
             if to.is_empty() {
                 let value = view.get_raw(&from)?;

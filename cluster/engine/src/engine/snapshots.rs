@@ -31,7 +31,7 @@ impl Engine {
             match self.cluster().route(*id) {
                 Route::Here => here.push(*id),
                 Route::There(node) => there.entry(node).or_default().push(*id),
-                Route::Nobody => saved.push(failed(*id, "the partition has no leader")),
+                Route::NoLeader => saved.push(failed(*id, "the partition has no leader")),
             }
         }
         let others = join_all(there.into_iter().map(|(node, partitions)| self.save_there(node, partitions, cut)));

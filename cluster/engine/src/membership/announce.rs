@@ -44,7 +44,7 @@ enum Met {
 pub async fn check_cluster(cluster: &Cluster, peers: &Peers, join: &[String], own: &str) -> Result<(), JoinError> {
     let wanted = cluster.wanted();
     let known = |address: &String| address != own && wanted.nodes.values().any(|row| row.address() == address);
-    if join.iter().any(known) || !are_strangers(&meet(peers, join, &cluster.told_addresses(), own).await) {
+    if join.iter().any(known) || !are_strangers(&meet(peers, join, &cluster.reported_addresses(), own).await) {
         return Ok(());
     }
     Err(JoinError::OtherCluster(join.join(", ")))
@@ -66,7 +66,7 @@ pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: Nod
     }
     let refused = async move {
         tokio::select! {
-            refused = tell_meta(&engine, node, info) => refused,
+            refused = announce_to_meta(&engine, node, info) => refused,
             () = announce_to_peers(&engine, &peers, &join, &own) => None,
         }
     };
@@ -77,7 +77,7 @@ pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: Nod
 }
 
 /// Returns the refusal if the meta group finds this build too old.
-pub(crate) async fn tell_meta(engine: &Engine, node: NodeId, info: NodeInfo) -> Option<JoinError> {
+pub(crate) async fn announce_to_meta(engine: &Engine, node: NodeId, info: NodeInfo) -> Option<JoinError> {
     let code = BUILD_TOO_OLD.to_string();
     loop {
         let order = AnnounceNode { node: node.0, info: Some(info.clone()) };
@@ -99,7 +99,7 @@ pub(crate) async fn tell_meta(engine: &Engine, node: NodeId, info: NodeInfo) -> 
 /// Exchanges addresses with the nodes of `join` until the future is dropped.
 async fn announce_to_peers(engine: &Engine, peers: &Peers, join: &[String], own: &str) {
     loop {
-        for met in meet(peers, join, &engine.cluster().told_addresses(), own).await {
+        for met in meet(peers, join, &engine.cluster().reported_addresses(), own).await {
             if let Met::Member(addresses) = met {
                 engine.cluster().locate(&addresses);
             }

@@ -71,17 +71,17 @@ async fn execute(engine: &Engine, sender: &dyn FrameSender, action: Action) {
         }
         Action::ChangeMembers { partition, leader, voters, learners } => {
             let change = GroupChange { partition: partition.0, voters, learners, transfer_to: 0 };
-            send_wish(engine, sender, leader, change);
+            send_group_change(engine, sender, leader, change);
         }
         Action::Transfer { partition, leader, to } => {
             let change = GroupChange { partition: partition.0, transfer_to: to.to_u64(), ..GroupChange::default() };
-            send_wish(engine, sender, leader, change);
+            send_group_change(engine, sender, leader, change);
         }
     }
 }
 
 /// Sends a change to the group's leader. The message may be lost.
-pub fn send_wish(engine: &Engine, sender: &dyn FrameSender, leader: NodeId, change: GroupChange) {
+pub fn send_group_change(engine: &Engine, sender: &dyn FrameSender, leader: NodeId, change: GroupChange) {
     if leader == engine.cluster().node() {
         engine.driver().mail(PeerInput::GroupChange(change));
     } else {
@@ -191,13 +191,13 @@ mod tests {
         let nodes = [1, 2, 3].map(|node| (NodeId(node), NodeRow::default())).into();
         cluster.set_wanted(Wanted { nodes, ..Wanted::default() });
         let mut tracker = LivenessTracker::default();
-        cluster.told(NodeId(1), status(0, 3, 1));
-        cluster.told(NodeId(2), status(0, 4, 2));
+        cluster.record_status(NodeId(1), status(0, 3, 1));
+        cluster.record_status(NodeId(2), status(0, 4, 2));
         let seen = tracker.observe(&cluster, Instant::now());
         assert_eq!(seen.groups[&PartitionId(0)].leader, Some(ReplicaId::first(NodeId(2))));
         assert!(seen.alive[&NodeId(1)].alive && !seen.alive[&NodeId(3)].alive);
         tokio::time::advance(SILENCE_MAX).await;
-        cluster.told(NodeId(1), status(0, 3, 1));
+        cluster.record_status(NodeId(1), status(0, 3, 1));
         let seen = tracker.observe(&cluster, Instant::now());
         assert_eq!(seen.groups[&PartitionId(0)].leader, Some(ReplicaId::first(NodeId(1))));
         assert_eq!(seen.alive[&NodeId(2)], Liveness { silent_ms: 2_000, ..Liveness::default() });

@@ -92,7 +92,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn level_bound_older_node_counts_only_while_alive() {
         let cluster = Cluster::new(NodeId(1));
-        cluster.told(NodeId(2), NodeStatus::default());
+        cluster.record_status(NodeId(2), NodeStatus::default());
         assert_eq!(level_bound(&cluster), 8);
         cluster.silent(NodeId(2));
         assert_eq!(level_bound(&cluster), codec::features());

@@ -76,7 +76,7 @@ impl Callers {
 }
 
 /// Searches for a cluster that admits this node.
-pub struct Seeker<'a> {
+pub struct ClusterSearch<'a> {
     pub peers: &'a Peers,
     /// `cluster.join`.
     pub addresses: &'a [String],
@@ -100,14 +100,14 @@ enum JoinReply {
     Other(String),
 }
 
-impl Seeker<'_> {
+impl ClusterSearch<'_> {
     /// Sends join requests until a member admits this node.
     pub async fn join(&self) -> Result<Joined, JoinError> {
         let joined = self.seek(None).await?;
         joined.ok_or_else(|| JoinError::Nobody("there is no cluster".to_owned()))
     }
 
-    /// Like [`Seeker::join`], for a node with an empty folder. Returns `None` if the node should found a cluster (see [`founds`])
+    /// Like [`ClusterSearch::join`], for a node with an empty folder. Returns `None` if the node should found a cluster (see [`founds`])
     /// and no node contacted it during `listen`.
     pub async fn join_or_found(&self, listen: Duration) -> Result<Option<Joined>, JoinError> {
         self.seek(Some(listen)).await

@@ -84,7 +84,7 @@ impl PeerService {
             _ if !from.member => Err(decline(NOT_A_MEMBER, "only members of the cluster may send this request")),
             PeerRequest::Meet(Addresses { nodes }) => {
                 engine.cluster().locate(&nodes);
-                Ok(PeerResponse::Met(Addresses { nodes: engine.cluster().told_addresses() }))
+                Ok(PeerResponse::Met(Addresses { nodes: engine.cluster().reported_addresses() }))
             }
             ask => Ok(engine.serve(ask).await),
         }
@@ -104,8 +104,8 @@ impl Service for PeerService {
     }
 
     async fn asked(&self, from: Caller, request: Bytes) -> Result<Bytes, Declined> {
-        let told = self.answer(&from, request).await?;
-        Ok(codec::encode(&Reply { told: Some(told) }))
+        let response = self.answer(&from, request).await?;
+        Ok(codec::encode(&Reply { response: Some(response) }))
     }
 
     async fn streamed(&self, from: Caller, header: Bytes, parts: PartStream) -> Result<Bytes, Declined> {

@@ -156,7 +156,7 @@ impl HandlerMetrics {
 
     /// Also records request durations in `recent`.
     #[must_use]
-    pub fn telling(self, recent: Arc<Recent>) -> Self {
+    pub fn with_recent(self, recent: Arc<Recent>) -> Self {
         Self { recent: Some(recent), ..self }
     }
 

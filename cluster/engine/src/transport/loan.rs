@@ -16,8 +16,10 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::Transport;
-use crate::cluster::wire::{AttemptCommands, AttemptNews, PeerRequest, PeerResponse, Request, WireAttempt, WireNews};
-use crate::cluster::{AskFailed, Asker};
+use crate::cluster::wire::{
+    AttemptCommands, AttemptEvents, PeerRequest, PeerResponse, Request, WireAttempt, WireAttemptEvent,
+};
+use crate::cluster::{PeerRequester, RequestFailure};
 use crate::driver::{AttemptEvent, Lender, Loan};
 use crate::tasks::Tasks;
 
@@ -36,20 +38,20 @@ pub fn over(transport: Transport, runtime: Handle, node: NodeId) -> Lender {
     lender(runtime.into(), Arc::new(transport), node)
 }
 
-pub(crate) fn lender(runtime: Tasks, asker: Arc<dyn Asker>, node: NodeId) -> Lender {
+pub(crate) fn lender(runtime: Tasks, requester: Arc<dyn PeerRequester>, node: NodeId) -> Lender {
     Arc::new(move |to, Loan { start, mut news }| {
-        let asker = Arc::clone(&asker);
+        let requester = Arc::clone(&requester);
         let (id, attempt) = (start.work.id, start.attempt);
         let run = Request { ask: Some(PeerRequest::Run(WireAttempt::new(node, start))) };
         runtime.spawn(async move {
             tokio::select! {
                 biased;
-                ended = asker.ask(to, run, RUN_TIMEOUT) => {
+                ended = requester.ask(to, run, RUN_TIMEOUT) => {
                     if let Err(error) = ended {
                         tracing::warn!(invocation = %id, node = %to, %error, "lost a lent attempt");
                     }
                 }
-                () = forward_events(&*asker, to, id, attempt, &mut news) => {}
+                () = forward_events(&*requester, to, id, attempt, &mut news) => {}
             }
         });
     })
@@ -57,7 +59,7 @@ pub(crate) fn lender(runtime: Tasks, asker: Arc<dyn Asker>, node: NodeId) -> Len
 
 /// Forwards events until the attempt ends or its borrower refuses them.
 async fn forward_events(
-    asker: &dyn Asker,
+    requester: &dyn PeerRequester,
     to: NodeId,
     id: InvocationId,
     attempt: u32,
@@ -65,9 +67,10 @@ async fn forward_events(
 ) {
     let mut early = EARLY_RETRIES_MAX;
     while let Some(batch) = gather(news, wire_event).await {
-        let events = AttemptNews { id: Bytes::copy_from_slice(&id.to_bytes()), attempt, news: batch };
+        let events = AttemptEvents { id: Bytes::copy_from_slice(&id.to_bytes()), attempt, news: batch };
         loop {
-            match asker.ask(to, Request { ask: Some(PeerRequest::AttemptEvent(events.clone())) }, ACK_TIMEOUT).await {
+            match requester.ask(to, Request { ask: Some(PeerRequest::AttemptEvent(events.clone())) }, ACK_TIMEOUT).await
+            {
                 Ok(PeerResponse::Noted(_)) => break,
                 Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::NotFound && early > 0 => {
                     early -= 1;
@@ -84,19 +87,19 @@ async fn forward_events(
     }
 }
 
-fn wire_event(news: AttemptEvent) -> (WireNews, usize) {
+fn wire_event(news: AttemptEvent) -> (WireAttemptEvent, usize) {
     match news {
         AttemptEvent::Entry { index, entry } => {
             let bytes = entry.payload.len();
-            (WireNews { index, entry: Some(entry) }, bytes)
+            (WireAttemptEvent { index, entry: Some(entry) }, bytes)
         }
-        AttemptEvent::Durable => (WireNews { index: 0, entry: None }, 0),
+        AttemptEvent::Durable => (WireAttemptEvent { index: 0, entry: None }, 0),
     }
 }
 
 /// Forwards a borrowed attempt's commands until either side ends it.
 pub(crate) async fn forward_commands(
-    asker: &dyn Asker,
+    requester: &dyn PeerRequester,
     lender: NodeId,
     partition: PartitionId,
     id: InvocationId,
@@ -112,13 +115,13 @@ pub(crate) async fn forward_commands(
         let id = Bytes::copy_from_slice(&id.to_bytes());
         let deeds = AttemptCommands { partition: partition.0, id, attempt, commands };
         loop {
-            match asker.ask(lender, Request { ask: Some(PeerRequest::Deeds(deeds.clone())) }, ACK_TIMEOUT).await {
+            match requester.ask(lender, Request { ask: Some(PeerRequest::Deeds(deeds.clone())) }, ACK_TIMEOUT).await {
                 Ok(PeerResponse::Noted(_)) => break,
                 // The batch was not delivered, so retrying is safe.
                 Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::Overloaded => {
                     tokio::time::sleep(PAUSE).await;
                 }
-                Ok(_) | Err(AskFailed::NotSent(_) | AskFailed::Unknown(_)) => return,
+                Ok(_) | Err(RequestFailure::NotSent(_) | RequestFailure::Unknown(_)) => return,
             }
         }
     }
@@ -156,17 +159,17 @@ mod tests {
     /// A node that returns scripted responses and then acknowledges everything.
     #[derive(Default)]
     struct ScriptedPeer {
-        answers: Mutex<VecDeque<Result<PeerResponse, AskFailed>>>,
+        answers: Mutex<VecDeque<Result<PeerResponse, RequestFailure>>>,
         asked: Mutex<Vec<PeerRequest>>,
     }
 
-    impl Asker for ScriptedPeer {
+    impl PeerRequester for ScriptedPeer {
         fn ask(
             &self,
             _: NodeId,
             request: Request,
             _: Duration,
-        ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
+        ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, RequestFailure>> + Send + '_>> {
             self.asked.lock().unwrap().extend(request.ask);
             let answer = self.answers.lock().unwrap().pop_front().unwrap_or(Ok(PeerResponse::Noted(true)));
             Box::pin(std::future::ready(answer))
@@ -174,7 +177,7 @@ mod tests {
     }
 
     impl ScriptedPeer {
-        fn answering(answers: impl Into<VecDeque<Result<PeerResponse, AskFailed>>>) -> Self {
+        fn answering(answers: impl Into<VecDeque<Result<PeerResponse, RequestFailure>>>) -> Self {
             Self { answers: Mutex::new(answers.into()), ..Self::default() }
         }
 
@@ -189,7 +192,7 @@ mod tests {
         }
     }
 
-    fn refused(refusal: Refusal) -> Result<PeerResponse, AskFailed> {
+    fn refused(refusal: Refusal) -> Result<PeerResponse, RequestFailure> {
         Ok(PeerResponse::Refused(refusal.into()))
     }
 
@@ -238,7 +241,7 @@ mod tests {
             |attempt| Body::Append(Append { id: Bytes::copy_from_slice(&ID.to_bytes()), attempt, ..Append::default() });
         let (sender, deeds) = mpsc::channel(8);
         sender.try_send(append(1)).unwrap();
-        let lost = Err(AskFailed::Unknown("the connection is gone".into()));
+        let lost = Err(RequestFailure::Unknown("the connection is gone".into()));
         let other = ScriptedPeer::answering([refused(Refusal::Overloaded), Ok(PeerResponse::Noted(true)), lost]);
         let giving = forward_commands(&other, NodeId(1), PartitionId(0), ID, 1, deeds);
         let doing = async {

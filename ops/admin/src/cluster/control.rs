@@ -3,7 +3,7 @@
 use abide_engine::cluster::Cluster;
 use abide_engine::cluster::wire::GroupChange;
 use abide_engine::engine::Engine;
-use abide_engine::membership::controller::send_wish;
+use abide_engine::membership::controller::send_group_change;
 use abide_engine::request::EngineError;
 use abide_engine::transport::Transport;
 use abide_model::command::{Body as Order, MetaAction, MetaOrder};
@@ -35,6 +35,6 @@ impl ClusterControl for NodeControl {
     }
 
     fn change_group(&self, leader: NodeId, change: GroupChange) {
-        send_wish(&self.engine, &self.transport, leader, change);
+        send_group_change(&self.engine, &self.transport, leader, change);
     }
 }

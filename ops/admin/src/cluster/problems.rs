@@ -273,7 +273,7 @@ fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, St
     for replica in group.members().filter(|replica| view.is_alive(replica.node)) {
         let committed = view.leader_status(partition).map(|leader| leader.committed);
         let behind = lag(committed, view.status(partition, replica)).unwrap_or(0);
-        let still = view.stands_still(partition, replica);
+        let still = view.stalled_for(partition, replica);
         if behind > 0 && still >= STALL_MAX {
             let (still, node) = (span(still), replica.node);
             let text = format!(

@@ -87,7 +87,7 @@ impl ClusterControl for FakeNode {
             for replica in status.replicas.iter_mut().filter(|of| of.partition == partition.0) {
                 *replica = replica_status(partition.0, replica.replica, to, term);
             }
-            self.cluster.told(node, status);
+            self.cluster.record_status(node, status);
         }
     }
 }
@@ -142,7 +142,7 @@ fn three() -> FakeNode {
     for node in 1..=3_u32 {
         let leader = |partition: u32| u64::from(partition % 3) + 1;
         let replicas = partitions().map(|of| replica_status(of.0, u64::from(node), leader(of.0), 5)).collect();
-        cluster.told(NodeId(node), NodeStatus { boot: 9, replicas, ..NodeStatus::default() });
+        cluster.record_status(NodeId(node), NodeStatus { boot: 9, replicas, ..NodeStatus::default() });
     }
     FakeNode { cluster, orders: Arc::default(), group_changes: Arc::default(), refusal: Arc::default() }
 }
@@ -170,7 +170,7 @@ impl FakeNode {
     fn report(&self, node: u32, change: impl Fn(&mut NodeStatus)) {
         let mut status = NodeStatus::clone(&self.cluster.statuses()[&NodeId(node)].status);
         change(&mut status);
-        self.cluster.told(NodeId(node), status);
+        self.cluster.record_status(NodeId(node), status);
     }
 
     /// Changes the desired state.

@@ -140,8 +140,8 @@ impl ClusterView {
     }
 
     /// Returns how long a lagging replica has made no progress.
-    pub(super) fn stands_still(&self, partition: PartitionId, replica: ReplicaId) -> Duration {
-        self.reports.get(&replica.node).map_or(Duration::ZERO, |reported| reported.stands_still(partition))
+    pub(super) fn stalled_for(&self, partition: PartitionId, replica: ReplicaId) -> Duration {
+        self.reports.get(&replica.node).map_or(Duration::ZERO, |reported| reported.stalled_for(partition))
     }
 
     /// Returns the last reported status of a partition's leader.

@@ -170,7 +170,7 @@ impl ServiceEntry {
                 credentials: options.credentials.unwrap_or(&PASSED_BY_DEFAULT),
                 run: handler.access == Access::Workflow,
                 metrics: HandlerMetrics::new(&descriptor.name, &handler.name)
-                    .telling(activity.of(&descriptor.name, &handler.name)),
+                    .with_recent(activity.of(&descriptor.name, &handler.name)),
             };
             (handler.name.clone(), entry)
         });

@@ -24,14 +24,14 @@ use abide_engine::deployments::Deployments;
 use abide_engine::driver::{
     Driver, DriverHandle, DriverSettings, Events, FOUNDER, Fatal, Surroundings, Unsaved, Writers,
 };
-use abide_engine::engine::{Engine, Others};
+use abide_engine::engine::{Engine, PeerAccess};
 use abide_engine::health::{Health, Phase};
 use abide_engine::membership::PeerService;
 use abide_engine::membership::announce::{announce, check_cluster};
 use abide_engine::membership::controller;
 use abide_engine::membership::fitness::{check_features, level_bound};
 use abide_engine::membership::join;
-use abide_engine::membership::join::{Callers, LISTEN_TIME, Seeker};
+use abide_engine::membership::join::{Callers, ClusterSearch, LISTEN_TIME};
 use abide_engine::request::Retention;
 use abide_engine::transport::Transport;
 use abide_engine::transport::{loan, transfer};
@@ -285,7 +285,7 @@ fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNo
         runtime.block_on(check_cluster(cluster, &member.peers, &config.cluster.join, &member.info.address))?;
     }
     let partitions = member.identity.partitions;
-    let others = Others::new(member.transport.clone(), runtime.clone(), config.cluster.leader_patience);
+    let others = PeerAccess::new(member.transport.clone(), runtime.clone(), config.cluster.leader_patience);
     let engine = Engine::new(
         (*registry).clone(),
         driver.clone(),
@@ -435,7 +435,7 @@ fn join_or_found(
 ) -> Result<Option<Joined>, StartError> {
     // Other nodes cannot know an ephemeral port, so do not wait for them.
     let listen = if config.peer.addr.port() == 0 { Duration::ZERO } else { LISTEN_TIME };
-    let seeker = Seeker { peers, addresses: &config.cluster.join, callers, join: &introduction(info) };
+    let seeker = ClusterSearch { peers, addresses: &config.cluster.join, callers, join: &introduction(info) };
     Ok(runtimes.listeners.handle().block_on(seeker.join_or_found(listen))?)
 }
 
@@ -447,7 +447,7 @@ fn join_cluster(
     callers: &Callers,
     info: &NodeInfo,
 ) -> Result<Joined, StartError> {
-    let seeker = Seeker { peers, addresses: &config.cluster.join, callers, join: &introduction(info) };
+    let seeker = ClusterSearch { peers, addresses: &config.cluster.join, callers, join: &introduction(info) };
     Ok(runtimes.listeners.handle().block_on(seeker.join())?)
 }
 

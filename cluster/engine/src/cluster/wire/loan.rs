@@ -67,18 +67,18 @@ pub(crate) struct WireAttempt {
 
 /// Events for one attempt that the receiver runs, in log order.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct AttemptNews {
+pub(crate) struct AttemptEvents {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) id: Bytes,
     #[prost(uint32, tag = "2")]
     pub(crate) attempt: u32,
     #[prost(message, repeated, tag = "3")]
-    pub(crate) news: Vec<WireNews>,
+    pub(crate) news: Vec<WireAttemptEvent>,
 }
 
 /// A journal entry that the machine appended. Without an entry, it reports that the attempt's own entry is durable.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct WireNews {
+pub(crate) struct WireAttemptEvent {
     #[prost(uint32, tag = "1")]
     pub(crate) index: u32,
     #[prost(message, optional, tag = "2")]
@@ -225,7 +225,11 @@ mod tests {
             ..WireAttempt::default()
         };
         assert_eq!(codec::encode(&wire), [1, 8, 1, 16, 2, 72, 3, 80, 4, 90, 1, b'v', 96, 5][..]);
-        let news = AttemptNews { attempt: 1, news: vec![WireNews { index: 2, entry: None }], ..AttemptNews::default() };
+        let news = AttemptEvents {
+            attempt: 1,
+            news: vec![WireAttemptEvent { index: 2, entry: None }],
+            ..AttemptEvents::default()
+        };
         assert_eq!(codec::encode(&news), [1, 16, 1, 26, 2, 8, 2][..]);
         let deeds = AttemptCommands { partition: 1, attempt: 2, ..AttemptCommands::default() };
         assert_eq!(codec::encode(&deeds), [1, 8, 1, 24, 2][..]);

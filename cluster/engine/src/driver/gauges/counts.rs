@@ -56,55 +56,27 @@ impl InvocationCounts {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use abide_model::table::{CountRow, Group};
-    use abide_model::view::ReadError;
-    use bytes::Bytes;
+    use abide_model::testing::CountingView;
 
     use super::*;
-
-    #[derive(Default)]
-    struct CountingView {
-        rows: BTreeMap<Vec<u8>, Bytes>,
-        visited: Cell<usize>,
-    }
-
-    impl RawView for CountingView {
-        fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-            Ok(self.rows.get(key).cloned())
-        }
-
-        fn scan_raw(
-            &self,
-            from: &[u8],
-            to: &[u8],
-            visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-        ) -> Result<(), ReadError> {
-            let _ = self.rows.range(from.to_vec()..to.to_vec()).try_for_each(|(key, value)| {
-                self.visited.set(self.visited.get() + 1);
-                visit(key, value)
-            });
-            Ok(())
-        }
-    }
 
     #[test]
     fn refresh_with_many_groups_visits_few_rows_and_reaches_the_exact_total() {
         let mut view = CountingView::default();
         for (status, key) in (0..12_000).map(|key| (StatusKind::Queued, key)).chain([(StatusKind::Paused, 0)]) {
             let group = Group { status, service: "S".into(), handler: "h".into(), code: 0, detail: key.to_string() };
-            view.rows.insert(Counts::encode_key(&group).to_vec(), Counts::encode_value(&CountRow { count: 2 }));
+            view.rows.put::<Counts>(&group, &CountRow { count: 2 });
         }
         let mut counts = InvocationCounts::default();
         for _ in 0..50 {
             counts.refresh(&view);
-            assert!(view.visited.take() <= ROWS_PER_REFRESH_MAX + 1);
+            assert!(view.take_visited() <= ROWS_PER_REFRESH_MAX + 1);
             assert!(counts.totals()[&StatusKind::Queued] > 0);
             assert_eq!(counts.totals()[&StatusKind::Paused], 2);
         }
         assert_eq!(counts.totals()[&StatusKind::Queued], 24_000);
-        view.rows.clear();
+        view.rows.0.clear();
         counts.refresh(&view);
         counts.refresh(&view);
         assert!(counts.totals().values().all(|count| *count == 0));

@@ -66,7 +66,7 @@ impl<S: StateStore> Replicas<S> {
         });
         if led.is_some() {
             tracing::info!(partition = %id, term, "no longer leading");
-            self.cluster.leads_not(id, self.settings.node);
+            self.cluster.forget_leader(id, self.settings.node);
         }
         led.is_some()
     }

@@ -181,7 +181,7 @@ fn only_voter_keeps_its_replica_when_the_learner_diverges() {
     let voter = &mut group.drivers[0];
     let mut status = (*group.clusters[0].statuses()[&NodeId(2)].status).clone();
     status.replicas[0].hashes[0].hash ^= 1;
-    group.clusters[0].told(NodeId(2), status);
+    group.clusters[0].record_status(NodeId(2), status);
     voter.replicas.make_review_due();
     voter.review_replicas().unwrap();
     assert!(voter.replicas.leads(P0));

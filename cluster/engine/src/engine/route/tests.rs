@@ -11,9 +11,9 @@ use abide_sdk::Registry;
 
 use super::*;
 use crate::cluster::wire::{NodeStatus, ReplicaStatus, WireAccepted, WireCompletion};
-use crate::cluster::{Asker, Cluster};
+use crate::cluster::{Cluster, PeerRequester};
 use crate::driver::DriverHandle;
-use crate::engine::Others;
+use crate::engine::PeerAccess;
 use crate::request::Retention;
 
 const P0: PartitionId = PartitionId(0);
@@ -23,7 +23,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A leader with one scripted response per request.
 #[derive(Default)]
 struct ScriptedLeader {
-    answers: Mutex<VecDeque<Result<PeerResponse, AskFailed>>>,
+    answers: Mutex<VecDeque<Result<PeerResponse, RequestFailure>>>,
     copies: Mutex<Vec<Forwarded>>,
     /// The response delay.
     delay: Mutex<Duration>,
@@ -31,13 +31,13 @@ struct ScriptedLeader {
     in_flight: Arc<()>,
 }
 
-impl Asker for ScriptedLeader {
+impl PeerRequester for ScriptedLeader {
     fn ask(
         &self,
         to: NodeId,
         request: Request,
         _: Duration,
-    ) -> std::pin::Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
+    ) -> std::pin::Pin<Box<dyn Future<Output = Result<PeerResponse, RequestFailure>> + Send + '_>> {
         assert_eq!(to, LEADER);
         match request.ask {
             Some(PeerRequest::Call(copy) | PeerRequest::Send(copy) | PeerRequest::SendAgain(copy)) => {
@@ -56,15 +56,15 @@ impl Asker for ScriptedLeader {
     }
 }
 
-fn lost() -> Result<PeerResponse, AskFailed> {
-    Err(AskFailed::Unknown("the connection is gone".into()))
+fn lost() -> Result<PeerResponse, RequestFailure> {
+    Err(RequestFailure::Unknown("the connection is gone".into()))
 }
 
-fn answered(answer: Answer) -> Result<PeerResponse, AskFailed> {
+fn answered(answer: Answer) -> Result<PeerResponse, RequestFailure> {
     Ok(PeerResponse::Answered(answer.into()))
 }
 
-fn done(invoke: &Invoke) -> Result<PeerResponse, AskFailed> {
+fn done(invoke: &Invoke) -> Result<PeerResponse, RequestFailure> {
     let (id, outcome) = (invoke.id.clone(), Some(Outcome::success("1".into())));
     Ok(PeerResponse::Completed(WireCompletion { id, outcome, expires_at: None }))
 }
@@ -101,7 +101,7 @@ impl RouteFixture {
         let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
         let leader = Arc::new(ScriptedLeader::default());
         let runtime = tokio::runtime::Handle::current().into();
-        let others = Others { asker: leader.clone(), runtime, leader_patience: LEADER_TIMEOUT };
+        let others = PeerAccess { requester: leader.clone(), runtime, leader_patience: LEADER_TIMEOUT };
         let retention = Retention { completed_ms: 0, journal_ms: 0, workflow_ms: 0 };
         let cluster = Cluster::new(NodeId(1));
         let engine = Engine::new(registry, driver, host.handle(), 1, retention, cluster, Some(others));
@@ -114,7 +114,7 @@ impl RouteFixture {
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(Duration::from_millis(200)).await;
-                cluster.told(LEADER, report(applied));
+                cluster.record_status(LEADER, report(applied));
             }
         });
     }
@@ -122,7 +122,7 @@ impl RouteFixture {
     async fn ask(
         &self,
         invoke: &Invoke,
-        answers: impl Into<VecDeque<Result<PeerResponse, AskFailed>>>,
+        answers: impl Into<VecDeque<Result<PeerResponse, RequestFailure>>>,
     ) -> Result<Completion, Refusal> {
         *self.leader.answers.lock().unwrap() = answers.into();
         self.engine.invoke(P0, Form::Turn, invoke.clone())?.await.unwrap()
@@ -139,7 +139,7 @@ async fn call_retry_after_unknown_outcome_is_marked_repeated() {
     let fixture = RouteFixture::new();
     fixture.report_applied(40);
     let invoke = call(Access::Exclusive);
-    fixture.ask(&invoke, [Err(AskFailed::NotSent("no".into())), lost(), done(&invoke)]).await.unwrap();
+    fixture.ask(&invoke, [Err(RequestFailure::NotSent("no".into())), lost(), done(&invoke)]).await.unwrap();
     assert_eq!(fixture.copies(), [(false, 40), (false, 40), (true, 40)]);
 }
 
@@ -184,10 +184,10 @@ async fn interrupted_request_without_leader_has_unknown_outcome() {
     let fixture = RouteFixture::new();
     fixture.report_applied(40);
     for (copies, refusal, expected) in [
-        (Copies::InvocationRef, Refusal::NotLeader, Refusal::NotLeader),
-        (Copies::InvocationRef, Refusal::Interrupted, Refusal::OutcomeUnknown),
-        (Copies::Anew, Refusal::Interrupted, Refusal::OutcomeUnknown),
-        (Copies::Look, Refusal::Interrupted, Refusal::NotLeader),
+        (RetryEffect::Deduplicated, Refusal::NotLeader, Refusal::NotLeader),
+        (RetryEffect::Deduplicated, Refusal::Interrupted, Refusal::OutcomeUnknown),
+        (RetryEffect::RunsAgain, Refusal::Interrupted, Refusal::OutcomeUnknown),
+        (RetryEffect::ReadOnly, Refusal::Interrupted, Refusal::NotLeader),
     ] {
         let asked = fixture.engine.route(P0, copies, move |engine, _, _| {
             // The only leader is gone after the first answer.
@@ -246,7 +246,7 @@ async fn leader_timeout_starts_at_loss_of_leader() {
         let cluster = fixture.engine.cluster().clone();
         tokio::spawn(async move {
             for _ in 0..4 {
-                cluster.told(LEADER, report(40));
+                cluster.record_status(LEADER, report(40));
                 tokio::time::sleep(HOUR + LEADER_TIMEOUT.mul_f64(0.9)).await;
             }
         });

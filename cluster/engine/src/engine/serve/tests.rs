@@ -13,21 +13,21 @@ use crossbeam_channel::Receiver;
 
 use super::*;
 use crate::cluster::wire::Request;
-use crate::cluster::{AskFailed, Asker, Cluster};
+use crate::cluster::{Cluster, PeerRequester, RequestFailure};
 use crate::driver::{DriverHandle, Event};
-use crate::engine::Others;
+use crate::engine::PeerAccess;
 use crate::request::{Accepted, Retention};
 
 /// A stub for tests that send no requests to peers.
 struct NoPeers;
 
-impl Asker for NoPeers {
+impl PeerRequester for NoPeers {
     fn ask(
         &self,
         _: NodeId,
         _: Request,
         _: Duration,
-    ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, RequestFailure>> + Send + '_>> {
         panic!("this node forwards nothing")
     }
 }
@@ -45,7 +45,7 @@ impl ServeFixture {
         let (driver, events) = DriverHandle::new(16);
         let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
         let runtime = tokio::runtime::Handle::current().into();
-        let others = Others { asker: Arc::new(NoPeers), runtime, leader_patience: Duration::from_secs(30) };
+        let others = PeerAccess { requester: Arc::new(NoPeers), runtime, leader_patience: Duration::from_secs(30) };
         let retention = Retention { completed_ms: 0, journal_ms: 0, workflow_ms: 0 };
         let engine = Engine::new(registry, driver, host.handle(), 1, retention, Cluster::new(NodeId(1)), Some(others));
         Self { engine, events: events.events, _host: host }

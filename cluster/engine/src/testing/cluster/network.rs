@@ -27,7 +27,7 @@ use super::forwarding::{ForwardingFaults, Orphan, WireCanary};
 use super::process::ProcessTasks;
 use crate::changes::Changes;
 use crate::cluster::wire::{PeerResponse, Request};
-use crate::cluster::{AskFailed, Asker, FrameSender};
+use crate::cluster::{FrameSender, PeerRequester, RequestFailure};
 use crate::membership::PeerService;
 use crate::transport::read_reply;
 
@@ -156,7 +156,12 @@ impl Network {
     }
 
     /// Like [`Network::ask`], with the faults of forwarded requests.
-    async fn ask_disturbed(&self, from: NodeId, to: NodeId, mut request: Request) -> Result<PeerResponse, AskFailed> {
+    async fn ask_disturbed(
+        &self,
+        from: NodeId,
+        to: NodeId,
+        mut request: Request,
+    ) -> Result<PeerResponse, RequestFailure> {
         let (held, orphan) = {
             let State { forwarding, random, .. } = &mut *self.state();
             forwarding.apply_canary(&mut request);
@@ -180,7 +185,7 @@ impl Network {
             Some(Orphan::Lost | Orphan::Held) => {}
         }
         sleep(RESET).await;
-        Err(AskFailed::Unknown("the connection was reset".into()))
+        Err(RequestFailure::Unknown("the connection was reset".into()))
     }
 
     /// A process of a node is there.
@@ -349,9 +354,9 @@ impl Network {
         to: NodeId,
         bytes: usize,
         visit: impl FnOnce(PeerService) -> F,
-    ) -> Result<T, AskFailed> {
+    ) -> Result<T, RequestFailure> {
         let connection =
-            self.connection(from, to).ok_or_else(|| AskFailed::NotSent("there is no connection".into()))?;
+            self.connection(from, to).ok_or_else(|| RequestFailure::NotSent("there is no connection".into()))?;
         let there_and_back = async {
             self.travel(from, to, self.arrival(from, to, bytes)).await.then_some(())?;
             let target = self.state().processes.get(&to).cloned()?;
@@ -372,8 +377,8 @@ impl Network {
         };
         tokio::select! {
             biased;
-            result = there_and_back => result.ok_or_else(|| AskFailed::Unknown("the other process is gone".into())),
-            () = self.lost(connection) => Err(AskFailed::Unknown("the connection is gone".into())),
+            result = there_and_back => result.ok_or_else(|| RequestFailure::Unknown("the other process is gone".into())),
+            () = self.lost(connection) => Err(RequestFailure::Unknown("the connection is gone".into())),
         }
     }
 
@@ -414,7 +419,7 @@ impl Network {
         from: Option<NodeId>,
         to: NodeId,
         request: Request,
-    ) -> Result<PeerResponse, AskFailed> {
+    ) -> Result<PeerResponse, RequestFailure> {
         let request = codec::encode(&request);
         let caller = caller(from);
         let answer = async move |service: PeerService, request: Bytes| service.asked(caller, request).await;
@@ -425,10 +430,10 @@ impl Network {
             }
             None => {
                 let service = self.state().processes.get(&to).map(|process| process.service.clone());
-                answer(service.ok_or_else(|| AskFailed::NotSent("nobody is there".into()))?, request).await
+                answer(service.ok_or_else(|| RequestFailure::NotSent("nobody is there".into()))?, request).await
             }
         };
-        read_reply(&reply.map_err(|declined| AskFailed::NotSent(declined.message))?)
+        read_reply(&reply.map_err(|declined| RequestFailure::NotSent(declined.message))?)
     }
 }
 
@@ -475,16 +480,16 @@ impl FrameSender for NetworkSender {
     }
 }
 
-impl Asker for NetworkSender {
+impl PeerRequester for NetworkSender {
     fn ask(
         &self,
         to: NodeId,
         request: Request,
         patience: Duration,
-    ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, AskFailed>> + Send + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, RequestFailure>> + Send + '_>> {
         Box::pin(async move {
             let asked = timeout(patience, self.network.ask_disturbed(self.node, to, request)).await;
-            asked.unwrap_or_else(|_| Err(AskFailed::Unknown("it takes too long".into())))
+            asked.unwrap_or_else(|_| Err(RequestFailure::Unknown("it takes too long".into())))
         })
     }
 }

@@ -23,14 +23,14 @@ use super::process::{ProcessTasks, follow};
 use super::{ClusterPlan, Inner, REPLICAS};
 use crate::clock::{self, NodeClocks};
 use crate::cluster::wire::{Join, NodeAddress, PeerRequest, PeerResponse, Request};
-use crate::cluster::{Asker, Cluster, FrameSender};
+use crate::cluster::{Cluster, FrameSender, PeerRequester};
 use crate::driver::{
     Driver, DriverHandle, DriverSettings, FOUNDER, Fatal, Sending, SnapshotSender, Surroundings, Writers,
 };
-use crate::engine::{Engine, Others};
+use crate::engine::{Engine, PeerAccess};
 use crate::health::Health;
 use crate::membership::PeerService;
-use crate::membership::announce::tell_meta;
+use crate::membership::announce::announce_to_meta;
 use crate::membership::{controller, join};
 use crate::shutdown::Stop;
 use crate::tasks::Tasks;
@@ -144,7 +144,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         cluster: cluster.clone(),
         post: Some(Arc::clone(&way) as Arc<dyn FrameSender>),
         snapshots: Some(sender(&world, node, &tasks)),
-        lender: Some(loan::lender(Tasks::Simulated(tasks.clone()), Arc::clone(&way) as Arc<dyn Asker>, node)),
+        lender: Some(loan::lender(Tasks::Simulated(tasks.clone()), Arc::clone(&way) as Arc<dyn PeerRequester>, node)),
         unsaved: None,
         deployments: None,
     };
@@ -157,7 +157,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         return fatal;
     }
     let leader_patience = world.plan.leader_patience;
-    let others = Others { asker: way.clone(), runtime: Tasks::Simulated(tasks.clone()), leader_patience };
+    let others = PeerAccess { requester: way.clone(), runtime: Tasks::Simulated(tasks.clone()), leader_patience };
     let engine = Engine::new(
         registry.clone(),
         handle.clone(),
@@ -248,7 +248,7 @@ async fn belong(engine: Engine, node: NodeId, info: NodeInfo, seeds: Vec<NodeAdd
             }
         }
     };
-    tokio::join!(tell_meta(&engine, node, info), follow);
+    tokio::join!(announce_to_meta(&engine, node, info), follow);
 }
 
 fn info(place: usize) -> NodeInfo {

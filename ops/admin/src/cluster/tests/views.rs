@@ -46,7 +46,7 @@ async fn overview_lists_nodes_partitions_and_settings() {
 #[tokio::test]
 async fn new_node_reports_its_partial_view() {
     let cluster = Cluster::new(NodeId(4));
-    cluster.told(NodeId(4), NodeStatus::default());
+    cluster.record_status(NodeId(4), NodeStatus::default());
     let fake = FakeNode { cluster, ..three() };
     let all = fake.get("/cluster").await;
     assert_eq!((&all["cluster_id"], &all["partitions"]), (&Value::Null, &json!([])));

@@ -91,7 +91,7 @@ fn loans() -> (Loans, SentLoans) {
 
 fn report(cluster: &Cluster, node: NodeId, version: &str, current: bool, stopping: bool) {
     let code = vec![CodeStatus { service: "Order".into(), version: version.into(), current }];
-    cluster.told(node, NodeStatus { code, stopping, ..NodeStatus::default() });
+    cluster.record_status(node, NodeStatus { code, stopping, ..NodeStatus::default() });
 }
 
 #[tokio::test(start_paused = true)]
