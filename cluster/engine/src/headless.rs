@@ -179,7 +179,6 @@ impl Headless {
         let host =
             Host::start(registry.clone(), handle.clone(), HostSettings { partitions, ..HostSettings::default() })
                 .unwrap();
-        host.handle().format().set_features(abide_model::codec::features());
         let settings = settings(partitions, overlay_bytes);
         let cluster = Cluster::new(FOUNDER);
         let surroundings = Surroundings {

@@ -25,7 +25,7 @@ impl<S: StateStore> Replicas<S> {
         }
         if !self.settings.meta {
             // A node without a cluster, as in `abide::testing`, has no older peers.
-            self.set_features(abide_model::codec::features(), host)?;
+            host.handle().format().set_features(self.features);
             return Ok(None);
         }
         let Some(meta) = self.get(PartitionId::META) else { return Ok(None) };
