@@ -72,10 +72,6 @@ impl Order {
         }
     }
 
-    pub fn is_for_completed(&self) -> bool {
-        matches!(self, Self::Purge | Self::PurgeJournal | Self::Restart { .. })
-    }
-
     pub(super) fn named_version(&self) -> Option<&str> {
         match self {
             Self::Resume { deployment: Deployment::Version(version) }
