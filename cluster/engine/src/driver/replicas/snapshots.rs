@@ -215,7 +215,7 @@ impl<S: StateStore> Replicas<S> {
         for id in self.restores.0.keys().copied().collect::<Vec<_>>() {
             self.poll_restore(id)?;
         }
-        Ok(())
+        Ok(self.sweeper.check_store()?)
     }
 
     /// Passes a loaded snapshot to its replica, or sweeps the rows of an interrupted load.

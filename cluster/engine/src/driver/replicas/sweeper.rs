@@ -21,6 +21,7 @@ pub(super) struct Sweeper {
     /// Generations that await removal. A partition has few generations with rows, which bounds this list and the queue.
     pending: Vec<Generation>,
     gone: Receiver<Generation>,
+    failure: Receiver<StorageError>,
 }
 
 enum SweepWorker {
@@ -32,6 +33,7 @@ enum SweepWorker {
     },
     InPlace {
         state: Arc<dyn StateStore>,
+        failed: Sender<StorageError>,
     },
     /// The sweeper has stopped. The next start removes the remaining rows.
     Finished,
@@ -40,20 +42,21 @@ enum SweepWorker {
 impl Sweeper {
     pub(super) fn start(state: Arc<dyn StateStore>, writers: Writers) -> Self {
         let (report, gone) = crossbeam_channel::unbounded();
+        let (failed, failure) = crossbeam_channel::bounded(1);
         let worker = match writers {
-            Writers::InPlace => SweepWorker::InPlace { state },
+            Writers::InPlace => SweepWorker::InPlace { state, failed },
             Writers::Threads => {
                 let (jobs, queue) = crossbeam_channel::unbounded();
                 let stop = Arc::new(AtomicBool::new(false));
                 let stopped = Arc::clone(&stop);
                 let thread = std::thread::Builder::new()
                     .name("abide-sweep".into())
-                    .spawn(move || run_worker(&*state, &queue, &report, &stopped))
+                    .spawn(move || run_worker(&*state, &queue, &report, &failed, &stopped))
                     .expect("the system can start a thread");
                 SweepWorker::Thread { jobs, stop, thread }
             }
         };
-        Self { worker, pending: Vec::new(), gone }
+        Self { worker, pending: Vec::new(), gone, failure }
     }
 
     /// Removes a generation of rows that has no more readers or writers.
@@ -64,13 +67,19 @@ impl Sweeper {
                 // A thread that stopped has logged its error.
                 let _ = jobs.send((id, generation));
             }
-            SweepWorker::InPlace { state } => {
+            SweepWorker::InPlace { state, failed } => {
                 if let Err(error) = drop_rows(&**state, id.0, generation) {
-                    warn_of_leftovers(id, &error);
+                    report_error(id, error, failed);
                 }
             }
             SweepWorker::Finished => {}
         }
+    }
+
+    /// Returns an error if a sweep found that the store refuses all work. This also covers failed snapshot loads, which end in a
+    /// sweep. A node that only waits for snapshots would not notice the failure otherwise.
+    pub(super) fn check_store(&self) -> Result<(), StorageError> {
+        self.failure.try_recv().map_or(Ok(()), Err)
     }
 
     pub(super) fn is_sweeping(&mut self, id: PartitionId, generation: u8) -> bool {
@@ -94,7 +103,13 @@ impl Sweeper {
     }
 }
 
-fn run_worker(state: &dyn StateStore, queue: &Receiver<Generation>, gone: &Sender<Generation>, stop: &AtomicBool) {
+fn run_worker(
+    state: &dyn StateStore,
+    queue: &Receiver<Generation>,
+    gone: &Sender<Generation>,
+    failed: &Sender<StorageError>,
+    stop: &AtomicBool,
+) {
     while let Ok((id, generation)) = queue.recv() {
         let mut sweep = Sweep::new(id.0, generation);
         loop {
@@ -105,7 +120,7 @@ fn run_worker(state: &dyn StateStore, queue: &Receiver<Generation>, gone: &Sende
                 Ok(true) => {}
                 Ok(false) => break,
                 // A store that has failed takes no more writes.
-                Err(error) => return warn_of_leftovers(id, &error),
+                Err(error) => return report_error(id, error, failed),
             }
         }
         if gone.send((id, generation)).is_err() {
@@ -114,8 +129,12 @@ fn run_worker(state: &dyn StateStore, queue: &Receiver<Generation>, gone: &Sende
     }
 }
 
-fn warn_of_leftovers(id: PartitionId, error: &StorageError) {
+fn report_error(id: PartitionId, error: StorageError, failed: &Sender<StorageError>) {
     tracing::warn!(partition = %id, %error, "cannot remove old rows; the next start retries");
+    if matches!(error, StorageError::Indeterminate { .. } | StorageError::Poisoned { .. }) {
+        // The first error is enough to stop the driver.
+        let _ = failed.try_send(error);
+    }
 }
 
 #[cfg(test)]

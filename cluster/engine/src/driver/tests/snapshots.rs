@@ -45,6 +45,18 @@ fn interrupted_load_makes_room_for_the_next() {
     host.stop();
 }
 
+#[test]
+fn failed_write_during_load_stops_the_driver() {
+    let state = MemState::new();
+    let (mut driver, host) = driver(state.clone(), Writers::InPlace);
+    let load = begin(&mut driver).unwrap();
+    state.fail_next_commit(abide_storage::CommitOutcome::Absent);
+    load.store.write(Vec::new()).unwrap_err();
+    drop(load);
+    assert!(matches!(driver.replicas.poll_snapshots(), Err(Fatal::Storage(_))));
+    host.stop();
+}
+
 /// Refusing a snapshot notifies the loading task and removes the rows.
 #[test]
 fn outdated_snapshot_is_removed() {
