@@ -12,10 +12,10 @@ use abide_model::command::{OutcomeKind, Priority};
 use abide_partition::Bounds;
 use abide_sdk::Registry;
 use abide_sdk::prelude::*;
-use abide_storage::{CommitOutcome, MemLog, MemState};
+use abide_storage::{CommitOutcome, LogStore, MemLog, MemState};
 
 use crate::cluster::Cluster;
-use crate::driver::{Driver, DriverHandle, DriverSettings, FOUNDER, Fatal, Surroundings, Writers};
+use crate::driver::{Driver, DriverHandle, DriverSettings, Events, FOUNDER, Fatal, Surroundings, Writers};
 use crate::engine::Engine;
 use crate::request::{InvokeRequest, Retention};
 
@@ -51,7 +51,7 @@ impl Counter {
 
     async fn slowly(&mut self, cx: &mut Flow, amount: i64) -> Result<i64, Terminal> {
         let first = cx.run("first", move || async move { Ok(amount) }).await?;
-        // Longer than whatever a test does meanwhile on a busy machine.
+        // Long enough for a test's concurrent requests on a busy machine.
         cx.sleep(Duration::from_millis(500)).await?;
         self.value += first;
         Ok(self.value)
@@ -110,7 +110,7 @@ impl Signup {
     }
 }
 
-/// Settings of a driver with partitions of its own.
+/// Returns the settings for a driver without peers.
 pub(crate) fn settings(partitions: u32, overlay_bytes: usize) -> DriverSettings {
     DriverSettings {
         start: 1,
@@ -122,7 +122,7 @@ pub(crate) fn settings(partitions: u32, overlay_bytes: usize) -> DriverSettings 
         tail_bytes: abide_partition::TAIL_BYTES,
         election_ticks: abide_partition::ELECTION_TICKS,
         attempts: 100,
-        retention: Retention { completed_ms: 60_000, journal_ms: 0, workflow_ms: 60_000 },
+        retention: RETENTION,
         writers: Writers::Threads,
         evidence: None,
         bounds: Bounds::REAL,
@@ -130,13 +130,47 @@ pub(crate) fn settings(partitions: u32, overlay_bytes: usize) -> DriverSettings 
     }
 }
 
-/// An engine on model disks with real threads, which runs the counter and the workflow of this file.
+/// Returns the settings for a simulated driver, which starts no threads.
+#[cfg(feature = "testing")]
+pub(crate) fn in_place_settings(partitions: u32, retention: Retention, start: u64) -> DriverSettings {
+    DriverSettings {
+        start,
+        retention,
+        checkpoint_interval: Duration::from_secs(5),
+        attempts: 10_000,
+        writers: Writers::InPlace,
+        ..settings(partitions, 1 << 20)
+    }
+}
+
+/// Opens the driver and the engine of a node without peers.
+pub(crate) fn open_alone<L: LogStore>(
+    log: L,
+    state: &Arc<MemState>,
+    settings: DriverSettings,
+    host: &Host,
+    (handle, events): (DriverHandle, Events),
+    registry: Registry,
+) -> Result<(Driver<L, MemState>, Engine), Fatal> {
+    let (cluster, partitions, retention) = (Cluster::new(FOUNDER), settings.partitions, settings.retention);
+    let surroundings = Surroundings {
+        events,
+        host: host.handle(),
+        cluster: cluster.clone(),
+        post: None,
+        snapshots: None,
+        lender: None,
+        unsaved: None,
+        deployments: None,
+    };
+    let driver = Driver::open(log, state, settings, surroundings, &registry)?;
+    Ok((driver, Engine::new(registry, handle, host.handle(), partitions, retention, cluster, None)))
+}
+
+/// An engine on in-memory disks with real threads. By default it runs the handlers of this file.
 pub struct Headless {
-    /// The disk with its log.
     pub log: MemLog,
-    /// The disk with its tables.
     pub state: Arc<MemState>,
-    /// The way in.
     pub engine: Engine,
     pub(crate) host: Host,
     pub(crate) handle: DriverHandle,
@@ -155,7 +189,6 @@ impl Headless {
         Self::start_with(registry, log, state, overlay_bytes)
     }
 
-    /// With handlers of the test.
     #[must_use]
     pub fn with(registry: Registry) -> Self {
         Self::start_with(registry, MemLog::new(), MemState::new(), 1 << 20)
@@ -180,35 +213,24 @@ impl Headless {
             Host::start(registry.clone(), handle.clone(), HostSettings { partitions, ..HostSettings::default() })
                 .unwrap();
         let settings = settings(partitions, overlay_bytes);
-        let cluster = Cluster::new(FOUNDER);
-        let surroundings = Surroundings {
-            events,
-            host: host.handle(),
-            cluster: cluster.clone(),
-            post: None,
-            snapshots: None,
-            lender: None,
-            unsaved: None,
-            deployments: None,
-        };
-        let mut driver = Driver::open(log.clone(), &state, settings, surroundings, &registry).unwrap();
+        let (mut driver, engine) =
+            open_alone(log.clone(), &state, settings, &host, (handle.clone(), events), registry).unwrap();
         prepare(&mut driver);
         let (ready, is_ready) = std::sync::mpsc::channel::<()>();
         let thread = std::thread::spawn(move || driver.run(|| drop(ready)));
         let _ = is_ready.recv();
-        let engine = Engine::new(registry, handle.clone(), host.handle(), partitions, RETENTION, cluster, None);
         Self { log, state, engine, host, handle, thread }
     }
 
-    /// The process dies in the middle of a write, and the machine loses everything that was not synced. Gives its disks.
+    /// Kills the process during a write and discards unsynced data. Returns the disks.
     ///
     /// # Panics
-    /// When the driver goes on.
+    /// Panics if the driver survives the failed write.
     #[must_use]
     pub fn crash(mut self) -> (MemLog, MemState) {
         self.log.fail_next_commit(CommitOutcome::Absent);
         let unanswered = self.engine.call(Self::request("nobody", "add", "1", None));
-        assert!(self.thread.join().unwrap().is_err(), "the driver goes on after a failed write");
+        assert!(self.thread.join().unwrap().is_err(), "the driver survived a failed write");
         self.host.stop();
         drop(unanswered);
         self.log.crash(0);
@@ -229,7 +251,7 @@ impl Headless {
         self.thread.join().unwrap()
     }
 
-    /// A request to a counter.
+    /// Builds a request to a counter.
     #[must_use]
     pub fn request(key: &str, handler: &str, input: &str, idempotency_key: Option<&str>) -> InvokeRequest {
         InvokeRequest {
@@ -258,10 +280,10 @@ impl Headless {
         })
     }
 
-    /// The value of a counter.
+    /// Returns the value of a counter.
     ///
     /// # Panics
-    /// When it cannot be read.
+    /// Panics if the read fails.
     #[must_use]
     pub fn value(&self, key: &str) -> i64 {
         self.call(key, "get", "").unwrap().unwrap().parse().unwrap()

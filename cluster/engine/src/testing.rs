@@ -1,23 +1,22 @@
 //! Tests of handlers against the real engine, in memory, with a virtual clock and one seed.
 //!
-//! A [`World`] is a node without sockets, threads and files: the same driver, partitions, rules and handler host, on one
-//! thread, over model disks. How to use it is told at `abide::testing`, which offers these items to programs.
+//! A [`World`] runs a node's driver, partitions and handlers on one thread, without sockets or files. `abide::testing`
+//! exports these items and describes their use.
 //!
-//! | file | what it is |
+//! | file | contents |
 //! |---|---|
-//! | `run` | the loop: test, handlers and driver in turn; finds out that nothing can happen any more |
-//! | `machine` | the simulated computer: two disks, and on them one process after the other |
+//! | `run` | the loop that polls test, handlers and driver, and detects a stuck test |
+//! | `machine` | two disks and successive processes |
 //! | `disk` | the log, with a crash at a chosen sync |
-//! | `transport` | the client that repeats what was not answered |
-//! | `rehearsal` | recorded flows against other code |
-//! | `crashes` | a test again and again, with a crash at every commit |
-//! | `cancellations`, `observer` | the same with a cancellation at every await; events of flows that the log lacks |
-//! | [`cluster`] | several nodes, with a network that fails |
-//! | `shared` | what they share: trace, faults, the way into the process that runs |
-//! | `trace`, `stuck`, `seed` | what a failing test prints |
+//! | `transport` | a client that retries after crashes |
+//! | `rehearsal` | replays recorded flows against changed code |
+//! | `crashes` | repeats a test with a crash at every commit |
+//! | `cancellations`, `observer` | repeats a test with a cancellation at every await |
+//! | [`cluster`] | several nodes on a faulty network |
+//! | `shared` | the trace, the faults and the current engine |
+//! | `trace`, `stuck`, `seed` | the output of a failing test |
 //!
-//! Time is tokio's, paused ([`crate::clock`] follows it); randomness comes from the seed (`random` is reseeded for
-//! every process). Nothing else of the engine knows that it is in a world.
+//! [`crate::clock`] follows tokio's paused clock, and `random` is reseeded for every process. The rest of the engine is unchanged.
 
 mod cancellations;
 pub mod cluster;
@@ -52,9 +51,9 @@ pub use crate::request::EngineError;
 pub use abide_api::{InvocationDetails, Status};
 pub use cancellations::cancel_at_every_await;
 pub use crashes::{Crashes, crash_at_every_commit};
-use machine::{Machine, Plan};
+use machine::{WorldMachine, WorldPlan};
 pub use rehearsal::{Stranded, rehearse};
-use run::{Failed, Ran};
+use run::{Failed, RunResult};
 use shared::Shared;
 use transport::WorldTransport;
 
@@ -65,15 +64,15 @@ use crate::schedule::{Schedule, ScheduleDetails};
 
 /// 2026-01-01 00:00 UTC.
 const EPOCH: Millis = Millis(1_767_225_600_000);
-/// Turns of the driver that a test may wait for one await, unless it says otherwise.
+/// The default of [`WorldBuilder::patience`].
 const PATIENCE: u64 = 10_000;
 
-/// On which side of becoming durable the process dies.
+/// Whether a crash happens before or after a commit becomes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     /// The commit is lost.
     Before,
-    /// The commit is durable; nothing that follows from it was done.
+    /// The commit is durable, but none of its effects has run.
     After,
 }
 
@@ -86,10 +85,9 @@ impl fmt::Display for Side {
     }
 }
 
-/// A crash to come.
 #[derive(Clone, Copy, Debug)]
 struct Crash {
-    /// At which synced batch of the log, counted from 1 since the world began.
+    /// The number of the synced log batch, counted from 1.
     commit: u64,
     side: Side,
 }
@@ -117,13 +115,13 @@ impl WorldBuilder {
         self
     }
 
-    /// Binds a service that `make` constructs: the way to give it doubles of what it needs.
+    /// Binds a service that `make` constructs, for example with test doubles.
     pub fn bind_with<T: Handlers + Service>(mut self, make: impl Fn() -> T + Send + Sync + 'static) -> Self {
         self.registry = self.registry.bind_with(make);
         self
     }
 
-    /// Binds an object or a workflow whose instances `prepare` gives what is not state.
+    /// Binds an object or a workflow. `prepare` sets the fields of each instance that are not state.
     pub fn bind_prepared<T: Handlers + Keyed>(mut self, prepare: impl Fn(&mut T) + Send + Sync + 'static) -> Self {
         self.registry = self.registry.bind_prepared(prepare);
         self
@@ -136,17 +134,17 @@ impl WorldBuilder {
         self
     }
 
-    /// Number of partitions, at least 1. Default 4, so that most messages go from one to another.
+    /// Sets the number of partitions. The default is 4, so that most messages cross partitions.
     ///
     /// # Panics
-    /// On 0.
+    /// Panics if `partitions` is 0.
     pub fn partitions(mut self, partitions: u32) -> Self {
         assert!(partitions > 0, "a world has at least one partition");
         self.partitions = partitions;
         self
     }
 
-    /// The seed of all randomness, unless `ABIDE_SEED` gives another. Default: a new one for every run.
+    /// Sets the seed of all randomness. `ABIDE_SEED` overrides it. By default every run has a new seed.
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = Some(seed);
         self
@@ -158,43 +156,43 @@ impl WorldBuilder {
         self
     }
 
-    /// How long results are kept. Default 24 h, as in a node.
+    /// Sets the retention of results. The default is 24 h, as in a node.
     pub fn retention(mut self, retention: Duration) -> Self {
         let ms = Millis::of(retention);
         (self.retention.completed_ms, self.retention.workflow_ms) = (ms, ms);
         self
     }
 
-    /// After how long a flow that only waits leaves memory. Default 30 s, as in a node.
+    /// Sets the time after which a waiting flow leaves memory. The default is 30 s, as in a node.
     pub fn suspend_after(mut self, suspend_after: Duration) -> Self {
         self.suspend_after = suspend_after;
         self
     }
 
-    /// After how long an unused object leaves memory; more than 0. Default 60 s, as in a node.
+    /// Sets the time after which an unused object leaves memory. The default is 60 s, as in a node.
     ///
     /// # Panics
-    /// On 0.
+    /// Panics if `idle` is zero.
     pub fn idle(mut self, idle: Duration) -> Self {
         assert!(!idle.is_zero(), "an object stays in memory for a while");
         self.idle = idle;
         self
     }
 
-    /// Most turns of the engine's loop that the test may wait for one of its awaits, [`World::advance`] apart; after that it
-    /// fails, as something is repeated without end. Default 10 000.
+    /// Sets the most driver passes that one await of the test may take, which catches endless retries. The limit does not
+    /// apply to [`World::advance`]. The default is 10,000.
     pub fn patience(mut self, turns: u64) -> Self {
         self.patience = turns;
         self
     }
 
-    /// Runs a test in the world, on this thread, outside any runtime. When it fails, prints the trace and the seed.
+    /// Runs a test on this thread, and prints the trace and the seed if it fails. Must be called outside of any runtime.
     ///
     /// # Panics
-    /// With the test's own panic, or when the test waits for something that never comes.
+    /// Panics if the test panics or can make no progress.
     pub fn run<T>(self, test: impl AsyncFnOnce(World) -> T) -> T {
         let seed = seed::choose(self.seed);
-        let Ran { result, trace, .. } = self.seed(seed).execute(Vec::new(), test);
+        let RunResult { result, trace, .. } = self.seed(seed).execute(Vec::new(), test);
         let hint = || eprintln!("{trace}run the test again with {}={seed}", seed::VARIABLE);
         match result {
             Ok(value) => value,
@@ -209,9 +207,8 @@ impl WorldBuilder {
         }
     }
 
-    /// Runs a test with the seed that was set.
-    fn execute<T>(self, crashes: Vec<Crash>, test: impl AsyncFnOnce(World) -> T) -> Ran<T> {
-        let plan = Plan {
+    fn execute<T>(self, crashes: Vec<Crash>, test: impl AsyncFnOnce(World) -> T) -> RunResult<T> {
+        let plan = WorldPlan {
             registry: self.registry.build(),
             partitions: self.partitions,
             threads: self.threads,
@@ -251,14 +248,14 @@ impl Default for WorldBuilder {
     }
 }
 
-/// A node in memory, as its test sees it. See the [module](self).
+/// A handle to an in-memory node. See the [module](self).
 pub struct World {
     inner: Rc<Inner>,
 }
 
 struct Inner {
     shared: Arc<Shared>,
-    machine: RefCell<Machine>,
+    machine: RefCell<WorldMachine>,
     registry: Registry,
     epoch: Millis,
     seed: u64,
@@ -271,28 +268,26 @@ struct Inner {
 }
 
 impl World {
-    /// A world without handlers yet.
+    /// Returns a builder without handlers.
     pub fn builder() -> WorldBuilder {
         WorldBuilder::default()
     }
 
-    /// Typed clients. Their requests survive crashes: they carry an idempotency key, and are repeated when the answer was
-    /// lost.
+    /// Returns a client whose requests survive crashes. It adds idempotency keys and retries when an answer is lost.
     #[must_use]
     pub fn client(&self) -> Client {
         let (shared, registry) = (Arc::clone(&self.inner.shared), self.inner.registry.clone());
         Client::new(Arc::new(WorldTransport { shared, registry }))
     }
 
-    /// Lets `span` of virtual time pass. Everything that becomes due on the way happens, in order; what can run at its end has
-    /// run when it returns. Resolution: 1 ms.
+    /// Advances virtual time by `span` and runs all work that becomes due, in order. The resolution is 1 ms.
     pub async fn advance(&self, span: Duration) {
         let _advancing = Advancing::begin(&self.inner.advancing);
         tokio::time::sleep(span).await;
         self.settle().await;
     }
 
-    /// Lets everything happen that can without time passing.
+    /// Runs all work that needs no time to pass.
     pub async fn settle(&self) {
         let mut asked = false;
         poll_fn(|cx| {
@@ -306,13 +301,13 @@ impl World {
         .await;
     }
 
-    /// The virtual time.
+    /// Returns the virtual time.
     #[must_use]
     pub fn now(&self) -> Millis {
         clock::now()
     }
 
-    /// How much virtual time has passed since the world began.
+    /// Returns the virtual time since the start of the test.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         Duration::from_millis(clock::now().0.saturating_sub(self.inner.epoch.0))
@@ -330,20 +325,20 @@ impl World {
         T::load(&fields).unwrap_or_else(|error| panic!("the state of {}/{key}: {error}", T::NAME))
     }
 
-    /// Everything known about an invocation; `None` when nothing is kept of it.
+    /// Returns the details of an invocation, or `None` if it is not retained.
     #[must_use]
     pub fn invocation(&self, id: InvocationId) -> Option<InvocationDetails> {
         self.inner.machine.borrow().driver().inspect().invocation(id).expect("the model disk can be read")
     }
 
-    /// Everything known about a schedule; `None` when there is none of this name.
+    /// Returns the details of a schedule, or `None` if it does not exist.
     #[must_use]
     pub fn schedule(&self, name: &str) -> Option<ScheduleDetails> {
         let machine = self.inner.machine.borrow();
         machine.driver().inspect().schedule(ScheduleId::of(name)).expect("the model disk can be read")
     }
 
-    /// Invocations that are not completed.
+    /// Returns the invocations that have not completed.
     #[must_use]
     pub fn unfinished(&self) -> Vec<InvocationDetails> {
         let machine = self.inner.machine.borrow();
@@ -379,7 +374,7 @@ impl World {
     }
 
     /// # Panics
-    /// When the schedule is refused.
+    /// Panics if the schedule is refused.
     async fn declare(&self, schedule: Schedule) {
         if let Err(error) = self.ask(async |engine| engine.schedules_declare(schedule.clone()).await).await {
             panic!("schedule `{}`: {error}", schedule.name);
@@ -390,7 +385,7 @@ impl World {
         self.ask(async |engine| engine.complete_awakeable(id, result.clone()).await).await
     }
 
-    /// Asks the engine, again after every crash.
+    /// Sends a request to the engine, and retries after every crash.
     async fn ask<T>(&self, ask: impl AsyncFn(Engine) -> Result<T, EngineError>) -> Result<T, EngineError> {
         loop {
             let incarnation = self.inner.shared.incarnation();
@@ -403,14 +398,13 @@ impl World {
         }
     }
 
-    /// Lets the process die now, with everything in its memory and whatever is not durable. Another one has started when
-    /// this returns, and has done what it can without time passing.
+    /// Kills the process and discards all state that is not durable. Returns after a new process has started and settled.
     pub async fn crash(&self) {
         self.down_for(Duration::ZERO).await;
     }
 
-    /// As [`World::crash`], but the other process starts `span` later by the virtual time: what became due meanwhile is
-    /// late. Timers of the test itself do not see that time.
+    /// Like [`World::crash`], but the node stays down for `span`, so work that becomes due meanwhile runs late. The test's
+    /// own timers do not advance.
     pub async fn down_for(&self, span: Duration) {
         self.inner.crash.set(Some(span));
         self.settle().await;
@@ -422,7 +416,7 @@ impl World {
         Faults { shared: &self.inner.shared }
     }
 
-    /// Durable commits so far: synced batches of the log.
+    /// Returns the number of synced log batches so far.
     #[must_use]
     pub fn commits(&self) -> u64 {
         self.inner.shared.commits()
@@ -435,7 +429,7 @@ impl World {
         self.inner.shared.trace_text()
     }
 
-    /// The seed of the world.
+    /// Returns the seed.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.inner.seed
@@ -452,15 +446,15 @@ impl fmt::Debug for World {
 }
 
 impl Inner {
-    fn new(shared: Arc<Shared>, plan: Plan, epoch: Millis) -> Rc<Self> {
+    fn new(shared: Arc<Shared>, plan: WorldPlan, epoch: Millis) -> Rc<Self> {
         let (registry, seed) = (plan.registry.clone(), plan.seed);
-        let machine = RefCell::new(Machine::new(plan, Arc::clone(&shared)));
+        let machine = RefCell::new(WorldMachine::new(plan, Arc::clone(&shared)));
         let (advancing, crash, settling) = (Cell::new(0), Cell::new(None), RefCell::default());
         Rc::new(Self { shared, machine, registry, epoch, seed, advancing, crash, settling })
     }
 }
 
-/// Counts one [`World::advance`], also when it is given up.
+/// Counts a [`World::advance`] until it returns or is cancelled.
 struct Advancing<'a>(&'a Cell<u32>);
 
 impl<'a> Advancing<'a> {
@@ -483,26 +477,25 @@ pub struct Faults<'a> {
 }
 
 impl Faults<'_> {
-    /// The process dies at the commit that is `ahead` after the last one, counted from 1.
+    /// Plans a crash at a future commit. An `ahead` of 1 means the next one.
     pub fn crash_at_commit(&self, ahead: u64, side: Side) {
         self.shared.plan_crash(Crash { commit: self.shared.commits() + ahead, side });
     }
 
-    /// Every write of the log takes this long: what arrives meanwhile shares it. Zero at the beginning.
+    /// Sets the duration of every log write. Requests that arrive meanwhile share the write. The default is zero.
     pub fn slow_log(&self, latency: Duration) {
         self.shared.set_log_latency(latency, latency);
     }
 
-    /// Every write of the log takes a time of its own, up to `longest`, drawn from the seed in steps of 1 ms: each seed
-    /// brings other things together.
+    /// Gives every log write a random duration of up to `longest`, in steps of 1 ms, so that each seed forms other batches.
     pub fn uneven_log(&self, longest: Duration) {
         self.shared.set_log_latency(Duration::ZERO, longest);
     }
 
-    /// This share of the messages between partitions is lost on the way, from 0.0 to below 1.0; they are sent again.
+    /// Drops this share of the messages between partitions. Their senders retry.
     ///
     /// # Panics
-    /// Outside that range.
+    /// Panics unless `share` is in `0.0..1.0`.
     pub fn lose_messages(&self, share: f64) {
         assert!((0.0..1.0).contains(&share), "a share from 0.0 to below 1.0, not {share}");
         self.shared.set_loss(share);
@@ -515,13 +508,10 @@ impl fmt::Debug for Faults<'_> {
     }
 }
 
-/// How a test ends: without a value, or with a `Result`.
+/// The return type of a test: `()` or a `Result`.
 #[diagnostic::on_unimplemented(message = "a test returns `()` or a `Result`, not `{Self}`")]
 pub trait TestOutcome {
-    /// Panics when the test has failed.
-    ///
-    /// # Panics
-    /// When the outcome is an error.
+    /// Panics if the outcome is an error.
     fn assert_success(self);
 }
 

@@ -9,7 +9,7 @@ use super::{World, WorldBuilder, seed};
 /// to accept both outcomes of a flow, and assert that the state is consistent with the one it got.
 ///
 /// # Panics
-/// When the test fails, with the seed and the number of the await.
+/// Panics if a run fails. The message names the seed and the await.
 pub fn cancel_at_every_await(build: impl Fn() -> WorldBuilder, test: impl AsyncFn(World)) {
     let seed = seed::choose(build().seed);
     let run = |cancel_at| WorldBuilder { cancel_at, ..build().seed(seed) }.execute(Vec::new(), &test);

@@ -10,8 +10,11 @@
 //! | `process` | the tasks that share a process's lifetime and clock |
 //! | `network` | frames, requests and snapshots in flight |
 //! | `forwarding` | broken connections and canaries for forwarded requests |
+//! | `hooks` | access to disks, frames and replicas for the simulator |
 
 mod forwarding;
+#[doc(hidden)]
+pub mod hooks;
 mod network;
 mod node;
 mod process;
@@ -23,10 +26,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use abide_model::id::{InvocationId, Millis, PartitionId};
+use abide_model::effect::Effect;
+use abide_model::id::{InvocationId, Millis, NodeId, PartitionId};
 use abide_model::limits::TURN_BYTES_MAX;
 use abide_partition::{Bounds, Dropped};
 use abide_sdk::{Client, Registry};
+use futures_util::FutureExt as _;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use tokio::sync::oneshot;
@@ -41,24 +46,24 @@ use crate::config::LEADER_PATIENCE;
 use crate::driver::PeerInput;
 pub use crate::driver::Rule;
 use crate::driver::inspect::Probe;
-use crate::engine::Order;
+use crate::engine::{Engine, Order};
 use crate::random;
 use crate::request::Retention;
 pub use abide_partition::TAIL_BYTES;
 pub use forwarding::WireCanary;
+use hooks::{ClusterHooks, MachineHooks, NoHooks};
 use network::Network;
 pub use network::Pace;
-use node::Machine;
+use node::ClusterMachine;
 pub(crate) use process::ProcessTasks;
 
-/// Replicas that a partition has when there are enough nodes.
+/// The replication factor.
 pub const REPLICAS: u32 = 3;
 
-/// Voters that the group of all nodes has at most.
 const META_VOTERS_MAX: usize = 5;
-/// Most bytes of what a turn of a simulation does: a frame carries it.
+/// The size limit of a turn, chosen so that it fits in a simulated frame.
 const TURN_BYTES: usize = 3 << 20;
-/// Entries that a replica may lack that gets on.
+/// The most entries that a healthy follower may lack.
 const LAG_MAX: u64 = 1_000;
 
 /// Returns the time on the calling task's clock.
@@ -74,9 +79,9 @@ pub struct ClusterPlan {
     pub registry: Registry,
     /// Number of partitions, at least 1.
     pub partitions: u32,
-    /// Decides everything that is left to chance.
+    /// The seed of all randomness.
     pub seed: u64,
-    /// Handler threads of a node; they are played one after the other.
+    /// Handler threads per node. The simulation interleaves them on one thread.
     pub threads: usize,
     /// Bytes of all overlays of a node at which checkpoints begin.
     pub overlay_bytes: usize,
@@ -84,21 +89,26 @@ pub struct ClusterPlan {
     pub checkpoint_interval: Duration,
     /// Bytes of log that are kept for a follower that lags.
     pub tail_bytes: u64,
-    /// After how long a flow that only waits leaves memory.
+    /// Time after which a waiting flow leaves memory.
     pub suspend_after: Duration,
-    /// Longest time that a sync of the log takes; each takes one of its own.
+    /// Upper bound for the random duration of each log sync.
     pub sync: Duration,
-    /// Longest time for which the handlers of a node block now and then; they never do when it is zero.
+    /// Upper bound for the random periods in which a node's handlers block. Zero disables them.
     pub block: Duration,
     /// Time a request waits for its partition to have a leader.
     pub leader_patience: Duration,
     /// A rule that the nodes break.
     pub broken: Option<Rule>,
     retention: Retention,
+    /// Time after which an idle object leaves memory.
+    #[doc(hidden)]
+    pub idle: Duration,
+    #[doc(hidden)]
+    pub hooks: Arc<dyn ClusterHooks>,
 }
 
 impl ClusterPlan {
-    /// A cluster with the settings of a real one, on fast disks.
+    /// Returns a plan with default settings and fast disks.
     #[must_use]
     pub fn new(registry: Registry, seed: u64) -> Self {
         Self {
@@ -115,38 +125,40 @@ impl ClusterPlan {
             leader_patience: LEADER_PATIENCE,
             broken: None,
             retention: Retention::from(&crate::config::Retention::default()),
+            idle: abide_host::HostSettings::default().idle,
+            hooks: Arc::new(NoHooks),
         }
     }
 }
 
-/// A simulated cluster, as its test sees it. Nodes are named by their places, from 0; the first one founds the cluster.
+/// A handle to a simulated cluster. A *place* is the index of a machine. The machine at place 0 founds the cluster.
 #[derive(Clone)]
 pub struct SimulatedCluster(Rc<Inner>);
 
 pub(crate) struct Inner {
     plan: ClusterPlan,
     network: Network,
-    machines: RefCell<Vec<Machine>>,
+    machines: RefCell<Vec<ClusterMachine>>,
     running: RefCell<Vec<Option<JoinHandle<()>>>>,
     random: RefCell<ChaCha8Rng>,
     boots: std::cell::Cell<u64>,
-    breaker: Breaker,
+    probe: FaultProbe,
 }
 
 /// The default initial time of all clocks: 2026-01-01 00:00 UTC.
 const EPOCH: Millis = Millis(1_767_225_600_000);
 
 impl SimulatedCluster {
-    /// Runs `test` with a cluster without nodes, on this thread, outside of any runtime.
+    /// Runs `test` on this thread with an empty cluster. Must be called outside of any runtime.
     ///
     /// # Panics
-    /// With the panics of the test and of the nodes.
+    /// Propagates panics of the test and of the nodes.
     pub fn run<T>(plan: ClusterPlan, test: impl AsyncFnOnce(Self) -> T) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build()
-            .expect("a runtime without I/O needs nothing of the system");
+            .expect("a runtime without I/O always starts");
         LocalSet::new().block_on(&runtime, async move {
             let _clock = clock::follow_tokio(EPOCH);
             random::reseed(plan.seed);
@@ -156,7 +168,7 @@ impl SimulatedCluster {
                 running: RefCell::default(),
                 random: RefCell::new(ChaCha8Rng::seed_from_u64(plan.seed)),
                 boots: std::cell::Cell::new(0),
-                breaker: Breaker { broken: plan.broken, ..Breaker::default() },
+                probe: FaultProbe { broken: plan.broken, ..FaultProbe::default() },
                 plan,
             };
             let cluster = Self(Rc::new(inner));
@@ -168,57 +180,91 @@ impl SimulatedCluster {
         })
     }
 
-    /// How many places there are.
+    /// Returns the number of machines.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.machines.borrow().len()
     }
 
-    /// Whether there is no place yet.
+    /// Returns whether the cluster has no machines.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Adds an empty computer, whose clock is ahead of the others by `ahead`, and starts it; its place.
+    /// Adds and starts a machine with empty disks and a clock offset of `ahead`. Returns its place.
     pub fn add(&self, ahead: Duration) -> usize {
-        self.0.machines.borrow_mut().push(Machine::new(Millis::of(ahead)));
+        let place = self.len();
+        let hooks = MachineHooks { hooks: Arc::clone(&self.0.plan.hooks), place };
+        self.0.machines.borrow_mut().push(ClusterMachine::new(Millis::of(ahead), hooks));
         self.0.running.borrow_mut().push(None);
-        let place = self.len() - 1;
         self.start(place);
         place
     }
 
-    /// Starts the process at a place; nothing happens when one runs.
+    /// Starts a process at `place`, unless one is running.
     pub fn start(&self, place: usize) {
         if self.is_running(place) {
             return;
         }
+        self.end_task(place);
         self.0.boots.set(self.0.boots.get() + 1);
         let (world, boot) = (Rc::clone(&self.0), self.0.boots.get());
         let task = tokio::task::spawn_local(async move {
             let fatal = node::run(Rc::clone(&world), place, boot).await;
-            tracing::info!(place, %fatal, "a process ended");
+            tracing::info!(place, %fatal, "process exited");
+            world.plan.hooks.exited(place, &fatal);
             world.machines.borrow_mut()[place].lose_power(&world.network);
         });
         self.0.running.borrow_mut()[place] = Some(task);
     }
 
-    /// The process at a place dies, and what its disks have not synced is lost.
+    /// Kills the process at `place` and discards its unsynced writes.
     pub fn kill(&self, place: usize) {
-        if let Some(task) = self.0.running.borrow_mut()[place].take() {
-            task.abort();
-        }
+        self.end_task(place);
         self.0.machines.borrow_mut()[place].lose_power(&self.0.network);
     }
 
-    /// Whether there is a process, perhaps one that is starting.
+    /// Aborts the main task of a process, and propagates its panic if it had one.
+    fn end_task(&self, place: usize) {
+        let Some(task) = self.0.running.borrow_mut()[place].take() else { return };
+        task.abort();
+        if let Some(Err(error)) = task.now_or_never()
+            && error.is_panic()
+        {
+            std::panic::resume_unwind(error.into_panic());
+        }
+    }
+
+    /// Kills the process and replaces the disks with empty ones. Returns the node that they belonged to. The next process joins
+    /// as a new node, unless it `keeps_id`, which breaks raft's assumptions.
+    #[doc(hidden)]
+    pub fn replace_disks(&self, place: usize, keeps_id: bool) -> Option<NodeId> {
+        self.kill(place);
+        self.0.machines.borrow_mut()[place].replace_disks(keeps_id)
+    }
+
+    /// Stops the driver and the handlers for `span`. The node's connections stay open.
+    #[doc(hidden)]
+    pub fn pause(&self, place: usize, span: Duration) {
+        self.block(place, span);
+        self.0.machines.borrow_mut()[place].paused_until = Some(Instant::now() + span);
+    }
+
+    #[doc(hidden)]
+    pub fn begin_cut(&self, place: usize, number: u64) {
+        if let Some(process) = &self.0.machines.borrow()[place].process {
+            process.engine.driver().mail(PeerInput::Cut { number });
+        }
+    }
+
+    /// Returns whether a process is running or starting at `place`.
     #[must_use]
     pub fn is_running(&self, place: usize) -> bool {
         self.0.running.borrow()[place].as_ref().is_some_and(|task| !task.is_finished())
     }
 
-    /// Sets the system's clock at a place: from now on it is ahead of the simulation's by `ahead`.
+    /// Sets the offset of the system clock at `place`.
     pub fn set_clock(&self, place: usize, ahead: Duration) {
         let machine = &mut self.0.machines.borrow_mut()[place];
         machine.ahead_ms = Millis::of(ahead);
@@ -227,26 +273,34 @@ impl SimulatedCluster {
         }
     }
 
-    /// The handlers of the node at a place block for so long from now on.
+    /// Blocks the handlers at `place` for `span`.
     pub fn block(&self, place: usize, span: Duration) {
         if let Some(process) = &self.0.machines.borrow()[place].process {
             process.blocks.send_replace(Instant::now() + span);
         }
     }
 
-    /// The node at `from` hands over what it leads to the one at `to`, as far as that has replicas.
+    /// Transfers the leaderships at `from` to `to`, for the partitions that have a replica there.
     pub fn hand_over(&self, from: usize, to: usize) {
+        self.hand_over_if(from, to, |_| true);
+    }
+
+    #[doc(hidden)]
+    pub fn hand_over_if(&self, from: usize, to: usize, mut is_selected: impl FnMut(PartitionId) -> bool) {
         let machines = self.0.machines.borrow();
         let (Some(process), Some(heir)) = (&machines[from].process, machines[to].node) else { return };
         for (partition, row) in &process.engine.cluster().wanted().placements {
-            if let Some(heir) = row.wanted().find(|replica| replica.node == heir) {
-                let wish = GroupChange { partition: partition.0, transfer_to: heir.to_u64(), ..GroupChange::default() };
-                process.engine.driver().mail(PeerInput::GroupChange(wish));
+            if let Some(heir) = row.wanted().find(|replica| replica.node == heir)
+                && is_selected(*partition)
+            {
+                let change =
+                    GroupChange { partition: partition.0, transfer_to: heir.to_u64(), ..GroupChange::default() };
+                process.engine.driver().mail(PeerInput::GroupChange(change));
             }
         }
     }
 
-    /// How fast everything between nodes is from now on.
+    /// Sets the speed of all links.
     pub fn set_pace(&self, pace: Pace) {
         self.0.network.set_pace(pace);
     }
@@ -260,17 +314,16 @@ impl SimulatedCluster {
     /// Orders a purge through the node at `place`. Returns whether the leader answered.
     #[doc(hidden)]
     pub async fn purge(&self, place: usize, id: InvocationId) -> bool {
-        let Some(process) = self.0.machines.borrow()[place].process.clone() else { return false };
-        let engine = process.engine;
-        self.ask(place, |_| async move { engine.control(id, Order::Purge).await.is_ok() }).await == Ok(true)
+        self.with_engine(place, |engine| async move { engine.control(id, Order::Purge).await.is_ok() }).await
+            == Ok(true)
     }
 
     /// Sets whether messages between partitions are dropped, including those within a node.
     pub fn lose_messages(&self, lost: bool) {
-        self.0.breaker.loses.store(lost, Ordering::Relaxed);
+        self.0.probe.loses.store(lost, Ordering::Relaxed);
     }
 
-    /// Nothing that `from` sends arrives at `to` any more; or it does again.
+    /// Cuts or restores the link from `from` to `to`, in that direction only.
     pub fn cut(&self, from: usize, to: usize, cut: bool) {
         let node = |place: usize| self.0.machines.borrow()[place].node;
         if let (Some(from), Some(to)) = (node(from), node(to)) {
@@ -278,19 +331,19 @@ impl SimulatedCluster {
         }
     }
 
-    /// Whether each partition has the members that it should, with all that it holds, as far as the first node has heard.
+    /// Returns whether the first node sees every group with all its members and none lagging.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         let Some(process) = self.0.machines.borrow()[0].process.clone() else { return false };
-        let told = process.engine.cluster().statuses();
-        let replicas: Vec<_> = told.values().flat_map(|told| &told.status.replicas).collect();
+        let reported = process.engine.cluster().statuses();
+        let replicas: Vec<_> = reported.values().flat_map(|reported| &reported.status.replicas).collect();
         let nodes = self.len();
         let is_whole = |partition: PartitionId, most: usize| {
             let leaders = replicas.iter().filter(|replica| replica.partition == partition.0 && replica.leads);
             let Some(leader) = leaders.max_by_key(|leader| leader.term) else { return false };
             let lags = |of: &FollowerStatus| of.snapshot || of.matched + LAG_MAX < leader.last;
             let members = leader.members.clone().unwrap_or_default();
-            // An even number of voters bears no more than the odd one below: of two nodes one follows.
+            // Groups have an odd number of voters, so the second of two nodes is a learner.
             let voters = nodes.min(most).div_ceil(2) * 2 - 1;
             let has_all = members.voters.len() == voters && members.all().len() >= nodes.min(2);
             has_all && !members.is_joint() && !leader.progress.iter().any(lags)
@@ -305,10 +358,10 @@ impl SimulatedCluster {
         self.0.machines.borrow()[place].node.is_some_and(|node| self.0.network.is_sent_state(node))
     }
 
-    /// How many messages with entries replicas have refused that came from others: there are none that they may refuse.
+    /// Returns the number of appends that replicas rejected as invalid. It is 0 in a correct cluster.
     #[must_use]
     pub fn refused_messages(&self) -> u64 {
-        self.0.breaker.refused.load(Ordering::Relaxed)
+        self.0.probe.refused.load(Ordering::Relaxed)
     }
 
     /// Returns the cluster view of the node at `place`, or `None` if that node is not serving.
@@ -317,25 +370,35 @@ impl SimulatedCluster {
         self.0.machines.borrow()[place].process.as_ref().map(|process| process.engine.cluster().clone())
     }
 
-    /// Has `ask` run as a client of the node at a place.
+    /// Runs `ask` with a client of the node at `place`.
     ///
     /// # Errors
-    /// [`NoAnswer`] when there is no process that takes requests, or it dies before it answers.
+    /// Returns [`NoAnswer`] if the node is not serving or dies before it answers.
     pub async fn ask<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         place: usize,
         ask: impl FnOnce(Client) -> F,
     ) -> Result<T, NoAnswer> {
+        self.with_engine(place, |engine| ask(Client::new(Arc::new(LocalTransport::new(engine))))).await
+    }
+
+    /// Like [`SimulatedCluster::ask`], with access to the operations of the admin API.
+    #[doc(hidden)]
+    pub async fn with_engine<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        place: usize,
+        request: impl FnOnce(Engine) -> F,
+    ) -> Result<T, NoAnswer> {
         let process = self.0.machines.borrow()[place].process.clone().ok_or(NoAnswer::NotSent)?;
         let (answer, answered) = oneshot::channel();
-        let asking = ask(Client::new(Arc::new(LocalTransport::new(process.engine))));
+        let response = request(process.engine);
         // The caller may have stopped waiting.
-        process.tasks.spawn(async move { drop(answer.send(asking.await)) });
+        process.tasks.spawn(async move { drop(answer.send(response.await)) });
         answered.await.map_err(|_| NoAnswer::Unknown)
     }
 }
 
-/// Why a client has no answer.
+/// The reason that a request got no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
     /// The node is not serving, so the request was not sent.
@@ -346,17 +409,24 @@ pub enum NoAnswer {
 
 /// Injects faults inside the nodes.
 #[derive(Clone, Default)]
-struct Breaker {
+struct FaultProbe {
     broken: Option<Rule>,
     /// Messages between partitions are lost.
     loses: Arc<AtomicBool>,
     /// Counts messages with entries that every replica would reject.
     refused: Arc<AtomicU64>,
+    machine: Option<MachineHooks>,
 }
 
-impl Probe for Breaker {
+impl Probe for FaultProbe {
     fn keeps(&self, rule: Rule) -> bool {
         self.broken != Some(rule)
+    }
+
+    fn effect(&self, effect: &Effect) {
+        if let Some(MachineHooks { hooks, place }) = &self.machine {
+            hooks.effect(*place, effect);
+        }
     }
 
     fn is_lost(&self, _: PartitionId, _: PartitionId) -> bool {
@@ -371,7 +441,6 @@ impl Probe for Breaker {
 }
 
 impl Inner {
-    /// How much goes to other nodes at once.
     fn bounds(&self) -> Bounds {
         let bounds = Bounds::REAL;
         match self.plan.broken {
@@ -381,12 +450,11 @@ impl Inner {
         }
     }
 
-    /// Most bytes of what a turn does: the frames of a simulation carry less than real ones.
     fn turn_bytes(&self) -> usize {
         if self.plan.broken == Some(Rule::TurnsFit) { TURN_BYTES_MAX } else { TURN_BYTES }
     }
 
-    /// A time up to `most`.
+    /// Returns a random duration of at most `most`.
     fn draw(&self, most: Duration) -> Duration {
         Duration::from_millis(self.random.borrow_mut().next_u64() % (Millis::of(most) + 1))
     }

@@ -2,35 +2,34 @@
 
 use std::any::Any;
 
-use super::run::{Failed, Ran};
+use super::run::{Failed, RunResult};
 use super::{Crash, Side, World, WorldBuilder, seed};
 
 /// Runs `test` once to count its commits, then once for every commit and either side of it, with a crash there. See
 /// [`Crashes`] for more.
 ///
 /// # Panics
-/// When the test fails, with the seed, the commit and the side.
+/// Panics if a run fails. The message names the seed, the commit and the side.
 pub fn crash_at_every_commit(build: impl Fn() -> WorldBuilder, test: impl AsyncFn(World)) {
     Crashes::new().run(build, test);
 }
 
-/// A crash test: the process dies at a commit, either just before it is durable (it is lost) or just after (it is
-/// durable, and nothing that follows from it was done). The memory of handlers and engine is gone, the disks keep what
-/// was synced, the process starts again, and the test goes on: its client repeats what was not answered.
+/// A crash test. The process dies just before or just after a commit becomes durable, and only synced data survives.
+/// It then restarts, and the test's client retries unanswered requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Crashes {
     again_within: u64,
 }
 
 impl Crashes {
-    /// One crash in every run.
+    /// Creates a test with one crash per run.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A second crash in every run, at each of this many commits that follow the first one: while the process recovers
-    /// and flows are replayed. Makes this many times as many runs more.
+    /// Adds runs with a second crash at each of the next `commits` commits, which covers recovery and replay. This multiplies
+    /// the number of runs by `commits + 1`.
     #[must_use]
     pub fn again_within(self, commits: u64) -> Self {
         Self { again_within: commits }
@@ -39,9 +38,9 @@ impl Crashes {
     /// Runs the test.
     ///
     /// # Panics
-    /// When the test fails, with the seed, the commit and the side; also when it fails without a crash.
+    /// Panics if a run fails, including the one without a crash. The message names the seed, the commit and the side.
     pub fn run(self, build: impl Fn() -> WorldBuilder, test: impl AsyncFn(World)) {
-        // One for all runs, so that they take the same way up to the crash.
+        // All runs share the seed, so that they are identical up to the crash.
         let seed = seed::choose(build().seed);
         let quiet = build().seed(seed).execute(Vec::new(), &test);
         let commits = quiet.commits;
@@ -61,7 +60,7 @@ impl Crashes {
     }
 }
 
-pub(super) fn check(ran: Ran<()>, seed: u64, at: &str) {
+pub(super) fn check(ran: RunResult<()>, seed: u64, at: &str) {
     let Err(failed) = ran.result else { return };
     let reason = match failed {
         Failed::Stuck(report) => report,

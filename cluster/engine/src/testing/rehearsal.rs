@@ -9,26 +9,26 @@ use abide_sdk::Registry;
 
 use crate::engine::replay;
 
-/// Recorded flows that would not go on with the code they were given.
+/// Recorded flows that the new code cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stranded(
-    /// Each with its invocation, what it runs, and where the code differs.
+    /// One line per flow: its id, its handler and the mismatch.
     pub Vec<String>,
 );
 
 impl fmt::Display for Stranded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of the recorded flows would not go on with this code:", self.0.len())?;
+        write!(f, "{} of the recorded flows cannot continue with this code:", self.0.len())?;
         self.0.iter().try_for_each(|flow| write!(f, "\n- {flow}"))
     }
 }
 
 impl std::error::Error for Stranded {}
 
-/// Runs the code in `registry` through the journals of flows that were recorded from a running cluster, and no further: no step
-/// begins, nothing is sent. Returns how many there were.
+/// Replays journals from a running cluster on the code in `registry`. No step runs and no message is sent. Returns the
+/// number of flows.
 ///
-/// `recordings` is what `abide invocations record` prints, a JSON document a line:
+/// `recordings` is the output of `abide invocations record`, with one JSON document per line:
 ///
 /// ```text
 /// abide invocations record > tests/flows.jsonl
@@ -46,7 +46,7 @@ impl std::error::Error for Stranded {}
 /// ```
 ///
 /// # Errors
-/// [`Stranded`] with all that would not go on, and a line that is no recording.
+/// Returns [`Stranded`] with every flow that fails to replay and every malformed line.
 pub fn rehearse(registry: &Registry, recordings: &str) -> Result<usize, Stranded> {
     let lines = recordings.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
     let (mut count, mut stranded) = (0, Vec::new());
@@ -59,7 +59,7 @@ pub fn rehearse(registry: &Registry, recordings: &str) -> Result<usize, Stranded
                     stranded.push(format!("{id} {service}/{handler}: {reason}"));
                 }
             }
-            Err(error) => stranded.push(format!("line {} is no recording: {error}", place + 1)),
+            Err(error) => stranded.push(format!("line {} is not a recording: {error}", place + 1)),
         }
     }
     if stranded.is_empty() { Ok(count) } else { Err(Stranded(stranded)) }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_code_is_found_before_a_release() {
+    fn rehearsal_with_changed_code_reports_mismatch() {
         let (old, new) =
             (Registry::builder().bind::<old::Trip>().build(), Registry::builder().bind::<new::Trip>().build());
         let engine = Headless::with(old.clone());
@@ -136,6 +136,6 @@ mod tests {
         assert_eq!(rehearse(&old, &format!("{line}\n\n{line}\n")), Ok(2));
         let Stranded(found) = rehearse(&new, &format!("{line}\nnothing")).unwrap_err();
         assert!(found[0].contains("Trip/book: journal mismatch") && found[0].contains("`flight`"), "{found:?}");
-        assert!(found[1].starts_with("line 2 is no recording"), "{found:?}");
+        assert!(found[1].starts_with("line 2 is not a recording"), "{found:?}");
     }
 }

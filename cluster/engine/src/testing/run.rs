@@ -1,6 +1,6 @@
-//! The loop of a world: test, handlers and driver in turn, on one thread.
+//! The loop of a world, which polls the test, the handlers and the driver on one thread.
 //!
-//! Time is tokio's, paused: it moves to the next timer when nothing can run.
+//! Tokio's clock is paused, and jumps to the next timer when no task can run.
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -16,18 +16,16 @@ use abide_model::id::Millis;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::machine::{Plan, Stepped};
+use super::machine::{Stepped, WorldPlan};
 use super::observer::FlowObserver;
 use super::shared::Shared;
 use super::{Crash, Inner, World, stuck};
 use crate::clock;
 
-/// After this long without anything to do, nothing will ever happen. Longer than any timer of the engine but those the
-/// driver knows.
+/// A test is stuck after this much idle time. Only the driver's timers can be longer, and they are checked separately.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// How a test in a world went.
-pub(super) struct Ran<T> {
+pub(super) struct RunResult<T> {
     pub(super) result: Result<T, Failed>,
     pub(super) trace: String,
     /// Synced batches of the log.
@@ -36,22 +34,21 @@ pub(super) struct Ran<T> {
     pub(super) awaits: usize,
 }
 
-/// Why there is no result.
 pub(super) enum Failed {
     Panic(Box<dyn Any + Send>),
-    /// It waits for something that does not come; the text says what is blocked.
+    /// The test can make no progress. The text lists the blocked invocations.
     Stuck(String),
 }
 
 /// Runs `body` in a new world, on this thread.
 pub(super) fn run<T>(
-    plan: Plan,
+    plan: WorldPlan,
     epoch: Millis,
-    turns_max: u64,
+    passes_max: u64,
     crashes: Vec<Crash>,
     cancel_at: Option<usize>,
     body: impl AsyncFnOnce(World) -> T,
-) -> Ran<T> {
+) -> RunResult<T> {
     let shared = Shared::new(plan.seed, crashes);
     let observer = Rc::new(FlowObserver::new(Arc::clone(&shared), cancel_at));
     let _installed = abide_sdk::observer::install(observer.clone());
@@ -59,7 +56,7 @@ pub(super) fn run<T>(
         .enable_time()
         .start_paused(true)
         .build()
-        .expect("a runtime without I/O needs nothing of the system");
+        .expect("a runtime without I/O always starts");
     let result = {
         let shared = Arc::clone(&shared);
         // Unwinding is safe, because any inconsistent state is dropped with the world.
@@ -69,7 +66,7 @@ pub(super) fn run<T>(
                 let inner = Inner::new(shared, plan, epoch);
                 inner.machine.borrow_mut().start();
                 let body = body(World { inner: Rc::clone(&inner) });
-                let result = live(&inner, turns_max, body).await;
+                let result = live(&inner, passes_max, body).await;
                 inner.machine.borrow_mut().end();
                 result
             })
@@ -80,15 +77,15 @@ pub(super) fn run<T>(
         Ok(Err(report)) => Err(Failed::Stuck(report)),
         Err(panic) => Err(Failed::Panic(panic)),
     };
-    Ran { result, trace: shared.trace_text(), commits: shared.commits(), awaits: observer.awaits() }
+    RunResult { result, trace: shared.trace_text(), commits: shared.commits(), awaits: observer.awaits() }
 }
 
-/// Carries the test to its end, or to where nothing can happen any more.
-async fn live<T>(inner: &Inner, turns_max: u64, body: impl Future<Output = T>) -> Result<T, String> {
+/// Runs the test until it ends or is stuck.
+async fn live<T>(inner: &Inner, passes_max: u64, body: impl Future<Output = T>) -> Result<T, String> {
     let mut body = pin!(body);
     let (for_body, for_handlers) = (Alarm::new(), Alarm::new());
     let mut timer = pin!(sleep(Duration::ZERO));
-    let mut stillness = Stillness::new();
+    let mut stall = StallDetector::new();
     // Polls in a row that found nothing to do.
     let mut idle = 0;
     poll_fn(|cx| {
@@ -96,7 +93,7 @@ async fn live<T>(inner: &Inner, turns_max: u64, body: impl Future<Output = T>) -
         idle += 1;
         if let Some(waker) = for_body.take(cx) {
             idle = 0;
-            stillness.restart();
+            stall.restart();
             if let Poll::Ready(value) = body.as_mut().poll(&mut Context::from_waker(&waker)) {
                 return Poll::Ready(Ok(value));
             }
@@ -122,24 +119,24 @@ async fn live<T>(inner: &Inner, turns_max: u64, body: impl Future<Output = T>) -
             if machine.step() == Stepped::Crashed {
                 for_handlers.ring();
             }
-            stillness.turns += 1;
-            if stillness.turns > turns_max && inner.advancing.get() == 0 {
-                return Poll::Ready(Err(stuck::report(machine.driver(), &stuck::Cause::Busy(turns_max))));
+            stall.passes += 1;
+            if stall.passes > passes_max && inner.advancing.get() == 0 {
+                return Poll::Ready(Err(stuck::report(machine.driver(), &stuck::Cause::Busy(passes_max))));
             }
             // Yield after each step, so that the tasks it woke run first.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        if stillness.is_over(cx) {
+        if stall.is_over(cx) {
             let nothing_due = due.is_none() && inner.advancing.get() == 0;
-            if nothing_due && !stillness.was_disturbed() {
+            if nothing_due && !stall.was_disturbed() {
                 return Poll::Ready(Err(stuck::report(machine.driver(), &stuck::Cause::Still)));
             }
-            stillness.rearm();
+            stall.rearm();
             cx.waker().wake_by_ref();
         }
         if !inner.settling.borrow().is_empty() {
-            // Tasks of the test have their turn between two polls, and may give the engine more to do.
+            // The test's tasks run between two polls and may create more work.
             if idle >= 2 {
                 inner.settling.take().into_iter().for_each(Waker::wake);
             } else {
@@ -151,28 +148,27 @@ async fn live<T>(inner: &Inner, turns_max: u64, body: impl Future<Output = T>) -
     .await
 }
 
-/// Finds out that nothing happens any more.
-struct Stillness {
+/// Detects a stuck test.
+struct StallDetector {
     timer: Pin<Box<Sleep>>,
-    /// Turns of the driver since the test was polled.
-    turns: u64,
-    /// The same when the timer was set.
-    turns_before: u64,
+    /// Driver passes since the test was last polled.
+    passes: u64,
+    /// The count when the timer was set.
+    passes_before: u64,
 }
 
-impl Stillness {
+impl StallDetector {
     fn new() -> Self {
-        Self { timer: Box::pin(sleep(FOREVER)), turns: 0, turns_before: 0 }
+        Self { timer: Box::pin(sleep(FOREVER)), passes: 0, passes_before: 0 }
     }
 
-    /// The test itself has gone on.
     fn restart(&mut self) {
-        self.turns = 0;
+        self.passes = 0;
         self.rearm();
     }
 
     fn rearm(&mut self) {
-        self.turns_before = self.turns;
+        self.passes_before = self.passes;
         self.timer.as_mut().reset(Instant::now() + FOREVER);
     }
 
@@ -180,13 +176,13 @@ impl Stillness {
         self.timer.as_mut().poll(cx).is_ready()
     }
 
-    /// Whether the driver had something to do since the timer was set.
+    /// Returns whether the driver ran since the timer was set.
     fn was_disturbed(&self) -> bool {
-        self.turns != self.turns_before
+        self.passes != self.passes_before
     }
 }
 
-/// A wake-up that is remembered, so that the loop polls only what was woken. Rings at the beginning.
+/// A waker that records its wakeup, so that the loop polls only woken futures. It starts out woken.
 struct Alarm {
     rung: AtomicBool,
     root: Mutex<Option<Waker>>,
@@ -201,7 +197,7 @@ impl Alarm {
         self.rung.store(true, Ordering::Relaxed);
     }
 
-    /// The waker to poll with, if it has rung since the last time.
+    /// Returns the waker to poll with, if it was woken since the last call.
     fn take(self: &Arc<Self>, cx: &Context<'_>) -> Option<Waker> {
         if !self.rung.swap(false, Ordering::Relaxed) {
             return None;

@@ -2,10 +2,10 @@
 
 use crate::random;
 
-/// The environment variable that gives a test the seed of a run that failed.
+/// The environment variable that repeats a failed run.
 pub(super) const VARIABLE: &str = "ABIDE_SEED";
 
-/// The seed of the environment, else the given one, else a new one.
+/// Returns the seed from the environment, or else `given`, or else a random one.
 pub(super) fn choose(given: Option<u64>) -> u64 {
     match std::env::var(VARIABLE) {
         Ok(text) => match text.trim().parse() {

@@ -15,7 +15,6 @@ use crate::client::LocalTransport;
 use crate::driver::inspect::Probe;
 use crate::engine::Engine;
 
-/// Shared by everything in a world.
 pub(super) struct Shared(Mutex<Inner>);
 
 struct Inner {
@@ -23,23 +22,21 @@ struct Inner {
     faults: Faults,
     /// Synced batches of the log since the world began.
     commits: u64,
-    /// The process that runs now; it counts from 1.
+    /// The number of the current process, counted from 1.
     incarnation: u64,
     engine: Option<Engine>,
-    /// Idempotency keys that were given to requests without one.
+    /// The number of generated idempotency keys.
     keys: u64,
     /// Wakes the loop of the world.
     root: Option<Waker>,
 }
 
-/// The faults to inject.
 struct Faults {
     random: ChaCha8Rng,
-    /// Crashes to come, by the number of the commit.
     crashes: Vec<Crash>,
     /// Share of deliveries between partitions that are lost.
     loss: f64,
-    /// How long a write of the log takes: at least, and at most.
+    /// The shortest and the longest duration of a log write.
     log_latency: (Duration, Duration),
 }
 
@@ -56,7 +53,6 @@ impl Shared {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds to the trace.
     pub(super) fn trace(&self, write: impl FnOnce(&mut Trace)) {
         write(&mut self.inner().trace);
     }
@@ -69,7 +65,7 @@ impl Shared {
         self.inner().commits
     }
 
-    /// A batch is about to be synced: whether the process crashes there, and on which side.
+    /// Counts a sync and returns the crash that is planned for it, if any.
     pub(super) fn commit(&self) -> Option<Side> {
         let mut inner = self.inner();
         inner.commits += 1;
@@ -90,7 +86,6 @@ impl Shared {
         self.inner().faults.log_latency = (least, most);
     }
 
-    /// How long the next write of the log takes.
     pub(super) fn draw_log_latency(&self) -> Duration {
         let mut inner = self.inner();
         let (least, most) = inner.faults.log_latency;
@@ -101,7 +96,6 @@ impl Shared {
         least + Duration::from_millis(inner.faults.random.next_u64() % span)
     }
 
-    /// Another process begins; returns its number.
     pub(super) fn next_incarnation(&self) -> u64 {
         let mut inner = self.inner();
         inner.incarnation += 1;
@@ -113,12 +107,12 @@ impl Shared {
     }
 
     pub(super) fn set_engine(&self, engine: Option<Engine>) {
-        // Dropped outside the lock: the last handle of an engine drops what waits in it.
+        // Drop the engine outside the lock, because its last handle drops the waiting requests.
         let old = std::mem::replace(&mut self.inner().engine, engine);
         drop(old);
     }
 
-    /// The way into the process that runs now; none after the world has ended.
+    /// Returns the current engine, or `None` after the world has ended.
     pub(super) fn engine(&self) -> Option<Engine> {
         self.inner().engine.clone()
     }
@@ -127,7 +121,6 @@ impl Shared {
         self.engine().map(LocalTransport::new)
     }
 
-    /// A fresh idempotency key.
     pub(super) fn next_key(&self) -> String {
         let mut inner = self.inner();
         inner.keys += 1;
@@ -141,7 +134,6 @@ impl Shared {
         }
     }
 
-    /// Lets the loop of the world look at what is to be done.
     pub(super) fn wake(&self) {
         let root = self.inner().root.clone();
         if let Some(root) = root {

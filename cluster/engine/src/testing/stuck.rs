@@ -10,13 +10,12 @@ use crate::clock;
 use crate::driver::Driver;
 use crate::testing::trace;
 
-/// Most invocations that are described.
 const DESCRIBED_MAX: usize = 20;
 
 pub(super) enum Cause {
     /// No timer is set, and nothing can run.
     Still,
-    /// The driver made this many turns, and the test did not go on.
+    /// The driver ran this many passes without waking the test.
     Busy(u64),
 }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use crate::clock;
 
-/// Most lines that are kept; older ones are forgotten first.
+/// The trace drops its oldest lines beyond this number.
 const LINES_MAX: usize = 10_000;
 
 #[derive(Default)]
@@ -28,7 +28,6 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// A line of now.
     pub(super) fn line(&mut self, text: &str) {
         let now = clock::now();
         let began = *self.began.get_or_insert(now);
@@ -42,7 +41,7 @@ impl Trace {
     pub(super) fn text(&self) -> String {
         let mut text = String::new();
         if self.forgotten > 0 {
-            let _ = writeln!(text, "({} earlier lines are forgotten)", self.forgotten);
+            let _ = writeln!(text, "({} earlier lines were dropped)", self.forgotten);
         }
         for line in &self.lines {
             text.push_str(line);
@@ -51,7 +50,6 @@ impl Trace {
         text
     }
 
-    /// The commands of a batch that is durable now.
     pub(super) fn committed(&mut self, batch: &LogBatch) {
         for write in &batch.writes {
             for entry in write.entries.iter().filter(|entry| entry.kind == EntryKind::Normal && !entry.data.is_empty())
@@ -107,7 +105,6 @@ impl Trace {
         Some(text)
     }
 
-    /// An effect that is carried out now.
     pub(super) fn effect(&mut self, effect: &Effect) {
         let text = match effect {
             Effect::Enqueued { work, .. } => {
@@ -181,9 +178,9 @@ fn failure(failure: &Failure) -> String {
     format!("{} [{}]", short(&failure.message), failure.code)
 }
 
-/// The beginning of a text, on one line.
+/// Truncates `text` and replaces its control characters.
 fn short(text: &str) -> String {
-    /// Most characters.
+    /// In characters.
     const MAX: usize = 160;
     let mut line: String = text.chars().take(MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
     if text.chars().nth(MAX).is_some() {
@@ -192,7 +189,7 @@ fn short(text: &str) -> String {
     line
 }
 
-/// Time since the world began: days, then a clock.
+/// Formats a duration as days and a time of day.
 pub(super) fn elapsed(ms: u64) -> String {
     let (days, ms) = (ms / 86_400_000, ms % 86_400_000);
     let (hours, minutes) = (ms / 3_600_000, ms / 60_000 % 60);
@@ -204,23 +201,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_shown_as_days_and_a_clock() {
+    fn elapsed_time_shows_days_and_time_of_day() {
         assert_eq!(elapsed(0), "   0d 00:00:00.000");
         assert_eq!(elapsed(30 * 86_400_000 + 3_661_001), "  30d 01:01:01.001");
     }
 
     #[test]
-    fn a_long_trace_forgets_its_beginning_and_says_so() {
+    fn long_trace_reports_dropped_lines() {
         let mut trace = Trace::default();
         for n in 0..=LINES_MAX {
             trace.line(&format!("line {n}"));
         }
-        assert!(trace.text().starts_with("(1 earlier lines are forgotten)\n"));
+        assert!(trace.text().starts_with("(1 earlier lines were dropped)\n"));
         assert_eq!(trace.text().lines().count(), LINES_MAX + 1);
     }
 
     #[test]
-    fn texts_are_cut_to_one_line() {
+    fn long_text_is_truncated_to_one_line() {
         assert_eq!(short("a\nb"), "a b");
         assert_eq!(short(&"ä".repeat(200)).chars().count(), 161);
     }

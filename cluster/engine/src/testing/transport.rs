@@ -1,5 +1,4 @@
-//! The client of a world: requests survive crashes, because they are repeated with an idempotency key. Runs of workflows,
-//! which have none, are found again by the id that their key gives them.
+//! The client of a world. It retries requests after a crash, under an idempotency key or under a workflow's id.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -22,8 +21,7 @@ pub(super) struct WorldTransport {
 }
 
 impl WorldTransport {
-    /// Gives the request a key unless it has one, needs none because it only reads, or can have none because it runs a
-    /// workflow. Whether it was given one.
+    /// Adds an idempotency key, unless the request has one, only reads, or runs a workflow. Returns whether it added one.
     fn make_repeatable(&self, request: &mut OutgoingRequest) -> bool {
         if request.idempotency_key.is_some() || self.is_read(request) || self.workflow(request).is_some() {
             return false;
@@ -38,7 +36,7 @@ impl WorldTransport {
         request.key.is_some() && handler.access == Access::Shared && handler.form == Form::Turn
     }
 
-    /// The run that is asked for, when it is a workflow's.
+    /// Returns the invocation id if `request` runs a workflow.
     fn workflow(&self, request: &OutgoingRequest) -> Option<InvocationId> {
         let (service, handler) = self.registry.handler(&request.service, &request.handler).ok()?;
         let key = request.key.as_ref()?;
@@ -46,7 +44,7 @@ impl WorldTransport {
         is_run.then(|| InvocationId::workflow(&request.service, key))
     }
 
-    /// Runs a workflow. A repetition would be told that it has run already, so it attaches, unless that was so before.
+    /// Runs a workflow. A retry would conflict with its own first attempt, so it attaches instead, unless the run existed before.
     async fn run(&self, request: OutgoingRequest, run: InvocationId) -> Result<Bytes, TransportError> {
         let known = self.is_known(run).await?;
         let asked = AtomicBool::new(false);
@@ -71,7 +69,7 @@ impl WorldTransport {
         }
     }
 
-    /// Asks, again after every crash.
+    /// Sends a request and retries after every crash. Also returns whether it retried.
     async fn ask<T>(
         &self,
         ask: impl for<'a> Fn(&'a LocalTransport) -> BoxFuture<'a, Result<T, TransportError>>,
@@ -120,7 +118,7 @@ impl Transport for WorldTransport {
                 None => own,
             };
             let (accepted, repeated) = self.ask(|transport| transport.send(request.clone())).await?;
-            // Only the repetition is known already; the test has sent it once.
+            // The test sent the request only once, so hide the duplicate that the retry caused.
             let status = if own && repeated { AcceptedStatus::Accepted } else { accepted.status };
             Ok(Accepted { status, ..accepted })
         })

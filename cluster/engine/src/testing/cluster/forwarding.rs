@@ -8,12 +8,12 @@ use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng as _;
 
-use crate::cluster::wire::{Forwarded, PeerRequest, Request};
+use crate::cluster::wire::{Forwarded, PeerRequest, PeerResponse, Request, WireAccepted};
 
 /// Longest time for which a request outlives its connection, in ms.
 const LATE_MS_MAX: u64 = 3_000;
 
-/// Removes from forwarded requests a fact that the leader needs to run them exactly once. The simulator must notice.
+/// A deliberate bug in the forwarding of requests, which the simulator must detect.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -24,6 +24,10 @@ pub enum WireCanary {
     ForeignRuns,
     /// The leader does not check sends for earlier copies.
     UncheckedSends,
+    /// The leader does not look for a retried call among its recent results.
+    UncheckedCalls,
+    /// A send is acknowledged before the leader has received it.
+    EarlyAcks,
 }
 
 /// The fate of a request whose connection broke.
@@ -62,8 +66,18 @@ impl ForwardingFaults {
             (Some(WireCanary::UncheckedSends), Some(PeerRequest::Send(send) | PeerRequest::SendAgain(send))) => {
                 request.ask = Some(PeerRequest::Send(Forwarded { repeated: false, since: 0, ..send.clone() }));
             }
+            (Some(WireCanary::UncheckedCalls), Some(PeerRequest::Call(call))) if call.repeated => {
+                call.since = u64::from(u32::MAX);
+            }
             _ => {}
         }
+    }
+
+    pub(super) fn early_ack(&self, request: &Request) -> Option<PeerResponse> {
+        if self.canary != Some(WireCanary::EarlyAcks) || !matches!(request.ask, Some(PeerRequest::Send(_))) {
+            return None;
+        }
+        Some(PeerResponse::Accepted(WireAccepted { id: invocation(request)?, ..WireAccepted::default() }))
     }
 
     /// Returns the held copy that must arrive just before `request`.

@@ -24,6 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::forwarding::{ForwardingFaults, Orphan, WireCanary};
+use super::hooks::MachineHooks;
 use super::process::ProcessTasks;
 use crate::changes::Changes;
 use crate::cluster::wire::{PeerResponse, Request};
@@ -31,19 +32,19 @@ use crate::cluster::{FrameSender, PeerRequester, RequestFailure};
 use crate::membership::PeerService;
 use crate::transport::read_reply;
 
-/// After this long without a word a connection is given up, as by the real transport.
+/// The timeout of a silent connection, as in the real transport.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// How soon others hear that a process is gone: its operating system tells them.
+/// The time until peers see the connections of a dead process reset.
 const RESET: Duration = Duration::from_millis(2);
 /// Maximum number of frames in flight from one node to another. Further frames are dropped, and raft recovers from the loss.
 const FRAMES_MAX: usize = 4_096;
 /// Maximum frame size in bytes; larger frames are dropped. It is an eighth of the real limit, so a smaller backlog exposes
 /// oversized frames. Simulated commands must not exceed 3 MiB.
 const FRAME_BYTES_MAX: usize = 4 << 20;
-/// Bytes of a state that travel at once: frames find their way between them.
+/// Snapshots travel in pieces of this size, so that frames can interleave.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// How long something takes from one node to another.
+/// The latency and bandwidth of a link.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     /// Shortest delay.
@@ -60,49 +61,47 @@ impl Default for Pace {
     }
 }
 
-/// Clones are the same network.
 #[derive(Clone)]
 pub(crate) struct Network(Arc<Inner>);
 
 struct Inner {
-    state: Mutex<State>,
-    /// Counts what changes about connections.
+    state: Mutex<NetworkState>,
+    /// Signals every change of a connection.
     changes: Changes,
 }
 
-struct State {
+struct NetworkState {
     random: ChaCha8Rng,
     pace: Pace,
     forwarding: ForwardingFaults,
-    processes: BTreeMap<NodeId, Process>,
-    /// Directions in which nothing arrives.
+    processes: BTreeMap<NodeId, ProcessEndpoint>,
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// Directions whose connection was given up.
+    /// Directions whose connection has timed out.
     broken: BTreeSet<(NodeId, NodeId)>,
-    /// When the last thing that was sent in a direction arrives.
+    /// The arrival time of the last message in each direction.
     busy_until: BTreeMap<(NodeId, NodeId), Instant>,
-    /// How many states are on their way to each node, of those that take a while.
+    /// The number of large snapshots in flight to each node.
     states: BTreeMap<NodeId, usize>,
 }
 
 /// The network endpoint of a process.
 #[derive(Clone)]
-struct Process {
+struct ProcessEndpoint {
     boot: u64,
     service: PeerService,
     tasks: ProcessTasks,
-    /// Frames on their way to it, by sender.
+    /// Incoming frames by sender.
     frames: BTreeMap<NodeId, mpsc::Sender<(Instant, Bytes)>>,
 }
 
-/// A connection from one process to another.
+/// The node and boot id of each end.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Connection {
     from: (NodeId, u64),
     to: (NodeId, u64),
 }
 
-impl State {
+impl NetworkState {
     /// Applies `change` to both directions of a link. Returns the service and the remote node of each end whose connection
     /// changed.
     fn ends(
@@ -125,7 +124,7 @@ impl State {
 
 impl Network {
     pub(crate) fn new(seed: u64) -> Self {
-        let state = State {
+        let state = NetworkState {
             random: ChaCha8Rng::seed_from_u64(seed),
             pace: Pace::default(),
             forwarding: ForwardingFaults::default(),
@@ -138,7 +137,7 @@ impl Network {
         Self(Arc::new(Inner { state: Mutex::new(state), changes: Changes::new() }))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, NetworkState> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -163,7 +162,7 @@ impl Network {
         mut request: Request,
     ) -> Result<PeerResponse, RequestFailure> {
         let (held, orphan) = {
-            let State { forwarding, random, .. } = &mut *self.state();
+            let NetworkState { forwarding, random, .. } = &mut *self.state();
             forwarding.apply_canary(&mut request);
             (forwarding.release(from, to, &request), forwarding.strike(from, to, &request, random))
         };
@@ -179,6 +178,11 @@ impl Network {
             deliver(held, Duration::ZERO);
             sleep(RESET).await;
         }
+        let early_ack = self.state().forwarding.early_ack(&request);
+        if let Some(response) = early_ack {
+            deliver(request, RESET);
+            return Ok(response);
+        }
         match orphan {
             None => return self.ask(Some(from), to, request).await,
             Some(Orphan::Late(delay)) => deliver(request, delay),
@@ -188,11 +192,11 @@ impl Network {
         Err(RequestFailure::Unknown("the connection was reset".into()))
     }
 
-    /// A process of a node is there.
+    /// Connects a new process.
     pub(crate) fn open(&self, node: NodeId, boot: u64, service: PeerService, tasks: ProcessTasks) {
         let others: Vec<_> = {
             let mut state = self.state();
-            state.processes.insert(node, Process { boot, service, tasks, frames: BTreeMap::new() });
+            state.processes.insert(node, ProcessEndpoint { boot, service, tasks, frames: BTreeMap::new() });
             state.broken.retain(|(from, to)| *from != node && *to != node);
             state
                 .processes
@@ -207,7 +211,7 @@ impl Network {
         self.changed();
     }
 
-    /// The process of a node is gone. The others hear of it.
+    /// Disconnects a dead process and notifies its peers.
     pub(crate) fn close(&self, node: NodeId) {
         let Some(gone) = self.state().processes.remove(&node) else { return };
         let network = self.clone();
@@ -215,7 +219,7 @@ impl Network {
             sleep(RESET).await;
             let others: Vec<_> = {
                 let state = network.state();
-                // The next process may be there already; it has connections of its own.
+                // The node may have restarted and reconnected already.
                 if state.processes.get(&node).is_some_and(|now| now.boot != gone.boot) {
                     return;
                 }
@@ -229,14 +233,13 @@ impl Network {
         self.changed();
     }
 
-    /// Nothing that `from` sends arrives at `to` any more, or it does again.
     pub(crate) fn cut(&self, from: NodeId, to: NodeId, cut: bool) {
         if cut {
             if self.state().cut.insert((from, to)) {
                 let network = self.clone();
                 tokio::spawn(async move {
                     sleep(SILENCE_MAX).await;
-                    network.give_up(from, to);
+                    network.time_out(from, to);
                 });
             }
             return;
@@ -245,7 +248,7 @@ impl Network {
             let mut state = self.state();
             state.cut.remove(&(from, to));
             let whole = !state.cut.contains(&(to, from));
-            if whole { state.ends(from, to, |state, way| state.broken.remove(&way)) } else { Vec::new() }
+            if whole { state.ends(from, to, |state, direction| state.broken.remove(&direction)) } else { Vec::new() }
         };
         for (service, other) in healed {
             service.connected(other.0);
@@ -253,12 +256,12 @@ impl Network {
         self.changed();
     }
 
-    /// A link that is still cut in one direction has no connections in either.
-    fn give_up(&self, from: NodeId, to: NodeId) {
+    /// Closes a link's connections in both directions if it is still cut.
+    fn time_out(&self, from: NodeId, to: NodeId) {
         let ends = {
             let mut state = self.state();
             let cut = state.cut.contains(&(from, to));
-            if cut { state.ends(from, to, |state, way| state.broken.insert(way)) } else { Vec::new() }
+            if cut { state.ends(from, to, |state, direction| state.broken.insert(direction)) } else { Vec::new() }
         };
         for (service, other) in ends {
             service.disconnected(other.0);
@@ -266,7 +269,6 @@ impl Network {
         self.changed();
     }
 
-    /// The connection between the processes that are there now, unless there is none.
     fn connection(&self, from: NodeId, to: NodeId) -> Option<Connection> {
         let state = self.state();
         if state.broken.contains(&(from, to)) {
@@ -276,7 +278,7 @@ impl Network {
         Some(Connection { from: boot(from)?, to: boot(to)? })
     }
 
-    /// Returns when a connection is gone.
+    /// Waits until `connection` breaks.
     async fn lost(&self, connection: Connection) {
         let mut changes = self.0.changes.watch();
         while self.connection(connection.from.0, connection.to.0) == Some(connection) {
@@ -286,7 +288,7 @@ impl Network {
         }
     }
 
-    /// When `bytes` that are sent now arrive, behind everything before them, unless the link is cut meanwhile.
+    /// Queues `bytes` on a link and returns their arrival time.
     fn arrival(&self, from: NodeId, to: NodeId, bytes: usize) -> Instant {
         let mut state = self.state();
         let Pace { least, most, bytes_per_ms } = state.pace;
@@ -347,7 +349,7 @@ impl Network {
         let _ = frames.try_send((arrives, frame));
     }
 
-    /// Has the process of another node answer a request, or take a state.
+    /// Runs `visit` in another node's process, with the delays of a round trip.
     async fn visit<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         from: NodeId,
@@ -357,7 +359,7 @@ impl Network {
     ) -> Result<T, RequestFailure> {
         let connection =
             self.connection(from, to).ok_or_else(|| RequestFailure::NotSent("there is no connection".into()))?;
-        let there_and_back = async {
+        let round_trip = async {
             self.travel(from, to, self.arrival(from, to, bytes)).await.then_some(())?;
             let target = self.state().processes.get(&to).cloned()?;
             let (answer, answered) = oneshot::channel();
@@ -377,17 +379,16 @@ impl Network {
         };
         tokio::select! {
             biased;
-            result = there_and_back => result.ok_or_else(|| RequestFailure::Unknown("the other process is gone".into())),
+            result = round_trip => result.ok_or_else(|| RequestFailure::Unknown("the other process is gone".into())),
             () = self.lost(connection) => Err(RequestFailure::Unknown("the connection is gone".into())),
         }
     }
 
-    /// Whether another node is sending a state to this one that is not there at once.
     pub(crate) fn is_sent_state(&self, to: NodeId) -> bool {
         self.state().states.contains_key(&to)
     }
 
-    /// Sends a state to another node, which takes it or does not. Each part takes its time, and may be the last that arrives.
+    /// Sends a snapshot. The connection can break after any part.
     pub(crate) async fn stream(
         &self,
         from: NodeId,
@@ -396,7 +397,7 @@ impl Network {
         parts: Vec<Bytes>,
     ) -> Result<(), String> {
         let is_large = parts.iter().map(Bytes::len).sum::<usize>() > PIECE_BYTES;
-        let _on_its_way = is_large.then(|| StateOnItsWay::new(self, to));
+        let _guard = is_large.then(|| TransferGuard::new(self, to));
         let (caller, network) = (caller(Some(from)), self.clone());
         let parts = unfold((network, parts.into_iter()), move |(network, mut parts)| async move {
             let part = parts.next()?;
@@ -413,7 +414,7 @@ impl Network {
         taken.await.map_err(|error| error.to_string())?.map(drop).map_err(|declined| declined.message)
     }
 
-    /// Asks a node; `from` is absent for one that is no member yet.
+    /// Sends a request. `from` is `None` for a node that has not joined yet.
     pub(crate) async fn ask(
         &self,
         from: Option<NodeId>,
@@ -430,7 +431,7 @@ impl Network {
             }
             None => {
                 let service = self.state().processes.get(&to).map(|process| process.service.clone());
-                answer(service.ok_or_else(|| RequestFailure::NotSent("nobody is there".into()))?, request).await
+                answer(service.ok_or_else(|| RequestFailure::NotSent("the node is down".into()))?, request).await
             }
         };
         read_reply(&reply.map_err(|declined| RequestFailure::NotSent(declined.message))?)
@@ -438,16 +439,16 @@ impl Network {
 }
 
 /// Counts a snapshot transfer until it is dropped.
-struct StateOnItsWay(Network, NodeId);
+struct TransferGuard(Network, NodeId);
 
-impl StateOnItsWay {
+impl TransferGuard {
     fn new(network: &Network, to: NodeId) -> Self {
         *network.state().states.entry(to).or_default() += 1;
         Self(network.clone(), to)
     }
 }
 
-impl Drop for StateOnItsWay {
+impl Drop for TransferGuard {
     fn drop(&mut self) {
         if let Entry::Occupied(mut count) = self.0.state().states.entry(self.1) {
             *count.get_mut() -= 1;
@@ -468,15 +469,15 @@ fn caller(node: Option<NodeId>) -> Caller {
     }
 }
 
-/// The network as a node uses it.
 pub(crate) struct NetworkSender {
     pub(crate) network: Network,
     pub(crate) node: NodeId,
+    pub(super) hooks: MachineHooks,
 }
 
 impl FrameSender for NetworkSender {
     fn send(&self, to: NodeId, frame: Bytes) {
-        self.network.send_frame(self.node, to, frame);
+        self.network.send_frame(self.node, to, self.hooks.edit_frame(to, frame));
     }
 }
 
@@ -489,7 +490,7 @@ impl PeerRequester for NetworkSender {
     ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, RequestFailure>> + Send + '_>> {
         Box::pin(async move {
             let asked = timeout(patience, self.network.ask_disturbed(self.node, to, request)).await;
-            asked.unwrap_or_else(|_| Err(RequestFailure::Unknown("it takes too long".into())))
+            asked.unwrap_or_else(|_| Err(RequestFailure::Unknown("the request timed out".into())))
         })
     }
 }

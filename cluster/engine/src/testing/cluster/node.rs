@@ -1,8 +1,8 @@
-//! A simulated computer of a cluster: two disks and a clock, and on them one process after the other.
+//! A simulated machine: two disks, a clock and successive processes.
 
 use std::collections::BTreeSet;
-use std::future::pending;
-use std::pin::pin;
+use std::future::{pending, poll_fn};
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,18 +16,20 @@ use abide_storage::{MemLog, MemState};
 use futures_util::future::{Either, select};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::hooks::{HookedLog, HookedState, MachineHooks};
 use super::network::{Network, NetworkSender};
 use super::process::{ProcessTasks, follow};
-use super::{ClusterPlan, Inner, REPLICAS};
+use super::{ClusterPlan, FaultProbe, Inner, REPLICAS};
 use crate::clock::{self, NodeClocks};
 use crate::cluster::wire::{Join, NodeAddress, PeerRequest, PeerResponse, Request};
 use crate::cluster::{Cluster, FrameSender, PeerRequester};
 use crate::driver::{
-    Driver, DriverHandle, DriverSettings, FOUNDER, Fatal, Sending, SnapshotSender, Surroundings, Writers,
+    Driver, DriverHandle, DriverSettings, FOUNDER, Fatal, Sending, SnapshotSender, Surroundings, Unsaved,
 };
 use crate::engine::{Engine, PeerAccess};
+use crate::headless::in_place_settings;
 use crate::health::Health;
 use crate::membership::PeerService;
 use crate::membership::announce::announce_to_meta;
@@ -36,40 +38,63 @@ use crate::shutdown::Stop;
 use crate::tasks::Tasks;
 use crate::transport::{loan, transfer};
 
-/// The longest that it takes until a process sees what has arrived.
+/// The interval at which a driver polls its queues.
 const STEP: Duration = Duration::from_millis(1);
-/// The id of every simulated cluster.
 const CLUSTER: &str = "cl_simulated";
-/// Longest time for which handlers run between two that block.
+/// The longest time between two periods in which handlers block.
 const BETWEEN_BLOCKS: Duration = Duration::from_secs(4);
-/// How long a node that joins waits before it asks again.
-const PAUSE: Duration = Duration::from_millis(300);
+/// The pause between attempts to found or join the cluster.
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Its place among the others, and what survives its processes.
-pub(super) struct Machine {
+type SimulatedDriver = Driver<HookedLog, HookedState>;
+
+pub(super) struct ClusterMachine {
     log: MemLog,
     state: MemState,
-    /// Given by the cluster, once it has joined.
+    /// The number of times that the disks were replaced.
+    replacements: u32,
+    hooks: MachineHooks,
+    pub(super) paused_until: Option<Instant>,
+    /// `None` until the machine has joined.
     pub(super) node: Option<NodeId>,
     seeds: Vec<NodeAddress>,
-    /// How far its system's clock is ahead of the simulation's, in ms.
+    /// The offset of the system clock.
     pub(super) ahead_ms: u64,
-    pub(super) process: Option<Process>,
+    pub(super) process: Option<NodeProcess>,
 }
 
-/// The way into a process.
 #[derive(Clone)]
-pub(super) struct Process {
+pub(super) struct NodeProcess {
     pub(super) engine: Engine,
     pub(super) tasks: ProcessTasks,
     pub(super) clocks: Arc<NodeClocks>,
-    /// Until when its handlers block.
+    /// The time until which the handlers block.
     pub(super) blocks: watch::Sender<Instant>,
 }
 
-impl Machine {
-    pub(super) fn new(ahead_ms: u64) -> Self {
-        Self { log: MemLog::new(), state: MemState::new(), node: None, seeds: Vec::new(), ahead_ms, process: None }
+impl ClusterMachine {
+    pub(super) fn new(ahead_ms: u64, hooks: MachineHooks) -> Self {
+        Self {
+            log: MemLog::new(),
+            state: MemState::new(),
+            replacements: 0,
+            node: (hooks.place == 0).then_some(FOUNDER),
+            hooks,
+            paused_until: None,
+            seeds: Vec::new(),
+            ahead_ms,
+            process: None,
+        }
+    }
+
+    pub(super) fn replace_disks(&mut self, keeps_id: bool) -> Option<NodeId> {
+        (self.log, self.state) = (MemLog::new(), MemState::new());
+        if keeps_id {
+            return self.node;
+        }
+        self.replacements += 1;
+        self.node.take()
     }
 
     /// Kills the process and discards unsynced data.
@@ -80,13 +105,12 @@ impl Machine {
         if let Some(node) = self.node {
             network.close(node);
         }
-        self.log.crash(0);
-        self.state.crash(0);
+        self.paused_until = None;
+        self.hooks.hooks.crash(self.hooks.place, &mut self.log, &self.state);
     }
 }
 
-/// Starts a process of the machine at `place`; one without a place in the cluster founds it or joins it first. Ends with the
-/// process, and says why: only a disk that failed ends one from inside.
+/// Runs a process at `place`, after founding or joining the cluster if necessary. Returns the error that ended it.
 pub(super) async fn run(world: Rc<Inner>, place: usize, boot: u64) -> Fatal {
     let ahead_ms = world.machines.borrow()[place].ahead_ms;
     let clocks = NodeClocks::new(ahead_ms);
@@ -95,19 +119,24 @@ pub(super) async fn run(world: Rc<Inner>, place: usize, boot: u64) -> Fatal {
 
 async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<NodeClocks>) -> Fatal {
     let ClusterPlan { registry, partitions, retention, seed, .. } = &world.plan;
-    let info = info(place);
+    let info = info(place, world.machines.borrow()[place].replacements);
     let (node, seeds) = world.identify(place, &info).await;
-    let (log, state) = {
+    let (log, state, hooks) = {
         let machine = &world.machines.borrow()[place];
-        (machine.log.clone(), Arc::new(machine.state.clone()))
+        (
+            machine.log.clone(),
+            Arc::new(HookedState(machine.state.clone(), machine.hooks.clone())),
+            machine.hooks.clone(),
+        )
     };
     let tasks = ProcessTasks::new(Arc::clone(&clocks));
-    let way = Arc::new(NetworkSender { network: world.network.clone(), node });
+    let peers = Arc::new(NetworkSender { network: world.network.clone(), node, hooks: hooks.clone() });
     let host_settings = HostSettings {
         partitions: *partitions,
         threads: world.plan.threads,
         retention: *retention,
         suspend_after: world.plan.suspend_after,
+        idle: world.plan.idle,
         turn_bytes: world.turn_bytes(),
         clock: clock::now,
         seed: Some(seed.wrapping_add(boot)),
@@ -123,41 +152,43 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     let service = PeerService::new(handle.clone(), Health::default(), false);
     world.network.open(node, boot, service.clone(), tasks.clone());
     let settings = DriverSettings {
-        partitions: *partitions,
         node,
         meta: true,
         overlay_bytes: world.plan.overlay_bytes,
         checkpoint_interval: world.plan.checkpoint_interval,
         tail_bytes: world.plan.tail_bytes,
         election_ticks: election_ticks(node),
-        attempts: 10_000,
-        retention: *retention,
-        writers: Writers::InPlace,
-        evidence: None,
         bounds: world.bounds(),
-        finished_bytes: 8 << 20,
-        start: boot,
+        ..in_place_settings(*partitions, *retention, boot)
     };
+    let unsaved = Unsaved::default();
     let surroundings = Surroundings {
         events,
         host: host.handle(),
         cluster: cluster.clone(),
-        post: Some(Arc::clone(&way) as Arc<dyn FrameSender>),
+        post: Some(Arc::clone(&peers) as Arc<dyn FrameSender>),
         snapshots: Some(sender(&world, node, &tasks)),
-        lender: Some(loan::lender(Tasks::Simulated(tasks.clone()), Arc::clone(&way) as Arc<dyn PeerRequester>, node)),
-        unsaved: None,
+        lender: Some(loan::lender(Tasks::Simulated(tasks.clone()), Arc::clone(&peers) as Arc<dyn PeerRequester>, node)),
+        unsaved: Some(unsaved.clone()),
         deployments: None,
     };
-    let mut driver = match Driver::open(log.clone(), &state, settings, surroundings, registry) {
+    let mut driver = match Driver::open(HookedLog(log.clone(), hooks.clone()), &state, settings, surroundings, registry)
+    {
         Ok(driver) => driver,
         Err(fatal) => return fatal,
     };
-    driver.watch(Arc::new(world.breaker.clone()));
-    if let Err(fatal) = driver.lead() {
+    driver.watch(Arc::new(FaultProbe { machine: Some(hooks.clone()), ..world.probe.clone() }));
+    let report = |driver: &SimulatedDriver| {
+        hooks.hooks.after_pass(place, &log, &driver.inspect().partitions().collect::<Vec<_>>());
+        hooks.report_cuts(node, &unsaved);
+    };
+    let started = driver.lead();
+    report(&driver);
+    if let Err(fatal) = started {
         return fatal;
     }
     let leader_patience = world.plan.leader_patience;
-    let others = PeerAccess { requester: way.clone(), runtime: Tasks::Simulated(tasks.clone()), leader_patience };
+    let others = PeerAccess { requester: peers.clone(), runtime: Tasks::Simulated(tasks.clone()), leader_patience };
     let engine = Engine::new(
         registry.clone(),
         handle.clone(),
@@ -167,30 +198,30 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         cluster.clone(),
         Some(others),
     );
-    engine.watch(Arc::new(world.breaker.clone()));
+    engine.watch(Arc::new(world.probe.clone()));
     service.open(engine.clone());
-    tasks.spawn(belong(engine.clone(), node, info, seeds, *partitions));
-    tasks.spawn(controller::run(engine.clone(), way, Stop::default()));
+    tasks.spawn(announce(engine.clone(), node, info, seeds, *partitions));
+    tasks.spawn(controller::run(engine.clone(), peers, Stop::default()));
     let (blocks, blocked) = watch::channel(Instant::now());
-    world.machines.borrow_mut()[place].process = Some(Process { engine, tasks, clocks, blocks });
-    let steps = pin!(drive(driver, &world, log));
-    match select(steps, pin!(run_handlers(handlers, &world, blocked))).await {
+    world.machines.borrow_mut()[place].process = Some(NodeProcess { engine, tasks, clocks, blocks });
+    let steps = pin!(drive(driver, &world, place, report));
+    match select(steps, pin!(run_handlers(handlers, &world, place, blocked))).await {
         Either::Left((fatal, _)) => fatal,
-        // The handlers have nothing to do for ever; the driver goes on.
+        // The host has stopped, but the driver continues.
         Either::Right(((), steps)) => steps.await,
     }
 }
 
-/// The library draws from a range by a chance of its own, so there is none. Nodes that stood at the same time would do so for
-/// ever.
+/// Returns a fixed timeout, because raft-rs would draw from a range with its own random source. It differs between nodes
+/// to avoid endless split votes.
 fn election_ticks(node: NodeId) -> (usize, usize) {
     let (least, most) = ELECTION_TICKS;
     let ticks = least + node.0 as usize % (most - least);
     (ticks, ticks)
 }
 
-/// Runs handlers, which block now and then, and when they are told to: meanwhile nothing that the node tells them is heard.
-async fn run_handlers(mut handlers: LocalSet, world: &Inner, mut blocked: watch::Receiver<Instant>) {
+/// Polls the handlers, except during random or ordered periods in which they block.
+async fn run_handlers(mut handlers: LocalSet, world: &Inner, place: usize, mut blocked: watch::Receiver<Instant>) {
     loop {
         let by_itself = async {
             match world.plan.block.is_zero() {
@@ -198,24 +229,35 @@ async fn run_handlers(mut handlers: LocalSet, world: &Inner, mut blocked: watch:
                 false => sleep(world.draw(BETWEEN_BLOCKS)).await,
             }
         };
+        let run = poll_fn(|cx| {
+            world.plan.hooks.before_handlers(place);
+            Pin::new(&mut handlers).poll(cx)
+        });
         tokio::select! {
             biased;
             Ok(()) = blocked.changed() => {
                 let until = *blocked.borrow_and_update();
                 sleep_until(until).await;
             }
-            () = &mut handlers => return,
+            () = run => return,
             () = by_itself => sleep(world.draw(world.plan.block)).await,
         }
     }
 }
 
-/// Steps of the driver, whenever there is something to do. While the disk syncs, it stands still.
-async fn drive(mut driver: Driver<MemLog, MemState>, world: &Inner, log: MemLog) -> Fatal {
+/// Runs a pass whenever the driver has work. The driver stalls during each sync.
+async fn drive(mut driver: SimulatedDriver, world: &Inner, place: usize, report: impl Fn(&SimulatedDriver)) -> Fatal {
+    let log = world.machines.borrow()[place].log.clone();
     loop {
+        let paused_until = world.machines.borrow_mut()[place].paused_until.take();
+        if let Some(until) = paused_until {
+            sleep_until(until).await;
+        }
         if driver.time_to_turn().is_zero() {
             let syncs = log.syncs();
-            if let Err(fatal) = driver.step() {
+            let result = driver.step();
+            report(&driver);
+            if let Err(fatal) = result {
                 return fatal;
             }
             if log.syncs() > syncs {
@@ -226,12 +268,12 @@ async fn drive(mut driver: Driver<MemLog, MemState>, world: &Inner, log: MemLog)
     }
 }
 
-/// Makes the node known to the others, and the others to it, as a real node does.
-async fn belong(engine: Engine, node: NodeId, info: NodeInfo, seeds: Vec<NodeAddress>, partitions: u32) {
+/// Announces the node and keeps its contacts up to date.
+async fn announce(engine: Engine, node: NodeId, info: NodeInfo, seeds: Vec<NodeAddress>, partitions: u32) {
     let cluster = engine.cluster().clone();
     if node == FOUNDER && cluster.wanted().nodes.len() <= 1 {
         while join::found(&engine, CLUSTER, partitions, info.clone(), REPLICAS).await.is_err() {
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
     let follow = async {
@@ -251,9 +293,9 @@ async fn belong(engine: Engine, node: NodeId, info: NodeInfo, seeds: Vec<NodeAdd
     tokio::join!(announce_to_meta(&engine, node, info), follow);
 }
 
-fn info(place: usize) -> NodeInfo {
+fn info(place: usize, replacements: u32) -> NodeInfo {
     NodeInfo {
-        store_uuid: format!("store-{place}"),
+        store_uuid: format!("store-{place}-{replacements}"),
         address: format!("node-{place}:5122"),
         features: codec::features(),
         ..NodeInfo::default()
@@ -263,9 +305,6 @@ fn info(place: usize) -> NodeInfo {
 impl Inner {
     /// Returns the id of the node at `place` and the nodes that admitted it.
     async fn identify(&self, place: usize, info: &NodeInfo) -> (NodeId, Vec<NodeAddress>) {
-        if place == 0 {
-            self.machines.borrow_mut()[place].node = Some(FOUNDER);
-        }
         let mut others = (0..self.machines.borrow().len()).cycle();
         loop {
             let known = {
@@ -275,23 +314,26 @@ impl Inner {
             if let Some(known) = known {
                 return known;
             }
-            let asked = others.next().and_then(|other| self.machines.borrow()[other].node);
+            let contact = others.next().and_then(|other| self.machines.borrow()[other].node);
             let NodeInfo { store_uuid, address, features, .. } = info.clone();
             let join = Join { store_uuid, address, features, ..Join::default() };
-            if let Some(asked) = asked
-                && let Ok(PeerResponse::Joined(joined)) =
-                    self.network.ask(None, asked, Request { ask: Some(PeerRequest::Join(join)) }).await
+            if let Some(contact) = contact
+                && let Ok(Ok(PeerResponse::Joined(joined))) = timeout(
+                    JOIN_TIMEOUT,
+                    self.network.ask(None, contact, Request { ask: Some(PeerRequest::Join(join)) }),
+                )
+                .await
             {
                 let machine = &mut self.machines.borrow_mut()[place];
                 (machine.node, machine.seeds) = (Some(NodeId(joined.node)), joined.nodes);
             } else {
-                sleep(PAUSE).await;
+                sleep(RETRY_INTERVAL).await;
             }
         }
     }
 }
 
-/// Sends snapshots over the simulated network: read at once, and taken by the real receiver.
+/// Returns a sender that reads each snapshot at once and streams it to the real receiver.
 fn sender(world: &Inner, node: NodeId, tasks: &ProcessTasks) -> SnapshotSender {
     let (network, tasks) = (world.network.clone(), tasks.clone());
     Arc::new(move |sending: Sending| {
@@ -307,7 +349,7 @@ fn sender(world: &Inner, node: NodeId, tasks: &ProcessTasks) -> SnapshotSender {
             if sent.is_err() {
                 sleep(transfer::PAUSE_AFTER_FAILURE).await;
             }
-            // A replica that does not lead any more does not listen.
+            // A deposed leader has dropped the receiver.
             let _ = arrived.send(sent.is_ok());
         });
     })

@@ -9,14 +9,14 @@ use tokio::task::JoinSet;
 
 use crate::clock::NodeClocks;
 
-/// `future` reads these clocks whenever it runs, and when it is dropped.
+/// Makes `future` see `clocks` while it is polled or dropped.
 pub(crate) fn follow<F: Future>(clocks: Arc<NodeClocks>, future: F) -> impl Future<Output = F::Output> {
     Clocked { clocks, future: Some(Box::pin(future)) }
 }
 
 struct Clocked<F> {
     clocks: Arc<NodeClocks>,
-    /// There until it is dropped.
+    /// `None` only during the drop.
     future: Option<Pin<Box<F>>>,
 }
 
@@ -39,7 +39,6 @@ impl<F> Drop for Clocked<F> {
     }
 }
 
-/// The futures of one process. Clones are the same process.
 #[derive(Clone)]
 pub(crate) struct ProcessTasks(Arc<Inner>);
 
@@ -54,7 +53,7 @@ impl ProcessTasks {
     }
 
     /// # Panics
-    /// When a future that was spawned before has panicked.
+    /// Propagates the panic of an earlier task.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut running = self.0.running.lock().unwrap_or_else(PoisonError::into_inner);
         running.spawn(follow(Arc::clone(&self.0.clocks), task));
@@ -67,7 +66,6 @@ impl ProcessTasks {
         }
     }
 
-    /// The process is gone: nothing of it goes on.
     pub(crate) fn end(&self) {
         self.0.running.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
     }
