@@ -1,175 +1,100 @@
-//! The simulator's command line: `sim --seeds N [--start S] [--canary NAME]`, or `sim --seed S --verbose`.
+//! The simulator's command line.
 
 #![expect(clippy::print_stdout, reason = "a command line prints")]
 
+use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use sim::{Canary, Counts, Report, run};
+use clap::Parser;
+use sim::{Canary, EventCounts, SeedReport};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::prelude::*;
 
-/// What the command line says.
-#[derive(Default)]
-struct Arguments {
+/// Runs simulated clusters under faults and checks their invariants.
+#[derive(Parser)]
+struct SimArguments {
+    /// Number of seeds to run
+    #[arg(long, default_value_t = 100)]
     seeds: u64,
+    /// First seed
+    #[arg(long, default_value_t = 0)]
     start: u64,
+    /// Run only this seed
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Activate a deliberate bug, in the scenario that exposes it
+    #[arg(long, visible_alias = "break")]
     canary: Option<Canary>,
+    /// Run a canary's scenario without the bug
+    #[arg(long, value_name = "CANARY", conflicts_with = "canary")]
+    keep: Option<Canary>,
+    /// Print the nodes' logs; with RUST_LOG=debug also every committed entry
+    #[arg(long)]
     verbose: bool,
-    /// Go on after a failure, and tell all of them.
+    /// Continue after a failure
+    #[arg(long)]
     all: bool,
-    /// Whole nodes.
+    /// Has no effect, because every run uses real nodes
+    #[arg(long, hide = true)]
     real: bool,
-    /// A rule of theirs that is tried alone, and whether they break it.
-    rule: Option<(String, bool)>,
 }
 
 fn main() -> ExitCode {
-    let arguments = match parse(std::env::args().skip(1)) {
-        Ok(arguments) => arguments,
-        Err(text) => {
-            println!(
-                "{text}\nusage: sim [--seeds N] [--start S] [--canary NAME] [--all] [--real [--keep RULE | --break RULE]] | --seed S [--verbose]"
-            );
-            return ExitCode::from(2);
-        }
-    };
-    if arguments.real {
-        return run_real(&arguments);
+    let mut arguments = SimArguments::parse();
+    if let Some(seed) = arguments.seed {
+        (arguments.start, arguments.seeds) = (seed, 1);
     }
-    let begun = Instant::now();
-    let (total, failure) = run_all(&arguments);
-    if let Some(report) = failure {
-        print_failure(&report, arguments.canary);
-        return ExitCode::FAILURE;
-    }
-    let seconds = begun.elapsed().as_secs_f64();
-    #[expect(clippy::cast_precision_loss, reason = "figures for people")]
-    let rate = arguments.seeds as f64 / seconds;
-    println!(
-        "{} seeds in {seconds:.1} s, {rate:.0} seeds/s, {} s simulated",
-        arguments.seeds,
-        total.simulated_ms / 1000
-    );
-    println!("{total:?}");
-    ExitCode::SUCCESS
-}
-
-#[cfg(not(feature = "real"))]
-fn run_real(_: &Arguments) -> ExitCode {
-    println!("whole nodes are a feature: cargo run -p sim --features real -- --real");
-    ExitCode::from(2)
-}
-
-/// Runs seeds of whole nodes, one after the other.
-#[cfg(feature = "real")]
-fn run_real(arguments: &Arguments) -> ExitCode {
-    let named = |name: &str| sim::real::Rule::ALL.into_iter().find(|rule| rule.name() == name);
-    let rule = arguments.rule.as_ref().and_then(|(name, is_broken)| Some((named(name)?, *is_broken)));
-    let canary = arguments.rule.as_ref().and_then(|(name, is_broken)| {
-        sim::real::WIRE_CANARIES.into_iter().find_map(|(known, canary)| (known == name).then_some((canary, *is_broken)))
-    });
-    if arguments.rule.is_some() && rule.is_none() && canary.is_none() {
-        let rules = sim::real::Rule::ALL.map(sim::real::Rule::name).join(", ");
-        let canaries = sim::real::WIRE_CANARIES.map(|(name, _)| name).join(", ");
-        println!("unknown rule; use one of {rules}, {canaries}");
-        return ExitCode::from(2);
-    }
-    let (begun, mut simulated, mut failed) = (Instant::now(), std::time::Duration::ZERO, 0);
-    let mut requests = std::collections::BTreeMap::new();
     if arguments.verbose {
-        sim::real::print_trace();
+        print_logs();
     }
-    for seed in arguments.start..arguments.start + arguments.seeds {
-        let report = match (rule, canary) {
-            (Some((rule, is_broken)), _) => sim::real::aim(seed, rule, is_broken),
-            (None, Some((canary, is_active))) => sim::real::aim_at_copies(seed, canary, is_active),
-            (None, None) => sim::real::run(seed),
-        };
-        simulated += report.elapsed;
-        for (kind, count) in report.requests {
-            *requests.entry(kind).or_insert(0) += count;
-        }
-        if let Some(violation) = report.violation {
-            failed += 1;
-            println!("VIOLATION {violation}\nconfig {}\nreplay: --real --seed {seed}", report.config);
-            if !arguments.all {
-                break;
-            }
-        }
-    }
-    println!(
-        "{:.1} s, {simulated:.0?} simulated, {failed} failed, requests: {requests:?}",
-        begun.elapsed().as_secs_f64()
-    );
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-/// Runs all seeds on all cores; the failure is that of the lowest seed. A seed's run is on one thread.
-fn run_all(arguments: &Arguments) -> (Counts, Option<Report>) {
-    let (next, failed) = (AtomicU64::new(arguments.start), AtomicU64::new(u64::MAX));
-    let worker = || {
-        let (mut total, mut failure) = (Counts::default(), None);
+    let (start, next, failures) = (Instant::now(), AtomicU64::new(0), AtomicU64::new(0));
+    let work = || {
+        let mut counts = EventCounts::default();
         loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= arguments.start + arguments.seeds || seed > failed.load(Ordering::Relaxed) {
-                return (total, failure);
+            let offset = next.fetch_add(1, Ordering::Relaxed);
+            if offset >= arguments.seeds || (!arguments.all && failures.load(Ordering::Relaxed) > 0) {
+                return counts;
             }
-            let report = run(seed, arguments.canary, arguments.verbose);
-            if report.violation.is_some() {
-                if arguments.all {
-                    print_failure(&report, arguments.canary);
-                } else {
-                    failed.fetch_min(seed, Ordering::Relaxed);
-                }
-                failure = Some(report);
-                continue;
-            }
-            total += report.counts;
-            if arguments.seeds == 1 {
-                println!("seed {seed}\nconfig {}\ntrace {:016x}", report.config, report.trace_hash);
-            }
+            let report = run_seed(&arguments, arguments.start.wrapping_add(offset));
+            failures.fetch_add(report.violation.is_some().into(), Ordering::Relaxed);
+            counts.merge(&report.counts);
         }
     };
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = if arguments.verbose { 1 } else { std::thread::available_parallelism().map_or(1, NonZeroUsize::get) };
+    let mut total = EventCounts::default();
     std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(worker)).collect();
-        let mut total = Counts::default();
-        let mut failures = Vec::new();
-        for worker in workers {
-            let (counts, failure) = worker.join().expect("a run's panics are caught inside");
-            total += counts;
-            failures.extend(failure);
+        for worker in (0..threads).map(|_| scope.spawn(work)).collect::<Vec<_>>() {
+            total.merge(&worker.join().expect("a run catches its panics"));
         }
-        (total, failures.into_iter().min_by_key(|report| report.seed))
-    })
+    });
+    let failures = failures.into_inner();
+    println!("{total}\n{failures} failed, {:.1} s", start.elapsed().as_secs_f64());
+    if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn print_failure(report: &Report, canary: Option<Canary>) {
+fn run_seed(arguments: &SimArguments, seed: u64) -> SeedReport {
+    let (report, flag) = match (arguments.canary, arguments.keep) {
+        (Some(canary), _) => (sim::aim(seed, canary, true), format!(" --canary {}", canary.name())),
+        (None, Some(canary)) => (sim::aim(seed, canary, false), format!(" --keep {}", canary.name())),
+        (None, None) => (sim::run(seed), String::new()),
+    };
+    if arguments.seeds == 1 {
+        println!("{}\ntrace {:016x}", report.scenario, report.trace_hash);
+    }
     if let Some(violation) = &report.violation {
-        println!("VIOLATION {violation}");
+        println!("VIOLATION {violation}\nreplay: cargo run -p sim -- --seed {seed}{flag} --verbose");
     }
-    println!("config {}\ntrace {:016x}", report.config, report.trace_hash);
-    let canary = canary.map_or_else(String::new, |canary| format!(" --canary {}", canary.name()));
-    println!("replay: cargo run -p sim --release -- --seed {}{canary} --verbose", report.seed);
+    report
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
-    let mut arguments = Arguments { seeds: 100, ..Arguments::default() };
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or_else(|| format!("`{word}` needs a value"));
-        let number = |text: String| text.parse::<u64>().map_err(|_| format!("`{text}` is not a number"));
-        match word.as_str() {
-            "--seeds" => arguments.seeds = number(value()?)?,
-            "--start" => arguments.start = number(value()?)?,
-            "--seed" => (arguments.start, arguments.seeds) = (number(value()?)?, 1),
-            "--canary" => arguments.canary = Some(value()?.parse()?),
-            "--verbose" => arguments.verbose = true,
-            "--all" => arguments.all = true,
-            "--real" => arguments.real = true,
-            "--keep" => arguments.rule = Some((value()?, false)),
-            "--break" => arguments.rule = Some((value()?, true)),
-            _ => return Err(format!("`{word}` is not an argument")),
-        }
-    }
-    Ok(arguments)
+fn print_logs() {
+    let filter = std::env::var("RUST_LOG").unwrap_or_else(|_| "info".into());
+    let filter: Targets = filter.parse().expect("RUST_LOG is a level or a list of `target=level`");
+    let simulated_time: fn(&mut Writer<'_>) -> std::fmt::Result =
+        |writer| write!(writer, "{}", abide::testing::cluster::now().0 % 10_000_000);
+    let lines = tracing_subscriber::fmt::layer().with_timer(simulated_time).with_ansi(false).with_target(false);
+    tracing_subscriber::registry().with(lines.with_filter(filter)).init();
 }

@@ -1,8 +1,8 @@
-//! The reference model: a naive interpreter of the committed log, in maps, sharing no code with the machine.
+//! The reference model: a simple interpreter of the committed log that shares no code with the machine.
 //!
-//! It says what the tables have to hold after each entry, and what has ended how. It is slow, keeps everything and
-//! knows nothing of effects; every difference between it and the product is a bug in one of them.
+//! It predicts the tables after each entry and the outcome of each invocation. Any difference is a bug in one of the two.
 
+mod answers;
 mod append;
 mod compare;
 mod edit;
@@ -27,45 +27,49 @@ use abide_model::table::{FailedAttempt, LetterRow};
 use bytes::Bytes;
 use prost::Message as _;
 
+use crate::counts::EventCounts;
 use crate::violation::{Check, Invariant, check};
 pub(crate) use compare::compare;
-use promise::Promise;
-pub(crate) use schedule::Sched;
+use promise::PromiseModel;
+pub(crate) use schedule::ScheduleModel;
+
+/// The error codes of a journal mismatch and of a protocol violation.
+const REPLAY_ERRORS: [u32; 2] = [570, 571];
 
 /// A timer: due, kind (1 start, 2 wake, 3 retry, 5 schedule), invocation or schedule, completion.
 type Timer = (u64, u8, InvocationId, u32);
-/// An entry of a journal.
-type Note = (Code, Bytes);
+/// A journal entry.
+type JournalItem = (Code, Bytes);
 
-/// The whole cluster.
 #[derive(Debug)]
 pub(crate) struct Model {
-    pub(crate) parts: Vec<Part>,
+    pub(crate) parts: Vec<PartitionModel>,
+    /// Unchecked deliveries with their receivers.
+    deliveries: Vec<(u32, Deliver)>,
 }
 
-/// A partition.
 #[derive(Debug, Default)]
-pub(crate) struct Part {
+pub(crate) struct PartitionModel {
     number: u32,
     count: u32,
     pub(crate) log_time: u64,
     term: u64,
     /// The last number given to an invocation or a schedule.
     lives: u64,
-    pub(crate) invocations: BTreeMap<InvocationId, Inv>,
-    pub(crate) objects: BTreeMap<ObjectId, Obj>,
-    /// Every state that ever was, by its name.
+    pub(crate) invocations: BTreeMap<InvocationId, InvocationModel>,
+    pub(crate) objects: BTreeMap<ObjectId, ObjectModel>,
+    /// All states so far, by object and version.
     states: BTreeMap<(ObjectId, (u64, u64)), BTreeMap<String, Bytes>>,
-    /// The highest version of a state that was forgotten.
+    /// The highest version of a deleted state.
     highest: u64,
-    /// A version that was taken for two states.
+    /// Describes a version that was used for two different states.
     misnamed: Option<String>,
-    kept: BTreeMap<InvocationId, Kept>,
-    promises: BTreeMap<(ObjectId, String), Promise>,
+    kept: BTreeMap<InvocationId, ResultModel>,
+    promises: BTreeMap<(ObjectId, String), PromiseModel>,
     pub(crate) letters: BTreeMap<(String, u64), LetterRow>,
-    /// Of each service: the number of the next letter, how many were dropped, and the first number that may still be dropped.
+    /// Per service: the next letter's number, the count of evicted letters, and the first number that may be evicted.
     letter_counts: BTreeMap<String, (u64, u64, u64)>,
-    pub(crate) schedules: BTreeMap<ScheduleId, Sched>,
+    pub(crate) schedules: BTreeMap<ScheduleId, ScheduleModel>,
     timers: BTreeSet<Timer>,
     sent: BTreeMap<u32, u64>,
     outbox: BTreeMap<(u32, u64), OutboxMessage>,
@@ -73,34 +77,17 @@ pub(crate) struct Part {
     /// Every message ever sent.
     history: BTreeMap<(u32, u64), OutboxMessage>,
     local: VecDeque<OutboxMessage>,
-    /// Everything that was ever accepted, and its ends in order.
+    /// All accepted ids, with the outcomes of their incarnations.
     pub(crate) ends: BTreeMap<InvocationId, Vec<Outcome>>,
-    /// How often an operator has had a result forgotten.
-    pub(crate) purges: BTreeMap<InvocationId, u64>,
-    /// Accepted attempts of an invocation that were fenced off, for the report.
-    pub(crate) fenced: u64,
-    /// What was forgotten, for the report.
-    pub(crate) forgotten: u64,
-    /// Letters that were ever left, for the report.
-    pub(crate) lettered: u64,
-    /// Promises that were ever completed, for the report.
-    pub(crate) promised: u64,
-    /// Calls that were answered as deadlocks, for the report.
-    pub(crate) deadlocks: u64,
-    /// Edits that were carried out, for the report.
-    pub(crate) edits: u64,
-    /// Invocations that were repeated by an order, for the report.
-    pub(crate) repeated: u64,
+    pub(crate) counts: EventCounts,
 }
 
-/// What its caller wants of an invocation.
+/// The options of an invocation. Durations are in ms.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Terms {
-    /// How long the result is kept.
+pub(crate) struct ModelOptions {
     retention: u64,
-    /// How long the journal is kept.
     journal: u64,
-    /// How long the state is kept that it changes.
+    /// The TTL of the state that the invocation changes.
     ttl: u64,
     one_way: bool,
     schedule: String,
@@ -111,7 +98,7 @@ pub(crate) struct Terms {
     execute_at: u64,
 }
 
-impl Terms {
+impl ModelOptions {
     fn of(invoke: &Invoke) -> Self {
         Self {
             retention: invoke.retention_ms,
@@ -127,46 +114,43 @@ impl Terms {
     }
 }
 
-/// An invocation under way.
 #[derive(Clone, Debug)]
-pub(crate) struct Inv {
+pub(crate) struct InvocationModel {
     pub(crate) target: Target,
-    pub(crate) status: Status,
+    pub(crate) status: ModelStatus,
     attempt: u32,
-    journal: Vec<Note>,
+    journal: Vec<JournalItem>,
     sinks: Vec<Sink>,
     chain: Vec<Holder>,
-    terms: Terms,
+    terms: ModelOptions,
     /// Log times of acceptance and of the first attempt.
     times: (u64, u64),
     failures: u32,
     last_failure: Option<Failure>,
-    /// The last failed attempts, and how many there were.
+    /// The last failed attempts and the total count.
     history: (Vec<FailedAttempt>, u32),
     seq: Option<u64>,
     pub(crate) incarnation: u64,
     version: Option<String>,
 }
 
-/// A completed invocation that is remembered.
 #[derive(Clone, Debug)]
-pub(crate) struct Kept {
+pub(crate) struct ResultModel {
     target: Target,
     outcome: Outcome,
     times: (u64, u64),
     ended_at: u64,
     until: u64,
-    journal: Vec<Note>,
-    /// When the journal goes, if before the result; otherwise 0.
+    journal: Vec<JournalItem>,
+    /// The journal's expiry if it precedes the result's; otherwise 0.
     journal_until: u64,
     attempt: u32,
     version: String,
-    terms: Terms,
+    terms: ModelOptions,
 }
 
-/// Where it is.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Status {
+pub(crate) enum ModelStatus {
     Scheduled(u64),
     Queued,
     Running,
@@ -175,23 +159,23 @@ pub(crate) enum Status {
     Paused,
 }
 
-/// An object.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Obj {
+pub(crate) struct ObjectModel {
     pub(crate) version: (u64, u64),
     pub(crate) fields: BTreeMap<String, Bytes>,
     queue: VecDeque<InvocationId>,
     next_seq: u64,
-    /// How long the state is kept, and until when; 0 is for ever.
+    /// The state's TTL in ms, or 0 if it never expires.
     ttl: u64,
     expires: u64,
-    /// Successful turns by handler.
-    pub(crate) turns: BTreeMap<String, u64>,
 }
 
 impl Model {
     pub(crate) fn new(count: u32) -> Self {
-        Self { parts: (0..count).map(|number| Part { number, count, ..Part::default() }).collect() }
+        Self {
+            parts: (0..count).map(|number| PartitionModel { number, count, ..PartitionModel::default() }).collect(),
+            deliveries: Vec::new(),
+        }
     }
 
     /// Applies the next entry of a partition's log.
@@ -200,82 +184,45 @@ impl Model {
         part.log_time = part.log_time.max(entry.proposed_at);
         for command in entry.commands {
             if let Some(Body::Deliver(delivery)) = &command.body {
-                self.was_sent(partition, delivery)?;
+                self.deliveries.push((partition, delivery.clone()));
             }
             let part = &mut self.parts[partition as usize];
             part.command(command)?;
-            while let Some(parcel) = part.local.pop_front() {
-                part.take(parcel);
+            while let Some(message) = part.local.pop_front() {
+                part.take(message);
             }
             check(part.misnamed.is_none(), Invariant::I2Linearizable, || part.misnamed.clone().unwrap_or_default())?;
         }
         Ok(())
     }
-
-    /// Everything that a partition is handed was sent to it under that number (I16).
-    fn was_sent(&self, to: u32, delivery: &Deliver) -> Check {
-        let sender = &self.parts[delivery.from as usize];
-        for (seq, parcel) in (delivery.first..).zip(&delivery.messages) {
-            check(sender.history.get(&(to, seq)) == Some(parcel), Invariant::I16Exchange, || {
-                format!("p{to} is handed message {seq} of p{}, which is another: {parcel:?}", delivery.from)
-            })?;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn part(&self, id: InvocationId) -> &Part {
-        &self.parts[PartitionId::of(id.partition_key, u32::try_from(self.parts.len()).unwrap_or(1)).0 as usize]
-    }
-
-    /// Whether the log has accepted `id`.
-    pub(crate) fn knows(&self, id: InvocationId) -> bool {
-        self.part(id).ends.contains_key(&id)
-    }
-
-    pub(crate) fn object(&self, object: &ObjectId) -> Option<&Obj> {
-        self.parts.iter().find_map(|part| part.objects.get(object))
-    }
 }
 
-impl Part {
-    /// The retained result of `id`, and the log time at which it is forgotten.
-    pub(crate) fn kept_until(&self, id: InvocationId) -> Option<(&Outcome, u64)> {
-        self.kept.get(&id).map(|kept| (&kept.outcome, kept.until))
-    }
-
-    /// What the ids of the awakeables of `id` carry; empty when it is not under way.
+impl PartitionModel {
+    /// Returns the token in the awakeable ids of `id`, or an empty one if `id` is not active.
     pub(crate) fn awakeable_token(&self, id: InvocationId) -> Bytes {
         let first = self.invocations.get(&id).and_then(|inv| inv.journal.first());
         first.and_then(|(_, input)| Input::decode(input.clone()).ok()).unwrap_or_default().awakeable_token
-    }
-
-    /// Number of entries of the journal that is kept of the completed invocation `id`.
-    pub(crate) fn kept_journal(&self, id: InvocationId) -> usize {
-        self.kept.get(&id).map_or(0, |kept| kept.journal.len())
-    }
-
-    /// Whether nothing is under way, and nothing will begin by itself.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.invocations.is_empty() && self.schedules.is_empty()
-    }
-
-    /// Whether all messages to other partitions were taken.
-    pub(crate) fn is_drained(&self) -> bool {
-        self.outbox.is_empty()
     }
 
     fn command(&mut self, command: Command) -> Check {
         match command.body {
             Some(Body::LeaderStart(start)) => {
                 self.term = self.term.max(start.term);
-                for inv in self.invocations.values_mut().filter(|inv| inv.status == Status::Running) {
+                for inv in self.invocations.values_mut().filter(|inv| inv.status == ModelStatus::Running) {
                     inv.attempt += 1;
                 }
             }
             Some(Body::Invoke(invoke)) => self.accept(&invoke),
             Some(Body::Turn(turn)) => return self.turn(turn),
             Some(Body::Append(append)) => return self.append(append),
-            Some(Body::AttemptFailed(failed)) => self.failed(failed),
+            Some(Body::AttemptFailed(failed)) => {
+                let code = failed.failure.as_ref().map_or(0, |failure| failure.code);
+                check(!REPLAY_ERRORS.contains(&code), Invariant::I5JournalAppendOnly, || {
+                    format!("a replay failed: {failed:?}")
+                })?;
+                self.counts.count("failed attempts");
+                self.failed(failed);
+            }
             Some(Body::Signal(signal)) => self.signal(&signal),
             Some(Body::Control(control)) => self.control(&control),
             Some(Body::FireTimers(_)) => self.fire(),
@@ -289,18 +236,18 @@ impl Part {
     }
 
     fn deliver(&mut self, delivery: Deliver) {
-        for (seq, parcel) in (delivery.first..).zip(delivery.messages) {
+        for (seq, message) in (delivery.first..).zip(delivery.messages) {
             let taken = self.taken.entry(delivery.from).or_default();
             if seq == *taken + 1 {
                 *taken = seq;
-                self.take(parcel);
+                self.take(message);
             }
         }
         self.taken.retain(|_, taken| *taken > 0);
     }
 
-    fn take(&mut self, parcel: OutboxMessage) {
-        match parcel.body {
+    fn take(&mut self, message: OutboxMessage) {
+        match message.body {
             Some(OutboxBody::Invoke(invoke)) => self.accept(&invoke),
             Some(OutboxBody::Response(response)) => self.response(response),
             Some(OutboxBody::Signal(signal)) => self.signal(&signal),
@@ -312,16 +259,16 @@ impl Part {
     }
 
     fn send(&mut self, body: OutboxBody) {
-        let parcel = OutboxMessage::new(body);
-        let Some(key) = parcel.partition_key() else { return };
+        let message = OutboxMessage::new(body);
+        let Some(key) = message.partition_key() else { return };
         let to = PartitionId::of(key, self.count).0;
         if to == self.number {
-            return self.local.push_back(parcel);
+            return self.local.push_back(message);
         }
         let seq = self.sent.entry(to).or_default();
         *seq += 1;
-        self.history.insert((to, *seq), parcel.clone());
-        self.outbox.insert((to, *seq), parcel);
+        self.history.insert((to, *seq), message.clone());
+        self.outbox.insert((to, *seq), message);
     }
 
     fn respond(&mut self, callee: InvocationId, sink: &Sink, outcome: Option<Outcome>) {
@@ -329,7 +276,7 @@ impl Part {
         self.send(OutboxBody::Response(Response { sink: Some(sink.clone()), outcome, callee }));
     }
 
-    /// Whether `invoke` was accepted before; whoever waits is then answered from that.
+    /// Returns whether `invoke` is a duplicate. If so, its caller gets the result of the original.
     fn known(&mut self, id: InvocationId, invoke: &Invoke) -> bool {
         let there = self.invocations.contains_key(&id) || self.kept.contains_key(&id);
         let run = invoke.target.as_ref().is_some_and(is_run);
@@ -353,7 +300,7 @@ impl Part {
         self.record(id, invoke, target);
         if invoke.execute_at > self.log_time {
             self.invocations.entry(id).and_modify(|inv| inv.terms.execute_at = invoke.execute_at);
-            self.set(id, Status::Scheduled(invoke.execute_at));
+            self.set(id, ModelStatus::Scheduled(invoke.execute_at));
             self.timers.insert((invoke.execute_at, 1, id, 0));
         } else {
             self.admit(id);
@@ -369,14 +316,14 @@ impl Part {
             value: Some(Value { content: invoke.input.clone() }),
             awakeable_token: invoke.awakeable_token.clone(),
         };
-        let inv = Inv {
+        let inv = InvocationModel {
             target,
-            status: Status::Queued,
+            status: ModelStatus::Queued,
             attempt: 0,
             journal: vec![(Code::INPUT, input.encode_to_vec().into())],
             sinks: invoke.sink.iter().cloned().collect(),
             chain: invoke.chain.clone(),
-            terms: Terms::of(invoke),
+            terms: ModelOptions::of(invoke),
             times: (self.log_time, 0),
             failures: 0,
             last_failure: None,
@@ -388,7 +335,7 @@ impl Part {
         self.invocations.insert(id, inv);
     }
 
-    /// Lets an accepted invocation take its turn.
+    /// Starts an accepted invocation or puts it in its mailbox.
     fn admit(&mut self, id: InvocationId) {
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         let form = inv.target.form();
@@ -399,7 +346,7 @@ impl Part {
         if form == Form::Edit && obj.queue.is_empty() {
             return self.edit_now(id);
         }
-        inv.status = Status::Queued;
+        inv.status = ModelStatus::Queued;
         inv.seq = Some(obj.next_seq);
         obj.next_seq += 1;
         obj.queue.push_back(id);
@@ -414,11 +361,11 @@ impl Part {
                 inv.times.1 = self.log_time;
             }
             inv.attempt += 1;
-            inv.status = Status::Running;
+            inv.status = ModelStatus::Running;
         }
     }
 
-    fn set(&mut self, id: InvocationId, status: Status) {
+    fn set(&mut self, id: InvocationId, status: ModelStatus) {
         if let Some(inv) = self.invocations.get_mut(&id) {
             inv.status = status;
         }
@@ -426,12 +373,12 @@ impl Part {
 
     fn note(&mut self, id: InvocationId, code: Code, note: &Notification) {
         let Some(inv) = self.invocations.get_mut(&id) else { return };
-        let repeated_sleep = inv.status == Status::Queued && code == Code::SLEEP_DONE;
-        if matches!(inv.status, Status::Scheduled(_) | Status::Queued) && !repeated_sleep {
+        let repeated_sleep = inv.status == ModelStatus::Queued && code == Code::SLEEP_DONE;
+        if matches!(inv.status, ModelStatus::Scheduled(_) | ModelStatus::Queued) && !repeated_sleep {
             return;
         }
         inv.journal.push((code, note.encode_to_vec().into()));
-        if let (Status::Suspended(ids), Some(id_of_note)) = (&inv.status, &note.id)
+        if let (ModelStatus::Suspended(ids), Some(id_of_note)) = (&inv.status, &note.id)
             && ids.contains(id_of_note)
         {
             self.start(id);
@@ -470,15 +417,14 @@ impl Part {
     }
 }
 
-impl Inv {
-    /// The argument.
+impl InvocationModel {
     fn input(&self) -> Bytes {
         let input = self.journal.first().and_then(|(_, input)| Input::decode(input.clone()).ok());
         input.and_then(|input| input.value).unwrap_or_default().content
     }
 }
 
-/// Whether this is the one handler of a workflow that runs once per key.
+/// Returns whether `target` is the `run` handler of a workflow.
 fn is_run(target: &Target) -> bool {
     target.access() == Access::Workflow && target.form() != Form::Edit
 }

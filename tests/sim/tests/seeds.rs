@@ -1,72 +1,39 @@
-//! A fixed range of seeds, small enough for a debug build. `.ci/run` runs a larger one in release.
+//! A fixed range of random scenarios. `.ci/run` continues the range.
 
-/// First seed and number of seeds.
-const SEEDS: std::ops::Range<u64> = 0..30;
+use std::process::Command;
+
+const SEEDS: u64 = 30;
+
+/// The events that the seeds must reach, or they would prove little.
+const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, naps, attaches, workflows, reused calls, \
+    reused sends, brief sends, reused runs, refusals, unknown outcomes, reads, steps, suspensions, failed attempts, promises, \
+    deadlocks, orders, restarts, edits, dead letters, redrives, scheduled runs, expiries, crashes, \
+    pauses, failed writes, lost writes, lost disks, cut links, disturbed frames, member changes, installed snapshots, comparisons, \
+    uploads, failed uploads, reused parts, collected snapshots, collected parts, store failures, damaged objects, restored cuts, \
+    mixed restores";
 
 #[test]
-fn no_promise_is_broken() {
-    for seed in SEEDS {
-        let report = sim::run(seed, None, false);
-        assert!(
-            report.violation.is_none(),
-            "seed {seed}, trace {:016x}: {}\n{}",
-            report.trace_hash,
-            report.violation.expect("checked"),
-            report.config
-        );
+fn random_scenarios_keep_invariants_and_reach_all_events() {
+    let run = |first| (first..SEEDS).step_by(2).map(sim::run).collect::<Vec<_>>();
+    let odd = std::thread::spawn(move || run(1));
+    let mut total = sim::EventCounts::default();
+    for report in run(0).into_iter().chain(odd.join().unwrap()) {
+        assert!(report.violation.is_none(), "{report:?}");
+        total.merge(&report.counts);
     }
+    let missing: Vec<_> = EVENTS.split(", ").filter(|event| total.get(event) == 0).collect();
+    assert!(missing.is_empty(), "no seed reached {missing:?}: {total}");
 }
 
-/// The runs are worth something: every fault class and every kind of work occurs among them.
 #[test]
-fn everything_happens_somewhere() {
-    let mut total = sim::Counts::default();
-    for seed in SEEDS {
-        total += sim::run(seed, None, false).counts;
-    }
-    for (count, what) in [
-        (total.crashes, "crashes"),
-        (total.exits, "exits after an error of a disk"),
-        (total.rejected, "turns on a void state"),
-        (total.fenced, "late records of old attempts"),
-        (total.timers, "timers"),
-        (total.checkpoints, "checkpoints"),
-        (total.executions, "steps of flows"),
-        (total.unknown, "unknown outcomes"),
-        (total.compared, "comparisons with the model"),
-        (total.scheduled, "runs of schedules"),
-        (total.forgotten, "things that were forgotten"),
-        (total.letters, "dead letters"),
-        (total.promises, "completed promises"),
-        (total.deadlocks, "calls that would wait for themselves"),
-        (total.edits, "edits of states"),
-        (total.repeated, "restarted and redriven invocations"),
-        (total.led, "leaders"),
-        (total.lost, "lost messages"),
-        (total.old_boots, "messages of earlier processes"),
-        (total.cuts, "cuts"),
-        (total.pauses, "stopped processes"),
-        (total.wipes, "lost disks"),
-        (total.changes, "changes of members"),
-        (total.transfers, "handed over leaderships"),
-        (total.restored, "installed snapshots"),
-        (total.fetches, "entries that were read again for a follower"),
-        (total.retries, "repeated requests"),
-        (total.recent_done, "requests that were answered from recent results"),
-        (total.attached, "repeated requests that were found under way"),
-        (total.reads, "reads"),
-        (total.saved, "snapshots in the object store"),
-        (total.unsaved, "snapshots that were not made"),
-        (total.rounds_cut, "deaths in the middle of saving"),
-        (total.parts_reused, "parts that were there already"),
-        (total.snapshots_removed, "snapshots that were removed"),
-        (total.parts_removed, "parts that were removed"),
-        (total.store_failures, "failures of the object store"),
-        (total.store_outages, "times without the object store"),
-        (total.store_damaged, "damaged objects"),
-        (total.rehearsals, "restored clusters"),
-        (total.whole_cuts, "restored clusters of one moment"),
-    ] {
-        assert!(count > 0, "no {what} among {SEEDS:?}");
-    }
+fn equal_seeds_in_two_processes_give_equal_runs() {
+    let hashes = [1, 3, 5].map(|seed| {
+        let report = sim::run(seed);
+        let output =
+            Command::new(env!("CARGO_BIN_EXE_sim")).args(["--real", "--seed", &seed.to_string()]).output().unwrap();
+        let expected = format!("trace {:016x}\n{}\n", report.trace_hash, report.counts);
+        assert!(String::from_utf8_lossy(&output.stdout).contains(&expected), "expected {expected}, got {output:?}");
+        report.trace_hash
+    });
+    assert_ne!(hashes[0], hashes[1]);
 }

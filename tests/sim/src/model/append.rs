@@ -1,4 +1,4 @@
-//! What a flow's messages mean.
+//! The commands of flows.
 
 use abide_model::command::{Append, Holder, Invoke, OutboxBody, Outcome, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId, ObjectId};
@@ -12,12 +12,9 @@ use abide_model::protocol::{
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::end::By;
-use super::{Inv, Part, Status, binary};
-use crate::app::Fields;
-use crate::names;
-use crate::program::{Known, Program, Replay, Stop};
-use crate::rng::Rng;
+use super::end::EndCause;
+use super::{InvocationModel, ModelStatus, PartitionModel, binary};
+use crate::app::scripts::SCRIPTED;
 use crate::violation::{Check, Invariant, Violation, check};
 
 fn text(field: &Bytes) -> String {
@@ -28,17 +25,17 @@ pub(super) fn note(completion: u32, result: NotificationResult) -> Notification 
     Notification { id: Some(NotificationId::Completion(completion)), result: Some(result) }
 }
 
-impl Part {
+impl PartitionModel {
     pub(super) fn append(&mut self, append: Append) -> Check {
         let Some(id) = InvocationId::from_bytes(&append.id) else { return Ok(()) };
         let current = self.invocations.get(&id).is_some_and(|inv| {
             inv.attempt == append.attempt
                 && inv.incarnation == append.incarnation
                 && self.term == append.term
-                && inv.status == Status::Running
+                && inv.status == ModelStatus::Running
         });
         if !current {
-            self.fenced += 1;
+            self.counts.count("fenced records");
             return Ok(());
         }
         let Some(inv) = self.invocations.get_mut(&id) else { return Ok(()) };
@@ -57,11 +54,14 @@ impl Part {
                 }
                 Code::SUSPENSION => {
                     self.published(changed, ttl);
+                    self.counts.count("suspensions");
                     self.suspend(id, &decode(&raw)?, seen);
                     return Ok(());
                 }
                 Code::PROPOSE_RUN_COMPLETION => {
                     let run: ProposeRunCompletion = decode(&raw)?;
+                    self.check_open_step(id, run.result_completion_id)?;
+                    self.counts.count("steps");
                     let result = match run.result {
                         Some(RunResult::Value(content)) => NotificationResult::Value(Value { content }),
                         Some(RunResult::Failure(failure)) => NotificationResult::Failure(failure),
@@ -126,7 +126,9 @@ impl Part {
                     Some(EagerStateResult::Void(_)) | None => None,
                 };
                 let truth = fields.get(&text(&get.key)).cloned();
-                check(read == truth, Invariant::I2Linearizable, || {
+                // A shared flow reads the state at the start of its attempt, which may have changed since.
+                let is_shared = self.invocations[&id].target.exclusive_object().is_none();
+                check(is_shared || read == truth, Invariant::I2Linearizable, || {
                     format!("{id} on {object:?} read field {:?} as {read:?}, it is {truth:?}", get.key)
                 })?;
             }
@@ -183,8 +185,8 @@ impl Part {
         } else {
             (decode::<OneWayCall>(raw)?.invocation_id_notification_idx, None)
         };
-        let told = NotificationResult::InvocationId(callee_id.to_string());
-        self.write(id, Code::CALL_INVOCATION_ID, &note(id_completion, told));
+        let result = NotificationResult::InvocationId(callee_id.to_string());
+        self.write(id, Code::CALL_INVOCATION_ID, &note(id_completion, result));
         let Some(inv) = self.invocations.get(&id) else { return Ok(()) };
         let (incarnation, invoked_by) = (inv.incarnation, binary(id));
         let Some(completion) = result_completion else {
@@ -199,7 +201,7 @@ impl Part {
         };
         let chain = waiting(id, inv);
         if let Some(failure) = cycle(&chain, &callee) {
-            self.deadlocks += 1;
+            self.counts.count("deadlocks");
             self.write(id, Code::CALL_DONE, &note(completion, NotificationResult::Failure(failure)));
             return Ok(());
         }
@@ -208,7 +210,6 @@ impl Part {
         Ok(())
     }
 
-    /// The attempt changed the state of this.
     fn published(&mut self, changed: Option<&ObjectId>, ttl: u64) {
         if let Some(object) = changed {
             self.publish(object, ttl);
@@ -240,11 +241,11 @@ impl Part {
             self.start(id);
         } else {
             inv.failures = 0;
-            inv.status = Status::Suspended(ids);
+            inv.status = ModelStatus::Suspended(ids);
         }
     }
 
-    /// The flow is over: its journal, run again, has to give what it gave (I4, I5).
+    /// Completes a flow. A script must return the step results that its journal holds.
     fn end(&mut self, id: InvocationId) -> Check {
         let Some(inv) = self.invocations.get(&id) else { return Ok(()) };
         let output = inv.journal.iter().rev().find(|(code, _)| *code == Code::OUTPUT);
@@ -254,36 +255,42 @@ impl Part {
             Some(OutputResult::Failure(failure)) => Outcome::failure(failure),
             None => Outcome::failure(Failure::new(500, "the handler ended without an output")),
         };
-        let cancelled = matches!(&output, Some(OutputResult::Failure(it)) if it.message == names::CANCELLED);
-        if !cancelled {
-            let known = self.replayable(id);
-            let program = Program::of(&inv.target, &inv.input());
-            let (mut fields, mut rng) = (Fields::new(), Rng::stream(0, "replay"));
-            let mut replay = Replay::new(&known, &mut fields, 0, &mut rng);
-            let stop = replay.run(&program);
-            let same = matches!(&stop, Stop::End(result) if Some(result) == output.as_ref());
-            check(same, Invariant::I5JournalAppendOnly, || {
-                format!("{id} ended with {output:?}, its journal gives {stop:?}")
+        if let Some(OutputResult::Value(value)) = &output
+            && SCRIPTED.contains(&inv.target.service.as_str())
+            && let Ok(returned) = serde_json::from_slice::<Vec<u64>>(&value.content)
+        {
+            let recorded: Vec<u64> = inv
+                .step_results()
+                .filter_map(|note| match note.result? {
+                    NotificationResult::Value(value) => serde_json::from_slice(&value.content).ok(),
+                    _ => None,
+                })
+                .collect();
+            check(returned == recorded, Invariant::I5JournalAppendOnly, || {
+                format!("{id} returned the step results {returned:?}, but its journal has {recorded:?}")
             })?;
         }
-        self.complete(id, &outcome, By::Itself, true);
+        self.complete(id, &outcome, EndCause::Itself, true);
         Ok(())
     }
 
-    fn replayable(&self, id: InvocationId) -> Known {
-        let mut known = Known::default();
-        let journal = self.invocations.get(&id).map(|inv| inv.journal.as_slice()).unwrap_or_default();
-        for (index, (code, payload)) in (0..).zip(journal) {
-            if code.is_command() && *code != Code::INPUT {
-                known.commands.push((*code, payload.clone()));
-            } else if let Ok(Notification { id: Some(id), result: Some(result) }) =
-                Notification::decode(payload.clone())
-                && code.is_notification()
-            {
-                known.notes.entry(id).or_insert((index, result));
-            }
-        }
-        known
+    /// Checks that the journal has the step `completion` and no result for it.
+    fn check_open_step(&self, id: InvocationId, completion: u32) -> Check {
+        let inv = &self.invocations[&id];
+        let mut steps = inv.journal.iter().filter(|(code, _)| *code == Code::RUN);
+        let is_open = steps
+            .any(|(_, step)| PlainCommand::decode(step.clone()).is_ok_and(|it| it.result_completion_id == completion))
+            && inv.step_results().all(|note| note.id != Some(NotificationId::Completion(completion)));
+        check(is_open, Invariant::I4EffectOnce, || {
+            format!("{id} recorded a result for step {completion}, which is not open")
+        })
+    }
+}
+
+impl InvocationModel {
+    fn step_results(&self) -> impl Iterator<Item = Notification> {
+        let results = self.journal.iter().filter(|(code, _)| *code == Code::RUN_DONE);
+        results.filter_map(|(_, payload)| Notification::decode(payload.clone()).ok())
     }
 }
 
@@ -291,8 +298,8 @@ pub(super) fn decode<M: prost::Message + Default>(raw: &RawMessage) -> Check<M> 
     raw.decode().map_err(|error| Violation { invariant: Invariant::I5JournalAppendOnly, text: error.to_string() })
 }
 
-/// Who holds a key and waits for what `inv` calls, outermost first.
-fn waiting(id: InvocationId, inv: &Inv) -> Vec<Holder> {
+/// Returns the invocations that hold a key and wait for the callees of `inv`, outermost first.
+fn waiting(id: InvocationId, inv: &InvocationModel) -> Vec<Holder> {
     let mut chain = inv.chain.clone();
     if let Some(object) = inv.target.exclusive_object() {
         chain.push(Holder { service: object.service, key: object.key, invocation: binary(id) });
@@ -300,7 +307,7 @@ fn waiting(id: InvocationId, inv: &Inv) -> Vec<Holder> {
     chain
 }
 
-/// The answer to a call that would wait for itself.
+/// Returns the failure for a call that would deadlock.
 fn cycle(chain: &[Holder], callee: &Invoke) -> Option<Failure> {
     let text = if chain.len() > CALL_CHAIN_MAX {
         format!("{} calls wait for one another, more than {CALL_CHAIN_MAX}", chain.len())

@@ -1,4 +1,4 @@
-//! The tables against the model.
+//! Compares a partition's tables with the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -11,23 +11,23 @@ use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{
     self, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Expiries, Expiry, ExpiryKey,
     Failures, FailuresRow, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters,
-    Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, PromiseRow, Promises, Ready, ScheduleRow, Schedules,
-    Sequences, Status as RowStatus, Table, Timers,
+    Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, PromiseRow, Promises, Ready, Schedules, Sequences,
+    Status as RowStatus, Table, Timers,
 };
-use abide_model::view::{ReadError, View};
+use abide_model::view::View;
 
-use super::{Inv, Kept, Part, Sched, Status};
-use crate::violation::{Check, Invariant, Violation, check};
+use super::{InvocationModel, ModelStatus, PartitionModel, ResultModel};
+use crate::violation::{Check, Invariant, check, stopped};
 
 /// Finds the first difference between a partition's tables and the model.
-pub(crate) fn compare<V: View>(view: &V, part: &Part) -> Check {
+pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
     invocations(view, part)?;
     journals(view, part)?;
     completions(view, part)?;
 
     let mut found = Vec::new();
     for (object, row) in all::<Objects, V>(view)? {
-        let fields = table::fields(view, &object, &row).map_err(unreadable)?;
+        let fields = table::fields(view, &object, &row).map_err(stopped)?;
         found.extend(fields.into_iter().map(|(field, value)| ((object.clone(), field), value)));
     }
     let mut expected = BTreeMap::new();
@@ -60,13 +60,14 @@ pub(crate) fn compare<V: View>(view: &V, part: &Part) -> Check {
     same(Invariant::I13Timers, part, "timers", &found, &part.timers.iter().copied().collect())?;
 
     let ready: Vec<_> = all::<Ready, V>(view)?.into_iter().map(|(id, _)| id).collect();
-    let running = part.invocations.iter().filter(|(_, inv)| inv.status == Status::Running).map(|(id, _)| *id);
+    let running = part.invocations.iter().filter(|(_, inv)| inv.status == ModelStatus::Running).map(|(id, _)| *id);
     same(Invariant::I1NoLostWork, part, "ready", &ready, &running.collect())?;
     exchange(view, part)
 }
 
-fn exchange<V: View>(view: &V, part: &Part) -> Check {
-    let found: Vec<_> = all::<Outbox, V>(view)?.into_iter().map(|((to, seq), parcel)| ((to.0, seq), parcel)).collect();
+fn exchange<V: View>(view: &V, part: &PartitionModel) -> Check {
+    let found: Vec<_> =
+        all::<Outbox, V>(view)?.into_iter().map(|((to, seq), message)| ((to.0, seq), message)).collect();
     same(Invariant::I16Exchange, part, "outbox", &found, &pairs(&part.outbox))?;
     let mut expected: Vec<_> =
         part.sent.iter().map(|(to, last)| ((Direction::Sent, PartitionId(*to)), *last)).collect();
@@ -76,13 +77,13 @@ fn exchange<V: View>(view: &V, part: &Part) -> Check {
     same(Invariant::I16Exchange, part, "sequences", &found, &expected)
 }
 
-fn invocations<V: View>(view: &V, part: &Part) -> Check {
+fn invocations<V: View>(view: &V, part: &PartitionModel) -> Check {
     let rows = all::<Invocations, V>(view)?;
     let ids: Vec<_> = rows.iter().map(|(id, _)| *id).collect();
     same(Invariant::I1NoLostWork, part, "invocations", &ids, &part.invocations.keys().copied().collect())?;
     for (id, row) in rows {
         let Some(inv) = part.invocations.get(&id) else { continue };
-        // The one thing that the model does not follow.
+        // The model does not track this field.
         let expected = InvocationRow { modified_at: row.modified_at, ..expected(part, id, inv) };
         check(row == expected, Invariant::I4EffectOnce, || {
             format!("p{}: {id} is {row:?}, expected {expected:?}", part.number)
@@ -94,13 +95,13 @@ fn invocations<V: View>(view: &V, part: &Part) -> Check {
     same(Invariant::I4EffectOnce, part, "failures", &all::<Failures, V>(view)?, &expected.collect())
 }
 
-/// What is not completed, and what has failed, is listed and counted, each once, as soon as there is an index.
-fn listings<V: View>(view: &V, part: &Part) -> Check {
+/// Checks that the index, once enabled, lists and counts each active or failed invocation once.
+fn listings<V: View>(view: &V, part: &PartitionModel) -> Check {
     let listed = all::<Applied, V>(view)?.first().is_some_and(|((), row)| row.listed);
     let rows = all::<Invocations, V>(view)?;
     let failed = all::<Completions, V>(view)?.into_iter().filter_map(|(id, row)| Listing::of_completion(id, &row));
-    let under_way = rows.iter().map(|(id, row)| Listing::of(*id, row));
-    let expected: BTreeSet<_> = under_way.chain(failed).filter(|_| listed).collect();
+    let active = rows.iter().map(|(id, row)| Listing::of(*id, row));
+    let expected: BTreeSet<_> = active.chain(failed).filter(|_| listed).collect();
     let found: Vec<_> = all::<Listings, V>(view)?.into_iter().map(|(listing, _)| listing).collect();
     let mut counts: BTreeMap<Group, u64> = BTreeMap::new();
     expected.iter().for_each(|listing| *counts.entry(listing.group.clone()).or_default() += 1);
@@ -109,14 +110,14 @@ fn listings<V: View>(view: &V, part: &Part) -> Check {
     same(Invariant::I1NoLostWork, part, "counts", &found, &pairs(&counts))
 }
 
-fn expected(part: &Part, id: InvocationId, inv: &Inv) -> InvocationRow {
+fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> InvocationRow {
     let status = match &inv.status {
-        Status::Scheduled(at) => RowStatus::Scheduled(*at),
-        Status::Queued => RowStatus::Queued(Empty {}),
-        Status::Running => RowStatus::Running(Empty {}),
-        Status::BackingOff(at) => RowStatus::BackingOff(*at),
-        Status::Paused => RowStatus::Paused(Empty {}),
-        Status::Suspended(ids) => {
+        ModelStatus::Scheduled(at) => RowStatus::Scheduled(*at),
+        ModelStatus::Queued => RowStatus::Queued(Empty {}),
+        ModelStatus::Running => RowStatus::Running(Empty {}),
+        ModelStatus::BackingOff(at) => RowStatus::BackingOff(*at),
+        ModelStatus::Paused => RowStatus::Paused(Empty {}),
+        ModelStatus::Suspended(ids) => {
             let mut awaiting = Awaiting::default();
             for id in ids {
                 match id {
@@ -166,12 +167,12 @@ fn expected(part: &Part, id: InvocationId, inv: &Inv) -> InvocationRow {
     }
 }
 
-fn completions<V: View>(view: &V, part: &Part) -> Check {
+fn completions<V: View>(view: &V, part: &PartitionModel) -> Check {
     let expected = part.kept.iter().map(|(id, kept)| (*id, completion(kept))).collect();
     same(Invariant::I3Idempotent, part, "completions", &all::<Completions, V>(view)?, &expected)
 }
 
-fn completion(kept: &Kept) -> CompletionRow {
+fn completion(kept: &ResultModel) -> CompletionRow {
     CompletionRow {
         target: Some(kept.target.clone()),
         outcome: Some(kept.outcome.clone()),
@@ -196,12 +197,12 @@ fn completion(kept: &Kept) -> CompletionRow {
     }
 }
 
-fn journals<V: View>(view: &V, part: &Part) -> Check {
+fn journals<V: View>(view: &V, part: &PartitionModel) -> Check {
     let found: Vec<_> =
         all::<Journals, V>(view)?.into_iter().map(|(key, row)| (key, (row.message().code, row.payload))).collect();
     let mut expected = BTreeMap::new();
-    let under_way = part.invocations.iter().map(|(id, inv)| (id, &inv.journal));
-    for (id, journal) in under_way.chain(part.kept.iter().map(|(id, kept)| (id, &kept.journal))) {
+    let active = part.invocations.iter().map(|(id, inv)| (id, &inv.journal));
+    for (id, journal) in active.chain(part.kept.iter().map(|(id, kept)| (id, &kept.journal))) {
         for (index, entry) in (0_u32..).zip(journal) {
             expected.insert((*id, index), entry.clone());
         }
@@ -209,7 +210,7 @@ fn journals<V: View>(view: &V, part: &Part) -> Check {
     same(Invariant::I5JournalAppendOnly, part, "journals", &found, &pairs(&expected))
 }
 
-fn objects<V: View>(view: &V, part: &Part) -> Check<BTreeMap<ObjectId, ObjectRow>> {
+fn objects<V: View>(view: &V, part: &PartitionModel) -> Check<BTreeMap<ObjectId, ObjectRow>> {
     let mut queues = BTreeMap::new();
     for ((object, seq), slot) in all::<Mailboxes, V>(view)? {
         queues.entry(object).or_insert_with(Vec::new).push((seq, InvocationId::from_bytes(&slot.invocation)));
@@ -235,13 +236,15 @@ fn objects<V: View>(view: &V, part: &Part) -> Check<BTreeMap<ObjectId, ObjectRow
         })?;
     }
     let lost = rows.keys().find(|object| !part.objects.contains_key(*object));
-    check(lost.is_none(), Invariant::I20Expiry, || format!("p{}: {lost:?} should be forgotten", part.number))?;
-    check(queues.is_empty(), Invariant::I7Fifo, || format!("p{}: mailboxes of nobody: {queues:?}", part.number))?;
+    check(lost.is_none(), Invariant::I20Expiry, || format!("p{}: {lost:?} should have expired", part.number))?;
+    check(queues.is_empty(), Invariant::I7Fifo, || {
+        format!("p{}: mailboxes without an object: {queues:?}", part.number)
+    })?;
     Ok(rows)
 }
 
-/// What is in the index is what will be forgotten, and when. The entry of a state may come early, as its row says.
-fn expiries<V: View>(view: &V, part: &Part, rows: &BTreeMap<ObjectId, ObjectRow>) -> Check {
+/// Checks the expiry index. A state's entry may be earlier than its expiry, as recorded in its row.
+fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, ObjectRow>) -> Check {
     let mut expected = Vec::new();
     let mut at = |due, what| expected.push(ExpiryKey { due: Millis(due), what });
     for (id, kept) in &part.kept {
@@ -263,7 +266,7 @@ fn expiries<V: View>(view: &V, part: &Part, rows: &BTreeMap<ObjectId, ObjectRow>
     same(Invariant::I20Expiry, part, "expiries", &found, &expected)
 }
 
-fn letters<V: View>(view: &V, part: &Part) -> Check {
+fn letters<V: View>(view: &V, part: &PartitionModel) -> Check {
     same(Invariant::I19Letters, part, "letters", &all::<Letters, V>(view)?, &pairs(&part.letters))?;
     let expected = part.letter_counts.iter().map(|(service, (next, dropped, oldest))| {
         let count = part.letters.keys().filter(|key| key.0 == *service).count() as u64;
@@ -273,8 +276,8 @@ fn letters<V: View>(view: &V, part: &Part) -> Check {
     same(Invariant::I19Letters, part, "letter bounds", &all::<LetterBounds, V>(view)?, &expected.collect())
 }
 
-fn schedules<V: View>(view: &V, part: &Part) -> Check {
-    let expected = part.schedules.iter().map(|(id, sched)| (*id, schedule(sched))).collect();
+fn schedules<V: View>(view: &V, part: &PartitionModel) -> Check {
+    let expected = part.schedules.iter().map(|(id, sched)| (*id, sched.row())).collect();
     same(Invariant::I21Schedules, part, "schedules", &all::<Schedules, V>(view)?, &expected)?;
     for sched in part.schedules.values() {
         check(sched.runs + sched.skipped == sched.accounted, Invariant::I21Schedules, || {
@@ -282,25 +285,6 @@ fn schedules<V: View>(view: &V, part: &Part) -> Check {
         })?;
     }
     Ok(())
-}
-
-fn schedule(sched: &Sched) -> ScheduleRow {
-    ScheduleRow {
-        definition: Some(sched.definition.clone()),
-        due: sched.due,
-        firing: sched.firing,
-        paused: sched.paused,
-        created_at: sched.created_at,
-        modified_at: sched.modified_at,
-        runs: sched.runs,
-        skipped: sched.skipped,
-        last_run_at: sched.last_run_at,
-        last_run: sched.last_run.clone(),
-        active: sched.active.clone(),
-        failed: sched.failed,
-        last_fault: sched.last_fault.clone(),
-        life: sched.life,
-    }
 }
 
 fn number(len: usize) -> u32 {
@@ -314,12 +298,8 @@ fn all<T: Table, V: View>(view: &V) -> Check<Vec<(T::Key, T::Value)>> {
         rows.push((key, value));
         ControlFlow::Continue(())
     })
-    .map_err(unreadable)?;
+    .map_err(stopped)?;
     Ok(rows)
-}
-
-fn unreadable(error: ReadError) -> Violation {
-    Violation { invariant: Invariant::Stopped, text: error.to_string() }
 }
 
 fn pairs<K: Clone, V: Clone>(map: &BTreeMap<K, V>) -> Vec<(K, V)> {
@@ -328,7 +308,7 @@ fn pairs<K: Clone, V: Clone>(map: &BTreeMap<K, V>) -> Vec<(K, V)> {
 
 fn same<T: PartialEq + Debug>(
     invariant: Invariant,
-    part: &Part,
+    part: &PartitionModel,
     table: &str,
     found: &Vec<T>,
     expected: &Vec<T>,

@@ -1,4 +1,4 @@
-//! State: who changes it, and operators' edits.
+//! State versions and operators' edits.
 
 use abide_model::command::{FieldChange, Outcome, StateEdit};
 use abide_model::id::{InvocationId, ObjectId};
@@ -6,10 +6,10 @@ use abide_model::protocol::Failure;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::end::By;
-use super::{Obj, Part};
+use super::end::EndCause;
+use super::{ObjectModel, PartitionModel};
 
-impl Obj {
+impl ObjectModel {
     pub(super) fn change(&mut self, changes: &[FieldChange]) {
         for change in changes {
             match &change.value {
@@ -19,32 +19,30 @@ impl Obj {
         }
     }
 
-    /// The state was changed at `now` by somebody whose service has this TTL.
-    pub(super) fn is_now(&mut self, version: (u64, u64), now: u64, ttl: u64) {
+    /// Records a change at `now` and restarts the TTL.
+    pub(super) fn changed(&mut self, version: (u64, u64), now: u64, ttl: u64) {
         self.version = version;
         self.ttl = ttl;
         self.expires = if ttl == 0 { 0 } else { now + ttl };
     }
 }
 
-impl Part {
-    /// The state of `object` was changed by a flow or an operator.
+impl PartitionModel {
+    /// Assigns a new version after a change by a flow or an operator.
     pub(super) fn publish(&mut self, object: &ObjectId, ttl: u64) {
         let now = self.log_time;
         let obj = self.objects.entry(object.clone()).or_default();
-        obj.is_now((obj.version.0.max(self.highest) + 1, 0), now, ttl);
+        obj.changed((obj.version.0.max(self.highest) + 1, 0), now, ttl);
         self.name(object);
     }
 
-    /// Nothing is left of `object`.
     pub(super) fn forget_object(&mut self, object: &ObjectId) {
         if let Some(obj) = self.objects.remove(object) {
             self.highest = self.highest.max(obj.version.0);
         }
     }
 
-    /// Remembers the state of `object` under its version, which never names another one: speculation and edits rely on
-    /// that.
+    /// Records the state under its version. Speculation and edits rely on a version naming only one state.
     pub(super) fn name(&mut self, object: &ObjectId) {
         let Some(obj) = self.objects.get(object) else { return };
         let known = self.states.entry((object.clone(), obj.version)).or_insert_with(|| obj.fields.clone());
@@ -54,17 +52,17 @@ impl Part {
         }
     }
 
-    /// Nothing is before this edit.
+    /// Applies an edit that found the mailbox empty.
     pub(super) fn edit_now(&mut self, id: InvocationId) {
         let Some(object) = self.invocations.get(&id).and_then(|inv| inv.target.object()) else { return };
         let (outcome, emptied) = self.edit(id, &object);
         if emptied {
             self.forget_object(&object);
         }
-        self.complete(id, &outcome, By::Itself, true);
+        self.complete(id, &outcome, EndCause::Itself, true);
     }
 
-    /// Carries out an edit. Says how it ended, and whether it left nothing behind.
+    /// Applies an edit. Returns its outcome and whether it deleted the whole state.
     pub(super) fn edit(&mut self, id: InvocationId, object: &ObjectId) -> (Outcome, bool) {
         let Some(inv) = self.invocations.get(&id) else { return (Outcome::default(), false) };
         let ttl = inv.terms.ttl;
@@ -87,7 +85,7 @@ impl Part {
         obj.change(&edit.changes);
         let emptied = edit.replace && obj.fields.is_empty();
         self.publish(object, ttl);
-        self.edits += 1;
+        self.counts.count("edits");
         (Outcome::success(Bytes::new()), emptied)
     }
 }

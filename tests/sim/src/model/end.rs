@@ -1,30 +1,29 @@
-//! The end of an invocation, and who comes next.
+//! Completes invocations and advances their mailboxes.
 
 use abide_model::command::{Form, Outcome};
 use abide_model::id::InvocationId;
 
-use super::{Inv, Part};
+use super::{InvocationModel, PartitionModel};
 
-/// What ended it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum By {
-    /// Its own outcome.
+pub(super) enum EndCause {
+    /// The handler returned.
     Itself,
-    /// The last of its attempts.
+    /// The last attempt failed.
     Exhaustion,
-    /// An operator or a parent.
+    /// An operator or a parent stopped the invocation.
     Order,
 }
 
-impl Part {
-    /// Ends an invocation; `keep` says whether it may be remembered.
-    pub(super) fn complete(&mut self, id: InvocationId, outcome: &Outcome, by: By, keep: bool) {
+impl PartitionModel {
+    /// Completes an invocation, and retains its result if `keep` allows it.
+    pub(super) fn complete(&mut self, id: InvocationId, outcome: &Outcome, by: EndCause, keep: bool) {
         if let Some(inv) = self.end_of(id, outcome, by, keep) {
             self.leave(id, &inv);
         }
     }
 
-    fn end_of(&mut self, id: InvocationId, outcome: &Outcome, by: By, keep: bool) -> Option<Inv> {
+    fn end_of(&mut self, id: InvocationId, outcome: &Outcome, by: EndCause, keep: bool) -> Option<InvocationModel> {
         let inv = self.invocations.remove(&id)?;
         self.timers.retain(|timer| timer.2 != id);
         self.ends.entry(id).or_default().push(outcome.clone());
@@ -41,7 +40,7 @@ impl Part {
     }
 
     /// Frees the key that `inv` held or waited for.
-    fn leave(&mut self, id: InvocationId, inv: &Inv) {
+    fn leave(&mut self, id: InvocationId, inv: &InvocationModel) {
         let Some(object) = inv.target.exclusive_object() else { return };
         let Some(obj) = self.objects.get_mut(&object) else { return };
         let was_first = obj.queue.front() == Some(&id);
@@ -58,7 +57,7 @@ impl Part {
             }
             let (outcome, empty) = self.edit(next, &object);
             emptied = empty || (emptied && outcome.is_failure());
-            self.end_of(next, &outcome, By::Itself, true);
+            self.end_of(next, &outcome, EndCause::Itself, true);
             if let Some(obj) = self.objects.get_mut(&object) {
                 obj.queue.pop_front();
             }

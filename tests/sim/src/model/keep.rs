@@ -1,12 +1,12 @@
-//! What is remembered for a while, and how it is forgotten.
+//! Retention and expiry.
 
 use abide_model::command::{Outcome, Target};
 use abide_model::id::InvocationId;
 
-use super::{Kept, Note, Part, Terms, is_run};
+use super::{JournalItem, ModelOptions, PartitionModel, ResultModel, is_run};
 
-impl Part {
-    #[expect(clippy::too_many_arguments, reason = "what is known of a completed invocation")]
+impl PartitionModel {
+    #[expect(clippy::too_many_arguments, reason = "the fields of a result")]
     pub(super) fn keep(
         &mut self,
         id: InvocationId,
@@ -15,11 +15,11 @@ impl Part {
         times: (u64, u64),
         attempt: u32,
         version: &str,
-        terms: &Terms,
-        journal: Vec<Note>,
+        terms: &ModelOptions,
+        journal: Vec<JournalItem>,
     ) {
         let mut longest = terms.retention.max(terms.journal);
-        // A workflow is forgotten with the record of its run, so there always is one.
+        // A workflow's state expires with its result, so a run always leaves one.
         if longest == 0 && is_run(target) {
             longest = 1;
         }
@@ -27,7 +27,7 @@ impl Part {
             return;
         }
         let first = !journal.is_empty() && terms.journal < longest;
-        let kept = Kept {
+        let kept = ResultModel {
             target: target.clone(),
             outcome: outcome.clone(),
             times,
@@ -42,7 +42,6 @@ impl Part {
         self.kept.insert(id, kept);
     }
 
-    /// Forgets everything that is due by now.
     pub(super) fn forget_due(&mut self) {
         let now = self.log_time;
         let journals = self.kept.iter().filter(|(_, kept)| (1..=now).contains(&kept.journal_until));
@@ -65,32 +64,31 @@ impl Part {
             if runs || !obj.queue.is_empty() {
                 obj.expires = now + obj.ttl.max(1);
             } else {
-                self.forgotten += 1;
+                self.counts.count("expiries");
                 self.forget_object(&object);
             }
         }
     }
 
-    /// Forgets the journal of a completed invocation.
     pub(super) fn forget_journal(&mut self, id: InvocationId) {
         if let Some(kept) = self.kept.get_mut(&id) {
             kept.journal.clear();
             kept.journal_until = 0;
-            self.forgotten += 1;
+            self.counts.count("expiries");
         }
     }
 
-    /// Forgets a completed invocation, and a workflow with its run.
+    /// Deletes a result. For a workflow's run, also deletes the state and the promises.
     pub(super) fn forget(&mut self, id: InvocationId) {
         let Some(kept) = self.kept.remove(&id) else { return };
-        self.forgotten += 1;
+        self.counts.count("expiries");
         if let Some(object) = kept.target.object().filter(|_| is_run(&kept.target)) {
             self.forget_promises(&object, id);
             self.forget_object(&object);
         }
     }
 
-    /// Whether something should have been forgotten before the log time `at`, or a timer fired.
+    /// Returns whether an expiry or a timer was due before the log time `at`.
     pub(crate) fn is_late(&self, at: u64) -> bool {
         self.kept.values().any(|kept| kept.until < at || (1..at).contains(&kept.journal_until))
             || self.objects.values().any(|obj| (1..at).contains(&obj.expires))

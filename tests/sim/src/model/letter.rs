@@ -7,17 +7,17 @@ use abide_model::protocol::{Code, Failure, Input, Notification, NotificationId, 
 use abide_model::table::LetterRow;
 use prost::Message as _;
 
-use super::end::By;
-use super::{Inv, Part, Terms, binary};
+use super::end::EndCause;
+use super::{InvocationModel, ModelOptions, PartitionModel, binary};
 
-impl Part {
-    /// Leaves a letter when nobody hears of the failure of `inv`, and nobody wanted it.
-    pub(super) fn letter_of(&mut self, id: InvocationId, inv: &Inv, outcome: &Outcome, by: By) {
+impl PartitionModel {
+    /// Creates a letter for a failure that no caller receives and no operator ordered.
+    pub(super) fn letter_of(&mut self, id: InvocationId, inv: &InvocationModel, outcome: &Outcome, by: EndCause) {
         let Some(OutcomeKind::Failure(failure)) = &outcome.kind else { return };
-        let unheard = inv.terms.one_way || (by == By::Exhaustion && inv.sinks.is_empty());
-        let wanted = by == By::Order || (failure.code == 409 && inv.journal.iter().skip(1).any(is_cancel));
-        let refused = by == By::Itself && inv.target.run_object().is_some();
-        if !unheard || wanted || refused || inv.target.form() == Form::Edit {
+        let unobserved = inv.terms.one_way || (by == EndCause::Exhaustion && inv.sinks.is_empty());
+        let wanted = by == EndCause::Order || (failure.code == 409 && inv.journal.iter().skip(1).any(is_cancel));
+        let refused = by == EndCause::Itself && inv.target.run_object().is_some();
+        if !unobserved || wanted || refused || inv.target.form() == Form::Edit {
             return;
         }
         let input = inv.journal.first().and_then(|(_, input)| Input::decode(input.clone()).ok()).unwrap_or_default();
@@ -29,22 +29,17 @@ impl Part {
         self.leave_letter(letter);
     }
 
-    /// As [`Part::letter_of`], of a turn that was accepted and run by one command.
+    /// Like [`PartitionModel::letter_of`], for a turn that one command accepted and ran.
     pub(super) fn letter_at_once(&mut self, id: InvocationId, invoke: &Invoke, outcome: &Outcome) {
         let (Some(OutcomeKind::Failure(failure)), Some(target)) = (&outcome.kind, &invoke.target) else { return };
         if invoke.one_way {
             let letter = LetterRow {
                 input: invoke.input.clone(),
                 headers: invoke.headers.clone(),
-                ..self.blank(id, target, failure, self.log_time, 0, &Terms::of(invoke))
+                ..self.blank(id, target, failure, self.log_time, 0, &ModelOptions::of(invoke))
             };
             self.leave_letter(letter);
         }
-    }
-
-    /// Letters that were dropped because there were too many.
-    pub(crate) fn dropped(&self) -> u64 {
-        self.letter_counts.values().map(|counts| counts.1).sum()
     }
 
     fn blank(
@@ -54,7 +49,7 @@ impl Part {
         failure: &Failure,
         created_at: u64,
         attempt: u32,
-        terms: &Terms,
+        terms: &ModelOptions,
     ) -> LetterRow {
         LetterRow {
             invocation: binary(id),
@@ -72,7 +67,7 @@ impl Part {
     }
 
     fn leave_letter(&mut self, letter: LetterRow) {
-        self.lettered += 1;
+        self.counts.count("dead letters");
         let service = letter.target.as_ref().map(|target| target.service.clone()).unwrap_or_default();
         let counts = self.letter_counts.entry(service.clone()).or_default();
         let newest = self.letters.keys().filter(|key| key.0 == service && key.1 >= counts.2);
@@ -83,6 +78,7 @@ impl Part {
             if self.letters[&oldest].invoked_by.is_empty() {
                 self.letters.remove(&oldest);
                 counts.1 += 1;
+                self.counts.count("evicted letters");
             }
         }
         self.letters.insert((service, counts.0), letter);
@@ -111,12 +107,12 @@ impl Part {
                 awakeable_token: order.awakeable_token.clone(),
                 ..Invoke::default()
             });
-            self.repeated += 1;
+            self.counts.count("redrives");
         }
         self.letters.remove(&key);
     }
 
-    /// Whether a new invocation may have the id in `bytes`.
+    /// Returns whether a new invocation may use the id in `bytes`.
     pub(super) fn is_free(&self, bytes: &[u8]) -> bool {
         InvocationId::from_bytes(bytes).is_some_and(|id| {
             let here = PartitionId::of(id.partition_key, self.count).0 == self.number;

@@ -1,4 +1,4 @@
-//! Signals, orders and timers: what reaches an invocation from outside.
+//! Signals, orders and timers.
 
 use abide_model::command::{Control, Form, OutboxBody, Outcome, Signal, Verb};
 use abide_model::id::InvocationId;
@@ -9,10 +9,10 @@ use abide_model::protocol::{
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::end::By;
-use super::{Part, Status, Timer};
+use super::end::EndCause;
+use super::{ModelStatus, PartitionModel, Timer};
 
-impl Part {
+impl PartitionModel {
     pub(super) fn signal(&mut self, signal: &Signal) {
         let Some(id) = InvocationId::from_bytes(&signal.target) else { return };
         let Some(inv) = self.invocations.get(&id) else { return };
@@ -34,17 +34,17 @@ impl Part {
             }),
         };
         let cancel = signal.signal == Some(SignalId::Index(SIGNAL_CANCEL));
-        let waiting = matches!(inv.status, Status::Scheduled(_) | Status::Queued);
+        let waiting = matches!(inv.status, ModelStatus::Scheduled(_) | ModelStatus::Queued);
         let (status, flow) = (inv.status.clone(), inv.target.form() == Form::Flow);
         if cancel && (waiting || !flow) {
             let outcome = Outcome::failure(Failure::new(409, "canceled"));
-            return self.complete(id, &outcome, By::Order, !waiting);
+            return self.complete(id, &outcome, EndCause::Order, !waiting);
         }
         self.note(id, Code::SIGNAL, &note);
-        if let (true, Status::BackingOff(due)) = (cancel, &status) {
+        if let (true, ModelStatus::BackingOff(due)) = (cancel, &status) {
             self.timers.remove(&(*due, 3, id, 0));
         }
-        if cancel && matches!(status, Status::Paused | Status::BackingOff(_)) {
+        if cancel && matches!(status, ModelStatus::Paused | ModelStatus::BackingOff(_)) {
             self.start(id);
         }
     }
@@ -61,33 +61,30 @@ impl Part {
             Verb::Pause => {
                 let Some(inv) = self.invocations.get_mut(&id) else { return };
                 match inv.status {
-                    Status::Scheduled(_) | Status::Queued => return,
-                    Status::BackingOff(due) => {
+                    ModelStatus::Scheduled(_) | ModelStatus::Queued => return,
+                    ModelStatus::BackingOff(due) => {
                         self.timers.remove(&(due, 3, id, 0));
                     }
-                    Status::Running | Status::Suspended(_) | Status::Paused => {}
+                    ModelStatus::Running | ModelStatus::Suspended(_) | ModelStatus::Paused => {}
                 }
-                inv.status = Status::Paused;
+                inv.status = ModelStatus::Paused;
             }
             Verb::Resume => self.resume(id, control.version.as_deref()),
             Verb::Reschedule => {
                 let Some(inv) = self.invocations.get(&id) else { return };
-                let Status::Scheduled(before) = inv.status else { return };
+                let ModelStatus::Scheduled(before) = inv.status else { return };
                 if before == control.execute_at {
                     return;
                 }
                 self.timers.remove(&(before, 1, id, 0));
                 if control.execute_at > self.log_time {
-                    self.set(id, Status::Scheduled(control.execute_at));
+                    self.set(id, ModelStatus::Scheduled(control.execute_at));
                     self.timers.insert((control.execute_at, 1, id, 0));
                 } else {
                     self.admit(id);
                 }
             }
-            Verb::Purge => {
-                *self.purges.entry(id).or_default() += 1;
-                self.forget(id);
-            }
+            Verb::Purge => self.forget(id),
             Verb::PurgeJournal => self.forget_journal(id),
             Verb::Restart => {
                 if let Some(kept) = self.kept.get(&id).cloned() {
@@ -99,26 +96,26 @@ impl Part {
 
     fn kill(&mut self, id: InvocationId) {
         let Some(inv) = self.invocations.get(&id) else { return };
-        let started = !matches!(inv.status, Status::Scheduled(_) | Status::Queued);
+        let started = !matches!(inv.status, ModelStatus::Scheduled(_) | ModelStatus::Queued);
         let notes = inv.journal.iter().filter(|(code, _)| *code == Code::CALL_INVOCATION_ID);
         let children: Vec<_> = notes.filter_map(|(_, bytes)| callee(bytes)).collect();
         for child in children {
             self.send(OutboxBody::Control(Control::new(child, Verb::Kill)));
         }
-        self.complete(id, &Outcome::failure(Failure::new(409, "killed")), By::Order, started);
+        self.complete(id, &Outcome::failure(Failure::new(409, "killed")), EndCause::Order, started);
     }
 
-    fn resume(&mut self, id: InvocationId, wish: Option<&str>) {
+    fn resume(&mut self, id: InvocationId, requested: Option<&str>) {
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         match inv.status {
-            Status::Paused | Status::Suspended(_) => {}
-            Status::BackingOff(due) => {
+            ModelStatus::Paused | ModelStatus::Suspended(_) => {}
+            ModelStatus::BackingOff(due) => {
                 self.timers.remove(&(due, 3, id, 0));
             }
-            Status::Scheduled(_) | Status::Queued | Status::Running => return,
+            ModelStatus::Scheduled(_) | ModelStatus::Queued | ModelStatus::Running => return,
         }
-        if let Some(wish) = wish {
-            inv.version = Some(wish.to_owned()).filter(|version| !version.is_empty());
+        if let Some(requested) = requested {
+            inv.version = Some(requested.to_owned()).filter(|version| !version.is_empty());
         }
         inv.failures = 0;
         self.start(id);
@@ -138,8 +135,8 @@ impl Part {
             let (at, kind, id, completion) = timer;
             let status = self.invocations.get(&id).map(|inv| inv.status.clone());
             match (kind, status) {
-                (1, Some(Status::Scheduled(due))) if due == at => self.admit(id),
-                (3, Some(Status::BackingOff(due))) if due == at => self.start(id),
+                (1, Some(ModelStatus::Scheduled(due))) if due == at => self.admit(id),
+                (3, Some(ModelStatus::BackingOff(due))) if due == at => self.start(id),
                 (2, Some(_)) => {
                     let id_of_note = Some(NotificationId::Completion(completion));
                     let result = Some(NotificationResult::Void(Void {}));

@@ -6,20 +6,18 @@ use abide_model::protocol::{
     Code, CompletePromise, Failure, NotificationResult, PromiseCommand, PromiseResult, RawMessage, Void,
 };
 
-use super::Part;
+use super::PartitionModel;
 use super::append::{decode, note};
 use crate::violation::Check;
 
-/// A promise that is completed or waited for.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Promise {
+pub(super) struct PromiseModel {
     pub(super) result: Option<PromiseResult>,
     pub(super) waiting: Vec<Sink>,
     pub(super) completed_at: u64,
 }
 
-impl Part {
-    /// What a message about a promise means.
+impl PartitionModel {
     pub(super) fn promise(&mut self, id: InvocationId, raw: &RawMessage) -> Check {
         let Some(inv) = self.invocations.get(&id) else { return Ok(()) };
         let Some(workflow) = inv.target.object().filter(|_| inv.target.workflow) else { return Ok(()) };
@@ -32,7 +30,7 @@ impl Part {
             } else {
                 promise.result.clone_from(&command.result);
                 promise.completed_at = self.log_time;
-                self.promised += 1;
+                self.counts.count("promises");
                 let outcome = match command.result {
                     Some(PromiseResult::Value(value)) => Outcome::success(value.content),
                     Some(PromiseResult::Failure(failure)) => Outcome::failure(failure),
@@ -64,7 +62,7 @@ impl Part {
         Ok(())
     }
 
-    /// A workflow is forgotten: whoever waits for a promise of it is told.
+    /// Deletes a workflow's promises and fails their waiters.
     pub(super) fn forget_promises(&mut self, workflow: &ObjectId, run: InvocationId) {
         let gone: Vec<_> = self.promises.keys().filter(|key| key.0 == *workflow).cloned().collect();
         for key in gone {
@@ -74,10 +72,5 @@ impl Part {
                 self.respond(run, sink, Some(Outcome::failure(Failure::new(404, text.clone()))));
             }
         }
-    }
-
-    /// Promises that somebody waits for.
-    pub(crate) fn open_promises(&self) -> impl Iterator<Item = &(ObjectId, String)> {
-        self.promises.iter().filter(|(_, promise)| promise.result.is_none()).map(|(key, _)| key)
     }
 }

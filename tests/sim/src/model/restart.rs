@@ -1,4 +1,4 @@
-//! The repetition of a completed invocation.
+//! Restarts of completed invocations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,10 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::append::note;
-use super::{Inv, Kept, Note, Part, Status, Terms, binary};
+use super::{InvocationModel, JournalItem, ModelOptions, ModelStatus, PartitionModel, ResultModel, binary};
 
-impl Part {
-    pub(super) fn restart(&mut self, id: InvocationId, kept: &Kept, control: &Control) {
+impl PartitionModel {
+    pub(super) fn restart(&mut self, id: InvocationId, kept: &ResultModel, control: &Control) {
         let keep = control.keep.max(1) as usize;
         let unfit = kept.target.access() == Access::Workflow || kept.target.form() == Form::Edit;
         if unfit || kept.journal.is_empty() || !self.is_free(&control.new_id) || keep > kept.journal.len() {
@@ -35,14 +35,14 @@ impl Part {
             }
         }
         self.lives += 1;
-        self.repeated += 1;
+        self.counts.count("restarts");
         self.ends.entry(new).or_default();
         let pinned = Some(kept.version.clone()).filter(|version| !version.is_empty());
         let version = match &control.version {
             None => pinned,
-            Some(wish) => Some(wish.clone()).filter(|version| !version.is_empty()),
+            Some(requested) => Some(requested.clone()).filter(|version| !version.is_empty()),
         };
-        let terms = Terms {
+        let terms = ModelOptions {
             execute_at: 0,
             schedule: String::new(),
             repeats: binary(id),
@@ -50,9 +50,9 @@ impl Part {
             by: Bytes::new(),
             ..kept.terms.clone()
         };
-        let inv = Inv {
+        let inv = InvocationModel {
             target: kept.target.clone(),
-            status: Status::Queued,
+            status: ModelStatus::Queued,
             attempt: 0,
             journal,
             sinks: Vec::new(),
@@ -71,9 +71,9 @@ impl Part {
     }
 }
 
-/// The first `keep` entries, the answers to their commands from behind them, and the sleeps among them that go on.
-/// `None` when a command has no answer.
-fn repeated(journal: &[Note], keep: usize) -> Option<(Vec<Note>, BTreeMap<u32, u64>)> {
+/// Returns the first `keep` entries with the results of their commands, and their unfinished sleeps.
+/// Returns `None` if a command has no result.
+fn repeated(journal: &[JournalItem], keep: usize) -> Option<(Vec<JournalItem>, BTreeMap<u32, u64>)> {
     let (head, tail) = journal.split_at(keep);
     let mut wanted: BTreeSet<u32> = head.iter().flat_map(answered_by).collect();
     let mut sleeps: BTreeMap<u32, u64> = BTreeMap::new();
@@ -83,7 +83,7 @@ fn repeated(journal: &[Note], keep: usize) -> Option<(Vec<Note>, BTreeMap<u32, u
             sleeps.insert(sleep.result_completion_id, sleep.wake_up_time);
         }
     }
-    let mut answer = |entry: &Note| {
+    let mut answer = |entry: &JournalItem| {
         let is_answer = entry.0.is_notification() && entry.0 != Code::SIGNAL;
         match decoded::<Notification>(&entry.1).id {
             Some(NotificationId::Completion(of)) if is_answer => wanted.remove(&of) || sleeps.remove(&of).is_some(),
@@ -98,8 +98,8 @@ fn repeated(journal: &[Note], keep: usize) -> Option<(Vec<Note>, BTreeMap<u32, u
     wanted.is_empty().then_some((entries, sleeps))
 }
 
-/// The completions by which a command is answered, other than by time.
-fn answered_by((code, payload): &Note) -> Vec<u32> {
+/// Returns the completion ids of a command other than a sleep.
+fn answered_by((code, payload): &JournalItem) -> Vec<u32> {
     match *code {
         Code::GET_LAZY_STATE => vec![decoded::<StateKeyCommand>(payload).result_completion_id],
         Code::GET_LAZY_STATE_KEYS | Code::RUN => vec![decoded::<PlainCommand>(payload).result_completion_id],

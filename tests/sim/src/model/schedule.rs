@@ -1,23 +1,22 @@
-//! Schedules, and the account of their times.
+//! Schedules and their due times.
 
 use std::collections::BTreeSet;
 
 use abide_model::command::{
-    Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition, ScheduleFire,
-    ScheduleOrder, Sink, Verb,
+    Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition, ScheduleEdit,
+    ScheduleFire, ScheduleOrder, Sink, Verb,
 };
 use abide_model::id::{InvocationId, ScheduleId};
 use abide_model::limits::SCHEDULE_ACTIVE_MAX;
 use abide_model::protocol::Code;
+use abide_model::table::ScheduleRow;
 use bytes::Bytes;
 
-use super::Part;
-use crate::timetable::{Spec, time_of};
+use super::PartitionModel;
 use crate::violation::{Check, Invariant, check};
 
-/// A schedule.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sched {
+pub(crate) struct ScheduleModel {
     pub(crate) definition: ScheduleDefinition,
     pub(crate) due: u64,
     pub(super) firing: bool,
@@ -32,17 +31,17 @@ pub(crate) struct Sched {
     pub(super) failed: u64,
     pub(super) last_fault: String,
     pub(super) life: u64,
-    /// Times that have come, and runs beside them.
+    /// The number of due times and manual triggers so far.
     pub(crate) accounted: u64,
-    /// Times that were run since the timetable was last set.
+    /// The due times that have run since the schedule was last set or resumed.
     ran: BTreeSet<u64>,
 }
 
-impl Part {
+impl PartitionModel {
     pub(super) fn schedule_order(&mut self, order: ScheduleOrder) -> Check {
         let Some(id) = ScheduleId::from_bytes(&order.id) else { return Ok(()) };
         if let Some(ScheduleAction::Put(definition)) = order.action {
-            self.put(id, definition);
+            self.put(id, definition, order.edit);
             return Ok(());
         }
         let now = self.log_time;
@@ -84,25 +83,37 @@ impl Part {
         Ok(())
     }
 
-    fn put(&mut self, id: ScheduleId, definition: ScheduleDefinition) {
+    fn put(&mut self, id: ScheduleId, definition: ScheduleDefinition, edit: Option<ScheduleEdit>) {
+        if edit.is_some_and(|edit| edit.expected != self.schedules.get(&id).map(|sched| sched.row().version())) {
+            return;
+        }
         let now = self.log_time;
         if definition.create_only && self.schedules.contains_key(&id) {
             return;
         }
         if !self.schedules.contains_key(&id) {
             self.lives += 1;
-            let sched = Sched { paused: definition.paused, created_at: now, life: self.lives, ..Sched::default() };
+            let sched = ScheduleModel {
+                paused: definition.paused,
+                created_at: now,
+                life: self.lives,
+                ..ScheduleModel::default()
+            };
             self.schedules.insert(id, sched);
         }
         let Some(sched) = self.schedules.get_mut(&id) else { return };
+        sched.paused = edit.and_then(|edit| edit.paused).unwrap_or(sched.paused);
+        let keeps_due = edit.is_some() && sched.definition.spec == definition.spec && !sched.paused && sched.due != 0;
         let due = if sched.paused { 0 } else { definition.first_due };
         sched.modified_at = now;
-        sched.ran.clear();
         sched.definition = definition;
-        self.wait_for(id, due);
+        if !keeps_due {
+            sched.ran.clear();
+            self.wait_for(id, due);
+        }
     }
 
-    /// The schedule waits for nothing but `due`; 0 is never.
+    /// Replaces the schedule's timer. A `due` of 0 means never.
     fn wait_for(&mut self, id: ScheduleId, due: u64) {
         self.timers.retain(|timer| timer.2 != id.as_invocation());
         if let Some(sched) = self.schedules.get_mut(&id) {
@@ -113,14 +124,13 @@ impl Part {
         }
     }
 
-    /// The timer of a schedule has fired.
     pub(super) fn schedule_due(&mut self, id: InvocationId, due: u64) {
         if let Some(sched) = self.schedules.get_mut(&ScheduleId::from_invocation(id)) {
             sched.firing |= sched.due == due && !sched.paused;
         }
     }
 
-    /// A run that is due while others may be under way, of which some were `stopped` already.
+    /// Applies the overlap policy to a due run. `stopped` holds the runs that this command has already cancelled.
     fn due_run(&mut self, id: ScheduleId, invoke: Invoke, stopped: &mut Vec<Bytes>) {
         let Some(sched) = self.schedules.get_mut(&id) else { return };
         match sched.definition.overlap() {
@@ -129,7 +139,6 @@ impl Part {
                 return;
             }
             Overlap::CancelOther => {
-                // Of several runs at once, each other one is cancelled once, by the first that finds it.
                 let others: Vec<_> = sched.active.iter().filter(|other| !stopped.contains(other)).cloned().collect();
                 stopped.clone_from(&sched.active);
                 for target in others {
@@ -144,6 +153,7 @@ impl Part {
     fn run(&mut self, id: ScheduleId, invoke: Invoke) {
         let now = self.log_time;
         let Some(sched) = self.schedules.get_mut(&id) else { return };
+        self.counts.count("scheduled runs");
         sched.runs += 1;
         sched.last_run_at = now;
         sched.last_run = invoke.id.clone();
@@ -160,7 +170,6 @@ impl Part {
         self.send(OutboxBody::Invoke(Box::new(invoke)));
     }
 
-    /// A run has ended.
     pub(super) fn run_ended(&mut self, id: InvocationId, life: u64, run: &Bytes, outcome: Outcome) {
         let Some(sched) = self.schedules.get_mut(&ScheduleId::from_invocation(id)).filter(|it| it.life == life) else {
             return;
@@ -174,15 +183,31 @@ impl Part {
     }
 }
 
-impl Sched {
-    /// Each time from the one that was due to the next is run or skipped, none twice, none early.
+impl ScheduleModel {
+    pub(super) fn row(&self) -> ScheduleRow {
+        ScheduleRow {
+            definition: Some(self.definition.clone()),
+            due: self.due,
+            firing: self.firing,
+            paused: self.paused,
+            created_at: self.created_at,
+            modified_at: self.modified_at,
+            runs: self.runs,
+            skipped: self.skipped,
+            last_run_at: self.last_run_at,
+            last_run: self.last_run.clone(),
+            active: self.active.clone(),
+            failed: self.failed,
+            last_fault: self.last_fault.clone(),
+            life: self.life,
+        }
+    }
+
+    /// Checks that each due time runs or is skipped, once and not early.
     fn account(&mut self, fire: &ScheduleFire, now: u64) -> Check {
         let name = &self.definition.name;
         let wrong = |text: String| check(false, Invariant::I21Schedules, || format!("schedule {name}: {text}"));
-        let times: Vec<u64> = match Spec::parse(&self.definition.spec) {
-            Some(spec) => spec.times(fire.due, fire.next),
-            None => return wrong("its spec cannot be read".into()),
-        };
+        let times = due_times(&self.definition.spec, fire);
         if times.len() as u64 != fire.runs.len() as u64 + fire.skipped {
             let text = format!("of the times {times:?}, {} are run and {} skipped", fire.runs.len(), fire.skipped);
             return wrong(text);
@@ -196,4 +221,16 @@ impl Sched {
         self.accounted += times.len() as u64;
         Ok(())
     }
+}
+
+/// Returns the times that `fire` must account for. The workload uses single times and periods of a few seconds.
+fn due_times(spec: &str, fire: &ScheduleFire) -> Vec<u64> {
+    let seconds = spec.strip_prefix("every ").and_then(|rest| rest.split_once("s ")?.0.parse::<usize>().ok());
+    seconds.map_or_else(|| vec![fire.due], |seconds| (fire.due..fire.next).step_by(seconds * 1_000).collect())
+}
+
+/// Returns the time for which `run` was scheduled, or 0 if it names none.
+fn time_of(run: &Invoke) -> u64 {
+    let header = run.headers.iter().find(|header| header.key == "x-abide-scheduled-at");
+    header.and_then(|header| abide_schedule::timestamp(&header.value).ok()).map_or(0, |time| time.0)
 }

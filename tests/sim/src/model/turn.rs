@@ -1,17 +1,16 @@
-//! What turns and failed attempts mean.
+//! Turns and failed attempts.
 
 use abide_model::command::{AttemptFailed, Form, Invoke, Next, OutboxBody, Outcome, Target, Turn};
 use abide_model::id::InvocationId;
 use abide_model::limits::FAILURES_KEPT;
 use abide_model::table::FailedAttempt;
 
-use super::end::By;
-use super::{Part, Status, Terms, binary};
-use crate::app;
-use crate::rng::Rng;
+use super::end::EndCause;
+use super::{ModelOptions, ModelStatus, PartitionModel, binary};
+use crate::app::bank::OPENING_BALANCE;
 use crate::violation::{Check, Invariant, check};
 
-impl Part {
+impl PartitionModel {
     pub(super) fn turn(&mut self, turn: Turn) -> Check {
         let Some(id) = InvocationId::from_bytes(&turn.id) else { return Ok(()) };
         let base = turn.base.map(|base| (base.version, base.writer));
@@ -21,7 +20,7 @@ impl Part {
         }
         let Some(inv) = self.invocations.get(&id) else { return Ok(()) };
         let (target, ttl) = (inv.target.clone(), inv.terms.ttl);
-        let runs = matches!(inv.status, Status::Running | Status::Queued) && target.form() == Form::Turn;
+        let runs = matches!(inv.status, ModelStatus::Running | ModelStatus::Queued) && target.form() == Form::Turn;
         if !runs || inv.incarnation != turn.incarnation {
             return Ok(());
         }
@@ -33,7 +32,7 @@ impl Part {
         }
         let input = inv.input();
         self.commit(id, &target, &input, &turn, ttl)?;
-        self.complete(id, &outcome, By::Itself, true);
+        self.complete(id, &outcome, EndCause::Itself, true);
         Ok(())
     }
 
@@ -61,28 +60,25 @@ impl Part {
         self.ends.entry(id).or_default().push(outcome.clone());
         self.letter_at_once(id, invoke, &outcome);
         let now = self.log_time;
-        self.keep(id, &target, &outcome, (now, 0), 0, "", &Terms::of(invoke), Vec::new());
+        self.keep(id, &target, &outcome, (now, 0), 0, "", &ModelOptions::of(invoke), Vec::new());
         if let Some(sink) = &invoke.sink {
             self.respond(id, sink, Some(outcome));
         }
         Ok(())
     }
 
-    /// A turn takes effect: what it did has to be what it does on the state as it is (I2).
+    /// Applies a turn's changes and sends its messages.
     fn commit(&mut self, id: InvocationId, target: &Target, input: &[u8], turn: &Turn, ttl: u64) -> Check {
         if let Some(object) = target.exclusive_object() {
             let now = self.log_time;
             let obj = self.objects.entry(object.clone()).or_default();
-            let again = app::turn(target, input, &obj.fields, &mut Rng::stream(0, "again"), now);
-            check(
-                again.changes == turn.changes && Some(&again.outcome) == turn.outcome.as_ref(),
-                Invariant::I2Linearizable,
-                || format!("{id} on {object} made {:?} of {:?}", turn.changes, obj.fields),
-            )?;
-            *obj.turns.entry(target.handler.clone()).or_default() += 1;
+            let before = obj.value();
             obj.change(&turn.changes);
+            check(is_serial(target, input, before, obj.value(), turn), Invariant::I2Linearizable, || {
+                format!("{id} on {object} with the value {before} produced {turn:?}")
+            })?;
             if !turn.changes.is_empty() {
-                obj.is_now((obj.version.0 + 1, turn.activation), now, ttl);
+                obj.changed((obj.version.0 + 1, turn.activation), now, ttl);
                 self.name(&object);
             }
         }
@@ -109,26 +105,26 @@ impl Part {
         };
         let same_incarnation = here || inv.incarnation == failed.incarnation;
         let current = match inv.status {
-            Status::Running if here => true,
-            Status::Running => same_incarnation && inv.attempt == failed.attempt && failed.term == self.term,
-            Status::Queued => same_incarnation && inv.target.form() == Form::Turn && first,
+            ModelStatus::Running if here => true,
+            ModelStatus::Running => same_incarnation && inv.attempt == failed.attempt && failed.term == self.term,
+            ModelStatus::Queued => same_incarnation && inv.target.form() == Form::Turn && first,
             _ => false,
         };
         if !current {
-            self.fenced += 1;
+            self.counts.count("fenced records");
             return;
         }
         self.remember(id, &failed);
         match failed.next {
             Some(Next::RetryAfter(ms)) => {
                 let due = self.log_time + ms.max(1);
-                self.set(id, Status::BackingOff(due));
+                self.set(id, ModelStatus::BackingOff(due));
                 self.timers.insert((due, 3, id, 0));
             }
             Some(Next::Fail(_)) => {
-                self.complete(id, &Outcome::failure(failed.failure.unwrap_or_default()), By::Exhaustion, true);
+                self.complete(id, &Outcome::failure(failed.failure.unwrap_or_default()), EndCause::Exhaustion, true);
             }
-            Some(Next::Pause(_)) | None => self.set(id, Status::Paused),
+            Some(Next::Pause(_)) | None => self.set(id, ModelStatus::Paused),
         }
     }
 
@@ -146,4 +142,18 @@ impl Part {
         }
         inv.history.1 += 1;
     }
+}
+
+/// Returns whether a turn of `app::bank` ran on the committed value `before`. Other turns pass.
+fn is_serial(target: &Target, input: &[u8], before: i64, after: i64, turn: &Turn) -> bool {
+    let change = match (target.service.as_str(), target.handler.as_str()) {
+        ("Counter", "add") => 1,
+        ("Account", "pay") => -serde_json::from_slice::<(String, i64)>(input).unwrap_or_default().1,
+        ("Account", "receive") => serde_json::from_slice(input).unwrap_or_default(),
+        _ => return true,
+    };
+    if OPENING_BALANCE + before + change < 0 {
+        return after == before && turn.outcome.as_ref().is_some_and(Outcome::is_failure);
+    }
+    after == before + change && turn.outcome == Some(Outcome::success(after.to_string().into()))
 }

@@ -1,0 +1,173 @@
+//! Connects the nodes' hooks to the checks and to the faults of disks and frames.
+
+mod disks;
+mod replicas;
+mod wire;
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use abide::testing::cluster::hooks::{ClusterHooks, FrameContents, HookedState};
+use abide_engine::driver::Fatal;
+use abide_model::effect::Effect;
+use abide_model::id::{Millis, NodeId, PartitionId};
+use abide_partition::Partition;
+use abide_snapshot::SnapshotMeta;
+use abide_storage::{ExportedRows, LogBatch, MemLog, MemState, StateWrite, StorageError};
+use tokio::time::Instant;
+
+use crate::backup::Capture;
+use crate::consensus::ConsensusChecker;
+use crate::counts::EventCounts;
+use crate::history::CommitHistory;
+use crate::scenario::Scenario;
+use crate::steps;
+use crate::violation::{Check, Violation, stopped};
+use disks::FaultyDisks;
+use replicas::{GroupProgress, ReplicaProgress};
+use wire::FaultyWire;
+
+/// The hooks take the lock, so callers must not hold it while they call the cluster.
+pub(crate) struct Monitor(Mutex<Observations>);
+
+pub(crate) struct Observations {
+    pub(crate) history: CommitHistory,
+    pub(crate) consensus: ConsensusChecker,
+    pub(crate) counts: EventCounts,
+    pub(crate) captures: Vec<Capture>,
+    /// Machines whose process exited and awaits a restart.
+    pub(crate) exited: Vec<usize>,
+    pub(crate) is_calm: bool,
+    scenario: Scenario,
+    violation: Option<Violation>,
+    /// The start of the run, with the correct time of day.
+    start: Option<(Instant, Millis)>,
+    disks: FaultyDisks,
+    wire: FaultyWire,
+    /// The effects of the current pass. They are checked once its entries are in the history.
+    effects: Vec<Effect>,
+    groups: BTreeMap<PartitionId, GroupProgress>,
+    replicas: BTreeMap<(usize, PartitionId), ReplicaProgress>,
+}
+
+impl Monitor {
+    pub(crate) fn new(scenario: Scenario) -> Self {
+        Self(Mutex::new(Observations {
+            history: CommitHistory::new(scenario.partition_count),
+            consensus: ConsensusChecker::default(),
+            counts: EventCounts::default(),
+            captures: Vec::new(),
+            exited: Vec::new(),
+            is_calm: false,
+            scenario,
+            violation: None,
+            start: None,
+            disks: FaultyDisks::new(scenario),
+            wire: FaultyWire::new(scenario),
+            effects: Vec::new(),
+            groups: BTreeMap::new(),
+            replicas: BTreeMap::new(),
+        }))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Observations> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn start(&self, now: Millis) {
+        self.lock().start = Some((Instant::now(), now));
+    }
+
+    pub(crate) fn count(&self, event: &'static str) {
+        self.lock().counts.count(event);
+    }
+
+    pub(crate) fn stop_faults(&self) {
+        let mut seen = self.lock();
+        seen.is_calm = true;
+        seen.disks.stop_faults();
+        seen.wire.stop_faults();
+        steps::stop_failing();
+    }
+
+    /// Runs `check` and records its violation, unless an earlier check has failed.
+    pub(crate) fn check(&self, check: impl FnOnce(&mut Observations) -> Check) {
+        let mut seen = self.lock();
+        if seen.violation.is_none() {
+            seen.violation = check(&mut seen).err();
+        }
+    }
+
+    pub(crate) fn verdict(&self) -> Check {
+        self.lock().violation.clone().map_or_else(steps::verdict, Err)
+    }
+}
+
+impl ClusterHooks for Monitor {
+    fn write_log(&self, place: usize, log: &mut MemLog, batch: &LogBatch) -> Result<(), StorageError> {
+        let Observations { disks, consensus, .. } = &mut *self.lock();
+        disks.write_log(place, log, batch, consensus)
+    }
+
+    fn write_state(&self, place: usize, state: &MemState, batch: Vec<StateWrite>) -> Result<(), StorageError> {
+        self.count("state writes");
+        self.lock().disks.write_state(place, state, batch)
+    }
+
+    fn crash(&self, place: usize, log: &mut MemLog, state: &MemState) {
+        let Observations { disks, consensus, counts, replicas, wire, .. } = &mut *self.lock();
+        counts.add("lost writes", disks.crash(place, log, state, consensus));
+        wire.disconnect(place);
+        replicas.retain(|(at, _), _| *at != place);
+    }
+
+    fn send(&self, place: usize, to: NodeId, frame: &mut FrameContents) -> bool {
+        self.check(|seen| frame.messages.iter().try_for_each(|(id, message)| seen.consensus.sent(place, *id, message)));
+        let is_changed = self.lock().wire.disturb(place, to, frame);
+        if is_changed {
+            self.count("disturbed frames");
+        }
+        is_changed
+    }
+
+    fn effect(&self, place: usize, effect: &Effect) {
+        steps::observe(place, effect);
+        match effect {
+            Effect::TurnRejected { .. } => self.count("rejected turns"),
+            Effect::Accepted { .. } | Effect::Completed { .. } | Effect::TimerFired { .. } => {
+                self.lock().effects.push(effect.clone());
+            }
+            _ => {}
+        }
+    }
+
+    fn after_pass(&self, place: usize, log: &MemLog, replicas: &[(PartitionId, &Partition<HookedState>)]) {
+        self.check(|seen| {
+            seen.observe_replicas(place, log, replicas)?;
+            seen.history.model.check_deliveries()?;
+            let (start, time) = seen.start.expect("the run has started");
+            let latest = time.plus(Millis::of(start.elapsed()) + seen.scenario.skew_ms);
+            seen.effects.drain(..).try_for_each(|effect| seen.history.check_effect(&effect, latest))
+        });
+    }
+
+    fn before_handlers(&self, place: usize) {
+        steps::enter(place);
+    }
+
+    fn captured(&self, meta: SnapshotMeta, rows: ExportedRows) {
+        self.check(|seen| {
+            seen.history.check_hash(meta.partition, meta.index, meta.state_hash)?;
+            seen.captures.push(Capture { meta, rows });
+            Ok(())
+        });
+    }
+
+    fn exited(&self, place: usize, error: &Fatal) {
+        self.check(|seen| {
+            seen.exited.push(place);
+            seen.counts.count("failed writes");
+            if seen.disks.has_failed(place) { Ok(()) } else { Err(stopped(error)) }
+        });
+    }
+}

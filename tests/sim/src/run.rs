@@ -1,0 +1,165 @@
+//! The phases of a run: storm, calm, audit and backup.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use abide::testing::cluster::{ClusterPlan, SimulatedCluster, now};
+use tokio::time::{Instant, sleep};
+
+use crate::canary::Canary;
+use crate::clients::Clients;
+use crate::counts::EventCounts;
+use crate::monitor::{Monitor, Observations};
+use crate::operator::SimulatedOperator;
+use crate::rng::Rng;
+use crate::scenario::Scenario;
+use crate::storm::Storm;
+use crate::violation::{Check, Invariant, Violation, check, stopped};
+use crate::workload::Workload;
+use crate::{app, audit, backup, membership, steps};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The time by which timers and expiries may be overdue at the end of a run.
+const LATE_MS_MAX: u64 = 1_000;
+
+#[derive(Debug)]
+pub struct SeedReport {
+    pub seed: u64,
+    /// The first violation.
+    pub violation: Option<Violation>,
+    pub counts: EventCounts,
+    /// A hash of all committed entries, equal for equal seeds and builds.
+    pub trace_hash: u64,
+    pub scenario: String,
+}
+
+/// Runs the random scenario of `seed`.
+#[must_use]
+pub fn run(seed: u64) -> SeedReport {
+    play(Scenario::draw(seed))
+}
+
+/// Runs the scenario that exposes `canary`. It must pass unless the canary `is_active`.
+#[must_use]
+pub fn aim(seed: u64, canary: Canary, is_active: bool) -> SeedReport {
+    let mut scenario = Scenario::aim(seed, canary);
+    scenario.canary = is_active.then_some(canary);
+    play(scenario)
+}
+
+fn play(scenario: Scenario) -> SeedReport {
+    let monitor = Arc::new(Monitor::new(scenario));
+    let mut plan = ClusterPlan::new(app::registry(), scenario.seed);
+    scenario.configure(&mut plan);
+    plan.hooks = monitor.clone();
+    steps::reset(scenario);
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        SimulatedCluster::run(plan, async |cluster| simulate(scenario, &cluster, &monitor).await)?;
+        let Observations { history, captures, counts, .. } = &mut *monitor.lock();
+        audit::audit(history)?;
+        backup::run(scenario, captures, history, counts)
+    }));
+    let result = result.unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+        Err(stopped(format!("panicked: {}", text.unwrap_or_default())))
+    });
+    let violation = monitor.verdict().and(result).err();
+    let seen = monitor.lock();
+    let mut counts = seen.counts.clone();
+    seen.history.model.parts.iter().for_each(|part| counts.merge(&part.counts));
+    SeedReport {
+        seed: scenario.seed,
+        violation,
+        counts,
+        trace_hash: seen.history.trace_hash,
+        scenario: format!("{scenario:?}"),
+    }
+}
+
+async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Monitor) -> Check {
+    let start = Instant::now();
+    monitor.start(now());
+    cluster.set_pace(scenario.pace());
+    cluster.add(Duration::ZERO);
+    let clients = Clients::new(scenario, cluster, monitor);
+    let phases = async {
+        clients.fill().await;
+        let (storm, workload) = (Storm { scenario, cluster, monitor }, Workload { scenario, cluster, monitor });
+        let faults = async {
+            tokio::join!(biased; storm.run(), workload.run(), membership::disturb(scenario, cluster, monitor));
+            // The clients go on meanwhile, because replicas must also catch up under load.
+            wait_until(|| check_health(cluster).is_ok()).await;
+            clients.stop();
+        };
+        tokio::join!(biased; faults, clients.run());
+        while check_work(monitor).is_err() {
+            SimulatedOperator { cluster, monitor, place: 0 }.wind_down().await;
+            sleep(POLL_INTERVAL).await;
+        }
+        clients.audit().await?;
+        monitor.lock().request_comparisons();
+        wait_until(|| check_replicas(monitor).is_ok()).await;
+        Ok(())
+    };
+    let result = tokio::select! {
+        biased;
+        result = supervise(scenario, cluster, monitor, &clients) => result,
+        result = phases => result,
+    };
+    monitor.lock().counts.add("simulated seconds", start.elapsed().as_secs());
+    result
+}
+
+/// Restarts processes that have exited. Returns only with a violation, at the latest when the calm has lasted too long.
+async fn supervise(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Monitor, clients: &Clients<'_>) -> Check {
+    let (mut rng, mut calm_since) = (Rng::stream(scenario.seed, "restarts"), None);
+    loop {
+        sleep(rng.millis(1, 500)).await;
+        monitor.verdict()?;
+        let refused = cluster.refused_messages();
+        check(refused == 0, Invariant::I11Transport, || format!("replicas refused {refused} oversized messages"))?;
+        let exited = std::mem::take(&mut monitor.lock().exited);
+        exited.into_iter().for_each(|place| cluster.start(place));
+        if !monitor.lock().is_calm {
+            continue;
+        }
+        let since = *calm_since.get_or_insert_with(Instant::now);
+        monitor.lock().check_liveness(since)?;
+        if since.elapsed() > Duration::from_millis(scenario.calm_ms) {
+            check_health(cluster)
+                .and(clients.check_answered())
+                .and(check_work(monitor))
+                .and(check_replicas(monitor))?;
+            return Err(Invariant::L6Progress.violation("an operator's request is unanswered"));
+        }
+    }
+}
+
+async fn wait_until(is_done: impl Fn() -> bool) {
+    while !is_done() {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Checks that the nodes report no problems, except those that calm cannot end: logs ahead of the clock, and a cluster of two.
+fn check_health(cluster: &SimulatedCluster) -> Check {
+    let reported = (0..cluster.len()).flat_map(|place| match cluster.known(place) {
+        Some(view) => abide_admin::serious(&view),
+        None => vec![format!("machine {place} is not serving")],
+    });
+    let is_small = |problem: &str| cluster.len() == 2 && problem.starts_with("2 nodes are active of the 3 ");
+    let problems: Vec<_> =
+        reported.filter(|problem| !problem.starts_with("the logs that ") && !is_small(problem)).collect();
+    check(problems.is_empty(), Invariant::L4Converges, || format!("the nodes report {problems:?}"))?;
+    check(cluster.is_whole(), Invariant::L4Converges, || "a group lacks voters, or a member lags".into())
+}
+
+fn check_work(monitor: &Monitor) -> Check {
+    monitor.lock().history.model.parts.iter().try_for_each(|part| part.check_idle(now().0 - LATE_MS_MAX))
+}
+
+fn check_replicas(monitor: &Monitor) -> Check {
+    let seen = monitor.lock();
+    check(seen.has_converged() && seen.are_all_compared(), Invariant::L4Converges, || "a member lacks entries".into())
+}

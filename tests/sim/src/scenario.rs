@@ -1,0 +1,349 @@
+//! The parameters of a run: topology, workload and fault rates.
+
+use std::time::Duration;
+
+use abide::testing::cluster::{ClusterPlan, Pace, Rule, TAIL_BYTES, WireCanary};
+
+use crate::canary::Canary;
+use crate::rng::Rng;
+
+/// The offset of a clock that is set wrong.
+pub(crate) const WRONG_CLOCK_MS: u64 = 7_200_000;
+/// The largest offset of a clock that counts as correct.
+const SKEW_MS_MAX: u64 = 500;
+const SHORT_TAIL_BYTES: u64 = 32 << 10;
+const ALWAYS: u64 = 10_000;
+
+/// Fields without a unit are chances in 10,000. Times are upper bounds for random values.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Scenario {
+    pub(crate) seed: u64,
+    pub(crate) canary: Option<Canary>,
+    pub(crate) storm_ms: u64,
+    /// The time within which the cluster must recover after the storm.
+    pub(crate) calm_ms: u64,
+
+    pub(crate) node_count: usize,
+    pub(crate) partition_count: u32,
+    pub(crate) join_gap_ms: u64,
+    /// Whether each join, and the storm, waits until the earlier nodes have their replicas.
+    pub(crate) settles: bool,
+    overlay_bytes: usize,
+    tail_bytes: u64,
+    checkpoint_ms: u64,
+    /// The time after which waiting flows and idle objects leave memory.
+    idle_ms: u64,
+    leader_timeout_ms: u64,
+
+    // Tallied requests, see `clients`.
+    pub(crate) client_count: u64,
+    pub(crate) think_ms: u64,
+    pub(crate) kinds: &'static [RequestKind],
+    pub(crate) reuse_kinds: &'static [Reuse],
+    pub(crate) workflows: u64,
+    pub(crate) reuses: u64,
+    pub(crate) large_requests: u64,
+    pub(crate) request_bytes: u64,
+    /// The size of the state before a second node joins.
+    pub(crate) state_bytes: usize,
+    pub(crate) nap_ms: u64,
+
+    // Other requests, see `workload`.
+    pub(crate) worker_count: u64,
+    pub(crate) activities: &'static [Activity],
+    /// Whether the run produces more dead letters than a partition keeps.
+    pub(crate) floods: bool,
+    pub(crate) backs_up: bool,
+    /// The possible times between the uploads of two cuts.
+    pub(crate) upload_gaps_ms: &'static [u64],
+    pub(crate) handler_failure: u64,
+
+    // Per round of the storm.
+    pub(crate) kill: u64,
+    pub(crate) pause: u64,
+    pub(crate) cut: u64,
+    pub(crate) slow: u64,
+    pub(crate) transfer: u64,
+    /// Leadership moves away and back while handlers block.
+    pub(crate) swing: u64,
+    pub(crate) clock_jump: u64,
+    /// A node restarts with a wrong clock and becomes leader.
+    pub(crate) wrong_clock: u64,
+    /// All messages between partitions are lost for a while.
+    pub(crate) exchange_outage: u64,
+    pub(crate) late_record: u64,
+    pub(crate) disk_loss: u64,
+    pub(crate) member_change: u64,
+
+    /// The first snapshot for a joining node is interrupted.
+    pub(crate) cut_snapshot: u64,
+    /// The connection of a forwarded request breaks.
+    pub(crate) broken_request: u64,
+    /// A message within a frame is lost, duplicated or delayed.
+    pub(crate) message_fault: u64,
+    pub(crate) log_failure: u64,
+    pub(crate) state_failure: u64,
+    pub(crate) skew_ms: u64,
+    sync_ms: u64,
+    block_ms: u64,
+    link_bytes_per_ms: u64,
+}
+
+/// The path by which a request reaches the object that tallies it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RequestKind {
+    Turn,
+    Message,
+    Flow,
+    /// A turn of another object sends it.
+    PassedOn,
+    /// A turn of a stateless service sends it.
+    Relayed,
+    /// A flow sleeps and then calls.
+    Nap,
+    /// The client sends a `Nap` and attaches to it.
+    Attach,
+}
+
+/// The kind of request in a series that reuses one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reuse {
+    Call,
+    Send,
+    /// A send without an idempotency key.
+    PlainSend,
+    Run,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Activity {
+    Count,
+    Read,
+    Pay,
+    Poke,
+    Flow,
+    Workflow,
+    Order,
+    Edit,
+    Letter,
+    Schedule,
+}
+
+impl Scenario {
+    /// Three nodes and busy clients, without faults.
+    fn quiet(seed: u64) -> Self {
+        use Activity::{Count, Edit, Flow, Letter, Order, Pay, Poke, Read, Schedule, Workflow};
+        use RequestKind::{Attach, Message, Nap, PassedOn, Relayed, Turn};
+        Self {
+            seed,
+            storm_ms: 3_000,
+            calm_ms: 10_000,
+            node_count: 3,
+            partition_count: 2,
+            join_gap_ms: 200,
+            settles: true,
+            overlay_bytes: 64 << 10,
+            tail_bytes: TAIL_BYTES,
+            checkpoint_ms: 5_000,
+            idle_ms: 30_000,
+            leader_timeout_ms: 30_000,
+            client_count: 8,
+            think_ms: 50,
+            kinds: &[Turn, Message, RequestKind::Flow, PassedOn, Relayed, Nap, Attach],
+            reuse_kinds: &[Reuse::Call, Reuse::Send, Reuse::PlainSend, Reuse::Run],
+            workflows: 800,
+            large_requests: 100,
+            request_bytes: 15_000,
+            nap_ms: 100,
+            activities: &[Count, Read, Pay, Poke, Flow, Flow, Workflow, Order, Order, Order, Edit, Letter, Schedule],
+            upload_gaps_ms: &[0, 100, 2_000, 10_000],
+            sync_ms: 1,
+            link_bytes_per_ms: 100_000,
+            ..Self::default()
+        }
+    }
+
+    /// Draws a scenario in which each class of faults is on with a probability of one half.
+    pub(crate) fn draw(seed: u64) -> Self {
+        let mut rates = Rng::stream(seed, "rates");
+        let mut class = |most: u64| if rates.chance(5_000) { rates.range(most / 3, most) } else { 0 };
+        let mut rng = Rng::stream(seed, "scenario");
+        let is_bulky = rng.chance(1_000);
+        Self {
+            storm_ms: rng.range(5_000, 15_000),
+            calm_ms: 120_000,
+            node_count: rng.pick(&[1, 1, 2, 3, 3, 3, 3, 4, 5]),
+            partition_count: rng.pick(&[1, 2, 2, 3]),
+            join_gap_ms: rng.pick(&[200, 200, 4_000]),
+            settles: rng.chance(5_000),
+            overlay_bytes: rng.pick(&[16 << 10, 64 << 10, 1 << 20]),
+            tail_bytes: rng.pick(&[4 << 10, SHORT_TAIL_BYTES, TAIL_BYTES]),
+            checkpoint_ms: rng.pick(&[200, 1_000, 5_000]),
+            idle_ms: rng.pick(&[20, 300, 30_000]),
+            leader_timeout_ms: if rng.chance(5_000) { 30_000 } else { rng.range(100, 3_000) },
+            client_count: rng.range(1, 4),
+            think_ms: rng.range(100, 700),
+            reuses: rng.range(500, 3_000),
+            large_requests: if is_bulky { 1_000 } else { 100 },
+            request_bytes: if is_bulky { 1_500_000 } else { 15_000 },
+            state_bytes: if is_bulky { 1 << 20 } else { 0 },
+            nap_ms: 500,
+            worker_count: rng.range(1, 5),
+            floods: rng.chance(200),
+            backs_up: !is_bulky && rng.chance(6_000),
+            handler_failure: class(2_500),
+            kill: class(8_000),
+            pause: class(2_000),
+            cut: class(8_000),
+            slow: class(3_000),
+            transfer: class(8_000),
+            swing: class(3_000),
+            clock_jump: class(3_000),
+            exchange_outage: class(3_000),
+            disk_loss: class(6_000),
+            member_change: class(6_000),
+            cut_snapshot: if is_bulky { class(ALWAYS) } else { 0 },
+            broken_request: class(3_000),
+            message_fault: class(2_000),
+            log_failure: class(80),
+            state_failure: class(400),
+            skew_ms: rng.pick(&[0, 0, SKEW_MS_MAX, SKEW_MS_MAX, 30_000, WRONG_CLOCK_MS]),
+            sync_ms: rng.pick(&[0, 2, 8, 40]),
+            block_ms: class(3_000),
+            late_record: class(ALWAYS),
+            ..Self::quiet(seed)
+        }
+    }
+
+    /// Returns a scenario that exposes `canary` quickly. The canary is not active yet.
+    pub(crate) fn aim(seed: u64, canary: Canary) -> Self {
+        use Activity::{Count, Flow, Order, Pay, Poke, Read, Schedule, Workflow};
+        let quiet = Self::quiet(seed);
+        let cluster =
+            Self { client_count: 0, worker_count: 4, think_ms: 200, checkpoint_ms: 200, calm_ms: 60_000, ..quiet };
+        let single = Self { node_count: 1, ..cluster };
+        match canary {
+            Canary::Rule(rule) => quiet.aim_at_rule(rule),
+            Canary::Wire(WireCanary::EarlyAcks) => Self { activities: &[Pay], ..cluster },
+            Canary::Wire(wire) => quiet.aim_at_retries(wire),
+            Canary::SkipFsync | Canary::CutLog => Self { kill: ALWAYS, checkpoint_ms: 60_000, ..single },
+            Canary::TrimUndurable => Self { kill: ALWAYS, tail_bytes: 0, ..single },
+            Canary::DropTaken => Self { activities: &[Pay], ..single },
+            Canary::DropCompletions | Canary::DropExpiries | Canary::EarlyTimers => single,
+            Canary::DropPromises => Self { activities: &[Workflow], ..single },
+            Canary::DropLetters => Self { activities: &[Poke], ..single },
+            Canary::SwapFifo => Self { activities: &[Flow, Poke], worker_count: 16, storm_ms: 1_500, ..single },
+            Canary::FireTwice => Self { activities: &[Schedule, Count], think_ms: 1_000, storm_ms: 6_000, ..single },
+            Canary::IgnoreFence => Self { activities: &[Flow], handler_failure: 3_000, late_record: ALWAYS, ..single },
+            Canary::ReuseIds => Self { activities: &[Workflow], late_record: ALWAYS, storm_ms: 8_000, ..single },
+            Canary::IgnoreAbort => Self { activities: &[Flow, Order], ..single },
+            Canary::SendBeforePersist | Canary::AckBeforeQuorum => Self { activities: &[Count], ..cluster },
+            Canary::PartialSnapshot => Self { activities: &[Pay], tail_bytes: 0, join_gap_ms: 2_000, ..cluster },
+            Canary::RepeatMessages => Self { activities: &[Pay], transfer: ALWAYS, ..cluster },
+            Canary::SilentCuts => {
+                Self { activities: &[Pay], think_ms: 100, transfer: ALWAYS, backs_up: true, ..cluster }
+            }
+            Canary::AmnesiacVote => Self { activities: &[Count], disk_loss: ALWAYS, ..cluster },
+            Canary::StaleRead => Self { activities: &[Count, Read, Read], cut: ALWAYS, ..cluster },
+            Canary::BlindPointer => Self { upload_gaps_ms: &[0], ..Self::aim(seed, Canary::PointerFirst) },
+            Canary::PointerFirst | Canary::BlindUpload | Canary::ExpireParts | Canary::PartialSave => {
+                Self { activities: &[Pay], worker_count: 1, backs_up: true, storm_ms: 8_000, ..single }
+            }
+        }
+    }
+
+    fn aim_at_retries(self, canary: WireCanary) -> Self {
+        let retries = Self { broken_request: 3_000, storm_ms: 4_000, ..self };
+        let reuse_kinds: &[Reuse] = match canary {
+            WireCanary::StaleResults => &[Reuse::Call],
+            WireCanary::ForeignRuns => &[Reuse::Run],
+            WireCanary::UncheckedSends => &[Reuse::Send, Reuse::PlainSend],
+            _ => return Self { kinds: &[RequestKind::Turn], client_count: 3, workflows: 0, ..retries },
+        };
+        Self { reuses: ALWAYS, reuse_kinds, ..retries }
+    }
+
+    fn aim_at_rule(self, rule: Rule) -> Self {
+        use RequestKind::{Message, Relayed, Turn};
+        let joining = Self { state_bytes: 1 << 20, storm_ms: 0, client_count: 2, ..self };
+        let slow_join = Self { link_bytes_per_ms: 500, settles: false, ..joining };
+        let bulky = Self { large_requests: ALWAYS, request_bytes: 300_000, think_ms: 200, ..self };
+        match rule {
+            Rule::CopiesJoin => Self { swing: ALWAYS, nap_ms: 1_000, ..self },
+            // An object's state version would fence off the stale result, so use a stateless service.
+            Rule::OrdersHaveTerms => {
+                Self { swing: ALWAYS, client_count: 8, think_ms: 200, workflows: 0, kinds: &[Relayed], ..self }
+            }
+            Rule::StatesAreNew => joining,
+            Rule::LoadsEnd => Self { cut_snapshot: ALWAYS, ..slow_join },
+            Rule::LogsWait => Self {
+                tail_bytes: SHORT_TAIL_BYTES,
+                state_bytes: 3_000_000,
+                client_count: 20,
+                think_ms: 20,
+                ..slow_join
+            },
+            // Requests time out before a dead leader is replaced.
+            Rule::RefusalsAreTrue => {
+                Self { kill: ALWAYS, leader_timeout_ms: 50, think_ms: 100, nap_ms: 500, storm_ms: 6_000, ..self }
+            }
+            Rule::WaitsLast => {
+                Self { swing: ALWAYS, leader_timeout_ms: 1_000, nap_ms: 4_000, storm_ms: 10_000, ..self }
+            }
+            Rule::RunsAnswer | Rule::RunsHaveOneCaller => {
+                Self { swing: ALWAYS, nap_ms: 1_000, workflows: 8_000, ..self }
+            }
+            Rule::ClocksAgree => Self { wrong_clock: ALWAYS, nap_ms: 5_000, storm_ms: 5_000, ..self },
+            // A simulated frame carries 4 MiB, and a turn's command is twice as large as its input.
+            Rule::TurnsFit => Self {
+                kinds: &[Turn],
+                large_requests: 2_000,
+                request_bytes: 3_900_000,
+                client_count: 3,
+                think_ms: 500,
+                ..self
+            },
+            // Messages for other partitions accumulate and are resent together.
+            Rule::FramesFit => Self { kinds: &[Relayed], exchange_outage: ALWAYS, storm_ms: 8_000, ..bulky },
+            // Entries accumulate while followers are cut off.
+            Rule::AppendsFit => Self { kinds: &[Message], cut: ALWAYS, client_count: 6, storm_ms: 1_000, ..bulky },
+        }
+    }
+
+    pub(crate) fn has(&self, canary: Canary) -> bool {
+        self.canary == Some(canary)
+    }
+
+    /// Returns whether the clocks are close enough for clients to detect early timers.
+    pub(crate) fn clocks_agree(&self) -> bool {
+        self.skew_ms <= SKEW_MS_MAX
+    }
+
+    /// Returns whether every partition regains a leader before requests time out.
+    pub(crate) fn keeps_leaders(&self) -> bool {
+        let node_faults = self.kill + self.pause + self.wrong_clock + self.member_change;
+        let disk_faults = self.disk_loss + self.log_failure + self.state_failure;
+        let link_faults = self.cut + self.slow + self.cut_snapshot + self.message_fault;
+        self.settles && self.leader_timeout_ms >= 1_000 && node_faults + disk_faults + link_faults == 0
+    }
+
+    /// Returns the speed of a healthy link.
+    pub(crate) fn pace(&self) -> Pace {
+        Pace { bytes_per_ms: self.link_bytes_per_ms, ..Pace::default() }
+    }
+
+    pub(crate) fn configure(&self, plan: &mut ClusterPlan) {
+        plan.partitions = self.partition_count;
+        plan.overlay_bytes = self.overlay_bytes;
+        plan.tail_bytes = self.tail_bytes;
+        plan.checkpoint_interval = Duration::from_millis(self.checkpoint_ms);
+        plan.suspend_after = Duration::from_millis(self.idle_ms);
+        plan.idle = Duration::from_millis(self.idle_ms);
+        plan.sync = Duration::from_millis(self.sync_ms);
+        plan.block = Duration::from_millis(self.block_ms);
+        plan.leader_patience = Duration::from_millis(self.leader_timeout_ms);
+        if let Some(Canary::Rule(rule)) = self.canary {
+            plan.broken = Some(rule);
+        }
+    }
+}
