@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::sleep;
 
@@ -12,13 +13,33 @@ use crate::reach::Reach;
 
 /// Time for which an address may stay silent before the next one is tried as well.
 const HEAD_START: Duration = Duration::from_millis(250);
+/// Silence before the first keepalive probe, and the time between probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// Unanswered probes after which a connection fails.
+const PROBES_MAX: u32 = 3;
 
 /// Resolves `host` and connects to an address that `reach` allows.
 pub(crate) async fn connect(host: &str, port: u16, reach: Reach) -> Result<TcpStream, String> {
     let addresses = lookup_host((host, port)).await.map_err(|error| error.to_string())?;
     let stream = race(addresses.collect(), reach, TcpStream::connect).await?;
     let _ = stream.set_nodelay(true);
+    if let Err(error) = enable_keepalive(&stream) {
+        tracing::debug!(%error, "cannot enable TCP keepalive");
+    }
     Ok(stream)
+}
+
+/// Makes the connection fail if the other machine disappears. Its attempts would otherwise wait for the abort timeout.
+///
+/// HTTP/2 pings would also fail a healthy deployment whose handler blocks the event loop.
+fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
+    let socket = SockRef::from(stream);
+    let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL).with_retries(PROBES_MAX);
+    socket.set_tcp_keepalive(&probes)?;
+    // TCP sends no probes while data is unacknowledged.
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(PROBE_INTERVAL * (PROBES_MAX + 1)))?;
+    Ok(())
 }
 
 /// Returns the first connection that succeeds, or the last error.
@@ -64,6 +85,18 @@ mod tests {
             if address.port() == 0 { Err(io::Error::other("refused")) } else { Ok(address.port()) }
         };
         race(addresses, Reach { loopback, private: false }, dial).await
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn connection_has_keepalive_and_a_limit_for_unacknowledged_data() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let stream = connect("127.0.0.1", port, Reach { loopback: true, private: false }).await.unwrap();
+        let socket = SockRef::from(&stream);
+        assert!(socket.keepalive().unwrap());
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), PROBE_INTERVAL);
+        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(Duration::from_secs(20)));
     }
 
     #[tokio::test(start_paused = true)]
