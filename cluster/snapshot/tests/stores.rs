@@ -233,6 +233,29 @@ async fn folder_open_removes_interrupted_writes() {
     assert_eq!(files, [written]);
 }
 
+#[tokio::test]
+async fn folder_reads_create_nothing() {
+    let dir = TempDir::new().unwrap();
+    for root in [dir.path(), &dir.path().join("missing")] {
+        let store = FolderStore::open(root).await.unwrap();
+        store.list("", Depth::All, None).await.unwrap();
+        assert_eq!(store.get("a", 1).await.unwrap_err().code(), "SN001");
+    }
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn folder_removed_while_open_fails_writes() {
+    let dir = TempDir::new().unwrap();
+    let first = FolderStore::open(dir.path()).await.unwrap();
+    first.put("a", Bytes::new()).await.unwrap();
+    let second = FolderStore::open(dir.path()).await.unwrap();
+    std::fs::remove_dir_all(dir.path()).unwrap();
+    for store in [first, second] {
+        assert_eq!(store.put("b", Bytes::new()).await.unwrap_err().code(), "SN003");
+    }
+}
+
 /// Other accounts on the machine must not be able to read the objects.
 #[tokio::test]
 async fn new_folder_is_private() {

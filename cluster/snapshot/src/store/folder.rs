@@ -16,7 +16,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, UNIX_EPOCH},
 };
@@ -42,21 +42,37 @@ const LOCK_PAUSE: Duration = Duration::from_millis(2);
 #[derive(Clone, Debug)]
 pub struct FolderStore {
     root: Arc<PathBuf>,
+    /// Whether `.tmp` has existed. It is never recreated, so writes fail after the file system is unmounted.
+    is_created: Arc<AtomicBool>,
 }
 
 impl FolderStore {
-    /// Opens or creates the folder, and removes the leftovers of interrupted writes.
+    /// Opens the folder and removes the leftovers of interrupted writes.
+    ///
+    /// Only a change creates anything, because a folder that root creates while reading would lock the node out.
     pub async fn open(root: &Path) -> Result<Self, StoreError> {
-        let store = Self { root: Arc::new(root.to_path_buf()) };
-        let place = root.display().to_string();
-        store
-            .blocking("open", &place, |root, place| {
-                create_dir(&root.join(".tmp"))
-                    .and_then(|()| remove_leftovers(root))
-                    .map_err(|error| failed("open", place, &error))
+        let store = Self { root: Arc::new(root.to_path_buf()), is_created: Arc::default() };
+        let clean = |root: &Path, place: &str| match remove_leftovers(root) {
+            Ok(()) => Ok(true),
+            Err(error) => match error.kind() {
+                ErrorKind::NotFound | ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Ok(false),
+                _ => Err(StoreError::Unavailable { action: "open", key: place.to_owned(), reason: error.to_string() }),
+            },
+        };
+        let is_created = store.blocking("open", &root.display().to_string(), clean).await?;
+        store.is_created.store(is_created, Ordering::Relaxed);
+        Ok(store)
+    }
+
+    async fn create_once(&self) -> Result<(), StoreError> {
+        if !self.is_created.load(Ordering::Relaxed) {
+            self.blocking("create", &self.root.display().to_string(), |root, place| {
+                create_dir(&root.join(".tmp")).map_err(|error| failed("create", place, &error))
             })
             .await?;
-        Ok(store)
+            self.is_created.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     async fn blocking<T: Send + 'static>(
@@ -74,6 +90,7 @@ impl FolderStore {
 
     async fn write(&self, key: &str, bytes: Bytes, condition: Condition) -> Result<Tag, StoreError> {
         check_key("write", key)?;
+        self.create_once().await?;
         self.blocking("write", key, move |root, key| write(root, key, &bytes, &condition)).await
     }
 }
@@ -148,6 +165,7 @@ impl ObjectStore for FolderStore {
     fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
         Box::pin(async move {
             check_key("delete", key)?;
+            self.create_once().await?;
             self.blocking("delete", key, |root, key| {
                 let path = root.join(key);
                 let _lock = lock(root, key)?;
