@@ -111,6 +111,19 @@ fn endpoint_variable_without_tls_needs_allow_http() {
     assert_eq!(aws.s3.requests(), 0);
 }
 
+/// Sets no region, so the store fails to open instead of contacting AWS.
+#[test]
+fn endpoint_variables_with_ignore_option_are_unused() {
+    let aws = AwsFixture::new();
+    let endpoint = aws.s3.endpoint();
+    for name in ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"] {
+        let variables = [KEY, SECRET, (name, &endpoint), ("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "true")];
+        let error = aws.upload("s3://bucket", &variables).unwrap_err();
+        assert!(error.contains("no region is set"), "{error}");
+        aws.upload(&aws.s3.location(""), &variables).unwrap();
+    }
+}
+
 #[test]
 fn profile_with_credential_process_signs_requests() {
     let aws = AwsFixture::new();

@@ -63,7 +63,12 @@ fn configured_endpoint(settings: &S3Settings, config: &SdkConfig) -> Result<Opti
     let endpoint = config.service_config().and_then(|services| services.load_config(key)).filter(|url| !url.is_empty());
     let endpoint = endpoint.or_else(|| config.endpoint_url().map(str::to_owned));
     let completed = S3Settings { endpoint, ..settings.clone() };
-    completed.check().map_err(|reason| format!("AWS_ENDPOINT_URL or the profile's `endpoint_url`: {reason}"))?;
+    completed.check().map_err(|reason| {
+        format!(
+            "AWS_ENDPOINT_URL or the profile's `endpoint_url`: {reason}; to use AWS instead, set \
+             AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=true"
+        )
+    })?;
     Ok(completed.endpoint)
 }
 
