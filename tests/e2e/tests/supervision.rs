@@ -93,6 +93,27 @@ async fn starting_node_fails_health_checks_and_handles_signals() {
     process.stop();
 }
 
+/// The kernel drops signals to process 1 unless it has a handler.
+#[tokio::test]
+async fn process_1_stops_on_sigterm_during_startup() {
+    let unshare = ["unshare", "--pid", "--fork", "--kill-child"];
+    if !Command::new(unshare[0]).args(&unshare[1..]).arg("true").output().is_ok_and(|output| output.status.success()) {
+        eprintln!("skipped: PID namespaces are not permitted");
+        return;
+    }
+    let silent_peer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut program = Program::new(ACTORS).env("ABIDE_JOIN", silent_peer.local_addr().unwrap().to_string());
+    program.set_wrapper(unshare.map(str::to_owned).to_vec());
+    // `/proc` belongs to the outer namespace, so it shows the id that this test can signal.
+    program.set_prelude(Some("read -r pid rest </proc/self/stat; echo $pid >pid"));
+    let process = program.begin();
+    let _joining = tokio::time::timeout(wait::PATIENCE, silent_peer.accept()).await.unwrap().unwrap();
+    let pid = fs::read_to_string(program.path("pid")).unwrap();
+    assert!(Command::new("kill").args(["-TERM", pid.trim()]).status().unwrap().success());
+    let ended = process.ended();
+    assert!(ended.code == Some(0) && ended.stderr.contains("stopped by a signal"), "{ended:?}");
+}
+
 #[tokio::test]
 async fn sighup_reloads_the_log_filter_and_certificates() {
     let mut program = Program::new(ACTORS).env("ABIDE_PEER__TLS", "require").env("ABIDE_PEER__CERTS", "certs/n1");
@@ -145,6 +166,21 @@ fn log_in_a_file_has_no_colour() {
     process.terminate();
     let log = process.ended().stderr;
     assert!(log.contains("INFO") && !log.contains('\x1b'), "{log:?}");
+}
+
+#[test]
+fn log_on_a_terminal_has_colour_unless_no_color_is_set() {
+    // The node warns about the low limit of open files, and then exits because its port is taken.
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    for (no_color, has_colour) in [("", true), ("1", false)] {
+        let mut program = Program::new(ACTORS)
+            .env("ABIDE_ADMIN", taken.local_addr().unwrap().to_string())
+            .env("RUST_LOG", "warn")
+            .env("NO_COLOR", no_color);
+        program.set_prelude(Some(r#"ulimit -n 1024; SHELL=/bin/sh exec script -qc "'$0'" /dev/null >&2"#));
+        let log = program.run().stderr;
+        assert!(log.contains("WARN") && log.contains('\x1b') == has_colour, "{log:?}");
+    }
 }
 
 #[tokio::test]
