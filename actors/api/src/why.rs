@@ -126,7 +126,7 @@ pub enum Cause {
         /// The required version.
         version: String,
     },
-    /// An invocation that waits for this one, which is a deadlock.
+    /// An invocation that waits for this one, so the two are deadlocked.
     Cycle,
     /// The cause is unknown, because the partition does not respond.
     Silence {
@@ -166,7 +166,7 @@ impl Why {
         let mut joint = String::new();
         for (place, link) in self.links.iter().enumerate() {
             if count > LINKS_SHOWN_MAX && place >= LINKS_SHOWN_MAX - 1 {
-                // Always describe the last link, which is the root cause.
+                // Always describe the last link, the root cause.
                 if place + 1 < count {
                     continue;
                 }

@@ -9,13 +9,13 @@ use abide_api::input::duration;
 use abide_api::{Column, Invocation, Status};
 use abide_model::id::{InvocationId, Millis};
 
-/// Names with a meaning of their own; the others are those of [`Column`].
+/// Built-in condition names. Any other name refers to a [`Column`].
 const NAMES: [&str; 5] = ["status", "id", "error", "older", "newer"];
 
-/// Conditions that all have to hold; absent ones hold forevery invocation.
+/// Conditions that must all match. An absent condition matches every invocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// Any of these statuses; empty is any.
+    /// The accepted statuses. An empty list accepts all.
     pub statuses: Vec<Status>,
     /// Required values of columns.
     facts: Vec<(&'static Column, String)>,
@@ -29,13 +29,13 @@ pub struct Filter {
     newer: Option<Duration>,
 }
 
-/// A text that is not a filter.
+/// A syntax error in a filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("filter, at character {at}, `{word}`: {reason}")]
 pub struct FilterError {
     /// Position of the word in the text, in characters from 1.
     pub at: usize,
-    /// The word that is wrong, shortened.
+    /// The invalid word, truncated.
     pub word: String,
     /// Describes the error and how to correct it.
     pub reason: String,
@@ -47,10 +47,10 @@ impl Filter {
         *self == Self::default()
     }
 
-    /// Reads the text form. An empty text is the empty filter.
+    /// Parses a filter. Empty input matches every invocation.
     ///
     /// # Errors
-    /// [`FilterError`] pointing at the first word that is wrong.
+    /// [`FilterError`] pointing at the first invalid word.
     pub fn parse(text: &str) -> Result<Self, FilterError> {
         let mut filter = Self::default();
         let mut rest = text;
@@ -160,7 +160,7 @@ fn fault(text: &str, offset: usize, word: &str, reason: String) -> FilterError {
     FilterError { at: text[..offset].chars().count() + 1, word, reason }
 }
 
-/// Returns the first word of `text`, which begins with one, and its value without quotes.
+/// Returns the word at the start of `text`, and its unquoted value.
 fn next_word(text: &str) -> Result<(&str, String), String> {
     let end = text.find(char::is_whitespace).unwrap_or(text.len());
     let Some(equals) = text[..end].find('=') else {

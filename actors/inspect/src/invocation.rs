@@ -1,4 +1,4 @@
-//! Invocations as documents.
+//! Converts invocation rows to API documents.
 
 use abide_api::{Attempt, Finish, Holder, InvocationDetails, InvokedBy, NATIVE_DEPLOYMENT, Next, Status, Time};
 use abide_model::command::{self, Outcome, OutcomeKind, Priority, Target};
@@ -53,7 +53,7 @@ macro_rules! common {
     }};
 }
 
-/// Returns the deployment that has the code of this version: its own id is the version of its code.
+/// Returns the deployment for a code version. A deployment uses its id as the version.
 fn deployment(version: Option<&str>) -> String {
     version.filter(|version| version.starts_with("dp_")).unwrap_or(NATIVE_DEPLOYMENT).to_owned()
 }
@@ -200,7 +200,7 @@ fn text(text: Option<String>) -> Option<String> {
     text.filter(|text| !text.is_empty())
 }
 
-/// A duration as the reference prints it: `PT86400S`.
+/// Formats a duration in ISO 8601, such as `PT86400S`.
 fn iso(ms: u64) -> String {
     if ms.is_multiple_of(1_000) { format!("PT{}S", ms / 1_000) } else { format!("PT{}.{:03}S", ms / 1_000, ms % 1_000) }
 }

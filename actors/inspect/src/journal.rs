@@ -20,8 +20,8 @@ use abide_model::view::{RawView, ReadError, View};
 use crate::value::{failure, text};
 use crate::{QUERY_BYTES_SOFT_MAX, QUERY_ROWS_MAX, value};
 
-/// At most `limit` entries of the journal of `id` from index `from` on; fewer when they are large. `None` when there is no
-/// such invocation.
+/// Returns up to `limit` journal entries from index `from`, or fewer if they are large. Returns `None` for an unknown
+/// invocation.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -32,7 +32,7 @@ pub fn page(view: &dyn RawView, id: InvocationId, from: u32, limit: usize) -> Re
     Ok(Some(Journal { id: id.to_string(), journal_size, journal, next }))
 }
 
-/// At most `limit` of these entries as they are stored; fewer when they are large. With the index of the one after them.
+/// Returns up to `limit` stored entries, or fewer if they are large, and the index of the next entry.
 fn rows(
     view: &dyn RawView,
     id: InvocationId,
@@ -107,7 +107,7 @@ fn mask_credentials(entry: RawMessage) -> RawMessage {
     masked.ok().flatten().unwrap_or(entry)
 }
 
-/// How many entries are kept of the journal of `id`; `None` when there is no such invocation.
+/// Returns the number of retained journal entries, or `None` for an unknown invocation.
 fn len(view: &dyn RawView, id: InvocationId) -> Result<Option<u32>, ReadError> {
     if let Some(row) = view.get::<Invocations>(&id)? {
         return Ok(Some(row.journal_len));
@@ -115,7 +115,7 @@ fn len(view: &dyn RawView, id: InvocationId) -> Result<Option<u32>, ReadError> {
     Ok(view.get::<Completions>(&id)?.map(|row| row.journal_len))
 }
 
-/// Returns the entry at `index`, which has to be there.
+/// Returns the entry at `index`, which must exist.
 pub(crate) fn read(view: &dyn RawView, id: InvocationId, index: u32) -> Result<JournalRow, ReadError> {
     view.get::<Journals>(&(id, index))?
         .ok_or_else(|| ReadError(format!("entry {index} is missing in the journal of {id}")))
@@ -295,7 +295,7 @@ fn some(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// Numbers of completions begin with 1.
+/// Completion ids start at 1.
 fn number(id: u32) -> Option<u32> {
     Some(id).filter(|id| *id > 0)
 }

@@ -1,4 +1,4 @@
-//! Dead letters.
+//! Lists and reads dead letters.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -21,7 +21,7 @@ pub struct LetterAddress {
     /// Service of the failed invocation.
     pub service: String,
     pub partition: PartitionId,
-    /// Its number among those of the service there.
+    /// Sequence number within the service and partition.
     pub seq: u64,
 }
 
@@ -77,11 +77,11 @@ impl LetterAddress {
     }
 }
 
-/// The last letter of a list.
+/// A cursor in a list of dead letters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LetterCursor {
     pub partition: PartitionId,
-    /// Service and number; `None` before the first.
+    /// Service and number of the last letter returned; `None` at the start.
     pub last: Option<(String, u64)>,
 }
 
@@ -111,10 +111,10 @@ impl FromStr for LetterCursor {
     }
 }
 
-/// Some letters, and service and number of the last one when there may be more.
+/// A page of letters, and the last one's service and number if more may follow.
 pub type LetterPage = (Vec<Letter>, Option<(String, u64)>);
 
-/// Letters of `service`, or of all, after `after`, oldest first: at most `limit`.
+/// Returns up to `limit` letters that follow `after`, oldest first, optionally only for `service`.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.

@@ -66,7 +66,7 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Rows that were read.
+    /// Number of rows read.
     fn used(&self) -> usize {
         QUERY_ROWS_MAX - self.rows
     }

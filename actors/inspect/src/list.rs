@@ -70,7 +70,7 @@ pub struct Plan {
     now: Millis,
     /// The only partition key that can match.
     partition_key: Option<PartitionKey>,
-    /// Whether scheduled ones are listed like all others.
+    /// Whether scheduled invocations are listed in the same order as the others.
     by_id: bool,
 }
 
@@ -82,20 +82,20 @@ impl Plan {
         Self { filter, now, partition_key, by_id: false }
     }
 
-    /// Reads in id order forevery filter. A caller that changes invocations while it pages, for example by rescheduling them,
+    /// Reads in id order for every filter. A caller that changes invocations while it pages, for example by rescheduling them,
     /// then sees each only once.
     #[must_use]
     pub fn by_id(self) -> Self {
         Self { by_id: true, ..self }
     }
 
-    /// Returns the only partition that has to be read, of `count`.
+    /// Returns the single partition that can match, out of `count`.
     #[must_use]
     pub fn partition(&self, count: u32) -> Option<PartitionId> {
         self.partition_key.map(|key| PartitionId::of(key, count))
     }
 
-    /// Returns whether a cursor is one of this plan's lists, among `count` partitions.
+    /// Returns whether a cursor is valid for this plan and `count` partitions.
     #[must_use]
     pub fn continues(&self, cursor: &Cursor, count: u32) -> bool {
         let is_read = |key: &[u8]| {
@@ -159,12 +159,12 @@ impl Plan {
     }
 }
 
-/// Returns the status in the tables; completed ones are not in the index.
+/// Returns the stored status kind. Completed invocations have none in the index.
 fn kind(status: Status) -> Option<StatusKind> {
     StatusKind::ALL.into_iter().find(|kind| invocation::status(*kind) == status && status != Status::Completed)
 }
 
-/// Rows of one table that lead to invocations.
+/// A range of rows that refer to invocations.
 struct Range {
     from: RowKey,
     to: RowKey,
@@ -220,7 +220,7 @@ pub struct Step<T> {
     pub found: Vec<T>,
     /// `None` at the end of the partition.
     pub next: Option<ListCursor>,
-    /// Rows that were read.
+    /// Number of rows read.
     pub rows: usize,
 }
 
@@ -240,7 +240,7 @@ pub fn step(view: &dyn RawView, plan: &Plan, place: &ListCursor, limit: usize) -
     Ok(Step { found, next, rows: budget.used() })
 }
 
-/// As [`step`], when nothing but the ids matters.
+/// Like [`step`], but returns only ids.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -283,7 +283,7 @@ fn walk(
     Ok(None)
 }
 
-/// Returns whether the tables have an index of the invocations that have not ended.
+/// Returns whether the index of unfinished invocations exists.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.

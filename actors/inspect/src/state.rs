@@ -15,11 +15,11 @@ use crate::{BadCursor, Budget, key_after, visit};
 /// The applied state of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObjectState {
-    /// Which state it is; all zero when nothing was ever stored.
+    /// The state's version; all zero if the object never had state.
     pub version: StateVersion,
     /// Values by field.
     pub fields: Fields,
-    /// When it is removed unless it is changed before.
+    /// Expiry time, unless the state changes first.
     pub expires_at: Option<Millis>,
     /// Exclusive invocations that are queued or running.
     pub queued: u64,
@@ -39,11 +39,11 @@ pub fn object_state(view: &dyn RawView, object: &ObjectId) -> Result<ObjectState
     })
 }
 
-/// The last key of a list.
+/// A cursor in a list of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyCursor {
     pub partition: PartitionId,
-    /// `None` before the first.
+    /// The last key returned; `None` at the start.
     pub key: Option<String>,
 }
 

@@ -17,7 +17,7 @@ const CAUSES_MAX: usize = 500;
 /// Maximum keys whose queue lengths are tracked.
 const QUEUES_MAX: usize = 10_000;
 
-/// Invocations that have not ended, counted.
+/// Counts of unfinished invocations.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Tally {
     handlers: BTreeMap<(String, String), BTreeMap<Status, u64>>,
@@ -45,8 +45,8 @@ pub struct Affected {
 }
 
 impl Tally {
-    /// Reads a bounded number of counts after the encoded key `last`, from the first on when that is absent. Returns the last
-    /// one, when there may be more. Only tables with an index have any ([`crate::is_listed`]).
+    /// Reads a bounded number of counts after the encoded key `last`, or from the start. Returns the last key if more
+    /// may follow. Counts exist only with the index ([`crate::is_listed`]).
     ///
     /// # Errors
     /// [`ReadError`] when the view cannot be read.
@@ -117,7 +117,7 @@ impl Tally {
         }
     }
 
-    /// How many there are, by handler and status.
+    /// Returns the counts by handler and status.
     #[must_use]
     pub fn handlers(&self) -> Vec<HandlerNow> {
         let handlers = self.handlers.iter().map(|((service, handler), counts)| HandlerNow {
@@ -137,7 +137,7 @@ impl Tally {
         all
     }
 
-    /// Returns the keys for which most invocations wait, and how many: at most `limit` of them.
+    /// Returns up to `limit` keys with the longest queues, and their lengths.
     #[must_use]
     pub fn queues(&self, limit: usize) -> Vec<(ObjectId, u64)> {
         let mut all: Vec<_> = self.queues.iter().map(|(object, waiting)| (object.clone(), *waiting)).collect();

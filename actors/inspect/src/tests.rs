@@ -108,7 +108,7 @@ fn lists_are_filtered_and_paged() {
             ("newer=7500ms", vec![b]),
         ] {
             assert_eq!(all(&rows, filter, 10_000, limit), found, "{filter} {limit}");
-            // With the index the same ones, status by status.
+            // The index yields the same invocations, grouped by status.
             let mut same = all(&listed, filter, 10_000, limit);
             same.sort_by_key(|id| found.iter().position(|other| other == id));
             assert_eq!(same, found, "{filter} {limit}, with the index");
@@ -140,13 +140,13 @@ fn scheduled_invocations_sort_by_time() {
     }
 }
 
-/// However many rows there are, one look reads a bounded number of them, and all are seen in the end.
+/// Each query reads a bounded number of rows, and paging reaches all of them.
 #[test]
 fn query_reads_bounded_rows() {
     let mut rows = MemoryView::default();
     for n in 0..5_000 {
         rows.put::<Invocations>(&id(n), &row(StoredStatus::Running(Empty {}), 0));
-        // Many timers at one time are no trap for the cursor.
+        // The cursor advances through timers with equal due times.
         let timer = TimerKey { due: Millis(1), kind: TimerKind::Wake, invocation: id(n), completion: 1 };
         rows.put::<Timers>(&timer, &Empty {});
     }
@@ -156,7 +156,7 @@ fn query_reads_bounded_rows() {
     assert_eq!(all(&rows, "status=paused", 0, 10), []);
     assert_eq!(all(&rows, "status=scheduled", 0, 10), []);
     assert_eq!(all(&rows, "", 0, 5_000).len(), 5_000);
-    // Those that are wanted are found among all others at once.
+    // One query finds the matches among all other invocations.
     rows.put::<Invocations>(&id(4_000), &row(StoredStatus::Paused(Empty {}), 0));
     let first = step(&listed(rows), &plan, &ListCursor::Start, 10).unwrap();
     assert!(first.found.len() == 1 && first.next.is_none() && first.rows == 1);
@@ -237,14 +237,14 @@ fn keys_with_state_are_listed_once() {
     let here = ObjectRow { fields: FieldsPlace::here(&Fields::from(fields.clone())), ..known.clone() };
     rows.put::<Objects>(&object("S", "a"), &here);
     rows.put::<Objects>(&object("Sa", "a"), &here);
-    // Of larger state, and of state from before it could lie in the object's row.
+    // Covers large state, and state written before it could be stored inline.
     for (key, place) in [("ab", Some(FieldsPlace::Apart(Empty {}))), ("a\0b", None), ("b", None)] {
         rows.put::<Objects>(&object("S", key), &ObjectRow { fields: place, ..known.clone() });
         for (field, value) in &fields {
             rows.put::<States>(&(object("S", key), field.clone()), &StateRow { value: value.clone() });
         }
     }
-    // Without any: something is queued, or the last field is gone.
+    // Objects without state: an invocation is queued, or the last field was removed.
     rows.put::<Objects>(&object("S", "aa"), &ObjectRow { tail: 1, ..ObjectRow::default() });
     rows.put::<Objects>(&object("S", "ac"), &known);
     rows.put::<Objects>(&object("S", "ad"), &ObjectRow { fields: FieldsPlace::here(&Fields::new()), ..known });
@@ -331,7 +331,7 @@ fn equal_failures_share_one_cause() {
     let mut tally = Tally::default();
     assert_eq!(tally.add(&rows, None).unwrap(), None);
     let mut again = Tally::default();
-    // The first group is of those that wait for the key.
+    // The first group holds the invocations that wait for the key.
     let (first, _) = Counts::whole();
     let mut groups = Vec::new();
     rows.scan_raw(&first, &[Counts::TAG + 1], &mut |key, _| {
@@ -358,7 +358,7 @@ fn equal_failures_share_one_cause() {
     assert_eq!(tally.causes()[1].1.count, 4);
 }
 
-/// A flow with these entries, and what it waits for.
+/// Stores a flow with this status and journal.
 fn flow(rows: &mut MemoryView, own: u64, status: StoredStatus, entries: &[RawMessage]) {
     let journal_len = u32::try_from(entries.len()).unwrap();
     rows.put::<Invocations>(&id(own), &InvocationRow { journal_len, ..row(status, 1_000) });
@@ -438,7 +438,7 @@ fn queued_invocation_waits_for_holder() {
     let last = cause(&rows, 2, None);
     assert_eq!(last.link.cause, Cause::Key { holder: Some("Account/a/pay".into()), ahead: 3 });
     assert_eq!(last.on, [id(1)]);
-    // One of low priority holds the key, and one of high priority is before all others.
+    // A low-priority invocation holds the key, and a high-priority one is first in the queue.
     rows.put::<Lanes>(&(object.clone(), Priority::Low, 0), &place(1));
     let lanes = ObjectRow {
         low: Some(Lane { head: 0, tail: 2 }),

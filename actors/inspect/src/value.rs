@@ -5,10 +5,10 @@ use abide_model::protocol;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// Bytes of a value that are shown.
+/// Maximum bytes of a value to display.
 const SHOWN_BYTES_MAX: usize = 16 << 10;
 
-/// A value: text as such, anything else as base64, and not more than [`SHOWN_BYTES_MAX`] of it.
+/// Renders up to [`SHOWN_BYTES_MAX`] bytes of a value, as text if possible and otherwise as base64.
 #[must_use]
 pub fn content(bytes: &[u8]) -> Content {
     let (value, value_base64) = match std::str::from_utf8(bytes) {
@@ -18,7 +18,7 @@ pub fn content(bytes: &[u8]) -> Content {
     Content { value, value_base64, value_cut: bytes.len() > SHOWN_BYTES_MAX }
 }
 
-/// A failure. Where in its journal an attempt failed is a part of the message.
+/// Renders a failure. The message includes the journal position at which the attempt failed.
 #[must_use]
 pub fn failure(failure: &protocol::Failure) -> Failure {
     let (place, facts): (Vec<_>, Vec<_>) =
@@ -31,7 +31,7 @@ pub fn failure(failure: &protocol::Failure) -> Failure {
     Failure { code: failure.code, message, metadata }
 }
 
-/// Bytes that are a name, such as that of a state field.
+/// Renders a name, such as that of a state field.
 pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -20,18 +20,18 @@ use crate::value::failure;
 
 /// Maximum number of journal entries searched for pending commands, newest first. Older commands are not reported.
 const SEARCHED_MAX: u32 = 1_000;
-/// The same for each invocation of a list.
+/// Maximum journal entries searched per invocation in a list.
 const SEARCHED_BRIEFLY_MAX: u32 = 20;
 /// Maximum awaited invocations that are reported.
 const NAMED_MAX: usize = 16;
-/// The signal that asks for cancellation: everything waits for it.
+/// The cancellation signal, which every flow awaits.
 const SIGNAL_CANCEL: u32 = 1;
 
 /// The reason an invocation waits.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Wait {
     pub link: WhyLink,
-    /// Invocations whose end it waits for: they may wait too. At most 16.
+    /// Up to 16 awaited invocations. They may be waiting too.
     pub on: Vec<InvocationId>,
     /// Whether a node runs the attempt. The caller should then query that node for the awaited notifications.
     pub in_memory: bool,
@@ -112,7 +112,7 @@ fn queue(view: &dyn RawView, of: &Target, row: &InvocationRow) -> Result<(Cause,
     Ok((Cause::Key { holder: runs, ahead: before.max(1) }, Some(holder)))
 }
 
-/// Returns the invocation at a place of a mailbox.
+/// Returns the invocation at a mailbox position.
 fn queued(view: &dyn RawView, object: ObjectId, place: MailboxPosition) -> Result<Option<InvocationId>, ReadError> {
     let row = match place.class {
         Priority::Normal => view.get::<Mailboxes>(&(object, place.seq))?,
@@ -121,7 +121,7 @@ fn queued(view: &dyn RawView, object: ObjectId, place: MailboxPosition) -> Resul
     Ok(row.and_then(|row| InvocationId::from_bytes(&row.invocation)))
 }
 
-/// Returns the step that runs, or else the code between steps.
+/// Reports the running step, or else the code between steps.
 fn step(view: &dyn RawView, id: InvocationId, row: &InvocationRow) -> Result<Cause, ReadError> {
     let code = Cause::Code { since: time(row.modified_at) };
     let Some(last) = row.journal_len.checked_sub(1) else { return Ok(code) };
@@ -135,7 +135,7 @@ fn step(view: &dyn RawView, id: InvocationId, row: &InvocationRow) -> Result<Cau
 /// The results that a flow awaits concurrently.
 #[derive(Default)]
 struct Awaited {
-    /// Each with the invocation whose end it is, where it is one.
+    /// Each cause, with the awaited invocation if there is one.
     all: Vec<(Cause, Option<InvocationId>)>,
 }
 
@@ -195,7 +195,7 @@ fn awaited(
     Ok(out)
 }
 
-/// A cause with the id of the invocation that was called.
+/// Adds the callee's id to a cause.
 fn named(cause: Cause, entry: &JournalRow, callees: &BTreeMap<u32, String>) -> (Cause, Option<InvocationId>) {
     let Cause::Result { callee, callee_id } = cause else { return (cause, None) };
     let called = || {

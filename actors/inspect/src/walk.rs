@@ -8,7 +8,7 @@ use abide_model::id::{InvocationId, PartitionId};
 
 use crate::Wait;
 
-/// Longest chain.
+/// Maximum links in a chain.
 const LINKS_MAX: usize = 32;
 
 /// A walk along a chain of waits.

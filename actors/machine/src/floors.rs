@@ -48,7 +48,7 @@ impl Floors {
         }
     }
 
-    /// Returns the time before which there is nothing of `T`.
+    /// Returns a lower bound for the due times in `T`.
     pub(crate) fn get<T: Table>(mut self) -> Millis {
         Millis(self.of(T::TAG).map_or(0, |floor| *floor))
     }

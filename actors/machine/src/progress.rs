@@ -10,7 +10,7 @@ use abide_model::protocol::{Code, Notification, NotificationId, PlainCommand, Ra
 
 /// Shorter journals are read each time.
 const LONG: u32 = 64;
-/// Maximum results and open steps that are remembered, of all journals together: a megabyte or two.
+/// Maximum cached results and open steps across all journals, about 1 to 2 MB.
 const REMEMBERED_MAX: usize = 1 << 17;
 
 /// The results in one journal, as far as it was read.
@@ -23,7 +23,7 @@ pub(crate) struct Progress {
 }
 
 impl Default for Progress {
-    /// Returns the first entry is the input.
+    /// Starts at entry 1, because entry 0 is the input.
     fn default() -> Self {
         Self { next: 1, done: BTreeSet::new(), open_steps: BTreeSet::new() }
     }

@@ -22,7 +22,7 @@ pub(crate) use builders::*;
 pub(crate) struct World {
     pub(crate) machine: Machine,
     pub(crate) rows: MemoryView,
-    /// When the timers that fired were due, and when they fired.
+    /// The due time and firing time of each fired timer.
     pub(crate) fired: Vec<(u64, u64)>,
     /// The targets of the invocations that ended.
     pub(crate) ended: Vec<Target>,
@@ -111,7 +111,7 @@ impl World {
         self.rows.row::<Invocations>(&id).unwrap_or_else(|| panic!("{id} has no row"))
     }
 
-    /// Returns the word for where an invocation is.
+    /// Returns the name of an invocation's status.
     pub(crate) fn status(&self, id: InvocationId) -> &'static str {
         match (self.rows.row::<Invocations>(&id), self.rows.row::<Completions>(&id)) {
             (Some(row), None) => row.status.as_ref().map_or("none", Status::word),
@@ -146,7 +146,7 @@ impl World {
         self.fields(&object("k")).remove(field)
     }
 
-    /// Returns the state of an object, wherever it lies.
+    /// Returns an object's state in either layout.
     pub(crate) fn fields(&self, object: &ObjectId) -> Fields {
         fields(&self.rows, object, &self.rows.row::<Objects>(object).unwrap_or_default()).unwrap()
     }
@@ -165,7 +165,7 @@ impl World {
         self.rows.all::<Timers>().into_iter().map(|(key, _)| key).collect()
     }
 
-    /// Starts a flow and returns its attempt, which is 1.
+    /// Starts a flow and returns its attempt number, 1.
     pub(crate) fn start_flow(&mut self, n: u128, target: Target) -> InvocationId {
         self.apply(invoked(invoke(n, target)));
         assert_eq!(self.status(id(n)), "running");
@@ -179,7 +179,7 @@ impl World {
         self.apply(appended(id, term, row.attempt, row.journal_len, messages))
     }
 
-    /// Brings the queued or running turn `n` on `target("k")` to a status by way of a failure.
+    /// Fails the queued or running turn `n` on `target("k")` to change its status.
     pub(crate) fn fail(&mut self, id: InvocationId, next: Next) -> Vec<Effect> {
         let row = self.row(id);
         let term = self.machine.leader_term();

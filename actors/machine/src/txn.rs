@@ -44,7 +44,7 @@ pub(crate) struct Txn<'v, V> {
     writes: BTreeMap<RowKey, WriteOp>,
     effects: Vec<Effect>,
     fleeting: Vec<(RowKey, Bytes)>,
-    /// Messages to this very partition, handled before the command ends.
+    /// Messages to this partition, handled before the command ends.
     pub(crate) local: VecDeque<OutboxMessage>,
 }
 
@@ -125,7 +125,7 @@ impl<'v, V: View> Txn<'v, V> {
         self.leader_term
     }
 
-    /// A number that no other invocation of the partition has or had.
+    /// Returns an incarnation that this partition has never used.
     pub(crate) fn next_incarnation(&mut self) -> u64 {
         self.lives += 1;
         self.lives
@@ -135,7 +135,7 @@ impl<'v, V: View> Txn<'v, V> {
         self.forgotten_version = self.forgotten_version.max(version);
     }
 
-    /// A version above `version` and above all that were removed.
+    /// Returns a version above `version` and above those of all removed states.
     pub(crate) fn version_above(&self, version: u64) -> u64 {
         version.max(self.forgotten_version) + 1
     }
@@ -172,7 +172,7 @@ impl<'v, V: View> Txn<'v, V> {
         }
     }
 
-    /// A row as it was before this command.
+    /// Returns a row as it was before this command.
     fn before(&self, key: &RowKey) -> Result<Option<Bytes>, ReadError> {
         match &*self.read.borrow() {
             Some((read, value)) if read == key => Ok(Some(value.clone())),
@@ -239,7 +239,7 @@ impl<'v, V: View> Txn<'v, V> {
         }
     }
 
-    /// Returns the rows of `T` that this command has written or removed, with what they were before.
+    /// Returns the rows of `T` that this command wrote or removed, with their previous values.
     pub(crate) fn changed<T: Table>(&self) -> Result<Vec<Changed>, ReadError> {
         // Most commands write few rows, so a linear filter is cheaper than a range lookup.
         let changes = self.writes.iter().filter(|(key, _)| key.first() == Some(&T::TAG)).map(|(key, op)| {
@@ -252,7 +252,7 @@ impl<'v, V: View> Txn<'v, V> {
         changes.collect()
     }
 
-    /// Lowers the floor of `T` to what this command has written there.
+    /// Lowers the floor of `T` to include this command's writes.
     pub(crate) fn note_written<T: Table>(&mut self) {
         let (from, to) = T::whole();
         let range = (std::ops::Bound::Included(&*from), std::ops::Bound::Excluded(&*to));
@@ -299,7 +299,7 @@ impl<'v, V: View> Txn<'v, V> {
         Ok(picked)
     }
 
-    /// At most `limit` rows between two encoded keys as they were before this command.
+    /// Returns up to `limit` rows between two encoded keys, as they were before this command.
     pub(crate) fn scan_before<T: Table>(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Rows<T>, ReadError> {
         let mut rows = Vec::new();
         self.view.scan_bytes::<T>(from, to, &mut |key, value| {
@@ -312,7 +312,7 @@ impl<'v, V: View> Txn<'v, V> {
         Ok(rows)
     }
 
-    /// All keys between two encoded keys, with this command's own writes.
+    /// Returns all keys between two encoded keys, including this command's writes.
     pub(crate) fn keys<T: Table>(&self, from: &[u8], to: &[u8]) -> Result<Vec<T::Key>, ReadError> {
         self.first_keys::<T>(from, to, usize::MAX)
     }

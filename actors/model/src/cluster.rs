@@ -18,7 +18,7 @@ pub struct ClusterRow {
     /// Number of partitions, excluding meta.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
-    /// The last id that a node was given.
+    /// The last assigned node id.
     #[prost(uint32, tag = "3")]
     pub last_node: u32,
     /// The active feature level, which every node supports.
@@ -35,13 +35,13 @@ pub struct NodeInfo {
     /// Identifies the node's data directory.
     #[prost(string, tag = "1")]
     pub store_uuid: String,
-    /// Where other nodes reach it, `host:port`.
+    /// The peer address, `host:port`.
     #[prost(string, tag = "2")]
     pub address: String,
-    /// Where clients reach it, `host:port`, for display; may be empty.
+    /// The ingress address, `host:port`, for display; may be empty.
     #[prost(string, tag = "3")]
     pub ingress: String,
-    /// Where operators reach it, `host:port`, for display; may be empty.
+    /// The admin address, `host:port`, for display; may be empty.
     #[prost(string, tag = "4")]
     pub admin: String,
     /// The node's failure domain; may be empty.
@@ -107,7 +107,7 @@ impl NodeState {
     }
 }
 
-/// Where a partition is wanted.
+/// The desired placement of a partition.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PlacementRow {
     /// Wanted replicas as [`ReplicaId::to_u64`], one per node, sorted by node.
@@ -169,7 +169,7 @@ pub struct DeploymentRow {
     /// The JSON manifest, exactly as the deployment sent it.
     #[prost(bytes = "bytes", tag = "2")]
     pub manifest: Bytes,
-    /// Whether it speaks HTTP/1.1 only.
+    /// Whether the deployment supports only HTTP/1.1.
     #[prost(bool, tag = "3")]
     pub http1: bool,
     /// Headers of every request to it; may be secret.
@@ -184,7 +184,7 @@ pub struct DeploymentRow {
     /// Log time of its first registration.
     #[prost(uint64, tag = "7")]
     pub created_at: u64,
-    /// How often it was changed since its last registration.
+    /// Number of changes since the last registration.
     #[prost(uint64, tag = "8")]
     pub changes: u64,
     /// Whether its handlers receive all credential headers, not only the default ones.
@@ -226,7 +226,7 @@ pub struct ServiceWish {
     /// How long journals are kept.
     #[prost(uint64, optional, tag = "5")]
     pub journal_retention: Option<u64>,
-    /// Silence after which an attempt is asked to suspend.
+    /// Idle time after which an attempt must suspend.
     #[prost(uint64, optional, tag = "6")]
     pub inactivity_timeout: Option<u64>,
     /// Further time after which the attempt is aborted.

@@ -1,4 +1,4 @@
-//! The commands of a partition's log. One raft entry carries an [`Entry`], which is a batch of commands.
+//! The commands of a partition's log. Each raft entry carries one batch of them, an [`Entry`].
 
 mod meta;
 mod order;
@@ -58,7 +58,7 @@ impl Command {
     }
 }
 
-/// The commands, one file of the machine each.
+/// The command types. The machine has one file for each.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Body {
     /// Begins a leadership and restarts all due work.
@@ -142,7 +142,7 @@ pub struct Target {
     #[prost(enumeration = "Form", tag = "5")]
     pub form: i32,
     /// Whether the service is a workflow: its handlers may use the promises of their key, and none of them queues. Target
-    /// resolution sets this forevery workflow handler and for edits of a workflow's state. [`Access::Workflow`] implies it.
+    /// resolution sets this for every workflow handler and for edits of a workflow's state. [`Access::Workflow`] implies it.
     #[prost(bool, tag = "6")]
     pub workflow: bool,
     /// The priority class in the mailbox. Target resolution sets it, and it is fixed at acceptance. Ignored for invocations that do
@@ -311,7 +311,7 @@ pub struct StateVersion {
     /// Grows with each applied change, and may skip numbers after states were removed.
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    /// The activation that made the last one; 0 when a flow or an operator did.
+    /// The activation that made the last change; 0 for a flow or an operator.
     #[prost(uint64, tag = "2")]
     pub writer: u64,
 }
@@ -366,7 +366,7 @@ pub struct Turn {
 
 /// An operator's change to an object's state.
 ///
-/// Its protobuf encoding is the input of an invocation of [`Form::Edit`]. That invocation has [`Access::Exclusive`] for objects and
+/// Its protobuf encoding is the input of an invocation of [`Form::Edit`]. The invocation has [`Access::Exclusive`] for objects and
 /// [`Access::Workflow`] for workflows.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StateEdit {
@@ -376,7 +376,6 @@ pub struct StateEdit {
     /// Whether fields that are not named are removed.
     #[prost(bool, tag = "2")]
     pub replace: bool,
-    /// Named fields.
     #[prost(message, repeated, tag = "3")]
     pub changes: Vec<FieldChange>,
 }

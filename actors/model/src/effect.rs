@@ -16,7 +16,7 @@ pub enum Effect {
     /// turn for which [`Effect::AttemptStopped`] follows. The effect repeats for a new leader, for a turn that failed before it
     /// held the key, and for a turn that receives the key other than through a turn's record.
     Enqueued { object: ObjectId, work: Work },
-    /// An attempt is due: of a flow, or of a turn that is not exclusive, or that failed before.
+    /// An attempt is due for a flow, a non-exclusive turn or a turn that failed before.
     Start { invocation: InvocationId },
     /// Delivers a notification to a running attempt. Entries arrive in journal order.
     Notify { invocation: InvocationId, attempt: u32, index: u32, entry: JournalRow },
@@ -29,7 +29,7 @@ pub enum Effect {
     /// happens after a workflow's run, after an edit, and when a turn that ran ahead must run again.
     Abort {
         invocation: InvocationId,
-        /// The object whose mailbox it has left, for exclusive invocations that are over; or whose state it has changed.
+        /// The object whose mailbox the invocation left, or whose state it changed.
         object: Option<ObjectId>,
     },
     /// An attempt stopped because its invocation is suspended, backing off or paused.
@@ -50,7 +50,7 @@ pub enum Effect {
         invocation: InvocationId,
         /// Whether an earlier request created it.
         known: bool,
-        /// When it starts, for delayed ones.
+        /// The start time of a delayed invocation.
         execute_at: Option<Millis>,
     },
     /// An invocation ended, or a request found it ended.
@@ -59,7 +59,7 @@ pub enum Effect {
         /// The handler that ran.
         target: Target,
         outcome: Outcome,
-        /// Until when the result is kept; set only when a request was answered from the record.
+        /// The result's expiry time. Set only if a request was answered from the record.
         expires_at: Option<Millis>,
     },
     /// The answer to a signal, a control command or a refused invocation.
@@ -104,7 +104,7 @@ pub struct Work {
 }
 
 impl Work {
-    /// An invocation with its input, which is the first entry of its journal.
+    /// Reads an invocation's input from the first entry of its journal.
     ///
     /// # Errors
     /// [`ReadError`] when the entry is missing or does not decode.

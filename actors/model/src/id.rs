@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::base62;
 
-/// A text that is not the printed form of an id.
+/// An error from parsing an id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not {expected}")]
 pub struct ParseIdError {
@@ -207,7 +207,7 @@ impl FromStr for NodeId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaId {
     pub node: NodeId,
-    /// How many replicas of the partition were on that node before.
+    /// Number of earlier replicas of the partition on this node.
     pub incarnation: u32,
 }
 
@@ -600,7 +600,7 @@ mod tests {
         let id = AwakeableId { token: Some(token), ..plain };
         assert_eq!(id.to_string(), "sign_1VIrjy6VAVbMmYkdo9Y2sQrj8QREdfHnIAAECAwQFBgcICQoLDA0ODwAAABE");
         assert_eq!(id.to_string().parse(), Ok(id));
-        // As public SDKs compute it from an id of any length that they are sent.
+        // Public SDKs compute the id this way, from an invocation id of any length.
         let sent = [&invocation.to_bytes()[..], &token].concat();
         let computed = URL_SAFE_NO_PAD.encode([&sent[..], &17_u32.to_be_bytes()].concat());
         assert_eq!(id.to_string(), format!("sign_1{computed}"));
@@ -622,7 +622,7 @@ mod tests {
         }
     }
 
-    /// Derived from the name alone, and found again from the printed form.
+    /// The id derives from the name alone and round-trips through its printed form.
     #[test]
     fn schedule_id_is_stable() {
         let id = ScheduleId::of("nightly");

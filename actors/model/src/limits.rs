@@ -36,8 +36,7 @@ pub const COMMAND_BYTES_MAX: usize = 35 << 20;
 pub const COMMANDS_PER_ENTRY_MAX: usize = 512;
 /// An entry is closed once its commands reach this many bytes.
 pub const ENTRY_BYTES_SOFT_MAX: usize = 128 << 10;
-/// Once the entries of one write to the log have this many bytes, the next ones wait for it: a write must not keep other
-/// partitions waiting for long.
+/// Bytes of entries at which a log write is closed, so that it does not delay other partitions for long.
 pub const WRITE_BYTES_SOFT_MAX: usize = 4 << 20;
 /// Maximum bytes of entries that one message to a follower carries, unless a single entry is larger.
 pub const RAFT_MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -69,7 +68,7 @@ pub const SINKS_MAX: usize = 10_000;
 pub const EXPIRIES_PER_COMMAND_MAX: usize = 256;
 /// Maximum rows that one command of expiries removes: a journal alone may have [`JOURNAL_ENTRIES_MAX`].
 pub const EXPIRED_ROWS_PER_COMMAND_SOFT_MAX: usize = 4_096;
-/// A scheduled time that is further in the past than this was missed, in ms: the catch-up policy decides.
+/// Delay after which a scheduled run counts as missed and the catch-up policy applies, in ms.
 pub const SCHEDULE_LATE_MS: u64 = 10_000;
 /// Maximum missed times of a schedule that are run when it catches up.
 pub const SCHEDULE_CATCH_UP_MAX: usize = 100;
@@ -98,10 +97,10 @@ pub const MANIFEST_BYTES_MAX: usize = 256 << 10;
 /// Maximum bytes of a failure message that are kept.
 pub const FAILURE_MESSAGE_BYTES_MAX: usize = 16 << 10;
 
-// A turn with the headers and the names around it is one command.
+// A turn must fit in one command, including its headers and names.
 const _: () = assert!(TURN_BYTES_MAX + (1 << 20) < COMMAND_BYTES_MAX);
 const _: () = assert!(RESULT_BYTES_MAX + (1 << 20) < COMMAND_BYTES_MAX);
-// So is a flow's call, which has its headers and a small argument twice.
+// A flow's call must fit too. It carries its headers and a small argument twice.
 const _: () = assert!(BODY_BYTES_MAX + 2 * HEADER_BYTES_MAX + (1 << 20) < COMMAND_BYTES_MAX);
 const _: () = assert!(2 * REPEATED_ARGUMENT_BYTES_MAX <= BODY_BYTES_MAX);
 const _: () = assert!(STATE_VALUE_BYTES_MAX < TURN_BYTES_MAX);

@@ -30,7 +30,7 @@ macro_rules! codes {
 }
 
 codes! {
-    /// Ends an attempt that waits: which notifications it waits for.
+    /// Suspends an attempt and lists the notifications that it awaits.
     SUSPENSION = 0x0001, "Suspension";
     /// Ends an attempt that failed and may be tried again.
     ERROR = 0x0002, "Error";
@@ -40,7 +40,6 @@ codes! {
     PROPOSE_RUN_COMPLETION = 0x0005, "ProposeRunCompletion";
     /// The request: always entry 0.
     INPUT = 0x0400, "Input";
-    /// The result.
     OUTPUT = 0x0401, "Output";
     /// A state read answered by a notification.
     GET_LAZY_STATE = 0x0402, "GetLazyState";
@@ -126,7 +125,7 @@ impl std::fmt::Display for Code {
     }
 }
 
-/// The built-in signal that asks an invocation to stop.
+/// The built-in cancellation signal.
 pub const SIGNAL_CANCEL: u32 = 1;
 
 /// A message with its code: payload bytes exactly as sent.
@@ -137,7 +136,6 @@ pub struct RawMessage {
 }
 
 impl RawMessage {
-    /// Encodes `message` under `code`.
     #[must_use]
     pub fn new<M: Message>(code: Code, message: &M) -> Self {
         Self { code, payload: message.encode_to_vec().into() }
@@ -181,7 +179,7 @@ impl RawMessage {
     }
 }
 
-/// Bytes with presence.
+/// Wraps bytes so that an empty value differs from an absent one.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Value {
     #[prost(bytes = "bytes", tag = "1")]
@@ -229,7 +227,7 @@ pub struct Metadata {
     pub value: String,
 }
 
-/// Nothing, with presence.
+/// An explicitly empty result.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Void {}
 
@@ -292,7 +290,7 @@ pub enum RunResult {
     /// Raw bytes, not a [`Value`].
     #[prost(bytes = "bytes", tag = "14")]
     Value(Bytes),
-    /// The step failed for good.
+    /// The step failed permanently.
     #[prost(message, tag = "15")]
     Failure(Failure),
 }
@@ -330,10 +328,9 @@ pub enum OutputResult {
     Failure(Failure),
 }
 
-/// Codes 0402, 0404: a field and, for 0402, where the answer goes.
+/// Codes 0402, 0404: a field name and, for 0402, a completion id.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StateKeyCommand {
-    /// Field name.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
     #[prost(uint32, tag = "11")]
@@ -345,7 +342,6 @@ pub struct StateKeyCommand {
 /// Code 0403.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SetState {
-    /// Field name.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
     #[prost(message, optional, tag = "3")]
@@ -364,10 +360,9 @@ pub struct PlainCommand {
     pub name: String,
 }
 
-/// Code 0407: what the handler read.
+/// Code 0407: the value that the handler read.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct GetEagerState {
-    /// Field name.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
     #[prost(string, tag = "12")]
@@ -424,7 +419,7 @@ pub struct Call {
     /// Key; empty for un-keyed callees.
     #[prost(string, tag = "5")]
     pub key: String,
-    /// Makes repetitions one invocation.
+    /// Deduplicates repeated calls.
     #[prost(string, optional, tag = "6")]
     pub idempotency_key: Option<String>,
     /// The completion id for the callee's invocation id.
@@ -455,7 +450,7 @@ pub struct OneWayCall {
     /// Key; empty for un-keyed callees.
     #[prost(string, tag = "6")]
     pub key: String,
-    /// Makes repetitions one invocation.
+    /// Deduplicates repeated calls.
     #[prost(string, optional, tag = "7")]
     pub idempotency_key: Option<String>,
     /// The completion id for the callee's invocation id.
@@ -482,10 +477,8 @@ pub struct SendSignal {
 /// A signal by number or by name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Oneof)]
 pub enum SignalId {
-    /// By number.
     #[prost(uint32, tag = "2")]
     Index(u32),
-    /// By name.
     #[prost(string, tag = "3")]
     Name(String),
 }
@@ -493,13 +486,10 @@ pub enum SignalId {
 /// The payload of a signal.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum SignalResult {
-    /// Nothing.
     #[prost(message, tag = "4")]
     Void(Void),
-    /// A value.
     #[prost(message, tag = "5")]
     Value(Value),
-    /// A failure.
     #[prost(message, tag = "6")]
     Failure(Failure),
 }
@@ -535,7 +525,6 @@ pub struct CompleteAwakeable {
 /// Codes 0409, 040A: a promise of the workflow, by name.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PromiseCommand {
-    /// Name of the promise.
     #[prost(string, tag = "1")]
     pub key: String,
     #[prost(uint32, tag = "11")]
@@ -547,7 +536,6 @@ pub struct PromiseCommand {
 /// Code 040B.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CompletePromise {
-    /// Name of the promise.
     #[prost(string, tag = "1")]
     pub key: String,
     #[prost(oneof = "PromiseResult", tags = "2, 3")]

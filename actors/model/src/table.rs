@@ -144,13 +144,12 @@ table! {
     |key, out| { out.invocation(key.0); out.u32(key.1); }, |parts| { Some((parts.invocation()?, parts.u32()?)) }
 }
 table! {
-    /// Objects that were ever changed or queued for.
+    /// Objects that have had state or queued invocations.
     Objects, 0x05, "objects", ObjectId => ObjectRow,
     |key, out| { out.text(&key.service); out.text(&key.key); },
     |parts| { Some(ObjectId { service: parts.text()?, key: parts.text()? }) }
 }
 table! {
-    /// State fields.
     States, 0x06, "states", (ObjectId, String) => StateRow,
     |key, out| { out.text(&key.0.service); out.text(&key.0.key); out.text(&key.1); },
     |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.text()?)) }
@@ -180,7 +179,7 @@ table! {
     }
 }
 table! {
-    /// Messages that other partitions have not taken yet.
+    /// Messages that other partitions have not acknowledged yet.
     Outbox, 0x09, "outbox", (PartitionId, u64) => OutboxMessage,
     |key, out| { out.u32(key.0.0); out.u64(key.1); }, |parts| { Some((PartitionId(parts.u32()?), parts.u64()?)) }
 }
@@ -235,7 +234,7 @@ table! {
     |key, out| { out.text(&key.0); out.u64(key.1); }, |parts| { Some((parts.text()?, parts.u64()?)) }
 }
 table! {
-    /// Where the dead letters of a service begin and end.
+    /// The range of each service's dead letter numbers.
     LetterBounds, 0x10, "letter bounds", String => LetterBoundsRow,
     |key, out| { out.text(key); }, |parts| { parts.text() }
 }
@@ -277,7 +276,7 @@ table! {
     |key, out| { out.u32(key.0); }, |parts| { parts.u32().map(NodeId) }
 }
 table! {
-    /// Where partitions are wanted, that of meta included.
+    /// The desired placements of all partitions, including meta.
     Placements, 0x15, "placements", PartitionId => PlacementRow,
     |key, out| { out.u32(key.0); }, |parts| { parts.u32().map(PartitionId) }
 }
@@ -300,7 +299,7 @@ table! {
     }
 }
 table! {
-    /// How many invocations each group has.
+    /// The number of invocations per group.
     Counts, 0x18, "counts", Group => CountRow,
     |key, out| { write_group(key, out); }, |parts| { read_group(parts) }
 }
@@ -387,13 +386,13 @@ impl TimerKind {
     }
 }
 
-/// Which way a sequence number counts. The tags are persisted.
+/// The direction of a message sequence. The tags are persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Direction {
     /// Messages put into the outbox for the partition.
     Sent = 1,
-    /// Messages of the partition that were taken: the dedup record.
+    /// Messages applied from the partition, for deduplication.
     Taken = 2,
 }
 

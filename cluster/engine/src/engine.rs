@@ -202,7 +202,7 @@ impl Engine {
         self.answer(target, SignalId::Name(name), result).await
     }
 
-    /// Sends a signal for an operator, who may complete an awakeable by number without its token.
+    /// Sends an operator's signal. Operators may complete an awakeable by number without its token.
     ///
     /// # Errors
     /// Fails like [`Engine::complete_awakeable`].

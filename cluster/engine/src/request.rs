@@ -24,7 +24,7 @@ pub struct InvokeRequest {
     pub handler: String,
     /// Key, for keyed targets.
     pub key: Option<String>,
-    /// The encoded argument, which is JSON for native handlers.
+    /// The encoded argument: JSON for native handlers.
     pub input: Bytes,
     pub headers: Vec<Header>,
     /// Requests with the same key share one invocation.

@@ -41,7 +41,7 @@ pub struct Schedule {
     pub handler: String,
     /// Key, for keyed services.
     pub key: Option<String>,
-    /// The encoded argument, which is JSON for native handlers.
+    /// The encoded argument: JSON for native handlers.
     pub input: Bytes,
     /// Headers for the handler.
     pub headers: Vec<Header>,

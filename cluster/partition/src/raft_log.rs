@@ -11,8 +11,8 @@ use crate::wire::SnapshotPoint;
 
 /// The entries that raft may ask for.
 ///
-/// Invariant: `cached` is contiguous and ends at the last entry of the log. Entries between `start` and the cache are on
-/// disk only: raft is told that they are temporarily unavailable, and the request is noted for the shell.
+/// Invariant: `cached` is contiguous and ends at the last entry of the log. Entries between `start` and the cache are
+/// only on disk. Reading them returns "temporarily unavailable" to raft and queues a request for the shell.
 pub(crate) struct RaftLog {
     start: LogPosition,
     /// Index of the entry before the first cached one.

@@ -7,7 +7,7 @@ use abide_model::id::{NodeId, PartitionId};
 
 use crate::context::PlanContext;
 
-/// How many partitions are wanted on each node; meta, which is everywhere, does not count.
+/// Counts the partitions placed on each node. Meta is excluded because every node has it.
 pub(crate) struct ReplicaCounts(BTreeMap<NodeId, usize>);
 
 impl ReplicaCounts {

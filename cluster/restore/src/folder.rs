@@ -18,7 +18,7 @@ use crate::{FillOrder, RestoreError};
 /// The parameters of a restore.
 #[derive(Clone, Debug)]
 pub struct RestoreOrder {
-    /// The folder, which is empty or missing.
+    /// An empty or missing folder.
     pub data: PathBuf,
     /// Ignores snapshots created after this time.
     pub as_of: Option<Millis>,

@@ -13,7 +13,7 @@ pub const REPOSITORY_FORMAT: u32 = 1;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterDescriptor {
     pub cluster_id: String,
-    /// Number of partitions; fixed for the life of the cluster.
+    /// Number of partitions, fixed when the cluster is founded.
     pub partitions: u32,
     /// Layout of the repository.
     pub format: u32,

@@ -60,7 +60,8 @@ impl<T, E> IsResult<Result<T, E>> {
     pub const YES: bool = true;
 }
 
-/// Tells contexts from user types of the same name: an inherent constant takes precedence over that of [`NoContext`].
+/// Distinguishes contexts from user types of the same name: an inherent constant takes precedence over that of
+/// [`NoContext`].
 pub struct IsContext<T: ?Sized>(std::marker::PhantomData<T>);
 
 /// The fallback of [`IsContext`].

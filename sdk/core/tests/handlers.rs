@@ -38,7 +38,7 @@ impl HandlerError for BankError {
     }
 }
 
-/// Somebody's money.
+/// A bank account.
 #[object(name = "bank.Account")]
 #[derive(Debug, Clone)]
 struct Account {
@@ -176,7 +176,7 @@ fn start() -> TurnStart {
 fn descriptors_match_signatures() {
     let registry = registry();
     let account = registry.get("bank.Account").unwrap().descriptor().clone();
-    assert_eq!((account.kind, account.documentation.as_deref()), (Kind::Object, Some("Somebody's money.")));
+    assert_eq!((account.kind, account.documentation.as_deref()), (Kind::Object, Some("A bank account.")));
     let handlers: Vec<_> =
         account.handlers.iter().map(|handler| (handler.name.as_str(), handler.access, handler.form)).collect();
     assert_eq!(

@@ -14,7 +14,7 @@ use abide_model::protocol::Failure;
 use bytes::Bytes;
 use machine::{Ended, World, json};
 
-/// Signs somebody up.
+/// Signs up a user.
 #[workflow(retention = "7d")]
 struct Signup {
     state: String,

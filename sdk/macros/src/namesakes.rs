@@ -1,4 +1,4 @@
-//! Tells user types named `Turn`, `Read` or `Flow` from the contexts of handlers.
+//! Distinguishes user types named `Turn`, `Read` or `Flow` from the contexts of handlers.
 //!
 //! A macro sees only names. It decides by their use, and has the compiler check the decision, so a handler with a mistake in its
 //! signature never turns into a plain method unnoticed.

@@ -180,7 +180,7 @@ fn turn_without_effects_needs_no_record() {
     let mut caller = bench.call("add", "0");
     bench.apply();
     assert_eq!(caller.try_reply(), value("0"));
-    // The field appeared with its default, which is a change; the second time nothing changes.
+    // Adding the field with its default counts as a change. The second turn changes nothing.
     let turns = bench.applied("turn");
     let mut caller = bench.call("add", "0");
     bench.apply();

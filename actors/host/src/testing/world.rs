@@ -190,7 +190,7 @@ impl World {
     /// A sleep ends, or a signal arrives.
     pub(crate) fn notify(&mut self, id: InvocationId, code: Code, notification: &Notification) {
         let Some(row) = self.invocations.get_mut(&id) else { return };
-        let index = u32::try_from(row.journal.len()).expect("short");
+        let index = u32::try_from(row.journal.len()).expect("the length fits");
         let entry = JournalRow::new(RawMessage::new(code, notification), Millis(0));
         row.journal.push(entry.clone());
         let awaited = match (&row.status, &notification.id) {

@@ -29,7 +29,7 @@ struct Attempt {
     row: InvocationRow,
     /// The object whose state the flow may read.
     object: Option<ObjectId>,
-    /// Whether it may also change it.
+    /// Whether the flow may also write that state.
     exclusive: bool,
     state_changed: bool,
     seen: u32,
@@ -152,7 +152,7 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, message: FlowMessa
         // These entries are decoded again later. Validate them now, because an error then would stop the replica.
         Code::OUTPUT if raw.decode::<Output>().is_err() => Ok(Err(Violation::new("an Output does not decode"))),
         Code::RUN if raw.decode::<PlainCommand>().is_err() => Ok(Err(Violation::new("a Run does not decode"))),
-        // Output, Run, eager reads and custom entries: recorded for replay, nothing else follows from them.
+        // Output, Run, eager reads and custom entries are only recorded for replay.
         _ => {
             attempt.append(txn, raw);
             Ok(Ok(Step::Continue))

@@ -41,7 +41,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
             let failure = Failure::new(u32::from(INVALID_REQUEST.0), "the attempt and its request have different ids");
             return accept::refuse(txn, request, &invoke, failure);
         }
-        // Before acceptance: a failure does not count for an invocation that was there already.
+        // Check before acceptance, because the failure must not count against an existing invocation.
         if accept::validate(&invoke, txn.sizes()).is_ok() && accept::answer_if_known(txn, request, id, &invoke)? {
             return Ok(());
         }
@@ -101,7 +101,7 @@ fn remember<V: View>(
     Ok(())
 }
 
-/// Whether the attempt that failed is the one that counts.
+/// Returns whether the failed attempt is the current one.
 fn is_current<V: View>(
     txn: &Txn<'_, V>,
     row: &InvocationRow,
@@ -114,7 +114,7 @@ fn is_current<V: View>(
         Some(Status::Running(_)) => Ok(row.attempt == failed.attempt
             && row.is_incarnation(failed.incarnation)
             && failed.term == txn.leader_term()),
-        // A turn is run from the mailbox without a start; only the one that holds the key can have failed.
+        // Queued turns run without a start, so only the key holder's failure counts.
         Some(Status::Queued(_))
             if target.form() == Form::Turn && (accepted_here || row.is_incarnation(failed.incarnation)) =>
         {

@@ -1,4 +1,4 @@
-//! An operator's order; the cases are those of [`crate::rule::control`].
+//! Applies an operator's order. See [`crate::rule::control`].
 
 use abide_model::command::Control;
 use abide_model::effect::Effect;

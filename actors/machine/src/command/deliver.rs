@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the next numbers | taken, acknowledged |
 //! | numbers that were taken before | skipped, acknowledged again |
-//! | a gap | nothing is taken; the last number taken is acknowledged, which tells the sender where to go on |
+//! | a gap | nothing is taken; the last number taken is acknowledged, so the sender resumes after it |
 
 use abide_model::command::Deliver;
 use abide_model::effect::Effect;

@@ -1,4 +1,4 @@
-//! Accepts an invocation from the ingress; the cases are those of [`crate::rule::accept`].
+//! Accepts an invocation from the ingress. See [`crate::rule::accept`].
 
 use abide_model::command::Invoke;
 use abide_model::view::{ReadError, View};

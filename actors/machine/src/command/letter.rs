@@ -1,4 +1,4 @@
-//! An operator's order about a dead letter; the cases are those of [`crate::rule::letter`].
+//! Drops or redrives a dead letter. See [`crate::rule::letter`].
 
 use abide_model::command::LetterOrder;
 use abide_model::effect::Effect;

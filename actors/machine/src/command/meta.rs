@@ -2,10 +2,10 @@
 //!
 //! | order | in meta | elsewhere |
 //! |---|---|---|
-//! | about the cluster | carried out; before the cluster is founded 409, but for its founding | 400 |
-//! | of a kind that this build does not know | an error: replicas would part ways | the same |
+//! | about the cluster | applied; 409 before the founding order | 400 |
+//! | of a kind that this build does not know | an error: replicas would diverge | the same |
 //! | a leader begins | as everywhere | as everywhere |
-//! | anything else | 400 to whoever asked; nothing changes | as everywhere |
+//! | anything else | 400; nothing changes | as everywhere |
 
 mod announce;
 mod deploy;

@@ -11,7 +11,7 @@ use crate::txn::Txn;
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, floors: &mut OutboxFloors, ack: OutboxAck) -> Result<(), ReadError> {
     let to = PartitionId(ack.by);
     let Some(sent) = txn.get::<Sequences>(&(Direction::Sent, to))? else { return Ok(()) };
-    // The floor must not pass numbers that are still to be given out.
+    // The floor must not pass unassigned numbers.
     let end = ack.up_to.min(sent.last).saturating_add(1);
     let floor = floors.entry(to).or_default();
     if *floor < end {

@@ -1,4 +1,4 @@
-//! A change of a schedule, or its firing; the cases are those of [`crate::rule::schedule`].
+//! Changes or fires a schedule. See [`crate::rule::schedule`].
 
 use abide_model::command::ScheduleOrder;
 use abide_model::effect::Effect;

@@ -1,4 +1,4 @@
-//! A signal or an awakeable's completion from the ingress; the cases are those of [`crate::rule::signal`].
+//! Applies a signal or an awakeable's completion from the ingress. See [`crate::rule::signal`].
 
 use abide_model::command::Signal;
 use abide_model::effect::Effect;

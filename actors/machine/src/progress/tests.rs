@@ -28,7 +28,7 @@ fn long_flow(steps: u32) -> (World, InvocationId) {
     (world, flow)
 }
 
-/// The whole journal was read for each result and each suspension.
+/// Results and suspensions must not reread the whole journal.
 #[test]
 fn long_journal_is_read_once() {
     let (world, flow) = long_flow(300);

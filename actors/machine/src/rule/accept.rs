@@ -6,8 +6,8 @@
 //! | the id is known, a call of a workflow's `run` | refused with 409: it runs once |
 //! | the id is known and completed | the stored result is the answer |
 //! | the id is known and active | the request waits for the same result, unless too many do already |
-//! | its time has not come | scheduled, a timer starts it |
-//! | an edit of a state that nothing is before | carried out by [`super::edit`] |
+//! | it is delayed | scheduled, a timer starts it |
+//! | a state edit that need not queue | carried out by [`super::edit`] |
 //! | exclusive | takes the last place of its class in the object's mailbox |
 //! | exclusive, the mailbox is full | refused, unless its sender has committed it |
 //! | otherwise | its attempt is due |
@@ -32,7 +32,7 @@ use crate::txn::Txn;
 /// The failure of a second call of a workflow's `run`.
 const ALREADY_INVOKED: u32 = 409;
 
-/// Whether the first attempt of an invocation is still to be made when it is accepted.
+/// Whether an accepted invocation still needs its first attempt.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum First {
     Due,

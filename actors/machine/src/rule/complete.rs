@@ -50,7 +50,7 @@ pub(crate) fn complete<V: View>(
     }
 }
 
-/// As [`complete`], but its place in the mailbox stays taken.
+/// Like [`complete`], but keeps the mailbox slot.
 pub(crate) fn end<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -128,7 +128,7 @@ pub(crate) fn complete_at_once<V: View>(
     Ok(())
 }
 
-/// Keeps the record of a completed invocation as long as its result or its journal is wanted.
+/// Stores the completion record for the retention of the result or the journal.
 fn retain<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,

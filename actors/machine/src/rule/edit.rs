@@ -33,7 +33,7 @@ const CONFLICT: u32 = 409;
 /// The result of applying an edit.
 pub(crate) struct Edited {
     pub(crate) outcome: Outcome,
-    /// Whether the object has no field any more.
+    /// Whether the edit left the object without fields.
     pub(crate) emptied: bool,
 }
 

@@ -24,7 +24,7 @@ pub(crate) fn set<V: View>(txn: &mut Txn<'_, V>, key: ExpiryKey) {
     txn.emit(Effect::TimerSet { due: key.due });
 }
 
-/// Removes a bounded amount of expired data. Returns the next due time, which is now if some remains.
+/// Removes a bounded amount of expired data. Returns the next due time, or now if expired data remains.
 pub(crate) fn forget_due<V: View>(txn: &mut Txn<'_, V>) -> Result<Option<Millis>, ReadError> {
     let (from, to) = txn.floors.due::<Expiries>(txn.now());
     let due = txn.scan_before::<Expiries>(&from, &to, EXPIRIES_PER_COMMAND_MAX)?;
@@ -123,7 +123,7 @@ fn postpone<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &CompletionRow
     set(txn, ExpiryKey { due, what: Expiry::Completion(id) });
 }
 
-/// Removes the first `len` entries of a journal. Returns how many rows that took.
+/// Removes the first `len` entries of a journal. Returns the number of rows removed.
 pub(crate) fn drop_journal<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, len: u32) -> usize {
     for index in 0..len {
         txn.delete::<Journals>(&(id, index));

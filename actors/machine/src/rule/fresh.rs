@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::refusal;
 use crate::txn::Txn;
 
-/// Returns the id in `bytes`, when it is of this partition and not known; otherwise the answer to the order.
+/// Parses the id in `bytes`. Returns a refusal unless it is unused and belongs to this partition.
 pub(crate) fn id<V: View>(txn: &Txn<'_, V>, bytes: &Bytes) -> Result<Result<InvocationId, Answer>, ReadError> {
     let Some(new) = InvocationId::from_bytes(bytes) else {
         return Ok(Err(refusal::invalid("the id of the new invocation is malformed")));

@@ -100,7 +100,7 @@ pub(crate) fn leave_refused<V: View>(
     add(txn, letter(txn, id, &row, target, content, failure))
 }
 
-/// Whether a flow failed because it was asked to stop.
+/// Returns whether a flow failed because it was cancelled.
 fn was_cancelled<V: View>(
     txn: &Txn<'_, V>,
     id: InvocationId,

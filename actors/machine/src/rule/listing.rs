@@ -84,7 +84,7 @@ fn leave<V: View>(txn: &mut Txn<'_, V>, listing: RowKey) -> Result<(), ReadError
     Ok(())
 }
 
-/// Returns the encoded key of the count for `listing`, and how many there are.
+/// Returns the encoded key and the value of the count for `listing`.
 fn count<V: View>(txn: &Txn<'_, V>, listing: &RowKey) -> Result<(RowKey, u64), ReadError> {
     let key = count_key(listing);
     let count = txn.get_at::<Counts>(&key)?.map_or(0, |row| row.count);

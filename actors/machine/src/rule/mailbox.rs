@@ -8,7 +8,7 @@
 //! |---|---|
 //! | enqueued, the object is idle | is the new one |
 //! | enqueued otherwise, of whatever class | stays |
-//! | another than the holder leaves | stays; the place is a hole, which is passed later |
+//! | a waiter leaves | stays; the empty slot is skipped later |
 //! | the holder leaves | is the first of the first lane, or none: the object is idle |
 
 use abide_model::command::{Form, Priority, Target};

@@ -20,7 +20,7 @@ fn outcome(result: PromiseResult) -> Outcome {
     }
 }
 
-/// Lets `sink` wait for the promise. `false` when too many do.
+/// Registers `sink` for the promise. Returns `false` if there are too many waiters.
 pub(crate) fn wait<V: View>(
     txn: &mut Txn<'_, V>,
     promise: &(ObjectId, String),

@@ -10,7 +10,7 @@ use abide_model::view::{ReadError, View};
 use super::{accept, control, notify, signal};
 use crate::txn::Txn;
 
-/// Sends `body` to the partition that it names. Malformed messages, which only a bug can make, go nowhere.
+/// Sends `body` to its partition. Drops malformed messages, which only a bug can produce.
 pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: OutboxBody) -> Result<(), ReadError> {
     if let OutboxBody::Invoke(invoke) = &mut body
         && !txn.has_level(LEVEL_8)
@@ -33,7 +33,7 @@ pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: OutboxBody) -> Resul
     Ok(())
 }
 
-/// Takes a message that this partition received, from itself or another one.
+/// Applies a message from this or another partition.
 pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: OutboxMessage) -> Result<(), ReadError> {
     match message.body {
         Some(OutboxBody::Invoke(invoke)) => accept::accept_committed(txn, *invoke),

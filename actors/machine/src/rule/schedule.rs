@@ -207,7 +207,7 @@ fn trigger<V: View>(
     Ok(Answer::Done)
 }
 
-/// The timer of the schedule has fired.
+/// Handles the schedule's due timer.
 pub(crate) fn due<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, due: Millis) -> Result<(), ReadError> {
     let Some(mut row) = txn.get::<Schedules>(&id)? else { return Ok(()) };
     if row.due == due.0 && !row.paused && !row.firing {
@@ -264,7 +264,7 @@ fn fire<V: View>(
     Ok(Answer::Done)
 }
 
-/// Starts a run, and watches it.
+/// Starts and tracks a run.
 fn run<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow, invoke: Invoke) -> Result<(), ReadError> {
     row.runs += 1;
     row.last_run_at = txn.now().0;

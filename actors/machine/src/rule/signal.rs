@@ -33,12 +33,12 @@ use crate::txn::Txn;
 /// Journal length at which external signals are refused, so that they cannot starve the flow.
 const SIGNALLED_ENTRIES_MAX: u32 = limits::JOURNAL_ENTRIES_MAX - limits::JOURNAL_ENTRIES_FOR_FLOW;
 
-/// Gives the signal of a client or operator to its target.
+/// Delivers a signal from a client or operator.
 pub(crate) fn deliver<V: View>(txn: &mut Txn<'_, V>, signal: &Signal) -> Result<Answer, ReadError> {
     deliver_with(txn, signal, true)
 }
 
-/// Gives the signal of a handler to its target, even if the journal is full: the sender would never learn of a refusal.
+/// Delivers a handler's signal even if the journal is full, because the sender would never receive a refusal.
 pub(crate) fn deliver_committed<V: View>(txn: &mut Txn<'_, V>, signal: &Signal) -> Result<(), ReadError> {
     let may_refuse = !txn.has_quotas();
     deliver_with(txn, signal, may_refuse).map(drop)

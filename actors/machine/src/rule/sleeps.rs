@@ -31,7 +31,7 @@ impl OpenSleeps {
         ended.is_some_and(|ended| self.0.remove(&ended))
     }
 
-    /// Returns the completions of the open ones, and when they are due.
+    /// Returns the completion ids and deadlines of the open sleeps.
     pub(crate) fn into_due(self) -> impl Iterator<Item = (u32, Millis)> {
         self.0.into_iter().map(|(completion, due)| (completion, Millis(due)))
     }

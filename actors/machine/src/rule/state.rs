@@ -111,7 +111,7 @@ pub(crate) fn names<V: View>(txn: &Txn<'_, V>, object: &ObjectId) -> Result<Vec<
     Ok(txn.keys::<States>(&from, &to)?.into_iter().map(|(_, field)| field).collect())
 }
 
-/// Removes all fields; the caller gives the object its new version or none. Returns how many there were.
+/// Removes all fields and returns their number. The caller updates the object's version.
 pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<usize, ReadError> {
     let names = names(txn, object)?;
     let row = txn.get::<Objects>(object)?;
@@ -138,7 +138,7 @@ pub(crate) fn publish<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, ttl_ms: 
     Ok(())
 }
 
-/// Gives the object the version that its change makes, by an invocation with the TTL `ttl_ms`; 0 is none.
+/// Sets the object's version and its TTL. A `ttl_ms` of 0 disables expiry.
 pub(crate) fn set_version<V: View>(
     txn: &mut Txn<'_, V>,
     object: &ObjectId,
@@ -169,7 +169,7 @@ pub(crate) fn set_version_of<V: View>(
     txn.put::<Objects>(object, &row);
 }
 
-/// Removes the object's row, which is idle and has no field any more.
+/// Removes the row of an idle object without fields.
 pub(crate) fn forget_row<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, row: &ObjectRow) {
     if row.expiry_due != 0 {
         let what = Expiry::State(object.clone());
@@ -198,7 +198,7 @@ pub(crate) fn expire<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, due: Mill
     Ok(fields + 1)
 }
 
-/// Puts the entry of the index where the state expires; the caller writes the row.
+/// Moves the index entry to the state's expiry time. The caller writes the row.
 fn move_entry<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, row: &mut ObjectRow) {
     let entry = |due| ExpiryKey { due: Millis(due), what: Expiry::State(object.clone()) };
     if row.expiry_due != 0 {

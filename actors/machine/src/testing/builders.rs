@@ -39,12 +39,12 @@ fn target(key: Option<&str>, access: Access, form: Form) -> Target {
     Target { service, handler, key, access: access as i32, form: form as i32, ..Target::default() }
 }
 
-/// Returns the same before everything of other priorities.
+/// Sets high priority.
 pub(crate) fn high(target: Target) -> Target {
     Target { priority: Priority::High as i32, ..target }
 }
 
-/// Returns the same after everything of other priorities.
+/// Sets low priority.
 pub(crate) fn low(target: Target) -> Target {
     Target { priority: Priority::Low as i32, ..target }
 }
@@ -79,7 +79,6 @@ pub(crate) fn plain_flow() -> Target {
     target(None, Access::Shared, Form::Flow)
 }
 
-/// Returns the workflow `key`.
 pub(crate) fn workflow(key: &str) -> ObjectId {
     ObjectId { service: "W".into(), key: key.into() }
 }
@@ -142,7 +141,7 @@ pub(crate) fn invoke(n: u128, target: Target) -> Invoke {
     Invoke { id: bytes(id(n)), target: Some(target), input: Bytes::from_static(b"in"), ..Invoke::default() }
 }
 
-/// As [`invoke`], repeatable, with a kept result and journal.
+/// Like [`invoke`], but idempotent and with a retained result and journal.
 pub(crate) fn keyed(n: u128, target: Target) -> Invoke {
     Invoke { idempotency_key: Some("ik".into()), retention_ms: 5000, journal_retention_ms: 5000, ..invoke(n, target) }
 }
@@ -277,7 +276,7 @@ pub(crate) fn clear_all() -> FlowMessage {
     message(Code::CLEAR_ALL_STATE, &PlainCommand::default())
 }
 
-/// A call whose callee's id is told as completion `first`, and its result as the next.
+/// Builds a call. Completion `first` delivers the callee's id, and the next delivers its result.
 pub(crate) fn call(callee: Invoke, first: u32) -> FlowMessage {
     let call = Call { invocation_id_notification_idx: first, result_completion_id: first + 1, ..Call::default() };
     FlowMessage { callee: Some(Box::new(callee)), ..message(Code::CALL, &call) }
@@ -354,7 +353,7 @@ pub(crate) fn enqueued(effects: &[Effect]) -> Vec<InvocationId> {
     ids.collect()
 }
 
-/// Returns the effects but for Enqueued, which carry a copy of the request.
+/// Returns all effects except `Enqueued`, which carries a copy of the request.
 pub(crate) fn others(effects: &[Effect]) -> Vec<Effect> {
     effects.iter().filter(|effect| !matches!(effect, Effect::Enqueued { .. })).cloned().collect()
 }
@@ -367,12 +366,12 @@ pub(crate) fn refusal(effects: &[Effect]) -> Option<u32> {
     })
 }
 
-/// Everywhere an invocation can be.
+/// All states of an invocation.
 pub(crate) const PLACES: [&str; 9] =
     ["scheduled", "pending", "first", "running", "suspended", "backing-off", "paused", "completed", "unknown"];
 
-/// A world with invocation 1 of the given form on the object `k` at one of the [`PLACES`]; nothing else is in it, but for
-/// the turn 100 in front of it when it is pending. `None` when invocations of this form do not come there.
+/// Builds a world with invocation 1 on the object `k` in one of the [`PLACES`]. A pending invocation queues after turn
+/// 100. Returns `None` if the form cannot reach that state.
 pub(crate) fn placed(form: Form, place: &str) -> Option<World> {
     let mut world = World::new();
     let of_flow = form == Form::Flow;

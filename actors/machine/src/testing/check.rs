@@ -33,7 +33,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     let kept = rows.all::<Counts>().into_iter().map(|(group, row)| (group, row.count));
     assert_eq!(kept.collect::<BTreeMap<_, _>>(), counts, "invocations are not counted right");
 
-    // Journals: from 0 without a gap, and of nothing else.
+    // Journals start at 0, have no gaps and belong to a known invocation.
     let mut lengths: BTreeMap<InvocationId, u32> = BTreeMap::new();
     for ((id, index), entry) in rows.all::<Journals>() {
         let length = lengths.entry(id).or_default();
@@ -52,7 +52,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         .collect();
     assert_eq!(lengths, expected, "journals and invocations do not match");
 
-    // Ready: exactly what is running.
+    // Exactly the running invocations are ready.
     let ready: BTreeSet<_> = rows.all::<Ready>().into_iter().map(|(id, _)| id).collect();
     let running: BTreeSet<_> = invocations
         .iter()
@@ -61,15 +61,15 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         .collect();
     assert_eq!(ready, running, "ready rows and running invocations do not match");
 
-    // Mailboxes: within the bounds of their lane, of invocations that know their place; the holder is there, it is the
-    // first of its lane, and only it may have begun.
+    // Mailbox slots lie within their lane and match their invocation's position. The holder exists and is first in its
+    // lane. No other invocation has started.
     let objects: BTreeMap<_, _> = rows.all::<Objects>().into_iter().collect();
     let mut placed = BTreeSet::new();
     let mut firsts = BTreeMap::new();
     let normal =
         rows.all::<Mailboxes>().into_iter().map(|((object, seq), slot)| ((object, Priority::Normal, seq), slot));
     for ((object, class, seq), slot) in normal.chain(rows.all::<Lanes>()) {
-        let bounds = objects.get(&object).expect("a mailbox without its object");
+        let bounds = objects.get(&object).expect("every mailbox has an object row");
         let (lane, place) = (bounds.lane(class), MailboxPosition { class, seq });
         assert!((lane.head..lane.tail).contains(&seq), "{object} has {place:?} outside of {bounds:?}");
         let id = InvocationId::from_bytes(&slot.invocation).unwrap();
@@ -111,11 +111,11 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         assert!(row.sinks.len() <= SINKS_MAX);
     }
 
-    // State in the rows of objects: of those with a version.
+    // Objects with inline state have a version.
     for (object, row) in objects.iter().filter(|(_, row)| row.fields.is_some()) {
         assert!(row.version().version > 0, "{object} has state without a version: {row:?}");
     }
-    // States: of objects with a version, whose rows have none. Promises: completed, or awaited.
+    // Objects with separate state rows have a version and no inline state. Promises are completed or awaited.
     for ((object, field), _) in rows.all::<States>() {
         let version = objects.get(&object).map_or(0, |row| row.version().version);
         assert!(version > 0, "field {field} of {object} without a version");
@@ -220,7 +220,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         assert_eq!(skipped.count() as u64, bounds.kept, "kept letters of {service}");
     }
 
-    // Outbox: nothing beyond the numbers that were given out.
+    // The outbox holds only assigned sequence numbers.
     let sequences: BTreeMap<_, _> = rows.all::<Sequences>().into_iter().collect();
     for ((to, seq), _) in rows.all::<Outbox>() {
         assert!(sequences.get(&(Direction::Sent, to)).is_some_and(|row| (1..=row.last).contains(&seq)));

@@ -19,7 +19,7 @@ use prost::Message;
 
 use crate::testing::*;
 
-/// A command, and by how much time moves before it.
+/// A command and the time that passes before it.
 pub(super) type Timed = (u64, Body);
 
 pub(super) fn commands(most: usize) -> impl Strategy<Value = Vec<Timed>> {
@@ -94,7 +94,7 @@ pub(super) fn aim(world: &World, mut body: Body) -> Body {
     body
 }
 
-/// Stands for the number that is right.
+/// A placeholder for the current number.
 const KNOWN: u32 = 77;
 
 fn terms() -> impl Strategy<Value = u64> {
@@ -157,7 +157,7 @@ fn body() -> impl Strategy<Value = Body> {
     ]
 }
 
-/// A key whose runs live in the partition of the world.
+/// Returns a workflow key in the test's partition.
 const WORKFLOW: &str = "w2";
 
 #[test]
@@ -217,11 +217,11 @@ fn sinks() -> impl Strategy<Value = Sink> {
     prop_oneof![4 => of_invocation, 1 => of_schedule]
 }
 
-/// Returns the names of two schedules: the first one's home is here, the second one's is not.
+/// Returns two schedule names. Only the first belongs to this partition.
 fn schedule_names() -> impl Strategy<Value = String> {
     let of = |partition| {
         let here = |name: &String| PartitionId::of(ScheduleId::of(name).partition_key(), 2) == partition;
-        let name = ('a'..='z').map(String::from).find(here).expect("some letter is the name of a schedule there");
+        let name = ('a'..='z').map(String::from).find(here).expect("a one-letter name maps to the partition");
         Just(name)
     };
     prop_oneof![9 => of(PartitionId(0)), 1 => of(PartitionId(1))]
@@ -283,7 +283,7 @@ fn letter_orders() -> impl Strategy<Value = LetterOrder> {
     })
 }
 
-/// On the heap, as it is used many times in one strategy, which would not fit a stack.
+/// Boxed, because one strategy uses it often enough to overflow the stack.
 fn invokes() -> BoxedStrategy<Invoke> {
     some_invoke().boxed()
 }
@@ -382,7 +382,7 @@ fn signals() -> impl Strategy<Value = Signal> {
 
 fn controls() -> impl Strategy<Value = Control> {
     let times = prop_oneof![Just(0), 900..1800u64, Just(u64::MAX)];
-    // Restarts more often than others: most find something that keeps them from it.
+    // Favours restarts, because most of them are refused.
     let verbs = prop_oneof![3 => 0..8i32, 1 => Just(Verb::Restart as i32)];
     (ids(), verbs, new_ids(), 0..8u32, option::of("v?"), times).prop_map(
         |(target, verb, new_id, keep, version, execute_at)| Control { target, verb, new_id, keep, version, execute_at },

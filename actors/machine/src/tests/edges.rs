@@ -85,7 +85,7 @@ fn signals_in_older_entries_leave_room_for_the_flow() {
     }
     assert_eq!(world.row(flow).journal_len, JOURNAL_ENTRIES_MAX - JOURNAL_ENTRIES_FOR_FLOW);
     assert_eq!(refused, JOURNAL_ENTRIES_FOR_FLOW + 1, "all but those that fit beside the Input");
-    // It can still be asked to stop, and continues.
+    // The flow can still be cancelled, and continues.
     let effects = apply_as_is(&mut world, signal(flow, SignalId::Index(SIGNAL_CANCEL)));
     assert!(effects.contains(&answered(1, Answer::Appended)));
     world.append(flow, vec![run(1)]);

@@ -113,7 +113,7 @@ fn stale_local_response_is_ignored() {
     assert_eq!(world.codes(id(1)), [Code::INPUT]);
 }
 
-/// Sleeps of the first are gone with it.
+/// The first incarnation's sleeps ended with it.
 #[test]
 fn stale_sleep_does_not_wake() {
     let mut world = World::new();

@@ -92,7 +92,7 @@ impl Cluster {
         } else {
             turn_on(&key.1)
         };
-        // The same for repetitions.
+        // Identical across retries.
         let target = match how % 10 {
             3 | 5 => high(target),
             6 => low(target),
@@ -130,7 +130,7 @@ impl Cluster {
         self.propose(to, invoked(invoke));
     }
 
-    /// A request that the host runs at once, on whatever it believes to be the state, or fails.
+    /// Runs or fails a request immediately on the host's possibly stale state.
     fn direct(&mut self, which: u8, how: u8) {
         let invoke = Invoke { execute_at: 0, ..self.request(which, how) };
         let target = invoke.target.clone().unwrap();
@@ -159,7 +159,7 @@ impl Cluster {
         (0..u64::from(how % 13).saturating_sub(9)).map(|n| send(self, n)).collect()
     }
 
-    /// The host runs the next turn of some mailbox; now and then one that is held.
+    /// Runs the next turn of a mailbox, occasionally a held one.
     fn turn(&mut self, at: u32, how: u8) {
         let node = &mut self.nodes[at as usize];
         if let Some(turn) = node.host.run_next(&node.world, how) {
@@ -167,7 +167,7 @@ impl Cluster {
         }
     }
 
-    /// Some flow takes its next step.
+    /// Advances a flow by one step.
     fn flow(&mut self, at: u32, how: u8) {
         let key = key(FLOW_KEYS + u64::from(how) % (KEYS - FLOW_KEYS));
         let callee = Invoke { id: bytes(self.fresh(key.0)), ..invoke(0, turn_on(&key.1)) };
@@ -203,7 +203,7 @@ impl Cluster {
         }
     }
 
-    /// Some messages of an outbox leave, not always from the first.
+    /// Sends outbox messages, sometimes skipping the first.
     fn ship(&mut self, at: u32, how: u8) {
         let outbox = self.nodes[at as usize].world.rows.all::<Outbox>();
         for to in (0..PARTITIONS).map(PartitionId) {
@@ -215,7 +215,7 @@ impl Cluster {
         }
     }
 
-    /// The network delivers something, and may keep a copy of it; or loses it.
+    /// Delivers, duplicates or drops a message.
     fn carry(&mut self, which: u8, how: u8) {
         if self.network.is_empty() {
             return;
@@ -238,7 +238,7 @@ impl Cluster {
         node.host.crash();
     }
 
-    /// An operator or a client turns to some invocation.
+    /// Sends an operator's or client's request about an invocation.
     fn order(&mut self, which: u8, how: u8) {
         let Some(id) = self.ledger.pick(usize::from(which)) else { return };
         let body = match how % 8 {
@@ -326,7 +326,7 @@ fn is_turn(target: &Target) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, max_shrink_iters: 3000, ..ProptestConfig::default() })]
 
-    /// Invariants I3, I4, I6, I7 and I16, and that nothing is left undone.
+    /// Checks invariants I3, I4, I6, I7 and I16, and that all work finishes.
     #[test]
     fn every_invocation_happens_once_and_in_order(steps in prop::collection::vec(any::<Step>(), 50..400)) {
         let mut cluster = Cluster::new();

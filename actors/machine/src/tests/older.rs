@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::arbitrary::{aim, commands};
 use crate::testing::World;
 
-/// Returns the command as it is read by a build that knows no tokens of awakeables.
+/// Returns the command as a build without awakeable tokens reads it.
 fn without_tokens(mut body: Body) -> Body {
     let forget = |invoke: &mut Invoke| invoke.awakeable_token.clear();
     match &mut body {

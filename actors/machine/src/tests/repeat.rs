@@ -57,7 +57,7 @@ proptest! {
         let after = journal(&world, id(50), new.journal_len);
         prop_assert_eq!(&after[..kept], &before[..kept]);
         prop_assert!(after[kept..].iter().all(|message| message.code.is_notification()));
-        // After those that it sent to its own key itself.
+        // The restart queues after the flow's messages to its own key.
         prop_assert!(matches!(new.status, Some(Status::Running(_) | Status::Queued(_))));
         // The invariant check finds any leftover rows.
         world.at(now + 300).apply(fire());

@@ -11,7 +11,7 @@ use super::arbitrary::{aim, commands};
 use crate::Machine;
 use crate::testing::World;
 
-/// How often a request is answered.
+/// Counts the answers to a request.
 fn answers(effects: &[Effect], number: u64) -> usize {
     let to = |effect: &&Effect| match effect {
         Effect::Accepted { request, .. } | Effect::Answered { request, .. } => *request == number,
@@ -37,7 +37,7 @@ proptest! {
 
     /// No command panics or fails, the tables stay consistent, and every request gets exactly one answer.
     ///
-    /// A replica that was restarted before each command and read it from disk writes and causes the same (invariant I9).
+    /// A replica that restarts before each command and decodes it produces the same writes and effects (invariant I9).
     #[test]
     fn every_command_is_taken_and_replicas_agree(commands in commands(40)) {
         let mut world = World::of(0, 2);

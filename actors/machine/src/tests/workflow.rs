@@ -38,7 +38,7 @@ fn run_starts_at_once_and_may_change_state() {
     let effects = world.append(run(), vec![set_state("a", "1")]);
     assert_eq!(effects[0], changed(workflow("w")));
     assert_eq!(world.rows.row::<Objects>(&workflow("w")).unwrap().version(), version(1, 0));
-    // Others run beside it, and only look.
+    // Shared handlers run concurrently and only read.
     let reader = world.start_flow(1, beside("w"));
     world.append(reader, vec![set_state("a", "2")]);
     assert_eq!((world.status(run()), world.status(reader)), ("running", "paused"));
@@ -121,7 +121,7 @@ fn malformed_workflows_are_refused() {
         let turn = Turn { base: None, ..record(bad.id().unwrap(), Some(bad), version(0, 0), vec![]) };
         assert_eq!(refusal(&world.changes_nothing(5, Body::Turn(turn))), Some(400));
     }
-    // The handlers beside the run may be turns, and read.
+    // Shared handlers may be turns, and can read state.
     let mut world = World::new();
     world.apply(invoked(invoke(1, Target { form: Form::Turn as i32, ..beside("w") })));
     assert_eq!(world.status(id(1)), "running");
@@ -154,7 +154,7 @@ fn killed_run_leaves_its_state_as_long_as_its_result() {
     assert!(world.rows.0.is_empty());
 }
 
-/// The end of an edit of the workflow's state is not the end of the workflow.
+/// Completing a state edit does not complete the workflow.
 #[test]
 fn edit_expiry_keeps_workflow_data() {
     let mut world = World::new();
@@ -181,14 +181,14 @@ fn many_promises_expire_in_batches_before_result() {
         world.at(time).apply(fire());
         assert_eq!((world.status(run()), world.rows.all::<Promises>().len()), ("completed", 11));
         assert_eq!(world.states().len(), 1);
-        // It is not free yet.
+        // The key is not free yet.
         assert_eq!(refusal(&world.ask(6, invoked(run_call("w")))), Some(409));
         world.at(time + 1).apply(fire());
         assert!(world.rows.0.is_empty() && is_clean(&world));
     }
 }
 
-/// No more than a bounded number waits for one result.
+/// The number of waiters per result is bounded.
 #[test]
 fn excess_waiters_are_refused() {
     let mut world = World::new();

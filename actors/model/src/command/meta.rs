@@ -4,7 +4,7 @@ use prost::Message;
 
 use crate::cluster::{DeploymentRow, NodeInfo, NodeState};
 
-/// An order about the cluster: its nodes, where its partitions are wanted, its settings.
+/// An order that changes the cluster's nodes, placements or settings.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MetaOrder {
     #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
@@ -18,7 +18,6 @@ impl MetaOrder {
     }
 }
 
-/// A change to the cluster.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum MetaAction {
     #[prost(message, tag = "1")]
@@ -53,7 +52,6 @@ pub struct FoundCluster {
     /// Id of the founding node: 1.
     #[prost(uint32, tag = "3")]
     pub node: u32,
-    /// The founding node.
     #[prost(message, optional, tag = "4")]
     pub info: Option<NodeInfo>,
 }
@@ -86,14 +84,13 @@ pub struct SetNodeState {
     pub state: i32,
 }
 
-/// Where a partition is wanted.
+/// Sets the desired placement of a partition.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PlaceReplicas {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// All wanted replicas, [`crate::id::ReplicaId::to_u64`]. Without an incarnation (a node's number): the replica that
-    /// is wanted on that node already, or else a new one. With one: the replica that is wanted there already, or the next
-    /// one of that node, which replaces it.
+    /// All desired replicas, as [`crate::id::ReplicaId::to_u64`]. A bare node number keeps the node's replica or
+    /// creates one. A full id names either the node's current replica or its next incarnation, which replaces it.
     #[prost(uint64, repeated, tag = "2")]
     pub replicas: Vec<u64>,
     /// The version of the placement that this order is based on.

@@ -5,7 +5,6 @@ use prost::Message;
 
 use crate::id::InvocationId;
 
-/// An operator's order.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Control {
     /// Binary id of the target.

@@ -9,11 +9,10 @@ use crate::protocol::Header;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Priority {
-    /// The default.
     Normal = 0,
-    /// Before everything else.
+    /// Runs before the other classes.
     High = 1,
-    /// After everything else.
+    /// Runs after the other classes.
     Low = 2,
 }
 
@@ -23,12 +22,12 @@ pub enum Priority {
 pub struct UnknownPriority(String);
 
 impl Priority {
-    /// The request header that names the priority of one invocation. It is part of what the handler sees.
+    /// The request header that sets an invocation's priority. The handler receives it too.
     pub const HEADER: &'static str = "x-abide-priority";
-    /// First to last.
+    /// The classes, highest first.
     pub const ORDER: [Self; 3] = [Self::High, Self::Normal, Self::Low];
 
-    /// Place in [`Priority::ORDER`].
+    /// Returns the index in [`Priority::ORDER`].
     #[must_use]
     pub fn rank(self) -> usize {
         match self {

@@ -53,7 +53,7 @@ pub enum ScheduleAction {
     Fire(ScheduleFire),
 }
 
-/// When a schedule is due next.
+/// A schedule's next due time.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ScheduleNext {
     /// In ms since the Unix epoch; 0 means never again.
@@ -67,8 +67,7 @@ pub struct ScheduleDefinition {
     /// Its name, unique in the cluster.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// When it is due: a text that the node reads, `cron <expression> <zone>`, `every <period> from
-    /// <time>` or `at <time>`.
+    /// The schedule expression: `cron <expression> <zone>`, `every <period> from <time>` or `at <time>`.
     #[prost(string, tag = "2")]
     pub spec: String,
     #[prost(string, tag = "3")]
@@ -88,10 +87,10 @@ pub struct ScheduleDefinition {
     /// The policy for a run that is due before an earlier one has ended.
     #[prost(enumeration = "Overlap", tag = "9")]
     pub overlap: i32,
-    /// When it is due first, in ms since the Unix epoch; 0 means never.
+    /// The first due time, in ms since the Unix epoch; 0 means never.
     #[prost(uint64, tag = "10")]
     pub first_due: u64,
-    /// Created only when there is none of this name; otherwise a put replaces it.
+    /// Whether to refuse an existing name instead of replacing its schedule.
     #[prost(bool, tag = "11")]
     pub create_only: bool,
     /// Created paused.
@@ -106,9 +105,9 @@ pub struct ScheduleDefinition {
 pub enum CatchUp {
     /// Skips the missed runs.
     Skip = 0,
-    /// One run makes up for all.
+    /// Starts one run in place of all missed ones.
     One = 1,
-    /// Each is run, at most [`crate::limits::SCHEDULE_CATCH_UP_MAX`], the latest ones.
+    /// Starts the latest missed runs, up to [`crate::limits::SCHEDULE_CATCH_UP_MAX`].
     All = 2,
 }
 
@@ -133,13 +132,13 @@ pub struct ScheduleFire {
     /// The runs, without their sinks.
     #[prost(message, repeated, tag = "2")]
     pub runs: Vec<Invoke>,
-    /// When it is due next, in ms since the Unix epoch; 0 means never again.
+    /// The next due time, in ms since the Unix epoch; 0 means never again.
     #[prost(uint64, tag = "3")]
     pub next: u64,
     /// Times that the catch-up policy skips.
     #[prost(uint64, tag = "4")]
     pub skipped: u64,
-    /// Why nothing could be run, for display; empty when it could.
+    /// The error that prevented the runs, for display; empty on success.
     #[prost(string, tag = "5")]
     pub fault: String,
 }

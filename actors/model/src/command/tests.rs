@@ -29,7 +29,7 @@ fn golden_bytes() {
     let mut expected = vec![1, 0x08, 0xe8, 0x07, 0x12, 4, 0x12, 2, 8, 2, 0x12, 47, 8, 9, 0x22, 43, 0x0a, 24];
     expected.extend([7; 24]);
     expected.extend([0x18, 3, 0x22, 4, 8, 4, 16, 3, 0x2a, 6, 0x0a, 1, b'n', 0x12, 1, b'5', 0x3a, 3, 0x0a, 1, b'5']);
-    expected[11] = u8::try_from(expected.len() - 12).expect("short");
+    expected[11] = u8::try_from(expected.len() - 12).expect("the length fits");
     expected[15] = expected[11] - 4;
     expected.extend([0x12, 2, 0x4a, 0, 0x18, 5]);
     assert_eq!(bytes.as_ref(), expected);
@@ -101,7 +101,7 @@ fn verb_numbers_are_stable() {
     assert_eq!((overlaps, catch_ups), ([0, 1, 2], [0, 1, 2]));
 }
 
-/// The commands and inputs that later builds brought; these bytes must never change.
+/// Commands and inputs added after the first release. These bytes must never change.
 #[test]
 fn golden_later_fields() {
     let invoke = Invoke {

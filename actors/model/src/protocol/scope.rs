@@ -20,7 +20,6 @@ pub struct InvalidScope;
 pub struct Scope<'a>(&'a str);
 
 impl<'a> Scope<'a> {
-    /// Validates `name`.
     ///
     /// # Errors
     /// [`InvalidScope`] when it is empty, too long or has other characters.

@@ -67,12 +67,12 @@ impl KeyWriter {
     }
 }
 
-/// Takes a key apart; every method returns `None` when the bytes do not hold the part.
+/// Decodes a key part by part. Every method returns `None` if its part is missing or malformed.
 #[derive(Debug)]
 pub struct KeyReader<'a>(&'a [u8]);
 
 impl<'a> KeyReader<'a> {
-    /// A reader after `tag`; `None` when `bytes` begins with another one.
+    /// Returns a reader positioned after `tag`, or `None` if `bytes` has another tag.
     #[must_use]
     pub fn new(bytes: &'a [u8], tag: u8) -> Option<Self> {
         bytes.split_first().filter(|(first, _)| **first == tag).map(|(_, rest)| Self(rest))

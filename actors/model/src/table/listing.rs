@@ -34,7 +34,7 @@ pub enum StatusKind {
 }
 
 impl StatusKind {
-    /// All of them, in the order of their tags.
+    /// All kinds, in tag order.
     pub const ALL: [Self; 7] =
         [Self::Scheduled, Self::Queued, Self::Running, Self::BackingOff, Self::Suspended, Self::Paused, Self::Failed];
 
@@ -126,7 +126,7 @@ impl Listing {
         Self::new(invocation, row.status.as_ref(), target, failure, row.created_at, row.modified_at)
     }
 
-    /// Returns the encoded key of [`Listing::of`], from a stored row of which nothing else is needed.
+    /// Returns the encoded key of [`Listing::of`] without decoding the whole row.
     ///
     /// # Errors
     /// [`ReadError`] when it does not decode.
@@ -155,7 +155,7 @@ impl Listing {
         Self::ended(invocation, row.target.as_ref(), row.outcome.as_ref(), row.completed_at)
     }
 
-    /// Returns the encoded key of [`Listing::of_completion`], from a stored row of which nothing else is needed.
+    /// Returns the encoded key of [`Listing::of_completion`] without decoding the whole row.
     ///
     /// # Errors
     /// [`ReadError`] when it does not decode.

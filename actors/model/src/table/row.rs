@@ -95,8 +95,7 @@ pub struct InvocationRow {
     pub failures: u32,
     #[prost(message, optional, tag = "17")]
     pub last_failure: Option<Failure>,
-    /// Place in the mailbox of its object, for exclusive invocations that have one: the number in the lane of its class
-    /// ([`Target::class`]).
+    /// The sequence number of an exclusive invocation in its mailbox lane ([`Target::class`]).
     #[prost(uint64, optional, tag = "18")]
     pub mailbox_seq: Option<u64>,
     /// Sleeps whose timers are set.
@@ -199,7 +198,7 @@ impl InvocationRow {
 /// The status of an unfinished invocation.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum Status {
-    /// Waits for its time (ms since the Unix epoch).
+    /// Waits for its start time (ms since the Unix epoch).
     #[prost(uint64, tag = "2")]
     Scheduled(u64),
     /// In the mailbox, after others.
@@ -324,7 +323,7 @@ pub struct PromiseRow {
 pub struct FailuresRow {
     #[prost(message, repeated, tag = "1")]
     pub attempts: Vec<FailedAttempt>,
-    /// Failed attempts in all, those that are not kept included.
+    /// Total failed attempts, including those no longer kept.
     #[prost(uint32, tag = "2")]
     pub total: u32,
 }
@@ -372,27 +371,27 @@ pub struct LetterRow {
     /// Binary id of the invoking invocation; empty for the ingress.
     #[prost(bytes = "bytes", tag = "9")]
     pub invoked_by: Bytes,
-    /// How long the result of a repetition is kept, in ms.
+    /// Result retention for a redrive, in ms.
     #[prost(uint64, tag = "10")]
     pub retention_ms: u64,
-    /// How long the journal of a repetition is kept, in ms.
+    /// Journal retention for a redrive, in ms.
     #[prost(uint64, tag = "11")]
     pub journal_retention_ms: u64,
-    /// State TTL of a repetition, in ms.
+    /// State TTL for a redrive, in ms.
     #[prost(uint64, tag = "12")]
     pub state_ttl_ms: u64,
 }
 
-/// Where the dead letters of a service begin and end.
+/// The range of a service's dead letter numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LetterBoundsRow {
     /// Number of the next letter.
     #[prost(uint64, tag = "1")]
     pub next: u64,
-    /// How many there are.
+    /// Number of stored letters.
     #[prost(uint64, tag = "2")]
     pub count: u64,
-    /// How many were dropped because there were too many.
+    /// Number of letters dropped at the limit.
     #[prost(uint64, tag = "3")]
     pub dropped: u64,
     /// The search for the next letter to drop starts at this number.
@@ -407,7 +406,7 @@ pub struct LetterBoundsRow {
 pub struct ScheduleRow {
     #[prost(message, optional, tag = "1")]
     pub definition: Option<ScheduleDefinition>,
-    /// When it is due, in ms since the Unix epoch; 0 means never again.
+    /// The due time, in ms since the Unix epoch; 0 means never again.
     #[prost(uint64, tag = "2")]
     pub due: u64,
     /// Whether the schedule is due and waits for the leader to compute its runs.
@@ -588,8 +587,8 @@ impl ObjectRow {
 /// Bounds of the mailbox numbers of one class. `head == tail` when it is empty.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Lane {
-    /// Number of the first invocation that is not completed. In use when the lane holds the key; otherwise those at the
-    /// front may be cancelled ones.
+    /// Number of the first unfinished invocation. Unless the lane holds the key, its first slots may be holes left by
+    /// cancellations.
     #[prost(uint64, tag = "1")]
     pub head: u64,
     /// Number that the next invocation gets.

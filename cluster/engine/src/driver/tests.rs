@@ -130,7 +130,7 @@ fn sleeping_flow_finishes() {
 
 /// A commit error leaves the outcome unknown, so the driver stops and acknowledges nothing more.
 #[test]
-fn nothing_is_acknowledged_after_a_failed_write() {
+fn failed_write_stops_acknowledgements() {
     for outcome in [CommitOutcome::Present, CommitOutcome::Absent] {
         let mut world = Headless::default();
         assert_eq!(world.call("a", "add", "1"), Some(Ok("1".into())));

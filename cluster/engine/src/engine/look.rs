@@ -210,7 +210,7 @@ impl Engine {
         }
     }
 
-    /// Returns the applied state of an object, which is empty for an unknown key.
+    /// Returns the applied state of an object. An unknown key has empty state.
     pub async fn state(&self, object: ObjectId) -> Result<ObjectState, EngineError> {
         let partition = PartitionId::of(PartitionKey::of(&object.key), self.partitions());
         self.look(partition, move |view| inspect::object_state(view, &object)).await

@@ -28,7 +28,7 @@ pub struct Skipped {
 /// The result of verifying a snapshot.
 #[derive(Debug)]
 pub struct Verified {
-    /// The snapshot's manifest, which is sound.
+    /// The validated manifest.
     pub manifest: Manifest,
     /// The defects found in its parts.
     pub faults: Vec<SnapshotError>,

@@ -110,7 +110,7 @@ fn advice(refusal: &Refusal, invocation: &InvocationId) -> String {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ErrorClass {
-    /// Status, which is also the `code` of the body.
+    /// The HTTP status, repeated as the body's `code`.
     pub(super) status: StatusCode,
     pub(super) code: ErrorCode,
     /// Whether repeating the request a little later may succeed.

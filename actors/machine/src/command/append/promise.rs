@@ -1,4 +1,4 @@
-//! Promises of a workflow; for its own handlers only.
+//! Workflow promises. Only the workflow's own handlers may use them.
 //!
 //! | message | open | completed |
 //! |---|---|---|

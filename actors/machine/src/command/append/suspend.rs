@@ -29,8 +29,8 @@ pub(super) fn suspension<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, r
     Ok(Ok(Step::Over))
 }
 
-/// Returns whether something awaited is in the journal. A completion counts wherever it is; a signal only where the attempt
-/// cannot have known it, since an earlier one may have been consumed.
+/// Returns whether the journal has an awaited notification. Any completion counts. A signal counts only if the attempt
+/// has not seen it, because an earlier one may have been consumed.
 fn is_satisfied<V: View>(txn: &mut Txn<'_, V>, attempt: &Attempt, awaiting: &Awaiting) -> Result<bool, ReadError> {
     for index in attempt.seen.max(1)..attempt.row.journal_len {
         let Some(entry) = txn.get::<Journals>(&(attempt.id, index))? else { continue };

@@ -163,8 +163,8 @@ fn violations_pause() {
     }
 }
 
-/// A flow whose journal is at its limit is cancelled once, has room to undo what it did, and fails when it uses that up too. Entries
-/// of older builds pause it.
+/// A flow at its journal limit is cancelled once, and fails if it also exhausts its room for compensation. Entries of
+/// older builds pause it.
 #[test]
 fn full_journal_cancels_its_flow() {
     let world = |journal_len, full| {

@@ -82,7 +82,7 @@ fn only_the_first_turn_of_the_mailbox_can_fail() {
     world.ignores(failed(id(2), 0, 0, RETRY));
     assert_eq!(world.apply(failed(id(1), 0, 0, RETRY)), [rested(id(1)), timer_set(1100)]);
     world.ignores(failed(id(1), 0, 0, RETRY));
-    // It keeps its place, and the key.
+    // The invocation keeps its position and the key.
     assert_eq!((world.object().head, world.status(id(2))), (0, "pending"));
     assert_eq!(world.at(1100).apply(fire()), [start(id(1))]);
     assert_eq!(world.row(id(1)).attempt, 1);
@@ -90,7 +90,7 @@ fn only_the_first_turn_of_the_mailbox_can_fail() {
     assert_eq!(world.object().head, 1);
 }
 
-/// The failure of a second execution comes late: a started turn is fenced by the number of its attempt.
+/// The attempt number fences off the late failure of a second execution.
 #[test]
 fn started_turn_fails_by_its_attempt_only() {
     let mut world = World::new();
@@ -121,7 +121,7 @@ fn direct_turn_that_failed_is_accepted_first() {
     assert_eq!(world.at(1100).apply(fire()), [start(id(1))]);
 }
 
-/// The host is not told to make the attempt that has just failed.
+/// The host must not repeat the attempt that just failed.
 #[test]
 fn failed_call_is_not_started_before_its_time() {
     for target in [plain_turn(), reader()] {

@@ -95,7 +95,7 @@ fn caller_of_a_killed_invocation_learns_it() {
     assert!(matches!(told, Some(NotificationResult::Failure(failure)) if failure.code == 409));
 }
 
-/// Calls may wait in a circle.
+/// Calls may form a cycle.
 #[test]
 fn kill_ends_call_cycle() {
     let mut world = World::new();
@@ -113,7 +113,7 @@ fn kill_ends_call_cycle() {
 fn kill_removes_sleep_timers() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
-    // 2 is over at once, 1 and 3 are not; 4 was waited for twice, until two times.
+    // Sleep 2 ends immediately, while 1 and 3 stay pending. Sleep 4 occurs twice, with different deadlines.
     world.append(flow, vec![sleep(5000, 1), sleep(500, 2), sleep(6000, 3), sleep(1500, 4), sleep(8000, 4)]);
     world.at(1600).apply(fire());
     assert_eq!(world.timers().len(), 3);

@@ -55,7 +55,7 @@ fn unexpected_numbers_are_gaps_or_duplicates() {
         world.changes_nothing(0, deliver(u64::MAX, vec![invoke_message(1), invoke_message(2)])),
         [acknowledge(0)]
     );
-    // Numbers start at 1: the one before is old.
+    // Numbers start at 1, so 0 counts as a duplicate.
     let effects = world.apply(deliver(0, vec![invoke_message(1), invoke_message(2)]));
     assert_eq!((enqueued(&effects), effects.last().cloned()), (vec![id(2)], Some(acknowledge(1))));
 }

@@ -76,7 +76,7 @@ fn timers_due_at_once_fire_in_their_order_and_in_portions() {
     }
     let effects = world.at(4000).apply(fire());
     assert_eq!(effects.len(), TIMERS_PER_COMMAND_MAX + 1);
-    // The earliest due first; the leader is notified that there is more.
+    // The earliest timers fire first, and the leader is notified that more are due.
     assert_eq!((effects[0].clone(), effects.last().cloned()), (start(id(count + 9)), Some(timer_set(4000))));
     let effects = world.apply(fire());
     assert_eq!((effects.len(), effects.last().cloned()), (10, Some(start(id(0)))));
@@ -103,7 +103,7 @@ fn result_that_is_not_to_be_kept_leaves_nothing() {
     assert!(world.rows.0.is_empty());
 }
 
-/// A retry timer goes with the reason for it.
+/// Ending the backoff removes the retry timer.
 #[test]
 fn order_removes_retry_timer() {
     for verb in [Verb::Resume, Verb::Kill] {

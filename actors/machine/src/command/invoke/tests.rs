@@ -97,12 +97,12 @@ fn delayed_invocation_queues_only_when_due() {
     assert_eq!(effects, [accepted, timer_set(1500)]);
     assert_eq!(world.status(id(1)), "scheduled");
     assert!(world.object().is_idle());
-    // A time that has passed is now.
+    // A start time in the past means now.
     let effects = world.ask(5, invoked(Invoke { execute_at: 1000, ..invoke(2, turn_on("k")) }));
     assert_eq!(enqueued(&effects), [id(2)]);
 }
 
-/// Returns the table of an object whose mailbox is at its limit, and nothing else of it: enough for the rule.
+/// Builds only the row of an object with a full mailbox, because the rule reads nothing else.
 fn full() -> World {
     let mut world = World::new();
     let row = ObjectRow { head: 5, tail: 5 + limits::MAILBOX_MAX, crowded: true, ..ObjectRow::default() };
@@ -140,7 +140,7 @@ fn repetition_after_the_end_gets_the_kept_result() {
     world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![])));
     let effects = world.changes_nothing(6, invoked(keyed(1, turn_on("k"))));
     assert_eq!(effects, [known(6, id(1)), kept(id(1), ok("ok"), 6000)]);
-    // Forgotten: it is a new invocation.
+    // After expiry, the same id starts a new invocation.
     world.at(6000).apply(fire());
     assert_eq!(enqueued(&world.ask(7, invoked(keyed(1, turn_on("k"))))), [id(1)]);
 }

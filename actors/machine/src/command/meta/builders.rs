@@ -11,7 +11,7 @@ use abide_model::table::{NodeRow, NodeState, Nodes, PlacementRow, Placements};
 
 use crate::testing::World;
 
-/// Returns the partition of meta before anything happened.
+/// Returns an empty meta partition.
 pub(super) fn meta() -> World {
     World::of(PartitionId::META.0, 2)
 }
@@ -68,7 +68,7 @@ pub(super) fn command(action: MetaAction) -> Command {
     Command { request: 5, body: Some(Body::Meta(MetaOrder::new(action))) }
 }
 
-/// Returns the one answer to an order, which has no other effects.
+/// Applies an order and returns its answer, which must be the only effect.
 pub(super) fn ask(world: &mut World, action: MetaAction) -> Answer {
     let effects = world.ask(5, Body::Meta(MetaOrder::new(action)));
     match effects.as_slice() {

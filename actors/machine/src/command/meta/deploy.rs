@@ -6,10 +6,10 @@
 //! | a known id | replaced, as the latest registration |
 //! | a known id, and `after` | the same, but it keeps its place among the registrations |
 //! | the same, and it was changed in between | 409 |
-//! | another deployment has this address | 409: whoever registered it at the same time was faster |
+//! | another deployment has this address | 409: a concurrent registration won |
 //! | more than [`limits::DEPLOYMENTS_MAX`] | 409 |
 //! | no id, no address, no manifest; a manifest above [`limits::MANIFEST_BYTES_MAX`] | 400 |
-//! | forgetting an unknown one | 404 |
+//! | removing an unknown deployment | 404 |
 
 use abide_model::codec::LEVEL_8;
 use abide_model::command::{Deploy, Undeploy};

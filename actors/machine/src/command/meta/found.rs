@@ -3,10 +3,10 @@
 //!
 //! | case | answer |
 //! |---|---|
-//! | no cluster yet | made |
+//! | no cluster yet | created |
 //! | the same cluster from the same data directory | done; nothing changes |
 //! | another cluster, or another data directory | 409 |
-//! | id of the node is not 1; no partitions, or more than there may be; malformed | 400 |
+//! | id of the node is not 1; no partitions, or too many; malformed | 400 |
 
 use abide_model::command::FoundCluster;
 use abide_model::effect::Answer;

@@ -11,7 +11,7 @@
 //! | malformed | 400 |
 //! | it was set up with another number of partitions | 409 |
 //! | its build lacks features that are in force | 409, [`BUILD_TOO_OLD`] |
-//! | it is new, and there are as many nodes as there may be | 409 |
+//! | it is new, and the node limit is reached | 409 |
 //!
 //! [`BUILD_TOO_OLD`]: abide_model::error::BUILD_TOO_OLD
 

@@ -77,7 +77,7 @@ fn meant(before: &PlacementRow, requested: ReplicaId) -> Option<ReplicaId> {
     (wanted == Some(requested) || next == Some(requested)).then_some(requested)
 }
 
-/// A node of the cluster that is not among `named`.
+/// Returns a cluster node that `named` omits.
 fn left_out<V: View>(txn: &Txn<'_, V>, named: &BTreeSet<NodeId>) -> Result<Option<NodeId>, ReadError> {
     let mut nodes = nodes(txn)?.into_iter();
     Ok(nodes.find(|(node, row)| row.state() != NodeState::Removed && !named.contains(node)).map(|(node, _)| node))
@@ -115,10 +115,10 @@ mod tests {
         ask(&mut world, place(0, &[1], 2));
         ask(&mut world, place(0, &[1, 3], 3));
         assert_eq!(placement(&world, PartitionId(0)).replicas, [1, second(3, 1)]);
-        // The one that is there stays, however it is named.
+        // The existing replica stays, whether it is named by node or by replica id.
         assert_eq!(unchanged(&mut world, place(0, &[1, second(3, 1)], 4)), Answer::Done);
         assert_eq!(unchanged(&mut world, place(0, &[1, 3], 4)), Answer::Done);
-        // Unless the next one is asked for.
+        // Naming the next incarnation replaces it.
         assert_eq!(ask(&mut world, place(0, &[second(1, 1), second(3, 2)], 4)), Answer::Done);
         let row = placement(&world, PartitionId(0));
         assert_eq!((row.replicas, row.version), (vec![second(1, 1), second(3, 2)], 5));

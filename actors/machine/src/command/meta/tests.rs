@@ -106,7 +106,7 @@ proptest! {
                 for node in stores.keys() {
                     let now = row.on(*node).map(|replica| replica.incarnation);
                     match (given.get(&(partition, *node)).copied(), now) {
-                        // The same one, or a later one; after it was away only a later one.
+                        // The incarnation never falls, and it grows when the replica is added again.
                         (Some((last, wanted)), Some(now)) => prop_assert!(now > last || (wanted && now == last)),
                         (None, Some(now)) => prop_assert_eq!(now, 0),
                         (_, None) => {}

@@ -106,7 +106,7 @@ fn awakeable_completion_requires_token() {
         let effects = world.ask(5, Body::Signal(completion.clone()));
         assert_eq!(answer(&effects), expected, "{given:?}");
         assert_eq!(world.rows == before, expected == Answer::NotFound, "{given:?}");
-        // Signals by name need none.
+        // Named signals need no token.
         let named = Signal { signal: Some(SignalId::Name("s".into())), ..completion };
         assert_eq!(answer(&world.ask(5, Body::Signal(named))), Answer::Appended);
     }

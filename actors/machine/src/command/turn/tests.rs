@@ -17,7 +17,7 @@ fn direct_turn_on_the_applied_state_takes_effect() {
     let fields = world.object().fields;
     assert_eq!(world.object(), ObjectRow { state: Some(version(1, 9)), fields, ..ObjectRow::default() });
     assert_eq!((world.field("n"), world.status(id(1))), (Some("1".into()), "unknown"));
-    // The next one of the activation ran on what this one left.
+    // The activation's next turn ran on this turn's state.
     let removal = FieldChange { field: "m".into(), value: None };
     let effects = world.ask(6, Body::Turn(direct(2, version(1, 9), vec![removal])));
     assert_eq!(effects, [accepted(6, id(2)), completed(id(2), ok("ok"))]);
@@ -38,7 +38,7 @@ fn error_is_an_outcome() {
     assert_eq!(world.ask(5, Body::Turn(turn)), [accepted(5, id(1)), completed(id(1), failure(500, "no"))]);
 }
 
-/// The rejection comes before the place in the mailbox, so that the request is not run on the invalid state.
+/// The rejection precedes `Enqueued`, so the request does not run on the invalid state.
 #[test]
 fn direct_turn_on_another_state_goes_into_the_mailbox() {
     for base in [Some(version(1, 9)), Some(version(0, 9)), None] {
@@ -58,7 +58,7 @@ fn direct_turn_overtakes_nothing() {
     let effects = world.ask(5, Body::Turn(direct(2, version(0, 0), vec![set("n", "1")])));
     assert_eq!(effects[0], rejected());
     assert_eq!((world.object().tail, world.field("n")), (2, None));
-    // A flow or a paused turn at the front is as much in the way.
+    // A flow or a paused turn at the front also blocks the key.
     let mut world = World::new();
     world.start_flow(1, flow_on("k"));
     assert_eq!(world.apply(Body::Turn(direct(2, version(0, 0), vec![])))[0], rejected());
@@ -89,7 +89,7 @@ fn turns_of_the_mailbox_take_effect_in_its_order() {
     for n in 1..=3 {
         world.apply(invoked(keyed(n, turn_on("k"))));
     }
-    // Not its turn yet.
+    // The turn does not hold the key yet.
     let effects = world.apply(Body::Turn(from_mailbox(2, version(0, 0), vec![set("n", "2")])));
     assert_eq!((effects, world.field("n")), (vec![rejected()], None));
     let effects = world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![set("n", "1")])));
@@ -97,7 +97,7 @@ fn turns_of_the_mailbox_take_effect_in_its_order() {
     let effects = world.apply(Body::Turn(from_mailbox(2, version(1, 9), vec![set("n", "2")])));
     assert_eq!(effects, [timer_set(6000), completed(id(2), ok("ok"))]);
     assert_eq!((world.object().head, world.completion(id(2)).created_at), (2, 1000));
-    // On the state before: invalid, it stays where it is.
+    // A turn that ran on outdated state is rejected and stays queued.
     let effects = world.apply(Body::Turn(from_mailbox(3, version(1, 9), vec![set("n", "3")])));
     assert_eq!((effects, world.status(id(3)), world.field("n")), (vec![rejected()], "pending", Some("2".into())));
 }
@@ -119,7 +119,7 @@ fn second_record_of_a_turn_does_nothing() {
     world.apply(invoked(invoke(2, plain_turn())));
     world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![set("n", "1")])));
     world.ignores(Body::Turn(from_mailbox(1, version(1, 9), vec![set("n", "2")])));
-    // The same for one that is not exclusive, whose messages go out once.
+    // A non-exclusive turn also sends its messages only once.
     let sends = vec![invoke(30, plain_turn())];
     let turn = Turn { sends, base: None, ..record(id(2), None, version(0, 0), vec![]) };
     let effects = world.apply(Body::Turn(turn.clone()));
@@ -129,7 +129,7 @@ fn second_record_of_a_turn_does_nothing() {
 
 /// The writer distinguishes states of the same version, so a turn on an invalid state never matches.
 #[test]
-fn nothing_that_ran_on_a_killed_turn_takes_effect() {
+fn turns_on_killed_turn_state_have_no_effect() {
     let mut world = World::new();
     for n in 1..=3 {
         world.apply(invoked(invoke(n, turn_on("k"))));
@@ -139,7 +139,7 @@ fn nothing_that_ran_on_a_killed_turn_takes_effect() {
     assert!(effects.contains(&abort(id(1), Some("k"))));
     world.ignores(Body::Turn(from_mailbox(1, version(0, 0), vec![set("n", "void")])));
     assert_eq!(world.apply(Body::Turn(from_mailbox(2, version(1, 9), vec![set("n", "2")]))), [rejected()]);
-    // Another activation makes version 1 as well, and the old one still does not fit.
+    // Another activation also writes version 1, but the old turn still does not match.
     let other = Turn { activation: 10, ..from_mailbox(2, version(0, 0), vec![set("n", "other")]) };
     world.apply(Body::Turn(other));
     assert_eq!(world.apply(Body::Turn(from_mailbox(3, version(1, 9), vec![set("n", "3")]))), [rejected()]);
@@ -170,7 +170,7 @@ fn retried_turn_ends_by_its_record() {
     assert_eq!(world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![set("n", "1")]))), [rejected()]);
     world.at(1010).apply(fire());
     assert_eq!(world.status(id(1)), "running");
-    // The state it ran on is the fence: on any other one it does not count.
+    // The turn applies only to the state version that it ran on.
     assert_eq!(world.apply(Body::Turn(from_mailbox(1, version(7, 7), vec![set("n", "1")]))), [rejected()]);
     assert_eq!(world.status(id(1)), "running");
     let effects = world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![set("n", "1")])));
@@ -230,7 +230,7 @@ fn turn_cancels_unstarted_invocation() {
     assert_eq!(shipped, 1, "{effects:?}");
 }
 
-/// A message to the own object stands after the turn that sent it.
+/// A message to the same object queues after the turn that sent it.
 #[test]
 fn turn_may_send_to_its_own_object() {
     let mut world = World::new();

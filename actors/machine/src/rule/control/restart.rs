@@ -2,7 +2,7 @@
 //!
 //! | case | result |
 //! |---|---|
-//! | the run of a workflow, a state edit | 422: there is one run per key; an edit is made anew |
+//! | the run of a workflow, a state edit | 422: there is one run per key; submit a new edit instead |
 //! | the journal is not kept | 410 |
 //! | the new id is malformed, of another partition | 400 |
 //! | the new id is known | 409 |
@@ -71,7 +71,7 @@ pub(super) fn restart<V: View>(
     Ok(Answer::Created(new))
 }
 
-/// The row of the repetition, without a journal and a status.
+/// Returns the new invocation's row, without a journal or a status.
 fn again<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
@@ -163,7 +163,7 @@ fn copy<V: View>(txn: &Txn<'_, V>, id: InvocationId, len: u32, keep: u32) -> Res
     })
 }
 
-/// Whether the entry answers a command that is kept. Signals answer none.
+/// Returns whether the entry completes a retained command. Signals never do.
 fn answers(
     message: &RawMessage,
     missing: &mut BTreeMap<u32, (u32, Code)>,

@@ -81,7 +81,7 @@ fn edit_checks_expected_version() {
             }
         }
     }
-    // Nothing at all is a state as well.
+    // An edit can also expect the empty state.
     let mut world = World::new();
     world.apply(edit_of_k(1, &StateEdit { expected: Some(version(0, 0)), ..set_to(vec![set("a", "x")]) }));
     assert_eq!(world.field("a"), Some("x".into()));
@@ -171,7 +171,7 @@ fn failed_edit_does_not_hold_the_key() {
     );
 }
 
-/// However many there are: the machine goes through them in a loop.
+/// Edits are applied in a loop, so a long queue cannot overflow the stack.
 #[test]
 fn consecutive_edits_all_apply() {
     let mut world = World::new();

@@ -61,7 +61,7 @@ fn zero_retention_keeps_nothing() {
     assert_eq!((world.completion(id(1)).journal_len, entries(&world)), (0, 0));
 }
 
-/// A downtime over both times: the entry of the journal is found first, or goes with the result.
+/// Both expire during a downtime. The journal is removed either first or with the result.
 #[test]
 fn journal_and_result_expire_together() {
     let mut world = ended(5000, 1000);
@@ -89,7 +89,7 @@ fn record_without_a_journal_expires_too() {
     assert!(world.rows.0.is_empty());
 }
 
-/// A completed invocation with a journal as long as a journal can be, as the rules leave it behind.
+/// Builds the rows of a completed invocation with a journal of maximum length.
 fn huge(world: &mut World, id: InvocationId) {
     let row = CompletionRow { expires_at: 2000, journal_len: JOURNAL_ENTRIES_MAX, ..CompletionRow::default() };
     world.rows.0.insert(Completions::encode_key(&id), Completions::encode_value(&row));
@@ -110,7 +110,7 @@ fn one_command_forgets_a_bounded_number_of_rows() {
     }
     assert!(JOURNAL_ENTRIES_MAX as usize > EXPIRED_ROWS_PER_COMMAND_SOFT_MAX);
     for left in [2, 1] {
-        // The leader is notified that there is more.
+        // The leader is notified that more expiries are due.
         assert_eq!(world.at(2000).apply(fire()), [timer_set(2000)]);
         assert_eq!(
             (world.rows.all::<Completions>().len(), entries(&world)),

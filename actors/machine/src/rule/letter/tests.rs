@@ -104,7 +104,7 @@ fn cancel_or_kill_leaves_no_letter() {
     }
 }
 
-/// The code alone says nothing: handlers fail with it too.
+/// The code does not prove a cancellation, because handlers may use it too.
 #[test]
 fn conflict_of_its_own_leaves_a_letter() {
     let mut world = World::new();
@@ -151,7 +151,7 @@ fn redrive_invokes_and_removes_letter() {
     assert_eq!((row.journal_retention_ms, row.state_ttl_ms), (70, 9));
     let Effect::Enqueued { work, .. } = &effects[1] else { panic!("it queues: {effects:?}") };
     assert_eq!((work.input.as_ref(), work.headers.len()), (&b"in"[..], 1));
-    // It fails again: another letter.
+    // A second failure stores another letter.
     world.append(id(50), failing(400));
     assert_eq!(letters(&world)[0].0, ("S".into(), 1));
 }
@@ -203,7 +203,7 @@ fn run_of_a_workflow_is_not_redriven() {
 fn oldest_letters_are_dropped() {
     let mut world = with_letter();
     let letter = letters(&world)[0].1.clone();
-    // As many as there may be, the oldest one being number 3.
+    // Fill up to the limit, starting at number 3.
     world.rows.0.remove(&Letters::encode_key(&("S".into(), 0)));
     for seq in 3..3 + LETTERS_MAX {
         world.rows.0.insert(Letters::encode_key(&("S".into(), seq)), Letters::encode_value(&letter));

@@ -10,7 +10,7 @@ use crate::testing::*;
 
 const BASE: abide_model::command::StateVersion = abide_model::command::StateVersion { version: 0, writer: 0 };
 
-/// Returns the object `k`, busy with the turn 1, after which stand the given ones.
+/// Builds the object `k`, held by turn 1, with the given invocations queued.
 fn busy(behind: &[(u128, Target)]) -> World {
     let mut world = World::new();
     world.apply(invoked(invoke(1, turn_on("k"))));
@@ -36,7 +36,7 @@ fn order_of(world: &mut World) -> Vec<u128> {
                 let row = world.row(id(n));
                 (super::place(&row) == Some(place)).then(|| (n, done(n)))
             })
-            .expect("somebody holds the key");
+            .expect("the key has a holder");
         if world.row(id(n)).target.unwrap().form() == Form::Flow {
             world.append(id(n), vec![output("ok"), end()]);
         } else {
@@ -60,7 +60,7 @@ fn classes_go_in_order_and_each_is_fifo() {
     ]);
     assert_eq!(world.object().queued(), 7);
     assert_eq!(order_of(&mut world), [1, 4, 6, 3, 7, 2, 5]);
-    // Nothing is left of the lanes: the row is as it was without them.
+    // Empty lanes leave no data in the row.
     assert_eq!(world.object(), ObjectRow { head: 3, tail: 3, ..ObjectRow::default() });
 }
 
@@ -73,7 +73,7 @@ fn holder_is_not_preempted() {
         let effects = world.apply(invoked(invoke(2, high(turn_on("k")))));
         assert_eq!(enqueued(&effects), [id(2)]);
         assert_eq!((world.object().holder(), world.status(id(2))), (before, "pending"));
-        // Not even while it waits for its next attempt.
+        // The holder keeps the key during its backoff too.
         world.fail(id(1), Next::RetryAfter(100));
         world.apply(invoked(invoke(3, high(turn_on("k")))));
         assert_eq!(world.object().holder(), before);
@@ -86,7 +86,7 @@ fn holder_is_not_preempted() {
 #[test]
 fn only_holder_can_commit() {
     let mut world = busy(&[(2, turn_on("k")), (3, high(turn_on("k")))]);
-    // The host ran 2 ahead, before 3 was there.
+    // The host ran 2 speculatively before 3 arrived.
     world.apply(done(1));
     assert_eq!(world.apply(done(2)), [rejected()]);
     assert_eq!(world.status(id(2)), "pending");
@@ -113,7 +113,7 @@ fn direct_turn_meets_a_busy_object() {
     let effects = world.apply(Body::Turn(direct));
     assert_eq!((others(&effects), enqueued(&effects)), (vec![rejected(), accepted(0, id(3))], vec![id(3)]));
     assert_eq!(order_of(&mut world), [1, 3, 2]);
-    // On a free key it waits for nobody, whatever its class.
+    // An invocation of any class takes a free key immediately.
     let direct = record(id(4), Some(invoke(4, low(turn_on("k")))), BASE, vec![]);
     assert_eq!(world.apply(Body::Turn(direct)), [accepted(0, id(4)), completed(id(4), ok("ok"))]);
 }
@@ -168,7 +168,7 @@ fn edits_have_normal_priority() {
     world.apply(invoked(invoke(4, high(turn_on("k")))));
     world.apply(done(1));
     assert_eq!((world.status(id(3)), world.field("n")), ("pending", None));
-    // It is carried out between the classes, and the one after it is offered again.
+    // The edit applies between the classes, and the next turn is offered again.
     let effects = world.apply(done(4));
     assert_eq!((world.status(id(3)), world.field("n")), ("unknown", Some("1".into())));
     assert_eq!(enqueued(&effects), [id(2)]);

@@ -168,7 +168,7 @@ fn schedule_fires_when_due() {
     assert_eq!(world.at(1999).apply(fire()), [timer_set(2000)]);
     world.at(2000).apply(fire());
     assert!(world.timers().is_empty() && row(&world).firing);
-    // The leader is asked once.
+    // The leader receives one request.
     assert_eq!(world.at(2500).apply(fire()), []);
     let effects = world.ask(5, fired(2000, &[10], 3000));
     assert_eq!(effects, [timer_set(3000), answered(5, Answer::Done), accepted(0, id(10)), start(id(10))]);
@@ -190,7 +190,7 @@ fn due_schedule_is_repeated_for_new_leader() {
     assert_eq!(world.apply(lead(3)), [timer_set(3000)]);
 }
 
-/// The old leader's answer and the new one's say the same: only the first one counts.
+/// The old and the new leader send the same answer, and only the first applies.
 #[test]
 fn time_is_fired_once() {
     let mut world = firing(Overlap::Allow);
@@ -226,7 +226,7 @@ fn overlapping_runs_run_beside_each_other() {
 #[test]
 fn overlapping_runs_are_skipped() {
     let mut world = firing(Overlap::Skip);
-    // Of those that are made up for, too: the second one would overlap.
+    // The policy also applies to catch-up runs: the second would overlap.
     world.apply(fired(2000, &[10, 11], 3000));
     assert_eq!((row(&world).runs, row(&world).skipped, world.status(id(11))), (1, 1, "unknown"));
     world.at(3000).apply(fire());
@@ -269,7 +269,7 @@ fn trigger_does_not_wait_for_others() {
 }
 
 #[test]
-fn nothing_is_due_while_paused() {
+fn paused_schedule_is_never_due() {
     let mut world = waiting(definition());
     world.apply(to(ScheduleAction::Pause(true)));
     assert!(world.timers().is_empty());
@@ -337,7 +337,7 @@ fn fire_fault_is_stored() {
     assert_eq!(row(&world).last_fault.len(), SCHEDULE_FAULT_BYTES_MAX);
 }
 
-/// A full mailbox answers the schedule as it answers anybody.
+/// A full mailbox refuses a schedule like any other caller.
 #[test]
 fn refused_run_is_a_failure() {
     let mut world = firing(Overlap::Allow);
@@ -384,7 +384,7 @@ fn watched_runs_are_bounded() {
     let now = row(&world);
     assert_eq!((now.runs, now.skipped, now.active.len()), (SCHEDULE_CATCH_UP_MAX as u64, 5, SCHEDULE_ACTIVE_MAX));
     assert_eq!(now.active.last(), Some(&bytes(id(*many.last().unwrap()))));
-    // One that is not watched any more changes nothing but the count of failures.
+    // An untracked run changes only the failure count.
     world.fail(id(105), Next::Fail(true));
     assert_eq!((row(&world).failed, row(&world).active.len()), (1, SCHEDULE_ACTIVE_MAX));
 }
@@ -440,7 +440,7 @@ fn unknown_action_stops_the_replica() {
     assert_eq!(CatchUp::try_from(2), Ok(CatchUp::All));
 }
 
-/// A schedule and an invocation cannot be taken for each other, whatever a sink says.
+/// A sink cannot address a schedule as an invocation, or the reverse.
 #[test]
 fn run_is_not_a_call() {
     let mut world = firing(Overlap::Allow);

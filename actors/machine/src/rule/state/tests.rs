@@ -139,7 +139,7 @@ fn emptying_edit_removes_expiry() {
     assert!(world.rows.0.is_empty());
 }
 
-/// An entry that the object does not know of, as only a bug could leave it, does nothing.
+/// An orphaned index entry has no effect. Only a bug can leave one.
 #[test]
 fn stray_entry_does_nothing() {
     let mut world = World::new();
@@ -193,7 +193,7 @@ fn small_state_is_inline() {
     let large = "v".repeat(FIELDS_HERE_BYTES_MAX);
     world.append(flow, vec![set_state("c", &large), set_state("d", "4")]);
     assert_eq!(places(&world), (0, 3));
-    // It does not go back and forth with every change.
+    // The layout does not alternate with every change.
     world.append(flow, vec![clear("c")]);
     assert_eq!(places(&world), (0, 2));
     world.append(flow, vec![clear_all(), set_state("e", "5")]);

@@ -1,4 +1,4 @@
-//! A host that runs handlers ahead of the log, and is wrong about the state whenever it can be.
+//! A host that runs handlers speculatively, on stale state whenever possible.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +18,7 @@ struct Activation {
     queue: VecDeque<InvocationId>,
 }
 
-/// An attempt of a flow, and whether it waits for the commit of what it did.
+/// A flow's attempt, and whether it awaits a commit.
 struct Attempt {
     number: u32,
     busy: bool,
@@ -121,8 +121,8 @@ impl Host {
         activation.run(id, Some(invoke), changes, sends)
     }
 
-    /// Runs the first turn of some mailbox ahead of everything that is not committed. When `how` is high, it looks at
-    /// nothing, as a host does that missed something.
+    /// Runs the first turn of a mailbox speculatively. A high `how` skips all checks, like a host that missed an
+    /// effect.
     pub(super) fn run_next(&mut self, world: &World, how: u8) -> Option<Turn> {
         let waiting = self.activations.values_mut().filter(|activation| !activation.queue.is_empty());
         let mut waiting: Vec<_> = waiting.collect();
@@ -209,7 +209,7 @@ fn mailbox(world: &World, object: &ObjectId) -> VecDeque<InvocationId> {
     queue.into_iter().map(|(_, _, id)| id).collect()
 }
 
-/// Returns whether `work` may stand before something else.
+/// Returns whether other work may queue after `work`.
 fn stands_before_something(world: &World, object: &ObjectId, work: &Work) -> bool {
     let has = |class| world.rows.all::<Lanes>().iter().any(|((of, other, _), _)| of == object && *other == class);
     work.target.class() == Priority::High || has(Priority::Low)

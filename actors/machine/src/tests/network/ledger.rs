@@ -25,7 +25,7 @@ pub(super) struct Ledger {
     /// Each object's holder, followed by its waiters by class and then in order of acceptance.
     lines: BTreeMap<ObjectId, VecDeque<InvocationId>>,
     counters: BTreeMap<ObjectId, u64>,
-    /// To what an operator sets a counter.
+    /// The counter values that operator edits set.
     edits: BTreeMap<InvocationId, u64>,
     journals: BTreeMap<InvocationId, Vec<RawMessage>>,
     /// The messages sent between each pair of partitions, to compare with `arrived`.
@@ -151,7 +151,7 @@ impl Ledger {
         assert_eq!(result.parse(), Ok(*n), "I4: {text} by {id}");
     }
 
-    /// A flow's write to the counter took effect, or an edit, of which its end tells.
+    /// Records a counter write by a flow or a completed edit.
     fn written_by_flow(&mut self, object: &ObjectId, body: &Body) {
         let Body::Append(append) = body else { return };
         for message in append.messages.iter().filter(|message| message.raw().code == Code::SET_STATE) {
@@ -162,7 +162,7 @@ impl Ledger {
         }
     }
 
-    /// Notes what a command sent, if it took effect.
+    /// Records the messages that a command sent, if it took effect.
     fn sends(&mut self, at: u32, body: &Body, effects: &[Effect]) {
         let ids: Vec<_> = match body {
             Body::Turn(turn) => {
@@ -186,7 +186,7 @@ impl Ledger {
         }
     }
 
-    /// I4 and I5: journals only grow, and nothing is answered twice in them.
+    /// I4 and I5: journals only grow, and no command completes twice.
     fn journals(&mut self, at: u32, world: &World) {
         self.journals.retain(|id, _| home(*id) != at || world.rows.row::<Invocations>(id).is_some());
         for (id, _) in world.rows.all::<Invocations>() {

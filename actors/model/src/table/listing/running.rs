@@ -21,13 +21,13 @@ mod row {
     pub(super) const CREATED_AT: u32 = 9;
 }
 
-/// The same in a [`crate::command::Target`].
+/// Tags of fields in a [`crate::command::Target`].
 mod target {
     pub(super) const SERVICE: u32 = 1;
     pub(super) const HANDLER: u32 = 2;
 }
 
-/// Returns whether a stored row is of an invocation that runs.
+/// Returns whether an encoded row belongs to a running invocation.
 pub(super) fn runs(stored: &[u8]) -> Result<bool, ReadError> {
     let mut fields = Fields(codec::content("invocations", stored)?);
     while let Some((tag, _)) = fields.next()? {
@@ -85,7 +85,7 @@ fn malformed() -> ReadError {
     ReadError("a row of invocations does not decode".into())
 }
 
-/// The fields of a protobuf message, one after the other.
+/// Iterates over the fields of a protobuf message.
 struct Fields<'a>(&'a [u8]);
 
 enum Value<'a> {

@@ -66,7 +66,7 @@ impl Requests {
         let (recent, applied) = (replica.recent(id, invoke.request_token, since), replica.applied_index());
         let (is_active, stored) = (is_active(partition, id, replicas)?, stored_result(partition, id, replicas)?);
         let is_known = is_active || stored.is_some();
-        // Without a token the memory cannot tell the callers of a workflow apart, but the tables can.
+        // Without a token, only the tables can distinguish the callers of a workflow.
         if let (Recent::Done(outcome), None) = (&recent, &start_over)
             && (invoke.request_token != 0 || !is_known)
         {

@@ -129,7 +129,7 @@ impl Replay {
 
     /// Returns the bytes of a value that the flow is about to send, or the reason for refusing it.
     ///
-    /// Earlier releases sent values that cannot be read back. A refusal is journaled, so replay can tell it from their commands.
+    /// Earlier releases sent values that cannot be read back. A refusal is journaled, so replay can distinguish it from their commands.
     pub(crate) fn admit(&mut self, value: Encoded) -> Result<Bytes, String> {
         self.sets.extend(value.sets);
         let Some(loss) = value.loss else { return Ok(value.bytes) };

@@ -72,14 +72,14 @@ fn awakeable_is_completed_by_its_id() {
     }
 }
 
-/// Flows that pass on an id from outside can be given a guessed one.
+/// A flow that forwards an external id may receive a guessed one.
 #[test]
 fn flow_completes_an_awakeable_with_the_token_of_its_id() {
     let (token, other) = ([1; 16], [2; 16]);
     let invocation = id(2);
     let with = |token| AwakeableId { invocation, token, signal: 17 }.to_string();
     for (awakeable_id, awakeable_token, completes) in [
-        // Public SDKs send the id as it is, native flows the token beside it.
+        // Public SDKs send the id unchanged. Native flows send the token separately.
         (with(Some(token)), Bytes::new(), true),
         (with(None), Bytes::copy_from_slice(&token), true),
         (with(Some(other)), Bytes::new(), false),
@@ -113,7 +113,7 @@ fn padded_awakeable_id_completes_from_level_10() {
     }
 }
 
-/// The token travels with what is sent to another partition.
+/// Messages to another partition include the token.
 #[test]
 fn invocations_elsewhere_get_their_token() {
     let (mut world, flow) = waiting();

@@ -86,7 +86,7 @@ fn sleep_until_now_is_over() {
     assert_eq!((world.codes(flow)[2], world.timers()), (Code::SLEEP_DONE, vec![]));
 }
 
-/// Both would be one row.
+/// The two would share a row.
 #[test]
 fn duplicate_sleep_pauses() {
     let mut world = World::new();

@@ -17,7 +17,7 @@ fn value(text: &'static str) -> NotificationResult {
     NotificationResult::Value(Value { content: text.into() })
 }
 
-/// Returns the run of the workflow `w`, and two handlers beside it.
+/// Returns the run of the workflow `w` and two shared handlers.
 fn world() -> (World, InvocationId, InvocationId, InvocationId) {
     let mut world = World::new();
     world.apply(invoked(run_call("w")));
@@ -25,7 +25,7 @@ fn world() -> (World, InvocationId, InvocationId, InvocationId) {
     (world, run_id("w"), a, b)
 }
 
-/// Returns the last entry: of which code, for which completion, with which result.
+/// Returns the code, completion id and result of the last entry.
 fn told(world: &World, id: InvocationId) -> (Code, u32, NotificationResult) {
     let last = world.last_notification(id);
     let Some(NotificationId::Completion(completion)) = last.id else { panic!("no completion: {last:?}") };
@@ -111,7 +111,7 @@ fn names_and_workflows_have_promises_of_their_own() {
     assert_eq!(world.rows.all::<Promises>().len(), 3);
 }
 
-/// Handlers may resolve what the run will wait for before it begins.
+/// Handlers may resolve a promise before the run starts.
 #[test]
 fn workflow_need_not_run_yet() {
     let mut world = World::new();
@@ -138,7 +138,7 @@ fn ended_waiter_is_not_notified() {
     assert_eq!(world.codes(run), [Code::INPUT]);
 }
 
-/// A promise with so many listeners, of which the first is there and the others are gone, or all are the same.
+/// Builds a promise with many listeners. Either only the first still exists, or all are identical.
 fn crowded(world: &mut World, there: InvocationId, all: bool) {
     let incarnation = world.row(there).incarnation;
     // Half are unknown ids, and half are earlier incarnations.

@@ -48,7 +48,7 @@ fn writes_survive_the_failure_of_their_flow() {
     }
 }
 
-/// A turn that was run ahead does not fit any more.
+/// The write invalidates a speculative turn.
 #[test]
 fn flow_write_invalidates_speculative_turn() {
     let mut world = World::new();

@@ -4,7 +4,7 @@ use abide_model::command::{Form, Verb};
 
 use crate::testing::*;
 
-/// In every state that holds the key, some order ends the holder, and the next one gets its turn.
+/// In every state that holds the key, some order ends the holder and starts the next invocation.
 #[test]
 fn every_holder_of_a_key_can_be_made_to_leave() {
     for form in [Form::Turn, Form::Flow] {
@@ -43,7 +43,7 @@ fn flow_ignoring_cancel_can_be_killed() {
     assert!(world.object().is_idle());
 }
 
-/// Pausing does not free the key: the one after it waits.
+/// Pausing does not free the key, so the next invocation waits.
 #[test]
 fn paused_holder_keeps_its_key() {
     let mut world = placed(Form::Flow, "running").unwrap();

@@ -21,7 +21,7 @@ fn refused(world: &mut World, control: Control) -> (u32, String) {
     }
 }
 
-/// A flow that ended, with everything in its journal that has an answer; `extra` comes before its end.
+/// Builds a completed flow whose journal has commands and their results. `extra` precedes its end.
 fn ended(extra: Vec<abide_model::command::FlowMessage>) -> World {
     let mut world = World::new();
     let target = Target { access: Access::Exclusive as i32, ..flow_on("k") };
@@ -101,7 +101,7 @@ fn prefix_longer_than_journal_is_refused() {
     assert_eq!(refused(&mut world, restart(u32::MAX)).0, 400);
 }
 
-/// A sleep that nobody waited for any more continues until its time, or is over.
+/// An abandoned sleep keeps its deadline, or ends immediately if that has passed.
 #[test]
 fn copied_sleeps_continue() {
     let mut world = ended(vec![sleep(3000, 7), sleep(8000, 8), sleep(500, 9)]);
@@ -122,7 +122,7 @@ fn copied_sleeps_continue() {
     assert!(other.timers().is_empty());
 }
 
-/// A sleep may end while the repetition waits for its key.
+/// A sleep may end while the restarted invocation waits for its key.
 #[test]
 fn copied_sleeps_continue_while_queued() {
     let mut world = ended(vec![sleep(3000, 7), sleep(3001, 8)]);
@@ -165,7 +165,7 @@ fn journal_that_is_gone_cannot_be_restarted() {
     let mut world = placed(Form::Flow, "completed").unwrap();
     world.apply(order(id(1), Verb::PurgeJournal));
     assert_eq!(refused(&mut world, restart(1)).0, 410);
-    // A turn that was executed by its first record never had one.
+    // A turn that completed in its first record never had a journal.
     let mut world = World::new();
     let turn = record(id(1), Some(keyed(1, turn_on("k"))), version(0, 0), vec![]);
     world.apply(Body::Turn(turn));
