@@ -29,7 +29,7 @@ use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use tokio::time::Instant;
 
-use crate::env::{Env, Service};
+use crate::env::{BoundService, Env};
 use crate::event::{Fields, Queued, StartAttempt};
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
 use ready::Ready;
@@ -38,7 +38,7 @@ use ready::Ready;
 const RETRY_MIN: Duration = Duration::from_millis(5);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) enum Input {
+pub(crate) enum ActivationInput {
     Call(Box<DirectCall>),
     Enqueued(Work),
     Activated(Box<LoadedObject>),
@@ -71,7 +71,7 @@ pub(crate) struct Activation<P> {
     env: Rc<Env<P>>,
     object: ObjectId,
     partition: PartitionId,
-    service: Rc<Service>,
+    service: Rc<BoundService>,
     /// Sent with every request. It changes only when the state in memory is dropped.
     leadership: u64,
     phase: ActivationPhase,
@@ -100,31 +100,31 @@ struct DueAttempt {
 }
 
 impl<P: Port> Activation<P> {
-    pub(crate) fn new(env: Rc<Env<P>>, object: ObjectId, service: Rc<Service>, leadership: u64) -> Self {
+    pub(crate) fn new(env: Rc<Env<P>>, object: ObjectId, service: Rc<BoundService>, leadership: u64) -> Self {
         let partition = env.partition_of(&object.key);
         let (waiting, due, retry) = (VecDeque::new(), None, None);
         Self { env, object, partition, service, leadership, phase: ActivationPhase::Unloaded, waiting, due, retry }
     }
 
-    pub(crate) fn handle(&mut self, input: Input, now: Instant) {
+    pub(crate) fn handle(&mut self, input: ActivationInput, now: Instant) {
         match input {
-            Input::Call(call) => self.call(call, now),
-            Input::Enqueued(work) => self.enqueued(work, now),
-            Input::Activated(snapshot) => self.activated(*snapshot, now),
-            Input::Start(start) => self.start(&start, now),
-            Input::Ended(id) => self.ended(id, now),
-            Input::Rejected(activation) => self.rejected(activation, now),
-            Input::StateChanged => {
+            ActivationInput::Call(call) => self.call(call, now),
+            ActivationInput::Enqueued(work) => self.enqueued(work, now),
+            ActivationInput::Activated(snapshot) => self.activated(*snapshot, now),
+            ActivationInput::Start(start) => self.start(&start, now),
+            ActivationInput::Ended(id) => self.ended(id, now),
+            ActivationInput::Rejected(activation) => self.rejected(activation, now),
+            ActivationInput::StateChanged => {
                 if let ActivationPhase::Ready(ready) = &mut self.phase {
                     ready.stale = true;
                 }
             }
-            Input::Leading(leadership) => {
+            ActivationInput::Leading(leadership) => {
                 self.lost();
                 self.leadership = leadership;
             }
-            Input::Lost => self.lost(),
-            Input::Tick => self.tick(now),
+            ActivationInput::Lost => self.lost(),
+            ActivationInput::Tick => self.tick(now),
         }
     }
 
@@ -143,7 +143,7 @@ impl<P: Port> Activation<P> {
         }
     }
 
-    /// Returns the delay until the next [`Input::Tick`], if the partition's queue was full.
+    /// Returns the delay until the next [`ActivationInput::Tick`], if the partition's queue was full.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         self.retry
     }

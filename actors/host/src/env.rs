@@ -16,21 +16,21 @@ use crate::clock::NodeClock;
 use crate::fault::AttemptFault;
 use crate::metrics::{FailureKind, ServiceMetrics, ShardMetrics};
 use crate::port::{HostRequest, Port, Refusal, Refused};
-use crate::random::Random;
+use crate::random::SeededRandom;
 use crate::settings::HostSettings;
 
 /// Maximum attempts of a panicking turn while a caller waits for it.
 const PANICS_AWAITED_MAX: u32 = 3;
 
 /// A bound service with its metrics and options.
-pub(crate) struct Service {
+pub(crate) struct BoundService {
     pub(crate) executable: Arc<dyn Executable>,
     pub(crate) metrics: ServiceMetrics,
     /// The effective options of each handler.
     options: Vec<Options>,
 }
 
-impl Service {
+impl BoundService {
     fn new(executable: &Arc<dyn Executable>) -> Self {
         let descriptor = executable.descriptor();
         Self {
@@ -86,7 +86,7 @@ pub(crate) fn not_registered(service: &str, handler: &str) -> Failure {
 pub(crate) struct Env<P> {
     pub(crate) settings: HostSettings,
     pub(crate) clock: Rc<dyn Clock>,
-    pub(crate) random: Random,
+    pub(crate) random: SeededRandom,
     pub(crate) metrics: ShardMetrics,
     /// Set when the node begins to shut down. No new work starts after that.
     pub(crate) draining: Cell<bool>,
@@ -104,9 +104,9 @@ pub(crate) struct Env<P> {
 #[derive(Default)]
 struct RegistryCache {
     revision: Option<u64>,
-    services: HashMap<String, Rc<Service>>,
+    services: HashMap<String, Rc<BoundService>>,
     /// Code of earlier versions, by service and version.
-    kept: HashMap<(String, String), Rc<Service>>,
+    kept: HashMap<(String, String), Rc<BoundService>>,
 }
 
 impl RegistryCache {
@@ -117,9 +117,9 @@ impl RegistryCache {
             return;
         }
         let name = |executable: &Arc<dyn Executable>| executable.descriptor().name.clone();
-        let again = |known: Option<Rc<Service>>, executable: &Arc<dyn Executable>| {
+        let again = |known: Option<Rc<BoundService>>, executable: &Arc<dyn Executable>| {
             let same = known.filter(|known| Arc::ptr_eq(&known.executable, executable));
-            same.unwrap_or_else(|| Rc::new(Service::new(executable)))
+            same.unwrap_or_else(|| Rc::new(BoundService::new(executable)))
         };
         let services = registry.services().map(|service| {
             let name = name(&service);
@@ -146,7 +146,7 @@ impl<P: Port> Env<P> {
             memory: Rc::default(),
             flows_counted: Cell::default(),
             shard,
-            random: Random::new(settings.seed, shard),
+            random: SeededRandom::new(settings.seed, shard),
             clock: Rc::new(NodeClock(settings.clock)),
             metrics: ShardMetrics::new(shard),
             draining: Cell::new(false),
@@ -167,14 +167,19 @@ impl<P: Port> Env<P> {
         self.clock.now()
     }
 
-    pub(crate) fn service(&self, name: &str) -> Option<Rc<Service>> {
+    pub(crate) fn service(&self, name: &str) -> Option<Rc<BoundService>> {
         let mut known = self.known.borrow_mut();
         known.refresh(&self.registry);
         known.services.get(name).cloned()
     }
 
     /// Returns the code that continues an invocation: its pinned version or the current one, see [`Registry::version`].
-    pub(crate) fn code(&self, name: &str, handler: &str, pinned: Option<&str>) -> Result<Rc<Service>, AttemptFault> {
+    pub(crate) fn code(
+        &self,
+        name: &str,
+        handler: &str,
+        pinned: Option<&str>,
+    ) -> Result<Rc<BoundService>, AttemptFault> {
         let current = self.service(name);
         let found = match pinned {
             None => return current.ok_or_else(|| AttemptFault::missing(not_registered(name, handler))),
@@ -190,7 +195,7 @@ impl<P: Port> Env<P> {
     }
 
     /// Returns the form of the handler of `target` if it has changed, and the kind of its service has not.
-    pub(crate) fn changed_form(&self, service: &Service, target: &Target) -> Option<Box<HandlerForm>> {
+    pub(crate) fn changed_form(&self, service: &BoundService, target: &Target) -> Option<Box<HandlerForm>> {
         let descriptor = service.executable.descriptor();
         let handler = descriptor.handlers.iter().find(|handler| handler.name == target.handler)?;
         let same_kind =
@@ -210,14 +215,19 @@ impl<P: Port> Env<P> {
     }
 
     /// Returns the retry decision after `failures` failed attempts (at least 1) of `handler`.
-    pub(crate) fn next(&self, handler: Option<(&Service, usize)>, failures: u32) -> Next {
+    pub(crate) fn next(&self, handler: Option<(&BoundService, usize)>, failures: u32) -> Next {
         let own = handler.and_then(|(service, handler)| service.options(handler).retry.as_ref());
         let policy = own.unwrap_or(&self.settings.retry);
         policy.after(failures.max(1), self.random.fraction())
     }
 
     /// Returns the retry decision after `fault`. Missing code is retried after `code_wait`; other faults follow the handler's policy.
-    pub(crate) fn next_after(&self, fault: &AttemptFault, handler: Option<(&Service, usize)>, failures: u32) -> Next {
+    pub(crate) fn next_after(
+        &self,
+        fault: &AttemptFault,
+        handler: Option<(&BoundService, usize)>,
+        failures: u32,
+    ) -> Next {
         if fault.is_uncounted() {
             return Next::RetryAfter(Millis::of(self.settings.code_wait));
         }
@@ -236,7 +246,7 @@ impl<P: Port> Env<P> {
     pub(crate) fn next_for(
         &self,
         fault: &AttemptFault,
-        of: Option<(&Service, usize)>,
+        of: Option<(&BoundService, usize)>,
         failures: u32,
         awaited: bool,
     ) -> Next {

@@ -10,12 +10,12 @@ use std::rc::Rc;
 use actix::{Actor, AsyncContext, Context, Handler, Message, SpawnHandle};
 use tokio::time::Instant;
 
-use crate::activation::{Activation, Input};
+use crate::activation::{Activation, ActivationInput};
 use crate::port::Port;
 
 /// State shared by the shard and an object's actor, which run on the same thread.
 pub(crate) struct ObjectInbox {
-    inputs: RefCell<VecDeque<Input>>,
+    inputs: RefCell<VecDeque<ActivationInput>>,
     /// The number of direct calls in `inputs`.
     calls: Cell<usize>,
     /// Whether a [`Wake`] is queued.
@@ -47,8 +47,8 @@ impl ObjectInbox {
 
     /// Adds an input. Returns whether the actor needs a [`Wake`].
     #[must_use]
-    pub(crate) fn push(&self, input: Input) -> bool {
-        if matches!(input, Input::Call(_)) {
+    pub(crate) fn push(&self, input: ActivationInput) -> bool {
+        if matches!(input, ActivationInput::Call(_)) {
             self.calls.set(self.calls.get() + 1);
         }
         self.inputs.borrow_mut().push_back(input);
@@ -80,7 +80,7 @@ impl ObjectInbox {
         self.memory.set(self.memory.get() - before + bytes);
     }
 
-    fn take(&self) -> VecDeque<Input> {
+    fn take(&self) -> VecDeque<ActivationInput> {
         self.waking.set(false);
         self.calls.set(0);
         std::mem::take(&mut *self.inputs.borrow_mut())
@@ -109,7 +109,7 @@ impl<P: Port> ObjectActor<P> {
         {
             self.retry = Some(cx.run_later(delay, |object, cx| {
                 object.retry = None;
-                object.activation.handle(Input::Tick, Instant::now());
+                object.activation.handle(ActivationInput::Tick, Instant::now());
                 object.settle(cx);
             }));
         }
@@ -133,7 +133,7 @@ impl<P: Port> Handler<Wake> for ObjectActor<P> {
     fn handle(&mut self, _wake: Wake, cx: &mut Context<Self>) {
         let now = Instant::now();
         for input in self.inbox.take() {
-            if !matches!(input, Input::Tick) {
+            if !matches!(input, ActivationInput::Tick) {
                 self.inbox.used_at.set(now);
             }
             self.activation.handle(input, now);

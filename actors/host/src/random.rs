@@ -7,9 +7,9 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 /// A seeded source, used by one thread.
-pub(crate) struct Random(RefCell<ChaCha8Rng>);
+pub(crate) struct SeededRandom(RefCell<ChaCha8Rng>);
 
-impl Random {
+impl SeededRandom {
     /// Without a `seed`, the operating system provides one.
     pub(crate) fn new(seed: Option<u64>, shard: usize) -> Self {
         let mut bytes = [0; 32];
@@ -45,14 +45,14 @@ mod tests {
 
     #[test]
     fn numbers_depend_on_seed_and_shard() {
-        assert_eq!(Random::new(Some(1), 0).u128(), Random::new(Some(1), 0).u128());
-        assert_ne!(Random::new(Some(1), 0).u128(), Random::new(Some(1), 1).u128());
-        assert_ne!(Random::new(None, 0).u128(), Random::new(None, 0).u128());
+        assert_eq!(SeededRandom::new(Some(1), 0).u128(), SeededRandom::new(Some(1), 0).u128());
+        assert_ne!(SeededRandom::new(Some(1), 0).u128(), SeededRandom::new(Some(1), 1).u128());
+        assert_ne!(SeededRandom::new(None, 0).u128(), SeededRandom::new(None, 0).u128());
     }
 
     #[test]
     fn fractions_stay_below_one() {
-        let random = Random::new(Some(7), 0);
+        let random = SeededRandom::new(Some(7), 0);
         assert!((0..10_000).map(|_| random.fraction()).all(|part| (0.0..1.0).contains(&part)));
     }
 }

@@ -7,7 +7,7 @@ use abide_model::id::{ActivationId, InvocationId};
 use abide_model::protocol::Failure;
 use bytes::Bytes;
 
-use crate::env::{Env, Service, not_registered};
+use crate::env::{BoundService, Env, not_registered};
 use crate::event::{Fields, StartAttempt};
 use crate::fault::AttemptFault;
 use crate::flow;
@@ -15,7 +15,7 @@ use crate::port::{Completion, DirectCall, HostRequest, Job, Port, Refusal, Waite
 use crate::turn::{self, Messages, TurnError, TurnRequest};
 
 /// Runs a direct call of an un-keyed service under `leadership`.
-pub(crate) fn call<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, call: DirectCall, leadership: u64) {
+pub(crate) fn call<P: Port>(env: &Env<P>, service: &BoundService, id: InvocationId, call: DirectCall, leadership: u64) {
     let handler = match resolve(service, &call.invoke) {
         Ok(handler) => handler,
         Err(refusal) => return unresolved(env, service, call, leadership, refusal),
@@ -44,7 +44,7 @@ pub(crate) fn call<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, c
 
 /// Runs a shared turn on a replica's applied state, without a record. A failed attempt goes to the
 /// leader, which records retries.
-pub(crate) fn read<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, call: DirectCall, fields: &Fields) {
+pub(crate) fn read<P: Port>(env: &Env<P>, service: &BoundService, id: InvocationId, call: DirectCall, fields: &Fields) {
     let handler = match resolve(service, &call.invoke) {
         Ok(handler) => handler,
         Err(refusal) => return call.refuse(refusal),
@@ -59,7 +59,7 @@ pub(crate) fn read<P: Port>(env: &Env<P>, service: &Service, id: InvocationId, c
     }
 }
 
-pub(crate) fn resolve(service: &Service, invoke: &Invoke) -> Result<usize, Refusal> {
+pub(crate) fn resolve(service: &BoundService, invoke: &Invoke) -> Result<usize, Refusal> {
     let target = invoke.target.as_ref().ok_or(Refusal::NotFound)?;
     service.resolve(target).map_err(|failure| match failure.code {
         404 => Refusal::NotFound,
@@ -71,7 +71,7 @@ pub(crate) fn resolve(service: &Service, invoke: &Invoke) -> Result<usize, Refus
 /// it then enters the log in the registered form.
 pub(crate) fn unresolved<P: Port>(
     env: &Env<P>,
-    service: &Service,
+    service: &BoundService,
     mut call: DirectCall,
     leadership: u64,
     refusal: Refusal,
@@ -96,7 +96,7 @@ pub(crate) fn unresolved<P: Port>(
 /// Proposes a failed direct call together with its retry decision. Returns `None` if the proposal was refused.
 pub(crate) fn fail_call<P: Port>(
     env: &Env<P>,
-    service: &Service,
+    service: &BoundService,
     handler: usize,
     call: DirectCall,
     leadership: u64,
@@ -181,7 +181,7 @@ impl ServiceTurnEnd {
 
 fn run<P: Port>(
     env: &Env<P>,
-    service: &Service,
+    service: &BoundService,
     handler: usize,
     fields: &Fields,
     request: &TurnRequest<'_>,

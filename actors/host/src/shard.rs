@@ -21,9 +21,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::activation::{Activation, Input, LoadedObject};
+use crate::activation::{Activation, ActivationInput, LoadedObject};
 use crate::backlog::{ShardBacklog, calls_in};
-use crate::env::{Env, Service, not_registered};
+use crate::env::{BoundService, Env, not_registered};
 use crate::event::{Fields, HostEvent, StartAttempt};
 use crate::fault::AttemptFault;
 use crate::flow::{CHECK_INTERVAL, FlowPool, submit_in_background};
@@ -130,14 +130,14 @@ impl<P: Port> Shard<P> {
                 self.env.metrics.overloaded_object.increment(1);
                 return self.refuse(*call, Refusal::Overloaded);
             }
-            if object.send(Input::Call(call)) {
+            if object.send(ActivationInput::Call(call)) {
                 return;
             }
             tracing::error!("an object's actor is gone; its calls are dropped");
             return;
         }
         let object = ObjectId { service: target.service.clone(), key: key.clone() };
-        self.activate(object, &service, Input::Call(call));
+        self.activate(object, &service, ActivationInput::Call(call));
     }
 
     /// Returns 0 if this node never led the partition.
@@ -154,7 +154,7 @@ impl<P: Port> Shard<P> {
         match event {
             HostEvent::Activated { object, activation, version, fields, queue, more } => {
                 let snapshot = LoadedObject { activation, version, fields, queue, more };
-                self.send_active(&object, Input::Activated(Box::new(snapshot)));
+                self.send_active(&object, ActivationInput::Activated(Box::new(snapshot)));
             }
             HostEvent::Enqueued { object, work } => self.enqueued(object, work),
             HostEvent::Start(start) => self.start(start),
@@ -165,27 +165,27 @@ impl<P: Port> Shard<P> {
             HostEvent::Abort { invocation, object } => {
                 self.flows.abort(invocation);
                 if let Some(object) = object {
-                    self.send_active(&object, Input::Ended(invocation));
+                    self.send_active(&object, ActivationInput::Ended(invocation));
                 }
             }
             HostEvent::Rejected { object, activation } => {
                 if let Some(service) = self.env.service(&object.service) {
-                    self.send(object, &service, Input::Rejected(activation));
+                    self.send(object, &service, ActivationInput::Rejected(activation));
                 }
             }
-            HostEvent::StateChanged { object } => self.send_active(&object, Input::StateChanged),
+            HostEvent::StateChanged { object } => self.send_active(&object, ActivationInput::StateChanged),
             HostEvent::Call(call) => self.call(call),
             HostEvent::Read { call, fields } => self.read(*call, &fields),
             HostEvent::Leading { partition, leadership } => {
                 self.leaderships.insert(partition, leadership);
-                self.send_all(partition, || Input::Leading(leadership));
+                self.send_all(partition, || ActivationInput::Leading(leadership));
             }
             HostEvent::Lost { partition } => self.lost(partition),
-            HostEvent::NotLeading { object } => self.send_active(&object, Input::Lost),
+            HostEvent::NotLeading { object } => self.send_active(&object, ActivationInput::Lost),
             HostEvent::Drain => {
                 self.env.draining.set(true);
                 for object in self.objects.values().flat_map(HashMap::values) {
-                    object.send(Input::Tick);
+                    object.send(ActivationInput::Tick);
                 }
             }
         }
@@ -203,11 +203,11 @@ impl<P: Port> Shard<P> {
     /// Drops the attempts and state of a partition that this node no longer leads.
     fn lost(&mut self, partition: PartitionId) {
         self.flows.abort_where(|id| PartitionId::of(id.partition_key, self.env.settings.partitions) == partition);
-        self.send_all(partition, || Input::Lost);
+        self.send_all(partition, || ActivationInput::Lost);
     }
 
     /// Sends an input to all active objects of a partition. They are sorted by name to keep simulations deterministic.
-    fn send_all(&self, partition: PartitionId, input: impl Fn() -> Input) {
+    fn send_all(&self, partition: PartitionId, input: impl Fn() -> ActivationInput) {
         let all =
             self.objects.iter().flat_map(|(service, objects)| objects.iter().map(move |(key, it)| (key, service, it)));
         let mut objects: Vec<_> = all.filter(|(key, ..)| self.env.partition_of(key) == partition).collect();
@@ -227,9 +227,9 @@ impl<P: Port> Shard<P> {
         };
         if work.target.form() == Form::Flow {
             // A flow needs no activation, but an existing one must stop running turns.
-            self.send_active(&object, Input::Enqueued(work));
+            self.send_active(&object, ActivationInput::Enqueued(work));
         } else {
-            self.send(object, &service, Input::Enqueued(work));
+            self.send(object, &service, ActivationInput::Enqueued(work));
         }
     }
 
@@ -241,7 +241,7 @@ impl<P: Port> Shard<P> {
         match (target.form(), target.access(), &start.object) {
             (Form::Flow, _, _) => self.flows.start(start),
             (Form::Turn, Access::Exclusive, Some(object)) => match self.env.service(&object.service) {
-                Some(service) => self.send(object.clone(), &service, Input::Start(start)),
+                Some(service) => self.send(object.clone(), &service, ActivationInput::Start(start)),
                 None => self.fail_unregistered(&start.work, Some(&start)),
             },
             (Form::Turn, _, _) => service::start(&self.env, *start),
@@ -278,14 +278,14 @@ impl<P: Port> Shard<P> {
     }
 
     /// Sends an input to an object if it is active.
-    fn send_active(&self, object: &ObjectId, input: Input) {
+    fn send_active(&self, object: &ObjectId, input: ActivationInput) {
         if let Some(found) = self.find(&object.service, &object.key) {
             found.send(input);
         }
     }
 
     /// Sends an input to an object, activating it if needed.
-    fn send(&mut self, object: ObjectId, service: &Rc<Service>, input: Input) {
+    fn send(&mut self, object: ObjectId, service: &Rc<BoundService>, input: ActivationInput) {
         match self.find(&object.service, &object.key) {
             Some(found) => {
                 found.send(input);
@@ -294,7 +294,7 @@ impl<P: Port> Shard<P> {
         }
     }
 
-    fn activate(&mut self, id: ObjectId, service: &Rc<Service>, input: Input) {
+    fn activate(&mut self, id: ObjectId, service: &Rc<BoundService>, input: ActivationInput) {
         self.evict();
         let inbox = Rc::new(ObjectInbox::new(Instant::now(), Rc::clone(&self.env.memory)));
         let leadership = self.leadership(self.env.partition_of(&id.key));
@@ -369,7 +369,7 @@ impl<P: Port> Shard<P> {
             objects.retain(|_, object| {
                 if object.inbox.is_loading() {
                     waiting += object.inbox.waiting();
-                    object.send(Input::Tick);
+                    object.send(ActivationInput::Tick);
                 }
                 let stays = object.inbox.idle_since().is_none_or(|since| now.duration_since(since) < idle);
                 gone += usize::from(!stays);
@@ -394,7 +394,7 @@ impl<P: Port> Shard<P> {
 
 impl<P: Port> ActiveObject<P> {
     /// Returns `false` if the actor has stopped, which only a panic in the host can cause.
-    fn send(&self, input: Input) -> bool {
+    fn send(&self, input: ActivationInput) -> bool {
         !self.inbox.push(input) || self.addr.try_send(Wake).is_ok()
     }
 }

@@ -14,7 +14,7 @@ use abide_sdk::turn::{Read, Turn, TurnStart};
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::env::{Env, Service};
+use crate::env::{BoundService, Env};
 use crate::fault::AttemptFault;
 use crate::guard::{Guarded, catch};
 use crate::outgoing;
@@ -70,9 +70,9 @@ pub(crate) enum TurnError {
 }
 
 /// An object or service in memory.
-pub(crate) type Loaded = Guarded<Box<dyn Instance>>;
+pub(crate) type LoadedInstance = Guarded<Box<dyn Instance>>;
 
-pub(crate) fn instantiate(service: &Service, fields: &Fields) -> Result<Loaded, AttemptFault> {
+pub(crate) fn instantiate(service: &BoundService, fields: &Fields) -> Result<LoadedInstance, AttemptFault> {
     match catch(|| service.executable.instantiate(fields)) {
         Ok(Ok(instance)) => Ok(Guarded::new(instance)),
         Ok(Err(error)) => Err(AttemptFault::state(&error)),
@@ -83,8 +83,8 @@ pub(crate) fn instantiate(service: &Service, fields: &Fields) -> Result<Loaded, 
 /// Runs an exclusive turn or a service's turn. After an error, the instance must be dropped.
 pub(crate) fn run<P: Port>(
     env: &Env<P>,
-    service: &Service,
-    instance: &mut Loaded,
+    service: &BoundService,
+    instance: &mut LoadedInstance,
     before: &Fields,
     handler: usize,
     request: &TurnRequest<'_>,
@@ -145,8 +145,8 @@ fn too_large(text: String) -> TurnError {
 
 pub(crate) fn read<P: Port>(
     env: &Env<P>,
-    service: &Service,
-    instance: &Loaded,
+    service: &BoundService,
+    instance: &LoadedInstance,
     handler: usize,
     request: &TurnRequest<'_>,
 ) -> Result<Bytes, TurnError> {

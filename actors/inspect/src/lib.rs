@@ -27,7 +27,7 @@ pub use filter::{Filter, FilterError};
 pub use invocation::{active, completed, describe, target};
 pub use journal::{entry, page as journal, recording};
 pub use letters::{Letter, LetterAddress, LetterCursor, LetterPage, letter, letters};
-pub use list::{Cursor, ListCursor, Plan, Step, ids, is_listed, step};
+pub use list::{Cursor, ListCursor, ScanPlan, ScanStep, ids, is_listed, step};
 pub use mailboxes::crowded_mailboxes;
 pub use spent::spent;
 pub use state::{KeyCursor, ObjectState, keys, object_state};

@@ -65,7 +65,7 @@ impl FromStr for Cursor {
 
 /// The reads needed to evaluate a filter.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct ScanPlan {
     filter: Filter,
     now: Millis,
     /// The only partition key that can match.
@@ -74,7 +74,7 @@ pub struct Plan {
     by_id: bool,
 }
 
-impl Plan {
+impl ScanPlan {
     #[must_use]
     pub fn new(filter: Filter, now: Millis) -> Self {
         let of_id = filter.only().map(|id| id.partition_key);
@@ -215,7 +215,7 @@ impl Range {
 }
 
 /// The result of one bounded read.
-pub struct Step<T> {
+pub struct ScanStep<T> {
     /// The matches, up to the limit.
     pub found: Vec<T>,
     /// `None` at the end of the partition.
@@ -228,7 +228,12 @@ pub struct Step<T> {
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
-pub fn step(view: &dyn RawView, plan: &Plan, place: &ListCursor, limit: usize) -> Result<Step<Invocation>, ReadError> {
+pub fn step(
+    view: &dyn RawView,
+    plan: &ScanPlan,
+    place: &ListCursor,
+    limit: usize,
+) -> Result<ScanStep<Invocation>, ReadError> {
     let mut budget = Budget::default();
     let mut matching = Vec::new();
     let next = walk(view, plan, place, limit.min(FOUND_MAX), &mut matching, &mut budget)?;
@@ -237,23 +242,28 @@ pub fn step(view: &dyn RawView, plan: &Plan, place: &ListCursor, limit: usize) -
         invocation.why = waits::briefly(view, id)?;
         found.push(invocation);
     }
-    Ok(Step { found, next, rows: budget.used() })
+    Ok(ScanStep { found, next, rows: budget.used() })
 }
 
 /// Like [`step`], but returns only ids.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
-pub fn ids(view: &dyn RawView, plan: &Plan, place: &ListCursor, limit: usize) -> Result<Step<InvocationId>, ReadError> {
+pub fn ids(
+    view: &dyn RawView,
+    plan: &ScanPlan,
+    place: &ListCursor,
+    limit: usize,
+) -> Result<ScanStep<InvocationId>, ReadError> {
     let mut budget = Budget::default();
     let mut matching = Vec::new();
     let next = walk(view, plan, place, limit, &mut matching, &mut budget)?;
-    Ok(Step { found: matching.into_iter().map(|(id, _)| id).collect(), next, rows: budget.used() })
+    Ok(ScanStep { found: matching.into_iter().map(|(id, _)| id).collect(), next, rows: budget.used() })
 }
 
 fn walk(
     view: &dyn RawView,
-    plan: &Plan,
+    plan: &ScanPlan,
     place: &ListCursor,
     limit: usize,
     found: &mut Vec<(InvocationId, Invocation)>,

@@ -53,7 +53,7 @@ fn row(status: StoredStatus, created_at: u64) -> InvocationRow {
 
 /// Collects a whole list in pages of `limit`.
 fn all(rows: &MemoryView, filter: &str, now: u64, limit: usize) -> Vec<InvocationId> {
-    let plan = Plan::new(Filter::parse(filter).unwrap(), Millis(now));
+    let plan = ScanPlan::new(Filter::parse(filter).unwrap(), Millis(now));
     let mut found = Vec::new();
     let mut place = ListCursor::Start;
     loop {
@@ -150,7 +150,7 @@ fn query_reads_bounded_rows() {
         let timer = TimerKey { due: Millis(1), kind: TimerKind::Wake, invocation: id(n), completion: 1 };
         rows.put::<Timers>(&timer, &Empty {});
     }
-    let plan = Plan::new(Filter::parse("status=paused").unwrap(), Millis(0));
+    let plan = ScanPlan::new(Filter::parse("status=paused").unwrap(), Millis(0));
     let first = step(&rows, &plan, &ListCursor::Start, 10).unwrap();
     assert!(first.found.is_empty() && first.next.is_some() && first.rows == QUERY_ROWS_MAX);
     assert_eq!(all(&rows, "status=paused", 0, 10), []);
@@ -168,7 +168,7 @@ fn cursor_behind_the_end_finds_nothing() {
     rows.put::<Invocations>(&id(1), &row(StoredStatus::Running(Empty {}), 0));
     let last = InvocationId { partition_key: PartitionKey(u64::MAX), unique: u128::MAX };
     for filter in ["", "key=a", "status=completed", &format!("id={}", id(1))] {
-        let plan = Plan::new(Filter::parse(filter).unwrap(), Millis(0));
+        let plan = ScanPlan::new(Filter::parse(filter).unwrap(), Millis(0));
         for key in [Invocations::encode_key(&last), Completions::encode_key(&last)] {
             let step = step(&rows, &plan, &ListCursor::Behind(key), 10).unwrap();
             assert!(step.found.is_empty() && step.next.is_none(), "{filter}");
@@ -178,7 +178,7 @@ fn cursor_behind_the_end_finds_nothing() {
 
 #[test]
 fn cursor_belongs_to_its_filter() {
-    let plan = |filter: &str| Plan::new(Filter::parse(filter).unwrap(), Millis(0));
+    let plan = |filter: &str| ScanPlan::new(Filter::parse(filter).unwrap(), Millis(0));
     let at = |partition, place| Cursor { partition: PartitionId(partition), place };
     let timer = TimerKey { due: Millis(1), kind: TimerKind::Start, invocation: id(1), completion: 0 };
     let (timer, active) = (Timers::encode_key(&timer), Invocations::encode_key(&id(1)));
@@ -367,8 +367,8 @@ fn flow(rows: &mut MemoryView, own: u64, status: StoredStatus, entries: &[RawMes
     }
 }
 
-fn cause(rows: &MemoryView, own: u64, told: Option<&Awaiting>) -> Wait {
-    waits(rows, id(own), told).unwrap().unwrap()
+fn cause(rows: &MemoryView, own: u64, reported: Option<&Awaiting>) -> Wait {
+    waits(rows, id(own), reported).unwrap().unwrap()
 }
 
 #[test]
@@ -381,7 +381,7 @@ fn flow_waits_for_missing_completions() {
         result_completion_id: 2,
         ..Call::default()
     };
-    let told = Notification {
+    let reported = Notification {
         id: Some(NotificationId::Completion(1)),
         result: Some(NotificationResult::InvocationId(id(7).to_string())),
     };
@@ -390,7 +390,7 @@ fn flow_waits_for_missing_completions() {
     let entries = [
         RawMessage::new(Code::INPUT, &Input::default()),
         RawMessage::new(Code::CALL, &call),
-        RawMessage::new(Code::CALL_INVOCATION_ID, &told),
+        RawMessage::new(Code::CALL_INVOCATION_ID, &reported),
         RawMessage::new(Code::SLEEP, &sleep),
         RawMessage::new(Code::RUN, &step),
     ];

@@ -44,15 +44,15 @@ pub struct Wait {
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
 pub fn waits(view: &dyn RawView, id: InvocationId, reported: Option<&Awaiting>) -> Result<Option<Wait>, ReadError> {
-    look(view, id, reported, SEARCHED_MAX)
+    find_wait(view, id, reported, SEARCHED_MAX)
 }
 
 /// Returns only the first link, for lists. Queries no other partition or node.
 pub(crate) fn briefly(view: &dyn RawView, id: InvocationId) -> Result<Option<Why>, ReadError> {
-    Ok(look(view, id, None, SEARCHED_BRIEFLY_MAX)?.map(|wait| Why::new(vec![wait.link])))
+    Ok(find_wait(view, id, None, SEARCHED_BRIEFLY_MAX)?.map(|wait| Why::new(vec![wait.link])))
 }
 
-fn look(
+fn find_wait(
     view: &dyn RawView,
     id: InvocationId,
     reported: Option<&Awaiting>,
@@ -134,12 +134,12 @@ fn step(view: &dyn RawView, id: InvocationId, row: &InvocationRow) -> Result<Cau
 
 /// The results that a flow awaits concurrently.
 #[derive(Default)]
-struct Awaited {
+struct AwaitedResults {
     /// Each cause, with the awaited invocation if there is one.
     all: Vec<(Cause, Option<InvocationId>)>,
 }
 
-impl Awaited {
+impl AwaitedResults {
     /// Returns the most informative cause and the number of others.
     fn wait(mut self, link: impl Fn(Cause) -> WhyLink) -> Wait {
         let rank = |cause: &Cause| match cause {
@@ -166,8 +166,8 @@ fn awaited(
     row: &InvocationRow,
     awaiting: &Awaiting,
     searched: u32,
-) -> Result<Awaited, ReadError> {
-    let mut out = Awaited::default();
+) -> Result<AwaitedResults, ReadError> {
+    let mut out = AwaitedResults::default();
     let mut missing: Vec<u32> = awaiting.completions.clone();
     // A callee's id follows its call in the journal, so the backward scan reads the id first.
     let mut callees: BTreeMap<u32, String> = BTreeMap::new();

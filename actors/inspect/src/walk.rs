@@ -27,7 +27,7 @@ const LINKS_MAX: usize = 32;
 ///         _ => ("B/h", Cause::Promise { name: "signed".into() }, vec![]),
 ///     };
 ///     let link = WhyLink { target: target.into(), cause, ..WhyLink::default() };
-///     walk.tell(Some(Wait { link, on, ..Wait::default() }));
+///     walk.record(Some(Wait { link, on, ..Wait::default() }));
 /// }
 /// assert_eq!(walk.finish().unwrap().text, "waits for B/h, which waits for promise `signed`");
 /// ```
@@ -55,9 +55,9 @@ impl Walk {
     }
 
     /// Records the wait of the invocation that `next` returned. `None` means that it has ended.
-    pub fn tell(&mut self, wait: Option<Wait>) {
-        let told = self.open.pop().zip(wait);
-        if let Some((id, wait)) = told
+    pub fn record(&mut self, wait: Option<Wait>) {
+        let reported = self.open.pop().zip(wait);
+        if let Some((id, wait)) = reported
             && self.found.as_ref().is_none_or(|(_, found)| rank(&wait) < rank(found))
         {
             self.found = Some((id, wait));
@@ -80,7 +80,7 @@ impl Walk {
         });
         let cause = Cause::Silence { partition: partition.to_string() };
         let link = WhyLink { invocation_id: id.to_string(), target: target.unwrap_or_default(), cause, others: 0 };
-        self.tell(Some(Wait { link, ..Wait::default() }));
+        self.record(Some(Wait { link, ..Wait::default() }));
     }
 
     /// Returns the whole chain, or `None` if the first invocation has ended.
@@ -147,7 +147,7 @@ mod tests {
             assert!(looks < 1_000, "it ends");
             match next.unique {
                 404 => walk.silent(PartitionId(3)),
-                unique => walk.tell(waits.get(&unique).cloned()),
+                unique => walk.record(waits.get(&unique).cloned()),
             }
         }
         walk.finish()

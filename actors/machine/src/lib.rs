@@ -72,7 +72,7 @@ pub struct Machine {
     version: u8,
     log_time: Millis,
     leader_term: u64,
-    lives: u64,
+    last_incarnation: u64,
     forgotten_version: u64,
     listed: bool,
     quotas: Quotas,
@@ -85,7 +85,7 @@ impl Machine {
     /// Restores the machine of `partition` to the position `applied`.
     #[must_use]
     pub fn new(partition: PartitionId, partitions: u32, applied: &AppliedRow) -> Self {
-        let AppliedRow { log_time, leader_term, lives, forgotten_version, listed, .. } = *applied;
+        let AppliedRow { log_time, leader_term, last_incarnation, forgotten_version, listed, .. } = *applied;
         let (log_time, floors) = (Millis(log_time), Floors::default());
         let (version, progress) = (codec::newest(), FlowProgress::default());
         Self {
@@ -94,7 +94,7 @@ impl Machine {
             version,
             log_time,
             leader_term,
-            lives,
+            last_incarnation,
             forgotten_version,
             listed,
             quotas: Quotas::IMPLIED,
@@ -118,8 +118,8 @@ impl Machine {
 
     /// Returns the last assigned incarnation. The caller stores it in the applied row.
     #[must_use]
-    pub fn lives(&self) -> u64 {
-        self.lives
+    pub fn last_incarnation(&self) -> u64 {
+        self.last_incarnation
     }
 
     /// Returns the highest version of a removed state. The caller stores it in the applied row.

@@ -15,21 +15,21 @@ const REMEMBERED_MAX: usize = 1 << 17;
 
 /// The results in one journal, as far as it was read.
 #[derive(Clone, Debug)]
-pub(crate) struct Progress {
+pub(crate) struct JournalProgress {
     /// Entries before this one were read.
     pub(crate) next: u32,
     done: BTreeSet<u32>,
     open_steps: BTreeSet<u32>,
 }
 
-impl Default for Progress {
+impl Default for JournalProgress {
     /// Starts at entry 1, because entry 0 is the input.
     fn default() -> Self {
         Self { next: 1, done: BTreeSet::new(), open_steps: BTreeSet::new() }
     }
 }
 
-impl Progress {
+impl JournalProgress {
     /// Reads the next journal entry. Ignores entries that do not decode.
     pub(crate) fn read(&mut self, message: &RawMessage) {
         if message.code == Code::RUN {
@@ -65,20 +65,20 @@ impl Progress {
 /// Cached progress, keyed by the invocation's incarnation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FlowProgress {
-    by_incarnation: BTreeMap<u64, Progress>,
+    by_incarnation: BTreeMap<u64, JournalProgress>,
     size: usize,
 }
 
 impl FlowProgress {
     /// Takes a journal's progress out of the cache. The result is empty if the journal is new, short or was evicted.
-    pub(crate) fn take(&mut self, incarnation: u64) -> Progress {
+    pub(crate) fn take(&mut self, incarnation: u64) -> JournalProgress {
         let known = self.by_incarnation.remove(&incarnation).unwrap_or_default();
         self.size -= known.size();
         known
     }
 
     /// Caches the progress of a long journal. Skips invocations accepted by older builds, which all have `incarnation` 0.
-    pub(crate) fn keep(&mut self, incarnation: u64, progress: Progress) {
+    pub(crate) fn keep(&mut self, incarnation: u64, progress: JournalProgress) {
         if incarnation == 0 || progress.next < LONG {
             return;
         }

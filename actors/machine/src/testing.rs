@@ -52,11 +52,11 @@ impl World {
     }
 
     pub(crate) fn apply(&mut self, body: Body) -> Vec<Effect> {
-        self.ask(0, body)
+        self.apply_request(0, body)
     }
 
     /// Applies a command with a request number. Effects that only feed metrics are not returned.
-    pub(crate) fn ask(&mut self, request: u64, body: Body) -> Vec<Effect> {
+    pub(crate) fn apply_request(&mut self, request: u64, body: Body) -> Vec<Effect> {
         let body = self.with_incarnation(body);
         let transition = self.machine.apply(&self.rows, Command { request, body: Some(body) }).unwrap();
         self.rows.write(transition.writes);
@@ -99,10 +99,10 @@ impl World {
         assert_eq!(self.rows, before);
     }
 
-    /// As [`World::ask`], but the command may have effects.
+    /// As [`World::apply_request`], but the command may have effects.
     pub(crate) fn changes_nothing(&mut self, request: u64, body: Body) -> Vec<Effect> {
         let before = self.rows.clone();
-        let effects = self.ask(request, body);
+        let effects = self.apply_request(request, body);
         assert_eq!(self.rows, before);
         effects
     }

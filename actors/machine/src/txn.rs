@@ -16,11 +16,11 @@ use abide_model::view::{ReadError, RowKey, View, Write, WriteOp};
 use bytes::Bytes;
 
 use crate::floors::Floors;
-use crate::progress::{FlowProgress, Progress};
+use crate::progress::{FlowProgress, JournalProgress};
 use crate::{Machine, Transition};
 
 /// Rows of a table with their keys.
-pub(crate) type Rows<T> = Vec<(<T as Table>::Key, <T as Table>::Value)>;
+pub(crate) type KeyedRows<T> = Vec<(<T as Table>::Key, <T as Table>::Value)>;
 
 /// A key, and its row before and after.
 pub(crate) type Changed = (RowKey, Option<Bytes>, Option<Bytes>);
@@ -33,7 +33,7 @@ pub(crate) struct Txn<'v, V> {
     pub(crate) quotas: Quotas,
     now: Millis,
     leader_term: u64,
-    lives: u64,
+    last_incarnation: u64,
     forgotten_version: u64,
     /// Whether the index has every invocation ([`crate::rule::listing`]).
     pub(crate) listed: bool,
@@ -58,7 +58,7 @@ impl<'v, V: View> Txn<'v, V> {
             quotas: machine.quotas,
             now: machine.log_time,
             leader_term: machine.leader_term,
-            lives: machine.lives,
+            last_incarnation: machine.last_incarnation,
             forgotten_version: machine.forgotten_version,
             listed: machine.listed,
             floors: machine.floors,
@@ -127,8 +127,8 @@ impl<'v, V: View> Txn<'v, V> {
 
     /// Returns an incarnation that this partition has never used.
     pub(crate) fn next_incarnation(&mut self) -> u64 {
-        self.lives += 1;
-        self.lives
+        self.last_incarnation += 1;
+        self.last_incarnation
     }
 
     pub(crate) fn forget_version(&mut self, version: u64) {
@@ -185,7 +185,7 @@ impl<'v, V: View> Txn<'v, V> {
         &mut self,
         id: InvocationId,
         row: &InvocationRow,
-        query: impl FnOnce(&Progress) -> T,
+        query: impl FnOnce(&JournalProgress) -> T,
     ) -> Result<T, ReadError> {
         let mut progress = self.progress.take(row.incarnation);
         for index in progress.next..row.journal_len {
@@ -300,7 +300,12 @@ impl<'v, V: View> Txn<'v, V> {
     }
 
     /// Returns up to `limit` rows between two encoded keys, as they were before this command.
-    pub(crate) fn scan_before<T: Table>(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Rows<T>, ReadError> {
+    pub(crate) fn scan_before<T: Table>(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<KeyedRows<T>, ReadError> {
         let mut rows = Vec::new();
         self.view.scan_bytes::<T>(from, to, &mut |key, value| {
             if rows.len() == limit {
@@ -340,7 +345,7 @@ impl<'v, V: View> Txn<'v, V> {
 
     /// Returns the command's writes and effects, and moves the counters and caches back into `machine`.
     pub(crate) fn finish(self, machine: &mut Machine) -> Transition {
-        machine.lives = self.lives;
+        machine.last_incarnation = self.last_incarnation;
         machine.forgotten_version = self.forgotten_version;
         machine.listed = self.listed;
         machine.floors = self.floors;

@@ -192,7 +192,7 @@ pub struct DeploymentRow {
     pub credentials: bool,
     /// Operator overrides of the manifest's service options. A new registration clears them.
     #[prost(message, repeated, tag = "10")]
-    pub wishes: Vec<ServiceWish>,
+    pub overrides: Vec<ServiceOverrides>,
     /// Metadata supplied at registration, for tools. Since [`LEVEL_8`](crate::codec::LEVEL_8).
     #[prost(btree_map = "string, string", tag = "11")]
     pub metadata: BTreeMap<String, String>,
@@ -211,7 +211,7 @@ impl DeploymentRow {
 
 /// Operator overrides for one service of a deployment. Times are in ms.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct ServiceWish {
+pub struct ServiceOverrides {
     #[prost(string, tag = "1")]
     pub service: String,
     /// Whether the ingress may call it.

@@ -69,7 +69,7 @@ pub enum Effect {
         answer: Answer,
     },
     /// A message for another partition is in the outbox.
-    Ship { to: PartitionId, seq: u64, parcel: OutboxMessage },
+    Ship { to: PartitionId, seq: u64, message: OutboxMessage },
     /// Acknowledges another partition's messages, so that it can remove them.
     Acknowledge {
         to: PartitionId,

@@ -281,7 +281,7 @@ pub struct ProposeRunCompletion {
     /// Whether to notify the attempt once the result is in the journal. The reference protocol lacks this field. The node sets it
     /// for deployments, whose handlers wait for that notification.
     #[prost(bool, tag = "1001")]
-    pub told: bool,
+    pub notify: bool,
 }
 
 /// Result of a step.

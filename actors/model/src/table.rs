@@ -42,7 +42,7 @@ use bytes::Bytes;
 use prost::Message;
 
 pub use crate::cluster::{
-    ClusterRow, DeploymentRow, Incarnation, NodeRow, NodeState, PlacementRow, ServiceWish, SettingRow,
+    ClusterRow, DeploymentRow, Incarnation, NodeRow, NodeState, PlacementRow, ServiceOverrides, SettingRow,
 };
 use crate::codec;
 use crate::command::{OutboxMessage, Priority};

@@ -12,7 +12,7 @@ use abide_model::table::{Awaiting, JournalRow};
 use abide_sdk::attempt::{Execution, Progress};
 use prost::Message as _;
 
-use crate::frame::{self, Frame};
+use crate::frame::{self, ProtocolFrame};
 use crate::inbox::{ExchangeEvent, InboxReceiver};
 use crate::message::{
     AWAITING_ON, Ack, AwaitingOn, COMMAND_ACK, ErrorMessage, FutureTree, RUN_ACK, SuspensionOnFuture, for_protocol,
@@ -36,7 +36,7 @@ pub(crate) struct RemoteAttempt {
     outbox: RequestQueue,
     events: InboxReceiver,
     open: OpenCompletions,
-    acks: Acks,
+    acks: PendingAcks,
     /// The size of each uncommitted batch in bytes, oldest first.
     uncommitted: VecDeque<usize>,
     protocol: u32,
@@ -74,7 +74,7 @@ impl HandlerRights {
 
 /// Acknowledgements that the deployment requested, to be sent once the entries are in the journal.
 #[derive(Debug, Default)]
-struct Acks {
+struct PendingAcks {
     /// The number of commands so far, which is the index of the next.
     commands: u32,
     /// The command indexes to acknowledge, per uncommitted batch.
@@ -133,7 +133,7 @@ impl RemoteAttempt {
             outbox,
             events,
             open: OpenCompletions::default(),
-            acks: Acks::default(),
+            acks: PendingAcks::default(),
             uncommitted: VecDeque::new(),
             protocol,
             delivered: 0,
@@ -215,7 +215,7 @@ impl Execution for RemoteAttempt {
         // The host polls again after each batch and each commit, so neither limit needs a waker.
         let has_room = self.uncommitted.iter().sum::<usize>() < UNCOMMITTED_BYTES_SOFT_MAX;
         while has_room && (bytes < BATCH_BYTES_SOFT_MAX || messages.is_empty()) {
-            let Frame { message, wants_ack } = match self.events.poll_recv(cx) {
+            let ProtocolFrame { message, wants_ack } = match self.events.poll_recv(cx) {
                 Poll::Pending => break,
                 Poll::Ready(Some(ExchangeEvent::Message(frame))) => frame,
                 Poll::Ready(Some(ExchangeEvent::Failed(failure, next))) => {
@@ -257,7 +257,7 @@ impl Execution for RemoteAttempt {
                         if wants_ack {
                             self.acks.steps.insert(proposal.result_completion_id);
                         }
-                        let proposal = ProposeRunCompletion { told: true, took_ms: 0, ..proposal };
+                        let proposal = ProposeRunCompletion { notify: true, took_ms: 0, ..proposal };
                         messages.push(RawMessage { payload: proposal.encode_to_vec().into(), ..message });
                     }
                     Err(error) => return violation(messages, error.to_string()),
@@ -394,12 +394,12 @@ mod tests {
 
     fn message(code: Code, payload: &[u8]) -> ExchangeEvent {
         let message = RawMessage { code, payload: Bytes::copy_from_slice(payload) };
-        ExchangeEvent::Message(Frame { message, wants_ack: false })
+        ExchangeEvent::Message(ProtocolFrame { message, wants_ack: false })
     }
 
     fn flagged(code: Code, payload: &[u8]) -> ExchangeEvent {
         let ExchangeEvent::Message(frame) = message(code, payload) else { unreachable!() };
-        ExchangeEvent::Message(Frame { wants_ack: true, ..frame })
+        ExchangeEvent::Message(ProtocolFrame { wants_ack: true, ..frame })
     }
 
     /// Returns the bytes sent to the deployment.
@@ -476,7 +476,7 @@ mod tests {
         assert_eq!(messages[0].payload, run[..]);
         let proposal: ProposeRunCompletion = messages[1].decode().unwrap();
         let result = Some(RunResult::Value(Bytes::from_static(b"7")));
-        assert_eq!(proposal, ProposeRunCompletion { result_completion_id: 1, result, took_ms: 0, told: true });
+        assert_eq!(proposal, ProposeRunCompletion { result_completion_id: 1, result, took_ms: 0, notify: true });
     }
 
     /// A protocol violation fails only the attempt, because the service may be fixed before the next one.
@@ -515,7 +515,7 @@ mod tests {
             let count = reported.len();
             for (code, payload, wants_ack) in reported {
                 let message = RawMessage { code: Code(code), payload: payload.into() };
-                sender.send(ExchangeEvent::Message(Frame { message, wants_ack })).now_or_never().unwrap();
+                sender.send(ExchangeEvent::Message(ProtocolFrame { message, wants_ack })).now_or_never().unwrap();
             }
             let journal: Vec<_> = journal.iter().map(|(code, payload)| entry(Code(*code), payload)).collect();
             let mut attempt = RemoteAttempt::new(RequestQueue::default(), receiver, protocol, ALL, &journal);

@@ -19,8 +19,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use crate::connect::connect;
-use crate::identity::Identity;
-use crate::outbox::Body;
+use crate::identity::SigningIdentity;
+use crate::outbox::OutboxStream;
 use crate::pool::{Negotiated, Pool, StreamPermit};
 use crate::quick_acks::QuickAcks;
 use crate::reach::Reach;
@@ -48,10 +48,10 @@ pub struct ConnectError {
 
 /// Settings for requests to all deployments.
 #[derive(Clone)]
-pub struct Caller {
+pub struct CallerSettings {
     pub reach: Reach,
     /// The key that signs requests, if any.
-    pub identity: Option<Arc<Identity>>,
+    pub identity: Option<Arc<SigningIdentity>>,
 }
 
 pub struct Endpoint {
@@ -64,7 +64,7 @@ pub struct Endpoint {
     /// Whether to use HTTP/1.1 instead of HTTP/2.
     http1: bool,
     headers: HeaderMap,
-    caller: Caller,
+    caller: CallerSettings,
     tls: Option<TlsConnector>,
     pool: Pool,
     /// Whether the last connection used HTTP/2. Otherwise attempts do not wait for a shared handshake.
@@ -80,12 +80,12 @@ pub(crate) struct RequestChannel {
 }
 
 enum HttpSender {
-    Http1(http1::SendRequest<Body>),
-    Http2(http2::SendRequest<Body>),
+    Http1(http1::SendRequest<OutboxStream>),
+    Http2(http2::SendRequest<OutboxStream>),
 }
 
 impl RequestChannel {
-    pub(crate) async fn send(&mut self, request: Request<Body>) -> Result<Response<Incoming>, hyper::Error> {
+    pub(crate) async fn send(&mut self, request: Request<OutboxStream>) -> Result<Response<Incoming>, hyper::Error> {
         match &mut self.sender {
             HttpSender::Http1(sender) => sender.send_request(request).await,
             HttpSender::Http2(sender) => sender.send_request(request).await,
@@ -102,7 +102,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// [`InvalidUri`] unless `uri` is an `http` or `https` URL without user, query and fragment, and the headers can be sent.
-    pub fn new(uri: &str, http1: bool, headers: &[Header], caller: Caller) -> Result<Self, InvalidUri> {
+    pub fn new(uri: &str, http1: bool, headers: &[Header], caller: CallerSettings) -> Result<Self, InvalidUri> {
         let invalid = |reason: &str| InvalidUri { uri: uri.chars().take(200).collect(), reason: reason.to_owned() };
         let parsed: Uri = uri.parse().map_err(|_| invalid("it is not a URL"))?;
         let scheme = parsed.scheme().filter(|scheme| [Scheme::HTTP, Scheme::HTTPS].contains(scheme));

@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::endpoint::{Endpoint, with_causes};
-use crate::frame::{Decoder, TooLarge};
+use crate::frame::{Decoder, OversizedMessage};
 use crate::inbox::{ExchangeEvent, InboxSender};
 use crate::manifest::AttemptSettings;
 use crate::outbox::RequestQueue;
@@ -155,7 +155,7 @@ fn failed(text: impl Into<String>) -> ExchangeFailure {
 }
 
 /// Fails the invocation for an oversized entry, because a retry would send it again. A garbled response fails only the attempt.
-fn too_large(error: TooLarge) -> ExchangeFailure {
+fn too_large(error: OversizedMessage) -> ExchangeFailure {
     (Failure::coded(413, TOO_LARGE, error.to_string()), error.is_journal_entry().then_some(Next::Fail(true)))
 }
 

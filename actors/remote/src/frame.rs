@@ -13,7 +13,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = RESULT_BYTES_MAX + (256 << 10);
 const REQUESTED_ACK: u16 = 0x8000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Frame {
+pub(crate) struct ProtocolFrame {
     pub(crate) message: RawMessage,
     /// Whether the sender requested an acknowledgement.
     pub(crate) wants_ack: bool,
@@ -24,12 +24,12 @@ pub(crate) struct Frame {
 #[error(
     "the handler sent a message of {bytes} bytes, and the limit for a value is {RESULT_BYTES_MAX}: store large values elsewhere"
 )]
-pub(crate) struct TooLarge {
+pub(crate) struct OversizedMessage {
     code: Code,
     bytes: usize,
 }
 
-impl TooLarge {
+impl OversizedMessage {
     /// Returns whether the type is a protocol command or a step's result. Other types suggest that the bytes are no frame at all.
     pub(crate) fn is_journal_entry(self) -> bool {
         self.code == Code::PROPOSE_RUN_COMPLETION
@@ -56,12 +56,12 @@ impl Decoder {
         self.0.extend_from_slice(bytes);
     }
 
-    pub(crate) fn next(&mut self) -> Result<Option<Frame>, TooLarge> {
+    pub(crate) fn next(&mut self) -> Result<Option<ProtocolFrame>, OversizedMessage> {
         let Some(head) = self.0.first_chunk::<HEAD>() else { return Ok(None) };
         let mut head = &head[..];
         let (code, flags, length) = (head.get_u16(), head.get_u16(), head.get_u32() as usize);
         if length > MESSAGE_BYTES_MAX {
-            return Err(TooLarge { code: Code(code), bytes: length });
+            return Err(OversizedMessage { code: Code(code), bytes: length });
         }
         if self.0.len() < HEAD + length {
             self.0.reserve(HEAD + length - self.0.len());
@@ -69,7 +69,7 @@ impl Decoder {
         }
         self.0.advance(HEAD);
         let message = RawMessage { code: Code(code), payload: self.0.split_to(length).freeze() };
-        Ok(Some(Frame { message, wants_ack: flags & REQUESTED_ACK != 0 }))
+        Ok(Some(ProtocolFrame { message, wants_ack: flags & REQUESTED_ACK != 0 }))
     }
 
     /// Returns whether the buffer ends within a message.
@@ -120,7 +120,7 @@ mod tests {
         let mut decoder = Decoder::default();
         decoder.push(&[0, 5, 0x80, 0, 0, 0, 0, 2, 8, 1]);
         let message = RawMessage { code: Code::PROPOSE_RUN_COMPLETION, payload: Bytes::from_static(&[8, 1]) };
-        assert_eq!(decoder.next(), Ok(Some(Frame { message, wants_ack: true })));
+        assert_eq!(decoder.next(), Ok(Some(ProtocolFrame { message, wants_ack: true })));
     }
 
     proptest! {

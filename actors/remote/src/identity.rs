@@ -17,7 +17,7 @@ const TOKEN: HeaderName = HeaderName::from_static("x-restate-jwt-v1");
 /// Tolerated clock skew in seconds. The SDKs tolerate none themselves.
 const LEEWAY: u64 = 60;
 
-pub struct Identity {
+pub struct SigningIdentity {
     key: Ed25519KeyPair,
     /// The encoded JWT header.
     head: String,
@@ -28,7 +28,7 @@ pub struct Identity {
 #[error("it holds no Ed25519 key in PKCS#8 ({0}); `openssl genpkey -algorithm ed25519` makes one")]
 pub struct InvalidKey(String);
 
-impl Identity {
+impl SigningIdentity {
     /// Reads the key from the content of a PEM file.
     ///
     /// # Errors
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn token_covers_one_path_and_minute() {
-        let identity = Identity::from_pem(PEM.as_bytes()).unwrap();
+        let identity = SigningIdentity::from_pem(PEM.as_bytes()).unwrap();
         let token = identity.token("/invoke/Cart/add", Some("b 1"), 1_000_000);
         let parts: Vec<_> = token.split('.').collect();
         let read = |part: &str| -> Value { serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).unwrap()).unwrap() };
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn invalid_key_file_is_refused() {
-        let refused = Identity::from_pem(b"secret").err().unwrap().to_string();
+        let refused = SigningIdentity::from_pem(b"secret").err().unwrap().to_string();
         assert!(refused.contains("openssl genpkey") && !refused.contains("secret"), "{refused}");
     }
 }

@@ -7,7 +7,7 @@ use abide_model::command::Next;
 use abide_model::protocol::Failure;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::frame::Frame;
+use crate::frame::ProtocolFrame;
 
 /// Maximum bytes in the queue. A larger message enters only an empty queue.
 const QUEUED_BYTES_MAX: u32 = 1 << 20;
@@ -16,7 +16,7 @@ const EVENT_BYTES_MIN: u32 = 16 << 10;
 
 #[derive(Debug)]
 pub(crate) enum ExchangeEvent {
-    Message(Frame),
+    Message(ProtocolFrame),
     /// The exchange failed before the deployment's final message.
     Failed(Failure, Option<Next>),
 }

@@ -39,7 +39,7 @@ mod service;
 mod tests;
 mod trace;
 
-pub use endpoint::{Caller, ConnectError, Endpoint, InvalidUri};
-pub use identity::{Identity, InvalidKey};
+pub use endpoint::{CallerSettings, ConnectError, Endpoint, InvalidUri};
+pub use identity::{InvalidKey, SigningIdentity};
 pub use manifest::{Defaults, Manifest, ManifestError, PROTOCOL_MAX, PROTOCOL_MIN, ProtocolMode};
 pub use service::services;

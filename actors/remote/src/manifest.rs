@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use abide_model::command::{Access, Form};
 use abide_model::limits;
-use abide_model::table::ServiceWish;
+use abide_model::table::ServiceOverrides;
 use abide_sdk::service::{
     CREDENTIALS, Exhausted, HandlerDescriptor, Kind, Media, Options, Payload, RetryPolicy, ServiceDescriptor,
 };
@@ -48,7 +48,7 @@ pub struct Manifest {
     pub protocol_mode: ProtocolMode,
     pub min_protocol_version: u32,
     pub max_protocol_version: u32,
-    pub(crate) services: Vec<Service>,
+    pub(crate) services: Vec<ManifestService>,
 }
 
 /// How requests and responses overlap.
@@ -79,7 +79,7 @@ enum HandlerType {
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Service {
+pub(crate) struct ManifestService {
     name: String,
     ty: ServiceType,
     handlers: Vec<ManifestHandler>,
@@ -214,7 +214,7 @@ impl Manifest {
 
     /// Validates the options for a new registration. Existing deployments need not pass, because earlier builds checked less.
     pub fn check_terms(&self) -> Result<(), ManifestError> {
-        self.services.iter().try_for_each(Service::check_terms)
+        self.services.iter().try_for_each(ManifestService::check_terms)
     }
 
     /// Returns the newest protocol version that both sides support.
@@ -228,21 +228,23 @@ impl Manifest {
 
     /// Applies operators' overrides to the services. A handler's own options still take precedence, except that making a service private
     /// makes all its handlers private.
-    pub fn obey(&mut self, wishes: &[ServiceWish]) {
-        for wish in wishes {
-            let Some(service) = self.services.iter_mut().find(|service| service.name == wish.service) else { continue };
+    pub fn apply_overrides(&mut self, overrides: &[ServiceOverrides]) {
+        for changed in overrides {
+            let Some(service) = self.services.iter_mut().find(|service| service.name == changed.service) else {
+                continue;
+            };
             let set = |ms: &mut Option<u64>, wanted: Option<u64>| *ms = wanted.or(*ms);
             let declared = &mut service.declared;
-            set(&mut declared.idempotency_retention, wish.idempotency_retention);
-            set(&mut declared.journal_retention, wish.journal_retention);
-            set(&mut declared.inactivity_timeout, wish.inactivity_timeout);
-            set(&mut declared.abort_timeout, wish.abort_timeout);
-            declared.ingress_private = wish.public.map(|public| !public).or(declared.ingress_private);
+            set(&mut declared.idempotency_retention, changed.idempotency_retention);
+            set(&mut declared.journal_retention, changed.journal_retention);
+            set(&mut declared.inactivity_timeout, changed.inactivity_timeout);
+            set(&mut declared.abort_timeout, changed.abort_timeout);
+            declared.ingress_private = changed.public.map(|public| !public).or(declared.ingress_private);
             for handler in &mut service.handlers {
-                if wish.public == Some(false) {
+                if changed.public == Some(false) {
                     handler.declared.ingress_private = None;
                 }
-                set(&mut handler.workflow_completion_retention, wish.workflow_completion_retention);
+                set(&mut handler.workflow_completion_retention, changed.workflow_completion_retention);
             }
         }
     }
@@ -298,7 +300,7 @@ fn is_name(name: &str, more: &str) -> bool {
         && name.chars().all(inner)
 }
 
-impl Service {
+impl ManifestService {
     fn kind(&self) -> Kind {
         match self.ty {
             ServiceType::Service => Kind::Service,
@@ -607,15 +609,16 @@ mod tests {
             "handlers": [{ "name": "run", "ty": "WORKFLOW", "ingressPrivate": false, "journalRetention": 6 }],
         }]))
         .unwrap();
-        let wish = ServiceWish {
+        let changed = ServiceOverrides {
             service: "Cart".into(),
             public: Some(false),
             journal_retention: Some(7),
             workflow_completion_retention: Some(8),
             abort_timeout: Some(9),
-            ..ServiceWish::default()
+            ..ServiceOverrides::default()
         };
-        manifest.obey(&[wish, ServiceWish { service: "Gone".into(), ..ServiceWish::default() }]);
+        manifest
+            .apply_overrides(&[changed, ServiceOverrides { service: "Gone".into(), ..ServiceOverrides::default() }]);
         let cart = manifest.services[0].descriptor("dp_1", None, Defaults::default());
         let (ms, run) = (Duration::from_millis, cart.options_of(0));
         assert!(!cart.handlers[0].public);

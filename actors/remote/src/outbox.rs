@@ -131,10 +131,10 @@ impl RequestQueue {
 
     /// Returns a body that continues where the previous one stopped, or at the start after
     /// [`RequestQueue::rewind`].
-    pub(crate) fn body(&self) -> Body {
+    pub(crate) fn body(&self) -> OutboxStream {
         let mut inner = self.inner();
         inner.bodies += 1;
-        Body { outbox: self.clone(), number: inner.bodies }
+        OutboxStream { outbox: self.clone(), number: inner.bodies }
     }
 }
 
@@ -169,12 +169,12 @@ impl QueueState {
 }
 
 #[derive(Debug)]
-pub(crate) struct Body {
+pub(crate) struct OutboxStream {
     outbox: RequestQueue,
     number: usize,
 }
 
-impl http_body::Body for Body {
+impl http_body::Body for OutboxStream {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -214,7 +214,7 @@ mod tests {
 
     use super::*;
 
-    fn read(body: &mut Body) -> String {
+    fn read(body: &mut OutboxStream) -> String {
         let mut text = String::new();
         loop {
             match Pin::new(&mut *body).poll_frame(&mut Context::from_waker(Waker::noop())) {

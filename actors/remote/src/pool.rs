@@ -11,7 +11,7 @@ use hyper::client::conn::http2::SendRequest;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use crate::outbox::Body;
+use crate::outbox::OutboxStream;
 
 /// Maximum attempts on one connection. Servers allow 100 (hypercorn 0.18) or more, and a further stream waits silently.
 const STREAMS_MAX: usize = 64;
@@ -22,20 +22,20 @@ const IDLE_TIME: Duration = Duration::from_secs(4);
 
 /// The outcome of opening a connection.
 pub(crate) enum Negotiated {
-    Http2(SendRequest<Body>),
+    Http2(SendRequest<OutboxStream>),
     /// The connection serves only the attempt that opened it.
     Http1,
     Failed(String),
 }
 
-struct PooledConnection {
+struct DeploymentConnection {
     negotiated: OnceCell<Negotiated>,
     streams: AtomicUsize,
     requests: AtomicUsize,
     idle_since: Mutex<Instant>,
 }
 
-impl PooledConnection {
+impl DeploymentConnection {
     fn streams(&self) -> usize {
         self.streams.load(Ordering::Relaxed)
     }
@@ -56,7 +56,7 @@ impl PooledConnection {
 }
 
 /// Reserves one stream of a connection until it is dropped.
-pub(crate) struct StreamPermit(Arc<PooledConnection>);
+pub(crate) struct StreamPermit(Arc<DeploymentConnection>);
 
 impl StreamPermit {
     /// The first holder opens the connection, and the others wait. If it is cancelled, the next one takes over.
@@ -73,7 +73,7 @@ impl Drop for StreamPermit {
 }
 
 #[derive(Default)]
-pub(crate) struct Pool(Mutex<Vec<Arc<PooledConnection>>>);
+pub(crate) struct Pool(Mutex<Vec<Arc<DeploymentConnection>>>);
 
 impl Pool {
     /// Reserves a stream on the least busy connection. Open connections are preferred, or excluded if `fresh` is set.
@@ -83,7 +83,7 @@ impl Pool {
         let free = pool.iter().filter(|it| it.streams() < STREAMS_MAX && (!fresh || it.is_opening()));
         let found = free.min_by_key(|it| (it.is_opening(), it.streams())).cloned();
         let connection = found.unwrap_or_else(|| {
-            let connection = Arc::new(PooledConnection {
+            let connection = Arc::new(DeploymentConnection {
                 negotiated: OnceCell::new(),
                 streams: AtomicUsize::new(0),
                 requests: AtomicUsize::new(0),

@@ -40,7 +40,7 @@ pub fn services(
     runtime: &Handle,
 ) -> Vec<Arc<dyn Executable>> {
     let protocol = manifest.protocol().unwrap_or(PROTOCOL_MAX);
-    let executable = |service: &crate::manifest::Service| -> Arc<dyn Executable> {
+    let executable = |service: &crate::manifest::ManifestService| -> Arc<dyn Executable> {
         Arc::new(RemoteService {
             descriptor: service.descriptor(id, credentials, defaults),
             attempt_settings: service.attempt_settings(defaults),

@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time;
 
 use crate::reach::Reach;
-use crate::{Caller, Defaults, Endpoint, Manifest, frame, services};
+use crate::{CallerSettings, Defaults, Endpoint, Manifest, frame, services};
 
 struct EpochClock;
 
@@ -85,7 +85,7 @@ impl MockDeployment {
             "services": [{ "name": "Cart", "ty": "VIRTUAL_OBJECT", "handlers": [{ "name": "add" }] }],
         });
         let manifest = Manifest::parse(manifest.to_string().as_bytes()).unwrap();
-        let caller = Caller { reach: Reach { loopback: true, private: false }, identity: None };
+        let caller = CallerSettings { reach: Reach { loopback: true, private: false }, identity: None };
         let endpoint = Arc::new(Endpoint::new(&uri, false, &[], caller).unwrap());
         let service = services("dp_1", &manifest, None, defaults, &endpoint, &Handle::current()).remove(0);
         Self { service, requests, connections }

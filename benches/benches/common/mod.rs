@@ -111,7 +111,7 @@ pub(crate) fn run(completion: u32) -> FlowMessage {
 
 pub(crate) fn ran(completion: u32) -> FlowMessage {
     let result = Some(RunResult::Value(Bytes::from_static(b"2")));
-    let proposal = ProposeRunCompletion { result_completion_id: completion, result, took_ms: 0, told: false };
+    let proposal = ProposeRunCompletion { result_completion_id: completion, result, took_ms: 0, notify: false };
     RawMessage::new(Code::PROPOSE_RUN_COMPLETION, &proposal).into()
 }
 

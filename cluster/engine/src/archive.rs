@@ -42,7 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::id::PartitionId;
-use abide_snapshot::{Location, Repository, RetryPolicy, S3Credentials, SnapshotError, open};
+use abide_snapshot::{Location, Repository, S3Credentials, SnapshotError, StoreRetryPolicy, open};
 use tokio::sync::{OnceCell, mpsc, oneshot};
 
 use crate::clock;
@@ -57,7 +57,7 @@ pub use ages::{export_ages, whole_cut_at};
 /// Maximum number of queued save requests.
 const SAVE_REQUESTS_MAX: usize = 16;
 /// Retries cover brief store failures. The next round handles a longer outage.
-const RETRY: RetryPolicy = RetryPolicy {
+const RETRY: StoreRetryPolicy = StoreRetryPolicy {
     attempts: 4,
     attempt_timeout: Duration::from_secs(60),
     pause: Duration::from_millis(250),

@@ -34,7 +34,7 @@ impl Changes {
         Self(Arc::default())
     }
 
-    pub(crate) fn tell(&self) {
+    pub(crate) fn notify(&self) {
         self.0.count.fetch_add(1, Ordering::SeqCst);
         self.0.notify.notify_waiters();
     }
@@ -91,7 +91,7 @@ mod tests {
             })
             .collect();
         tokio::task::yield_now().await;
-        changes.tell();
+        changes.notify();
         for task in tasks {
             task.await.unwrap();
         }
@@ -102,8 +102,8 @@ mod tests {
     async fn missed_changes_wake_watcher_once() {
         let changes = Changes::new();
         let mut watcher = changes.watch();
-        changes.tell();
-        changes.tell();
+        changes.notify();
+        changes.notify();
         assert_eq!(watcher.changed().await, Ok(()));
         drop(changes);
         assert_eq!(watcher.changed().await, Err(NotifierClosed));

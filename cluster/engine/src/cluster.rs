@@ -60,7 +60,7 @@ pub(crate) enum RequestFailure {
 
 /// Sends requests to other nodes.
 pub(crate) trait PeerRequester: Send + Sync {
-    fn ask(
+    fn request(
         &self,
         to: NodeId,
         request: wire::Request,
@@ -269,7 +269,7 @@ impl Cluster {
     }
 
     fn changed(&self) {
-        self.0.changes.tell();
+        self.0.changes.notify();
     }
 
     pub(crate) fn hosts(&self, partition: PartitionId) -> bool {

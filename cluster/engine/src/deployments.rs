@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use abide_model::table::DeploymentRow;
 use abide_placement::Wanted;
-use abide_remote::{Caller, Defaults, Endpoint, Manifest};
+use abide_remote::{CallerSettings, Defaults, Endpoint, Manifest};
 use abide_sdk::Registry;
 use abide_sdk::service::Executable;
 use tokio::runtime::Handle;
@@ -18,7 +18,7 @@ struct DeploymentsInner {
     registry: Registry,
     /// Runs the attempts.
     runtime: Handle,
-    caller: Caller,
+    caller: CallerSettings,
     /// Options for services that do not set their own.
     defaults: Defaults,
     /// Published deployments by id.
@@ -39,12 +39,12 @@ fn edition(row: &DeploymentRow) -> Edition {
 
 impl Deployments {
     #[must_use]
-    pub fn new(registry: Registry, runtime: Handle, caller: Caller, defaults: Defaults) -> Self {
+    pub fn new(registry: Registry, runtime: Handle, caller: CallerSettings, defaults: Defaults) -> Self {
         Self(Arc::new(DeploymentsInner { registry, runtime, caller, defaults, known: Mutex::default() }))
     }
 
     /// Returns the client for requests to deployments.
-    pub(crate) fn caller(&self) -> Caller {
+    pub(crate) fn caller(&self) -> CallerSettings {
         self.0.caller.clone()
     }
 
@@ -74,7 +74,7 @@ impl Deployments {
     fn services(&self, id: &str, row: &DeploymentRow) -> Vec<Arc<dyn Executable>> {
         let made = || {
             let mut manifest = Manifest::parse(&row.manifest).map_err(|error| error.to_string())?;
-            manifest.obey(&row.wishes);
+            manifest.apply_overrides(&row.overrides);
             let endpoint = Endpoint::new(&row.uri, row.http1, &row.headers, self.caller());
             let endpoint = Arc::new(endpoint.map_err(|error| error.to_string())?);
             let (credentials, defaults) = (row.credentials_choice(), self.0.defaults);

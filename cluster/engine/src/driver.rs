@@ -62,7 +62,7 @@ use host::HostQueue;
 use peers::Peers;
 pub use peers::Unsaved;
 pub(crate) use peers::{PeerInput, decode_frame};
-pub(crate) use replicas::{Exported, Load, Loaded, Sending, SnapshotSender};
+pub(crate) use replicas::{FinishedExport, Load, Loaded, Sending, SnapshotSender};
 use replicas::{Presence, Replicas, Review};
 use requests::Requests;
 pub(crate) use requests::{Query, SendCopy};

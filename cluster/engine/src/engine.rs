@@ -4,9 +4,9 @@
 //! object's handler thread and enters the log with its result. All other requests enter the log first.
 
 mod deployments;
+mod inspection;
 mod limiter;
 mod loans;
-mod look;
 mod now;
 mod order;
 pub(crate) mod replay;

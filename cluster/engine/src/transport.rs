@@ -12,7 +12,7 @@ use abide_host::Refusal;
 use abide_model::codec;
 use abide_model::command::{Form, Invoke};
 use abide_model::id::NodeId;
-use abide_peer::{AskError, Lasts, NotSent, Peers, SendError};
+use abide_peer::{NotSent, Peers, RequestClass, RequestError, SendError};
 use bytes::Bytes;
 
 use crate::cluster::wire::{Forwarded, FullStatus, PeerRequest, PeerResponse, Reply, Request};
@@ -49,7 +49,7 @@ impl FrameSender for Transport {
 }
 
 impl PeerRequester for Transport {
-    fn ask(
+    fn request(
         &self,
         to: NodeId,
         request: Request,
@@ -57,30 +57,30 @@ impl PeerRequester for Transport {
     ) -> Pin<Box<dyn Future<Output = Result<PeerResponse, RequestFailure>> + Send + '_>> {
         Box::pin(async move {
             let peers = self.peers().ok_or_else(|| RequestFailure::NotSent("the node is starting".into()))?;
-            let lasts = request.ask.as_ref().map_or(Lasts::Moment, lasts);
+            let class = request.ask.as_ref().map_or(RequestClass::Immediate, class_of);
             let request = codec::encode(&request);
-            answered(peers.wait(to.0, request, lasts, patience).await)
+            answered(peers.wait(to.0, request, class, patience).await)
         })
     }
 }
 
-fn answered(reply: Result<Bytes, AskError>) -> Result<PeerResponse, RequestFailure> {
+fn answered(reply: Result<Bytes, RequestError>) -> Result<PeerResponse, RequestFailure> {
     match reply {
         // The queue for the node is full, which callers treat like an overloaded node.
-        Err(AskError::NotSent(NotSent::Full)) => Ok(PeerResponse::Refused(Refusal::Overloaded.into())),
+        Err(RequestError::NotSent(NotSent::Full)) => Ok(PeerResponse::Refused(Refusal::Overloaded.into())),
         reply => read_reply(&reply.map_err(failed)?),
     }
 }
 
 /// Classifies a request by its expected duration. Each class has its own queue limit.
-fn lasts(ask: &PeerRequest) -> Lasts {
+fn class_of(ask: &PeerRequest) -> RequestClass {
     match ask {
         PeerRequest::Call(Forwarded { invoke: Some(Invoke { target: Some(target), .. }), .. })
             if target.form() == Form::Turn =>
         {
-            Lasts::Work
+            RequestClass::Work
         }
-        PeerRequest::Call(_) | PeerRequest::Attach(_) | PeerRequest::Run(_) => Lasts::Long,
+        PeerRequest::Call(_) | PeerRequest::Attach(_) | PeerRequest::Run(_) => RequestClass::Long,
         PeerRequest::Join(_)
         | PeerRequest::Send(_)
         | PeerRequest::SendAgain(_)
@@ -90,9 +90,9 @@ fn lasts(ask: &PeerRequest) -> Lasts {
         | PeerRequest::Save(_)
         | PeerRequest::Activity(_)
         | PeerRequest::AttemptEvent(_)
-        | PeerRequest::Deeds(_)
+        | PeerRequest::AttemptCommands(_)
         | PeerRequest::Meet(_)
-        | PeerRequest::Waiting(_) => Lasts::Moment,
+        | PeerRequest::Waiting(_) => RequestClass::Immediate,
     }
 }
 
@@ -101,12 +101,12 @@ pub(crate) fn read_reply(reply: &Bytes) -> Result<PeerResponse, RequestFailure> 
     reply.response.ok_or_else(|| RequestFailure::Unknown("this build does not know the response type".into()))
 }
 
-pub(crate) fn failed(error: AskError) -> RequestFailure {
+pub(crate) fn failed(error: RequestError) -> RequestFailure {
     match error {
-        AskError::NotSent(reason) => RequestFailure::NotSent(reason.to_string()),
-        AskError::Unknown(reason) => RequestFailure::Unknown(reason),
+        RequestError::NotSent(reason) => RequestFailure::NotSent(reason.to_string()),
+        RequestError::Unknown(reason) => RequestFailure::Unknown(reason),
         // A node declines before it does anything.
-        AskError::Declined(declined) => RequestFailure::NotSent(declined.message),
+        RequestError::Declined(declined) => RequestFailure::NotSent(declined.message),
         other => RequestFailure::Unknown(other.to_string()),
     }
 }
@@ -120,9 +120,9 @@ mod tests {
 
     #[test]
     fn full_queue_is_reported_as_overload() {
-        let full = answered(Err(AskError::NotSent(NotSent::Full)));
+        let full = answered(Err(RequestError::NotSent(NotSent::Full)));
         assert_eq!(full, Ok(PeerResponse::Refused(Refusal::Overloaded.into())));
-        let away = answered(Err(AskError::NotSent(NotSent::NotConnected)));
+        let away = answered(Err(RequestError::NotSent(NotSent::NotConnected)));
         assert!(matches!(away, Err(RequestFailure::NotSent(_))), "{away:?}");
     }
 
@@ -136,13 +136,13 @@ mod tests {
             })
         };
         for (ask, expected) in [
-            (PeerRequest::Attach(InvocationRef::default()), Lasts::Long),
-            (call(Form::Flow), Lasts::Long),
-            (call(Form::Turn), Lasts::Work),
-            (PeerRequest::Send(Forwarded::default()), Lasts::Moment),
-            (PeerRequest::Output(InvocationRef::default()), Lasts::Moment),
+            (PeerRequest::Attach(InvocationRef::default()), RequestClass::Long),
+            (call(Form::Flow), RequestClass::Long),
+            (call(Form::Turn), RequestClass::Work),
+            (PeerRequest::Send(Forwarded::default()), RequestClass::Immediate),
+            (PeerRequest::Output(InvocationRef::default()), RequestClass::Immediate),
         ] {
-            assert_eq!(lasts(&ask), expected, "{ask:?}");
+            assert_eq!(class_of(&ask), expected, "{ask:?}");
         }
     }
 }

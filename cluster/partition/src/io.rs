@@ -143,7 +143,7 @@ pub enum Output {
 
 /// A follower's progress, as known to its leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct FollowerProgress {
     pub replica: u64,
     /// Last index it has acknowledged.
     pub matched: u64,
@@ -177,5 +177,5 @@ pub struct Stats {
     /// Members as of `applied`.
     pub members: Members,
     /// Empty unless this replica leads.
-    pub progress: Vec<Progress>,
+    pub progress: Vec<FollowerProgress>,
 }

@@ -28,8 +28,8 @@ mod wire;
 
 pub use failure::PartitionError;
 pub use guard::Dropped;
-pub use io::{Input, Output, Progress, Stats};
+pub use io::{FollowerProgress, Input, Output, Stats};
 pub use partition::{Exported, Partition};
-pub use recent::Recent;
+pub use recent::RecentRequest;
 pub use settings::{Bounds, ELECTION_TICKS, PartitionSettings, TAIL_BYTES};
 pub use wire::{Kind, Members, Message, SnapshotPoint, WireEntry};

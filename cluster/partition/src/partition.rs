@@ -24,10 +24,10 @@ use raft::{RawNode, Ready, StateRole};
 use crate::finished::{FinishedFlows, InspectionView};
 use crate::guard::{self, Dropped, Receiver};
 use crate::raft_log::{self, RaftLog};
-use crate::recent::{Recent, RecentResults};
+use crate::recent::{RecentRequest, RecentResults};
 use crate::shipping::Shipping;
 use crate::wire::{self, Kind, Message};
-use crate::{Input, Output, PartitionError, PartitionSettings, Progress, Stats, recover};
+use crate::{FollowerProgress, Input, Output, PartitionError, PartitionSettings, Stats, recover};
 use cut::CutTracker;
 use reads::Reads;
 
@@ -282,7 +282,7 @@ impl<S: StateStore> Partition<S> {
 
     /// Returns the tables merged with recently finished flows, for inspection.
     #[must_use]
-    pub fn looked(&self) -> impl RawView + '_ {
+    pub fn inspection_view(&self) -> impl RawView + '_ {
         InspectionView { tables: &self.overlay, finished: &self.finished }
     }
 
@@ -331,8 +331,8 @@ impl<S: StateStore> Partition<S> {
 
     /// Looks up a request that was first sent after index `since` was applied. `token` is its `request_token`.
     #[must_use]
-    pub fn recent(&self, id: InvocationId, token: u64, since: u64) -> Recent {
-        self.recent.as_ref().map_or(Recent::Unknown, |recent| recent.find(id, token, since))
+    pub fn recent(&self, id: InvocationId, token: u64, since: u64) -> RecentRequest {
+        self.recent.as_ref().map_or(RecentRequest::Unknown, |recent| recent.find(id, token, since))
     }
 
     /// Returns recent pairs of index and state hash, which must match across replicas (invariant I9).
@@ -387,14 +387,14 @@ impl<S: StateStore> Partition<S> {
         self.machine.log_time()
     }
 
-    fn progress(&self) -> Vec<Progress> {
-        let mut all: Vec<Progress> = self
+    fn progress(&self) -> Vec<FollowerProgress> {
+        let mut all: Vec<FollowerProgress> = self
             .raft
             .raft
             .prs()
             .iter()
             .filter(|(replica, _)| **replica != self.settings.replica)
-            .map(|(replica, progress)| Progress {
+            .map(|(replica, progress)| FollowerProgress {
                 replica: *replica,
                 matched: progress.matched,
                 active: progress.recent_active,

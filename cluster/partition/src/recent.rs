@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 /// A replica's memory of one request.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Recent {
+pub enum RecentRequest {
     /// The request ran and had this result.
     Done(Box<Outcome>),
     /// No invocation with this id ended after the given index, and no command with the token created one.
@@ -110,17 +110,18 @@ impl RecentResults {
     }
 
     /// Looks up a request that was first sent after index `since` was applied. Without a token, any later end of `id` counts.
-    pub(crate) fn find(&self, id: InvocationId, token: u64, since: u64) -> Recent {
+    pub(crate) fn find(&self, id: InvocationId, token: u64, since: u64) -> RecentRequest {
         let at = |number: Option<u64>| self.order.get(usize::try_from(number?.checked_sub(self.evicted)?).ok()?);
         let newest_first = std::iter::successors(at(self.latest.get(&id).copied()), |milestone| at(milestone.previous));
         let mut next_end = None;
         for milestone in newest_first.take_while(|milestone| milestone.index > since) {
             next_end = milestone.outcome.as_ref().or(next_end);
             if milestone.token == token || (token == 0 && next_end.is_some()) {
-                return next_end.map_or(Recent::Unknown, |outcome| Recent::Done(Box::new(outcome.clone())));
+                return next_end
+                    .map_or(RecentRequest::Unknown, |outcome| RecentRequest::Done(Box::new(outcome.clone())));
             }
         }
-        if next_end.is_none() && since >= self.since { Recent::NotDone } else { Recent::Unknown }
+        if next_end.is_none() && since >= self.since { RecentRequest::NotDone } else { RecentRequest::Unknown }
     }
 }
 
@@ -162,8 +163,8 @@ mod tests {
         Effect::Completed { invocation: id(n), target: Default::default(), outcome, expires_at: None }
     }
 
-    fn done(bytes: usize) -> Recent {
-        Recent::Done(Box::new(outcome(bytes)))
+    fn done(bytes: usize) -> RecentRequest {
+        RecentRequest::Done(Box::new(outcome(bytes)))
     }
 
     #[test]
@@ -171,15 +172,15 @@ mod tests {
         let mut recent = RecentResults::since(10);
         recent.observe(11, 0, &[ended(1, outcome(3))]);
         assert_eq!(recent.find(id(1), 0, 0), done(3));
-        assert_eq!(recent.find(id(2), 0, 10), Recent::NotDone);
-        assert_eq!(recent.find(id(2), 0, 9), Recent::Unknown);
+        assert_eq!(recent.find(id(2), 0, 10), RecentRequest::NotDone);
+        assert_eq!(recent.find(id(2), 0, 9), RecentRequest::Unknown);
     }
 
     #[test]
     fn find_end_before_the_request_is_not_done() {
         let mut recent = RecentResults::since(0);
         recent.observe(11, 0, &[ended(1, outcome(3))]);
-        assert_eq!(recent.find(id(1), 0, 11), Recent::NotDone);
+        assert_eq!(recent.find(id(1), 0, 11), RecentRequest::NotDone);
     }
 
     #[test]
@@ -190,8 +191,8 @@ mod tests {
         recent.observe(3, 0, &[ended(1, outcome(2))]);
         recent.observe(4, 73, &[created(1)]);
         let found = [71, 72, 73, 74].map(|token| recent.find(id(1), token, 0));
-        assert_eq!(found, [done(1), done(2), Recent::Unknown, Recent::Unknown]);
-        assert_eq!(recent.find(id(1), 74, 3), Recent::NotDone);
+        assert_eq!(found, [done(1), done(2), RecentRequest::Unknown, RecentRequest::Unknown]);
+        assert_eq!(recent.find(id(1), 74, 3), RecentRequest::NotDone);
     }
 
     #[test]
@@ -211,7 +212,10 @@ mod tests {
             recent.observe(index, 0, &[ended(n, outcome(bytes))]);
         }
         assert_eq!(recent.find(id(1), 0, 2), done(2));
-        assert_eq!((recent.find(id(2), 0, 1), recent.find(id(9), 0, 2)), (Recent::Unknown, Recent::NotDone));
+        assert_eq!(
+            (recent.find(id(2), 0, 1), recent.find(id(9), 0, 2)),
+            (RecentRequest::Unknown, RecentRequest::NotDone)
+        );
     }
 
     #[test]

@@ -10,9 +10,9 @@ const REPORT_TIME: Duration = Duration::from_secs(10);
 
 /// The expected duration of a request. Each class has its own limits, so one cannot starve another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lasts {
+pub enum RequestClass {
     /// Answered immediately.
-    Moment,
+    Immediate,
     /// Answered soon, unless it is queued.
     Work,
     /// May wait for days.
@@ -24,7 +24,7 @@ pub enum Lasts {
 pub enum Bound {
     Frames,
     /// Pending requests of one class.
-    Requests(Lasts),
+    Requests(RequestClass),
 }
 
 #[derive(Default)]

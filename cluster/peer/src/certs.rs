@@ -47,12 +47,12 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60 * 60);
 const CA_NAME: &str = "abide cluster authority";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Options {
+pub struct CertOptions {
     pub validity: Duration,
     pub force: bool,
 }
 
-impl Options {
+impl CertOptions {
     #[must_use]
     pub fn for_ca() -> Self {
         Self { validity: CA_VALIDITY, force: false }
@@ -68,7 +68,7 @@ impl Options {
 ///
 /// # Errors
 /// [`PeerError::Exists`] if a file exists and is not to be replaced, [`PeerError::File`], [`PeerError::Generate`].
-pub fn create_ca(dir: &Path, options: Options) -> Result<(), PeerError> {
+pub fn create_ca(dir: &Path, options: CertOptions) -> Result<(), PeerError> {
     let paths = [dir.join("ca-key.pem"), dir.join("ca.pem")];
     refuse_existing(&paths, options)?;
     let key = KeyPair::generate().map_err(failed)?;
@@ -93,7 +93,7 @@ pub fn create_node(
     ca: &Path,
     node: Option<NodeId>,
     hosts: &[String],
-    options: Options,
+    options: CertOptions,
 ) -> Result<TlsFiles, PeerError> {
     let files = TlsFiles::in_dir(dir);
     let copies_ca = dir.canonicalize().ok() != ca.canonicalize().ok();
@@ -165,7 +165,7 @@ fn name(common: &str) -> DistinguishedName {
     name
 }
 
-fn validity(params: &mut CertificateParams, options: Options) -> Result<(), PeerError> {
+fn validity(params: &mut CertificateParams, options: CertOptions) -> Result<(), PeerError> {
     let now = OffsetDateTime::now_utc();
     let out_of_range = || PeerError::Generate { reason: "the validity is too long".to_owned() };
     let validity = options.validity.try_into().map_err(|_| out_of_range())?;
@@ -178,7 +178,7 @@ fn failed(error: rcgen::Error) -> PeerError {
     PeerError::Generate { reason: error.to_string() }
 }
 
-fn refuse_existing(paths: &[PathBuf], options: Options) -> Result<(), PeerError> {
+fn refuse_existing(paths: &[PathBuf], options: CertOptions) -> Result<(), PeerError> {
     match paths.iter().find(|path| path.symlink_metadata().is_ok()) {
         Some(path) if !options.force => Err(PeerError::Exists { path: path.clone() }),
         _ => Ok(()),
@@ -194,7 +194,7 @@ fn read(path: &Path) -> Result<String, PeerError> {
 }
 
 /// Writes atomically, so that a reloading node never reads a partial file.
-fn write(path: &Path, content: &str, mode: u32, options: Options) -> Result<(), PeerError> {
+fn write(path: &Path, content: &str, mode: u32, options: CertOptions) -> Result<(), PeerError> {
     let new = path.with_extension("pem.tmp");
     let write = || {
         match fs::remove_file(&new) {
@@ -228,10 +228,10 @@ mod tests {
     #[test]
     fn certificate_is_valid_for_its_node() {
         let dir = tempfile::tempdir().unwrap();
-        create_ca(dir.path(), Options::for_ca()).unwrap();
+        create_ca(dir.path(), CertOptions::for_ca()).unwrap();
         let hosts = ["localhost".to_owned(), "127.0.0.1".to_owned()];
         let node = dir.path().join("1");
-        let files = create_node(&node, dir.path(), Some(1), &hosts, Options::for_node()).unwrap();
+        let files = create_node(&node, dir.path(), Some(1), &hosts, CertOptions::for_node()).unwrap();
         assert_eq!(files, TlsFiles::in_dir(&node));
         TlsStore::open(files.clone(), None).unwrap();
         TlsStore::open(files.clone(), Some(1)).unwrap();
@@ -239,47 +239,47 @@ mod tests {
         for key in [files.key, dir.path().join("ca-key.pem")] {
             assert_eq!(fs::metadata(key).unwrap().permissions().mode() & 0o777, 0o600);
         }
-        let any = create_node(&dir.path().join("any"), dir.path(), None, &[], Options::for_node()).unwrap();
+        let any = create_node(&dir.path().join("any"), dir.path(), None, &[], CertOptions::for_node()).unwrap();
         TlsStore::open(any, Some(7)).unwrap();
         // One folder for all serves a single machine.
-        let same = create_node(dir.path(), dir.path(), None, &[], Options::for_node()).unwrap();
+        let same = create_node(dir.path(), dir.path(), None, &[], CertOptions::for_node()).unwrap();
         TlsStore::open(same, Some(7)).unwrap();
     }
 
     #[test]
     fn existing_files_are_kept_unless_forced() {
         let dir = tempfile::tempdir().unwrap();
-        create_ca(dir.path(), Options::for_ca()).unwrap();
+        create_ca(dir.path(), CertOptions::for_ca()).unwrap();
         let first = read(&dir.path().join("ca.pem")).unwrap();
-        assert_eq!(create_ca(dir.path(), Options::for_ca()).unwrap_err().code(), "PE011");
+        assert_eq!(create_ca(dir.path(), CertOptions::for_ca()).unwrap_err().code(), "PE011");
         assert_eq!(read(&dir.path().join("ca.pem")).unwrap(), first);
-        create_ca(dir.path(), Options { force: true, ..Options::for_ca() }).unwrap();
+        create_ca(dir.path(), CertOptions { force: true, ..CertOptions::for_ca() }).unwrap();
         assert_ne!(read(&dir.path().join("ca.pem")).unwrap(), first);
 
         let node = dir.path().join("node");
-        create_node(&node, dir.path(), None, &[], Options::for_node()).unwrap();
-        assert_eq!(create_node(&node, dir.path(), None, &[], Options::for_node()).unwrap_err().code(), "PE011");
-        create_node(&node, dir.path(), None, &[], Options { force: true, ..Options::for_node() }).unwrap();
+        create_node(&node, dir.path(), None, &[], CertOptions::for_node()).unwrap();
+        assert_eq!(create_node(&node, dir.path(), None, &[], CertOptions::for_node()).unwrap_err().code(), "PE011");
+        create_node(&node, dir.path(), None, &[], CertOptions { force: true, ..CertOptions::for_node() }).unwrap();
         assert!(!node.join("node.pem.tmp").exists());
     }
 
     #[test]
     fn expired_and_foreign_certificates_are_refused() {
         let dir = tempfile::tempdir().unwrap();
-        create_ca(dir.path(), Options::for_ca()).unwrap();
-        let expired = Options { validity: Duration::ZERO, force: false };
+        create_ca(dir.path(), CertOptions::for_ca()).unwrap();
+        let expired = CertOptions { validity: Duration::ZERO, force: false };
         let files = create_node(&dir.path().join("expired"), dir.path(), None, &[], expired).unwrap();
         std::thread::sleep(Duration::from_millis(1_100));
         assert_eq!(TlsStore::open(files, None).err().unwrap().code(), "PE006");
 
         let other = dir.path().join("other");
-        create_ca(&other, Options::for_ca()).unwrap();
-        let mut files = create_node(&dir.path().join("node"), dir.path(), None, &[], Options::for_node()).unwrap();
+        create_ca(&other, CertOptions::for_ca()).unwrap();
+        let mut files = create_node(&dir.path().join("node"), dir.path(), None, &[], CertOptions::for_node()).unwrap();
         files.ca = other.join("ca.pem");
         assert_eq!(TlsStore::open(files.clone(), None).err().unwrap().code(), "PE008");
         fs::copy(dir.path().join("ca-key.pem"), other.join("ca-key.pem")).unwrap();
         assert_eq!(
-            create_node(&dir.path().join("bad"), &other, None, &[], Options::for_node()).unwrap_err().code(),
+            create_node(&dir.path().join("bad"), &other, None, &[], CertOptions::for_node()).unwrap_err().code(),
             "PE008"
         );
 

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    identity::{Identity, NodeId},
+    identity::{NodeId, PeerIdentity},
     log_once::LogOnce,
     refusal::Refusal,
     registry::PeerRegistry,
@@ -41,11 +41,11 @@ pub(crate) struct PeerContext {
     pub(crate) stop: CancellationToken,
     /// Refusals that were logged, by the other side and the reason.
     pub(crate) refusals: LogOnce<(String, Refusal)>,
-    identity: RwLock<Arc<Identity>>,
+    identity: RwLock<Arc<PeerIdentity>>,
 }
 
 impl PeerContext {
-    pub(crate) fn new(identity: Identity, settings: PeerSettings, tls: Option<TlsStore>) -> Self {
+    pub(crate) fn new(identity: PeerIdentity, settings: PeerSettings, tls: Option<TlsStore>) -> Self {
         Self {
             settings,
             tls,
@@ -58,11 +58,11 @@ impl PeerContext {
         }
     }
 
-    pub(crate) fn identity(&self) -> Arc<Identity> {
+    pub(crate) fn identity(&self) -> Arc<PeerIdentity> {
         self.identity.read().expect("the lock is not poisoned").clone()
     }
 
-    pub(crate) fn change_identity(&self, change: impl FnOnce(&mut Identity)) {
+    pub(crate) fn change_identity(&self, change: impl FnOnce(&mut PeerIdentity)) {
         let mut identity = self.identity.write().expect("the lock is not poisoned");
         change(Arc::make_mut(&mut identity));
     }

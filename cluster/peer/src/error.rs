@@ -120,7 +120,7 @@ pub enum NotSent {
 /// A request or a transfer has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum AskError {
+pub enum RequestError {
     /// No handler received the request, so a retry is safe.
     #[error("not sent: {0}")]
     NotSent(NotSent),
@@ -131,7 +131,7 @@ pub enum AskError {
     Declined(Declined),
 }
 
-impl AskError {
+impl RequestError {
     /// The stable code of the error.
     #[must_use]
     pub fn code(&self) -> &'static str {

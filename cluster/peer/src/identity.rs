@@ -22,7 +22,7 @@ impl ProtocolRange {
 
 /// A node's identity. Both ends send it at the start of every connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct PeerIdentity {
     /// `None` while the node joins. It can then exchange requests, but no frames.
     pub cluster_id: Option<String>,
     /// The node; `None` while it joins.
@@ -36,7 +36,7 @@ pub struct Identity {
     pub address: Option<String>,
 }
 
-impl Identity {
+impl PeerIdentity {
     /// Only members exchange frames.
     pub(crate) fn is_member(&self) -> bool {
         self.cluster_id.is_some() && self.node.is_some()

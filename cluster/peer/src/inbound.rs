@@ -16,10 +16,10 @@ use tower::service_fn;
 use crate::{
     codec::Exact,
     context::PeerContext,
-    identity::{Identity, NodeId},
+    identity::{NodeId, PeerIdentity},
     message::{
-        ASK, ASKS, AnswerBatch, AskBatch, AskReply, AskRequest, DeclinedReply, FrameBatch, HELLO, HelloReply,
-        HelloRequest, SEND, STREAM, SendReply, StreamPiece, WireIdentity,
+        ASK, ASKS, AnswerBatch, DeclinedReply, FrameBatch, HELLO, HelloReply, HelloRequest, RequestBatch, SEND, STREAM,
+        SendReply, StreamPiece, WireIdentity, WireReply, WireRequest,
     },
     metrics,
     multiplex::ResponseBatches,
@@ -27,7 +27,7 @@ use crate::{
     pool::REQUESTS_MAX,
     refusal::{Refusal, validate, validate_receiver},
     registry::{InboundPeer, Origin},
-    service::{Caller, Declined, Service},
+    service::{Declined, PeerCaller, PeerHandler},
     subject::Subject,
     wire::{HELLO_BYTES_MAX, MESSAGE_BYTES_MAX},
 };
@@ -50,7 +50,7 @@ pub(crate) struct InboundConnection<S> {
 
 /// The result of the handshake.
 struct Handshake {
-    caller: Caller,
+    caller: PeerCaller,
     /// Set if both nodes belong to the same cluster.
     member: Option<FrameSource>,
     boot: u64,
@@ -63,7 +63,7 @@ struct FrameSource {
     link: u64,
 }
 
-impl<S: Service> InboundConnection<S> {
+impl<S: PeerHandler> InboundConnection<S> {
     pub(crate) fn new(context: Arc<PeerContext>, service: Arc<S>, remote: SocketAddr, security: Security) -> Self {
         Self { context, service, remote, security, greeted: OnceLock::new(), over: CancellationToken::new() }
     }
@@ -80,25 +80,25 @@ impl<S: Service> InboundConnection<S> {
                 Status::unauthenticated(Refusal::NoHandshake.to_string()).into_http()
             }
             ASK => {
-                let ask = service_fn(move |request: tonic::Request<AskRequest>| {
+                let ask = service_fn(move |request: tonic::Request<WireRequest>| {
                     let inbound = inbound.clone();
-                    async move { answer(inbound.ask(request.into_inner().body).await) }
+                    async move { answer(inbound.request(request.into_inner().body).await) }
                 });
-                let codec = Exact::<AskReply, AskRequest>::default();
+                let codec = Exact::<WireReply, WireRequest>::default();
                 Grpc::new(codec).max_decoding_message_size(MESSAGE_BYTES_MAX).unary(ask, request).await
             }
             // Joining nodes send a single request and are not authenticated.
             ASKS if self.greeted.get().is_some_and(|greeted| greeted.caller.member) => {
                 let most = self.context.settings.limits.asks_in_flight.max(REQUESTS_MAX);
-                let asks = service_fn(move |batches: tonic::Request<Streaming<AskBatch>>| {
+                let asks = service_fn(move |batches: tonic::Request<Streaming<RequestBatch>>| {
                     let inbound = inbound.clone();
                     let handle = move |request| {
                         let inbound = inbound.clone();
-                        async move { inbound.ask(request).await }
+                        async move { inbound.request(request).await }
                     };
                     async move { answer(ResponseBatches::new(batches.into_inner(), most, handle)) }
                 });
-                let codec = Exact::<AnswerBatch, AskBatch>::default();
+                let codec = Exact::<AnswerBatch, RequestBatch>::default();
                 Grpc::new(codec).max_decoding_message_size(MESSAGE_BYTES_MAX).streaming(asks, request).await
             }
             SEND => {
@@ -117,7 +117,7 @@ impl<S: Service> InboundConnection<S> {
                     let inbound = inbound.clone();
                     async move { inbound.stream(request.into_inner()).await.map(tonic::Response::new) }
                 });
-                let codec = Exact::<AskReply, StreamPiece>::default();
+                let codec = Exact::<WireReply, StreamPiece>::default();
                 Grpc::new(codec).max_decoding_message_size(MESSAGE_BYTES_MAX).client_streaming(stream, request).await
             }
             HELLO => {
@@ -136,7 +136,7 @@ impl<S: Service> InboundConnection<S> {
     fn hello(&self, request: HelloRequest) -> HelloReply {
         let own = self.context.identity();
         let HelloRequest { who, to, link } = request;
-        let other = Identity::from(who);
+        let other = PeerIdentity::from(who);
         match self.greet(&own, &other, to, link) {
             Ok(()) => HelloReply { who: Some(WireIdentity::from(&*own)), refusal: 0 },
             Err(refusal) => {
@@ -148,7 +148,7 @@ impl<S: Service> InboundConnection<S> {
         }
     }
 
-    fn greet(&self, own: &Identity, other: &Identity, to: Option<NodeId>, link: u64) -> Result<(), Refusal> {
+    fn greet(&self, own: &PeerIdentity, other: &PeerIdentity, to: Option<NodeId>, link: u64) -> Result<(), Refusal> {
         let agreed = validate(own, other)?;
         // Check the certificate first, because the claims of a refused node are reported to this one.
         if let Security::Tls(subject) = &self.security
@@ -163,7 +163,7 @@ impl<S: Service> InboundConnection<S> {
             member.admit(agreed.boot, &self.over)?;
             sender = Some(FrameSource { node, member, link });
         }
-        let caller = Caller {
+        let caller = PeerCaller {
             node: agreed.node,
             remote: self.remote,
             member: agreed.members,
@@ -179,7 +179,7 @@ impl<S: Service> InboundConnection<S> {
         Ok(())
     }
 
-    fn log(&self, own: &Identity, other: &Identity, refusal: Refusal) {
+    fn log(&self, own: &PeerIdentity, other: &PeerIdentity, refusal: Refusal) {
         let whom = format!("{} node {:?}", self.remote.ip(), other.node);
         if self.context.refusals.first((whom, refusal)) {
             tracing::warn!(
@@ -233,18 +233,18 @@ impl<S: Service> InboundConnection<S> {
         Ok(())
     }
 
-    async fn ask(&self, request: Bytes) -> AskReply {
+    async fn request(&self, request: Bytes) -> WireReply {
         match self.caller() {
-            Ok(greeted) => self.reply(self.service.asked(greeted.caller.clone(), request).await),
-            Err(refusal) => AskReply::refused(refusal),
+            Ok(greeted) => self.reply(self.service.handle_request(greeted.caller.clone(), request).await),
+            Err(refusal) => WireReply::refused(refusal),
         }
     }
 
-    async fn stream(&self, mut pieces: Streaming<StreamPiece>) -> Result<AskReply, Status> {
+    async fn stream(&self, mut pieces: Streaming<StreamPiece>) -> Result<WireReply, Status> {
         let greeted = match self.caller() {
             Ok(greeted) if greeted.caller.member => greeted,
-            Ok(_) => return Ok(AskReply::refused(Refusal::NotJoined)),
-            Err(refusal) => return Ok(AskReply::refused(refusal)),
+            Ok(_) => return Ok(WireReply::refused(Refusal::NotJoined)),
+            Err(refusal) => return Ok(WireReply::refused(refusal)),
         };
         let Some(StreamPiece { header: Some(header), .. }) = pieces.message().await? else {
             return Err(Status::invalid_argument("a transfer must begin with a header"));
@@ -253,14 +253,14 @@ impl<S: Service> InboundConnection<S> {
         Ok(self.reply(result))
     }
 
-    fn reply(&self, result: Result<Bytes, Declined>) -> AskReply {
+    fn reply(&self, result: Result<Bytes, Declined>) -> WireReply {
         match result {
             Ok(body) if body.len() > self.context.settings.limits.frame_bytes => {
-                AskReply { too_large: true, ..AskReply::default() }
+                WireReply { too_large: true, ..WireReply::default() }
             }
-            Ok(body) => AskReply { body, ..AskReply::default() },
+            Ok(body) => WireReply { body, ..WireReply::default() },
             Err(Declined { code, message }) => {
-                AskReply { declined: Some(DeclinedReply { code, message }), ..AskReply::default() }
+                WireReply { declined: Some(DeclinedReply { code, message }), ..WireReply::default() }
             }
         }
     }

@@ -4,7 +4,7 @@
 //!
 //! * [`Peers::send`]: one-way frames, ordered per pair of nodes and direction. It never blocks. Undeliverable frames are
 //!   dropped and counted, and raft resends them.
-//! * [`Peers::ask`]: concurrent requests with responses. An error states whether the peer may have handled the request.
+//! * [`Peers::request`]: concurrent requests with responses. An error states whether the peer may have handled the request.
 //!   [`Peers::wait`] does the same for slow responses. Small requests are batched on a shared stream.
 //! * [`Peers::stream`]: one large transfer with backpressure. It has its own connection, so it delays no other traffic.
 //!
@@ -50,11 +50,11 @@ mod pool;
 mod peers;
 mod service;
 
-pub use bound::{Bound, Lasts};
-pub use error::{AskError, NotSent, PeerError, SendError};
-pub use identity::{Identity, NodeId, ProtocolRange};
+pub use bound::{Bound, RequestClass};
+pub use error::{NotSent, PeerError, RequestError, SendError};
+pub use identity::{NodeId, PeerIdentity, ProtocolRange};
 pub use parts::{PartStream, StreamCut};
 pub use peers::{PeerStatus, Peers};
 pub use refusal::Refusal;
-pub use service::{Caller, Declined, Service};
-pub use settings::{FRAME_BYTES_MAX, Limits, PeerSettings, Timing, TlsFiles, TlsMode, TlsSettings};
+pub use service::{Declined, PeerCaller, PeerHandler};
+pub use settings::{FRAME_BYTES_MAX, PeerLimits, PeerSettings, Timing, TlsFiles, TlsMode, TlsSettings};

@@ -20,7 +20,7 @@ use crate::{
     io::BoxIo,
     metrics,
     pool::REQUESTS_MAX,
-    service::Service,
+    service::PeerHandler,
     settings::TlsMode,
     subject::Subject,
     tls::TlsStore,
@@ -35,7 +35,7 @@ const HEADER_BYTES_MAX: u32 = 8 << 10;
 /// Streams per connection for the handshake, frames and transfers.
 const EXTRA_STREAMS: usize = 16;
 
-pub(crate) async fn run<S: Service>(listener: TcpListener, context: Arc<PeerContext>, service: Arc<S>) {
+pub(crate) async fn run<S: PeerHandler>(listener: TcpListener, context: Arc<PeerContext>, service: Arc<S>) {
     let permits = Arc::new(Semaphore::new(context.settings.limits.connections));
     loop {
         let accepted = tokio::select! {
@@ -66,7 +66,7 @@ pub(crate) async fn run<S: Service>(listener: TcpListener, context: Arc<PeerCont
     }
 }
 
-async fn serve<S: Service>(tcp: TcpStream, remote: SocketAddr, context: &Arc<PeerContext>, service: Arc<S>) {
+async fn serve<S: PeerHandler>(tcp: TcpStream, remote: SocketAddr, context: &Arc<PeerContext>, service: Arc<S>) {
     let timing = context.settings.timing;
     let secured = tokio::select! {
         biased;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::{
-    identity::{Identity, NodeId, ProtocolRange},
+    identity::{NodeId, PeerIdentity, ProtocolRange},
     refusal::Refusal,
 };
 
@@ -21,7 +21,7 @@ pub(crate) const ASKS: &str = "/abide.peer.v1.Peer/Asks";
 /// One large transfer, client streaming.
 pub(crate) const STREAM: &str = "/abide.peer.v1.Peer/Stream";
 
-/// An [`Identity`].
+/// An [`PeerIdentity`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct WireIdentity {
     #[prost(string, optional, tag = "1")]
@@ -40,8 +40,8 @@ pub(crate) struct WireIdentity {
     pub(crate) address: Option<String>,
 }
 
-impl From<&Identity> for WireIdentity {
-    fn from(identity: &Identity) -> Self {
+impl From<&PeerIdentity> for WireIdentity {
+    fn from(identity: &PeerIdentity) -> Self {
         Self {
             cluster: identity.cluster_id.clone(),
             node: identity.node,
@@ -54,7 +54,7 @@ impl From<&Identity> for WireIdentity {
     }
 }
 
-impl From<WireIdentity> for Identity {
+impl From<WireIdentity> for PeerIdentity {
     fn from(who: WireIdentity) -> Self {
         Self {
             cluster_id: who.cluster,
@@ -106,14 +106,14 @@ pub(crate) struct SendReply {
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct AskRequest {
+pub(crate) struct WireRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) body: Bytes,
 }
 
 /// The answer to a request or a transfer.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct AskReply {
+pub(crate) struct WireReply {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) body: Bytes,
     #[prost(message, optional, tag = "2")]
@@ -126,7 +126,7 @@ pub(crate) struct AskReply {
     pub(crate) too_large: bool,
 }
 
-impl AskReply {
+impl WireReply {
     pub(crate) fn refused(refusal: Refusal) -> Self {
         Self { refusal: refusal.number(), ..Self::default() }
     }
@@ -134,9 +134,9 @@ impl AskReply {
 
 /// Queued requests, sent as one message.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct AskBatch {
+pub(crate) struct RequestBatch {
     #[prost(message, repeated, tag = "1")]
-    pub(crate) asks: Vec<NumberedAsk>,
+    pub(crate) asks: Vec<NumberedRequest>,
     /// The numbers of cancelled requests.
     #[prost(uint64, repeated, tag = "2")]
     pub(crate) left: Vec<u64>,
@@ -144,7 +144,7 @@ pub(crate) struct AskBatch {
 
 /// A request with a number that is unique within its stream.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct NumberedAsk {
+pub(crate) struct NumberedRequest {
     #[prost(uint64, tag = "1")]
     pub(crate) number: u64,
     #[prost(bytes = "bytes", tag = "2")]
@@ -163,7 +163,7 @@ pub(crate) struct NumberedReply {
     #[prost(uint64, tag = "1")]
     pub(crate) number: u64,
     #[prost(message, optional, tag = "2")]
-    pub(crate) reply: Option<AskReply>,
+    pub(crate) reply: Option<WireReply>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -207,7 +207,7 @@ mod tests {
     }
 
     fn who() -> WireIdentity {
-        let identity = Identity {
+        let identity = PeerIdentity {
             cluster_id: Some("c1".to_owned()),
             node: Some(3),
             boot_id: 0x0102,
@@ -216,7 +216,7 @@ mod tests {
             address: None,
         };
         let who = WireIdentity::from(&identity);
-        assert_eq!(Identity::from(who.clone()), identity);
+        assert_eq!(PeerIdentity::from(who.clone()), identity);
         who
     }
 
@@ -246,22 +246,22 @@ mod tests {
 
     #[test]
     fn golden_requests() {
-        golden(&AskRequest { body: Bytes::from_static(b"hi") }, "0a026869");
-        golden(&AskReply { body: Bytes::from_static(b"ok"), ..AskReply::default() }, "0a026f6b");
+        golden(&WireRequest { body: Bytes::from_static(b"hi") }, "0a026869");
+        golden(&WireReply { body: Bytes::from_static(b"ok"), ..WireReply::default() }, "0a026f6b");
         let declined = DeclinedReply { code: 9, message: "no".to_owned() };
-        golden(&AskReply { declined: Some(declined), ..AskReply::default() }, "1206080912026e6f");
-        golden(&AskReply::refused(Refusal::Banned), "1806");
-        golden(&AskReply { too_large: true, ..AskReply::default() }, "2001");
+        golden(&WireReply { declined: Some(declined), ..WireReply::default() }, "1206080912026e6f");
+        golden(&WireReply::refused(Refusal::Banned), "1806");
+        golden(&WireReply { too_large: true, ..WireReply::default() }, "2001");
     }
 
     #[test]
     fn golden_batches_of_requests() {
-        let ask = |number, body| NumberedAsk { number, body: Bytes::from_static(body) };
+        let ask = |number, body| NumberedRequest { number, body: Bytes::from_static(body) };
         golden(
-            &AskBatch { asks: vec![ask(0, b"a"), ask(1, b"bc")], left: vec![7] },
+            &RequestBatch { asks: vec![ask(0, b"a"), ask(1, b"bc")], left: vec![7] },
             "0a031201610a0608011202626312 0107".replace(' ', "").as_str(),
         );
-        let reply = Some(AskReply { body: Bytes::from_static(b"ok"), ..AskReply::default() });
+        let reply = Some(WireReply { body: Bytes::from_static(b"ok"), ..WireReply::default() });
         golden(&AnswerBatch { answers: vec![NumberedReply { number: 1, reply }] }, "0a08080112040a026f6b");
     }
 

@@ -3,7 +3,7 @@
 use metrics::{Counter, Gauge, counter, gauge};
 
 use crate::{
-    error::{AskError, NotSent},
+    error::{NotSent, RequestError},
     identity::NodeId,
     refusal::Refusal,
 };
@@ -84,13 +84,13 @@ impl OutboundMetrics {
         PendingGuard(&self.waiting)
     }
 
-    pub(crate) fn asked<T>(&self, result: &Result<T, AskError>) {
+    pub(crate) fn record_request<T>(&self, result: &Result<T, RequestError>) {
         match result {
             Ok(_) => &self.asks_ok,
-            Err(AskError::Declined(_)) => &self.asks_declined,
-            Err(AskError::NotSent(NotSent::Full)) => &self.asks_full,
-            Err(AskError::NotSent(_)) => &self.asks_not_sent,
-            Err(AskError::Unknown(_)) => &self.asks_unknown,
+            Err(RequestError::Declined(_)) => &self.asks_declined,
+            Err(RequestError::NotSent(NotSent::Full)) => &self.asks_full,
+            Err(RequestError::NotSent(_)) => &self.asks_not_sent,
+            Err(RequestError::Unknown(_)) => &self.asks_unknown,
         }
         .increment(1);
     }

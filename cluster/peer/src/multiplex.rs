@@ -28,8 +28,8 @@ use tokio::sync::{
 use tonic::{Status, Streaming};
 
 use crate::{
-    error::{AskError, NotSent},
-    message::{AnswerBatch, AskBatch, AskReply, NumberedAsk, NumberedReply},
+    error::{NotSent, RequestError},
+    message::{AnswerBatch, NumberedReply, NumberedRequest, RequestBatch, WireReply},
     queue::BATCH_BYTES,
     refusal::Refusal,
     service::Declined,
@@ -55,14 +55,14 @@ enum MuxItem {
 struct Submission {
     number: u64,
     body: Bytes,
-    answer: oneshot::Sender<Result<AskReply, Unsent>>,
+    answer: oneshot::Sender<Result<WireReply, Unsent>>,
 }
 
 /// The request never left this node.
 struct Unsent;
 
 /// The waiting callers, by request number.
-type PendingCallers = Arc<Mutex<HashMap<u64, oneshot::Sender<Result<AskReply, Unsent>>>>>;
+type PendingCallers = Arc<Mutex<HashMap<u64, oneshot::Sender<Result<WireReply, Unsent>>>>>;
 
 fn lock<T>(waiting: &Mutex<T>) -> MutexGuard<'_, T> {
     waiting.lock().expect("the lock is not poisoned")
@@ -77,7 +77,7 @@ impl RequestMux {
     }
 
     /// Sends a request. Returns `None`, without sending it, if the stream is closed.
-    pub(crate) async fn ask(&self, body: Bytes) -> Option<Result<Bytes, AskError>> {
+    pub(crate) async fn request(&self, body: Bytes) -> Option<Result<Bytes, RequestError>> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
         self.queue.send(MuxItem::Submission(Submission { number, body, answer })).ok()?;
@@ -86,8 +86,8 @@ impl RequestMux {
         guard.number = None;
         Some(match answered {
             Ok(Ok(reply)) => read(reply),
-            Ok(Err(Unsent)) => Err(AskError::NotSent(NotSent::Lost)),
-            Err(_) => Err(AskError::Unknown("the connection ended".to_owned())),
+            Ok(Err(Unsent)) => Err(RequestError::NotSent(NotSent::Lost)),
+            Err(_) => Err(RequestError::Unknown("the connection ended".to_owned())),
         })
     }
 }
@@ -114,18 +114,18 @@ pub(crate) struct RequestBatches {
 }
 
 impl Stream for RequestBatches {
-    type Item = AskBatch;
+    type Item = RequestBatch;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<AskBatch>> {
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RequestBatch>> {
         let this = self.get_mut();
-        let (mut batch, mut bytes) = (AskBatch::default(), 0);
+        let (mut batch, mut bytes) = (RequestBatch::default(), 0);
         while bytes < BATCH_BYTES {
             match this.items.poll_recv(cx) {
                 Poll::Ready(Some(MuxItem::Submission(ask))) if ask.answer.is_closed() => {}
                 Poll::Ready(Some(MuxItem::Submission(Submission { number, body, answer }))) => {
                     bytes += body.len() + OVERHEAD_BYTES;
                     lock(&this.waiting).insert(number, answer);
-                    batch.asks.push(NumberedAsk { number, body });
+                    batch.asks.push(NumberedRequest { number, body });
                 }
                 Poll::Ready(Some(MuxItem::Cancel(number))) => {
                     if lock(&this.waiting).remove(&number).is_some() {
@@ -178,12 +178,12 @@ impl Drop for ResponseRouter {
     }
 }
 
-type RunningRequest = Abortable<Pin<Box<dyn Future<Output = (u64, AskReply)> + Send>>>;
+type RunningRequest = Abortable<Pin<Box<dyn Future<Output = (u64, WireReply)> + Send>>>;
 
 /// The server end of a stream. Polling it runs the handlers, and dropping it cancels them.
 pub(crate) struct ResponseBatches<F> {
     /// Absent once no more requests come.
-    batches: Option<Streaming<AskBatch>>,
+    batches: Option<Streaming<RequestBatch>>,
     handle: F,
     running: FuturesUnordered<RunningRequest>,
     aborts: HashMap<u64, AbortHandle>,
@@ -195,7 +195,7 @@ struct TooMany;
 
 impl<F> ResponseBatches<F> {
     /// Serves `batches` with `handle`. The stream fails if more than `most` requests are pending.
-    pub(crate) fn new(batches: Streaming<AskBatch>, most: usize, handle: F) -> Self {
+    pub(crate) fn new(batches: Streaming<RequestBatch>, most: usize, handle: F) -> Self {
         Self { batches: Some(batches), handle, running: FuturesUnordered::new(), aborts: HashMap::new(), most }
     }
 }
@@ -203,17 +203,17 @@ impl<F> ResponseBatches<F> {
 impl<F, R> ResponseBatches<F>
 where
     F: Fn(Bytes) -> R,
-    R: Future<Output = AskReply> + Send + 'static,
+    R: Future<Output = WireReply> + Send + 'static,
 {
     /// Starts new requests and aborts cancelled ones until no more input is ready.
     fn take(&mut self, cx: &mut Context<'_>) -> Result<(), TooMany> {
         while let Some(batches) = &mut self.batches {
             match Pin::new(batches).poll_next(cx) {
-                Poll::Ready(Some(Ok(AskBatch { asks, left }))) => {
+                Poll::Ready(Some(Ok(RequestBatch { asks, left }))) => {
                     if self.aborts.len() + asks.len() > self.most + left.len() {
                         return Err(TooMany);
                     }
-                    for NumberedAsk { number, body } in asks {
+                    for NumberedRequest { number, body } in asks {
                         let handled = (self.handle)(body);
                         let (abort, registration) = AbortHandle::new_pair();
                         self.aborts.insert(number, abort);
@@ -237,7 +237,7 @@ where
 impl<F, R> Stream for ResponseBatches<F>
 where
     F: Fn(Bytes) -> R + Unpin,
-    R: Future<Output = AskReply> + Send + 'static,
+    R: Future<Output = WireReply> + Send + 'static,
 {
     type Item = Result<AnswerBatch, Status>;
 
@@ -266,15 +266,17 @@ where
 }
 
 /// Converts a reply into its payload or error.
-pub(crate) fn read(reply: AskReply) -> Result<Bytes, AskError> {
+pub(crate) fn read(reply: WireReply) -> Result<Bytes, RequestError> {
     match reply {
-        AskReply { declined: Some(declined), .. } => {
-            Err(AskError::Declined(Declined { code: declined.code, message: declined.message }))
+        WireReply { declined: Some(declined), .. } => {
+            Err(RequestError::Declined(Declined { code: declined.code, message: declined.message }))
         }
-        AskReply { too_large: true, .. } => Err(AskError::Unknown("the answer is too large to be sent".to_owned())),
-        AskReply { body, refusal, .. } => match Refusal::from_number(refusal) {
+        WireReply { too_large: true, .. } => {
+            Err(RequestError::Unknown("the answer is too large to be sent".to_owned()))
+        }
+        WireReply { body, refusal, .. } => match Refusal::from_number(refusal) {
             None => Ok(body),
-            Some(refusal) => Err(AskError::NotSent(NotSent::Refused(refusal))),
+            Some(refusal) => Err(RequestError::NotSent(NotSent::Refused(refusal))),
         },
     }
 }
@@ -288,22 +290,22 @@ mod tests {
     use crate::codec::Exact;
 
     /// Serves `batches` with a limit of two pending requests. Empty requests never finish, and others are echoed.
-    async fn answered(batches: Vec<AskBatch>) -> Option<Result<AnswerBatch, Status>> {
-        let mut codec = Exact::<AskBatch, AskBatch>::default();
+    async fn answered(batches: Vec<RequestBatch>) -> Option<Result<AnswerBatch, Status>> {
+        let mut codec = Exact::<RequestBatch, RequestBatch>::default();
         let body = EncodeBody::new_client(codec.encoder(), stream::iter(batches).map(Ok), None, None);
         let batches = Streaming::new_request(codec.decoder(), body, None, None);
         let handle = |body: Bytes| async move {
             if body.is_empty() {
                 std::future::pending::<()>().await;
             }
-            AskReply { body, ..AskReply::default() }
+            WireReply { body, ..WireReply::default() }
         };
         ResponseBatches::new(batches, 2, handle).next().await
     }
 
-    fn asks(first: u64, bodies: &[&'static str], left: &[u64]) -> AskBatch {
-        let asks = (first..).zip(bodies).map(|(number, body)| NumberedAsk { number, body: Bytes::from(*body) });
-        AskBatch { asks: asks.collect(), left: left.to_vec() }
+    fn asks(first: u64, bodies: &[&'static str], left: &[u64]) -> RequestBatch {
+        let asks = (first..).zip(bodies).map(|(number, body)| NumberedRequest { number, body: Bytes::from(*body) });
+        RequestBatch { asks: asks.collect(), left: left.to_vec() }
     }
 
     #[tokio::test]

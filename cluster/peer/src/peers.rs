@@ -16,15 +16,15 @@ use tokio::{
 use tokio_util::sync::DropGuard;
 
 use crate::{
-    bound::{Bound, Lasts},
+    bound::{Bound, RequestClass},
     context::PeerContext,
-    error::{AskError, NotSent, PeerError, SendError},
-    identity::{Identity, NodeId},
+    error::{NotSent, PeerError, RequestError, SendError},
+    identity::{NodeId, PeerIdentity},
     link::{self, PeerLink},
     listen,
     outbound::connect,
     parts::{Pieces, TooLarge},
-    service::{LinkEvents, Service},
+    service::{LinkEvents, PeerHandler},
     settings::{PeerSettings, TlsMode},
     tls::TlsStore,
 };
@@ -79,10 +79,10 @@ impl Peers {
     /// # Errors
     /// [`PeerError::PlainRemote`] if connections without certificates would be accepted from other machines although that
     /// is not allowed; any error about settings, certificates and the listener. Nothing was started then.
-    pub fn start<S: Service>(
+    pub fn start<S: PeerHandler>(
         runtime: &Handle,
         listener: TcpListener,
-        identity: Identity,
+        identity: PeerIdentity,
         settings: PeerSettings,
         service: S,
     ) -> Result<Self, PeerError> {
@@ -172,70 +172,82 @@ impl Peers {
     /// Sends a request and awaits the response. Dropping the future cancels the peer's handler.
     ///
     /// # Errors
-    /// [`AskError::NotSent`] if no handler saw the request, [`AskError::Unknown`] if one may have (as after `timeout`),
-    /// [`AskError::Declined`] if it declined.
-    pub async fn ask(&self, to: NodeId, request: Bytes, timeout: Duration) -> Result<Bytes, AskError> {
-        self.wait(to, request, Lasts::Moment, timeout).await
+    /// [`RequestError::NotSent`] if no handler saw the request, [`RequestError::Unknown`] if one may have (as after `timeout`),
+    /// [`RequestError::Declined`] if it declined.
+    pub async fn request(&self, to: NodeId, request: Bytes, timeout: Duration) -> Result<Bytes, RequestError> {
+        self.wait(to, request, RequestClass::Immediate, timeout).await
     }
 
-    /// Like [`ask`](Self::ask), for a request of any class.
-    pub async fn wait(&self, to: NodeId, request: Bytes, lasts: Lasts, timeout: Duration) -> Result<Bytes, AskError> {
-        let slot = self.slot(to).ok_or(AskError::NotSent(NotSent::NotAPeer))?;
+    /// Like [`request`](Self::request), for a request of any class.
+    pub async fn wait(
+        &self,
+        to: NodeId,
+        request: Bytes,
+        class: RequestClass,
+        timeout: Duration,
+    ) -> Result<Bytes, RequestError> {
+        let slot = self.slot(to).ok_or(RequestError::NotSent(NotSent::NotAPeer))?;
         let _waiting = slot.metrics.waits();
-        let result = self.ask_slot(&slot, request, lasts, timeout).await;
-        slot.metrics.asked(&result);
+        let result = self.request_over(&slot, request, class, timeout).await;
+        slot.metrics.record_request(&result);
         result
     }
 
-    async fn ask_slot(&self, slot: &PeerLink, request: Bytes, lasts: Lasts, time: Duration) -> Result<Bytes, AskError> {
+    async fn request_over(
+        &self,
+        slot: &PeerLink,
+        request: Bytes,
+        class: RequestClass,
+        time: Duration,
+    ) -> Result<Bytes, RequestError> {
         self.check_size(&request)?;
-        let _permit = slot.permits.take(lasts, request.len()).map_err(AskError::NotSent)?;
-        let wire = slot.wire().ok_or(AskError::NotSent(NotSent::NotConnected))?;
+        let _permit = slot.permits.take(class, request.len()).map_err(RequestError::NotSent)?;
+        let wire = slot.wire().ok_or(RequestError::NotSent(NotSent::NotConnected))?;
         let asked = async {
-            if lasts == Lasts::Moment {
-                return wire.ask(request).await;
+            if class == RequestClass::Immediate {
+                return wire.request(request).await;
             }
             let lease = slot.pool.lease(slot.node, || slot.connected_address(), &self.0.context, &self.0.runtime);
-            let lease = lease.await.map_err(AskError::NotSent)?;
-            lease.ask(request).await
+            let lease = lease.await.map_err(RequestError::NotSent)?;
+            lease.request(request).await
         };
         timeout(time, asked).await.unwrap_or_else(|_| Err(late(time)))
     }
 
     /// Sends a request to `host:port` over a dedicated connection. Joining nodes use this because they know no node ids.
-    pub async fn ask_addr(&self, addr: &str, request: Bytes, timeout: Duration) -> Result<Bytes, AskError> {
+    pub async fn request_addr(&self, addr: &str, request: Bytes, timeout: Duration) -> Result<Bytes, RequestError> {
         self.check_size(&request)?;
         let deadline = Instant::now() + timeout;
         let connection = timeout_at(deadline, connect(&self.0.context, addr, None, 0))
             .await
-            .map_err(|_| AskError::NotSent(NotSent::Connect("the connection timed out".to_owned())))?
-            .map_err(|error| AskError::NotSent(error.into()))?;
-        timeout_at(deadline, connection.wire.ask(request)).await.unwrap_or_else(|_| Err(late(timeout)))
+            .map_err(|_| RequestError::NotSent(NotSent::Connect("the connection timed out".to_owned())))?
+            .map_err(|error| RequestError::NotSent(error.into()))?;
+        timeout_at(deadline, connection.wire.request(request)).await.unwrap_or_else(|_| Err(late(timeout)))
     }
 
     /// Streams parts to a peer over a dedicated connection and awaits its response, which may precede the last part.
     /// About 3 MB are buffered. There is no timeout: drop the future to abort the transfer.
     ///
     /// # Errors
-    /// As [`ask`](Self::ask). A part above the limit of a frame ends the transfer with [`AskError::Unknown`].
+    /// As [`request`](Self::request). A part above the limit of a frame ends the transfer with [`RequestError::Unknown`].
     pub async fn stream(
         &self,
         to: NodeId,
         header: Bytes,
         parts: impl Stream<Item = Bytes> + Send + 'static,
-    ) -> Result<Bytes, AskError> {
+    ) -> Result<Bytes, RequestError> {
         self.check_size(&header)?;
-        let slot = self.slot(to).ok_or(AskError::NotSent(NotSent::NotAPeer))?;
-        let addr = slot.target.borrow().addr.clone().ok_or(AskError::NotSent(NotSent::NotAPeer))?;
+        let slot = self.slot(to).ok_or(RequestError::NotSent(NotSent::NotAPeer))?;
+        let addr = slot.target.borrow().addr.clone().ok_or(RequestError::NotSent(NotSent::NotAPeer))?;
         let connection =
-            connect(&self.0.context, &addr, Some(to), 0).await.map_err(|error| AskError::NotSent(error.into()))?;
+            connect(&self.0.context, &addr, Some(to), 0).await.map_err(|error| RequestError::NotSent(error.into()))?;
         let too_large = TooLarge::default();
         let limit = self.0.context.settings.limits.frame_bytes;
         let pieces = Pieces::new(header, parts, limit, too_large.clone());
         tokio::select! {
             biased;
             result = connection.wire.stream(pieces) => result,
-            () = too_large.signalled() => Err(AskError::Unknown(format!("a part is larger than {limit} bytes"))),
+            () = too_large.signalled() => Err(RequestError::Unknown(format!("a part is larger than {limit} bytes"))),
         }
     }
 
@@ -318,7 +330,7 @@ impl Peers {
     }
 
     /// Changes the identity and reconnects, because existing connections announced the old one.
-    fn change_identity(&self, change: impl FnOnce(&mut Identity)) {
+    fn change_identity(&self, change: impl FnOnce(&mut PeerIdentity)) {
         let mut roster = self.roster();
         self.0.context.change_identity(change);
         self.connect_wanted(&mut roster);
@@ -327,14 +339,14 @@ impl Peers {
         }
     }
 
-    fn check_size(&self, request: &Bytes) -> Result<(), AskError> {
+    fn check_size(&self, request: &Bytes) -> Result<(), RequestError> {
         let limit = self.0.context.settings.limits.frame_bytes;
-        if request.len() > limit { Err(AskError::NotSent(NotSent::TooLarge(limit))) } else { Ok(()) }
+        if request.len() > limit { Err(RequestError::NotSent(NotSent::TooLarge(limit))) } else { Ok(()) }
     }
 }
 
-fn late(time: Duration) -> AskError {
-    AskError::Unknown(format!("no answer within {} ms", time.as_millis()))
+fn late(time: Duration) -> RequestError {
+    RequestError::Unknown(format!("no answer within {} ms", time.as_millis()))
 }
 
 impl std::fmt::Debug for Peers {

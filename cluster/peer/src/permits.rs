@@ -3,9 +3,9 @@
 use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError};
 
 use crate::{
-    bound::{LastRefusal, Lasts},
+    bound::{LastRefusal, RequestClass},
     error::NotSent,
-    settings::Limits,
+    settings::PeerLimits,
 };
 
 /// The permits of one request class for one peer.
@@ -16,7 +16,7 @@ struct ClassPermits {
 }
 
 impl ClassPermits {
-    fn new(requests: usize, limits: &Limits) -> Self {
+    fn new(requests: usize, limits: &PeerLimits) -> Self {
         let (requests, bytes) = (Semaphore::new(requests), Semaphore::new(limits.request_bytes));
         Self { requests, bytes, refusal: LastRefusal::default() }
     }
@@ -43,7 +43,7 @@ pub(crate) struct Permit<'a> {
 }
 
 impl RequestPermits {
-    pub(crate) fn new(limits: &Limits) -> Self {
+    pub(crate) fn new(limits: &PeerLimits) -> Self {
         Self {
             moment: ClassPermits::new(limits.asks_in_flight, limits),
             work: ClassPermits::new(limits.works_in_flight, limits),
@@ -52,8 +52,8 @@ impl RequestPermits {
     }
 
     /// Reserves one request and its `bytes` until the permit is dropped.
-    pub(crate) fn take(&self, lasts: Lasts, bytes: usize) -> Result<Permit<'_>, NotSent> {
-        let share = self.of(lasts);
+    pub(crate) fn take(&self, class: RequestClass, bytes: usize) -> Result<Permit<'_>, NotSent> {
+        let share = self.of(class);
         // The settings guarantee that the largest request fits.
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         share.take(bytes).map_err(|_| {
@@ -63,15 +63,17 @@ impl RequestPermits {
     }
 
     /// Returns the classes that are at their limit, or were recently.
-    pub(crate) fn full(&self) -> impl Iterator<Item = Lasts> {
-        [Lasts::Moment, Lasts::Work, Lasts::Long].into_iter().filter(|lasts| self.of(*lasts).is_full())
+    pub(crate) fn full(&self) -> impl Iterator<Item = RequestClass> {
+        [RequestClass::Immediate, RequestClass::Work, RequestClass::Long]
+            .into_iter()
+            .filter(|class| self.of(*class).is_full())
     }
 
-    fn of(&self, lasts: Lasts) -> &ClassPermits {
-        match lasts {
-            Lasts::Moment => &self.moment,
-            Lasts::Work => &self.work,
-            Lasts::Long => &self.long,
+    fn of(&self, class: RequestClass) -> &ClassPermits {
+        match class {
+            RequestClass::Immediate => &self.moment,
+            RequestClass::Work => &self.work,
+            RequestClass::Long => &self.long,
         }
     }
 }
@@ -82,16 +84,16 @@ mod tests {
 
     #[test]
     fn request_classes_have_independent_limits() {
-        let limits = Limits { asks_in_flight: 2, request_bytes: 10, ..Limits::default() };
+        let limits = PeerLimits { asks_in_flight: 2, request_bytes: 10, ..PeerLimits::default() };
         let permits = RequestPermits::new(&limits);
-        let first = permits.take(Lasts::Moment, 6).unwrap();
-        assert!(permits.take(Lasts::Moment, 5).is_err(), "too many bytes");
-        assert_eq!(permits.full().collect::<Vec<_>>(), [Lasts::Moment], "a request was refused");
-        let _second = permits.take(Lasts::Moment, 4).unwrap();
-        assert!(permits.take(Lasts::Moment, 0).is_err(), "too many requests");
-        let _others = [permits.take(Lasts::Work, 10).unwrap(), permits.take(Lasts::Long, 10).unwrap()];
-        assert_eq!(permits.full().collect::<Vec<_>>(), [Lasts::Moment]);
+        let first = permits.take(RequestClass::Immediate, 6).unwrap();
+        assert!(permits.take(RequestClass::Immediate, 5).is_err(), "too many bytes");
+        assert_eq!(permits.full().collect::<Vec<_>>(), [RequestClass::Immediate], "a request was refused");
+        let _second = permits.take(RequestClass::Immediate, 4).unwrap();
+        assert!(permits.take(RequestClass::Immediate, 0).is_err(), "too many requests");
+        let _others = [permits.take(RequestClass::Work, 10).unwrap(), permits.take(RequestClass::Long, 10).unwrap()];
+        assert_eq!(permits.full().collect::<Vec<_>>(), [RequestClass::Immediate]);
         drop(first);
-        permits.take(Lasts::Moment, 6).unwrap();
+        permits.take(RequestClass::Immediate, 6).unwrap();
     }
 }

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     context::PeerContext,
-    error::{AskError, NotSent},
+    error::{NotSent, RequestError},
     identity::NodeId,
     outbound::{DialError, OutboundConnection, connect},
     wire::Wire,
@@ -24,7 +24,7 @@ use crate::{
 pub(crate) const REQUESTS_MAX: usize = 4_096;
 
 #[derive(Default)]
-pub(crate) struct ConnectionPool {
+pub(crate) struct PeerPool {
     open: Mutex<Vec<PooledConnection>>,
     /// Held while a connection is being opened.
     connecting: tokio::sync::Mutex<()>,
@@ -57,16 +57,16 @@ pub(crate) struct Lease {
 impl Lease {
     /// Sends one request and fails it if the connection is closed. HTTP/2 alone would keep the connection open while a request is
     /// pending.
-    pub(crate) async fn ask(&self, request: Bytes) -> Result<Bytes, AskError> {
+    pub(crate) async fn request(&self, request: Bytes) -> Result<Bytes, RequestError> {
         tokio::select! {
             biased;
-            answer = self.wire.ask(request) => answer,
-            () = self.over.cancelled() => Err(AskError::Unknown("the connection ended".to_owned())),
+            answer = self.wire.request(request) => answer,
+            () = self.over.cancelled() => Err(RequestError::Unknown("the connection ended".to_owned())),
         }
     }
 }
 
-impl ConnectionPool {
+impl PeerPool {
     /// Acquires a permit, and opens a connection on `runtime` if all are full.
     pub(crate) async fn lease(
         &self,

@@ -10,7 +10,9 @@ use std::{
 use bytes::Bytes;
 use futures_core::Stream;
 
-use crate::{bound::LastRefusal, error::SendError, message::FrameBatch, metrics::OutboundMetrics, settings::Limits};
+use crate::{
+    bound::LastRefusal, error::SendError, message::FrameBatch, metrics::OutboundMetrics, settings::PeerLimits,
+};
 
 /// A batch is full with the frame that reaches this.
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
@@ -20,7 +22,7 @@ const FRAME_OVERHEAD_BYTES: usize = 32;
 
 /// A bounded queue that is open while the peer is connected. Queued frames are dropped on disconnect.
 pub(crate) struct FrameQueue {
-    limits: Limits,
+    limits: PeerLimits,
     metrics: Arc<OutboundMetrics>,
     refusal: LastRefusal,
     state: Mutex<FrameQueueState>,
@@ -37,7 +39,7 @@ struct FrameQueueState {
 }
 
 impl FrameQueue {
-    pub(crate) fn new(limits: Limits, metrics: Arc<OutboundMetrics>) -> Self {
+    pub(crate) fn new(limits: PeerLimits, metrics: Arc<OutboundMetrics>) -> Self {
         Self { limits, metrics, refusal: LastRefusal::default(), state: Mutex::default() }
     }
 
@@ -164,7 +166,7 @@ mod tests {
     use super::*;
 
     fn queue(queue_bytes: usize, queue_frames: usize) -> Arc<FrameQueue> {
-        let limits = Limits { queue_bytes, queue_frames, frame_bytes: 1 << 20, ..Limits::default() };
+        let limits = PeerLimits { queue_bytes, queue_frames, frame_bytes: 1 << 20, ..PeerLimits::default() };
         Arc::new(FrameQueue::new(limits, Arc::new(OutboundMetrics::new(1))))
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::identity::{Identity, NodeId};
+use crate::identity::{NodeId, PeerIdentity};
 
 /// The label of reasons that only newer builds know.
 const UNKNOWN: &str = "unknown";
@@ -98,7 +98,7 @@ pub(crate) struct Agreement {
 }
 
 /// Checks a peer's identity against this node's. The [registry](crate::registry) makes the checks that depend on earlier connections.
-pub(crate) fn validate(own: &Identity, other: &Identity) -> Result<Agreement, Refusal> {
+pub(crate) fn validate(own: &PeerIdentity, other: &PeerIdentity) -> Result<Agreement, Refusal> {
     if let (Some(ours), Some(theirs)) = (&own.cluster_id, &other.cluster_id)
         && ours != theirs
     {
@@ -118,7 +118,7 @@ pub(crate) fn validate(own: &Identity, other: &Identity) -> Result<Agreement, Re
 }
 
 /// Checks that this node is the caller's intended receiver.
-pub(crate) fn validate_receiver(own: &Identity, meant: Option<NodeId>) -> Result<(), Refusal> {
+pub(crate) fn validate_receiver(own: &PeerIdentity, meant: Option<NodeId>) -> Result<(), Refusal> {
     match (meant, own.node) {
         (None, _) => Ok(()),
         (Some(_), None) => Err(Refusal::NotJoined),
@@ -132,8 +132,8 @@ mod tests {
     use super::*;
     use crate::ProtocolRange;
 
-    fn identity(cluster: Option<&str>, node: Option<NodeId>) -> Identity {
-        Identity {
+    fn identity(cluster: Option<&str>, node: Option<NodeId>) -> PeerIdentity {
+        PeerIdentity {
             cluster_id: cluster.map(str::to_owned),
             node,
             boot_id: 7,
@@ -156,14 +156,15 @@ mod tests {
     #[test]
     fn only_members_of_one_cluster_exchange_frames() {
         let own = identity(Some("a"), Some(1));
-        let members = |own: &Identity, other: &Identity| validate(own, other).map(|agreement| agreement.members);
+        let members =
+            |own: &PeerIdentity, other: &PeerIdentity| validate(own, other).map(|agreement| agreement.members);
         assert_eq!(members(&own, &identity(Some("a"), Some(2))), Ok(true));
         assert_eq!(members(&own, &identity(Some("b"), Some(2))), Err(Refusal::OtherCluster));
         assert_eq!(members(&own, &identity(Some("a"), Some(1))), Err(Refusal::Ourselves));
         assert_eq!(members(&own, &identity(Some("a"), None)), Ok(false));
         assert_eq!(members(&own, &identity(None, None)), Ok(false));
         assert_eq!(members(&identity(None, None), &identity(None, None)), Ok(false));
-        let newer = Identity { protocol: ProtocolRange { min: 3, max: 3 }, ..identity(Some("a"), Some(2)) };
+        let newer = PeerIdentity { protocol: ProtocolRange { min: 3, max: 3 }, ..identity(Some("a"), Some(2)) };
         assert_eq!(members(&own, &newer), Err(Refusal::NoCommonProtocol));
     }
 

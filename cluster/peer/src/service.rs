@@ -5,14 +5,14 @@ use std::{future::Future, net::SocketAddr, sync::Arc};
 use bytes::Bytes;
 
 use crate::{
-    identity::{Identity, NodeId},
+    identity::{NodeId, PeerIdentity},
     parts::PartStream,
     refusal::Refusal,
 };
 
 /// The sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Caller {
+pub struct PeerCaller {
     /// Its node number; `None` for a node that joins.
     pub node: Option<NodeId>,
     pub remote: SocketAddr,
@@ -33,7 +33,7 @@ pub struct Declined {
 
 /// Handles incoming frames, requests and transfers. The returned futures run concurrently. Each is dropped at its next
 /// await if the caller cancels or the connection breaks.
-pub trait Service: Send + Sync + 'static {
+pub trait PeerHandler: Send + Sync + 'static {
     /// Frames of a peer, in the order it sent them. Runs on the transport's thread and must not block.
     ///
     /// Calls for one peer never overlap, and frames of an older connection never follow those of a newer one. Frames
@@ -43,12 +43,12 @@ pub trait Service: Send + Sync + 'static {
     /// copy any that are kept.
     fn received(&self, from: NodeId, frames: Vec<Bytes>);
 
-    fn asked(&self, from: Caller, request: Bytes) -> impl Future<Output = Result<Bytes, Declined>> + Send;
+    fn handle_request(&self, from: PeerCaller, request: Bytes) -> impl Future<Output = Result<Bytes, Declined>> + Send;
 
     /// Handles a large transfer with backpressure. An early response stops the sender.
     fn streamed(
         &self,
-        from: Caller,
+        from: PeerCaller,
         header: Bytes,
         parts: PartStream,
     ) -> impl Future<Output = Result<Bytes, Declined>> + Send;
@@ -71,12 +71,12 @@ pub trait Service: Send + Sync + 'static {
 
     /// This node refused a handshake. `from` is the claimed identity, and `meant` the intended receiver. Must not
     /// block.
-    fn refused(&self, from: &Identity, remote: SocketAddr, meant: Option<NodeId>, refusal: Refusal) {
+    fn refused(&self, from: &PeerIdentity, remote: SocketAddr, meant: Option<NodeId>, refusal: Refusal) {
         let _ = (from, remote, meant, refusal);
     }
 }
 
-/// The part of a [`Service`] that the outgoing connections need.
+/// The part of a [`PeerHandler`] that the outgoing connections need.
 pub(crate) trait LinkEvents: Send + Sync + 'static {
     fn connected(&self, node: NodeId);
     fn disconnected(&self, node: NodeId);
@@ -84,20 +84,20 @@ pub(crate) trait LinkEvents: Send + Sync + 'static {
     fn banned(&self, by: NodeId);
 }
 
-impl<S: Service> LinkEvents for S {
+impl<S: PeerHandler> LinkEvents for S {
     fn connected(&self, node: NodeId) {
-        Service::connected(self, node);
+        PeerHandler::connected(self, node);
     }
 
     fn disconnected(&self, node: NodeId) {
-        Service::disconnected(self, node);
+        PeerHandler::disconnected(self, node);
     }
 
     fn unreached(&self, node: NodeId, refusal: Option<Refusal>, reason: &str) {
-        Service::unreached(self, node, refusal, reason);
+        PeerHandler::unreached(self, node, refusal, reason);
     }
 
     fn banned(&self, by: NodeId) {
-        Service::banned(self, by);
+        PeerHandler::banned(self, by);
     }
 }

@@ -8,7 +8,7 @@ use crate::error::PeerError;
 pub const FRAME_BYTES_MAX: usize = 40 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct PeerLimits {
     /// Bytes of frames that wait for one peer.
     pub queue_bytes: usize,
     /// Frames that wait for one peer.
@@ -16,11 +16,11 @@ pub struct Limits {
     /// Maximum bytes of an outgoing frame, request, response or part. Must not exceed [`FRAME_BYTES_MAX`], which limits
     /// incoming ones.
     pub frame_bytes: usize,
-    /// Requests to one peer that are answered at once ([`Lasts::Moment`](crate::Lasts)).
+    /// Requests to one peer that are answered at once ([`RequestClass::Immediate`](crate::RequestClass)).
     pub asks_in_flight: usize,
-    /// Requests to one peer that are answered soon, unless they have to wait ([`Lasts::Work`](crate::Lasts)).
+    /// Requests to one peer that are answered soon, unless they have to wait ([`RequestClass::Work`](crate::RequestClass)).
     pub works_in_flight: usize,
-    /// Requests to one peer that may wait for days ([`Lasts::Long`](crate::Lasts)).
+    /// Requests to one peer that may wait for days ([`RequestClass::Long`](crate::RequestClass)).
     pub waits_in_flight: usize,
     /// Bytes of pending requests per class and peer.
     pub request_bytes: usize,
@@ -28,7 +28,7 @@ pub struct Limits {
     pub connections: usize,
 }
 
-impl Default for Limits {
+impl Default for PeerLimits {
     fn default() -> Self {
         Self {
             queue_bytes: 64 << 20,
@@ -112,7 +112,7 @@ pub struct TlsSettings {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerSettings {
-    pub limits: Limits,
+    pub limits: PeerLimits,
     pub timing: Timing,
     /// TLS; `None` is [`TlsMode::Off`].
     pub tls: Option<TlsSettings>,
@@ -128,8 +128,8 @@ impl PeerSettings {
     }
 
     pub(crate) fn check(&self) -> Result<(), PeerError> {
-        let Limits { queue_bytes, queue_frames, frame_bytes, request_bytes, connections, .. } = self.limits;
-        let Limits { asks_in_flight, works_in_flight, waits_in_flight, .. } = self.limits;
+        let PeerLimits { queue_bytes, queue_frames, frame_bytes, request_bytes, connections, .. } = self.limits;
+        let PeerLimits { asks_in_flight, works_in_flight, waits_in_flight, .. } = self.limits;
         let Timing { connect, keepalive, keepalive_timeout, backoff_min, backoff_max } = self.timing;
         let refuse = |reason| Err(PeerError::Settings { reason });
         let counts = [queue_frames, asks_in_flight, works_in_flight, waits_in_flight, connections];
@@ -160,10 +160,10 @@ mod tests {
     fn invalid_settings_are_refused() {
         PeerSettings::default().check().unwrap();
         let limits = |limits| PeerSettings { limits, ..PeerSettings::default() }.check().unwrap_err().code();
-        let default = Limits::default();
-        assert_eq!(limits(Limits { frame_bytes: FRAME_BYTES_MAX + 1, ..default }), "PE001");
-        assert_eq!(limits(Limits { queue_bytes: 1, ..default }), "PE001");
-        assert_eq!(limits(Limits { asks_in_flight: 0, ..default }), "PE001");
+        let default = PeerLimits::default();
+        assert_eq!(limits(PeerLimits { frame_bytes: FRAME_BYTES_MAX + 1, ..default }), "PE001");
+        assert_eq!(limits(PeerLimits { queue_bytes: 1, ..default }), "PE001");
+        assert_eq!(limits(PeerLimits { asks_in_flight: 0, ..default }), "PE001");
         let timing = Timing { backoff_min: Duration::from_secs(9), ..Timing::default() };
         assert!(PeerSettings { timing, ..PeerSettings::default() }.check().is_err());
     }

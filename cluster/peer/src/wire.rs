@@ -17,10 +17,10 @@ use tower::Service;
 
 use crate::{
     codec::Exact,
-    error::{AskError, NotSent},
+    error::{NotSent, RequestError},
     message::{
-        ASK, ASKS, AnswerBatch, AskReply, AskRequest, FrameBatch, HELLO, HelloReply, HelloRequest, SEND, STREAM,
-        SendReply, StreamPiece,
+        ASK, ASKS, AnswerBatch, FrameBatch, HELLO, HelloReply, HelloRequest, SEND, STREAM, SendReply, StreamPiece,
+        WireReply, WireRequest,
     },
     multiplex::{REQUEST_BYTES_MAX, RequestMux, read},
     queue::BATCH_BYTES,
@@ -102,34 +102,34 @@ impl Wire {
         });
     }
 
-    pub(crate) async fn ask(&self, body: Bytes) -> Result<Bytes, AskError> {
+    pub(crate) async fn request(&self, body: Bytes) -> Result<Bytes, RequestError> {
         if let Some(asks) = self.asks.get().filter(|_| body.len() <= REQUEST_BYTES_MAX)
-            && let Some(answer) = asks.ask(body.clone()).await
+            && let Some(answer) = asks.request(body.clone()).await
         {
             return answer;
         }
         let (path, codec) = (PathAndQuery::from_static(ASK), Exact::default());
-        let request = tonic::Request::new(AskRequest { body });
+        let request = tonic::Request::new(WireRequest { body });
         result(self.grpc(MESSAGE_BYTES_MAX).unary(request, path, codec).await)
     }
 
     pub(crate) async fn stream(
         &self,
         pieces: impl Stream<Item = StreamPiece> + Send + 'static,
-    ) -> Result<Bytes, AskError> {
+    ) -> Result<Bytes, RequestError> {
         let (path, codec) = (PathAndQuery::from_static(STREAM), Exact::default());
         let request = tonic::Request::new(pieces);
         result(self.grpc(MESSAGE_BYTES_MAX).client_streaming(request, path, codec).await)
     }
 }
 
-fn result(reply: Result<tonic::Response<AskReply>, Status>) -> Result<Bytes, AskError> {
+fn result(reply: Result<tonic::Response<WireReply>, Status>) -> Result<Bytes, RequestError> {
     match reply {
         Ok(reply) => read(reply.into_inner()),
         Err(status) => Err(match wire_error(&status) {
-            Some(WireError::Unsent) => AskError::NotSent(NotSent::Lost),
-            Some(WireError::Lost(reason)) => AskError::Unknown(reason.clone()),
-            None => AskError::Unknown(status.message().to_owned()),
+            Some(WireError::Unsent) => RequestError::NotSent(NotSent::Lost),
+            Some(WireError::Lost(reason)) => RequestError::Unknown(reason.clone()),
+            None => RequestError::Unknown(status.message().to_owned()),
         }),
     }
 }

@@ -22,7 +22,7 @@ pub enum Action {
 
 /// Limits on the work in one plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct PlanLimits {
     /// Maximum number of partitions with a joining replica.
     pub joining_max: usize,
     /// A replica has caught up when it lacks at most this many entries.
@@ -35,7 +35,7 @@ pub struct Limits {
     pub places_max: usize,
 }
 
-impl Default for Limits {
+impl Default for PlanLimits {
     fn default() -> Self {
         Self { joining_max: 2, caught_up_entries: 1_000, transfers_max: 2, settle_ms: 10_000, places_max: 64 }
     }

@@ -6,19 +6,19 @@ use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::setting::{REPLACE_AFTER, REPLICATION_FACTOR};
 use abide_model::table::NodeState;
 
-use crate::{GroupSeen, Limits, Seen, Wanted};
+use crate::{GroupSeen, PlanLimits, Seen, Wanted};
 
 pub(crate) struct PlanContext<'a> {
     pub(crate) wanted: &'a Wanted,
     pub(crate) seen: &'a Seen,
-    pub(crate) limits: &'a Limits,
+    pub(crate) limits: &'a PlanLimits,
     /// The replication factor.
     pub(crate) factor: usize,
     replace_after_ms: u64,
 }
 
 impl<'a> PlanContext<'a> {
-    pub(crate) fn new(wanted: &'a Wanted, seen: &'a Seen, limits: &'a Limits) -> Self {
+    pub(crate) fn new(wanted: &'a Wanted, seen: &'a Seen, limits: &'a PlanLimits) -> Self {
         let factor = usize::try_from(wanted.number(&REPLICATION_FACTOR)).unwrap_or(usize::MAX).max(1);
         Self { wanted, seen, limits, factor, replace_after_ms: wanted.number(&REPLACE_AFTER) }
     }

@@ -10,7 +10,7 @@
 //! Each partition takes these steps, one at a time:
 //!
 //! 1. The meta tables are updated if the wanted placement has changed ([`Action::Meta`]).
-//! 2. Missing replicas join as learners, meta first, in at most [`Limits::joining_max`] partitions at once.
+//! 2. Missing replicas join as learners, meta first, in at most [`PlanLimits::joining_max`] partitions at once.
 //! 3. Once all future voters have caught up, one change installs the wanted members.
 //! 4. Leaders leave draining nodes immediately, move to their pinned nodes and are spread evenly.
 //! 5. When these steps are done and every node is reachable, replicas move one by one until they are spread evenly.
@@ -49,7 +49,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use action::{Action, Limits};
+pub use action::{Action, PlanLimits};
 pub use plan::{is_empty, plan};
-pub use seen::{GroupSeen, Liveness, Progress, Seen};
+pub use seen::{GroupSeen, Liveness, ReplicaProgress, Seen};
 pub use wanted::Wanted;

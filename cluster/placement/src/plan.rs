@@ -10,11 +10,11 @@ use crate::context::PlanContext;
 use crate::leaders::{self, LeaderCounts};
 use crate::members::{self, MembershipStep};
 use crate::spread::{self, ReplicaCounts};
-use crate::{Action, Limits, Seen, Wanted, target};
+use crate::{Action, PlanLimits, Seen, Wanted, target};
 
 /// Returns the next steps, or none if the cluster is settled or blocked. The meta leader calls this periodically.
 #[must_use]
-pub fn plan(wanted: &Wanted, seen: &Seen, limits: &Limits) -> Vec<Action> {
+pub fn plan(wanted: &Wanted, seen: &Seen, limits: &PlanLimits) -> Vec<Action> {
     let cx = PlanContext::new(wanted, seen, limits);
     let (mut busy, mut leads) = (BTreeSet::new(), LeaderCounts::of(&cx));
     let mut actions = leaders::urgent(&cx, &mut busy, &mut leads);

@@ -39,11 +39,11 @@ pub struct GroupSeen {
     pub first_index: u64,
     /// Last index of the leader's log.
     pub last_index: u64,
-    pub progress: BTreeMap<ReplicaId, Progress>,
+    pub progress: BTreeMap<ReplicaId, ReplicaProgress>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct ReplicaProgress {
     /// Last index it has acknowledged; 0 when it has acknowledged nothing yet.
     pub matched: u64,
     /// Whether it responded recently.
@@ -66,7 +66,7 @@ impl GroupSeen {
     /// Returns whether a replica lags by at most `entries` and needs no snapshot.
     #[must_use]
     pub fn is_near(&self, replica: ReplicaId, entries: u64) -> bool {
-        let follows = |of: &Progress| {
+        let follows = |of: &ReplicaProgress| {
             let in_log = of.matched > 0 && of.matched.saturating_add(1) >= self.first_index;
             in_log && !of.snapshot && of.matched.saturating_add(entries) >= self.last_index
         };
@@ -93,10 +93,10 @@ mod tests {
             assert!(group.is_near(leader, 1_000) && !group.is_near(ReplicaId::first(NodeId(3)), 1_000));
             group.is_near(other, 1_000)
         };
-        let matched = |matched| Progress { matched, active: true, snapshot: false };
+        let matched = |matched| ReplicaProgress { matched, active: true, snapshot: false };
         assert!(near(1, matched(1)) && near(301, matched(300)));
         assert!(!near(1, matched(0)), "it has acknowledged nothing");
         assert!(!near(302, matched(300)), "the log does not reach back to it");
-        assert!(!near(1, Progress { snapshot: true, ..matched(300) }), "a snapshot is on its way to it");
+        assert!(!near(1, ReplicaProgress { snapshot: true, ..matched(300) }), "a snapshot is on its way to it");
     }
 }

@@ -12,7 +12,7 @@ use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::{AppliedRow, NodeState, PlacementRow};
 use abide_model::testing::MemoryView;
 
-use crate::{Action, GroupSeen, Limits, Liveness, Progress, Seen, Wanted, plan};
+use crate::{Action, GroupSeen, Liveness, PlanLimits, ReplicaProgress, Seen, Wanted, plan};
 
 pub(crate) const ROUND_MS: u64 = 2_500;
 /// Entries that a follower takes in one round.
@@ -45,7 +45,7 @@ pub(crate) struct ModelCluster {
     /// Milliseconds of silence per node; 0 means alive.
     pub(crate) silent: BTreeMap<NodeId, u64>,
     pub(crate) slow: BTreeSet<NodeId>,
-    pub(crate) limits: Limits,
+    pub(crate) limits: PlanLimits,
     /// Replicas that joined since the beginning.
     pub(crate) joined: Vec<(PartitionId, ReplicaId)>,
     /// Leaders that were handed over since the beginning.
@@ -57,7 +57,7 @@ impl ModelCluster {
     pub(crate) fn new(partitions: u32) -> Self {
         let machine = Machine::new(PartitionId::META, partitions, &AppliedRow::default());
         let (silent, joined) = (BTreeMap::from([(NodeId(1), 0)]), Vec::new());
-        let (rows, groups, limits) = (MemoryView::default(), BTreeMap::new(), Limits::default());
+        let (rows, groups, limits) = (MemoryView::default(), BTreeMap::new(), PlanLimits::default());
         let mut world = Self { machine, rows, groups, silent, slow: BTreeSet::new(), limits, joined, transfers: 0 };
         let found = FoundCluster { cluster_id: "c".into(), partitions, node: 1, info: Some(info(1, "")) };
         assert_eq!(world.order(MetaAction::Found(found)), Answer::Done);
@@ -162,7 +162,7 @@ impl ModelCluster {
             let replicas = group.voters.iter().chain(&group.learners).filter(|replica| Some(**replica) != group.leader);
             let progress = replicas.map(|replica| {
                 let matched = group.matched.get(replica).copied().unwrap_or_default();
-                (*replica, Progress { matched, active: self.is_alive(replica.node), snapshot: false })
+                (*replica, ReplicaProgress { matched, active: self.is_alive(replica.node), snapshot: false })
             });
             let seen = GroupSeen {
                 leader: group.leader,

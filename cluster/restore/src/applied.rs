@@ -70,7 +70,7 @@ mod tests {
             state_hash: 5,
             voters: vec![1, 2, 3],
             learners: vec![4],
-            lives: 6,
+            last_incarnation: 6,
             forgotten_version: 7,
             voters_outgoing: vec![2, 3, 5],
             learners_next: vec![5],
@@ -83,7 +83,7 @@ mod tests {
         assert!(alone.learners.is_empty() && alone.voters_outgoing.is_empty() && alone.learners_next.is_empty());
         assert!(!alone.auto_leave);
         let kept = |row: &AppliedRow| {
-            (row.log_time, row.leader_term, row.state_hash, row.lives, row.forgotten_version, row.listed)
+            (row.log_time, row.leader_term, row.state_hash, row.last_incarnation, row.forgotten_version, row.listed)
         };
         assert_eq!(kept(&alone), kept(&row));
     }

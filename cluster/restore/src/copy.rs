@@ -44,7 +44,8 @@ pub struct Copied {
 /// # Errors
 /// [`RestoreError`]; snapshots that were made by then stay.
 pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Vec<Copied>, RestoreError> {
-    let identity = DataDir::look(&order.data)?.ok_or_else(|| RestoreError::NoNode { path: order.data.clone() })?;
+    let identity =
+        DataDir::peek_identity(&order.data)?.ok_or_else(|| RestoreError::NoNode { path: order.data.clone() })?;
     let folder = DataDir::open_or_create(&order.data, &expected(&identity))?;
     let mut log = FjallLog::open(&folder.log_dir(), FjallLogSettings::default())?;
     let state = Arc::new(FjallState::open(&folder.state_dir(), FjallStateSettings::default())?);

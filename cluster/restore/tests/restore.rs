@@ -130,7 +130,7 @@ async fn restored_folder_belongs_to_founding_node() {
     let report = restore(&repository, &order(&data)).await.unwrap();
     assert_eq!((report.from.as_str(), report.settings, report.gaps.len()), ("old", 1, 0));
     assert_eq!(report.span(), (Millis(70_000), Millis(90_000)));
-    let identity = DataDir::look(&data).unwrap().unwrap();
+    let identity = DataDir::peek_identity(&data).unwrap().unwrap();
     assert_eq!((identity.cluster_id.as_str(), identity.node_id, identity.partitions), ("new", 1, 2));
     let mut found = Found::open(&data);
     for (id, index) in [(P0, 70), (P1, 90), (PartitionId::META, 1)] {
@@ -181,7 +181,7 @@ async fn restore_as_of_selects_snapshots_or_fails() {
     assert_eq!(error.code(), "RS002", "{error}");
     assert!(error.to_string().contains("p1"), "{error}");
     // No node can start on the partly restored folder.
-    assert_eq!(DataDir::look(&first).unwrap_err().code(), "DD007");
+    assert_eq!(DataDir::peek_identity(&first).unwrap_err().code(), "DD007");
     save(&repository, P1, 55, codec::features(), vec![]).await;
     let as_of = Some(Millis(55_000));
     let second = folder.path().join("second");
@@ -292,6 +292,6 @@ async fn restored_folder_has_the_format_of_its_snapshots() {
         save(&repository, P0, 50, 8, vec![]).await;
         save(&repository, P1, 50, level, vec![]).await;
         restore(&repository, &order(folder.path())).await.unwrap();
-        assert_eq!(DataDir::look(folder.path()).unwrap().unwrap().format, format);
+        assert_eq!(DataDir::peek_identity(folder.path()).unwrap().unwrap().format, format);
     }
 }

@@ -4,7 +4,7 @@ use crate::{PartHash, SnapshotId};
 
 /// An object store operation failed. No variant carries credentials.
 ///
-/// [`Retry`](crate::Retry) retries only [`Unavailable`](Self::Unavailable).
+/// [`RetryingStore`](crate::RetryingStore) retries only [`Unavailable`](Self::Unavailable).
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {

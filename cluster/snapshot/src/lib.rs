@@ -5,7 +5,7 @@
 //! * **Rows and parts** ([`PartBuilder`], [`PartReader`]): rows in key order are split at content-defined boundaries into
 //!   content-addressed parts. This layer does no I/O, and peers exchange the same parts.
 //! * **Stores** ([`ObjectStore`]): S3 and compatible services ([`S3Store`]), a folder ([`FolderStore`]) and an in-memory
-//!   model ([`MemoryStore`]). [`Retry`] adds retries. [`open`] opens the store at a [`Location`]. One conformance suite
+//!   model ([`MemoryStore`]). [`RetryingStore`] adds retries. [`open`] opens the store at a [`Location`]. One conformance suite
 //!   covers them all.
 //! * **[`Repository`]**: all snapshots of a cluster in one store. [`create`](Repository::create) uploads missing parts,
 //!   [`latest`](Repository::latest) finds the newest sound snapshot, and [`read`](Repository::read) returns its parts.
@@ -14,7 +14,7 @@
 //! ```
 //! # use std::{convert::Infallible, sync::Arc, time::Duration};
 //! # use abide_model::id::{Millis, PartitionId};
-//! # use abide_snapshot::{Location, Repository, RetryPolicy, S3Credentials, SnapshotKind, SnapshotMeta, open};
+//! # use abide_snapshot::{Location, Repository, StoreRetryPolicy, S3Credentials, SnapshotKind, SnapshotMeta, open};
 //! # use bytes::Bytes;
 //! # use futures_util::TryStreamExt as _;
 //! # #[tokio::main(flavor = "current_thread")]
@@ -22,7 +22,7 @@
 //! # let folder = tempfile::tempdir()?;
 //! # let text = format!("file://{}", folder.path().display());
 //! let location: Location = text.parse()?; // or `s3://bucket/prefix?region=eu-central-1`
-//! let store = open(&location, S3Credentials::Chain, RetryPolicy::default()).await?;
+//! let store = open(&location, S3Credentials::Chain, StoreRetryPolicy::default()).await?;
 //! let repository = Repository::open_or_create(store, "cluster-1", 8).await?;
 //!
 //! let meta = SnapshotMeta {
@@ -80,6 +80,6 @@ pub use repository::{
 #[cfg(feature = "s3")]
 pub use store::S3Store;
 pub use store::{
-    Depth, FolderStore, Location, MemoryStore, Object, ObjectInfo, ObjectStore, Page, Retry, RetryPolicy,
-    S3Credentials, S3Settings, Tag, open,
+    Depth, FolderStore, Location, MemoryStore, ObjectInfo, ObjectPage, ObjectStore, RetryingStore, S3Credentials,
+    S3Settings, StoreRetryPolicy, StoredObject, Tag, open,
 };

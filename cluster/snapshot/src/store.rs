@@ -18,19 +18,19 @@ pub use bucket::{S3Credentials, S3Settings};
 pub use folder::FolderStore;
 pub use location::{Location, open};
 pub use memory::MemoryStore;
-pub use retry::{Retry, RetryPolicy};
+pub use retry::{RetryingStore, StoreRetryPolicy};
 #[cfg(feature = "s3")]
 pub use s3::S3Store;
 
 /// Boxed, so that the store can be chosen at run time.
-pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
+pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
 /// An opaque version of an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tag(pub String);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Object {
+pub struct StoredObject {
     pub bytes: Bytes,
     pub tag: Tag,
 }
@@ -53,7 +53,7 @@ pub enum Depth {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Page {
+pub struct ObjectPage {
     /// Objects, in the order of their keys.
     pub objects: Vec<ObjectInfo>,
     /// With [`Depth::Children`]: names of folders, without the prefix and the slash.
@@ -74,26 +74,26 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// The object, if it has at most `bytes_max` bytes.
     ///
     /// Fails with [`StoreError::NotFound`], and with [`StoreError::Corrupt`] if it is larger.
-    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> Answer<'a, Object>;
+    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> StoreFuture<'a, StoredObject>;
 
     /// Writes the object unconditionally.
-    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag>;
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag>;
 
     /// Writes the object if there is none; otherwise fails with [`StoreError::PreconditionFailed`].
-    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag>;
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag>;
 
     /// Replaces the object if it still is the version `tag`; otherwise, also if there is none, fails with
     /// [`StoreError::PreconditionFailed`].
-    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> Answer<'a, Tag>;
+    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> StoreFuture<'a, Tag>;
 
     /// Returns the object's metadata, or [`StoreError::NotFound`] if it does not exist.
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo>;
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ObjectInfo>;
 
     /// Lists one page below `prefix`, which is empty or ends with a slash. `next` is the token from the previous page.
-    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page>;
+    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> StoreFuture<'a, ObjectPage>;
 
     /// Removes the object; succeeds if there is none.
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()>;
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()>;
 }
 
 /// Rejects a key that is not valid in every store.
@@ -128,8 +128,8 @@ pub(crate) fn is_segment(text: &str) -> bool {
 }
 
 /// All objects below `prefix`, page by page.
-pub(crate) async fn list_all(store: &dyn ObjectStore, prefix: &str, depth: Depth) -> Result<Page, StoreError> {
-    let mut all = Page::default();
+pub(crate) async fn list_all(store: &dyn ObjectStore, prefix: &str, depth: Depth) -> Result<ObjectPage, StoreError> {
+    let mut all = ObjectPage::default();
     loop {
         let page = store.list(prefix, depth, all.next.as_deref()).await?;
         all.objects.extend(page.objects);

@@ -7,8 +7,8 @@ use std::{sync::Arc, time::Duration};
 
 use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{
-    Created, Depth, Manifest, MemoryStore, Object, ObjectInfo, ObjectStore, Page, PartDescriptor, PointerMove,
-    Repository, Tag, store::Answer,
+    Created, Depth, Manifest, MemoryStore, ObjectInfo, ObjectPage, ObjectStore, PartDescriptor, PointerMove,
+    Repository, StoredObject, Tag, store::StoreFuture,
 };
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -298,27 +298,27 @@ impl ObjectStore for Lagging {
         "lagging".into()
     }
 
-    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> Answer<'a, Object> {
+    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> StoreFuture<'a, StoredObject> {
         self.inner.get(key, bytes_max)
     }
 
-    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         self.inner.put(key, bytes)
     }
 
-    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         self.inner.put_if_absent(key, bytes)
     }
 
-    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> Answer<'a, Tag> {
+    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> StoreFuture<'a, Tag> {
         self.inner.put_if_match(key, bytes, tag)
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ObjectInfo> {
         self.inner.head(key)
     }
 
-    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page> {
+    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> StoreFuture<'a, ObjectPage> {
         Box::pin(async move {
             let mut page = self.inner.list(prefix, depth, next).await?;
             page.objects.retain(|object| object.key != self.hidden);
@@ -326,7 +326,7 @@ impl ObjectStore for Lagging {
         })
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         self.inner.delete(key)
     }
 }

@@ -11,7 +11,7 @@ use std::{
     thread,
 };
 
-use abide_snapshot::{RetryPolicy, S3Credentials, open};
+use abide_snapshot::{S3Credentials, StoreRetryPolicy, open};
 use tempfile::TempDir;
 use test_s3::{ACCESS_KEY_ID, Fault, SECRET_ACCESS_KEY, TestS3};
 
@@ -60,7 +60,7 @@ impl AwsFixture {
 #[ignore = "runs as a child process of the other tests"]
 async fn child_uploads() {
     let location = env::var(LOCATION).unwrap().parse().unwrap();
-    let policy = RetryPolicy { attempts: 1, ..RetryPolicy::default() };
+    let policy = StoreRetryPolicy { attempts: 1, ..StoreRetryPolicy::default() };
     let store = open(&location, S3Credentials::Chain, policy).await.unwrap();
     store.put_if_absent("key", "abc".into()).await.unwrap();
 }

@@ -14,8 +14,8 @@ use std::{
 
 use abide_model::id::PartitionId;
 use abide_snapshot::{
-    FolderStore, Location, MemoryStore, ObjectStore, PointerMove, Repository, RetryPolicy, S3Credentials,
-    SnapshotError, SnapshotKind, SnapshotMeta, store::open,
+    FolderStore, Location, MemoryStore, ObjectStore, PointerMove, Repository, S3Credentials, SnapshotError,
+    SnapshotKind, SnapshotMeta, StoreRetryPolicy, store::open,
 };
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -31,7 +31,7 @@ async fn s3_store(s3: &TestS3) -> Arc<dyn ObjectStore> {
         secret_access_key: test_s3::SECRET_ACCESS_KEY.into(),
         session_token: None,
     };
-    let policy = RetryPolicy { pause: Duration::from_millis(1), ..RetryPolicy::default() };
+    let policy = StoreRetryPolicy { pause: Duration::from_millis(1), ..StoreRetryPolicy::default() };
     open(&location, credentials, policy).await.unwrap()
 }
 
@@ -253,9 +253,9 @@ async fn slow_store_limits_read_ahead() {
     let faulty = Faulty::new(MemoryStore::new());
     let store: Arc<dyn ObjectStore> = Arc::new(faulty.clone());
     let repository = repository(&store).await;
-    let slow = abide_snapshot::Retry::new(
+    let slow = abide_snapshot::RetryingStore::new(
         Arc::new(faulty.clone()),
-        RetryPolicy { attempts: u32::MAX, ..RetryPolicy::default() },
+        StoreRetryPolicy { attempts: u32::MAX, ..StoreRetryPolicy::default() },
     );
     let slow: Arc<dyn ObjectStore> = Arc::new(slow);
     let slow = Repository::open(slow, "c1").await.unwrap();

@@ -6,7 +6,8 @@ mod common;
 use std::{os::unix::fs::PermissionsExt, path::PathBuf, sync::Arc, time::Duration};
 
 use abide_snapshot::{
-    Depth, FolderStore, Location, MemoryStore, ObjectStore, Retry, RetryPolicy, S3Credentials, StoreError, Tag,
+    Depth, FolderStore, Location, MemoryStore, ObjectStore, RetryingStore, S3Credentials, StoreError, StoreRetryPolicy,
+    Tag,
     store::{open, probe_conditions},
 };
 use bytes::Bytes;
@@ -16,8 +17,8 @@ use test_s3::{Fault, TestS3};
 
 use crate::common::{Fate, Faulty};
 
-fn quick() -> RetryPolicy {
-    RetryPolicy {
+fn quick() -> StoreRetryPolicy {
+    StoreRetryPolicy {
         attempts: 4,
         attempt_timeout: Duration::from_secs(5),
         pause: Duration::from_millis(1),
@@ -25,8 +26,8 @@ fn quick() -> RetryPolicy {
     }
 }
 
-fn once() -> RetryPolicy {
-    RetryPolicy { attempts: 1, ..quick() }
+fn once() -> StoreRetryPolicy {
+    StoreRetryPolicy { attempts: 1, ..quick() }
 }
 
 fn credentials() -> S3Credentials {
@@ -37,7 +38,7 @@ fn credentials() -> S3Credentials {
     }
 }
 
-async fn s3_store(s3: &TestS3, policy: RetryPolicy) -> Arc<dyn ObjectStore> {
+async fn s3_store(s3: &TestS3, policy: StoreRetryPolicy) -> Arc<dyn ObjectStore> {
     let location: Location = s3.location("a/prefix").parse().unwrap();
     open(&location, credentials(), policy).await.unwrap()
 }
@@ -71,8 +72,8 @@ async fn retries_conform() {
             number += 1;
             if number.is_multiple_of(3) { fate } else { Fate::Done }
         });
-        let policy = RetryPolicy { attempts: 20, ..quick() };
-        conforms_but_races(&*Arc::new(Retry::new(Arc::new(faulty), policy))).await;
+        let policy = StoreRetryPolicy { attempts: 20, ..quick() };
+        conforms_but_races(&*Arc::new(RetryingStore::new(Arc::new(faulty), policy))).await;
     }
 }
 
@@ -91,7 +92,7 @@ async fn conforms_but_races(store: &dyn ObjectStore) {
     store.delete("a/b").await.unwrap();
     assert_eq!(code(store.put_if_match("a/b", bytes("x"), &Tag("\"0\"".into())).await.unwrap_err()), "SN002");
     assert_eq!(store.list("", Depth::All, None).await.unwrap().objects.len(), 0);
-    assert_eq!(store.list("a/", Depth::Children, None).await.unwrap(), abide_snapshot::Page::default());
+    assert_eq!(store.list("a/", Depth::Children, None).await.unwrap(), abide_snapshot::ObjectPage::default());
 
     // Unconditional writes.
     store.put("a/b", bytes("one")).await.unwrap();
@@ -300,7 +301,7 @@ async fn bucket_faults_map_to_error_codes() {
     s3.set_fault(None);
     assert_eq!(store.get("key2", 1).await.unwrap().bytes, "x", "it was written");
 
-    let policy = RetryPolicy { attempt_timeout: Duration::from_millis(50), ..once() };
+    let policy = StoreRetryPolicy { attempt_timeout: Duration::from_millis(50), ..once() };
     let impatient = s3_store(&s3, policy).await;
     s3.set_fault(Some(Fault::Slow(Duration::from_millis(500))));
     let error = impatient.get("key", 10).await.unwrap_err();
@@ -418,7 +419,7 @@ async fn retries_are_bounded() {
         counter.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         Fate::Lost
     });
-    let store = Retry::new(Arc::new(faulty.clone()), RetryPolicy::default());
+    let store = RetryingStore::new(Arc::new(faulty.clone()), StoreRetryPolicy::default());
     let start = tokio::time::Instant::now();
     assert_eq!(store.get("key", 10).await.unwrap_err().code(), "SN003");
     assert_eq!(count.load(std::sync::atomic::Ordering::Relaxed), 6);

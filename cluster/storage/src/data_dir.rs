@@ -184,7 +184,7 @@ impl DataDir {
     }
 
     /// Reads the identity without locking the directory. Returns `None` if the directory is empty or missing.
-    pub fn look(path: &Path) -> Result<Option<Identity>, DataDirError> {
+    pub fn peek_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
         inspect(path)
     }
 

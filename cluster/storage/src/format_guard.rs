@@ -87,7 +87,7 @@ mod tests {
     }
 
     fn format(folder: &TempDir) -> u32 {
-        DataDir::look(folder.path()).unwrap().unwrap().format
+        DataDir::peek_identity(folder.path()).unwrap().unwrap().format
     }
 
     fn append(index: u64, kind: EntryKind, first_byte: u8) -> LogBatch {

@@ -51,5 +51,5 @@ pub use overlay::{
     Checkpoint, Export, ExportedRows, Overlay, SLOT_OVERHEAD_BYTES, SWEEP_ROWS, Sweep, drop_rows, generations,
     load_rows, paged_rows,
 };
-pub use starts::{STARTS_TOLD_APART, next_start};
+pub use starts::{DISTINCT_STARTS, next_start};
 pub use state::{StateSnapshot, StateStore, StateWrite};

@@ -10,7 +10,7 @@ use crate::files;
 
 /// The lowest byte of a start number counts starts regardless of the clock. Ids that must differ between processes use
 /// it.
-pub const STARTS_TOLD_APART: u64 = 256;
+pub const DISTINCT_STARTS: u64 = 256;
 
 const FILE: &str = "START";
 
@@ -18,7 +18,7 @@ const FILE: &str = "START";
 #[must_use]
 pub fn next_start(last: u64, clock_ms: u64) -> u64 {
     let next = last.saturating_add(1);
-    next.saturating_add(clock_ms.saturating_sub(next).next_multiple_of(STARTS_TOLD_APART))
+    next.saturating_add(clock_ms.saturating_sub(next).next_multiple_of(DISTINCT_STARTS))
 }
 
 /// Counts a start, durably.
@@ -46,8 +46,8 @@ mod tests {
         for (start, clock) in starts.into_iter().zip(clocks) {
             assert!(start >= clock, "an older build takes the clock");
         }
-        assert!(starts[5] - clocks[5] < STARTS_TOLD_APART, "the clock has caught up");
-        let counts: Vec<_> = starts.iter().map(|start| start % STARTS_TOLD_APART).collect();
+        assert!(starts[5] - clocks[5] < DISTINCT_STARTS, "the clock has caught up");
+        let counts: Vec<_> = starts.iter().map(|start| start % DISTINCT_STARTS).collect();
         assert_eq!(counts, [1, 2, 3, 4, 5, 6]);
     }
 

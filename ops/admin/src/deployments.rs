@@ -198,7 +198,7 @@ impl Registrar {
 
     fn document(&self, id: &str, row: &DeploymentRow, client: ClientKind) -> Deployment {
         let manifest = Manifest::parse(&row.manifest).ok().map(|mut manifest| {
-            manifest.obey(&row.wishes);
+            manifest.apply_overrides(&row.overrides);
             manifest
         });
         let found = |manifest: &Manifest| manifest.descriptors(id, row.credentials_choice(), self.defaults.deployments);

@@ -3,7 +3,7 @@
 use abide_api::{Handlers, Service, ServiceChange, Services};
 use abide_engine::delay;
 use abide_engine::engine::Engine;
-use abide_model::table::ServiceWish;
+use abide_model::table::ServiceOverrides;
 use abide_sdk::service::ServiceDescriptor;
 use axum::Router;
 use axum::extract::{Path, State};
@@ -95,11 +95,11 @@ async fn handler(
 }
 
 /// Parses an operator's overrides for a service.
-fn overrides(service: String, body: &[u8]) -> Result<ServiceWish, AdminError> {
+fn overrides(service: String, body: &[u8]) -> Result<ServiceOverrides, AdminError> {
     let body: ServiceChange = request::json(body)?;
     let ms = |text: Option<String>| text.map(|text| delay::parse_with_unit(&text).map(delay::ms)).transpose();
     let ms = |text| ms(text).map_err(AdminError::invalid);
-    Ok(ServiceWish {
+    Ok(ServiceOverrides {
         service,
         public: body.public,
         idempotency_retention: ms(body.idempotency_retention)?,

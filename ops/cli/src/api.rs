@@ -113,7 +113,7 @@ impl HttpClient {
     ///
     /// # Errors
     /// As [`Self::request`].
-    pub(crate) fn get<T: DeserializeOwned>(&self, path: &Path) -> Result<Parsed<T>, CliError> {
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &Path) -> Result<ParsedResponse<T>, CliError> {
         self.request(&Method::GET, path)
     }
 
@@ -121,7 +121,11 @@ impl HttpClient {
     ///
     /// # Errors
     /// Fails if no node responds, the status is an error, or the response cannot be parsed.
-    pub(crate) fn request<T: DeserializeOwned>(&self, method: &Method, path: &Path) -> Result<Parsed<T>, CliError> {
+    pub(crate) fn request<T: DeserializeOwned>(
+        &self,
+        method: &Method,
+        path: &Path,
+    ) -> Result<ParsedResponse<T>, CliError> {
         self.read(path, &self.send(method, path)?.success()?)
     }
 
@@ -134,12 +138,12 @@ impl HttpClient {
         method: &Method,
         path: &Path,
         body: &impl Serialize,
-    ) -> Result<Parsed<T>, CliError> {
+    ) -> Result<ParsedResponse<T>, CliError> {
         let body = serde_json::to_string(body).expect("API types serialize to JSON");
         self.read(path, &self.send_body(method, path, Some(&body))?.success()?)
     }
 
-    fn read<T: DeserializeOwned>(&self, path: &Path, answer: &HttpResponse) -> Result<Parsed<T>, CliError> {
+    fn read<T: DeserializeOwned>(&self, path: &Path, answer: &HttpResponse) -> Result<ParsedResponse<T>, CliError> {
         serde_json::from_str(&answer.body).map_err(|error| {
             CliError::Local(format!(
                 "{} at {} sent an invalid response to {} ({error}); is it an Abide node?",
@@ -266,19 +270,19 @@ impl HttpResponse {
 
 /// A response, both parsed and raw. `--json` prints the raw document, which includes the fields of later builds.
 #[derive(Clone, Debug)]
-pub(crate) struct Parsed<T> {
+pub(crate) struct ParsedResponse<T> {
     text: Box<RawValue>,
     read: T,
 }
 
-impl<T> Parsed<T> {
+impl<T> ParsedResponse<T> {
     /// Returns the parsed document.
     pub(crate) fn read(self) -> T {
         self.read
     }
 }
 
-impl<T> Deref for Parsed<T> {
+impl<T> Deref for ParsedResponse<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -286,13 +290,13 @@ impl<T> Deref for Parsed<T> {
     }
 }
 
-impl<T> Serialize for Parsed<T> {
+impl<T> Serialize for ParsedResponse<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.text.serialize(serializer)
     }
 }
 
-impl<'de, T: DeserializeOwned> Deserialize<'de> for Parsed<T> {
+impl<'de, T: DeserializeOwned> Deserialize<'de> for ParsedResponse<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Box::<RawValue>::deserialize(deserializer)?;
         let read = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
@@ -390,9 +394,9 @@ mod tests {
     #[test]
     fn response_keeps_unknown_fields() {
         let text = r#"{"keys":["a"],"next":null,"colour":"red"}"#;
-        let parsed: Parsed<abide_api::Keys> = serde_json::from_str(text).unwrap();
+        let parsed: ParsedResponse<abide_api::Keys> = serde_json::from_str(text).unwrap();
         assert_eq!((parsed.keys.len(), serde_json::to_string(&parsed).unwrap().as_str()), (1, text));
-        let error = serde_json::from_str::<Parsed<abide_api::Keys>>(r#"{"colour":"red"}"#).unwrap_err();
+        let error = serde_json::from_str::<ParsedResponse<abide_api::Keys>>(r#"{"colour":"red"}"#).unwrap_err();
         assert!(error.to_string().contains("missing field `keys`"), "{error}");
     }
 

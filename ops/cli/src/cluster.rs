@@ -11,10 +11,10 @@ mod status;
 use abide_api::{Cluster, Nodes, Partitions};
 use clap::Subcommand;
 
-use crate::api::{Parsed, Path};
+use crate::api::{ParsedResponse, Path};
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::output::Output;
+use crate::output::Console;
 use crate::paging::WatchArgs;
 use crate::text::{Style, clean};
 use crate::{restore, snapshots};
@@ -69,7 +69,7 @@ pub(crate) fn run(context: &CliContext, command: ClusterCommand) -> Result<(), C
         ClusterCommand::Status { watch } => {
             let fetch = || context.admin.get::<Cluster>(&Path::of(["cluster"]));
             let render =
-                |cluster: &Parsed<Cluster>, style: &Style| status::render(cluster, context.admin.base(), style);
+                |cluster: &ParsedResponse<Cluster>, style: &Style| status::render(cluster, context.admin.base(), style);
             context.output.watch(watch.watch, fetch, render)
         }
         ClusterCommand::Nodes { watch, command: None } => {
@@ -98,7 +98,7 @@ pub(crate) fn run(context: &CliContext, command: ClusterCommand) -> Result<(), C
 ///
 /// # Errors
 /// Fails if a file already exists or cannot be written.
-pub(crate) fn certs(output: &Output, command: &certs::CertsCommand) -> Result<(), CliError> {
+pub(crate) fn certs(output: &Console, command: &certs::CertsCommand) -> Result<(), CliError> {
     certs::run(output, command)
 }
 

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use crate::api::{HttpClient, ListenerKind};
 use crate::error::CliError;
-use crate::output::Output;
+use crate::output::Console;
 
 pub(crate) struct CliContext {
     pub(crate) admin: HttpClient,
     pub(crate) ingress: Vec<String>,
     pub(crate) timeout: Duration,
-    pub(crate) output: Output,
+    pub(crate) output: Console,
 }
 
 impl CliContext {

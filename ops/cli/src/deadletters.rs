@@ -9,7 +9,7 @@ use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::paging::{PageArgs, rest};
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, failure};
 
 #[derive(Subcommand)]
@@ -160,13 +160,13 @@ fn each(
     if failed.is_empty() { Ok(()) } else { Err(CliError::Partly { failed: failed.len(), total: letters.len() }) }
 }
 
-const COLUMNS: &[Column] = &[
-    Column::new("DEAD LETTER"),
-    Column::new("TARGET").shrinks(12),
-    Column::new("WHEN"),
-    Column::new("TRIES").optional(2).right(),
-    Column::new("FAILURE").shrinks(16),
-    Column::new("INVOCATION").optional(1),
+const COLUMNS: &[TableColumn] = &[
+    TableColumn::new("DEAD LETTER"),
+    TableColumn::new("TARGET").shrinks(12),
+    TableColumn::new("WHEN"),
+    TableColumn::new("TRIES").optional(2).right(),
+    TableColumn::new("FAILURE").shrinks(16),
+    TableColumn::new("INVOCATION").optional(1),
 ];
 
 fn list(page: &Letters, style: &Style) -> String {

@@ -10,7 +10,7 @@ use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::paging::WatchArgs;
-use crate::table::{Column, TableCell, render};
+use crate::table::{TableCell, TableColumn, render};
 use crate::text::{Style, Tone, clean};
 
 /// The polling interval while a deployment drains.
@@ -202,12 +202,12 @@ fn preview(found: &Deployment, style: &Style) -> String {
     out
 }
 
-const LIST: &[Column] = &[
-    Column::new("ID"),
-    Column::new("URI").shrinks(20),
-    Column::new("SDK").optional(3).shrinks(12),
-    Column::new("CREATED").optional(2),
-    Column::new("SERVICES").optional(1).shrinks(12),
+const LIST: &[TableColumn] = &[
+    TableColumn::new("ID"),
+    TableColumn::new("URI").shrinks(20),
+    TableColumn::new("SDK").optional(3).shrinks(12),
+    TableColumn::new("CREATED").optional(2),
+    TableColumn::new("SERVICES").optional(1).shrinks(12),
 ];
 
 fn list(found: &Deployments, style: &Style) -> String {

@@ -34,7 +34,7 @@ use clap_complete::Shell;
 use crate::api::{HttpClient, ListenerKind};
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::output::Output;
+use crate::output::Console;
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -130,7 +130,7 @@ pub fn main() -> ExitCode {
     if let CliCommand::Serve { settings } = command {
         return serve(settings);
     }
-    let output = Output::new(global.json, global.yes, global.absolute);
+    let output = Console::new(global.json, global.yes, global.absolute);
     let Err(error) = run(global, command) else { return ExitCode::SUCCESS };
     // `Partly` and `Shown` have already printed their document.
     if output.is_json() && !matches!(error, CliError::Partly { .. } | CliError::Shown { .. }) {
@@ -142,7 +142,7 @@ pub fn main() -> ExitCode {
 }
 
 fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
-    let output = Output::new(global.json, global.yes, global.absolute);
+    let output = Console::new(global.json, global.yes, global.absolute);
     // Local commands need no client.
     if let CliCommand::Cluster(cluster::ClusterCommand::Certs(command)) = &command {
         return cluster::certs(&output, command);

@@ -16,13 +16,13 @@ const BEGIN: &str = "\u{1b}[2J\u{1b}[?25l";
 /// Shows the cursor again.
 const END: &str = "\u{1b}[?25h\n";
 
-pub(crate) struct Output {
+pub(crate) struct Console {
     json: bool,
     yes: bool,
     absolute: bool,
 }
 
-impl Output {
+impl Console {
     /// `json` prints documents instead of tables, `yes` answers every question, `absolute` shows dates.
     pub(crate) fn new(json: bool, yes: bool, absolute: bool) -> Self {
         Self { json, yes, absolute }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::store::{location, now, open, wait_for};
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, date};
 
 /// Snapshots further apart than this are reported as taken at different times.
@@ -129,13 +129,13 @@ fn render(report: &Report, now: Millis) -> Value {
     })
 }
 
-const COLUMNS: &[Column] = &[
-    Column::new("PARTITION"),
-    Column::new("INDEX").right(),
-    Column::new("LOG TIME"),
-    Column::new("AGE").right(),
-    Column::new("ROWS").optional(1).right(),
-    Column::new("SNAPSHOT").optional(2),
+const COLUMNS: &[TableColumn] = &[
+    TableColumn::new("PARTITION"),
+    TableColumn::new("INDEX").right(),
+    TableColumn::new("LOG TIME"),
+    TableColumn::new("AGE").right(),
+    TableColumn::new("ROWS").optional(1).right(),
+    TableColumn::new("SNAPSHOT").optional(2),
 ];
 
 fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String {

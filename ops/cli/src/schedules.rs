@@ -9,7 +9,7 @@ use serde_json::json;
 use serde_json::value::to_raw_value;
 use ureq::http::Method;
 
-use crate::api::{Parsed, Path};
+use crate::api::{ParsedResponse, Path};
 use crate::context::CliContext;
 use crate::editor::{JsonObject, difference, edit};
 use crate::error::CliError;
@@ -203,7 +203,7 @@ fn path(name: &str) -> Path {
     Path::of(["schedules", name])
 }
 
-fn show(context: &CliContext, schedule: &Parsed<ScheduleDetails>) -> Result<(), CliError> {
+fn show(context: &CliContext, schedule: &ParsedResponse<ScheduleDetails>) -> Result<(), CliError> {
     context.output.result(schedule, |style| describe::render(schedule, style))
 }
 

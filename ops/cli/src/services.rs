@@ -8,7 +8,7 @@ use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::paging::WatchArgs;
-use crate::table::{Column, TableCell, render};
+use crate::table::{TableCell, TableColumn, render};
 use crate::text::{Style, Tone, clean, count, yes_no};
 
 #[derive(Subcommand)]
@@ -86,13 +86,13 @@ pub(crate) fn run(context: &CliContext, command: ServicesCommand) -> Result<(), 
     }
 }
 
-const LIST: &[Column] = &[
-    Column::new("NAME"),
-    Column::new("KIND"),
-    Column::new("PUBLIC").optional(3),
-    Column::new("REVISION").optional(4).right(),
-    Column::new("DEPLOYMENT").optional(2).shrinks(10),
-    Column::new("HANDLERS").optional(1).shrinks(12),
+const LIST: &[TableColumn] = &[
+    TableColumn::new("NAME"),
+    TableColumn::new("KIND"),
+    TableColumn::new("PUBLIC").optional(3),
+    TableColumn::new("REVISION").optional(4).right(),
+    TableColumn::new("DEPLOYMENT").optional(2).shrinks(10),
+    TableColumn::new("HANDLERS").optional(1).shrinks(12),
 ];
 
 fn list(services: &Services, style: &Style) -> String {
@@ -115,12 +115,12 @@ fn row(service: &Service) -> Vec<TableCell> {
     ]
 }
 
-const HANDLERS: &[Column] = &[
-    Column::new("HANDLER"),
-    Column::new("ACCESS"),
-    Column::new("PUBLIC").optional(3),
-    Column::new("RETRIES").optional(2).shrinks(12),
-    Column::new("ABOUT").optional(1).shrinks(16),
+const HANDLERS: &[TableColumn] = &[
+    TableColumn::new("HANDLER"),
+    TableColumn::new("ACCESS"),
+    TableColumn::new("PUBLIC").optional(3),
+    TableColumn::new("RETRIES").optional(2).shrinks(12),
+    TableColumn::new("ABOUT").optional(1).shrinks(16),
 ];
 
 fn describe(service: &Service, style: &Style) -> String {

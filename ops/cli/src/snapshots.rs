@@ -17,7 +17,7 @@ use crate::context::CliContext;
 use crate::error::CliError;
 use crate::restore;
 use crate::store::{location, now, open, wait_for};
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, size};
 
 /// The subcommands that need a running node.
@@ -245,15 +245,15 @@ fn verified(context: &CliContext, document: &impl Serialize, checked: &Verified)
     if checked.sound { Ok(()) } else { Err(CliError::Partly { failed: 1, total: 1 }) }
 }
 
-const MADE: &[Column] = &[
-    Column::new("PARTITION"),
-    Column::new("SNAPSHOT"),
-    Column::new("CREATED"),
-    Column::new("NODE").optional(3),
-    Column::new("ROWS").optional(1).right(),
-    Column::new("PARTS").optional(4).right(),
-    Column::new("SIZE").right(),
-    Column::new("SENT").optional(2).right(),
+const MADE: &[TableColumn] = &[
+    TableColumn::new("PARTITION"),
+    TableColumn::new("SNAPSHOT"),
+    TableColumn::new("CREATED"),
+    TableColumn::new("NODE").optional(3),
+    TableColumn::new("ROWS").optional(1).right(),
+    TableColumn::new("PARTS").optional(4).right(),
+    TableColumn::new("SIZE").right(),
+    TableColumn::new("SENT").optional(2).right(),
 ];
 
 fn list_made(made: &SnapshotsMade, style: &Style) -> String {
@@ -275,15 +275,15 @@ fn list_made(made: &SnapshotsMade, style: &Style) -> String {
     table::render(MADE, &made.snapshots.iter().map(row).collect::<Vec<_>>(), style)
 }
 
-const COLUMNS: &[Column] = &[
-    Column::new("PARTITION"),
-    Column::new("SNAPSHOT"),
-    Column::new("CREATED"),
-    Column::new("NODE").optional(3),
-    Column::new("ROWS").optional(2).right(),
-    Column::new("PARTS").optional(4).right(),
-    Column::new("SIZE").right(),
-    Column::new("FAULT").optional(1).shrinks(12),
+const COLUMNS: &[TableColumn] = &[
+    TableColumn::new("PARTITION"),
+    TableColumn::new("SNAPSHOT"),
+    TableColumn::new("CREATED"),
+    TableColumn::new("NODE").optional(3),
+    TableColumn::new("ROWS").optional(2).right(),
+    TableColumn::new("PARTS").optional(4).right(),
+    TableColumn::new("SIZE").right(),
+    TableColumn::new("FAULT").optional(1).shrinks(12),
 ];
 
 fn list(snapshots: &Snapshots, style: &Style) -> String {

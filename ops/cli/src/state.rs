@@ -8,12 +8,12 @@ use clap::{Args, Subcommand};
 use serde_json::value::RawValue;
 use ureq::http::Method;
 
-use crate::api::{Parsed, Path};
+use crate::api::{ParsedResponse, Path};
 use crate::context::CliContext;
 use crate::editor::{difference, edit};
 use crate::error::CliError;
 use crate::paging::{PageArgs, rest};
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, count};
 
 #[derive(Subcommand)]
@@ -139,7 +139,12 @@ fn patch(context: &CliContext, object: &ObjectArgs, body: &StateChange, summary:
     done(context, object, &answer, summary)
 }
 
-fn done(context: &CliContext, object: &ObjectArgs, answer: &Parsed<Edited>, summary: &str) -> Result<(), CliError> {
+fn done(
+    context: &CliContext,
+    object: &ObjectArgs,
+    answer: &ParsedResponse<Edited>,
+    summary: &str,
+) -> Result<(), CliError> {
     context.output.result(answer, |_| {
         if answer.applied {
             return format!("{}: {summary}\n", object.shown());
@@ -179,7 +184,7 @@ fn read(file: &str) -> Result<String, CliError> {
     text.map_err(|error| CliError::Local(format!("cannot read {file}: {error}")))
 }
 
-const KEYS: &[Column] = &[Column::new("KEY").shrinks(20)];
+const KEYS: &[TableColumn] = &[TableColumn::new("KEY").shrinks(20)];
 
 fn keys(page: &Keys, style: &Style) -> String {
     let rest = rest(page.next.as_deref(), style);
@@ -190,7 +195,7 @@ fn keys(page: &Keys, style: &Style) -> String {
     table::render(KEYS, &rows, style) + &rest
 }
 
-const FIELDS: &[Column] = &[Column::new("FIELD").shrinks(12), Column::new("VALUE").shrinks(20)];
+const FIELDS: &[TableColumn] = &[TableColumn::new("FIELD").shrinks(12), TableColumn::new("VALUE").shrinks(20)];
 
 fn describe(object: &str, state: &State, style: &Style) -> String {
     let mut out = format!("{}\n", style.paint(Tone::Strong, object));

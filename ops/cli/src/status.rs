@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use ureq::http::Method;
 
-use crate::api::{Parsed, Path};
+use crate::api::{ParsedResponse, Path};
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::invocations::tone;
@@ -41,7 +41,7 @@ struct StatusReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     invocations: Option<BTreeMap<Status, u64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    now: Option<Parsed<Now>>,
+    now: Option<ParsedResponse<Now>>,
 }
 
 /// Prints the status.
@@ -150,8 +150,8 @@ fn render_trouble(trouble: &Trouble, now: &Now, style: &Style) -> String {
         TroubleKind::Held => (Tone::Warning, "holds its key and "),
     };
     let sentence = format!("{} {holds}{}", clean(&trouble.target), style.why(&trouble.why));
-    let lasts = Duration::from_millis(now.at.0.0.saturating_sub(trouble.since.0.0));
-    let mut which = format!("{}, for {}", clean(&trouble.invocation_id), span(lasts));
+    let age = Duration::from_millis(now.at.0.0.saturating_sub(trouble.since.0.0));
+    let mut which = format!("{}, for {}", clean(&trouble.invocation_id), span(age));
     if trouble.waiting > 0 {
         let wait = if trouble.waiting == 1 { "waits" } else { "wait" };
         which.push_str(&format!("; {} {wait} for its key", count(trouble.waiting, "other")));

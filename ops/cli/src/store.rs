@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use abide_model::id::Millis;
 use abide_restore::RestoreError;
-use abide_snapshot::{Location, LocationError, ObjectStore, RetryPolicy, S3Credentials, SnapshotError};
+use abide_snapshot::{Location, LocationError, ObjectStore, S3Credentials, SnapshotError, StoreRetryPolicy};
 
 use crate::error::CliError;
 
@@ -27,7 +27,7 @@ pub(crate) async fn open(location: &Location) -> Result<Arc<dyn ObjectStore>, Cl
         }
         _ => S3Credentials::Chain,
     };
-    let opened = abide_snapshot::open(location, credentials, RetryPolicy::default()).await;
+    let opened = abide_snapshot::open(location, credentials, StoreRetryPolicy::default()).await;
     opened.map_err(|error| SnapshotError::from(error).into())
 }
 

@@ -12,14 +12,14 @@ use crate::text::{Style, Tone, shorten};
 const GAP: usize = 2;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Column<'a> {
+pub(crate) struct TableColumn<'a> {
     title: &'a str,
     rank: u8,
     least: Option<usize>,
     right: bool,
 }
 
-impl<'a> Column<'a> {
+impl<'a> TableColumn<'a> {
     /// Creates a column that is always shown in full.
     pub(crate) const fn new(title: &'a str) -> Self {
         Self { title, rank: 0, least: None, right: false }
@@ -78,7 +78,7 @@ impl From<Option<String>> for TableCell {
 
 /// Renders a table. Each row must have one field per column. Optional columns that are empty in all
 /// rows are omitted.
-pub(crate) fn render(columns: &[Column<'_>], rows: &[Vec<TableCell>], style: &Style) -> String {
+pub(crate) fn render(columns: &[TableColumn<'_>], rows: &[Vec<TableCell>], style: &Style) -> String {
     let shown = fit(columns, rows, style.width);
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled).force_no_tty();
@@ -128,7 +128,7 @@ fn toned(cell: Cell, tone: Tone) -> Cell {
 }
 
 /// Returns the index and width of each column to show.
-fn fit(columns: &[Column<'_>], rows: &[Vec<TableCell>], width: Option<usize>) -> Vec<(usize, usize)> {
+fn fit(columns: &[TableColumn<'_>], rows: &[Vec<TableCell>], width: Option<usize>) -> Vec<(usize, usize)> {
     let mut shown: Vec<(usize, usize)> = Vec::new();
     for (index, column) in columns.iter().enumerate() {
         let content = rows.iter().map(|row| row[index].text.width()).max().unwrap_or(0);
@@ -162,13 +162,13 @@ mod tests {
 
     use super::*;
 
-    const COLUMNS: &[Column] = &[
-        Column::new("ID"),
-        Column::new("N").right(),
-        Column::new("TARGET").shrinks(6),
-        Column::new("AGE").optional(1),
-        Column::new("DETAIL").optional(2).shrinks(8),
-        Column::new("NONE").optional(3),
+    const COLUMNS: &[TableColumn] = &[
+        TableColumn::new("ID"),
+        TableColumn::new("N").right(),
+        TableColumn::new("TARGET").shrinks(6),
+        TableColumn::new("AGE").optional(1),
+        TableColumn::new("DETAIL").optional(2).shrinks(8),
+        TableColumn::new("NONE").optional(3),
     ];
 
     fn rows() -> Vec<Vec<TableCell>> {
@@ -214,8 +214,8 @@ mod tests {
     fn colours_follow_the_style() {
         let style = Style { width: None, colors: true, absolute: false, now: SystemTime::UNIX_EPOCH };
         let rows = vec![vec![TableCell::toned("paused", Tone::Bad)]];
-        assert!(render(&[Column::new("S")], &rows, &style).contains("\u{1b}["));
+        assert!(render(&[TableColumn::new("S")], &rows, &style).contains("\u{1b}["));
         let plain = Style { colors: false, ..style };
-        assert_eq!(render(&[Column::new("S")], &rows, &plain), "S\npaused\n");
+        assert_eq!(render(&[TableColumn::new("S")], &rows, &plain), "S\npaused\n");
     }
 }

@@ -38,7 +38,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use tower_service::Service;
 
-use self::answer::Answer;
+use self::answer::BufferedResponse;
 use self::directory::{DirectoryCache, HandlerDirectory, PublicHandler};
 use self::error::IngressError;
 use self::path::{IngressRoute, ResultMode, ResultTarget};
@@ -112,9 +112,9 @@ where
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: std::fmt::Display,
 {
-    type Response = Answer;
+    type Response = BufferedResponse;
     type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Answer, Infallible>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<BufferedResponse, Infallible>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
@@ -187,7 +187,7 @@ impl IngressState {
         listener.serve(service, connections, stop, drain).await
     }
 
-    async fn answer<B>(&self, client: IpAddr, request: Request<B>) -> Answer
+    async fn answer<B>(&self, client: IpAddr, request: Request<B>) -> BufferedResponse
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
@@ -234,7 +234,7 @@ impl IngressState {
         head: &Parts,
         body: UnreadBody<B>,
         counted: &mut &'a HandlerMetrics,
-    ) -> Result<Answer, IngressError>
+    ) -> Result<BufferedResponse, IngressError>
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
@@ -372,7 +372,7 @@ impl IngressState {
         Ok((at > now).then_some(at))
     }
 
-    async fn call(&self, invoke: InvokeRequest, handler: &PublicHandler) -> Result<Answer, IngressError> {
+    async fn call(&self, invoke: InvokeRequest, handler: &PublicHandler) -> Result<BufferedResponse, IngressError> {
         let (invocation, result) = self.engine.call(invoke)?;
         match result.await.unwrap_or(Err(Refusal::OutcomeUnknown)) {
             Ok(completion) => Ok(answer::completion(completion, handler.output_type.as_ref())),
@@ -385,7 +385,7 @@ impl IngressState {
         }
     }
 
-    async fn send(&self, invoke: InvokeRequest) -> Result<Answer, IngressError> {
+    async fn send(&self, invoke: InvokeRequest) -> Result<BufferedResponse, IngressError> {
         let accepted = self.engine.send(invoke).await?;
         let mut body = json!({
             "invocationId": accepted.invocation.to_string(),
@@ -411,7 +411,7 @@ impl IngressState {
         directory: &HandlerDirectory,
         of: &ResultTarget<'_>,
         wait: ResultMode,
-    ) -> Result<Answer, IngressError> {
+    ) -> Result<BufferedResponse, IngressError> {
         use abide_engine::request::EngineError::NotFound;
         let (id, named) = target::resolve(of, directory)?;
         // A handler given by name is public, or its name would not have resolved to an id.
@@ -445,7 +445,7 @@ impl IngressState {
         resolve: bool,
         head: &Parts,
         body: UnreadBody<B>,
-    ) -> Result<Answer, IngressError>
+    ) -> Result<BufferedResponse, IngressError>
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
@@ -484,7 +484,7 @@ impl IngressState {
         name: String,
         head: &Parts,
         body: UnreadBody<B>,
-    ) -> Result<Answer, IngressError>
+    ) -> Result<BufferedResponse, IngressError>
     where
         B: Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,

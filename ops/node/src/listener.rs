@@ -65,7 +65,7 @@ pub struct Drained {
 pub struct ReservedPort {
     socket: TcpSocket,
     addr: SocketAddr,
-    door: &'static str,
+    name: &'static str,
 }
 
 impl ReservedPort {
@@ -73,16 +73,16 @@ impl ReservedPort {
     ///
     /// # Errors
     /// [`BindError`] when the operating system refuses the address.
-    pub fn bind(addr: SocketAddr, door: &'static str) -> Result<Self, BindError> {
+    pub fn bind(addr: SocketAddr, name: &'static str) -> Result<Self, BindError> {
         let bind = || {
             let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
             // A restart can bind while connections of the previous process are in TIME_WAIT.
             socket.set_reuseaddr(true)?;
             socket.bind(addr)?;
             let addr = socket.local_addr()?;
-            Ok(Self { socket, addr, door })
+            Ok(Self { socket, addr, name })
         };
-        bind().map_err(|source| BindError { addr, door, source })
+        bind().map_err(|source| BindError { addr, door: name, source })
     }
 
     #[must_use]
@@ -95,8 +95,8 @@ impl ReservedPort {
     /// # Errors
     /// [`BindError`] if another process has started listening on the address.
     pub fn listen(self) -> Result<Listener, BindError> {
-        let Self { socket, addr, door } = self;
-        let socket = socket.listen(BACKLOG).map_err(|source| BindError { addr, door, source })?;
+        let Self { socket, addr, name } = self;
+        let socket = socket.listen(BACKLOG).map_err(|source| BindError { addr, door: name, source })?;
         Ok(Listener { socket, addr })
     }
 }
@@ -112,8 +112,8 @@ impl Listener {
     ///
     /// # Errors
     /// [`BindError`] when the operating system refuses the address.
-    pub fn bind(addr: SocketAddr, door: &'static str) -> Result<Self, BindError> {
-        ReservedPort::bind(addr, door)?.listen()
+    pub fn bind(addr: SocketAddr, name: &'static str) -> Result<Self, BindError> {
+        ReservedPort::bind(addr, name)?.listen()
     }
 
     #[must_use]

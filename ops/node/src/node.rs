@@ -31,7 +31,7 @@ use abide_storage::{DataDir, DataDirError, StorageError};
 use tokio::task::JoinHandle as TaskHandle;
 use tokio::time::{sleep, timeout};
 
-use self::ports::Addresses;
+use self::ports::ListenAddresses;
 use self::runtimes::{BackgroundRuntime, Runtimes};
 use crate::ingress::Ingress;
 use crate::listener::BindError;
@@ -147,7 +147,7 @@ pub struct Node {
     ingress: Ingress,
     stop: Stop,
     health: Health,
-    addresses: Addresses,
+    addresses: ListenAddresses,
     shutdown_delay: Duration,
     /// The listeners and background tasks.
     tasks: Vec<TaskHandle<()>>,

@@ -76,8 +76,8 @@ impl AdminClient {
         if status.is_success() {
             return Ok(body);
         }
-        let told = || Refused { message: String::from_utf8_lossy(&body).into_owned(), ..Refused::default() };
-        Err(ApiError { status, refused: serde_json::from_slice(&body).unwrap_or_else(|_| told()) })
+        let fallback = || Refused { message: String::from_utf8_lossy(&body).into_owned(), ..Refused::default() };
+        Err(ApiError { status, refused: serde_json::from_slice(&body).unwrap_or_else(|_| fallback()) })
     }
 }
 

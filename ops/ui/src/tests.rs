@@ -107,8 +107,8 @@ async fn event_stream_sends_the_current_page() {
     assert_eq!(response.headers()[header::CONTENT_TYPE], "text/event-stream");
     let frame = response.into_body().frame().await.unwrap().unwrap().into_data().unwrap();
     let event = String::from_utf8(frame.to_vec()).unwrap();
-    let told: String = serde_json::from_str(event.trim().strip_prefix("data: ").unwrap()).unwrap();
-    assert!(told.starts_with("<h1>Now</h1>"), "{told}");
+    let html: String = serde_json::from_str(event.trim().strip_prefix("data: ").unwrap()).unwrap();
+    assert!(html.starts_with("<h1>Now</h1>"), "{html}");
 }
 
 #[tokio::test]

@@ -140,7 +140,7 @@ pub trait Execution {
     fn salvage(&mut self) -> Vec<RawMessage>;
 
     /// Delivers the notification at journal position `index`. Results of this attempt's own steps are delivered only on request
-    /// ([`abide_model::protocol::ProposeRunCompletion::told`]).
+    /// ([`abide_model::protocol::ProposeRunCompletion::notify`]).
     fn notify(&mut self, index: u32, entry: JournalRow);
 
     /// Reports that the oldest flush is durable. Call it once per non-empty `messages`.

@@ -311,14 +311,14 @@ impl<T: Handlers> Executable for Executor<T> {
     }
 
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError> {
-        (self.make)(fields).map(|entity| Box::new(Held(entity)) as Box<dyn Instance>)
+        (self.make)(fields).map(|entity| Box::new(EntityInstance(entity)) as Box<dyn Instance>)
     }
 }
 
 /// [`Instance`] of a typed entity.
-struct Held<T>(T);
+struct EntityInstance<T>(T);
 
-impl<T: Handlers> Instance for Held<T> {
+impl<T: Handlers> Instance for EntityInstance<T> {
     fn fields(&self) -> Result<Fields, StateError> {
         crate::state::capture::save(&self.0)
     }

@@ -631,8 +631,8 @@ fn timeout_still_fires_after_cancellation() {
     let mut attempt = world.start();
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
     let abide::attempt::Progress::Pending { messages, .. } = attempt.poll(&mut cx) else { panic!() };
-    let told = [vec![world.cancel()], world.apply(messages)].concat();
-    told.into_iter().for_each(|(index, row)| attempt.notify(index, row));
+    let notifications = [vec![world.cancel()], world.apply(messages)].concat();
+    notifications.into_iter().for_each(|(index, row)| attempt.notify(index, row));
     attempt.committed();
     assert_eq!(world.drive(&mut attempt, u32::MAX), Ended::Done);
     assert_eq!(world.outcome, Some(Ok(r#""timed out""#.to_owned())));

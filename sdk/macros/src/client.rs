@@ -4,10 +4,10 @@ use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 use syn::spanned::Spanned as _;
 
-use crate::dispatch::Handler;
+use crate::dispatch::HandlerMethod;
 use crate::signature::{Returns, Shape};
 
-pub(crate) fn expand(entity: &Ident, handlers: &[Handler]) -> TokenStream {
+pub(crate) fn expand(entity: &Ident, handlers: &[HandlerMethod]) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
     let client = format_ident!("{entity}Client", span = entity.span());
     // The type parameter must not hide a user type.
@@ -41,7 +41,7 @@ pub(crate) fn expand(entity: &Ident, handlers: &[Handler]) -> TokenStream {
     }
 }
 
-fn mentions_c(handler: &Handler) -> bool {
+fn mentions_c(handler: &HandlerMethod) -> bool {
     let argument = handler.signature.argument.as_ref().map(|argument| &argument.ty);
     let result = match &handler.signature.returns {
         Returns::Plain(ty) => ty.as_ref(),
@@ -50,9 +50,9 @@ fn mentions_c(handler: &Handler) -> bool {
     quote!(#argument, #result).to_string().split(|c: char| !c.is_alphanumeric()).any(|word| word == "C")
 }
 
-fn method(handler: &Handler, caller: &TokenStream) -> TokenStream {
+fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
-    let Handler { ident, name, docs, entity, signature, options, conditions, .. } = handler;
+    let HandlerMethod { ident, name, docs, entity, signature, options, conditions, .. } = handler;
     // No local variables: they could shadow the parameter.
     let request = quote! {
         #support::Request::new(

@@ -7,25 +7,25 @@ use syn::spanned::Spanned as _;
 use syn::{Error, ImplItemFn, LitStr, Result, parse_quote};
 
 use crate::awaits;
-use crate::options::{self, Options, documentation};
+use crate::options::{self, HandlerArgs, documentation};
 use crate::signature::{self, Argument, Returns, Shape, Signature};
 
 /// A method that is a handler.
-pub(crate) struct Handler {
+pub(crate) struct HandlerMethod {
     pub(crate) entity: Ident,
     pub(crate) ident: Ident,
     pub(crate) name: LitStr,
     pub(crate) docs: String,
-    pub(crate) options: Options,
+    pub(crate) options: HandlerArgs,
     pub(crate) signature: Signature,
     /// The predicates of its `#[cfg]` attributes.
     pub(crate) conditions: Vec<TokenStream>,
 }
 
-impl Handler {
+impl HandlerMethod {
     /// Parses `method` if it is a handler, and rewrites the body of an exclusive flow.
     pub(crate) fn read(entity: &Ident, method: &mut ImplItemFn) -> Result<Option<Self>> {
-        let options = Options::take(&mut method.attrs)?;
+        let options = HandlerArgs::take(&mut method.attrs)?;
         let Some(signature) = signature::read(method, options.is_some())? else { return Ok(None) };
         if signature.shape == Shape::ExclusiveFlow {
             awaits::rewrite(&mut method.block);
@@ -195,8 +195,8 @@ const RUN: &str = "run";
 
 /// Generates a check that fails to compile for a workflow without a valid `run`. This macro cannot see the struct's attribute, so the check
 /// reads `Entity::KIND` in a constant.
-pub(crate) fn check_run(entity: &Ident, handlers: &[Handler]) -> TokenStream {
-    if handlers.iter().any(Handler::is_run) {
+pub(crate) fn check_run(entity: &Ident, handlers: &[HandlerMethod]) -> TokenStream {
+    if handlers.iter().any(HandlerMethod::is_run) {
         return quote!();
     }
     let support = quote!(::abide::__private::macro_support);
@@ -217,7 +217,7 @@ pub(crate) fn check_run(entity: &Ident, handlers: &[Handler]) -> TokenStream {
 }
 
 /// The implementation of `Handlers` for `entity`, whose methods are called on `receiver`.
-pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &[Handler]) -> TokenStream {
+pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &[HandlerMethod]) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
     let named: Vec<_> = handlers.iter().flat_map(|handler| handler.names().map(move |name| (handler, name))).collect();
     let descriptors = named.iter().map(|(handler, name)| handler.descriptor(name));
@@ -278,7 +278,7 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
 }
 
 /// Returns the pattern for the number of the handler after `earlier`. Handlers that `#[cfg]` removes have no number.
-fn number_pattern(earlier: &[(&Handler, LitStr)]) -> TokenStream {
+fn number_pattern(earlier: &[(&HandlerMethod, LitStr)]) -> TokenStream {
     let index = earlier.len();
     let conditional =
         earlier.iter().map(|(handler, _)| &handler.conditions).filter(|conditions| !conditions.is_empty());

@@ -26,7 +26,7 @@ impl Role {
 }
 
 pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Result<TokenStream> {
-    let mut options = Options::parse(role, options)?;
+    let mut options = EntityArgs::parse(role, options)?;
     let what = role.what();
     let item: ItemStruct = syn::parse2(item)
         .map_err(|error| Error::new(error.span(), format!("{what} is a struct: `struct Name {{ … }}`")))?;
@@ -203,7 +203,7 @@ impl Derives {
 }
 
 #[derive(Default)]
-struct Options {
+struct EntityArgs {
     name: Option<LitStr>,
     bound_with: bool,
     own_default: bool,
@@ -214,7 +214,7 @@ struct Options {
     run: RunOptions,
 }
 
-impl Options {
+impl EntityArgs {
     fn parse(role: Role, tokens: TokenStream) -> Result<Self> {
         let mut options = Self::default();
         let parser = syn::meta::parser(|meta| {

@@ -5,7 +5,7 @@ use quote::quote;
 use syn::spanned::Spanned as _;
 use syn::{Error, ImplItem, ImplItemFn, ItemImpl, LitStr, PathArguments, Result, Type, parse_quote};
 
-use crate::dispatch::{Handler, check_run, implementation};
+use crate::dispatch::{HandlerMethod, check_run, implementation};
 use crate::namesakes::Namesakes;
 use crate::{client, kept, options};
 
@@ -14,7 +14,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let mut item: ItemImpl = syn::parse2(item)
         .map_err(|error| Error::new(error.span(), "`#[handlers]` belongs on an `impl Type { … }` block"))?;
     let entity = entity(&item)?;
-    let mut handlers: Vec<Handler> = Vec::new();
+    let mut handlers: Vec<HandlerMethod> = Vec::new();
     let mut faults = Faults(None);
     let (namesakes, mut assertions) = (Namesakes::of(&item), TokenStream::new());
     for method in item.items.iter_mut().filter_map(method) {
@@ -22,7 +22,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
             assertions.extend(assertion);
             continue;
         }
-        match Handler::read(&entity, method).and_then(|handler| distinct(handler, &handlers, &mut assertions)) {
+        match HandlerMethod::read(&entity, method).and_then(|handler| distinct(handler, &handlers, &mut assertions)) {
             Ok(handler) => handlers.extend(handler),
             Err(fault) => {
                 faults.add(fault);
@@ -110,7 +110,11 @@ fn entity(item: &ItemImpl) -> Result<Ident> {
 }
 
 /// Returns `handler`, unless one of `others` has its name. With `#[cfg]`, the compiler decides through `assertions`.
-fn distinct(handler: Option<Handler>, others: &[Handler], assertions: &mut TokenStream) -> Result<Option<Handler>> {
+fn distinct(
+    handler: Option<HandlerMethod>,
+    others: &[HandlerMethod],
+    assertions: &mut TokenStream,
+) -> Result<Option<HandlerMethod>> {
     let Some(handler) = handler else { return Ok(None) };
     for other in others.iter().filter(|other| other.name.value() == handler.name.value()) {
         let message = format!("there is another handler named `{}`", handler.name.value());

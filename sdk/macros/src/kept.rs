@@ -6,9 +6,9 @@ use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 use syn::{Error, LitStr, Result};
 
-use crate::dispatch::{Handler, implementation};
+use crate::dispatch::{HandlerMethod, implementation};
 
-pub(crate) fn expand(entity: &Ident, version: &LitStr, handlers: &[Handler]) -> Result<TokenStream> {
+pub(crate) fn expand(entity: &Ident, version: &LitStr, handlers: &[HandlerMethod]) -> Result<TokenStream> {
     if let Some(turn) = handlers.iter().find(|handler| !handler.signature.is_flow()) {
         let message = "turns always run the current version: keep `async fn`s only";
         return Err(Error::new(turn.signature.context, message));

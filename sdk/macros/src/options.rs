@@ -23,13 +23,13 @@ const RUN_OPTIONS: &[(&str, &str, ValueParser)] = &[
 
 /// The arguments of `#[handler(…)]`.
 #[derive(Default)]
-pub(crate) struct Options {
+pub(crate) struct HandlerArgs {
     pub(crate) name: Option<LitStr>,
     pub(crate) private: bool,
     pub(crate) run: RunOptions,
 }
 
-impl Options {
+impl HandlerArgs {
     /// Takes the `#[handler]` attribute out of `attributes`; `None` when there is none.
     pub(crate) fn take(attributes: &mut Vec<Attribute>) -> Result<Option<Self>> {
         let Some(place) = attributes.iter().position(|attribute| attribute.path().is_ident("handler")) else {
@@ -276,13 +276,13 @@ mod tests {
 
     #[test]
     fn every_option_is_suggested_documented_and_parses() {
-        let unknown = Options::take(&mut vec![parse_quote!(#[handler(retries = 3)])]).err().unwrap().to_string();
+        let unknown = HandlerArgs::take(&mut vec![parse_quote!(#[handler(retries = 3)])]).err().unwrap().to_string();
         for (name, example, _) in RUN_OPTIONS {
             let option = format!("{name}{example}");
             assert!(unknown.starts_with("unknown option") && unknown.contains(&option), "{unknown}");
             assert!(include_str!("lib.rs").contains(&format!("`{name}{}", &example[..1])), "`{name}` is undocumented");
             let tokens: TokenStream = option.parse().unwrap();
-            let parsed = Options::take(&mut vec![parse_quote!(#[handler(#tokens)])]).unwrap().unwrap();
+            let parsed = HandlerArgs::take(&mut vec![parse_quote!(#[handler(#tokens)])]).unwrap().unwrap();
             assert_eq!(parsed.run.fields[0].0, *name);
         }
     }

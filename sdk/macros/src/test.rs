@@ -8,7 +8,7 @@ use syn::spanned::Spanned as _;
 use syn::{Error, Expr, Ident, ItemFn, Result, ReturnType, Token, Type, parenthesized};
 
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
-    let options: Options = syn::parse2(options)?;
+    let options: TestArgs = syn::parse2(options)?;
     let function: ItemFn = syn::parse2(item)?;
     let signature = &function.sig;
     if signature.asyncness.is_none() {
@@ -49,7 +49,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
 }
 
 #[derive(Default)]
-struct Options {
+struct TestArgs {
     bind: Vec<Type>,
     world: Option<Expr>,
     seed: Option<Expr>,
@@ -58,7 +58,7 @@ struct Options {
     runners: Vec<Ident>,
 }
 
-impl Parse for Options {
+impl Parse for TestArgs {
     fn parse(input: ParseStream<'_>) -> Result<Self> {
         let mut options = Self::default();
         while !input.is_empty() {

@@ -15,7 +15,7 @@ const HOUR: u64 = 3_600_000;
 
 /// Advances a stopped node's log time, as if it had run with its clock ahead.
 fn put_logs_ahead(data: &Path, ms: u64) {
-    let partitions = DataDir::look(data).unwrap().unwrap().partitions;
+    let partitions = DataDir::peek_identity(data).unwrap().unwrap().partitions;
     let state = Arc::new(FjallState::open(&data.join("state"), FjallStateSettings::default()).unwrap());
     for partition in (0..partitions).map(PartitionId).chain([PartitionId::META]) {
         let mut row = Overlay::new(partition.0, Arc::clone(&state)).get::<Applied>(&()).unwrap().unwrap();

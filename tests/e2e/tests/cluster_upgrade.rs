@@ -25,7 +25,7 @@ async fn nodes_are_upgraded_one_by_one() {
         cluster.wait_healthy().await;
         if place < 2 {
             assert_eq!(features(&cluster).await, before, "an old build is still there");
-            let identity = abide_storage::DataDir::look(&cluster.node(place).data());
+            let identity = abide_storage::DataDir::peek_identity(&cluster.node(place).data());
             assert!(identity.is_ok(), "the old build can still open the folder: {identity:?}");
         }
     }
@@ -40,7 +40,7 @@ async fn nodes_are_upgraded_one_by_one() {
     e2e::report(&format!("cluster_upgrade: {}; {:#?}", verdict.summary(), history.failures_by_kind()));
     assert!(verdict.is_good(), "{}", verdict.summary());
     for place in 0..3 {
-        assert_eq!(abide_storage::DataDir::look(&cluster.node(place).data()).unwrap_err().code(), "DD004");
+        assert_eq!(abide_storage::DataDir::peek_identity(&cluster.node(place).data()).unwrap_err().code(), "DD004");
     }
     cluster.end();
 }

@@ -20,7 +20,7 @@ fn released_programs() -> Vec<String> {
 }
 
 fn format(program: &Program) -> u32 {
-    DataDir::look(&program.data()).unwrap().unwrap().format
+    DataDir::peek_identity(&program.data()).unwrap().unwrap().format
 }
 
 /// Checks the table in the README of the folders, and the other work that it lists.

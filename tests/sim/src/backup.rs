@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::id::Millis;
-use abide_snapshot::{PartSizes, PointerMove, REUSE_AGE, Repository, Retry, RetryPolicy, SnapshotError, SnapshotMeta};
+use abide_snapshot::{
+    PartSizes, PointerMove, REUSE_AGE, Repository, RetryingStore, SnapshotError, SnapshotMeta, StoreRetryPolicy,
+};
 use abide_storage::ExportedRows;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -26,7 +28,7 @@ use crate::violation::{Check, Invariant};
 use bucket::{CLUSTER, CheckedBucket};
 use store::{DELAY_MS_MAX, FaultyStore, TIME_SCALE};
 
-const RETRY: RetryPolicy = RetryPolicy {
+const RETRY: StoreRetryPolicy = StoreRetryPolicy {
     attempts: 3,
     attempt_timeout: Duration::from_hours(1),
     pause: Duration::ZERO,
@@ -112,7 +114,7 @@ impl Uploader {
     }
 
     async fn upload(&self, capture: &Capture) -> Result<(), SnapshotError> {
-        let store = Arc::new(Retry::new(Arc::new(self.store.clone()), RETRY));
+        let store = Arc::new(RetryingStore::new(Arc::new(self.store.clone()), RETRY));
         let repository =
             Repository::open_or_create(store, CLUSTER, self.scenario.partition_count).await?.on_calling_thread();
         let mut rows = capture.rows.clone();

@@ -24,7 +24,7 @@ use crate::scenario::Scenario;
 use crate::steps;
 use crate::violation::{Check, Violation, stopped};
 use disks::FaultyDisks;
-use replicas::{GroupProgress, ReplicaProgress};
+use replicas::{GroupProgress, MonitoredReplica};
 use wire::FaultyWire;
 
 /// The hooks take the lock, so callers must not hold it while they call the cluster.
@@ -47,7 +47,7 @@ pub(crate) struct Observations {
     /// The effects of the current pass. They are checked once its entries are in the history.
     effects: Vec<Effect>,
     groups: BTreeMap<PartitionId, GroupProgress>,
-    replicas: BTreeMap<(usize, PartitionId), ReplicaProgress>,
+    replicas: BTreeMap<(usize, PartitionId), MonitoredReplica>,
 }
 
 impl Monitor {

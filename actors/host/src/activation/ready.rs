@@ -11,13 +11,13 @@ use tokio::time::Instant;
 
 use super::queue::{Hold, MailboxMirror, MirrorEntry};
 use super::{Activation, ActivationPhase, DueAttempt, LoadedObject};
-use crate::env::{Env, Service};
+use crate::env::{BoundService, Env};
 use crate::event::Fields;
 use crate::fault::AttemptFault;
 use crate::metrics::FailureKind;
 use crate::port::{DirectCall, Job, Port, Refusal, Refused, Waiter};
 use crate::service;
-use crate::turn::{self, Loaded, Messages, TurnError, TurnOutput, TurnRequest};
+use crate::turn::{self, LoadedInstance, Messages, TurnError, TurnOutput, TurnRequest};
 
 /// The speculative state of an object.
 pub(super) struct Ready {
@@ -28,7 +28,7 @@ pub(super) struct Ready {
     loaded: StateVersion,
     fields: Fields,
     /// The decoded `fields`. Created on demand, and dropped after a failed or refused turn.
-    instance: Option<Loaded>,
+    instance: Option<LoadedInstance>,
     pub(super) queue: MailboxMirror,
     /// Whether the stored state changed outside this activation.
     pub(super) stale: bool,
@@ -81,7 +81,7 @@ impl Ready {
     fn run<P: Port>(
         &mut self,
         env: &Env<P>,
-        service: &Service,
+        service: &BoundService,
         handler: usize,
         request: &TurnRequest<'_>,
     ) -> Result<TurnEnd, AttemptFault> {
@@ -99,7 +99,7 @@ impl Ready {
     fn read<P: Port>(
         &mut self,
         env: &Env<P>,
-        service: &Service,
+        service: &BoundService,
         handler: usize,
         request: &TurnRequest<'_>,
     ) -> Result<Outcome, AttemptFault> {
@@ -113,7 +113,7 @@ impl Ready {
         Ok(outcome)
     }
 
-    fn take_instance(&mut self, service: &Service) -> Result<Loaded, AttemptFault> {
+    fn take_instance(&mut self, service: &BoundService) -> Result<LoadedInstance, AttemptFault> {
         match self.instance.take() {
             Some(instance) => Ok(instance),
             None => turn::instantiate(service, &self.fields),

@@ -54,7 +54,7 @@ impl Bench {
 
     fn call_as(&mut self, id: InvocationId, handler: &str, input: &str) -> Caller {
         let (call, caller) = direct(invoke(id, COUNTER, Some("a"), handler, input));
-        self.send(Input::Call(Box::new(call)));
+        self.send(ActivationInput::Call(Box::new(call)));
         caller
     }
 
@@ -63,7 +63,7 @@ impl Bench {
         let mut invoke = invoke(id, COUNTER, Some("a"), handler, input);
         invoke.idempotency_key = Some(key.into());
         let (call, caller) = direct(invoke);
-        self.send(Input::Call(Box::new(call)));
+        self.send(ActivationInput::Call(Box::new(call)));
         caller
     }
 
@@ -87,7 +87,7 @@ impl Bench {
         String::from_utf8(value.to_vec()).expect("text")
     }
 
-    fn send(&mut self, input: Input) {
+    fn send(&mut self, input: ActivationInput) {
         self.activation.handle(input, self.now);
     }
 
@@ -113,16 +113,16 @@ impl Bench {
         for event in events {
             let input = match event {
                 HostEvent::Activated { activation, version, fields, queue, more, .. } => {
-                    Input::Activated(Box::new(LoadedObject { activation, version, fields, queue, more }))
+                    ActivationInput::Activated(Box::new(LoadedObject { activation, version, fields, queue, more }))
                 }
-                HostEvent::Enqueued { object, work } if object.key == "a" => Input::Enqueued(work),
+                HostEvent::Enqueued { object, work } if object.key == "a" => ActivationInput::Enqueued(work),
                 HostEvent::Start(start) if start.work.target.form() == abide_model::command::Form::Turn => {
-                    Input::Start(start)
+                    ActivationInput::Start(start)
                 }
-                HostEvent::Abort { invocation, .. } => Input::Ended(invocation),
-                HostEvent::Rejected { activation, .. } => Input::Rejected(activation),
-                HostEvent::StateChanged { .. } => Input::StateChanged,
-                HostEvent::Call(call) => Input::Call(call),
+                HostEvent::Abort { invocation, .. } => ActivationInput::Ended(invocation),
+                HostEvent::Rejected { activation, .. } => ActivationInput::Rejected(activation),
+                HostEvent::StateChanged { .. } => ActivationInput::StateChanged,
+                HostEvent::Call(call) => ActivationInput::Call(call),
                 _ => continue,
             };
             self.send(input);
@@ -577,9 +577,9 @@ fn refused_queued_work_is_retried() {
     bench.deliver();
     assert_eq!(bench.activation.retry_after(), Some(RETRY_MIN));
     assert!(!bench.activation.is_idle());
-    bench.send(Input::Tick);
+    bench.send(ActivationInput::Tick);
     assert_eq!(bench.activation.retry_after(), Some(RETRY_MIN * 2));
-    bench.send(Input::Tick);
+    bench.send(ActivationInput::Tick);
     bench.apply();
     assert_eq!((bench.activation.retry_after(), bench.stored()), (None, "1".into()));
     assert!(bench.activation.is_idle());
@@ -591,7 +591,7 @@ fn refused_load_is_reported_and_retried() {
     bench.port.world().refuse = 1;
     let mut caller = bench.call("get", "");
     assert_eq!(caller.try_reply(), Reply::Refused(Refusal::Overloaded));
-    bench.send(Input::Tick);
+    bench.send(ActivationInput::Tick);
     bench.apply();
     assert!(bench.activation.is_idle());
 }
@@ -601,7 +601,7 @@ fn slow_load_refuses_waiting_callers() {
     let mut bench = Bench::new();
     let mut caller = bench.call("get", "");
     bench.now += bench.activation.env.settings.load_timeout;
-    bench.send(Input::Tick);
+    bench.send(ActivationInput::Tick);
     assert_eq!(caller.try_reply(), Reply::Refused(Refusal::Overloaded));
     // An eviction during the load would lose track of the mailbox.
     assert!(!bench.activation.is_idle());
@@ -614,7 +614,7 @@ fn draining_refuses_calls_and_leaves_the_mailbox() {
     let mut bench = Bench::new();
     let mut waiting = bench.call("add", "1");
     bench.activation.env.draining.set(true);
-    bench.send(Input::Tick);
+    bench.send(ActivationInput::Tick);
     let mut late = bench.call("add", "1");
     let queued = bench.enqueue_elsewhere("add", "1");
     bench.apply();
@@ -630,7 +630,7 @@ fn unknown_handler_is_refused_or_fails_the_attempt() {
     let mut unknown = invoke(number, COUNTER, Some("a"), "add", "1");
     unknown.target.as_mut().expect("a target").handler = "gone".into();
     let (call, mut caller) = direct(unknown.clone());
-    bench.send(Input::Call(Box::new(call)));
+    bench.send(ActivationInput::Call(Box::new(call)));
     assert_eq!(caller.try_reply(), Reply::Refused(Refusal::NotFound));
     bench.port.world().accept_from_elsewhere(unknown);
     bench.apply();
@@ -641,7 +641,7 @@ fn unknown_handler_is_refused_or_fails_the_attempt() {
 fn sums_are_exact_under_interleaving() {
     for seed in 0..200_u64 {
         let mut bench = Bench::new();
-        let random = crate::random::Random::new(Some(seed), 0);
+        let random = crate::random::SeededRandom::new(Some(seed), 0);
         let mut callers = Vec::new();
         let mut expected = 0;
         let mut planted = Vec::new();
@@ -689,7 +689,7 @@ fn sums_are_exact_under_interleaving() {
         for _ in 0..200 {
             bench.apply();
             if bench.activation.retry_after().is_some() {
-                bench.send(Input::Tick);
+                bench.send(ActivationInput::Tick);
             }
             let resting = |id: &InvocationId| {
                 bench.port.world().invocations.get(id).is_some_and(|row| row.status == Status::Resting)
@@ -722,7 +722,7 @@ fn due_turn_survives_a_slow_load() {
     bench.port.world().retry(bad);
     bench.deliver();
     bench.now += bench.activation.env.settings.load_timeout;
-    bench.send(Input::Tick);
+    bench.send(ActivationInput::Tick);
     bench.apply();
     let mut behind = bench.call("add", "10");
     bench.apply();

@@ -14,13 +14,13 @@ const REVOKED: u8 = 3;
 
 /// The state of an attempt that its shard and its worker share.
 #[derive(Default)]
-pub(super) struct Lease {
+pub(super) struct AttemptLease {
     state: AtomicU8,
     /// Events that the shard has sent and the attempt has not read.
     unread: AtomicUsize,
 }
 
-impl Lease {
+impl AttemptLease {
     pub(super) fn count_event(&self) {
         self.unread.fetch_add(1, Ordering::Relaxed);
     }
@@ -42,8 +42,8 @@ impl Lease {
 /// The worker's side of a lease. Dropping it reports the end of the attempt.
 pub(super) struct LeaseGuard {
     pub(super) id: InvocationId,
-    pub(super) lease: Arc<Lease>,
-    pub(super) ended: mpsc::Sender<(InvocationId, Arc<Lease>)>,
+    pub(super) lease: Arc<AttemptLease>,
+    pub(super) ended: mpsc::Sender<(InvocationId, Arc<AttemptLease>)>,
 }
 
 impl LeaseGuard {

@@ -19,7 +19,7 @@ use abide_sdk::attempt::STEP_FAILURES_METADATA;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::lease::{Lease, LeaseGuard};
+use super::lease::{AttemptLease, LeaseGuard};
 use super::worker::{FlowEvent, FlowWorker};
 use super::{Flows, submit_in_background};
 use crate::backlog::ShardBacklog;
@@ -50,14 +50,14 @@ pub(crate) struct FlowPool<P> {
     placed: HashMap<InvocationId, WorkerAssignment>,
     /// Handlers with a step that blocked, and the time of the last warning.
     blocking: HashMap<String, Instant>,
-    report_end: mpsc::Sender<(InvocationId, Arc<Lease>)>,
-    ended: mpsc::Receiver<(InvocationId, Arc<Lease>)>,
+    report_end: mpsc::Sender<(InvocationId, Arc<AttemptLease>)>,
+    ended: mpsc::Receiver<(InvocationId, Arc<AttemptLease>)>,
 }
 
 /// An attempt on a worker.
 struct WorkerAssignment {
     worker: usize,
-    lease: Arc<Lease>,
+    lease: Arc<AttemptLease>,
     /// `Service/handler`.
     handler: String,
     partition: PartitionId,
@@ -88,7 +88,7 @@ impl<P: Port> FlowPool<P> {
             false => None,
         };
         let Some(worker) = worker else { return FlowEvent::Start(start, None).apply(&self.local) };
-        let lease = Arc::<Lease>::default();
+        let lease = Arc::<AttemptLease>::default();
         let guard = LeaseGuard { id, lease: Arc::clone(&lease), ended: self.report_end.clone() };
         let StartAttempt { partition, term, attempt, .. } = *start;
         let facts = start.last_failure.iter().flat_map(|failure| &failure.metadata);

@@ -535,8 +535,8 @@ impl World {
                     let call: Call = raw.decode().expect("well-formed");
                     let callee = message.callee.expect("the host resolves calls");
                     let created = callee.id().expect("well-formed").to_string();
-                    let told = NotificationResult::InvocationId(created);
-                    notifications.push((call.invocation_id_notification_idx, Code::CALL_INVOCATION_ID, told));
+                    let callee_id = NotificationResult::InvocationId(created);
+                    notifications.push((call.invocation_id_notification_idx, Code::CALL_INVOCATION_ID, callee_id));
                     let sink = abide_model::command::Sink::new(id, 1, call.result_completion_id, Code::CALL_DONE);
                     self.accept(Invoke { sink: Some(sink), ..*callee }, None);
                 }

@@ -24,7 +24,7 @@ use crate::rule::{accept, complete, notify, signal, start};
 use crate::txn::Txn;
 
 /// The attempt whose append is being applied.
-struct Attempt {
+struct AppendingAttempt {
     id: InvocationId,
     row: InvocationRow,
     /// The object whose state the flow may read.
@@ -36,7 +36,7 @@ struct Attempt {
 }
 
 /// The attempt's state after a message.
-enum Step {
+enum AppendStep {
     Continue,
     /// Completed or suspended.
     Over,
@@ -51,7 +51,7 @@ impl Violation {
     }
 }
 
-type StepResult = Result<Result<Step, Violation>, ReadError>;
+type StepResult = Result<Result<AppendStep, Violation>, ReadError>;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(), ReadError> {
     let Some(id) = InvocationId::from_bytes(&append.id) else { return Ok(()) };
@@ -66,7 +66,8 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
     }
     let target = row.target.clone().unwrap_or_default();
     let exclusive = target.writable_object().is_some();
-    let mut attempt = Attempt { id, row, object: target.object(), exclusive, state_changed: false, seen: append.seen };
+    let mut attempt =
+        AppendingAttempt { id, row, object: target.object(), exclusive, state_changed: false, seen: append.seen };
     if attempt.row.version.is_none() && !append.version.is_empty() {
         attempt.row.version = Some(append.version);
     }
@@ -83,8 +84,8 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
         checked = checked.saturating_sub(1);
         let Some(message) = messages.next() else { break };
         match step(txn, &mut attempt, message)? {
-            Ok(Step::Continue) => {}
-            Ok(Step::Over) => {
+            Ok(AppendStep::Continue) => {}
+            Ok(AppendStep::Over) => {
                 state::publish(txn, &attempt)?;
                 return Ok(());
             }
@@ -103,12 +104,12 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
     Ok(())
 }
 
-fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, message: FlowMessage) -> StepResult {
+fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, message: FlowMessage) -> StepResult {
     let raw = message.raw();
     match raw.code {
         Code::END => {
             end(txn, attempt)?;
-            return Ok(Ok(Step::Over));
+            return Ok(Ok(AppendStep::Over));
         }
         Code::SUSPENSION => return suspend::suspension(txn, attempt, &raw),
         _ => {}
@@ -120,7 +121,7 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, message: FlowMessa
         }
         if quota::is_exhausted(txn, &attempt.row) {
             finish(txn, attempt, Outcome::failure(failure), By::Exhaustion)?;
-            return Ok(Ok(Step::Over));
+            return Ok(Ok(AppendStep::Over));
         }
         if !attempt.row.full {
             attempt.row.full = true;
@@ -155,19 +156,19 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, message: FlowMessa
         // Output, Run, eager reads and custom entries are only recorded for replay.
         _ => {
             attempt.append(txn, raw);
-            Ok(Ok(Step::Continue))
+            Ok(Ok(AppendStep::Continue))
         }
     }
 }
 
-impl Attempt {
+impl AppendingAttempt {
     fn append<V: View>(&mut self, txn: &mut Txn<'_, V>, message: RawMessage) -> u32 {
         notify::append(txn, self.id, &mut self.row, message)
     }
 }
 
 /// Ends the invocation with its last Output.
-fn end<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt) -> Result<(), ReadError> {
+fn end<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt) -> Result<(), ReadError> {
     let mut outcome = None;
     for index in (1..attempt.row.journal_len).rev() {
         let Some(entry) = txn.get::<Journals>(&(attempt.id, index))? else { continue };
@@ -187,7 +188,12 @@ fn end<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt) -> Result<(), ReadE
     finish(txn, attempt, outcome, By::Flow)
 }
 
-fn finish<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, outcome: Outcome, by: By) -> Result<(), ReadError> {
+fn finish<V: View>(
+    txn: &mut Txn<'_, V>,
+    attempt: &mut AppendingAttempt,
+    outcome: Outcome,
+    by: By,
+) -> Result<(), ReadError> {
     if std::mem::take(&mut attempt.state_changed) {
         state::bump(txn, attempt)?;
     }

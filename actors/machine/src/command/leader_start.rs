@@ -23,8 +23,8 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
         start::start(txn, id, &mut row);
     }
     let (from, to) = Outbox::whole();
-    for ((to, seq), parcel) in txn.scan_before::<Outbox>(&from, &to, usize::MAX)? {
-        txn.emit(Effect::Ship { to, seq, parcel });
+    for ((to, seq), message) in txn.scan_before::<Outbox>(&from, &to, usize::MAX)? {
+        txn.emit(Effect::Ship { to, seq, message });
     }
     let (from, to) = Schedules::whole();
     for (schedule, row) in txn.scan_before::<Schedules>(&from, &to, usize::MAX)? {

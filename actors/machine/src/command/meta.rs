@@ -25,7 +25,7 @@ use abide_model::table::{Cluster, NodeRow, NodeState, Nodes, Placements, Table};
 use abide_model::view::{ReadError, View};
 
 use crate::rule::refusal;
-use crate::txn::{Rows, Txn};
+use crate::txn::{KeyedRows, Txn};
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, order: MetaOrder) -> Result<(), ReadError> {
     let action = order.action.ok_or_else(newer)?;
@@ -66,13 +66,13 @@ fn newer() -> ReadError {
 }
 
 /// All nodes as they were before this command.
-fn nodes<V: View>(txn: &Txn<'_, V>) -> Result<Rows<Nodes>, ReadError> {
+fn nodes<V: View>(txn: &Txn<'_, V>) -> Result<KeyedRows<Nodes>, ReadError> {
     let (from, to) = Nodes::whole();
     txn.scan_before::<Nodes>(&from, &to, usize::MAX)
 }
 
 /// All placements as they were before this command.
-fn placements<V: View>(txn: &Txn<'_, V>) -> Result<Rows<Placements>, ReadError> {
+fn placements<V: View>(txn: &Txn<'_, V>) -> Result<KeyedRows<Placements>, ReadError> {
     let (from, to) = Placements::whole();
     txn.scan_before::<Placements>(&from, &to, usize::MAX)
 }

@@ -45,8 +45,8 @@ fn long_journal_is_read_once() {
 fn machine_that_has_just_started_answers_the_same() {
     let (world, flow) = long_flow(60);
     let mut old = world.machine.clone();
-    let (lives, listed) = (old.lives(), old.listed());
-    let applied = AppliedRow { log_time: 1000, leader_term: 1, lives, listed, ..AppliedRow::default() };
+    let (last_incarnation, listed) = (old.last_incarnation(), old.listed());
+    let applied = AppliedRow { log_time: 1000, leader_term: 1, last_incarnation, listed, ..AppliedRow::default() };
     let mut taken = Vec::new();
     for completion in 0..=61 {
         for message in [suspend(&[completion], &[]), ran(completion, "late")] {
@@ -64,7 +64,7 @@ fn machine_that_has_just_started_answers_the_same() {
 
 #[test]
 fn memory_is_bounded() {
-    let with_results = |count| Progress { next: LONG, done: (0..count).collect(), open_steps: BTreeSet::new() };
+    let with_results = |count| JournalProgress { next: LONG, done: (0..count).collect(), open_steps: BTreeSet::new() };
     let mut known = FlowProgress::default();
     let third = u32::try_from(REMEMBERED_MAX / 3).unwrap();
     for incarnation in 1..=4 {
@@ -72,7 +72,7 @@ fn memory_is_bounded() {
     }
     assert_eq!(known.by_incarnation.keys().copied().collect::<Vec<_>>(), [2, 3, 4]);
     known.keep(0, with_results(1));
-    known.keep(9, Progress::default());
+    known.keep(9, JournalProgress::default());
     assert_eq!(known.by_incarnation.len(), 3);
     for incarnation in 1..=4 {
         known.take(incarnation);

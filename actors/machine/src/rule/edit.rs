@@ -31,7 +31,7 @@ use crate::txn::Txn;
 const CONFLICT: u32 = 409;
 
 /// The result of applying an edit.
-pub(crate) struct Edited {
+pub(crate) struct EditResult {
     pub(crate) outcome: Outcome,
     /// Whether the edit left the object without fields.
     pub(crate) emptied: bool,
@@ -69,7 +69,7 @@ pub(crate) fn carry_out<V: View>(
     object: &ObjectId,
     row: &InvocationRow,
     input: &Bytes,
-) -> Result<Edited, ReadError> {
+) -> Result<EditResult, ReadError> {
     // The entry that accepted the edit may have had a newer format than this one.
     let edit = read(input, &SizeLimits::NEWEST)
         .map_err(|error| ReadError(format!("an edit of {object} was accepted, but {error}")))?;
@@ -80,10 +80,10 @@ pub(crate) fn carry_out<V: View>(
             "the state of {object} has version {} by writer {}, not the expected version {} by writer {}; read it again",
             version.version, version.writer, expected.version, expected.writer
         );
-        return Ok(Edited { outcome: complete::failed(Failure::new(CONFLICT, text)), emptied: false });
+        return Ok(EditResult { outcome: complete::failed(Failure::new(CONFLICT, text)), emptied: false });
     }
     if let Some(failure) = state_size::excess(txn, object, &stored, &edit.changes, edit.replace)? {
-        return Ok(Edited { outcome: complete::failed(failure), emptied: false });
+        return Ok(EditResult { outcome: complete::failed(failure), emptied: false });
     }
     if edit.replace {
         state::clear(txn, object)?;
@@ -91,7 +91,7 @@ pub(crate) fn carry_out<V: View>(
     state::write(txn, object, &edit.changes)?;
     state::publish(txn, object, row.state_ttl_ms)?;
     let emptied = edit.replace && state::names(txn, object)?.is_empty();
-    Ok(Edited { outcome: Outcome::success(Bytes::new()), emptied })
+    Ok(EditResult { outcome: Outcome::success(Bytes::new()), emptied })
 }
 
 /// Removes the row of an object that an edit left without fields, unless the object is still in use.

@@ -29,7 +29,7 @@ pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: OutboxBody) -> Resul
     let seq = txn.get::<Sequences>(&sequence)?.unwrap_or_default().last + 1;
     txn.put::<Sequences>(&sequence, &SequenceRow { last: seq });
     txn.insert::<Outbox>(&(to, seq), &message);
-    txn.emit(Effect::Ship { to, seq, parcel: message });
+    txn.emit(Effect::Ship { to, seq, message });
     Ok(())
 }
 

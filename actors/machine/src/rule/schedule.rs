@@ -110,7 +110,7 @@ fn put<V: View>(
     let mut row = known.unwrap_or_else(|| ScheduleRow {
         created_at: txn.now().0,
         paused: definition.paused,
-        life: txn.next_incarnation(),
+        incarnation: txn.next_incarnation(),
         ..ScheduleRow::default()
     });
     row.paused = edit.and_then(|edit| edit.paused).unwrap_or(row.paused);
@@ -275,7 +275,7 @@ fn run<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow, inv
     let surplus = row.active.len().saturating_sub(limits::SCHEDULE_ACTIVE_MAX);
     row.active.drain(..surplus);
     let invoke = Invoke {
-        sink: Some(Sink::new(id.as_invocation(), row.life, 0, Code::SCHEDULED_RUN_DONE)),
+        sink: Some(Sink::new(id.as_invocation(), row.incarnation, 0, Code::SCHEDULED_RUN_DONE)),
         schedule: row.definition.as_ref().map(|definition| definition.name.clone()).unwrap_or_default(),
         one_way: false,
         ..invoke
@@ -291,7 +291,7 @@ pub(crate) fn run_ended<V: View>(
     run: &Bytes,
     outcome: &Outcome,
 ) -> Result<(), ReadError> {
-    let Some(mut row) = txn.get::<Schedules>(&id)?.filter(|row| row.life == incarnation) else { return Ok(()) };
+    let Some(mut row) = txn.get::<Schedules>(&id)?.filter(|row| row.incarnation == incarnation) else { return Ok(()) };
     row.active.retain(|active| active != run);
     if let Some(OutcomeKind::Failure(failure)) = &outcome.kind {
         row.failed = row.failed.saturating_add(1);

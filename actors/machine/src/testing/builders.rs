@@ -254,7 +254,7 @@ pub(crate) fn ran(completion: u32, text: &str) -> FlowMessage {
     let result = Some(RunResult::Value(Bytes::copy_from_slice(text.as_bytes())));
     message(
         Code::PROPOSE_RUN_COMPLETION,
-        &ProposeRunCompletion { result_completion_id: completion, result, took_ms: 0, told: false },
+        &ProposeRunCompletion { result_completion_id: completion, result, took_ms: 0, notify: false },
     )
 }
 
@@ -310,7 +310,7 @@ pub(crate) fn start(invocation: InvocationId) -> Effect {
     Effect::Start { invocation }
 }
 
-pub(crate) fn rested(invocation: InvocationId) -> Effect {
+pub(crate) fn attempt_stopped(invocation: InvocationId) -> Effect {
     Effect::AttemptStopped { invocation }
 }
 

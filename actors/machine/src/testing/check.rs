@@ -153,7 +153,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         assert!(!(row.paused && (row.firing || row.due != 0)), "{id} is paused and due");
         assert!(!row.firing || row.due != 0, "{id} fires what is not due");
         assert!(row.active.len() <= SCHEDULE_ACTIVE_MAX && row.last_fault.len() <= SCHEDULE_FAULT_BYTES_MAX);
-        assert!(row.life > 0);
+        assert!(row.incarnation > 0);
         if row.due != 0 && !row.firing {
             waiting.insert(id.as_invocation(), row.due);
         }

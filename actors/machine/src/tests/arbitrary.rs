@@ -101,7 +101,7 @@ fn terms() -> impl Strategy<Value = u64> {
     prop_oneof![9 => Just(u64::from(KNOWN)), 1 => 0..4u64]
 }
 
-fn lives() -> impl Strategy<Value = u64> {
+fn last_incarnation() -> impl Strategy<Value = u64> {
     prop_oneof![9 => Just(u64::from(KNOWN)), 1 => 0..4u64]
 }
 
@@ -110,25 +110,25 @@ fn attempts() -> impl Strategy<Value = u32> {
 }
 
 fn body() -> impl Strategy<Value = Body> {
-    let fail = (ids(), option::weighted(0.3, invokes()), terms(), attempts(), next(), lives(), any::<bool>()).prop_map(
-        |(id, accept, term, attempt, next, incarnation, uncounted)| {
-            let id = accept.as_ref().map_or(id, |invoke| invoke.id.clone());
-            let failure = Some(Failure::new(500, "boom"));
-            Body::AttemptFailed(AttemptFailed {
-                id,
-                accept: accept.map(Box::new),
-                term,
-                attempt,
-                failure,
-                next,
-                incarnation,
-                uncounted,
-                registered: None,
-            })
-        },
-    );
+    let fail =
+        (ids(), option::weighted(0.3, invokes()), terms(), attempts(), next(), last_incarnation(), any::<bool>())
+            .prop_map(|(id, accept, term, attempt, next, incarnation, uncounted)| {
+                let id = accept.as_ref().map_or(id, |invoke| invoke.id.clone());
+                let failure = Some(Failure::new(500, "boom"));
+                Body::AttemptFailed(AttemptFailed {
+                    id,
+                    accept: accept.map(Box::new),
+                    term,
+                    attempt,
+                    failure,
+                    next,
+                    incarnation,
+                    uncounted,
+                    registered: None,
+                })
+            });
     let done = (prop::collection::vec(messages(), 0..6), weighted(0.2));
-    let append = (ids(), terms(), attempts(), done, 0..6u32, lives(), "v?").prop_map(
+    let append = (ids(), terms(), attempts(), done, 0..6u32, last_incarnation(), "v?").prop_map(
         |(id, term, attempt, (mut messages, ends), seen, incarnation, version)| {
             if ends {
                 messages.extend([output("y"), end()]);
@@ -137,7 +137,7 @@ fn body() -> impl Strategy<Value = Body> {
         },
     );
     let firsts = prop_oneof![6 => Just(u64::from(KNOWN)), 2 => 0..6u64, 1 => Just(u64::MAX)];
-    let deliver = (0..3u32, firsts, prop::collection::vec(parcels(), 0..4))
+    let deliver = (0..3u32, firsts, prop::collection::vec(outbox_messages(), 0..4))
         .prop_map(|(from, first, messages)| Body::Deliver(Deliver { from, first, messages, cut: 0 }));
     prop_oneof![
         1 => (1..4u64).prop_map(|term| Body::LeaderStart(LeaderStart { term })),
@@ -357,7 +357,7 @@ prop_compose! {
         changes in prop::collection::vec(("[ab]", option::of(0..9u8)), 0..3),
         sends in prop::collection::vec(invokes(), 0..3),
         outcome in option::of(prop_oneof![2 => Just(ok("ok")), 1 => Just(failure(500, "no"))]),
-        incarnation in lives(),
+        incarnation in last_incarnation(),
         cancels in prop::collection::vec(ids(), 0..2),
     ) -> Turn {
         let id = accept.as_ref().map_or(id, |invoke| invoke.id.clone());
@@ -389,7 +389,7 @@ fn controls() -> impl Strategy<Value = Control> {
     )
 }
 
-fn parcels() -> impl Strategy<Value = OutboxMessage> {
+fn outbox_messages() -> impl Strategy<Value = OutboxMessage> {
     let attach = || (ids(), option::weighted(0.9, sinks())).prop_map(|(target, sink)| Attach { target, sink });
     let outcome = option::of(prop_oneof![Just(Outcome::default()), Just(failure(500, "no"))]);
     prop_oneof![

@@ -57,7 +57,7 @@ fn message_over_a_limit_becomes_a_letter() {
 fn awaited_refusal_leaves_no_letter() {
     let mut world = World::new();
     let long = invoke(2, turn_on(&"x".repeat(KEY_BYTES_MAX + 1)));
-    assert_eq!(refusal(&world.ask(5, invoked(Invoke { one_way: true, ..long.clone() }))), Some(400));
+    assert_eq!(refusal(&world.apply_request(5, invoked(Invoke { one_way: true, ..long.clone() }))), Some(400));
     let caller = world.start_flow(1, plain_flow());
     world.append(caller, vec![call(long, 1)]);
     assert_eq!(world.rows.all::<Letters>().len(), 0);

@@ -130,11 +130,11 @@ fn stale_sleep_does_not_wake() {
 #[test]
 fn incarnation_is_never_reused() {
     let mut world = second(plain_flow());
-    assert_eq!(world.machine.lives(), 2);
+    assert_eq!(world.machine.last_incarnation(), 2);
     let applied = abide_model::table::AppliedRow {
         log_time: 6001,
         leader_term: 1,
-        lives: world.machine.lives(),
+        last_incarnation: world.machine.last_incarnation(),
         listed: world.machine.listed(),
         ..abide_model::table::AppliedRow::default()
     };

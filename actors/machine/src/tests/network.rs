@@ -191,7 +191,7 @@ impl Cluster {
         for (request, body) in node.log.drain(..count.min(node.log.len())) {
             node.world.at(self.now);
             let known = node.world.ended.len();
-            let effects = node.world.ask(request, body.clone());
+            let effects = node.world.apply_request(request, body.clone());
             node.world.ended.truncate(known);
             self.ledger.check(at, &node.world, request, &body, &effects);
             node.host.observe(&node.world, &effects);

@@ -48,8 +48,8 @@ proptest! {
         for (wait, body) in commands {
             now += wait;
             let body = aim(&newer, body);
-            let effects = newer.at(now).ask(1, body.clone());
-            prop_assert_eq!(older.at(now).ask(1, without_tokens(body)), effects);
+            let effects = newer.at(now).apply_request(1, body.clone());
+            prop_assert_eq!(older.at(now).apply_request(1, without_tokens(body)), effects);
             prop_assert_eq!(&older.rows, &newer.rows);
         }
     }

@@ -93,7 +93,7 @@ fn mailbox_is_indexed_while_half_full() {
     world.apply(delivery(1, (3..=5).map(|n| sent(n, "k"))));
     assert!(!crowded(&world));
     world.machine.set_version(LEVEL_9);
-    assert_eq!(refusal(&world.ask(5, invoked(invoke(6, turn_on("k"))))), Some(430));
+    assert_eq!(refusal(&world.apply_request(5, invoked(invoke(6, turn_on("k"))))), Some(430));
     assert!(crowded(&world));
 }
 

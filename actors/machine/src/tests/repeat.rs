@@ -44,7 +44,7 @@ proptest! {
         let Some(old) = world.rows.row::<Completions>(&id(1)) else { return Ok(()) };
         let before = journal(&world, id(1), old.journal_len);
         let control = Control { new_id: bytes(id(50)), keep, ..Control::new(id(1), Verb::Restart) };
-        let effects = world.ask(5, Body::Control(control));
+        let effects = world.apply_request(5, Body::Control(control));
         prop_assert_eq!(journal(&world, id(1), old.journal_len), before.clone());
         let Some(new) = world.rows.row::<Invocations>(&id(50)) else {
             prop_assert_eq!(refusal(&effects), Some(400));
@@ -75,14 +75,14 @@ fn delayed_send_repeated_in_any_status_returns_the_first_time() {
     let mut world = World::new();
     let mut older = world.clone();
     world.apply(send(2000));
-    assert_eq!(world.ask(5, send(2500))[0], repeated, "scheduled");
+    assert_eq!(world.apply_request(5, send(2500))[0], repeated, "scheduled");
     world.at(2000).apply(fire());
-    assert_eq!(world.ask(5, send(3000))[0], repeated, "running");
+    assert_eq!(world.apply_request(5, send(3000))[0], repeated, "running");
     world.append(id(1), vec![output("ok"), end()]);
-    assert_eq!(world.ask(5, send(3000))[0], repeated, "completed");
+    assert_eq!(world.apply_request(5, send(3000))[0], repeated, "completed");
 
     older.machine.set_version(abide_model::codec::LEVEL_8);
     older.apply(send(2000));
     assert_eq!(older.row(id(1)).execute_at, 0, "released builds do not store it");
-    assert_eq!(older.ask(5, send(2500))[0], repeated);
+    assert_eq!(older.apply_request(5, send(2500))[0], repeated);
 }

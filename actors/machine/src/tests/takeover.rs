@@ -59,7 +59,7 @@ fn expected(world: &World) -> Vec<Effect> {
     let running = invocations.iter().filter(|(_, row)| matches!(row.status, Some(Status::Running(_))));
     effects.extend(running.map(|(id, _)| start(*id)));
     let outbox = world.rows.all::<Outbox>();
-    effects.extend(outbox.into_iter().map(|((to, seq), parcel)| Effect::Ship { to, seq, parcel }));
+    effects.extend(outbox.into_iter().map(|((to, seq), message)| Effect::Ship { to, seq, message }));
     let firing = world.rows.all::<Schedules>().into_iter().filter(|(_, row)| row.firing);
     effects.extend(firing.map(|(schedule, row)| Effect::ScheduleDue { schedule, row: Box::new(row) }));
     effects.extend(world.rows.all::<Timers>().first().map(|(timer, _)| Effect::TimerSet { due: timer.due }));

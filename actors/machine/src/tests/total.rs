@@ -51,7 +51,7 @@ proptest! {
             let applied = AppliedRow {
                 log_time: now,
                 leader_term: world.machine.leader_term(),
-                lives: world.machine.lives(),
+                last_incarnation: world.machine.last_incarnation(),
                 listed: world.machine.listed(),
                 forgotten_version: world.machine.forgotten_version(),
                 ..AppliedRow::default()
@@ -66,7 +66,7 @@ proptest! {
             if request > 0 {
                 prop_assert_eq!(answers(&transition.effects, request), 1);
             }
-            world.ask(request, body);
+            world.apply_request(request, body);
         }
     }
 }

@@ -33,7 +33,7 @@ fn is_clean(world: &World) -> bool {
 #[test]
 fn run_starts_at_once_and_may_change_state() {
     let mut world = World::new();
-    assert_eq!(world.ask(5, invoked(run_call("w"))), [accepted(5, run()), start(run())]);
+    assert_eq!(world.apply_request(5, invoked(run_call("w"))), [accepted(5, run()), start(run())]);
     assert!(world.rows.all::<Objects>().is_empty());
     let effects = world.append(run(), vec![set_state("a", "1")]);
     assert_eq!(effects[0], changed(workflow("w")));
@@ -60,9 +60,9 @@ fn second_call_is_refused_while_it_runs_and_afterwards() {
         assert_eq!(effects, [answered(6, abide_model::effect::Answer::Refused(failure.clone()))]);
         let caller = world.start_flow(1, plain_flow());
         world.append(caller, vec![call(run_call("w"), 1)]);
-        let told = world.last_notification(caller);
+        let notified = world.last_notification(caller);
         assert_eq!(
-            (world.codes(caller).pop(), told.result),
+            (world.codes(caller).pop(), notified.result),
             (Some(Code::CALL_DONE), Some(NotificationResult::Failure(failure)))
         );
     }
@@ -140,7 +140,7 @@ fn workflow_data_expires_with_result() {
     assert_eq!((world.rows.all::<Promises>().len(), world.states().len()), (1, 0));
     world.apply(order(other, Verb::Kill));
     // The key is free: it may run again.
-    assert_eq!(world.ask(7, invoked(run_call("w"))), [accepted(7, run()), start(run())]);
+    assert_eq!(world.apply_request(7, invoked(run_call("w"))), [accepted(7, run()), start(run())]);
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn many_promises_expire_in_batches_before_result() {
         assert_eq!((world.status(run()), world.rows.all::<Promises>().len()), ("completed", 11));
         assert_eq!(world.states().len(), 1);
         // The key is not free yet.
-        assert_eq!(refusal(&world.ask(6, invoked(run_call("w")))), Some(409));
+        assert_eq!(refusal(&world.apply_request(6, invoked(run_call("w")))), Some(409));
         world.at(time + 1).apply(fire());
         assert!(world.rows.0.is_empty() && is_clean(&world));
     }

@@ -21,10 +21,10 @@ const SHORT: usize = 38;
 /// assert!(key > RowKey::from(&[7, 1][..]));
 /// ```
 #[derive(Clone)]
-pub struct RowKey(Form);
+pub struct RowKey(KeyRepr);
 
 #[derive(Clone)]
-enum Form {
+enum KeyRepr {
     /// The length and the zero-padded bytes.
     Short(u8, [u8; SHORT]),
     Long(Vec<u8>),
@@ -33,7 +33,7 @@ enum Form {
 impl RowKey {
     #[must_use]
     pub const fn new() -> Self {
-        Self(Form::Short(0, [0; SHORT]))
+        Self(KeyRepr::Short(0, [0; SHORT]))
     }
 
     #[inline(always)]
@@ -42,7 +42,7 @@ impl RowKey {
         reason = "most pieces have a fixed length: known here, they are copied without a call"
     )]
     pub fn extend(&mut self, bytes: &[u8]) {
-        if let Form::Short(len, short) = &mut self.0
+        if let KeyRepr::Short(len, short) = &mut self.0
             && let Some(room) = short.get_mut(usize::from(*len)..usize::from(*len) + bytes.len())
         {
             room.copy_from_slice(bytes);
@@ -54,12 +54,12 @@ impl RowKey {
 
     #[inline(never)]
     fn extend_long(&mut self, bytes: &[u8]) {
-        if let Form::Short(..) = self.0 {
+        if let KeyRepr::Short(..) = self.0 {
             let mut long = Vec::with_capacity(2 * SHORT + bytes.len());
             long.extend_from_slice(self);
-            self.0 = Form::Long(long);
+            self.0 = KeyRepr::Long(long);
         }
-        if let Form::Long(long) = &mut self.0 {
+        if let KeyRepr::Long(long) = &mut self.0 {
             long.extend_from_slice(bytes);
         }
     }
@@ -92,8 +92,8 @@ impl Deref for RowKey {
     #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Form::Short(len, short) => &short[..usize::from(*len)],
-            Form::Long(long) => long,
+            KeyRepr::Short(len, short) => &short[..usize::from(*len)],
+            KeyRepr::Long(long) => long,
         }
     }
 }
@@ -119,7 +119,7 @@ impl fmt::Debug for RowKey {
 impl Ord for RowKey {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        let (Form::Short(own_len, own), Form::Short(len, short)) = (&self.0, &other.0) else {
+        let (KeyRepr::Short(own_len, own), KeyRepr::Short(len, short)) = (&self.0, &other.0) else {
             return (**self).cmp(other);
         };
         // The last word overlaps the one before. Where all bytes are equal, zeros included, the shorter one is a prefix.

@@ -36,7 +36,7 @@ pub struct AppliedRow {
     pub learners: Vec<u64>,
     /// The last assigned [`InvocationRow::incarnation`].
     #[prost(uint64, tag = "8")]
-    pub lives: u64,
+    pub last_incarnation: u64,
     /// Highest version of any removed state. Later writes to its object get higher versions, so a version never names two states.
     #[prost(uint64, tag = "9")]
     pub forgotten_version: u64,
@@ -443,7 +443,7 @@ pub struct ScheduleRow {
     pub last_fault: String,
     /// The incarnation, which distinguishes schedules that reuse a name.
     #[prost(uint64, tag = "14")]
-    pub life: u64,
+    pub incarnation: u64,
 }
 
 impl ScheduleRow {
@@ -453,7 +453,7 @@ impl ScheduleRow {
     #[must_use]
     pub fn version(&self) -> u64 {
         let mut bytes = self.definition.as_ref().map(Message::encode_to_vec).unwrap_or_default();
-        for number in [self.life, self.modified_at, self.paused.into()] {
+        for number in [self.incarnation, self.modified_at, self.paused.into()] {
             bytes.extend(number.to_le_bytes());
         }
         xxhash_rust::xxh3::xxh3_64(&bytes)

@@ -53,7 +53,7 @@ fn golden_values() {
         state_hash: 1,
         voters: vec![1],
         learners: vec![],
-        lives: 0,
+        last_incarnation: 0,
         forgotten_version: 7,
         voters_outgoing: vec![],
         learners_next: vec![],
@@ -179,7 +179,7 @@ fn golden_failures_letters_and_schedules() {
         active: vec![Bytes::from_static(&[8])],
         failed: 7,
         last_fault: "f".into(),
-        life: 8,
+        incarnation: 8,
     };
     assert_eq!(
         Schedules::encode_value(&schedule).as_ref(),
@@ -331,8 +331,12 @@ fn golden_cluster() {
     );
     let setting = SettingRow { value: "v".into(), changed_at: 9 };
     assert_eq!(Settings::encode_value(&setting).as_ref(), [1, 0x0a, 1, b'v', 16, 9]);
-    let wish =
-        ServiceWish { service: "s".into(), public: Some(false), abort_timeout: Some(7), ..ServiceWish::default() };
+    let changed = ServiceOverrides {
+        service: "s".into(),
+        public: Some(false),
+        abort_timeout: Some(7),
+        ..ServiceOverrides::default()
+    };
     let deployment = DeploymentRow {
         uri: "u".into(),
         manifest: "{}".into(),
@@ -344,7 +348,7 @@ fn golden_cluster() {
         changes: 2,
         credentials: true,
         withholds_credentials: false,
-        wishes: vec![wish],
+        overrides: vec![changed],
         metadata: [("m".to_owned(), "x".to_owned())].into(),
     };
     assert_eq!(

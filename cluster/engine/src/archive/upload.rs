@@ -13,7 +13,7 @@ use super::Archive;
 use crate::clock;
 use crate::cluster::Saved;
 use crate::cluster::wire::SavedPartition;
-use crate::driver::Exported;
+use crate::driver::FinishedExport;
 
 const PAGE_BYTES: usize = 1 << 20;
 /// Age at which unreferenced parts are removed. It far exceeds the duration of an upload and
@@ -96,7 +96,7 @@ impl Archive {
         is_overtaken
     }
 
-    async fn upload(&self, exported: &Arc<Exported>) -> Result<Created, NotSaved> {
+    async fn upload(&self, exported: &Arc<FinishedExport>) -> Result<Created, NotSaved> {
         let started = Instant::now();
         let repository = self.repository().await?;
         let partition = exported.partition;
@@ -113,8 +113,8 @@ impl Archive {
         Ok(created)
     }
 
-    fn meta(&self, exported: &Exported) -> SnapshotMeta {
-        let Exported { partition, point, log_time, state_hash, cut, taken_at, .. } = exported;
+    fn meta(&self, exported: &FinishedExport) -> SnapshotMeta {
+        let FinishedExport { partition, point, log_time, state_hash, cut, taken_at, .. } = exported;
         SnapshotMeta {
             kind: if *partition == PartitionId::META { SnapshotKind::Meta } else { SnapshotKind::Partition },
             partition: *partition,

@@ -33,7 +33,7 @@ pub(crate) struct Frame {
     pub(crate) status: Option<NodeStatus>,
     /// Changes requested for groups that the receiver leads.
     #[prost(message, repeated, tag = "4")]
-    pub(crate) wishes: Vec<GroupChange>,
+    pub(crate) group_changes: Vec<GroupChange>,
 }
 
 /// A message between two replicas of a partition.
@@ -231,7 +231,7 @@ pub(crate) enum PeerRequest {
     AttemptEvent(AttemptEvents),
     /// Proposes the commands of a lent attempt.
     #[prost(message, tag = "11")]
-    Deeds(AttemptCommands),
+    AttemptCommands(AttemptCommands),
     /// Exchanges node addresses, including the sender's.
     #[prost(message, tag = "14")]
     Meet(Addresses),
@@ -625,7 +625,7 @@ mod tests {
                 partition: 3,
                 message: Some(abide_partition::Message { kind: 5, to: 2, ..abide_partition::Message::default() }),
             }],
-            wishes: vec![GroupChange { partition: 1, voters: vec![1, 2], learners: vec![], transfer_to: 7 }],
+            group_changes: vec![GroupChange { partition: 1, voters: vec![1, 2], learners: vec![], transfer_to: 7 }],
             ..Frame::default()
         };
         let bytes = [1, 10, 8, 8, 3, 18, 4, 8, 5, 16, 2, 34, 8, 8, 1, 18, 2, 1, 2, 32, 7];

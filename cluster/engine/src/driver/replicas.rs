@@ -35,8 +35,8 @@ use checkpoint::Checkpoints;
 pub(super) use lifecycle::Presence;
 pub(super) use review::Review;
 use rounds::{ReadNames, Rounds};
-pub(crate) use snapshots::{Exported, Load, Loaded, Sending, SnapshotSender};
 use snapshots::{Exports, Restores};
+pub(crate) use snapshots::{FinishedExport, Load, Loaded, Sending, SnapshotSender};
 use sweeper::Sweeper;
 #[cfg(test)]
 pub(super) use sweeper::tests::GatedState;

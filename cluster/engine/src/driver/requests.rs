@@ -21,7 +21,7 @@ use super::replicas::Replicas;
 use crate::metrics::{self, FlowTimes};
 use crate::request::Freshness;
 use copies::CallCopy;
-use held::{Held, HeldQueues, HeldWork, QUERIES_PER_PASS_MAX};
+use held::{HeldQueues, HeldRequest, HeldWork, QUERIES_PER_PASS_MAX};
 pub(crate) use query::{Query, SendCopy};
 use waiters::Waiters;
 
@@ -75,7 +75,7 @@ impl Requests {
             // No read round is needed: each use of the state goes through the log or waits for its own round.
             Job::Activate { object } => (0, HeldWork::Activate(object)),
         };
-        self.held.hold(partition, Held { ticket: replicas.partition(partition).ticket(), round, work });
+        self.held.hold(partition, HeldRequest { ticket: replicas.partition(partition).ticket(), round, work });
         Ok(())
     }
 
@@ -88,7 +88,7 @@ impl Requests {
         let partition = query.partition();
         // A follower serves only inspections and reads.
         let refused = match &query {
-            Query::Look { .. } | Query::Read { .. } => !replicas.is_readable(partition),
+            Query::Inspect { .. } | Query::Read { .. } => !replicas.is_readable(partition),
             Query::Call { leadership: Some(named), .. } => replicas.leadership(partition) != Some(*named),
             _ => !replicas.leads(partition),
         };
@@ -114,12 +114,12 @@ impl Requests {
             Query::Read { freshness, .. } if is_fresh(partition, freshness, replicas) => {
                 self.run_read(query, replicas, host)
             }
-            Query::Attach { .. } | Query::Output { .. } | Query::Look { .. } | Query::Read { .. } => {
+            Query::Attach { .. } | Query::Output { .. } | Query::Inspect { .. } | Query::Read { .. } => {
                 let round = replicas.next_round(partition);
                 if round == 0 {
                     return self.run_read(query, replicas, host);
                 }
-                self.held.hold(partition, Held { ticket: 0, round, work: HeldWork::Query(Box::new(query)) });
+                self.held.hold(partition, HeldRequest { ticket: 0, round, work: HeldWork::Query(Box::new(query)) });
                 Ok(())
             }
         }
@@ -165,8 +165,8 @@ impl Requests {
                 let _ = responder.send(if known { Ok(found) } else { Err(Refusal::NotFound) });
                 Ok(())
             }
-            Query::Look { partition, look, .. } => {
-                check_read(partition, look(Ok(&replicas.partition(partition).looked())))
+            Query::Inspect { partition, inspection, .. } => {
+                check_read(partition, inspection(Ok(&replicas.partition(partition).inspection_view())))
             }
             Query::Read { partition, invoke, responder, .. } => {
                 run_shared_turn(partition, invoke, responder, replicas, host)
@@ -271,7 +271,7 @@ impl Requests {
         }
         let Some(partition) = replicas.get(replicas.partition_of(invocation.partition_key)) else { return };
         // The next command reports a failed read.
-        if let Ok(Some(found)) = abide_inspect::describe(&partition.looked(), invocation) {
+        if let Ok(Some(found)) = abide_inspect::describe(&partition.inspection_view(), invocation) {
             let parts = abide_inspect::spent(&found, found.modified_at);
             self.flow_times.count(&target.service, &target.handler, &parts);
         }

@@ -10,7 +10,7 @@ use abide_model::effect::Answer;
 use abide_model::error::{CONFLICT, UNSUPPORTED};
 use abide_model::id::{DeploymentId, PartitionId};
 use abide_model::protocol::{Failure, Header};
-use abide_model::table::{DeploymentRow, ServiceWish};
+use abide_model::table::{DeploymentRow, ServiceOverrides};
 use abide_remote::discovery::{Discovered, DiscoveryError, discover};
 use abide_remote::{Endpoint, InvalidUri, Manifest, ManifestError};
 use abide_sdk::service::Kind;
@@ -167,7 +167,7 @@ impl Engine {
     ///
     /// # Errors
     /// Returns [`EngineError::UnknownService`], or [`EngineError::Refused`] for a native service, whose options are set in code.
-    pub async fn configure(&self, overrides: ServiceWish) -> Result<(), DeploymentError> {
+    pub async fn configure(&self, overrides: ServiceOverrides) -> Result<(), DeploymentError> {
         self.check_features(LEVEL_8)?;
         let service = self.0.registry.get(&overrides.service);
         let service = service.ok_or_else(|| EngineError::UnknownService { service: overrides.service.clone() })?;
@@ -178,11 +178,11 @@ impl Engine {
         }
         let before = self.deployment(id)?;
         let mut row = before.clone();
-        let index = row.wishes.iter().position(|known| known.service == overrides.service).unwrap_or_else(|| {
-            row.wishes.push(ServiceWish { service: overrides.service.clone(), ..ServiceWish::default() });
-            row.wishes.len() - 1
+        let index = row.overrides.iter().position(|known| known.service == overrides.service).unwrap_or_else(|| {
+            row.overrides.push(ServiceOverrides { service: overrides.service.clone(), ..ServiceOverrides::default() });
+            row.overrides.len() - 1
         });
-        let known = &mut row.wishes[index];
+        let known = &mut row.overrides[index];
         known.public = overrides.public.or(known.public);
         known.idempotency_retention = overrides.idempotency_retention.or(known.idempotency_retention);
         known.workflow_completion_retention =

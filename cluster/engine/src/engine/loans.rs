@@ -19,36 +19,36 @@ impl Engine {
         let start = attempt.read().ok_or(Refusal::NotFound)?;
         let others = self.0.others.as_ref().ok_or(Refusal::NotLeader)?;
         let (id, partition, number) = (start.work.id, start.partition, start.attempt);
-        let (sender, deeds) = mpsc::channel(COMMANDS_MAX);
-        self.0.driver.loan(LoanEvent::Borrow { start: Box::new(start), deeds: sender })?;
-        loan::forward_commands(&*others.requester, lender, partition, id, number, deeds).await;
+        let (sender, commands) = mpsc::channel(COMMANDS_MAX);
+        self.0.driver.loan(LoanEvent::Borrow { start: Box::new(start), commands: sender })?;
+        loan::forward_commands(&*others.requester, lender, partition, id, number, commands).await;
         Ok(PeerResponse::Noted(true))
     }
 
-    pub(super) async fn serve_attempt_events(&self, events: AttemptEvents) -> Result<PeerResponse, Refusal> {
-        let id = InvocationId::from_bytes(&events.id).ok_or(Refusal::NotFound)?;
-        let read = |news: crate::cluster::wire::WireAttemptEvent| match news.entry {
-            Some(entry) => AttemptEvent::Entry { index: news.index, entry },
+    pub(super) async fn serve_attempt_events(&self, batch: AttemptEvents) -> Result<PeerResponse, Refusal> {
+        let id = InvocationId::from_bytes(&batch.id).ok_or(Refusal::NotFound)?;
+        let read = |event: crate::cluster::wire::WireAttemptEvent| match event.entry {
+            Some(entry) => AttemptEvent::Entry { index: event.index, entry },
             None => AttemptEvent::Durable,
         };
-        let news = events.news.into_iter().map(read).collect();
+        let events = batch.events.into_iter().map(read).collect();
         let (responder, noted) = oneshot::channel();
-        self.0.driver.loan(LoanEvent::AttemptEvent { id, attempt: events.attempt, news, responder })?;
+        self.0.driver.loan(LoanEvent::AttemptEvent { id, attempt: batch.attempt, events, responder })?;
         noted.await.unwrap_or(Err(Refusal::NotFound))?;
         Ok(PeerResponse::Noted(true))
     }
 
-    pub(super) async fn serve_attempt_commands(&self, deeds: AttemptCommands) -> Result<PeerResponse, Refusal> {
-        let id = InvocationId::from_bytes(&deeds.id).ok_or(Refusal::NotFound)?;
-        let mut bodies = Vec::with_capacity(deeds.commands.len());
-        for command in deeds.commands {
+    pub(super) async fn serve_attempt_commands(&self, batch: AttemptCommands) -> Result<PeerResponse, Refusal> {
+        let id = InvocationId::from_bytes(&batch.id).ok_or(Refusal::NotFound)?;
+        let mut bodies = Vec::with_capacity(batch.commands.len());
+        for command in batch.commands {
             // Reject commands that belong to another attempt.
-            let own = |body: &_| attempt_of(body) == Some((id, deeds.attempt));
+            let own = |body: &_| attempt_of(body) == Some((id, batch.attempt));
             let body = command.body.filter(own).ok_or(Refusal::NotFound)?;
             bodies.push(body);
         }
         let (responder, noted) = oneshot::channel();
-        self.0.driver.loan(LoanEvent::Deeds { id, attempt: deeds.attempt, bodies, responder })?;
+        self.0.driver.loan(LoanEvent::AttemptCommands { id, attempt: batch.attempt, bodies, responder })?;
         noted.await.unwrap_or(Err(Refusal::NotFound))?;
         Ok(PeerResponse::Noted(true))
     }

@@ -56,7 +56,8 @@ impl Engine {
     /// Returns the longest mailboxes that are at least half full, of the partitions that answer.
     async fn crowded_mailboxes(&self) -> Vec<CrowdedMailbox> {
         let limit = self.cluster().wanted().number(&quota::MAILBOX);
-        let read = |partition| self.look(PartitionId(partition), move |view| inspect::crowded_mailboxes(view, limit));
+        let read =
+            |partition| self.inspect(PartitionId(partition), move |view| inspect::crowded_mailboxes(view, limit));
         let mut found: Vec<_> =
             join_all((0..self.partitions()).map(read)).await.into_iter().flatten().flatten().collect();
         found.sort_by_key(|mailbox| std::cmp::Reverse(mailbox.queued));
@@ -72,7 +73,7 @@ impl Engine {
             .statuses()
             .into_iter()
             .filter(|(node, report)| *node != self.cluster().node() && report.is_alive(now));
-        let requests = alive.map(|(node, _)| self.ask(node, PeerRequest::Activity(true), ACTIVITY_TIMEOUT));
+        let requests = alive.map(|(node, _)| self.request(node, PeerRequest::Activity(true), ACTIVITY_TIMEOUT));
         let report = join_all(requests).await.into_iter().filter_map(|report| match report {
             Ok(PeerResponse::Activity(report)) => Some(report.handlers),
             // Older builds do not support this request.
@@ -92,7 +93,7 @@ impl Engine {
                 let last = tally.add(view, after.as_deref())?;
                 Ok(is_listed.then_some((tally, last)))
             };
-            let (counted, next) = self.look(partition, count).await.ok()??;
+            let (counted, next) = self.inspect(partition, count).await.ok()??;
             all.merge(counted);
             last = next;
             if last.is_none() {
@@ -125,7 +126,7 @@ impl Engine {
     async fn held(&self, object: ObjectId, waiting: u64) -> Option<Trouble> {
         let partition = PartitionId::of(PartitionKey::of(&object.key), self.partitions());
         let found = object.clone();
-        let holder: InvocationId = self.look(partition, move |view| inspect::holder(view, &found)).await.ok()??;
+        let holder: InvocationId = self.inspect(partition, move |view| inspect::holder(view, &found)).await.ok()??;
         let why = self.why(holder).await?;
         let own = why.links.first()?;
         let soon = |since: Time| self.clock().0.saturating_sub(since.0.0) < RUNS_MAX_MS;

@@ -1,7 +1,7 @@
 //! Routes a request to its partition's leader, and retries when leadership moves.
 //!
 //! An invocation gets its id once, and every retry uses that id. A leader recognizes an executed id from its tables or its recent
-//! results ([`abide_partition::Recent`]). Therefore no request runs twice, and a failover causes no error. If the leader cannot
+//! results ([`abide_partition::RecentRequest`]). Therefore no request runs twice, and a failover causes no error. If the leader cannot
 //! determine whether the request ran, the caller receives an unknown outcome. `driver::requests::copies` lists the cases.
 
 use std::sync::Arc;
@@ -442,7 +442,7 @@ impl Engine {
         }
     }
 
-    /// Like [`Engine::ask`], but gives up once the partition has another leader. A hung or isolated node would never
+    /// Like [`Engine::request`], but gives up once the partition has another leader. A hung or isolated node would never
     /// respond.
     async fn request_leader(
         &self,
@@ -465,20 +465,20 @@ impl Engine {
         };
         tokio::select! {
             biased;
-            response = self.ask(node, ask, patience) => response,
+            response = self.request(node, ask, patience) => response,
             () = replaced => Err(Refusal::Interrupted),
         }
     }
 
     /// Sends a request to `node`. A transport failure becomes `NotLeader` if nothing was sent, and `Interrupted` otherwise.
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &self,
         node: NodeId,
         ask: PeerRequest,
         patience: Duration,
     ) -> Result<PeerResponse, Refusal> {
         let Some(others) = &self.0.others else { return Err(Refusal::NotLeader) };
-        match others.requester.ask(node, Request { ask: Some(ask) }, patience).await {
+        match others.requester.request(node, Request { ask: Some(ask) }, patience).await {
             Ok(PeerResponse::Refused(refusal)) => Err(refusal.read()),
             Ok(response) => Ok(response),
             Err(RequestFailure::NotSent(_)) => Err(Refusal::NotLeader),

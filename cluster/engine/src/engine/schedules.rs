@@ -86,7 +86,7 @@ impl Engine {
         check_name(name)?;
         let id = ScheduleId::of(name);
         let partition = PartitionId::of(id.partition_key(), self.0.partitions);
-        self.look(partition, move |view| view.get::<Schedules>(&id)).await
+        self.inspect(partition, move |view| view.get::<Schedules>(&id)).await
     }
 
     /// Stores a schedule that a program declares at startup. An identical schedule is left untouched, so it keeps its
@@ -141,7 +141,7 @@ impl Engine {
         let mut found = Vec::new();
         for partition in (first..self.0.partitions).map(PartitionId) {
             let (start, left) = (after.filter(|_| partition.0 == first), limit - found.len());
-            found.extend(self.look(partition, move |view| scan(view, start, left)).await?);
+            found.extend(self.inspect(partition, move |view| scan(view, start, left)).await?);
             if found.len() == limit {
                 break;
             }

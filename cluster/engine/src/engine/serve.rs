@@ -125,8 +125,8 @@ impl Engine {
                 Ok(PeerResponse::Activity(Activities { handlers: self.0.driver.activity().report() }))
             }
             PeerRequest::Run(attempt) => self.serve_run(attempt).await,
-            PeerRequest::AttemptEvent(news) => self.serve_attempt_events(news).await,
-            PeerRequest::Deeds(deeds) => self.serve_attempt_commands(deeds).await,
+            PeerRequest::AttemptEvent(events) => self.serve_attempt_events(events).await,
+            PeerRequest::AttemptCommands(commands) => self.serve_attempt_commands(commands).await,
             // `PeerService` handles these itself.
             PeerRequest::Join(_) | PeerRequest::Meet(_) => Err(Refusal::NotFound),
         };

@@ -122,7 +122,7 @@ impl Engine {
     /// Returns the flow with its stored journal, if that fits in one page. The flow may verify a credential, so none is
     /// masked. Never show the result to a client.
     async fn unmasked_flow(&self, id: InvocationId) -> Result<Option<Recording>, EngineError> {
-        self.look(self.partition(id), move |view| {
+        self.inspect(self.partition(id), move |view| {
             let Some((mut flow, None)) = abide_inspect::recording(view, id, 0)? else { return Ok(None) };
             let mask = MASK.as_bytes();
             for (index, entry) in (0..).zip(&mut flow.journal) {
@@ -139,7 +139,7 @@ impl Engine {
 
     /// Returns the flow without its journal. A wrong token finds none, so it reveals nothing and starts no replay.
     async fn addressed_flow(&self, id: InvocationId, token: Option<Bytes>) -> Result<Option<Recording>, EngineError> {
-        self.look(self.partition(id), move |view| {
+        self.inspect(self.partition(id), move |view| {
             let Some((flow, _)) = abide_inspect::recording(view, id, u32::MAX)? else { return Ok(None) };
             let Some(input) = view.get::<Journals>(&(id, 0))? else { return Ok(None) };
             let expected = input.message().decode::<Input>()?.awakeable_token;

@@ -8,7 +8,7 @@ use abide_model::command::{AnnounceNode, MetaAction, NodeInfo};
 use abide_model::effect::Answer;
 use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::NodeId;
-use abide_peer::{AskError, NotSent, Peers, Refusal};
+use abide_peer::{NotSent, Peers, Refusal, RequestError};
 use futures_util::future::join_all;
 
 use super::fitness::{too_old, until_too_old};
@@ -116,19 +116,19 @@ async fn meet(peers: &Peers, join: &[String], known: &[NodeAddress], own: &str) 
     let found = join_all(others.map(|address| resolve(address))).await.into_iter().flatten();
     let requests = found.map(|address| {
         let request = request.clone();
-        async move { met(peers.ask_addr(&address, request, MEET_TIMEOUT).await) }
+        async move { met(peers.request_addr(&address, request, MEET_TIMEOUT).await) }
     });
     join_all(requests).await
 }
 
-fn met(answer: Result<bytes::Bytes, AskError>) -> Met {
+fn met(answer: Result<bytes::Bytes, RequestError>) -> Met {
     match answer {
         Ok(reply) => match read_reply(&reply) {
             Ok(PeerResponse::Met(addresses)) => Met::Member(addresses.nodes),
             _ => Met::Unknown,
         },
-        Err(AskError::NotSent(NotSent::Refused(Refusal::OtherCluster))) => Met::Stranger,
-        Err(AskError::NotSent(NotSent::Refused(Refusal::Ourselves))) => Met::Ourselves,
+        Err(RequestError::NotSent(NotSent::Refused(Refusal::OtherCluster))) => Met::Stranger,
+        Err(RequestError::NotSent(NotSent::Refused(Refusal::Ourselves))) => Met::Ourselves,
         Err(_) => Met::Unknown,
     }
 }

@@ -9,7 +9,7 @@ use abide_model::codec;
 use abide_model::command::{Body, MetaAction, MetaOrder, PlaceReplicas, RaiseFeatures};
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
 use abide_model::table::NodeState;
-use abide_placement::{Action, GroupSeen, Limits, Liveness, Progress, Seen, Wanted, plan};
+use abide_placement::{Action, GroupSeen, Liveness, PlanLimits, ReplicaProgress, Seen, Wanted, plan};
 use tokio::time::Instant;
 
 use crate::cluster::wire::{Frame, GroupChange, ReplicaStatus};
@@ -36,7 +36,7 @@ pub async fn run(engine: Engine, sender: Arc<dyn FrameSender>, stop: Stop) {
             continue;
         }
         let wanted = cluster.wanted();
-        for action in plan(&wanted, &seen, &Limits::default()) {
+        for action in plan(&wanted, &seen, &PlanLimits::default()) {
             tracing::debug!(?action, "placement step");
             execute(&engine, &*sender, action).await;
         }
@@ -85,7 +85,7 @@ pub fn send_group_change(engine: &Engine, sender: &dyn FrameSender, leader: Node
     if leader == engine.cluster().node() {
         engine.driver().mail(PeerInput::GroupChange(change));
     } else {
-        sender.send(leader, codec::encode(&Frame { wishes: vec![change], ..Frame::default() }));
+        sender.send(leader, codec::encode(&Frame { group_changes: vec![change], ..Frame::default() }));
     }
 }
 
@@ -149,7 +149,7 @@ fn group(report: &ReplicaStatus) -> GroupSeen {
     let members = report.members.clone().unwrap_or_default();
     let ids = |numbers: &[u64]| numbers.iter().map(|number| ReplicaId::from_u64(*number)).collect();
     let progress = report.progress.iter().map(|of| {
-        let progress = Progress { matched: of.matched, active: of.active, snapshot: of.snapshot };
+        let progress = ReplicaProgress { matched: of.matched, active: of.active, snapshot: of.snapshot };
         (ReplicaId::from_u64(of.replica), progress)
     });
     GroupSeen {

@@ -11,7 +11,7 @@ use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::protocol::Failure;
 use abide_model::setting::REPLICATION_FACTOR;
-use abide_peer::{AskError, Declined, Peers};
+use abide_peer::{Declined, Peers, RequestError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -152,7 +152,7 @@ impl ClusterSearch<'_> {
         for address in others.chain(self.callers.all()) {
             let mut empty = true;
             for found in resolve(&address).await {
-                match self.ask(&found).await? {
+                match self.request(&found).await? {
                     JoinReply::Joined(joined) => {
                         if !self.addresses.contains(&address) {
                             tracing::warn!(
@@ -183,10 +183,10 @@ impl ClusterSearch<'_> {
         Ok(Err(round))
     }
 
-    async fn ask(&self, address: &str) -> Result<JoinReply, JoinError> {
+    async fn request(&self, address: &str) -> Result<JoinReply, JoinError> {
         let request = codec::encode(&Request { ask: Some(PeerRequest::Join(self.join.clone())) });
-        let reply = match self.peers.ask_addr(address, request, JOIN_TIMEOUT).await {
-            Err(AskError::Declined(Declined { code: EMPTY, .. })) => return Ok(JoinReply::Empty),
+        let reply = match self.peers.request_addr(address, request, JOIN_TIMEOUT).await {
+            Err(RequestError::Declined(Declined { code: EMPTY, .. })) => return Ok(JoinReply::Empty),
             reply => reply.map_err(failed).and_then(|reply| read_reply(&reply)),
         };
         Ok(match reply {

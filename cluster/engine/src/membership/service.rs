@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use abide_model::codec;
 use abide_model::id::NodeId;
 use abide_partition::Dropped;
-use abide_peer::{Caller, Declined, Identity, PartStream, Refusal as PeerRefusal, Service};
+use abide_peer::{Declined, PartStream, PeerCaller, PeerHandler, PeerIdentity, Refusal as PeerRefusal};
 use bytes::Bytes;
 use metrics::{Counter, counter};
 use tokio::time::Instant;
@@ -61,7 +61,7 @@ impl PeerService {
         let _ = self.engine.set(engine);
     }
 
-    async fn answer(&self, from: &Caller, request: Bytes) -> Result<PeerResponse, Declined> {
+    async fn answer(&self, from: &PeerCaller, request: Bytes) -> Result<PeerResponse, Declined> {
         let decline = |code, message: &str| Declined { code, message: message.to_owned() };
         let request: Request =
             codec::decode("a request", &request).map_err(|error| decline(NOT_UNDERSTOOD, &error.to_string()))?;
@@ -91,7 +91,7 @@ impl PeerService {
     }
 }
 
-impl Service for PeerService {
+impl PeerHandler for PeerService {
     fn received(&self, from: u32, frames: Vec<Bytes>) {
         for frame in frames {
             for input in decode_frame(NodeId(from), &frame) {
@@ -103,12 +103,12 @@ impl Service for PeerService {
         }
     }
 
-    async fn asked(&self, from: Caller, request: Bytes) -> Result<Bytes, Declined> {
+    async fn handle_request(&self, from: PeerCaller, request: Bytes) -> Result<Bytes, Declined> {
         let response = self.answer(&from, request).await?;
         Ok(codec::encode(&Reply { response: Some(response) }))
     }
 
-    async fn streamed(&self, from: Caller, header: Bytes, parts: PartStream) -> Result<Bytes, Declined> {
+    async fn streamed(&self, from: PeerCaller, header: Bytes, parts: PartStream) -> Result<Bytes, Declined> {
         if !from.member {
             return Err(Declined { code: NOT_A_MEMBER, message: "only members of the cluster send state".into() });
         }
@@ -149,7 +149,7 @@ impl Service for PeerService {
         }
     }
 
-    fn refused(&self, from: &Identity, remote: SocketAddr, meant: Option<u32>, refusal: PeerRefusal) {
+    fn refused(&self, from: &PeerIdentity, remote: SocketAddr, meant: Option<u32>, refusal: PeerRefusal) {
         let (Some(cluster), Some(node), Some(meant)) = (&from.cluster_id, from.node, meant) else { return };
         let (by, meant) = (NodeId(node), NodeId(meant));
         match (refusal, &from.address) {

@@ -121,7 +121,7 @@ impl From<ScheduleRow> for ScheduleState {
             active: row.active,
             failed: row.failed,
             last_fault: row.last_fault,
-            life: row.life,
+            life: row.incarnation,
         }
     }
 }

@@ -39,19 +39,19 @@ pub fn over(transport: Transport, runtime: Handle, node: NodeId) -> Lender {
 }
 
 pub(crate) fn lender(runtime: Tasks, requester: Arc<dyn PeerRequester>, node: NodeId) -> Lender {
-    Arc::new(move |to, Loan { start, mut news }| {
+    Arc::new(move |to, Loan { start, mut events }| {
         let requester = Arc::clone(&requester);
         let (id, attempt) = (start.work.id, start.attempt);
         let run = Request { ask: Some(PeerRequest::Run(WireAttempt::new(node, start))) };
         runtime.spawn(async move {
             tokio::select! {
                 biased;
-                ended = requester.ask(to, run, RUN_TIMEOUT) => {
+                ended = requester.request(to, run, RUN_TIMEOUT) => {
                     if let Err(error) = ended {
                         tracing::warn!(invocation = %id, node = %to, %error, "lost a lent attempt");
                     }
                 }
-                () = forward_events(&*requester, to, id, attempt, &mut news) => {}
+                () = forward_events(&*requester, to, id, attempt, &mut events) => {}
             }
         });
     })
@@ -63,13 +63,15 @@ async fn forward_events(
     to: NodeId,
     id: InvocationId,
     attempt: u32,
-    news: &mut mpsc::Receiver<AttemptEvent>,
+    events: &mut mpsc::Receiver<AttemptEvent>,
 ) {
     let mut early = EARLY_RETRIES_MAX;
-    while let Some(batch) = gather(news, wire_event).await {
-        let events = AttemptEvents { id: Bytes::copy_from_slice(&id.to_bytes()), attempt, news: batch };
+    while let Some(batch) = gather(events, wire_event).await {
+        let events = AttemptEvents { id: Bytes::copy_from_slice(&id.to_bytes()), attempt, events: batch };
         loop {
-            match requester.ask(to, Request { ask: Some(PeerRequest::AttemptEvent(events.clone())) }, ACK_TIMEOUT).await
+            match requester
+                .request(to, Request { ask: Some(PeerRequest::AttemptEvent(events.clone())) }, ACK_TIMEOUT)
+                .await
             {
                 Ok(PeerResponse::Noted(_)) => break,
                 Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::NotFound && early > 0 => {
@@ -87,8 +89,8 @@ async fn forward_events(
     }
 }
 
-fn wire_event(news: AttemptEvent) -> (WireAttemptEvent, usize) {
-    match news {
+fn wire_event(event: AttemptEvent) -> (WireAttemptEvent, usize) {
+    match event {
         AttemptEvent::Entry { index, entry } => {
             let bytes = entry.payload.len();
             (WireAttemptEvent { index, entry: Some(entry) }, bytes)
@@ -104,18 +106,21 @@ pub(crate) async fn forward_commands(
     partition: PartitionId,
     id: InvocationId,
     attempt: u32,
-    mut deeds: mpsc::Receiver<Body>,
+    mut bodies: mpsc::Receiver<Body>,
 ) {
     let sized = |body: Body| {
         let command = Command::new(body);
         let bytes = command.encoded_len();
         (command, bytes)
     };
-    while let Some(commands) = gather(&mut deeds, sized).await {
+    while let Some(commands) = gather(&mut bodies, sized).await {
         let id = Bytes::copy_from_slice(&id.to_bytes());
-        let deeds = AttemptCommands { partition: partition.0, id, attempt, commands };
+        let batch = AttemptCommands { partition: partition.0, id, attempt, commands };
         loop {
-            match requester.ask(lender, Request { ask: Some(PeerRequest::Deeds(deeds.clone())) }, ACK_TIMEOUT).await {
+            match requester
+                .request(lender, Request { ask: Some(PeerRequest::AttemptCommands(batch.clone())) }, ACK_TIMEOUT)
+                .await
+            {
                 Ok(PeerResponse::Noted(_)) => break,
                 // The batch was not delivered, so retrying is safe.
                 Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::Overloaded => {
@@ -164,7 +169,7 @@ mod tests {
     }
 
     impl PeerRequester for ScriptedPeer {
-        fn ask(
+        fn request(
             &self,
             _: NodeId,
             request: Request,
@@ -185,7 +190,7 @@ mod tests {
         fn events(&self) -> Vec<Vec<u32>> {
             let asked = self.asked.lock().unwrap();
             let batches = asked.iter().map(|ask| match ask {
-                PeerRequest::AttemptEvent(news) => news.news.iter().map(|news| news.index).collect(),
+                PeerRequest::AttemptEvent(events) => events.events.iter().map(|event| event.index).collect(),
                 other => panic!("{other:?}"),
             });
             batches.collect()
@@ -205,19 +210,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn early_events_are_resent_in_order() {
-        let (sender, mut news) = mpsc::channel(8);
+        let (sender, mut events) = mpsc::channel(8);
         for (index, bytes) in [(1, 1), (2, BATCH_BYTES_SOFT_MAX), (3, 1)] {
             sender.try_send(entry(index, bytes)).unwrap();
         }
         drop(sender);
         let other = ScriptedPeer::answering([refused(Refusal::NotFound), refused(Refusal::Overloaded)]);
-        forward_events(&other, OTHER, ID, 1, &mut news).await;
+        forward_events(&other, OTHER, ID, 1, &mut events).await;
         assert_eq!(other.events(), [vec![1, 2], vec![1, 2], vec![1, 2], vec![3]], "batches end by their bytes");
     }
 
     #[tokio::test(start_paused = true)]
     async fn loan_ends_when_borrower_lost_attempt() {
-        let (sender, mut news) = mpsc::channel(8);
+        let (sender, mut events) = mpsc::channel(8);
         sender.try_send(entry(1, 1)).unwrap();
         let other = ScriptedPeer::answering([Ok(PeerResponse::Noted(true)), refused(Refusal::NotFound)]);
         let later = async {
@@ -227,8 +232,8 @@ mod tests {
         };
         tokio::join!(
             async {
-                forward_events(&other, OTHER, ID, 1, &mut news).await;
-                news.close();
+                forward_events(&other, OTHER, ID, 1, &mut events).await;
+                events.close();
             },
             later
         );
@@ -239,11 +244,11 @@ mod tests {
     async fn commands_retry_on_overload_and_stop_on_disconnect() {
         let append =
             |attempt| Body::Append(Append { id: Bytes::copy_from_slice(&ID.to_bytes()), attempt, ..Append::default() });
-        let (sender, deeds) = mpsc::channel(8);
+        let (sender, bodies) = mpsc::channel(8);
         sender.try_send(append(1)).unwrap();
         let lost = Err(RequestFailure::Unknown("the connection is gone".into()));
         let other = ScriptedPeer::answering([refused(Refusal::Overloaded), Ok(PeerResponse::Noted(true)), lost]);
-        let giving = forward_commands(&other, NodeId(1), PartitionId(0), ID, 1, deeds);
+        let giving = forward_commands(&other, NodeId(1), PartitionId(0), ID, 1, bodies);
         let doing = async {
             tokio::time::sleep(2 * PAUSE).await;
             sender.try_send(append(1)).unwrap();

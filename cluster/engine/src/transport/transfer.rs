@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Transport;
 use crate::cluster::node_of;
 use crate::cluster::wire::SnapshotHeader;
-use crate::driver::{DriverHandle, Exported, Load, Loaded, PeerInput, Sending, SnapshotSender};
+use crate::driver::{DriverHandle, FinishedExport, Load, Loaded, PeerInput, Sending, SnapshotSender};
 use crate::tasks;
 
 const PAGE_BYTES: usize = 1 << 20;
@@ -75,7 +75,11 @@ pub fn sender(runtime: tokio::runtime::Handle, transport: Transport) -> Snapshot
     })
 }
 
-async fn send(transport: &Transport, message: abide_partition::Message, exported: Arc<Exported>) -> Result<(), String> {
+async fn send(
+    transport: &Transport,
+    message: abide_partition::Message,
+    exported: Arc<FinishedExport>,
+) -> Result<(), String> {
     let peers = transport.peers().ok_or("the node is starting")?;
     let to = node_of(message.to);
     let header = SnapshotHeader { partition: exported.partition.0, message: Some(message) };
@@ -94,7 +98,10 @@ async fn send(transport: &Transport, message: abide_partition::Message, exported
 
 /// Encodes a whole snapshot as its header and parts.
 #[cfg(feature = "testing")]
-pub(crate) fn packed(message: abide_partition::Message, exported: &Exported) -> (Bytes, Result<Vec<Bytes>, String>) {
+pub(crate) fn packed(
+    message: abide_partition::Message,
+    exported: &FinishedExport,
+) -> (Bytes, Result<Vec<Bytes>, String>) {
     let header = codec::encode(&SnapshotHeader { partition: exported.partition.0, message: Some(message) });
     let mut parts = Vec::new();
     let read = read_parts(exported, |part| {
@@ -105,7 +112,7 @@ pub(crate) fn packed(message: abide_partition::Message, exported: &Exported) -> 
 }
 
 /// Splits the exported rows into parts. Fails if `give` returns `false`.
-pub(crate) fn read_parts(exported: &Exported, mut give: impl FnMut(Part) -> bool) -> Result<(), String> {
+pub(crate) fn read_parts(exported: &FinishedExport, mut give: impl FnMut(Part) -> bool) -> Result<(), String> {
     // The lock is held for one page only: `give` waits for the network, and other followers read the same export.
     let rows = || exported.rows.lock().unwrap_or_else(PoisonError::into_inner);
     let mut builder = PartBuilder::new();
@@ -219,7 +226,7 @@ mod tests {
     fn export_is_readable_while_another_receiver_stalls() {
         let state = MemState::new();
         load_rows(&state, 0, 0, [(Bytes::from_static(b"a"), Bytes::new())]).unwrap();
-        let exported = Exported {
+        let exported = FinishedExport {
             partition: PartitionId(0),
             point: SnapshotPoint::default(),
             log_time: Millis(0),

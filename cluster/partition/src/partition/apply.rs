@@ -51,9 +51,9 @@ impl<S: StateStore> Partition<S> {
             let (shipping, mut window, mut shipped) =
                 (&mut self.shipping, ResendWindow::new(self.settings.bounds.window), last);
             self.overlay
-                .scan::<Outbox>(&(to, first), &(to, last.saturating_add(1)), &mut |(to, seq), parcel| {
-                    let has_room = window.take(&parcel);
-                    shipping.ship_again(to, seq, parcel);
+                .scan::<Outbox>(&(to, first), &(to, last.saturating_add(1)), &mut |(to, seq), message| {
+                    let has_room = window.take(&message);
+                    shipping.ship_again(to, seq, message);
                     shipped = seq;
                     if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
                 })
@@ -124,7 +124,7 @@ impl<S: StateStore> Partition<S> {
         self.applied.term = raft_entry.term;
         self.applied.log_time = self.machine.log_time().0;
         self.applied.leader_term = self.machine.leader_term();
-        self.applied.lives = self.machine.lives();
+        self.applied.last_incarnation = self.machine.last_incarnation();
         self.applied.forgotten_version = self.machine.forgotten_version();
         self.applied.listed = self.machine.listed();
         self.applied.state_hash = hash.digest();
@@ -169,7 +169,7 @@ impl<S: StateStore> Partition<S> {
     /// Handles shipping and timer effects, and outputs the others.
     fn emit(&mut self, effect: Effect) {
         match effect {
-            Effect::Ship { to, seq, parcel } => self.shipping.ship(to, seq, parcel),
+            Effect::Ship { to, seq, message } => self.shipping.ship(to, seq, message),
             Effect::Acknowledge { to, up_to } => self.shipping.acknowledge(to, up_to),
             Effect::TimerSet { due } => {
                 if let Some(leadership) = &mut self.leadership {

@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, net::SocketAddr, sync::atomic::Ordering, time::Duration};
 
-use abide_peer::{AskError, Bound, Declined, Lasts, Limits, NotSent, PeerSettings, Timing};
+use abide_peer::{Bound, Declined, NotSent, PeerLimits, PeerSettings, RequestClass, RequestError, Timing};
 use bytes::Bytes;
 
 use crate::support::{Network, SOON, identity, pair, start, start_with, until};
@@ -14,52 +14,52 @@ async fn concurrent_requests_get_own_responses() {
         let peers = one.peers.clone();
         tokio::spawn(async move {
             let request = Bytes::copy_from_slice(&number.to_be_bytes());
-            assert_eq!(peers.ask(2, request.clone(), SOON).await, Ok(request));
+            assert_eq!(peers.request(2, request.clone(), SOON).await, Ok(request));
         })
     });
     for ask in asks.collect::<Vec<_>>() {
         ask.await.unwrap();
     }
     let declined = Declined { code: 7, message: "not now".to_owned() };
-    assert_eq!(one.ask(2, b"decline").await, Err(AskError::Declined(declined)));
+    assert_eq!(one.request(2, b"decline").await, Err(RequestError::Declined(declined)));
     let large = Bytes::from(vec![3; 32 << 20]);
-    assert_eq!(one.peers.ask(2, large.clone(), SOON).await, Ok(large));
-    let by_addr = one.peers.ask_addr(&two.addr.to_string(), Bytes::from_static(b"x"), SOON).await;
+    assert_eq!(one.peers.request(2, large.clone(), SOON).await, Ok(large));
+    let by_addr = one.peers.request_addr(&two.addr.to_string(), Bytes::from_static(b"x"), SOON).await;
     assert_eq!(by_addr.as_deref(), Ok(&b"x"[..]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_distinguish_unsent_from_unknown() {
-    let limits = Limits { frame_bytes: 1 << 20, asks_in_flight: 1, ..Limits::default() };
+    let limits = PeerLimits { frame_bytes: 1 << 20, asks_in_flight: 1, ..PeerLimits::default() };
     let settings = PeerSettings { limits, ..PeerSettings::default() };
     let local = "127.0.0.1:0".parse::<SocketAddr>().unwrap();
     let (one, two) = (start_with(identity(1, 1), settings.clone(), local), start_with(identity(2, 1), settings, local));
-    let not_sent = |reason| Err(AskError::NotSent(reason));
-    assert_eq!(one.ask(2, b"x").await, not_sent(NotSent::NotAPeer));
+    let not_sent = |reason| Err(RequestError::NotSent(reason));
+    assert_eq!(one.request(2, b"x").await, not_sent(NotSent::NotAPeer));
     let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     one.aim(&[(2, nobody)]);
-    assert_eq!(one.ask(2, b"x").await, not_sent(NotSent::NotConnected));
-    let by_addr = one.peers.ask_addr(&nobody.to_string(), Bytes::new(), SOON).await;
-    assert!(matches!(by_addr, Err(AskError::NotSent(NotSent::Connect(_)))), "{by_addr:?}");
+    assert_eq!(one.request(2, b"x").await, not_sent(NotSent::NotConnected));
+    let by_addr = one.peers.request_addr(&nobody.to_string(), Bytes::new(), SOON).await;
+    assert!(matches!(by_addr, Err(RequestError::NotSent(NotSent::Connect(_)))), "{by_addr:?}");
     one.join(&[(2, two.addr)]).await;
     let large = Bytes::from(vec![0; (1 << 20) + 1]);
-    assert_eq!(one.peers.ask(2, large, SOON).await, not_sent(NotSent::TooLarge(1 << 20)));
+    assert_eq!(one.peers.request(2, large, SOON).await, not_sent(NotSent::TooLarge(1 << 20)));
     assert!(two.seen.asked.lock().unwrap().is_empty());
 
     let unknown = |result| match result {
-        Err(AskError::Unknown(reason)) => reason,
+        Err(RequestError::Unknown(reason)) => reason,
         other => panic!("{other:?}"),
     };
-    assert!(unknown(one.ask(2, b"large").await).contains("too large"));
-    let late = one.peers.ask(2, Bytes::from_static(b"never"), Duration::from_millis(50)).await;
+    assert!(unknown(one.request(2, b"large").await).contains("too large"));
+    let late = one.peers.request(2, Bytes::from_static(b"never"), Duration::from_millis(50)).await;
     assert!(unknown(late).contains("within 50 ms"));
     until(|| two.seen.given_up.load(Ordering::Relaxed) == 1, || "the handler still waits".to_owned()).await;
     let peers = one.peers.clone();
-    let waits = tokio::spawn(async move { peers.ask(2, Bytes::from_static(b"never"), SOON).await });
+    let waits = tokio::spawn(async move { peers.request(2, Bytes::from_static(b"never"), SOON).await });
     let handled = || two.seen.callers.lock().unwrap().len() == 3;
     until(handled, || "not handled".to_owned()).await;
-    assert_eq!(one.ask(2, b"x").await, not_sent(NotSent::Full));
-    assert_eq!(one.peers.full(), [(2, Bound::Requests(Lasts::Moment))]);
+    assert_eq!(one.request(2, b"x").await, not_sent(NotSent::Full));
+    assert_eq!(one.peers.full(), [(2, Bound::Requests(RequestClass::Immediate))]);
     two.peers.stop().await;
     unknown(waits.await.unwrap());
 }
@@ -77,7 +77,7 @@ async fn request_reported_unsent_is_never_handled() {
         let asks = (0..200_u32).map(|number| {
             let peers = one.peers.clone();
             let request = Bytes::from(format!("{round} {number}"));
-            tokio::spawn(async move { (request.clone(), peers.ask(2, request, SOON).await) })
+            tokio::spawn(async move { (request.clone(), peers.request(2, request, SOON).await) })
         });
         let before = two.seen.asked.lock().unwrap().len();
         let asks: Vec<_> = asks.collect();
@@ -88,8 +88,8 @@ async fn request_reported_unsent_is_never_handled() {
         for ask in asks {
             match ask.await.unwrap() {
                 (_, Ok(_)) => answered += 1,
-                (request, Err(AskError::NotSent(_))) => drop(not_sent.insert(request)),
-                (_, Err(AskError::Unknown(_))) => unknown += 1,
+                (request, Err(RequestError::NotSent(_))) => drop(not_sent.insert(request)),
+                (_, Err(RequestError::Unknown(_))) => unknown += 1,
                 (_, Err(declined)) => panic!("{declined}"),
             }
         }
@@ -108,13 +108,15 @@ async fn long_requests_block_no_others_and_cancel_promptly() {
     let waits: Vec<_> = (0..WAITING)
         .map(|_| {
             let peers = one.peers.clone();
-            tokio::spawn(async move { peers.wait(2, Bytes::from_static(b"never"), Lasts::Long, SOON * 100).await })
+            tokio::spawn(
+                async move { peers.wait(2, Bytes::from_static(b"never"), RequestClass::Long, SOON * 100).await },
+            )
         })
         .collect();
     let handled = || two.seen.callers.lock().unwrap().len();
     until(|| handled() == WAITING, || format!("{} handled", handled())).await;
-    for lasts in [Lasts::Moment, Lasts::Work, Lasts::Long] {
-        one.peers.wait(2, Bytes::from_static(b"x"), lasts, SOON).await.unwrap();
+    for class in [RequestClass::Immediate, RequestClass::Work, RequestClass::Long] {
+        one.peers.wait(2, Bytes::from_static(b"x"), class, SOON).await.unwrap();
     }
     let (leaving, staying) = waits.split_at(WAITING - 10);
     leaving.iter().for_each(|wait| wait.abort());

@@ -59,7 +59,7 @@ async fn cost() {
                 tokio::spawn(async move {
                     let request = Bytes::from(vec![1; 200]);
                     for _ in 0..count / callers {
-                        peers.ask(2, request.clone(), SOON).await.unwrap();
+                        peers.request(2, request.clone(), SOON).await.unwrap();
                     }
                 })
             })

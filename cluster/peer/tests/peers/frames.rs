@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::atomic::Ordering, time::Duration};
 
-use abide_peer::{Limits, PeerSettings, SendError};
+use abide_peer::{PeerLimits, PeerSettings, SendError};
 use bytes::Bytes;
 
 use crate::support::{Network, identity, pair, start, start_with, until};
@@ -57,7 +57,7 @@ async fn unsendable_frame_returns_error() {
 async fn full_queue_fails_and_clears_on_disconnect() {
     let two = start(identity(2, 1));
     let network = Network::before(two.addr).await;
-    let limits = Limits { queue_bytes: 4 << 20, frame_bytes: 1 << 20, ..Limits::default() };
+    let limits = PeerLimits { queue_bytes: 4 << 20, frame_bytes: 1 << 20, ..PeerLimits::default() };
     let settings = PeerSettings { limits, ..PeerSettings::default() };
     let one = start_with(identity(1, 1), settings, "127.0.0.1:0".parse::<SocketAddr>().unwrap());
     one.join(&[(2, network.addr)]).await;

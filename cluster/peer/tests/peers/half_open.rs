@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use abide_peer::AskError;
+use abide_peer::RequestError;
 use bytes::Bytes;
 
 use crate::support::{Network, SOON, identity, start, until};
@@ -19,14 +19,14 @@ async fn silent_peer_is_disconnected() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let peers = one.peers.clone();
-    let asks = tokio::spawn(async move { peers.ask(2, Bytes::from_static(b"never"), SOON).await });
+    let asks = tokio::spawn(async move { peers.request(2, Bytes::from_static(b"never"), SOON).await });
     until(|| !two.seen.callers.lock().unwrap().is_empty(), || "not asked".to_owned()).await;
     to_two.silence(true);
     to_one.silence(true);
     until(|| one.links().len() == 2 && two.links().len() == 2, || format!("{:?}", one.links())).await;
     // The accepting end gave up too: the handler was dropped with the connection.
     until(|| two.seen.given_up.load(Ordering::Relaxed) == 1, || "the handler still waits".to_owned()).await;
-    assert!(matches!(asks.await.unwrap(), Err(AskError::Unknown(_))));
+    assert!(matches!(asks.await.unwrap(), Err(RequestError::Unknown(_))));
     to_two.silence(false);
     to_one.silence(false);
     one.until_connected(2).await;

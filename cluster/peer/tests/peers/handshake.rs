@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use abide_peer::{AskError, Identity, NotSent, PeerSettings, ProtocolRange, Refusal, SendError, Timing};
+use abide_peer::{NotSent, PeerIdentity, PeerSettings, ProtocolRange, Refusal, RequestError, SendError, Timing};
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -55,8 +55,8 @@ async fn frames_from_older_boot_are_dropped() {
     one.until_frames(101).await;
     old.until_refused(1, &Refusal::OldBoot.to_string()).await;
     assert!(one.frames()[1..].iter().all(|(from, frame)| *from == 2 && &**frame == b"new"));
-    let asked = old.peers.ask(1, Bytes::new(), SOON).await.unwrap_err();
-    assert!(matches!(asked, AskError::NotSent(_)), "{asked}");
+    let asked = old.peers.request(1, Bytes::new(), SOON).await.unwrap_err();
+    assert!(matches!(asked, RequestError::NotSent(_)), "{asked}");
     one.until_refused(2, &Refusal::OldBoot.to_string()).await;
     one.join(&[(2, new.addr)]).await;
 }
@@ -64,18 +64,18 @@ async fn frames_from_older_boot_are_dropped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn foreign_nodes_are_refused_with_reason() {
     let one = start(identity(1, 1));
-    let refused = async |identity: Identity, refusal: Refusal| {
+    let refused = async |identity: PeerIdentity, refusal: Refusal| {
         let other = start(identity);
         other.aim(&[(1, one.addr)]);
         other.until_refused(1, &refusal.to_string()).await;
-        let asked = other.peers.ask_addr(&one.addr.to_string(), Bytes::new(), SOON).await;
-        assert_eq!(asked, Err(AskError::NotSent(NotSent::Refused(refusal))));
+        let asked = other.peers.request_addr(&one.addr.to_string(), Bytes::new(), SOON).await;
+        assert_eq!(asked, Err(RequestError::NotSent(NotSent::Refused(refusal))));
         assert!(other.links().is_empty());
         other.peers.stop().await;
     };
-    refused(Identity { cluster_id: Some("c2".to_owned()), ..identity(2, 1) }, Refusal::OtherCluster).await;
+    refused(PeerIdentity { cluster_id: Some("c2".to_owned()), ..identity(2, 1) }, Refusal::OtherCluster).await;
     let protocol = ProtocolRange { min: 2, max: 3 };
-    refused(Identity { protocol, ..identity(2, 1) }, Refusal::NoCommonProtocol).await;
+    refused(PeerIdentity { protocol, ..identity(2, 1) }, Refusal::NoCommonProtocol).await;
     one.peers.ban(3);
     refused(identity(3, 1), Refusal::Banned).await;
     assert!(one.seen.callers.lock().unwrap().is_empty());
@@ -104,9 +104,9 @@ async fn ban_closes_open_connections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusal_is_reported_to_both_sides() {
-    let empty = start(Identity { cluster_id: None, node: None, ..identity(1, 1) });
-    let other = start(Identity { cluster_id: Some("c2".to_owned()), ..identity(1, 1) });
-    let member = start(Identity { address: Some("a:1".to_owned()), ..identity(2, 1) });
+    let empty = start(PeerIdentity { cluster_id: None, node: None, ..identity(1, 1) });
+    let other = start(PeerIdentity { cluster_id: Some("c2".to_owned()), ..identity(1, 1) });
+    let member = start(PeerIdentity { address: Some("a:1".to_owned()), ..identity(2, 1) });
     member.aim(&[(1, empty.addr)]);
     member.until_refused(1, &Refusal::NotJoined.to_string()).await;
     let said = |refusal| (Some("c1".to_owned()), Some("a:1".to_owned()), Some(1), refusal);
@@ -122,10 +122,10 @@ async fn refusal_is_reported_to_both_sides() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn joining_node_sends_requests_then_becomes_member() {
     let one = start(identity(1, 1));
-    let two = start(Identity { cluster_id: None, node: None, ..identity(2, 1) });
+    let two = start(PeerIdentity { cluster_id: None, node: None, ..identity(2, 1) });
     one.aim(&[(2, two.addr)]);
     two.aim(&[(1, one.addr), (2, two.addr)]);
-    let asked = two.peers.ask_addr(&one.addr.to_string(), Bytes::from_static(b"join"), SOON).await;
+    let asked = two.peers.request_addr(&one.addr.to_string(), Bytes::from_static(b"join"), SOON).await;
     assert_eq!(asked.as_deref(), Ok(&b"join"[..]));
     let caller = one.seen.callers.lock().unwrap()[0].clone();
     assert_eq!((caller.node, caller.member, caller.remote.ip()), (None, false, two.addr.ip()));
@@ -138,7 +138,7 @@ async fn joining_node_sends_requests_then_becomes_member() {
     one.until_connected(2).await;
     one.peers.send(2, Bytes::from_static(b"welcome")).unwrap();
     two.until_frames(1).await;
-    two.ask(1, b"member").await.unwrap();
+    two.request(1, b"member").await.unwrap();
     let caller = one.seen.callers.lock().unwrap()[1].clone();
     assert_eq!((caller.node, caller.member, &*caller.build), (Some(2), true, "test"));
 }
@@ -165,12 +165,12 @@ async fn malformed_input_leaves_node_serving() {
         let _ = tokio::time::timeout(SOON, stranger.read_to_end(&mut heard)).await.unwrap();
     }
     // A handshake that is too large to be read.
-    let large = start(Identity { build: "x".repeat(1 << 20), ..identity(3, 1) });
+    let large = start(PeerIdentity { build: "x".repeat(1 << 20), ..identity(3, 1) });
     large.aim(&[(1, one.addr)]);
     large.until_refused(1, "too large").await;
-    let asked = large.peers.ask_addr(&one.addr.to_string(), Bytes::new(), SOON).await;
-    assert!(matches!(asked, Err(AskError::NotSent(_))), "{asked:?}");
+    let asked = large.peers.request_addr(&one.addr.to_string(), Bytes::new(), SOON).await;
+    assert!(matches!(asked, Err(RequestError::NotSent(_))), "{asked:?}");
     assert!(one.seen.callers.lock().unwrap().is_empty());
-    two.ask(1, b"x").await.unwrap();
+    two.request(1, b"x").await.unwrap();
     assert_eq!(two.links(), [(1, true)]);
 }

@@ -11,7 +11,8 @@ use std::{
 };
 
 use abide_peer::{
-    Caller, Declined, Identity, NodeId, PartStream, PeerSettings, PeerStatus, Peers, ProtocolRange, Refusal, Service,
+    Declined, NodeId, PartStream, PeerCaller, PeerHandler, PeerIdentity, PeerSettings, PeerStatus, Peers,
+    ProtocolRange, Refusal,
 };
 use bytes::Bytes;
 use tokio::{
@@ -34,7 +35,7 @@ pub(crate) struct Seen {
     /// Cluster, address and aim of nodes that were refused, and why.
     pub(crate) refused: Mutex<HashSet<Refused>>,
     pub(crate) asked: Mutex<HashSet<Bytes>>,
-    pub(crate) callers: Mutex<Vec<Caller>>,
+    pub(crate) callers: Mutex<Vec<PeerCaller>>,
     pub(crate) cut_transfers: AtomicUsize,
     pub(crate) parts: AtomicUsize,
     /// Handlers that were dropped.
@@ -59,7 +60,7 @@ pub(crate) struct Probe {
     pub(crate) gate: Arc<Semaphore>,
 }
 
-impl Service for Probe {
+impl PeerHandler for Probe {
     fn received(&self, from: NodeId, frames: Vec<Bytes>) {
         self.seen.batches.fetch_add(1, Ordering::Relaxed);
         self.seen.received.fetch_add(frames.len(), Ordering::Relaxed);
@@ -68,7 +69,7 @@ impl Service for Probe {
         }
     }
 
-    async fn asked(&self, from: Caller, request: Bytes) -> Result<Bytes, Declined> {
+    async fn handle_request(&self, from: PeerCaller, request: Bytes) -> Result<Bytes, Declined> {
         if self.seen.forgets.load(Ordering::Relaxed) {
             return Ok(request);
         }
@@ -85,7 +86,7 @@ impl Service for Probe {
         }
     }
 
-    async fn streamed(&self, _from: Caller, header: Bytes, mut parts: PartStream) -> Result<Bytes, Declined> {
+    async fn streamed(&self, _from: PeerCaller, header: Bytes, mut parts: PartStream) -> Result<Bytes, Declined> {
         if &*header == b"early" {
             return Ok(Bytes::from_static(b"enough"));
         }
@@ -124,7 +125,7 @@ impl Service for Probe {
         self.seen.banned_by.lock().unwrap().insert(by);
     }
 
-    fn refused(&self, from: &Identity, _remote: SocketAddr, meant: Option<NodeId>, refusal: Refusal) {
+    fn refused(&self, from: &PeerIdentity, _remote: SocketAddr, meant: Option<NodeId>, refusal: Refusal) {
         let refused = (from.cluster_id.clone(), from.address.clone(), meant, refusal);
         self.seen.refused.lock().unwrap().insert(refused);
     }
@@ -137,8 +138,8 @@ pub(crate) struct Node {
     pub(crate) gate: Arc<Semaphore>,
 }
 
-pub(crate) fn identity(node: NodeId, boot_id: u64) -> Identity {
-    Identity {
+pub(crate) fn identity(node: NodeId, boot_id: u64) -> PeerIdentity {
+    PeerIdentity {
         cluster_id: Some("c1".to_owned()),
         node: Some(node),
         boot_id,
@@ -148,11 +149,11 @@ pub(crate) fn identity(node: NodeId, boot_id: u64) -> Identity {
     }
 }
 
-pub(crate) fn start(identity: Identity) -> Node {
+pub(crate) fn start(identity: PeerIdentity) -> Node {
     start_with(identity, PeerSettings::default(), "127.0.0.1:0".parse().unwrap())
 }
 
-pub(crate) fn start_with(identity: Identity, settings: PeerSettings, addr: SocketAddr) -> Node {
+pub(crate) fn start_with(identity: PeerIdentity, settings: PeerSettings, addr: SocketAddr) -> Node {
     let listener = TcpListener::bind(addr).unwrap();
     let addr = listener.local_addr().unwrap();
     let (seen, gate) = (Arc::new(Seen::default()), Arc::new(Semaphore::new(0)));
@@ -200,8 +201,8 @@ impl Node {
         self.seen.links.lock().unwrap().clone()
     }
 
-    pub(crate) async fn ask(&self, to: NodeId, request: &'static [u8]) -> Result<Bytes, abide_peer::AskError> {
-        self.peers.ask(to, Bytes::from_static(request), SOON).await
+    pub(crate) async fn request(&self, to: NodeId, request: &'static [u8]) -> Result<Bytes, abide_peer::RequestError> {
+        self.peers.request(to, Bytes::from_static(request), SOON).await
     }
 }
 

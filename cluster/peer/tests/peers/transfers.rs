@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use abide_peer::{AskError, NotSent};
+use abide_peer::{NotSent, RequestError};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 
@@ -32,7 +32,7 @@ async fn stream_to(
     node: &Node,
     header: &'static [u8],
     parts: impl Stream<Item = Bytes> + Send + 'static,
-) -> Result<Bytes, AskError> {
+) -> Result<Bytes, RequestError> {
     node.peers.stream(2, Bytes::from_static(header), parts).await
 }
 
@@ -43,7 +43,7 @@ async fn transfer_completes_without_blocking_requests() {
     let transfer = stream_to(&one, b"sum", content);
     let other = async {
         for _ in 0..20 {
-            one.ask(2, b"x").await.unwrap();
+            one.request(2, b"x").await.unwrap();
         }
     };
     let (result, ()) = tokio::join!(transfer, other);
@@ -92,7 +92,7 @@ async fn aborted_transfer_is_reported_incomplete() {
         part
     });
     let result = stream_to(&one, b"sum", large).await;
-    assert!(matches!(&result, Err(AskError::Unknown(reason)) if reason.contains("larger")), "{result:?}");
+    assert!(matches!(&result, Err(RequestError::Unknown(reason)) if reason.contains("larger")), "{result:?}");
     cut(2).await;
 }
 
@@ -104,5 +104,5 @@ async fn early_response_ends_transfer() {
     assert!(taken.load(Ordering::Relaxed) < 10_000);
     let lonely = start(identity(3, 1));
     let result = stream_to(&lonely, b"sum", stream::empty()).await;
-    assert_eq!(result, Err(AskError::NotSent(NotSent::NotAPeer)));
+    assert_eq!(result, Err(RequestError::NotSent(NotSent::NotAPeer)));
 }

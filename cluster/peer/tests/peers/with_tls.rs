@@ -3,8 +3,8 @@
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use abide_peer::{
-    Identity, NodeId, PeerError, PeerSettings, Peers, Refusal, TlsFiles, TlsMode, TlsSettings,
-    certs::{Options, create_ca, create_node},
+    NodeId, PeerError, PeerIdentity, PeerSettings, Peers, Refusal, TlsFiles, TlsMode, TlsSettings,
+    certs::{CertOptions, create_ca, create_node},
 };
 use bytes::Bytes;
 use tokio::runtime::Handle;
@@ -22,9 +22,9 @@ fn settings(mode: TlsMode, files: &TlsFiles) -> PeerSettings {
 fn issue(dir: &Path, node: Option<NodeId>) -> TlsFiles {
     let ca = dir.join("ca");
     if !ca.join("ca.pem").exists() {
-        create_ca(&ca, Options::for_ca()).unwrap();
+        create_ca(&ca, CertOptions::for_ca()).unwrap();
     }
-    create_node(&dir.join(format!("{node:?}")), &ca, node, &[], Options::for_node()).unwrap()
+    create_node(&dir.join(format!("{node:?}")), &ca, node, &[], CertOptions::for_node()).unwrap()
 }
 
 fn start_tls(node: NodeId, mode: TlsMode, files: &TlsFiles) -> Node {
@@ -60,7 +60,7 @@ async fn adjacent_tls_modes_interoperate() {
             one.until_connected(2).await;
             assert_eq!(one.status(2).encrypted, ours != Off && theirs != Off);
             one.peers.send(2, Bytes::from_static(b"x")).unwrap();
-            one.ask(2, b"x").await.unwrap();
+            one.request(2, b"x").await.unwrap();
             two.until_frames(1).await;
         } else {
             one.until_refused(2, if ours == Require { "TLS" } else { "demand TLS" }).await;
@@ -80,7 +80,7 @@ async fn other_authorities_are_not_trusted() {
     two.aim(&[(1, one.addr)]);
     one.until_refused(2, "TLS: invalid peer certificate").await;
     two.until_refused(1, "TLS: invalid peer certificate").await;
-    let asked = two.peers.ask_addr(&one.addr.to_string(), Bytes::new(), SOON).await;
+    let asked = two.peers.request_addr(&one.addr.to_string(), Bytes::new(), SOON).await;
     assert!(asked.unwrap_err().to_string().contains("not sent"));
 }
 
@@ -90,8 +90,8 @@ async fn certificate_of_other_node_is_refused() {
     let one = start_tls(1, TlsMode::Require, &issue(dir.path(), Some(1)));
     // Node 2 gets the certificate of node 3; it can start because it learns its number later.
     let files = issue(dir.path(), Some(3));
-    let two = start_with(Identity { node: None, ..identity(2, 1) }, settings(TlsMode::Require, &files), local());
-    let asked = two.peers.ask_addr(&one.addr.to_string(), Bytes::from_static(b"join"), SOON).await;
+    let two = start_with(PeerIdentity { node: None, ..identity(2, 1) }, settings(TlsMode::Require, &files), local());
+    let asked = two.peers.request_addr(&one.addr.to_string(), Bytes::from_static(b"join"), SOON).await;
     assert_eq!(asked.as_deref(), Ok(&b"join"[..]));
     two.peers.set_node(2);
     one.aim(&[(2, two.addr)]);
@@ -108,7 +108,7 @@ async fn certificate_of_other_node_is_refused() {
 async fn expired_certificate_opens_no_connection() {
     let dir = tempfile::tempdir().unwrap();
     let one = start_tls(1, TlsMode::Require, &issue(dir.path(), None));
-    let options = Options { validity: Duration::from_secs(2), force: false };
+    let options = CertOptions { validity: Duration::from_secs(2), force: false };
     let files = create_node(&dir.path().join("short"), &dir.path().join("ca"), None, &[], options).unwrap();
     let two = start_tls(2, TlsMode::Require, &files);
     one.join(&[(2, two.addr)]).await;
@@ -119,7 +119,7 @@ async fn expired_certificate_opens_no_connection() {
     one.until_refused(2, "certificate expired").await;
     two.until_refused(1, "CertificateExpired").await;
     // A new one is enough.
-    let options = Options { force: true, ..Options::for_node() };
+    let options = CertOptions { force: true, ..CertOptions::for_node() };
     create_node(&dir.path().join("short"), &dir.path().join("ca"), None, &[], options).unwrap();
     one.until_connected(2).await;
     two.until_connected(1).await;
@@ -171,7 +171,7 @@ async fn unsafe_settings_fail_to_start() {
     }
 
     let expired = dir.path().join("expired");
-    let options = Options { validity: Duration::ZERO, force: false };
+    let options = CertOptions { validity: Duration::ZERO, force: false };
     let files = create_node(&expired, &dir.path().join("ca"), None, &[], options).unwrap();
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     assert_eq!(refused("127.0.0.1:0", settings(TlsMode::Require, &files)).code(), "PE006");

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use crate::{
     StoreError,
     store::{
-        Answer, Depth, Object, ObjectInfo, ObjectStore, Page, Tag, check_key, check_prefix,
+        Depth, ObjectInfo, ObjectPage, ObjectStore, StoreFuture, StoredObject, Tag, check_key, check_prefix,
         memory::{check_size, page, tag},
     },
 };
@@ -106,30 +106,30 @@ impl ObjectStore for FolderStore {
         format!("folder `{}`", self.root.display())
     }
 
-    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> Answer<'a, Object> {
+    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> StoreFuture<'a, StoredObject> {
         Box::pin(async move {
             check_key("read", key)?;
             self.blocking("read", key, move |root, key| {
                 let bytes = read(root, key, bytes_max)?;
-                Ok(Object { tag: tag(&bytes), bytes })
+                Ok(StoredObject { tag: tag(&bytes), bytes })
             })
             .await
         })
     }
 
-    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         Box::pin(self.write(key, bytes, Condition::None))
     }
 
-    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         Box::pin(self.write(key, bytes, Condition::Absent))
     }
 
-    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> Answer<'a, Tag> {
+    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> StoreFuture<'a, Tag> {
         Box::pin(self.write(key, bytes, Condition::Match(tag.clone())))
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ObjectInfo> {
         Box::pin(async move {
             check_key("inspect", key)?;
             self.blocking("inspect", key, |root, key| {
@@ -143,7 +143,7 @@ impl ObjectStore for FolderStore {
         })
     }
 
-    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page> {
+    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> StoreFuture<'a, ObjectPage> {
         Box::pin(async move {
             check_prefix(prefix)?;
             let next = next.map(str::to_owned);
@@ -162,7 +162,7 @@ impl ObjectStore for FolderStore {
         })
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         Box::pin(async move {
             check_key("delete", key)?;
             self.create_once().await?;

@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::{
     LocationError, StoreError,
-    store::{FolderStore, ObjectStore, Retry, RetryPolicy, S3Credentials, S3Settings, is_segment},
+    store::{FolderStore, ObjectStore, RetryingStore, S3Credentials, S3Settings, StoreRetryPolicy, is_segment},
 };
 
 /// The location of a snapshot store.
@@ -114,7 +114,7 @@ fn decode(text: &str) -> Result<String, String> {
 pub async fn open(
     location: &Location,
     credentials: S3Credentials,
-    policy: RetryPolicy,
+    policy: StoreRetryPolicy,
 ) -> Result<Arc<dyn ObjectStore>, StoreError> {
     let store: Arc<dyn ObjectStore> = match location {
         #[cfg(feature = "s3")]
@@ -127,7 +127,7 @@ pub async fn open(
         }
         Location::Folder(path) => Arc::new(FolderStore::open(Path::new(path)).await?),
     };
-    Ok(Arc::new(Retry::new(store, policy)))
+    Ok(Arc::new(RetryingStore::new(store, policy)))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::{
     StoreError,
-    store::{Answer, Depth, Object, ObjectInfo, ObjectStore, Page, Tag, check_key, check_prefix},
+    store::{Depth, ObjectInfo, ObjectPage, ObjectStore, StoreFuture, StoredObject, Tag, check_key, check_prefix},
 };
 
 /// Entries of a page. Small, so that tests see more than one.
@@ -96,28 +96,28 @@ impl ObjectStore for MemoryStore {
         "memory".into()
     }
 
-    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> Answer<'a, Object> {
+    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> StoreFuture<'a, StoredObject> {
         Box::pin(async move {
             check_key("read", key)?;
             let bytes = self.lock().find(key)?.0.clone();
             check_size(key, bytes.len() as u64, bytes_max)?;
-            Ok(Object { tag: tag(&bytes), bytes })
+            Ok(StoredObject { tag: tag(&bytes), bytes })
         })
     }
 
-    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         Box::pin(async move { self.put_when(key, bytes, |_| true) })
     }
 
-    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         Box::pin(async move { self.put_when(key, bytes, |found| found.is_none()) })
     }
 
-    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> Answer<'a, Tag> {
+    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> StoreFuture<'a, Tag> {
         Box::pin(async move { self.put_when(key, bytes, |found| found.as_ref() == Some(tag)) })
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ObjectInfo> {
         Box::pin(async move {
             check_key("inspect", key)?;
             let inner = self.lock();
@@ -126,7 +126,7 @@ impl ObjectStore for MemoryStore {
         })
     }
 
-    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page> {
+    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> StoreFuture<'a, ObjectPage> {
         Box::pin(async move {
             check_prefix(prefix)?;
             let inner = self.lock();
@@ -142,7 +142,7 @@ impl ObjectStore for MemoryStore {
         })
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         Box::pin(async move {
             check_key("delete", key)?;
             self.lock().objects.remove(key);
@@ -158,8 +158,8 @@ pub(super) fn page(
     depth: Depth,
     next: Option<&str>,
     entries_max: usize,
-) -> Page {
-    let mut page = Page::default();
+) -> ObjectPage {
+    let mut page = ObjectPage::default();
     let mut folder: Option<String> = None;
     let mut last = None;
     for object in objects {

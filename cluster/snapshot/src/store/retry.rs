@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use crate::{
     StoreError,
-    store::{Answer, Depth, Object, ObjectInfo, ObjectStore, Page, Tag},
+    store::{Depth, ObjectInfo, ObjectPage, ObjectStore, StoreFuture, StoredObject, Tag},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RetryPolicy {
+pub struct StoreRetryPolicy {
     /// Attempts in all, at least 1.
     pub attempts: u32,
     /// Must allow for an 8 MiB part on a slow network.
@@ -20,7 +20,7 @@ pub struct RetryPolicy {
     pub pause_max: Duration,
 }
 
-impl Default for RetryPolicy {
+impl Default for StoreRetryPolicy {
     /// Six attempts of up to a minute each, with up to 15 s of pauses, cover short outages. After a longer one, the caller
     /// retries with the next snapshot.
     fn default() -> Self {
@@ -37,14 +37,14 @@ impl Default for RetryPolicy {
 ///
 /// After a lost response, a conditional write may conflict with itself. It counts as successful if the object has
 /// exactly its content.
-pub struct Retry {
+pub struct RetryingStore {
     store: Arc<dyn ObjectStore>,
-    policy: RetryPolicy,
+    policy: StoreRetryPolicy,
 }
 
-impl Retry {
+impl RetryingStore {
     #[must_use]
-    pub fn new(store: Arc<dyn ObjectStore>, policy: RetryPolicy) -> Self {
+    pub fn new(store: Arc<dyn ObjectStore>, policy: StoreRetryPolicy) -> Self {
         Self { store, policy }
     }
 
@@ -53,7 +53,7 @@ impl Retry {
         &self,
         action: &'static str,
         key: &str,
-        attempt: impl Fn() -> Answer<'a, T>,
+        attempt: impl Fn() -> StoreFuture<'a, T>,
     ) -> (Result<T, StoreError>, bool) {
         let mut is_unknown = false;
         let mut number = 1;
@@ -80,7 +80,7 @@ impl Retry {
         &self,
         key: &str,
         bytes: &Bytes,
-        attempt: impl Fn() -> Answer<'a, Tag>,
+        attempt: impl Fn() -> StoreFuture<'a, Tag>,
     ) -> Result<Tag, StoreError> {
         let (result, is_unknown) = self.attempts("write", key, attempt).await;
         if !is_unknown || !matches!(result, Err(StoreError::PreconditionFailed { .. })) {
@@ -96,38 +96,38 @@ impl Retry {
     }
 }
 
-impl ObjectStore for Retry {
+impl ObjectStore for RetryingStore {
     fn describe(&self) -> String {
         self.store.describe()
     }
 
-    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> Answer<'a, Object> {
+    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> StoreFuture<'a, StoredObject> {
         Box::pin(async move { self.attempts("read", key, || self.store.get(key, bytes_max)).await.0 })
     }
 
-    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         Box::pin(async move { self.attempts("write", key, || self.store.put(key, bytes.clone())).await.0 })
     }
 
-    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         Box::pin(async move { self.conditional(key, &bytes, || self.store.put_if_absent(key, bytes.clone())).await })
     }
 
-    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> Answer<'a, Tag> {
+    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> StoreFuture<'a, Tag> {
         Box::pin(
             async move { self.conditional(key, &bytes, || self.store.put_if_match(key, bytes.clone(), tag)).await },
         )
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ObjectInfo> {
         Box::pin(async move { self.attempts("inspect", key, || self.store.head(key)).await.0 })
     }
 
-    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page> {
+    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> StoreFuture<'a, ObjectPage> {
         Box::pin(async move { self.attempts("list", prefix, || self.store.list(prefix, depth, next)).await.0 })
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         Box::pin(async move { self.attempts("delete", key, || self.store.delete(key)).await.0 })
     }
 }
@@ -145,7 +145,7 @@ async fn timed<T>(
 }
 
 /// Uses full jitter, so that nodes do not retry in step.
-fn pause(policy: &RetryPolicy, number: u32) -> Duration {
+fn pause(policy: &StoreRetryPolicy, number: u32) -> Duration {
     let whole = policy.pause.saturating_mul(1 << (number - 1).min(20)).min(policy.pause_max);
     // Without randomness, use the full pause.
     let part = getrandom::u32().map_or(1.0, |drawn| f64::from(drawn) / f64::from(u32::MAX));
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn pauses_grow_to_their_limit() {
-        let policy = RetryPolicy::default();
+        let policy = StoreRetryPolicy::default();
         for number in 1..100 {
             let most = policy.pause.saturating_mul(1 << (number - 1).min(20)).min(policy.pause_max);
             assert!(pause(&policy, number) <= most);

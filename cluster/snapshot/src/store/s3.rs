@@ -20,8 +20,8 @@ use signing::SigningClock;
 use crate::{
     StoreError,
     store::{
-        Answer, Depth, Object, ObjectInfo, ObjectStore, Page, S3Credentials, S3Settings, Tag, check_key, check_prefix,
-        memory::check_size,
+        Depth, ObjectInfo, ObjectPage, ObjectStore, S3Credentials, S3Settings, StoreFuture, StoredObject, Tag,
+        check_key, check_prefix, memory::check_size,
     },
 };
 
@@ -30,7 +30,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const REASON_CHARS_MAX: usize = 400;
 
-/// Objects in a bucket. Wrap it in [`Retry`](crate::Retry) for retries.
+/// Objects in a bucket. Wrap it in [`RetryingStore`](crate::RetryingStore) for retries.
 #[derive(Clone)]
 pub struct S3Store {
     client: Client,
@@ -52,7 +52,7 @@ impl S3Store {
         let (shared, endpoint) = environment::load(settings, credentials).await.map_err(rejected)?;
         let mut config = aws_sdk_s3::config::Builder::from(&shared)
             .force_path_style(settings.path_style)
-            // `Retry` handles retries and lost responses for all stores.
+            // `RetryingStore` handles retries and lost responses for all stores.
             .retry_config(RetryConfig::disabled())
             .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT_TIMEOUT).build())
             // Many compatible stores lack the newer checksums. Uploads carry `Content-MD5`, and the repository verifies
@@ -108,7 +108,7 @@ impl S3Store {
         }
     }
 
-    async fn read(&self, key: &str, bytes_max: u64) -> Result<Object, StoreError> {
+    async fn read(&self, key: &str, bytes_max: u64) -> Result<StoredObject, StoreError> {
         check_key("read", key)?;
         let request = self.client.get_object().bucket(&self.bucket).key(self.full(key));
         let answer = self.clock.send(|| request.clone().send()).await;
@@ -125,7 +125,7 @@ impl S3Store {
         if declared.is_some_and(|declared| declared != bytes.len() as u64) {
             return Err(broken(format!("the connection ended after {} bytes", bytes.len())));
         }
-        Ok(Object { bytes: bytes.freeze(), tag: Tag(answer.e_tag.unwrap_or_default()) })
+        Ok(StoredObject { bytes: bytes.freeze(), tag: Tag(answer.e_tag.unwrap_or_default()) })
     }
 
     async fn metadata(&self, key: &str) -> Result<ObjectInfo, StoreError> {
@@ -138,7 +138,7 @@ impl S3Store {
         Ok(ObjectInfo { key: key.to_owned(), bytes, modified_ms: millis(answer.last_modified) })
     }
 
-    async fn page(&self, prefix: &str, depth: Depth, next: Option<&str>) -> Result<Page, StoreError> {
+    async fn page(&self, prefix: &str, depth: Depth, next: Option<&str>) -> Result<ObjectPage, StoreError> {
         check_prefix(prefix)?;
         let mut request = self.client.list_objects_v2().bucket(&self.bucket).prefix(self.full(prefix));
         if depth == Depth::Children {
@@ -147,7 +147,7 @@ impl S3Store {
         let request = request.set_continuation_token(next.map(str::to_owned));
         let answer = self.clock.send(|| request.clone().send()).await;
         let answer = answer.map_err(|error| failed("list", prefix, &error))?;
-        let mut page = Page::default();
+        let mut page = ObjectPage::default();
         for object in answer.contents() {
             let key = object.key().and_then(|key| key.strip_prefix(&self.prefix));
             // Skip foreign objects and the folder markers that consoles create.
@@ -186,19 +186,19 @@ impl ObjectStore for S3Store {
         self.description.clone()
     }
 
-    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> Answer<'a, Object> {
+    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> StoreFuture<'a, StoredObject> {
         Box::pin(self.read(key, bytes_max))
     }
 
-    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         Box::pin(self.write(key, bytes, |request| request))
     }
 
-    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         Box::pin(self.write_if(key, bytes, |request| request.if_none_match("*")))
     }
 
-    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> Answer<'a, Tag> {
+    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> StoreFuture<'a, Tag> {
         Box::pin(async move {
             // An empty header would be no condition at all.
             if tag.0.is_empty() {
@@ -208,15 +208,15 @@ impl ObjectStore for S3Store {
         })
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ObjectInfo> {
         Box::pin(self.metadata(key))
     }
 
-    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page> {
+    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> StoreFuture<'a, ObjectPage> {
         Box::pin(self.page(prefix, depth, next))
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         Box::pin(self.remove(key))
     }
 }

@@ -8,8 +8,8 @@ use std::{
 
 use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{
-    Created, Depth, Manifest, MemoryStore, Object, ObjectInfo, ObjectStore, Page, PartSizes, Repository, SnapshotError,
-    SnapshotKind, SnapshotMeta, StoreError, Tag, store::Answer,
+    Created, Depth, Manifest, MemoryStore, ObjectInfo, ObjectPage, ObjectStore, PartSizes, Repository, SnapshotError,
+    SnapshotKind, SnapshotMeta, StoreError, StoredObject, Tag, store::StoreFuture,
 };
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -90,7 +90,12 @@ impl Faulty {
         *self.rule.lock().unwrap() = Box::new(rule);
     }
 
-    fn meet<'a, T: Send + 'a>(&self, action: &'static str, key: &'a str, answer: Answer<'a, T>) -> Answer<'a, T> {
+    fn meet<'a, T: Send + 'a>(
+        &self,
+        action: &'static str,
+        key: &'a str,
+        answer: StoreFuture<'a, T>,
+    ) -> StoreFuture<'a, T> {
         let fate = (self.rule.lock().unwrap())(action, key);
         Box::pin(async move {
             let failed = || StoreError::Unavailable { action, key: key.to_owned(), reason: "injected fault".into() };
@@ -110,11 +115,11 @@ impl ObjectStore for Faulty {
         "faulty".into()
     }
 
-    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> Answer<'a, Object> {
+    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> StoreFuture<'a, StoredObject> {
         self.meet("get", key, self.memory.get(key, bytes_max))
     }
 
-    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         let fate = (self.rule.lock().unwrap())("swallow", key);
         if fate == Fate::Swallowed {
             return Box::pin(async { Ok(Tag("swallowed".into())) });
@@ -122,23 +127,23 @@ impl ObjectStore for Faulty {
         self.meet("put", key, self.memory.put(key, bytes))
     }
 
-    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         self.meet("put_if_absent", key, self.memory.put_if_absent(key, bytes))
     }
 
-    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> Answer<'a, Tag> {
+    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> StoreFuture<'a, Tag> {
         self.meet("put_if_match", key, self.memory.put_if_match(key, bytes, tag))
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ObjectInfo> {
         self.meet("head", key, self.memory.head(key))
     }
 
-    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page> {
+    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> StoreFuture<'a, ObjectPage> {
         self.meet("list", prefix, self.memory.list(prefix, depth, next))
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         self.meet("delete", key, self.memory.delete(key))
     }
 }

@@ -6,7 +6,7 @@ use abide_api::{NodeBody, PartitionMoved, Transfer, Transfers};
 use abide_model::command::{MetaAction, PinLeader};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::NodeState;
-use abide_placement::{Action, Limits, plan};
+use abide_placement::{Action, PlanLimits, plan};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, State};
@@ -118,7 +118,7 @@ async fn set_pin<H: ClusterControl>(
 /// Balances all leaders now. The controller otherwise moves them gradually.
 async fn balance<H: ClusterControl>(State(control): State<H>) -> Response {
     let view = ClusterView::of(control.cluster());
-    let limits = Limits { settle_ms: 0, transfers_max: usize::MAX, ..Limits::default() };
+    let limits = PlanLimits { settle_ms: 0, transfers_max: usize::MAX, ..PlanLimits::default() };
     let mut transfers = Vec::new();
     for action in plan(&view.wanted, &view.seen, &limits) {
         if let Action::Transfer { partition, leader, to } = action {

@@ -7,8 +7,8 @@ use abide_api::{Problem, Severity, Verdict};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::setting::REPLACE_AFTER;
 use abide_model::table::NodeState;
-use abide_peer::{Bound, Lasts, Refusal};
-use abide_placement::{GroupSeen, Limits};
+use abide_peer::{Bound, Refusal, RequestClass};
+use abide_placement::{GroupSeen, PlanLimits};
 
 use super::hashes::compare;
 use super::render::lag;
@@ -174,11 +174,11 @@ fn full(from: NodeId, to: NodeId, bound: Bound) -> Problem {
                  between them and the load on {to}"
             ),
         ),
-        Bound::Requests(lasts) => {
-            let what = match lasts {
-                Lasts::Moment => "requests",
-                Lasts::Work => "calls",
-                Lasts::Long => "long-running calls and attaches",
+        Bound::Requests(class) => {
+            let what = match class {
+                RequestClass::Immediate => "requests",
+                RequestClass::Work => "calls",
+                RequestClass::Long => "long-running calls and attaches",
             };
             let text = format!(
                 "{from} has reached its limit of {what} forwarded to {to}, and refuses more with 429 (AB0429); \
@@ -282,7 +282,7 @@ fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, St
                 leader.node
             );
             found.push((Severity::Warning, text));
-        } else if behind > Limits::default().caught_up_entries {
+        } else if behind > PlanLimits::default().caught_up_entries {
             found.push((Severity::Warning, format!("{replica} is {behind} entries behind")));
         }
     }

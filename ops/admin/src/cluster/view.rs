@@ -8,7 +8,7 @@ use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
 use abide_model::setting::REPLICATION_FACTOR;
 use abide_model::table::{NodeRow, NodeState, PlacementRow};
 use abide_peer::Bound;
-use abide_placement::{GroupSeen, Limits, Liveness, Seen, Wanted};
+use abide_placement::{GroupSeen, Liveness, PlanLimits, Seen, Wanted};
 use tokio::time::Instant;
 
 use super::super::answer::AdminError;
@@ -191,7 +191,7 @@ impl ClusterView {
     /// Returns whether a replica could lead now: it is a voter on a live node and has almost caught up.
     pub(super) fn can_lead(&self, group: &GroupSeen, replica: ReplicaId) -> bool {
         let active = group.leader == Some(replica) || group.progress.get(&replica).is_some_and(|of| of.active);
-        let near = group.is_near(replica, Limits::default().caught_up_entries);
+        let near = group.is_near(replica, PlanLimits::default().caught_up_entries);
         group.voters.contains(&replica) && self.is_alive(replica.node) && active && near
     }
 

@@ -9,7 +9,7 @@ const TYPE_INT: u8 = 2;
 /// The marker before each message.
 const CONTINUATION: [u8; 4] = [0xFF; 4];
 
-type Table = WIPOffset<TableFinishedWIPOffset>;
+type ArrowTable = WIPOffset<TableFinishedWIPOffset>;
 
 /// Encodes a table with one row and one Int64 column.
 pub(super) fn single_integer(column: &str, value: i64) -> Vec<u8> {
@@ -19,9 +19,9 @@ pub(super) fn single_integer(column: &str, value: i64) -> Vec<u8> {
     [&schema[..], &batch, &CONTINUATION, &[0; 4]].concat()
 }
 
-fn schema(builder: &mut FlatBufferBuilder<'_>, column: &str) -> Table {
+fn schema(builder: &mut FlatBufferBuilder<'_>, column: &str) -> ArrowTable {
     let name = builder.create_string(column);
-    let children = builder.create_vector::<Table>(&[]);
+    let children = builder.create_vector::<ArrowTable>(&[]);
 
     let int = builder.start_table();
     builder.push_slot_always(slot(0), 64_i32); // bitWidth
@@ -41,7 +41,7 @@ fn schema(builder: &mut FlatBufferBuilder<'_>, column: &str) -> Table {
     builder.end_table(schema)
 }
 
-fn record_batch(builder: &mut FlatBufferBuilder<'_>) -> Table {
+fn record_batch(builder: &mut FlatBufferBuilder<'_>) -> ArrowTable {
     // The column has one value and no null.
     let nodes = pairs(builder, &[[1, 0]]);
     // Offset and length of the empty validity bitmap, and of the value.
@@ -62,7 +62,7 @@ fn pairs<'a>(builder: &mut FlatBufferBuilder<'a>, items: &[[i64; 2]]) -> WIPOffs
     builder.end_vector(items.len())
 }
 
-fn message(kind: u8, header: impl FnOnce(&mut FlatBufferBuilder<'_>) -> Table, body: &[u8]) -> Vec<u8> {
+fn message(kind: u8, header: impl FnOnce(&mut FlatBufferBuilder<'_>) -> ArrowTable, body: &[u8]) -> Vec<u8> {
     let mut builder = FlatBufferBuilder::new();
     let header = header(&mut builder);
     let message = builder.start_table();

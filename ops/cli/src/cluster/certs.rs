@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use abide_peer::certs::{Options, create_ca, create_node};
+use abide_peer::certs::{CertOptions, create_ca, create_node};
 use abide_peer::{PeerError, TlsFiles};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::error::CliError;
-use crate::output::Output;
+use crate::output::Console;
 use crate::text::{Style, Tone, clean};
 
 #[derive(Subcommand)]
@@ -73,7 +73,7 @@ fn node(text: &str) -> Result<u32, String> {
 ///
 /// # Errors
 /// Fails if a file already exists or cannot be written.
-pub(super) fn run(output: &Output, command: &CertsCommand) -> Result<(), CliError> {
+pub(super) fn run(output: &Console, command: &CertsCommand) -> Result<(), CliError> {
     let CertsCommand::Create(order) = command;
     let made = create(order)?;
     output.result(&made, |style| render(&made, style))
@@ -84,10 +84,10 @@ fn create(order: &Create) -> Result<CreatedCerts, CliError> {
     // Reuse an existing authority, because a new one would invalidate all earlier certificates.
     let created = !authority.exists();
     if created {
-        create_ca(&order.dir, Options::for_ca()).map_err(cli_error)?;
+        create_ca(&order.dir, CertOptions::for_ca()).map_err(cli_error)?;
     }
-    let default = Options::for_node();
-    let options = Options { validity: order.valid_for.unwrap_or(default.validity), force: order.force };
+    let default = CertOptions::for_node();
+    let options = CertOptions { validity: order.valid_for.unwrap_or(default.validity), force: order.force };
     let one = |node: Option<u32>| {
         let dir = order.dir.join(node.map_or_else(|| "node".to_owned(), |node| format!("n{node}")));
         let files = create_node(&dir, &order.dir, node, &order.hosts, options).map_err(cli_error)?;

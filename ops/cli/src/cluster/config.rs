@@ -7,7 +7,7 @@ use ureq::http::Method;
 use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean};
 
 #[derive(Subcommand)]
@@ -61,12 +61,12 @@ fn holds(setting: &Setting) -> String {
     }) + "\n"
 }
 
-const COLUMNS: &[Column] = &[
-    Column::new("SETTING"),
-    Column::new("VALUE"),
-    Column::new("DEFAULT").optional(2),
-    Column::new("VALUES").optional(3).shrinks(16),
-    Column::new("DESCRIPTION").optional(1).shrinks(20),
+const COLUMNS: &[TableColumn] = &[
+    TableColumn::new("SETTING"),
+    TableColumn::new("VALUE"),
+    TableColumn::new("DEFAULT").optional(2),
+    TableColumn::new("VALUES").optional(3).shrinks(16),
+    TableColumn::new("DESCRIPTION").optional(1).shrinks(20),
 ];
 
 fn list(settings: &[Setting], style: &Style) -> String {

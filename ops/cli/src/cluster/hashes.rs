@@ -8,7 +8,7 @@ use super::names;
 use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::{CliError, Exit};
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean};
 
 #[derive(Subcommand)]
@@ -47,13 +47,13 @@ fn verdict(answer: &Hashes) -> Result<(), CliError> {
     Ok(())
 }
 
-const COLUMNS: &[Column] = &[
-    Column::new("PARTITION"),
-    Column::new("VERDICT"),
-    Column::new("UP TO").right(),
-    Column::new("COMPARED"),
-    Column::new("DIFFERENT"),
-    Column::new("NOT YET").optional(1),
+const COLUMNS: &[TableColumn] = &[
+    TableColumn::new("PARTITION"),
+    TableColumn::new("VERDICT"),
+    TableColumn::new("UP TO").right(),
+    TableColumn::new("COMPARED"),
+    TableColumn::new("DIFFERENT"),
+    TableColumn::new("NOT YET").optional(1),
 ];
 
 fn render(answer: &Hashes, style: &Style) -> String {

@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use ureq::http::Method;
 
 use super::names;
-use crate::api::{Parsed, Path};
+use crate::api::{ParsedResponse, Path};
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, count};
 
 /// The polling interval while a node drains.
@@ -101,7 +101,7 @@ fn path(node: &str, verb: &str) -> Path {
     Path::of(["cluster", "nodes", node, verb])
 }
 
-fn order(context: &CliContext, path: &Path) -> Result<Parsed<NodeDetails>, CliError> {
+fn order(context: &CliContext, path: &Path) -> Result<ParsedResponse<NodeDetails>, CliError> {
     context.admin.request(&Method::POST, path)
 }
 
@@ -117,10 +117,10 @@ fn is_empty(node: &Node) -> bool {
 fn wait(
     context: &CliContext,
     until: &WaitArgs,
-    mut details: Parsed<NodeDetails>,
+    mut details: ParsedResponse<NodeDetails>,
     done: fn(&Node) -> bool,
-    poll: impl Fn() -> Result<Parsed<NodeDetails>, CliError>,
-) -> Result<Parsed<NodeDetails>, CliError> {
+    poll: impl Fn() -> Result<ParsedResponse<NodeDetails>, CliError>,
+) -> Result<ParsedResponse<NodeDetails>, CliError> {
     let begun = Instant::now();
     let mut last = String::new();
     loop {
@@ -179,19 +179,19 @@ fn replaced(details: &NodeDetails, style: &Style) -> String {
     format!("{id} is being replaced\n{}\n", style.paint(Tone::Faint, &how))
 }
 
-const COLUMNS: &[Column] = &[
-    Column::new("NODE"),
-    Column::new("STATE"),
-    Column::new("ALIVE"),
-    Column::new("LEADERS").right(),
-    Column::new("REPLICAS").right(),
-    Column::new("ZONE").optional(3).shrinks(8),
-    Column::new("PEER").optional(2),
-    Column::new("ADMIN").optional(4),
-    Column::new("INGRESS").optional(6),
-    Column::new("BUILD").optional(5),
-    Column::new("JOINED").optional(7),
-    Column::new("LEADS").optional(1).shrinks(12),
+const COLUMNS: &[TableColumn] = &[
+    TableColumn::new("NODE"),
+    TableColumn::new("STATE"),
+    TableColumn::new("ALIVE"),
+    TableColumn::new("LEADERS").right(),
+    TableColumn::new("REPLICAS").right(),
+    TableColumn::new("ZONE").optional(3).shrinks(8),
+    TableColumn::new("PEER").optional(2),
+    TableColumn::new("ADMIN").optional(4),
+    TableColumn::new("INGRESS").optional(6),
+    TableColumn::new("BUILD").optional(5),
+    TableColumn::new("JOINED").optional(7),
+    TableColumn::new("LEADS").optional(1).shrinks(12),
 ];
 
 pub(super) fn list(nodes: &[Node], style: &Style) -> String {

@@ -6,10 +6,10 @@ use abide_api::{Partition, Replica, span};
 use serde::{Deserialize, Serialize};
 
 use super::names;
-use crate::api::{Parsed, Path};
+use crate::api::{ParsedResponse, Path};
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, size};
 
 /// The number of committed entries that a replica may lack before it is shown as lagging.
@@ -18,7 +18,7 @@ const LAG_SHOWN: u64 = 1_000;
 /// The selected partitions, with all fields that the node reported.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SelectedPartitions {
-    partitions: Vec<Parsed<Partition>>,
+    partitions: Vec<ParsedResponse<Partition>>,
 }
 
 /// Fetches the partitions in `ids`, in that order.
@@ -42,22 +42,22 @@ impl SelectedPartitions {
     }
 }
 
-const COLUMNS: &[Column] = &[
-    Column::new("PARTITION"),
-    Column::new("LEADER"),
-    Column::new("VOTERS"),
-    Column::new("OTHERS"),
-    Column::new("PINNED").optional(1),
-    Column::new("LAG").right(),
-    Column::new("COMMITTED").optional(2).right(),
-    Column::new("APPLIED").optional(4).right(),
-    Column::new("DURABLE").optional(5).right(),
-    Column::new("FIRST").optional(6).right(),
-    Column::new("TERM").optional(3).right(),
-    Column::new("LOG").optional(8).right(),
-    Column::new("SAVED").optional(8).right(),
-    Column::new("LEADS FOR").optional(7),
-    Column::new("SNAPSHOT").optional(8),
+const COLUMNS: &[TableColumn] = &[
+    TableColumn::new("PARTITION"),
+    TableColumn::new("LEADER"),
+    TableColumn::new("VOTERS"),
+    TableColumn::new("OTHERS"),
+    TableColumn::new("PINNED").optional(1),
+    TableColumn::new("LAG").right(),
+    TableColumn::new("COMMITTED").optional(2).right(),
+    TableColumn::new("APPLIED").optional(4).right(),
+    TableColumn::new("DURABLE").optional(5).right(),
+    TableColumn::new("FIRST").optional(6).right(),
+    TableColumn::new("TERM").optional(3).right(),
+    TableColumn::new("LOG").optional(8).right(),
+    TableColumn::new("SAVED").optional(8).right(),
+    TableColumn::new("LEADS FOR").optional(7),
+    TableColumn::new("SNAPSHOT").optional(8),
 ];
 
 pub(super) fn list(partitions: &[Partition], style: &Style) -> String {
@@ -119,18 +119,18 @@ fn worst(replicas: &[Replica]) -> TableCell {
     }
 }
 
-const REPLICAS: &[Column] = &[
-    Column::new("REPLICA"),
-    Column::new("ROLE"),
-    Column::new("ALIVE"),
-    Column::new("LAG").right(),
-    Column::new("APPLIED").right(),
-    Column::new("COMMITTED").right(),
-    Column::new("LAST").optional(1).right(),
-    Column::new("DURABLE").optional(2).right(),
-    Column::new("FIRST").optional(3).right(),
-    Column::new("TERM").optional(4).right(),
-    Column::new("NOW").optional(5),
+const REPLICAS: &[TableColumn] = &[
+    TableColumn::new("REPLICA"),
+    TableColumn::new("ROLE"),
+    TableColumn::new("ALIVE"),
+    TableColumn::new("LAG").right(),
+    TableColumn::new("APPLIED").right(),
+    TableColumn::new("COMMITTED").right(),
+    TableColumn::new("LAST").optional(1).right(),
+    TableColumn::new("DURABLE").optional(2).right(),
+    TableColumn::new("FIRST").optional(3).right(),
+    TableColumn::new("TERM").optional(4).right(),
+    TableColumn::new("NOW").optional(5),
 ];
 
 fn describe(partition: &Partition, style: &Style) -> String {

@@ -7,7 +7,7 @@ use abide_api::{
 };
 
 use super::list::{fact, status};
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, count, failure, shorten};
 
 /// The maximum number of characters shown of a value.
@@ -78,12 +78,12 @@ fn result(invocation: &InvocationDetails) -> Option<String> {
     })
 }
 
-const ATTEMPTS: &[Column] = &[
-    Column::new("WHEN"),
-    Column::new("ATTEMPT").right(),
-    Column::new("AFTER").optional(2),
-    Column::new("THEN").optional(1),
-    Column::new("FAILURE").shrinks(20),
+const ATTEMPTS: &[TableColumn] = &[
+    TableColumn::new("WHEN"),
+    TableColumn::new("ATTEMPT").right(),
+    TableColumn::new("AFTER").optional(2),
+    TableColumn::new("THEN").optional(1),
+    TableColumn::new("FAILURE").shrinks(20),
 ];
 
 fn attempts(invocation: &InvocationDetails, style: &Style) -> String {
@@ -116,12 +116,12 @@ fn row_of_attempt(attempt: &Attempt, style: &Style) -> Vec<TableCell> {
     ]
 }
 
-const JOURNAL: &[Column] = &[
-    Column::new("#").right(),
-    Column::new("ENTRY").shrinks(8),
-    Column::new("NAME").optional(2).shrinks(8),
-    Column::new("WHEN").optional(3),
-    Column::new("CONTENT").optional(1).shrinks(16),
+const JOURNAL: &[TableColumn] = &[
+    TableColumn::new("#").right(),
+    TableColumn::new("ENTRY").shrinks(8),
+    TableColumn::new("NAME").optional(2).shrinks(8),
+    TableColumn::new("WHEN").optional(3),
+    TableColumn::new("CONTENT").optional(1).shrinks(16),
 ];
 
 fn journal(invocation: &InvocationDetails, style: &Style) -> String {

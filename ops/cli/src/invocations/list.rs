@@ -3,17 +3,17 @@
 use abide_api::{Cause, Column as Kind, Fact, Finish, Invocation, Invocations, Status};
 
 use crate::paging::rest;
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, failure};
 
 /// The columns of [`row`].
-pub(super) const COLUMNS: &[Column] = &[
-    Column::new("ID"),
-    Column::new("STATUS"),
-    Column::new("TARGET").shrinks(16),
-    Column::new("AGE").optional(1),
-    Column::new("TRIES").optional(3).right(),
-    Column::new("DETAIL").optional(2).shrinks(24),
+pub(super) const COLUMNS: &[TableColumn] = &[
+    TableColumn::new("ID"),
+    TableColumn::new("STATUS"),
+    TableColumn::new("TARGET").shrinks(16),
+    TableColumn::new("AGE").optional(1),
+    TableColumn::new("TRIES").optional(3).right(),
+    TableColumn::new("DETAIL").optional(2).shrinks(24),
 ];
 
 pub(super) fn column(name: &str) -> Result<&'static Kind, String> {
@@ -35,7 +35,7 @@ pub(super) fn render(page: &Invocations, chosen: &[&'static Kind], style: &Style
     }
     let titles: Vec<_> = chosen.iter().map(|column| column.name.to_uppercase()).collect();
     let columns: Vec<_> =
-        ["ID", "STATUS"].into_iter().chain(titles.iter().map(String::as_str)).map(Column::new).collect();
+        ["ID", "STATUS"].into_iter().chain(titles.iter().map(String::as_str)).map(TableColumn::new).collect();
     let rows = page.invocations.iter().map(|invocation| {
         let (status, tone) = status(invocation);
         let facts = chosen.iter().map(|column| column.of(invocation).map(|of| fact(&of, style)).into());

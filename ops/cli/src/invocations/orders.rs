@@ -9,10 +9,10 @@ use ureq::http::Method;
 
 use super::filter::{FilterArgs, with_default_statuses};
 use super::list;
-use crate::api::{Parsed, Path};
+use crate::api::{ParsedResponse, Path};
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::output::Output;
+use crate::output::Console;
 use crate::table;
 use crate::text::{Style, clean, count};
 
@@ -270,7 +270,7 @@ fn send_in_batches(
 
 fn send_batch(context: &CliContext, order: &OrderRequest, batch: &Batch) -> Result<BatchDone, CliError> {
     let path = Path::of(["internal", "invocations_batch_operations", order.verb.word()]);
-    context.admin.request_with(&Method::POST, &path, batch).map(Parsed::read)
+    context.admin.request_with(&Method::POST, &path, batch).map(ParsedResponse::read)
 }
 
 /// Prints the invocations that an order would affect. Explicit ids are only looked up.
@@ -382,7 +382,7 @@ impl OrderReport {
         out
     }
 
-    fn print_failures(&self, output: &Output) {
+    fn print_failures(&self, output: &Console) {
         for (id, error) in &self.failed {
             output.note(&format!("{id}: {error}"));
         }

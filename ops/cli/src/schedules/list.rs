@@ -3,21 +3,21 @@
 use abide_api::{Schedule, ScheduleStatus, Schedules};
 
 use crate::paging::rest;
-use crate::table::{self, Column, TableCell};
+use crate::table::{self, TableCell, TableColumn};
 use crate::target;
 use crate::text::{Style, Tone, clean};
 
-const COLUMNS: &[Column] = &[
-    Column::new("NAME").shrinks(12),
-    Column::new("STATUS"),
-    Column::new("WHEN").shrinks(12),
-    Column::new("TARGET").optional(1).shrinks(12),
-    Column::new("NEXT"),
-    Column::new("LAST").optional(2),
-    Column::new("RUNS").optional(3).right(),
-    Column::new("FAILED").optional(3).right(),
-    Column::new("SKIPPED").optional(4).right(),
-    Column::new("FAULT").optional(5).shrinks(20),
+const COLUMNS: &[TableColumn] = &[
+    TableColumn::new("NAME").shrinks(12),
+    TableColumn::new("STATUS"),
+    TableColumn::new("WHEN").shrinks(12),
+    TableColumn::new("TARGET").optional(1).shrinks(12),
+    TableColumn::new("NEXT"),
+    TableColumn::new("LAST").optional(2),
+    TableColumn::new("RUNS").optional(3).right(),
+    TableColumn::new("FAILED").optional(3).right(),
+    TableColumn::new("SKIPPED").optional(4).right(),
+    TableColumn::new("FAULT").optional(5).shrinks(20),
 ];
 
 pub(super) fn render(page: &Schedules, style: &Style) -> String {

@@ -19,7 +19,7 @@ use super::directory::OutputType;
 use super::error::IngressError;
 
 /// A response of the ingress. It is never streamed.
-pub(super) type Answer = Response<Full<Bytes>>;
+pub(super) type BufferedResponse = Response<Full<Bytes>>;
 
 const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-id");
 const ERROR_SOURCE: HeaderName = HeaderName::from_static("x-restate-error-source");
@@ -34,7 +34,7 @@ enum ErrorSource {
 }
 
 #[derive(Serialize)]
-struct ErrorBody<'a> {
+struct IngressErrorBody<'a> {
     code: u32,
     message: &'a str,
     source: ErrorSource,
@@ -44,34 +44,34 @@ struct ErrorBody<'a> {
     abide_code: Option<String>,
 }
 
-pub(super) fn json(status: StatusCode, body: impl Into<Bytes>) -> Answer {
+pub(super) fn json(status: StatusCode, body: impl Into<Bytes>) -> BufferedResponse {
     let mut answer = Response::new(Full::new(body.into()));
     *answer.status_mut() = status;
     answer.headers_mut().insert(header::CONTENT_TYPE, JSON);
     answer
 }
 
-pub(super) fn empty(status: StatusCode) -> Answer {
-    let mut answer = Answer::default();
+pub(super) fn empty(status: StatusCode) -> BufferedResponse {
+    let mut answer = BufferedResponse::default();
     *answer.status_mut() = status;
     answer
 }
 
 /// Removes the body for a HEAD request. hyper does that only for HTTP/1.
-pub(super) fn strip_body(answer: &mut Answer) {
+pub(super) fn strip_body(answer: &mut BufferedResponse) {
     let length = std::mem::take(answer.body_mut()).size_hint().lower();
     answer.headers_mut().insert(header::CONTENT_LENGTH, length.into());
 }
 
 /// Adds `x-restate-id`.
-pub(super) fn with_id(mut answer: Answer, id: InvocationId) -> Answer {
+pub(super) fn with_id(mut answer: BufferedResponse, id: InvocationId) -> BufferedResponse {
     let value = HeaderValue::try_from(id.to_string()).expect("ids are letters, digits and `_`");
     answer.headers_mut().insert(INVOCATION_ID, value);
     answer
 }
 
 /// Returns an invocation's output or failure. `output_type` is the handler's declared content type.
-pub(super) fn completion(completion: Completion, output_type: Option<&OutputType>) -> Answer {
+pub(super) fn completion(completion: Completion, output_type: Option<&OutputType>) -> BufferedResponse {
     let mut answer = match completion.outcome.kind {
         Some(OutcomeKind::Success(output)) => success(output, output_type),
         Some(OutcomeKind::Failure(failure)) => self::failure(&failure),
@@ -85,7 +85,7 @@ pub(super) fn completion(completion: Completion, output_type: Option<&OutputType
     with_id(answer, completion.invocation)
 }
 
-fn success(output: Bytes, output_type: Option<&OutputType>) -> Answer {
+fn success(output: Bytes, output_type: Option<&OutputType>) -> BufferedResponse {
     let (content_type, always) = match output_type {
         Some(OutputType { content_type, always }) => (content_type.clone(), *always),
         None => (Some(JSON), false),
@@ -98,11 +98,11 @@ fn success(output: Bytes, output_type: Option<&OutputType>) -> Answer {
     answer
 }
 
-fn failure(failure: &Failure) -> Answer {
+fn failure(failure: &Failure) -> BufferedResponse {
     let metadata = failure.metadata.iter().map(|entry| (entry.key.as_str(), entry.value.as_str())).collect();
     let mismatch = failure.code == u32::from(error::JOURNAL_MISMATCH.0);
     let declared = failure.metadata.iter().find(|entry| entry.key == CODE_METADATA).map(|entry| entry.value.clone());
-    let body = ErrorBody {
+    let body = IngressErrorBody {
         code: failure.code,
         message: &failure.message,
         source: ErrorSource::Invocation,
@@ -112,7 +112,7 @@ fn failure(failure: &Failure) -> Answer {
     error_json(status_of(failure.code), &body)
 }
 
-pub(super) fn error(error: &IngressError) -> Answer {
+pub(super) fn error(error: &IngressError) -> BufferedResponse {
     let class = error.class();
     let message = error.to_string();
     let source =
@@ -130,8 +130,8 @@ pub(super) fn error(error: &IngressError) -> Answer {
     }
 }
 
-fn body(status: StatusCode, code: ErrorCode, message: &str, source: ErrorSource) -> ErrorBody<'_> {
-    ErrorBody {
+fn body(status: StatusCode, code: ErrorCode, message: &str, source: ErrorSource) -> IngressErrorBody<'_> {
+    IngressErrorBody {
         code: u32::from(status.as_u16()),
         message,
         source,
@@ -141,7 +141,7 @@ fn body(status: StatusCode, code: ErrorCode, message: &str, source: ErrorSource)
     }
 }
 
-fn error_json(status: StatusCode, body: &ErrorBody<'_>) -> Answer {
+fn error_json(status: StatusCode, body: &IngressErrorBody<'_>) -> BufferedResponse {
     let mut answer = json(status, serde_json::to_vec(body).expect("strings and numbers serialize"));
     let source = match body.source {
         ErrorSource::Invocation => "invocation",
@@ -161,7 +161,7 @@ pub(super) fn status_of(code: u32) -> StatusCode {
 }
 
 /// Lets the requesting page read the response, without credentials. `reader` is the page's origin, if it differs from the listener's.
-pub(super) fn allow_origin(answer: &mut Answer, reader: Option<HeaderValue>) {
+pub(super) fn allow_origin(answer: &mut BufferedResponse, reader: Option<HeaderValue>) {
     let headers = answer.headers_mut();
     headers.insert(
         header::VARY,
@@ -174,7 +174,7 @@ pub(super) fn allow_origin(answer: &mut Answer, reader: Option<HeaderValue>) {
 }
 
 /// Responds to a CORS preflight.
-pub(super) fn preflight(requested_headers: Option<&HeaderValue>) -> Answer {
+pub(super) fn preflight(requested_headers: Option<&HeaderValue>) -> BufferedResponse {
     let mut answer = empty(StatusCode::OK);
     let headers = answer.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST"));

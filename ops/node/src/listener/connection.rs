@@ -77,7 +77,7 @@ impl HttpServer {
         let _open = Decrement(open.clone());
         // Responses are written whole, so Nagle's algorithm would only delay them.
         let _ = stream.set_nodelay(true);
-        let service = Observed { inner: service, activity: Arc::clone(&activity) };
+        let service = ObservedService { inner: service, activity: Arc::clone(&activity) };
         let io = TokioIo::new(TrackedStream::new(stream, Arc::clone(&activity), Arc::clone(&self.half_closed)));
         let mut connection = pin!(self.builder.serve_connection(io, service));
         let mut stopped = pin!(self.stop.requested());
@@ -178,12 +178,12 @@ impl Drop for Decrement {
 }
 
 /// A service that records the activity of its connection.
-struct Observed<S> {
+struct ObservedService<S> {
     inner: S,
     activity: Arc<ConnectionActivity>,
 }
 
-impl<B, S: Service<Request<Incoming>, Response = Response<B>>> Service<Request<Incoming>> for Observed<S> {
+impl<B, S: Service<Request<Incoming>, Response = Response<B>>> Service<Request<Incoming>> for ObservedService<S> {
     type Response = S::Response;
     type Error = S::Error;
     type Future = ObservedFuture<S::Future>;

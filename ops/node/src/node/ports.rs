@@ -15,14 +15,14 @@ use crate::open_files::FileBudget;
 use crate::operators;
 
 #[derive(Clone, Copy)]
-pub(super) struct Addresses {
+pub(super) struct ListenAddresses {
     pub(super) ingress: SocketAddr,
     pub(super) admin: SocketAddr,
     pub(super) peer: SocketAddr,
 }
 
 pub(super) struct Ports {
-    pub(super) addresses: Addresses,
+    pub(super) addresses: ListenAddresses,
     /// Refuses connections until the node can serve requests.
     pub(super) ingress: ReservedPort,
     /// Passes the API to the running admin listener.
@@ -39,7 +39,7 @@ pub(super) fn bind(config: &Config, runtime: &Handle, files: FileBudget) -> Resu
     let refused = |source| StartError::Peer { addr: config.peer.addr, source };
     let peer = TcpListener::bind(config.peer.addr).map_err(refused)?;
     let addresses =
-        Addresses { ingress: ingress.addr(), admin: admin.addr(), peer: peer.local_addr().map_err(refused)? };
+        ListenAddresses { ingress: ingress.addr(), admin: admin.addr(), peer: peer.local_addr().map_err(refused)? };
 
     let stop = Stop::default();
     let (admin_api, api) = watch::channel(None);

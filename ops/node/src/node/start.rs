@@ -42,14 +42,14 @@ use abide_model::command::NodeInfo;
 use abide_model::id::NodeId;
 use abide_partition::{Bounds, PartitionError};
 use abide_peer::{PeerSettings, Peers, ProtocolRange, TlsFiles, TlsMode, TlsSettings};
-use abide_remote::{Caller, Identity as DeploymentIdentity};
+use abide_remote::{CallerSettings, SigningIdentity};
 use abide_sdk::Registry;
 use abide_storage::{
     DataDir, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, FormatGuard, Identity, next_start,
 };
 
 use super::disk::DataDisk;
-use super::ports::{Addresses, Ports, bind};
+use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::{Runtimes, background};
 use super::{ABANDON_TIME, DRAIN_TIME, EXIT_FATAL, Node, StartError, second_cluster};
 use crate::ingress::{self, Ingress};
@@ -71,7 +71,7 @@ pub(super) fn start(config: &Config, registry: &Registry, version: &'static str)
     let (driver, events) = DriverHandle::new(config.limits.outstanding as usize);
     let (runtimes, health) = (Runtimes::new()?, Health::default());
     let carrier = runtimes.listeners.handle().clone();
-    let caller = Caller { reach: config.reach(), identity: identity(&config.deployments.identity)? };
+    let caller = CallerSettings { reach: config.reach(), identity: identity(&config.deployments.identity)? };
     let deployments = Deployments::new(registry.clone(), carrier, caller, config.deployment_defaults());
     let start = StartContext { config, registry, runtimes, health, driver, deployments, files, version };
     let (ports, at_peer) = bind(config, start.runtimes.listeners.handle(), files)?;
@@ -82,13 +82,13 @@ pub(super) fn start(config: &Config, registry: &Registry, version: &'static str)
 }
 
 /// Loads the key that signs requests to deployments. Returns `None` if `path` is empty.
-fn identity(path: &Path) -> Result<Option<Arc<DeploymentIdentity>>, StartError> {
+fn identity(path: &Path) -> Result<Option<Arc<SigningIdentity>>, StartError> {
     if path.as_os_str().is_empty() {
         return Ok(None);
     }
     let refused = |reason: String| StartError::Identity { path: path.to_path_buf(), reason };
     let pem = std::fs::read(path).map_err(|error| refused(error.to_string()))?;
-    let identity = DeploymentIdentity::from_pem(&pem).map_err(|error| refused(error.to_string()))?;
+    let identity = SigningIdentity::from_pem(&pem).map_err(|error| refused(error.to_string()))?;
     Ok(Some(Arc::new(identity)))
 }
 
@@ -124,13 +124,13 @@ struct NodeMembership {
 fn identify(
     start: &StartContext<'_>,
     at_peer: TcpListener,
-    addresses: &Addresses,
+    addresses: &ListenAddresses,
 ) -> Result<(NodeMembership, DataDir), StartError> {
     let StartContext { config, runtimes, health, driver, version, .. } = start;
     let peer_settings = peer_settings(config, start.files);
     let advertised = &config.peer.advertise;
     let address = if advertised.is_empty() { addresses.peer.to_string() } else { advertised.clone() };
-    let known = DataDir::look(&config.data)?;
+    let known = DataDir::peek_identity(&config.data)?;
     let (service, transport) =
         (PeerService::new(driver.clone(), health.clone(), known.is_none()), Transport::default());
     let store_uuid = known.as_ref().map_or_else(|| format!("{:032x}", random::u128()), |of| of.store_uuid.clone());
@@ -401,7 +401,7 @@ fn start_peers(
     start: u64,
     service: PeerService,
 ) -> Result<Peers, StartError> {
-    let identity = abide_peer::Identity {
+    let identity = abide_peer::PeerIdentity {
         cluster_id: known.map(|of| of.cluster_id.clone()),
         node: known.and_then(|of| u32::try_from(of.node_id).ok()),
         boot_id: start,
@@ -457,7 +457,7 @@ fn introduction(info: &NodeInfo) -> Join {
 }
 
 fn open_data(config: &Config, joined: Option<&Joined>, store_uuid: &str) -> Result<DataDir, StartError> {
-    let known = DataDir::look(&config.data)?;
+    let known = DataDir::peek_identity(&config.data)?;
     let partitions = match (joined, &known) {
         (Some(joined), _) => joined.partitions,
         // A joined node has the partitions of its cluster.

@@ -147,8 +147,8 @@ fn lines<'a>(journal: &'a [JournalEntry]) -> Vec<TimelineRow<'a>> {
     let commands = journal.iter().filter(|entry| !entry.is_notification() || entry.signal.is_some());
     let line = |command: &'a JournalEntry| {
         let JournalEntry { completion_id, invocation_id_completion_id, invocation_id, .. } = command;
-        let told = completion(*invocation_id_completion_id).and_then(|entry| entry.invocation_id.as_deref());
-        TimelineRow { command, result: completion(*completion_id), callee: told.or(invocation_id.as_deref()) }
+        let callee_id = completion(*invocation_id_completion_id).and_then(|entry| entry.invocation_id.as_deref());
+        TimelineRow { command, result: completion(*completion_id), callee: callee_id.or(invocation_id.as_deref()) }
     };
     commands.map(line).collect()
 }

@@ -44,7 +44,7 @@ enum StepState<F, Fut> {
         begun: Begun,
         since: Millis,
         action: Pin<Box<Fut>>,
-        _running: Running,
+        _running: StepInFlight,
     },
     /// Its action has ended. Its result is not revealed yet, or it has failed and waits for the next attempt.
     Ended {
@@ -62,11 +62,11 @@ struct Begun {
 }
 
 /// Counts as a running step until dropped.
-struct Running {
+struct StepInFlight {
     replay: Rc<RefCell<Replay>>,
 }
 
-impl Drop for Running {
+impl Drop for StepInFlight {
     fn drop(&mut self) {
         self.replay.borrow_mut().step_stopped();
     }
@@ -180,7 +180,7 @@ where
                         return Poll::Pending;
                     }
                     let since = self.replay.borrow().now();
-                    let running = Running { replay: Rc::clone(&self.replay) };
+                    let running = StepInFlight { replay: Rc::clone(&self.replay) };
                     self.state = StepState::Running {
                         begun,
                         since,

@@ -214,7 +214,7 @@ fn same_rows(p: u32, report: &Report, before: &Rows, view: &Overlay<MemState>) -
         return wrong(format!("p{p} has no applied index"));
     };
     let kept = |row: &abide_model::table::AppliedRow| {
-        (row.log_time, row.leader_term, row.state_hash, row.lives, row.forgotten_version)
+        (row.log_time, row.leader_term, row.state_hash, row.last_incarnation, row.forgotten_version)
     };
     check(kept(&mine) == kept(&theirs) && mine.index >= theirs.index, Invariant::I24Restored, || {
         format!("p{p} was restored to {mine:?}, expected {theirs:?}")

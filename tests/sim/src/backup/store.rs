@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use abide_model::id::Millis;
-use abide_snapshot::store::Answer;
-use abide_snapshot::{Depth, MemoryStore, Object, ObjectInfo, ObjectStore, Page, StoreError, Tag};
+use abide_snapshot::store::StoreFuture;
+use abide_snapshot::{Depth, MemoryStore, ObjectInfo, ObjectPage, ObjectStore, StoreError, StoredObject, Tag};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
@@ -100,7 +100,7 @@ impl FaultyStore {
         &self,
         key: &str,
         effect: impl FnOnce(&mut StoreState, &str) -> Result<T, StoreError> + Send + 'static,
-    ) -> Answer<'static, T> {
+    ) -> StoreFuture<'static, T> {
         let (store, key) = (self.clone(), key.to_owned());
         let failure = StoreError::Unavailable { action: "access", key: key.clone(), reason: "injected".into() };
         let StoreState { rng, rates, down_until, bucket, .. } = &mut *self.state();
@@ -189,21 +189,21 @@ impl ObjectStore for FaultyStore {
         "the simulated store".into()
     }
 
-    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> Answer<'a, Object> {
+    fn get<'a>(&'a self, key: &'a str, bytes_max: u64) -> StoreFuture<'a, StoredObject> {
         self.request(key, move |state, key| at_once(state.bucket.memory.get(key, bytes_max)))
     }
 
-    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         self.request(key, move |state, key| state.write(key, &bytes, |memory, bytes| at_once(memory.put(key, bytes))))
     }
 
-    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> Answer<'a, Tag> {
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, Tag> {
         self.request(key, move |state, key| {
             state.write(key, &bytes, |memory, bytes| at_once(memory.put_if_absent(key, bytes)))
         })
     }
 
-    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> Answer<'a, Tag> {
+    fn put_if_match<'a>(&'a self, key: &'a str, bytes: Bytes, tag: &'a Tag) -> StoreFuture<'a, Tag> {
         if self.state().canary == Some(Canary::BlindPointer) && matches!(ObjectRole::of(key), ObjectRole::Pointer(_)) {
             return self.put(key, bytes);
         }
@@ -213,7 +213,7 @@ impl ObjectStore for FaultyStore {
         })
     }
 
-    fn head<'a>(&'a self, key: &'a str) -> Answer<'a, ObjectInfo> {
+    fn head<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ObjectInfo> {
         self.request(key, |state, key| match (state.canary, state.sent.get(key)) {
             (Some(Canary::BlindUpload | Canary::PointerFirst), Some(bytes)) => {
                 Ok(ObjectInfo { key: key.to_owned(), bytes: *bytes, modified_ms: 0 })
@@ -222,7 +222,7 @@ impl ObjectStore for FaultyStore {
         })
     }
 
-    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> Answer<'a, Page> {
+    fn list<'a>(&'a self, prefix: &'a str, depth: Depth, next: Option<&'a str>) -> StoreFuture<'a, ObjectPage> {
         let next = next.map(str::to_owned);
         self.request(prefix, move |state, prefix| {
             if state.canary == Some(Canary::ExpireParts) {
@@ -232,7 +232,7 @@ impl ObjectStore for FaultyStore {
         })
     }
 
-    fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
         self.request(key, |state, key| {
             state.delete(key);
             Ok(())

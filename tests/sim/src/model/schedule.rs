@@ -199,7 +199,7 @@ impl ScheduleModel {
             active: self.active.clone(),
             failed: self.failed,
             last_fault: self.last_fault.clone(),
-            life: self.life,
+            incarnation: self.life,
         }
     }
 

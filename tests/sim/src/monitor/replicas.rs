@@ -29,7 +29,7 @@ pub(super) struct GroupProgress {
 }
 
 #[derive(Default)]
-pub(super) struct ReplicaProgress {
+pub(super) struct MonitoredReplica {
     replica: u64,
     generation: u8,
     applied: u64,
@@ -51,7 +51,7 @@ impl Observations {
             if (progress.replica, progress.generation) != (replica, generation) {
                 self.counts.add("installed snapshots", u64::from(progress.replica == replica));
                 self.consensus.locate(replica, place);
-                *progress = ReplicaProgress { replica, generation, ..ReplicaProgress::default() };
+                *progress = MonitoredReplica { replica, generation, ..MonitoredReplica::default() };
             }
             let before = std::mem::replace(&mut progress.applied, partition.applied_index());
             let interval = COMPARE_INTERVAL * self.scenario.node_count as u32;
@@ -124,11 +124,11 @@ impl Observations {
         })
     }
 
-    fn progress(&self, id: PartitionId, replica: u64) -> Option<&ReplicaProgress> {
+    fn progress(&self, id: PartitionId, replica: u64) -> Option<&MonitoredReplica> {
         self.replicas.iter().find(|((_, of), progress)| *of == id && progress.replica == replica).map(|(_, it)| it)
     }
 
-    fn all_members(&self, holds: impl Fn(PartitionId, &GroupProgress, &ReplicaProgress) -> bool) -> bool {
+    fn all_members(&self, holds: impl Fn(PartitionId, &GroupProgress, &MonitoredReplica) -> bool) -> bool {
         self.groups.iter().all(|(id, group)| {
             group
                 .members

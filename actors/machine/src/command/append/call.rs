@@ -9,13 +9,13 @@ use abide_model::protocol::{
 use abide_model::view::View;
 use bytes::Bytes;
 
-use super::{Attempt, Step, StepResult, Violation};
+use super::{AppendStep, AppendingAttempt, StepResult, Violation};
 use crate::rule::{notify, route};
 use crate::txn::Txn;
 
 pub(super) fn call<V: View>(
     txn: &mut Txn<'_, V>,
-    attempt: &mut Attempt,
+    attempt: &mut AppendingAttempt,
     raw: RawMessage,
     callee: Option<Invoke>,
 ) -> StepResult {
@@ -54,7 +54,7 @@ pub(super) fn call<V: View>(
         let id = Some(NotificationId::Completion(completion));
         let notification = Notification { id, result: Some(NotificationResult::Failure(failure)) };
         notify::append_and_notify(txn, attempt.id, &mut attempt.row, Code::CALL_DONE, &notification);
-        return Ok(Ok(Step::Continue));
+        return Ok(Ok(AppendStep::Continue));
     }
     let invoke = Invoke {
         chain,
@@ -65,11 +65,11 @@ pub(super) fn call<V: View>(
         ..callee
     };
     route::send(txn, OutboxBody::Invoke(Box::new(invoke)))?;
-    Ok(Ok(Step::Continue))
+    Ok(Ok(AppendStep::Continue))
 }
 
 /// Returns the key holders that wait for a callee: the caller's chain, plus the caller if it holds a key.
-fn chain(attempt: &Attempt) -> Vec<Holder> {
+fn chain(attempt: &AppendingAttempt) -> Vec<Holder> {
     let own = attempt.row.target.as_ref().and_then(Target::exclusive_object).map(|object| Holder {
         service: object.service,
         key: object.key,

@@ -9,11 +9,15 @@ use abide_model::protocol::{
 use abide_model::view::View;
 use bytes::Bytes;
 
-use super::{Attempt, Step, StepResult, Violation};
+use super::{AppendStep, AppendingAttempt, StepResult, Violation};
 use crate::rule::route;
 use crate::txn::Txn;
 
-pub(super) fn send_signal<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: RawMessage) -> StepResult {
+pub(super) fn send_signal<V: View>(
+    txn: &mut Txn<'_, V>,
+    attempt: &mut AppendingAttempt,
+    raw: RawMessage,
+) -> StepResult {
     let target = raw
         .decode::<SendSignal>()
         .ok()
@@ -26,10 +30,14 @@ pub(super) fn send_signal<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, 
     let awakeable_token = txn.has_level(LEVEL_8).then(Bytes::new);
     let signal = Signal { target, signal: signal.signal_id, result: signal.result, awakeable_token };
     route::send(txn, OutboxBody::Signal(signal))?;
-    Ok(Ok(Step::Continue))
+    Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn complete_awakeable<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: RawMessage) -> StepResult {
+pub(super) fn complete_awakeable<V: View>(
+    txn: &mut Txn<'_, V>,
+    attempt: &mut AppendingAttempt,
+    raw: RawMessage,
+) -> StepResult {
     let target = raw
         .decode::<CompleteAwakeable>()
         .ok()
@@ -48,10 +56,10 @@ pub(super) fn complete_awakeable<V: View>(txn: &mut Txn<'_, V>, attempt: &mut At
     let token = if id.token.is_some() { id.token_bytes() } else { completion.awakeable_token };
     let awakeable_token = txn.has_level(LEVEL_8).then_some(token);
     route::send(txn, OutboxBody::Signal(Signal { awakeable_token, ..Signal::completing(id, result) }))?;
-    Ok(Ok(Step::Continue))
+    Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn attach<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: RawMessage) -> StepResult {
+pub(super) fn attach<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let target = raw
         .decode::<InvocationTarget>()
         .ok()
@@ -65,7 +73,7 @@ pub(super) fn attach<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: 
     let sink = Some(Sink::new(attempt.id, attempt.row.incarnation, command.result_completion_id, code));
     let attach = Attach { target: Bytes::copy_from_slice(&target.to_bytes()), sink };
     route::send(txn, if waits { OutboxBody::Attach(attach) } else { OutboxBody::Peek(attach) })?;
-    Ok(Ok(Step::Continue))
+    Ok(Ok(AppendStep::Continue))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use abide_model::protocol::{
 use abide_model::table::{JournalRow, Journals, TimerKey, TimerKind, Timers};
 use abide_model::view::{ReadError, View};
 
-use super::{Attempt, Step, StepResult, Violation};
+use super::{AppendStep, AppendingAttempt, StepResult, Violation};
 use crate::rule::sleeps::slept;
 use crate::rule::{notify, start};
 use crate::txn::Txn;
@@ -19,7 +19,11 @@ use crate::txn::Txn;
 const LAST_ENTRIES: u32 = 16;
 
 /// Stores a step's result as its notification. The attempt already has the result, so it is notified only on request.
-pub(super) fn run_completion<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: &RawMessage) -> StepResult {
+pub(super) fn run_completion<V: View>(
+    txn: &mut Txn<'_, V>,
+    attempt: &mut AppendingAttempt,
+    raw: &RawMessage,
+) -> StepResult {
     let Ok(proposal) = raw.decode::<ProposeRunCompletion>() else {
         return Ok(Err(Violation::new("a ProposeRunCompletion does not decode")));
     };
@@ -37,15 +41,15 @@ pub(super) fn run_completion<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attemp
     let took_ms = if txn.has_level(LEVEL_8) { proposal.took_ms } else { 0 };
     let entry = JournalRow { took_ms, ..JournalRow::new(RawMessage::new(Code::RUN_DONE, &notification), txn.now()) };
     let index = notify::append_entry(txn, attempt.id, &mut attempt.row, &entry);
-    if proposal.told {
+    if proposal.notify {
         txn.emit(Effect::Notify { invocation: attempt.id, attempt: attempt.row.attempt, index, entry });
     }
-    Ok(Ok(Step::Continue))
+    Ok(Ok(AppendStep::Continue))
 }
 
 /// Returns whether a Run command with this completion is in the journal and has no result. Searched from the end: nearly always
 /// the step is among the last entries.
-fn is_open_run<V: View>(txn: &mut Txn<'_, V>, attempt: &Attempt, completion: u32) -> Result<bool, ReadError> {
+fn is_open_run<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt, completion: u32) -> Result<bool, ReadError> {
     let last = attempt.row.journal_len.saturating_sub(LAST_ENTRIES).max(1);
     for index in (last..attempt.row.journal_len).rev() {
         let Some(entry) = txn.get::<Journals>(&(attempt.id, index))? else { continue };
@@ -69,7 +73,7 @@ fn is_open_run<V: View>(txn: &mut Txn<'_, V>, attempt: &Attempt, completion: u32
 }
 
 /// A sleep ends by a durable timer, or at once when its time has passed.
-pub(super) fn sleep<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: RawMessage) -> StepResult {
+pub(super) fn sleep<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let Ok(sleep) = raw.decode::<Sleep>() else { return Ok(Err(Violation::new("a Sleep does not decode"))) };
     let due = Millis(sleep.wake_up_time);
     let completion = sleep.result_completion_id;
@@ -85,7 +89,7 @@ pub(super) fn sleep<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: R
         let notification = slept(completion);
         notify::append_and_notify(txn, attempt.id, &mut attempt.row, Code::SLEEP_DONE, &notification);
     }
-    Ok(Ok(Step::Continue))
+    Ok(Ok(AppendStep::Continue))
 }
 
 #[cfg(test)]

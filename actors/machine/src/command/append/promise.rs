@@ -16,14 +16,14 @@ use abide_model::protocol::{
 use abide_model::table::Promises;
 use abide_model::view::View;
 
-use super::{Attempt, Step, StepResult, Violation, describe};
+use super::{AppendStep, AppendingAttempt, StepResult, Violation, describe};
 use crate::rule::{notify, promise};
 use crate::txn::Txn;
 
 /// The failure of a second completion.
 const ALREADY_COMPLETED: u32 = 409;
 
-pub(super) fn get<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: RawMessage) -> StepResult {
+pub(super) fn get<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let (key, completion) = match read(attempt, &raw) {
         Ok(read) => read,
         Err(violation) => return Ok(Err(violation)),
@@ -38,12 +38,12 @@ pub(super) fn get<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: Raw
     }
     attempt.append(txn, raw);
     if let Some(result) = row.result {
-        tell(txn, attempt, Code::GET_PROMISE_DONE, completion, notification_of(result));
+        send_result(txn, attempt, Code::GET_PROMISE_DONE, completion, notification_of(result));
     }
-    Ok(Ok(Step::Continue))
+    Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn peek<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: RawMessage) -> StepResult {
+pub(super) fn peek<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let (key, completion) = match read(attempt, &raw) {
         Ok(read) => read,
         Err(violation) => return Ok(Err(violation)),
@@ -51,11 +51,11 @@ pub(super) fn peek<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: Ra
     let row = txn.get::<Promises>(&key)?.unwrap_or_default();
     attempt.append(txn, raw);
     let result = row.result.map_or(NotificationResult::Void(Void {}), notification_of);
-    tell(txn, attempt, Code::PEEK_PROMISE_DONE, completion, result);
-    Ok(Ok(Step::Continue))
+    send_result(txn, attempt, Code::PEEK_PROMISE_DONE, completion, result);
+    Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn complete<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: RawMessage) -> StepResult {
+pub(super) fn complete<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let Ok(command) = raw.decode::<CompletePromise>() else {
         return Ok(Err(Violation::new("a CompletePromise does not decode")));
     };
@@ -75,17 +75,17 @@ pub(super) fn complete<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw
     } else {
         NotificationResult::Failure(Failure::new(ALREADY_COMPLETED, "promise was already completed"))
     };
-    tell(txn, attempt, Code::COMPLETE_PROMISE_DONE, command.result_completion_id, result);
-    Ok(Ok(Step::Continue))
+    send_result(txn, attempt, Code::COMPLETE_PROMISE_DONE, command.result_completion_id, result);
+    Ok(Ok(AppendStep::Continue))
 }
 
-fn read(attempt: &Attempt, raw: &RawMessage) -> Result<((ObjectId, String), u32), Violation> {
+fn read(attempt: &AppendingAttempt, raw: &RawMessage) -> Result<((ObjectId, String), u32), Violation> {
     let command: PromiseCommand =
         raw.decode().map_err(|_| Violation::new(format!("a {} does not decode", raw.code)))?;
     Ok((key(attempt, raw, command.key)?, command.result_completion_id))
 }
 
-fn key(attempt: &Attempt, raw: &RawMessage, name: String) -> Result<(ObjectId, String), Violation> {
+fn key(attempt: &AppendingAttempt, raw: &RawMessage, name: String) -> Result<(ObjectId, String), Violation> {
     let target = attempt.row.target.as_ref();
     let workflow = target.and_then(Target::workflow_object).ok_or_else(|| {
         Violation::new(format!("{} is no handler of a workflow: {} refused", describe(target), raw.code))
@@ -103,7 +103,13 @@ fn notification_of(result: PromiseResult) -> NotificationResult {
     }
 }
 
-fn tell<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, code: Code, completion: u32, result: NotificationResult) {
+fn send_result<V: View>(
+    txn: &mut Txn<'_, V>,
+    attempt: &mut AppendingAttempt,
+    code: Code,
+    completion: u32,
+    result: NotificationResult,
+) {
     let notification = Notification { id: Some(NotificationId::Completion(completion)), result: Some(result) };
     notify::append_and_notify(txn, attempt.id, &mut attempt.row, code, &notification);
 }

@@ -8,7 +8,7 @@ use abide_model::quota::{JOURNAL_BYTES, JOURNAL_ENTRY_OVERHEAD_BYTES};
 use abide_model::table::{InvocationRow, Objects};
 use abide_model::view::{ReadError, View};
 
-use super::Attempt;
+use super::AppendingAttempt;
 use crate::rule::state_size;
 use crate::txn::Txn;
 
@@ -65,7 +65,7 @@ pub(super) fn state_change_len(messages: &[FlowMessage]) -> usize {
 /// They are judged as one, so a flow can move data between fields and a refusal leaves no partial change.
 pub(super) fn state_excess<V: View>(
     txn: &Txn<'_, V>,
-    attempt: &Attempt,
+    attempt: &AppendingAttempt,
     messages: &[FlowMessage],
 ) -> Result<Option<Failure>, ReadError> {
     let Some(object) = attempt.object.as_ref().filter(|_| attempt.exclusive && !messages.is_empty()) else {

@@ -9,11 +9,11 @@ use abide_model::protocol::{
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::{Attempt, Step, StepResult, Violation, describe};
+use super::{AppendStep, AppendingAttempt, StepResult, Violation, describe};
 use crate::rule::{notify, state};
 use crate::txn::Txn;
 
-pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: RawMessage) -> StepResult {
+pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let Some(object) = attempt.object.clone().filter(|_| attempt.exclusive) else {
         let target = describe(attempt.row.target.as_ref());
         return Ok(Err(Violation::new(format!("{target} has no state that it may change: {} refused", raw.code))));
@@ -43,10 +43,10 @@ pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: R
     }
     attempt.state_changed = true;
     attempt.append(txn, raw);
-    Ok(Ok(Step::Continue))
+    Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn read<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: RawMessage) -> StepResult {
+pub(super) fn read<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let Some(object) = attempt.object.clone() else {
         let target = describe(attempt.row.target.as_ref());
         return Ok(Err(Violation::new(format!("{target} has no state: {} refused", raw.code))));
@@ -67,16 +67,16 @@ pub(super) fn read<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: Ra
     attempt.append(txn, raw);
     let notification = Notification { id: Some(NotificationId::Completion(completion)), result: Some(result) };
     notify::append_and_notify(txn, attempt.id, &mut attempt.row, code, &notification);
-    Ok(Ok(Step::Continue))
+    Ok(Ok(AppendStep::Continue))
 }
 
 /// Gives the object a new version when the append changed its state.
-pub(super) fn publish<V: View>(txn: &mut Txn<'_, V>, attempt: &Attempt) -> Result<(), ReadError> {
+pub(super) fn publish<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt) -> Result<(), ReadError> {
     if attempt.state_changed { bump(txn, attempt) } else { Ok(()) }
 }
 
 /// Gives the object a new version.
-pub(super) fn bump<V: View>(txn: &mut Txn<'_, V>, attempt: &Attempt) -> Result<(), ReadError> {
+pub(super) fn bump<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt) -> Result<(), ReadError> {
     let Some(object) = &attempt.object else { return Ok(()) };
     state::publish(txn, object, attempt.row.state_ttl_ms)
 }

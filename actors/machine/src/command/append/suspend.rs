@@ -4,11 +4,15 @@ use abide_model::protocol::{Notification, RawMessage, Suspension};
 use abide_model::table::{Awaiting, Journals, Status};
 use abide_model::view::{ReadError, View};
 
-use super::{Attempt, Step, StepResult, Violation};
+use super::{AppendStep, AppendingAttempt, StepResult, Violation};
 use crate::rule::start;
 use crate::txn::Txn;
 
-pub(super) fn suspension<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, raw: &RawMessage) -> StepResult {
+pub(super) fn suspension<V: View>(
+    txn: &mut Txn<'_, V>,
+    attempt: &mut AppendingAttempt,
+    raw: &RawMessage,
+) -> StepResult {
     let Ok(suspension) = raw.decode::<Suspension>() else {
         return Ok(Err(Violation::new("a Suspension does not decode")));
     };
@@ -26,12 +30,16 @@ pub(super) fn suspension<V: View>(txn: &mut Txn<'_, V>, attempt: &mut Attempt, r
         attempt.row.failures = 0;
         start::rest(txn, attempt.id, &mut attempt.row, Status::Suspended(awaiting));
     }
-    Ok(Ok(Step::Over))
+    Ok(Ok(AppendStep::Over))
 }
 
 /// Returns whether the journal has an awaited notification. Any completion counts. A signal counts only if the attempt
 /// has not seen it, because an earlier one may have been consumed.
-fn is_satisfied<V: View>(txn: &mut Txn<'_, V>, attempt: &Attempt, awaiting: &Awaiting) -> Result<bool, ReadError> {
+fn is_satisfied<V: View>(
+    txn: &mut Txn<'_, V>,
+    attempt: &AppendingAttempt,
+    awaiting: &Awaiting,
+) -> Result<bool, ReadError> {
     for index in attempt.seen.max(1)..attempt.row.journal_len {
         let Some(entry) = txn.get::<Journals>(&(attempt.id, index))? else { continue };
         let message = entry.message();

@@ -155,7 +155,7 @@ fn violations_pause() {
         let text = format!("{bad:?}");
         // Messages before the invalid one apply. Later ones are dropped.
         let effects = world.append(flow, vec![run(1), bad, run(2)]);
-        assert_eq!(effects, [rested(flow), abort(flow, None)], "{text}");
+        assert_eq!(effects, [attempt_stopped(flow), abort(flow, None)], "{text}");
         assert_eq!((world.status(flow), world.codes(flow)), ("paused", vec![Code::INPUT, Code::RUN]), "{text}");
         assert_eq!(world.row(flow).last_failure.unwrap().code, 571);
         world.apply(order(flow, Verb::Resume));
@@ -186,8 +186,8 @@ fn full_journal_cancels_its_flow() {
         world.machine.apply(&world.rows, Command { request: 0, body }).unwrap()
     };
     let transition = append(&mut cancelled);
-    let told = |effect: &Effect| matches!(effect, Effect::Notify { index: JOURNAL_ENTRIES_MAX, .. });
-    assert!(transition.effects.iter().any(told), "{:?}", transition.effects);
+    let notified = |effect: &Effect| matches!(effect, Effect::Notify { index: JOURNAL_ENTRIES_MAX, .. });
+    assert!(transition.effects.iter().any(notified), "{:?}", transition.effects);
     let again = append(&mut world(JOURNAL_ENTRIES_MAX + 2, true));
     assert_eq!(again.effects, [Effect::Appended { invocation: id(1), attempt: 1 }]);
     let over = append(&mut world(JOURNAL_ENTRIES_MAX + JOURNAL_ENTRIES_TO_END, true));

@@ -10,7 +10,7 @@ fn retry_waits_for_its_time() {
     for target in [plain_flow(), plain_turn(), flow_on("k"), reader()] {
         let mut world = World::new();
         let id = world.start_flow(1, target);
-        assert_eq!(world.fail(id, RETRY), [rested(id), timer_set(1100)]);
+        assert_eq!(world.fail(id, RETRY), [attempt_stopped(id), timer_set(1100)]);
         let row = world.row(id);
         assert_eq!(
             (world.status(id), row.failures, row.last_failure.unwrap().message),
@@ -30,7 +30,7 @@ fn retry_waits_for_its_time() {
 fn retry_is_never_in_the_same_instant() {
     let mut world = World::new();
     let id = world.start_flow(1, plain_flow());
-    assert_eq!(world.fail(id, Next::RetryAfter(0)), [rested(id), timer_set(1001)]);
+    assert_eq!(world.fail(id, Next::RetryAfter(0)), [attempt_stopped(id), timer_set(1001)]);
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn pause_waits_for_an_operator() {
         let id = world.start_flow(1, flow_on("k"));
         let Body::AttemptFailed(command) = failed(id, 1, 1, RETRY) else { unreachable!() };
         let effects = world.apply(Body::AttemptFailed(AttemptFailed { next, ..command }));
-        assert_eq!((effects, world.status(id)), (vec![rested(id)], "paused"));
+        assert_eq!((effects, world.status(id)), (vec![attempt_stopped(id)], "paused"));
         assert_eq!(world.object().head, 0);
     }
 }
@@ -80,7 +80,7 @@ fn only_the_first_turn_of_the_mailbox_can_fail() {
         world.apply(invoked(invoke(n, turn_on("k"))));
     }
     world.ignores(failed(id(2), 0, 0, RETRY));
-    assert_eq!(world.apply(failed(id(1), 0, 0, RETRY)), [rested(id(1)), timer_set(1100)]);
+    assert_eq!(world.apply(failed(id(1), 0, 0, RETRY)), [attempt_stopped(id(1)), timer_set(1100)]);
     world.ignores(failed(id(1), 0, 0, RETRY));
     // The invocation keeps its position and the key.
     assert_eq!((world.object().head, world.status(id(2))), (0, "pending"));
@@ -99,7 +99,7 @@ fn started_turn_fails_by_its_attempt_only() {
     world.at(1100).apply(fire());
     world.ignores(failed(id(1), 0, 0, RETRY));
     world.ignores(failed(id(1), 1, 0, RETRY));
-    assert_eq!(world.apply(failed(id(1), 1, 1, RETRY)), [rested(id(1)), timer_set(1200)]);
+    assert_eq!(world.apply(failed(id(1), 1, 1, RETRY)), [attempt_stopped(id(1)), timer_set(1200)]);
 }
 
 #[test]
@@ -115,8 +115,8 @@ fn queued_flow_cannot_fail() {
 #[test]
 fn direct_turn_that_failed_is_accepted_first() {
     let mut world = World::new();
-    let effects = world.ask(5, failed_call(invoke(1, turn_on("k")), RETRY));
-    assert_eq!(others(&effects), [accepted(5, id(1)), rested(id(1)), timer_set(1100)]);
+    let effects = world.apply_request(5, failed_call(invoke(1, turn_on("k")), RETRY));
+    assert_eq!(others(&effects), [accepted(5, id(1)), attempt_stopped(id(1)), timer_set(1100)]);
     assert_eq!((enqueued(&effects), world.status(id(1)), world.row(id(1)).failures), (vec![id(1)], "backing-off", 1));
     assert_eq!(world.at(1100).apply(fire()), [start(id(1))]);
 }
@@ -126,8 +126,8 @@ fn direct_turn_that_failed_is_accepted_first() {
 fn failed_call_is_not_started_before_its_time() {
     for target in [plain_turn(), reader()] {
         let mut world = World::new();
-        let effects = world.ask(5, failed_call(keyed(1, target), RETRY));
-        assert_eq!(effects, [accepted(5, id(1)), rested(id(1)), timer_set(1100)]);
+        let effects = world.apply_request(5, failed_call(keyed(1, target), RETRY));
+        assert_eq!(effects, [accepted(5, id(1)), attempt_stopped(id(1)), timer_set(1100)]);
         assert_eq!(world.at(1100).apply(fire()), [start(id(1))]);
         assert_eq!(world.row(id(1)).attempt, 2);
     }
@@ -136,9 +136,9 @@ fn failed_call_is_not_started_before_its_time() {
 #[test]
 fn failed_call_may_be_paused_or_fail_for_good() {
     let mut world = World::new();
-    let effects = world.ask(5, failed_call(keyed(1, plain_turn()), Next::Pause(true)));
-    assert_eq!((effects, world.status(id(1))), (vec![accepted(5, id(1)), rested(id(1))], "paused"));
-    let effects = world.ask(6, failed_call(keyed(2, turn_on("k")), Next::Fail(true)));
+    let effects = world.apply_request(5, failed_call(keyed(1, plain_turn()), Next::Pause(true)));
+    assert_eq!((effects, world.status(id(1))), (vec![accepted(5, id(1)), attempt_stopped(id(1))], "paused"));
+    let effects = world.apply_request(6, failed_call(keyed(2, turn_on("k")), Next::Fail(true)));
     let end = completed(id(2), failure(500, "boom"));
     assert_eq!(others(&effects), [accepted(6, id(2)), timer_set(6000), end, abort(id(2), Some("k"))]);
     assert!(world.object().is_idle());
@@ -149,7 +149,7 @@ fn failed_call_may_be_paused_or_fail_for_good() {
 fn failure_of_a_call_that_overtook_others_does_not_count() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, turn_on("k"))));
-    let effects = world.ask(5, failed_call(invoke(2, turn_on("k")), Next::Fail(true)));
+    let effects = world.apply_request(5, failed_call(invoke(2, turn_on("k")), Next::Fail(true)));
     assert_eq!((enqueued(&effects), others(&effects)), (vec![id(2)], vec![accepted(5, id(2))]));
     assert_eq!((world.status(id(2)), world.row(id(2)).failures), ("pending", 0));
 }

@@ -16,11 +16,11 @@ fn cancel_is_the_signal() {
         for place in PLACES {
             let Some(mut by_order) = placed(form, place) else { continue };
             let mut by_signal = by_order.clone();
-            let effects = by_order.ask(5, order(id(1), Verb::Cancel));
+            let effects = by_order.apply_request(5, order(id(1), Verb::Cancel));
             let void = Some(abide_model::protocol::SignalResult::Void(abide_model::protocol::Void {}));
             let signal = Some(abide_model::protocol::SignalId::Index(1));
             let cancel = Signal { target: bytes(id(1)), signal, result: void, ..Signal::default() };
-            assert_eq!(effects, by_signal.ask(5, Body::Signal(cancel)));
+            assert_eq!(effects, by_signal.apply_request(5, Body::Signal(cancel)));
             assert_eq!(by_order.rows, by_signal.rows);
         }
     }
@@ -31,7 +31,7 @@ fn kill_ends_everything() {
     for form in FORMS {
         for place in PLACES {
             let Some(mut world) = placed(form, place) else { continue };
-            let effects = world.ask(5, order(id(1), Verb::Kill));
+            let effects = world.apply_request(5, order(id(1), Verb::Kill));
             let end = completed(id(1), failure(409, "killed"));
             let kept = timer_set(world.machine.log_time().0 + 5000);
             let (expected, status) = match place {
@@ -74,7 +74,7 @@ fn kill_ends_callees() {
         vec![call(invoke(20, flow_on("k")), 1), one_way(invoke(21, plain_flow()), 3), call(away, 4), sleep(7000, 6)];
     world.append(parent, calls);
     world.append(id(20), vec![call(invoke(22, turn_on("q")), 1)]);
-    let effects = world.ask(5, order(parent, Verb::Kill));
+    let effects = world.apply_request(5, order(parent, Verb::Kill));
     for n in [1, 20, 21, 22] {
         assert!(effects.contains(&completed(id(n), failure(409, "killed"))), "{n}");
         assert_eq!(world.status(id(n)), "unknown");
@@ -91,8 +91,8 @@ fn caller_of_a_killed_invocation_learns_it() {
     let caller = world.start_flow(1, plain_flow());
     world.append(caller, vec![call(invoke(20, flow_on("k")), 1)]);
     world.apply(order(id(20), Verb::Kill));
-    let told = world.last_notification(caller).result;
-    assert!(matches!(told, Some(NotificationResult::Failure(failure)) if failure.code == 409));
+    let notified = world.last_notification(caller).result;
+    assert!(matches!(notified, Some(NotificationResult::Failure(failure)) if failure.code == 409));
 }
 
 /// Calls may form a cycle.
@@ -173,7 +173,7 @@ fn ended_queued_invocation_notifies_waiter() {
     world.apply(invoked(invoke(1, turn_on("k"))));
     let sink = Some(Sink::new(caller, 1, 2, Code::CALL_DONE));
     world.apply(invoked(Invoke { sink, ..invoke(2, turn_on("k")) }));
-    let effects = world.ask(5, order(id(2), Verb::Cancel));
-    let told = effects.iter().filter(|it| matches!(it, Effect::Completed { .. })).count();
-    assert_eq!((told, world.codes(caller)), (1, vec![Code::INPUT, Code::CALL_DONE]));
+    let effects = world.apply_request(5, order(id(2), Verb::Cancel));
+    let notified = effects.iter().filter(|it| matches!(it, Effect::Completed { .. })).count();
+    assert_eq!((notified, world.codes(caller)), (1, vec![Code::INPUT, Code::CALL_DONE]));
 }

@@ -54,7 +54,7 @@ fn input_becomes_the_first_entry() {
 fn shared_invocation_starts_immediately() {
     for target in [plain_turn(), plain_flow(), reader(), watcher()] {
         let mut world = World::new();
-        assert_eq!(world.ask(5, invoked(invoke(1, target))), [accepted(5, id(1)), start(id(1))]);
+        assert_eq!(world.apply_request(5, invoked(invoke(1, target))), [accepted(5, id(1)), start(id(1))]);
         assert_eq!(world.status(id(1)), "running");
         assert_eq!(world.object(), ObjectRow::default());
     }
@@ -72,10 +72,10 @@ fn exclusive_invocations_queue_in_order() {
         incarnation: 1,
         awaited: true,
     };
-    let effects = world.ask(5, invoked(invoke(1, turn_on("k"))));
+    let effects = world.apply_request(5, invoked(invoke(1, turn_on("k"))));
     assert_eq!(effects, [accepted(5, id(1)), Effect::Enqueued { object: object("k"), work }]);
     // A flow after a turn waits; the turn is run by the host without a start.
-    let effects = world.ask(6, invoked(invoke(2, flow_on("k"))));
+    let effects = world.apply_request(6, invoked(invoke(2, flow_on("k"))));
     assert_eq!((enqueued(&effects), others(&effects)), (vec![id(2)], vec![accepted(6, id(2))]));
     assert_eq!((world.status(id(1)), world.status(id(2))), ("pending", "pending"));
     assert_eq!(world.object(), ObjectRow { head: 0, tail: 2, ..ObjectRow::default() });
@@ -84,21 +84,21 @@ fn exclusive_invocations_queue_in_order() {
 #[test]
 fn flow_at_the_front_starts() {
     let mut world = World::new();
-    let effects = world.ask(5, invoked(invoke(1, flow_on("k"))));
+    let effects = world.apply_request(5, invoked(invoke(1, flow_on("k"))));
     assert_eq!((enqueued(&effects), others(&effects)), (vec![id(1)], vec![accepted(5, id(1)), start(id(1))]));
 }
 
 #[test]
 fn delayed_invocation_queues_only_when_due() {
     let mut world = World::new();
-    let effects = world.ask(5, invoked(Invoke { execute_at: 1500, ..invoke(1, turn_on("k")) }));
+    let effects = world.apply_request(5, invoked(Invoke { execute_at: 1500, ..invoke(1, turn_on("k")) }));
     let due = Some(Millis(1500));
     let accepted = Effect::Accepted { request: 5, invocation: id(1), known: false, execute_at: due };
     assert_eq!(effects, [accepted, timer_set(1500)]);
     assert_eq!(world.status(id(1)), "scheduled");
     assert!(world.object().is_idle());
     // A start time in the past means now.
-    let effects = world.ask(5, invoked(Invoke { execute_at: 1000, ..invoke(2, turn_on("k")) }));
+    let effects = world.apply_request(5, invoked(Invoke { execute_at: 1000, ..invoke(2, turn_on("k")) }));
     assert_eq!(enqueued(&effects), [id(2)]);
 }
 
@@ -128,7 +128,7 @@ fn full_mailbox_refuses() {
 #[test]
 fn repetition_waits_for_the_same_result() {
     let mut world = World::new();
-    world.ask(5, invoked(keyed(1, turn_on("k"))));
+    world.apply_request(5, invoked(keyed(1, turn_on("k"))));
     assert_eq!(world.changes_nothing(6, invoked(keyed(1, turn_on("k")))), [known(6, id(1))]);
 }
 
@@ -142,7 +142,7 @@ fn repetition_after_the_end_gets_the_kept_result() {
     assert_eq!(effects, [known(6, id(1)), kept(id(1), ok("ok"), 6000)]);
     // After expiry, the same id starts a new invocation.
     world.at(6000).apply(fire());
-    assert_eq!(enqueued(&world.ask(7, invoked(keyed(1, turn_on("k"))))), [id(1)]);
+    assert_eq!(enqueued(&world.apply_request(7, invoked(keyed(1, turn_on("k"))))), [id(1)]);
 }
 
 /// The id of a workflow's run derives from its key, without an idempotency key.
@@ -181,14 +181,14 @@ fn caller_elsewhere_is_answered_through_the_outbox() {
     let outcome: Option<Outcome> = Some(ok("ok"));
     let response =
         abide_model::command::OutboxBody::Response(Response { sink: Some(sink), outcome, callee: bytes(id(1)) });
-    let parcel = abide_model::command::OutboxMessage::new(response);
-    assert!(effects.contains(&Effect::Ship { to: abide_model::id::PartitionId(1), seq: 1, parcel }));
+    let message = abide_model::command::OutboxMessage::new(response);
+    assert!(effects.contains(&Effect::Ship { to: abide_model::id::PartitionId(1), seq: 1, message }));
 }
 
 #[test]
 fn caller_is_notified_once() {
     let mut world = World::new();
-    let effects = world.ask(5, invoked(keyed(1, plain_flow())));
+    let effects = world.apply_request(5, invoked(keyed(1, plain_flow())));
     let answers = effects.iter().filter(|it| matches!(it, Effect::Accepted { .. } | Effect::Answered { .. }));
     assert_eq!(answers.count(), 1);
     assert!(!effects.contains(&answered(5, Answer::Done)));

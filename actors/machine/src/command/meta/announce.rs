@@ -63,14 +63,14 @@ mod tests {
         let mut world = cluster(2);
         assert_eq!(unchanged(&mut world, order(1, info(1))), Answer::Done);
         let newer = NodeInfo { build: "2".into(), features: 4, address: "b:1".into(), zone: "z".into(), ..info(1) };
-        assert_eq!(ask(&mut world, order(1, newer.clone())), Answer::Done);
+        assert_eq!(submit(&mut world, order(1, newer.clone())), Answer::Done);
         assert_eq!(node(&world, 1).info, Some(newer));
     }
 
     #[test]
     fn announcement_of_nonmember_is_refused() {
         let mut world = cluster(2);
-        ask(&mut world, join(2));
+        submit(&mut world, join(2));
         for (node, info, expected) in [
             (3, info(3), 404),
             (0, info(3), 404),
@@ -80,7 +80,7 @@ mod tests {
         ] {
             assert_eq!(code(unchanged(&mut world, order(node, info))), expected);
         }
-        ask(&mut world, state(2, NodeState::Removed));
+        submit(&mut world, state(2, NodeState::Removed));
         assert_eq!(code(unchanged(&mut world, order(2, info(2)))), 480);
     }
 }

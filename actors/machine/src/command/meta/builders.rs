@@ -19,7 +19,7 @@ pub(super) fn meta() -> World {
 /// A cluster of one node.
 pub(super) fn cluster(partitions: u32) -> World {
     let mut world = meta();
-    assert_eq!(ask(&mut world, found(partitions)), Answer::Done);
+    assert_eq!(submit(&mut world, found(partitions)), Answer::Done);
     world
 }
 
@@ -69,8 +69,8 @@ pub(super) fn command(action: MetaAction) -> Command {
 }
 
 /// Applies an order and returns its answer, which must be the only effect.
-pub(super) fn ask(world: &mut World, action: MetaAction) -> Answer {
-    let effects = world.ask(5, Body::Meta(MetaOrder::new(action)));
+pub(super) fn submit(world: &mut World, action: MetaAction) -> Answer {
+    let effects = world.apply_request(5, Body::Meta(MetaOrder::new(action)));
     match effects.as_slice() {
         [Effect::Answered { request: 5, answer }] => answer.clone(),
         other => panic!("one answer, not {other:?}"),
@@ -80,7 +80,7 @@ pub(super) fn ask(world: &mut World, action: MetaAction) -> Answer {
 /// Returns the answer to an order that changes nothing.
 pub(super) fn unchanged(world: &mut World, action: MetaAction) -> Answer {
     let before = world.rows.clone();
-    let answer = ask(world, action);
+    let answer = submit(world, action);
     assert_eq!(world.rows, before);
     answer
 }

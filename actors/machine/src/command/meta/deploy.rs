@@ -97,14 +97,14 @@ mod tests {
     #[test]
     fn latest_registration_has_the_highest_number() {
         let mut world = cluster(2);
-        assert_eq!(ask(&mut world, deploy("dp_a", "http://a")), Answer::Done);
-        assert_eq!(ask(&mut world, deploy("dp_b", "http://b")), Answer::Done);
+        assert_eq!(submit(&mut world, deploy("dp_a", "http://a")), Answer::Done);
+        assert_eq!(submit(&mut world, deploy("dp_b", "http://b")), Answer::Done);
         world.at(2000);
-        assert_eq!(ask(&mut world, deploy("dp_a", "http://c")), Answer::Done);
+        assert_eq!(submit(&mut world, deploy("dp_a", "http://c")), Answer::Done);
         let rows = world.rows.all::<Deployments>();
         let rows: Vec<_> = rows.iter().map(|(id, row)| (&**id, &*row.uri, row.revision, row.created_at)).collect();
         assert_eq!(rows, [("dp_a", "http://c", 3, 1000), ("dp_b", "http://b", 2, 1000)]);
-        assert_eq!(ask(&mut world, undeploy("dp_a")), Answer::Done);
+        assert_eq!(submit(&mut world, undeploy("dp_a")), Answer::Done);
         assert_eq!(world.rows.all::<Deployments>().len(), 1);
     }
 
@@ -113,14 +113,14 @@ mod tests {
         let mut world = cluster(2);
         world.machine.set_version(codec::LEVEL_8);
         for order in [deploy("dp_a", "http://a"), deploy("dp_b", "http://b"), change("dp_a", "http://c", 0)] {
-            assert_eq!(ask(&mut world, order), Answer::Done);
+            assert_eq!(submit(&mut world, order), Answer::Done);
         }
         assert_eq!(code(unchanged(&mut world, change("dp_a", "http://d", 0))), 419, "it was changed in between");
         assert_eq!(code(unchanged(&mut world, change("dp_c", "http://d", 0))), 404);
         let rows = world.rows.all::<Deployments>();
         let rows: Vec<_> = rows.iter().map(|(_, row)| (&*row.uri, row.revision, row.changes)).collect();
         assert_eq!(rows, [("http://c", 1, 1), ("http://b", 2, 0)]);
-        assert_eq!(ask(&mut world, deploy("dp_a", "http://c")), Answer::Done);
+        assert_eq!(submit(&mut world, deploy("dp_a", "http://c")), Answer::Done);
         assert_eq!(world.rows.all::<Deployments>()[0].1.revision, 3);
         assert_eq!(world.rows.all::<Deployments>()[0].1.changes, 0);
     }
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn invalid_deployment_changes_nothing() {
         let mut world = cluster(2);
-        assert_eq!(ask(&mut world, deploy("dp_a", "http://a")), Answer::Done);
+        assert_eq!(submit(&mut world, deploy("dp_a", "http://a")), Answer::Done);
         for (order, expected) in [
             (deploy("dp_b", "http://a"), 419),
             (deploy("", "http://b"), 400),

@@ -60,14 +60,14 @@ mod tests {
         assert_eq!(code(unchanged(&mut world, raise(2))), 419);
         assert_eq!(code(unchanged(&mut world, raise(4))), 481);
         let newer = |n| Some(NodeInfo { features: 5, ..info(n) });
-        ask(&mut world, join(2));
-        ask(&mut world, MetaAction::Announce(AnnounceNode { node: 1, info: newer(1) }));
+        submit(&mut world, join(2));
+        submit(&mut world, MetaAction::Announce(AnnounceNode { node: 1, info: newer(1) }));
         assert_eq!(code(unchanged(&mut world, raise(4))), 481, "n2 is as it was");
-        ask(&mut world, state(2, NodeState::Removed));
-        assert_eq!(ask(&mut world, raise(4)), Answer::Done);
+        submit(&mut world, state(2, NodeState::Removed));
+        assert_eq!(submit(&mut world, raise(4)), Answer::Done);
         assert_eq!(world.rows.all::<Cluster>()[0].1.features, 4);
         assert_eq!(code(unchanged(&mut world, join(3))), 481);
         let order = MetaAction::Join(JoinNode { info: newer(3), partitions: 0 });
-        assert_eq!(ask(&mut world, order), Answer::Node(abide_model::id::NodeId(3)));
+        assert_eq!(submit(&mut world, order), Answer::Node(abide_model::id::NodeId(3)));
     }
 }

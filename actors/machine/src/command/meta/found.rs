@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn first_node_makes_the_cluster() {
         let mut world = meta();
-        assert_eq!(ask(&mut world, found(2)), Answer::Done);
+        assert_eq!(submit(&mut world, found(2)), Answer::Done);
         let cluster = ClusterRow { cluster_id: "c".into(), partitions: 2, last_node: 1, features: 3, created_at: 1000 };
         assert_eq!(world.rows.all::<Cluster>(), [((), cluster)]);
         let row = NodeRow { info: Some(info(1)), state: 0, joined_at: 1000 };
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn cluster_is_founded_once() {
         let mut world = meta();
-        ask(&mut world, found(2));
+        submit(&mut world, found(2));
         assert_eq!(unchanged(&mut world, found(2)), Answer::Done);
         let order = founding(2);
         let other = FoundCluster { cluster_id: "d".into(), ..order.clone() };
@@ -112,7 +112,7 @@ mod tests {
         ] {
             assert_eq!(code(unchanged(&mut world, MetaAction::Found(order))), 400);
         }
-        assert_eq!(ask(&mut world, found(1023)), Answer::Done);
+        assert_eq!(submit(&mut world, found(1023)), Answer::Done);
         assert_eq!(world.rows.all::<Placements>().len(), 1024);
     }
 }

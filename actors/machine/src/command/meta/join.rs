@@ -94,8 +94,8 @@ mod tests {
     #[test]
     fn new_node_gets_the_next_id_and_meta() {
         let mut world = cluster(2);
-        assert_eq!(ask(&mut world, join(2)), Answer::Node(NodeId(2)));
-        assert_eq!(ask(&mut world, join(3)), Answer::Node(NodeId(3)));
+        assert_eq!(submit(&mut world, join(2)), Answer::Node(NodeId(2)));
+        assert_eq!(submit(&mut world, join(3)), Answer::Node(NodeId(3)));
         assert_eq!(placement(&world, PartitionId::META).replicas, [1, 2, 3]);
         assert_eq!(placement(&world, PartitionId::META).version, 3);
         assert_eq!(placement(&world, PartitionId(0)).replicas, [1]);
@@ -105,22 +105,22 @@ mod tests {
     #[test]
     fn known_node_keeps_its_id() {
         let mut world = cluster(2);
-        ask(&mut world, join(2));
+        submit(&mut world, join(2));
         assert_eq!(unchanged(&mut world, join(2)), Answer::Node(NodeId(2)));
-        ask(&mut world, state(2, NodeState::Draining));
+        submit(&mut world, state(2, NodeState::Draining));
         let moved = NodeInfo { address: "elsewhere:1".into(), ..info(2) };
-        assert_eq!(ask(&mut world, order(moved.clone(), 0)), Answer::Node(NodeId(2)));
+        assert_eq!(submit(&mut world, order(moved.clone(), 0)), Answer::Node(NodeId(2)));
         assert_eq!((node(&world, 2).info, node(&world, 2).state()), (Some(moved), NodeState::Draining));
-        assert_eq!(ask(&mut world, join(3)), Answer::Node(NodeId(3)));
+        assert_eq!(submit(&mut world, join(3)), Answer::Node(NodeId(3)));
     }
 
     #[test]
     fn ids_of_removed_nodes_do_not_come_back() {
         let mut world = cluster(2);
-        ask(&mut world, join(2));
-        assert_eq!(ask(&mut world, state(2, NodeState::Removed)), Answer::Done);
+        submit(&mut world, join(2));
+        assert_eq!(submit(&mut world, state(2, NodeState::Removed)), Answer::Done);
         assert_eq!(code(unchanged(&mut world, join(2))), 480);
-        assert_eq!(ask(&mut world, join(3)), Answer::Node(NodeId(3)));
+        assert_eq!(submit(&mut world, join(3)), Answer::Node(NodeId(3)));
     }
 
     #[test]
@@ -134,9 +134,9 @@ mod tests {
         ] {
             assert_eq!(code(unchanged(&mut world, order(info, partitions))), expected);
         }
-        assert_eq!(ask(&mut world, order(NodeInfo { features: 9, ..info(2) }, 0)), Answer::Node(NodeId(2)));
+        assert_eq!(submit(&mut world, order(NodeInfo { features: 9, ..info(2) }, 0)), Answer::Node(NodeId(2)));
         for n in 3..=256 {
-            assert_eq!(ask(&mut world, join(n)), Answer::Node(NodeId(n)));
+            assert_eq!(submit(&mut world, join(n)), Answer::Node(NodeId(n)));
         }
         assert_eq!(code(unchanged(&mut world, join(257))), 419);
         assert_eq!(unchanged(&mut world, join(256)), Answer::Node(NodeId(256)));

@@ -81,17 +81,17 @@ mod tests {
     #[test]
     fn empty_node_is_removed_permanently() {
         let mut world = cluster(2);
-        ask(&mut world, join(2));
-        ask(&mut world, place(0, &[1, 2], 1));
-        ask(&mut world, pin(1, 2));
+        submit(&mut world, join(2));
+        submit(&mut world, place(0, &[1, 2], 1));
+        submit(&mut world, pin(1, 2));
         for to in [NodeState::Draining, NodeState::Active, NodeState::Draining] {
-            assert_eq!(ask(&mut world, state(2, to)), Answer::Done);
+            assert_eq!(submit(&mut world, state(2, to)), Answer::Done);
             assert_eq!(unchanged(&mut world, state(2, to)), Answer::Done);
             assert_eq!(node(&world, 2).state(), to);
         }
         assert_eq!(code(unchanged(&mut world, state(2, NodeState::Removed))), 419, "a partition is wanted there");
-        ask(&mut world, place(0, &[1], 2));
-        assert_eq!(ask(&mut world, state(2, NodeState::Removed)), Answer::Done);
+        submit(&mut world, place(0, &[1], 2));
+        assert_eq!(submit(&mut world, state(2, NodeState::Removed)), Answer::Done);
         assert_eq!(placement(&world, PartitionId::META).replicas, [1]);
         assert_eq!((placement(&world, PartitionId(1)).pinned, placement(&world, PartitionId(1)).version), (0, 3));
         assert_eq!(placement(&world, PartitionId(0)).version, 3, "nothing of it was there");
@@ -105,8 +105,8 @@ mod tests {
     fn active_node_stays() {
         let mut world = cluster(2);
         assert_eq!(code(unchanged(&mut world, state(1, NodeState::Removed))), 419);
-        ask(&mut world, join(2));
-        ask(&mut world, state(1, NodeState::Draining));
+        submit(&mut world, join(2));
+        submit(&mut world, state(1, NodeState::Draining));
         assert_eq!(code(unchanged(&mut world, state(2, NodeState::Removed))), 419, "the other one is to be emptied");
         assert_eq!(code(unchanged(&mut world, state(3, NodeState::Active))), 404);
     }

@@ -46,21 +46,21 @@ mod tests {
     #[test]
     fn leaders_are_pinned_and_freed() {
         let mut world = cluster(2);
-        ask(&mut world, join(2));
-        assert_eq!(ask(&mut world, pin(1, 2)), Answer::Done);
+        submit(&mut world, join(2));
+        assert_eq!(submit(&mut world, pin(1, 2)), Answer::Done);
         let row = placement(&world, PartitionId(1));
         assert_eq!((row.pinned_node(), row.version), (Some(NodeId(2)), 2));
         assert_eq!(unchanged(&mut world, pin(1, 2)), Answer::Done);
-        assert_eq!(ask(&mut world, pin(1, 0)), Answer::Done);
+        assert_eq!(submit(&mut world, pin(1, 0)), Answer::Done);
         assert_eq!(placement(&world, PartitionId(1)).pinned_node(), None);
-        assert_eq!(ask(&mut world, pin(1023, 2)), Answer::Done);
+        assert_eq!(submit(&mut world, pin(1023, 2)), Answer::Done);
     }
 
     #[test]
     fn pin_to_nonmember_is_refused() {
         let mut world = cluster(2);
-        ask(&mut world, join(2));
-        ask(&mut world, state(2, NodeState::Removed));
+        submit(&mut world, join(2));
+        submit(&mut world, state(2, NodeState::Removed));
         for (partition, node, expected) in [(0, 3, 404), (0, 2, 480), (2, 1, 404)] {
             assert_eq!(code(unchanged(&mut world, pin(partition, node))), expected);
         }

@@ -107,19 +107,19 @@ mod tests {
     #[test]
     fn returning_replica_gets_new_incarnation() {
         let mut world = cluster(2);
-        ask(&mut world, join(2));
-        ask(&mut world, join(3));
-        assert_eq!(ask(&mut world, place(0, &[3, 1], 1)), Answer::Done);
+        submit(&mut world, join(2));
+        submit(&mut world, join(3));
+        assert_eq!(submit(&mut world, place(0, &[3, 1], 1)), Answer::Done);
         assert_eq!(placement(&world, PartitionId(0)).replicas, [1, 3]);
         assert_eq!(unchanged(&mut world, place(0, &[1, 3], 2)), Answer::Done);
-        ask(&mut world, place(0, &[1], 2));
-        ask(&mut world, place(0, &[1, 3], 3));
+        submit(&mut world, place(0, &[1], 2));
+        submit(&mut world, place(0, &[1, 3], 3));
         assert_eq!(placement(&world, PartitionId(0)).replicas, [1, second(3, 1)]);
         // The existing replica stays, whether it is named by node or by replica id.
         assert_eq!(unchanged(&mut world, place(0, &[1, second(3, 1)], 4)), Answer::Done);
         assert_eq!(unchanged(&mut world, place(0, &[1, 3], 4)), Answer::Done);
         // Naming the next incarnation replaces it.
-        assert_eq!(ask(&mut world, place(0, &[second(1, 1), second(3, 2)], 4)), Answer::Done);
+        assert_eq!(submit(&mut world, place(0, &[second(1, 1), second(3, 2)], 4)), Answer::Done);
         let row = placement(&world, PartitionId(0));
         assert_eq!((row.replicas, row.version), (vec![second(1, 1), second(3, 2)], 5));
         assert_eq!(row.incarnations, [Incarnation { node: 1, last: 1 }, Incarnation { node: 3, last: 2 }]);
@@ -129,9 +129,9 @@ mod tests {
     fn invalid_placement_is_refused() {
         let mut world = cluster(2);
         for n in 2..5 {
-            ask(&mut world, join(n));
+            submit(&mut world, join(n));
         }
-        ask(&mut world, state(4, NodeState::Removed));
+        submit(&mut world, state(4, NodeState::Removed));
         for (partition, replicas, version, expected) in [
             (0, &[1, 2][..], 0, 419),
             (0, &[1, 2], 2, 419),
@@ -149,7 +149,7 @@ mod tests {
             let answer = unchanged(&mut world, place(partition, replicas, version));
             assert_eq!(code(answer), expected, "{partition} {replicas:?} {version}");
         }
-        assert_eq!(ask(&mut world, place(1023, &[1, 2, second(3, 1)], 5)), Answer::Done);
+        assert_eq!(submit(&mut world, place(1023, &[1, 2, second(3, 1)], 5)), Answer::Done);
     }
 
     #[test]

@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn quota_in_older_entry_is_refused() {
         let mut world = cluster(2);
-        assert_eq!(ask(&mut world, set("mailbox_max", Some("50"))), Answer::Done);
+        assert_eq!(submit(&mut world, set("mailbox_max", Some("50"))), Answer::Done);
         world.machine.set_version(abide_model::codec::LEVEL_8);
         assert_eq!(code(unchanged(&mut world, set("mailbox_max", Some("60")))), 400);
     }
@@ -59,15 +59,15 @@ mod tests {
     fn settings_are_set_and_lose_their_values() {
         let mut world = cluster(2);
         assert_eq!(unchanged(&mut world, set("log_level", None)), Answer::Done);
-        assert_eq!(ask(&mut world, set("replication_factor", Some("5"))), Answer::Done);
-        assert_eq!(ask(&mut world, set("log_level", Some("debug"))), Answer::Done);
+        assert_eq!(submit(&mut world, set("replication_factor", Some("5"))), Answer::Done);
+        assert_eq!(submit(&mut world, set("log_level", Some("debug"))), Answer::Done);
         world.at(2000);
         assert_eq!(unchanged(&mut world, set("replication_factor", Some("5"))), Answer::Done);
-        assert_eq!(ask(&mut world, set("log_level", Some("info"))), Answer::Done);
+        assert_eq!(submit(&mut world, set("log_level", Some("info"))), Answer::Done);
         let row = |value: &str, changed_at| SettingRow { value: value.into(), changed_at };
         let rows = [("log_level".into(), row("info", 2000)), ("replication_factor".into(), row("5", 1000))];
         assert_eq!(world.rows.all::<Settings>(), rows);
-        assert_eq!(ask(&mut world, set("log_level", None)), Answer::Done);
+        assert_eq!(submit(&mut world, set("log_level", None)), Answer::Done);
         assert_eq!(world.rows.all::<Settings>(), rows[1..]);
     }
 

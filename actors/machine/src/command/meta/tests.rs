@@ -94,7 +94,7 @@ proptest! {
                 order.version = world.rows.row::<Placements>(&PartitionId(order.partition)).map_or(0, |row| row.version);
             }
             let before = world.rows.clone();
-            let answer = ask(&mut world, action);
+            let answer = submit(&mut world, action);
             prop_assert!(!matches!(answer, Answer::Refused(_)) || world.rows == before);
             for (node, row) in world.rows.all::<Nodes>() {
                 let store = row.info.unwrap().store_uuid;

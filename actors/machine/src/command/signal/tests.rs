@@ -24,7 +24,7 @@ fn signal_reaches_its_target_in_every_place() {
         for place in PLACES {
             let Some(mut world) = placed(form, place) else { continue };
             let before = world.rows.clone();
-            let effects = world.ask(5, signal(id(1), SignalId::Index(17)));
+            let effects = world.apply_request(5, signal(id(1), SignalId::Index(17)));
             let expected = match place {
                 "completed" => Answer::AlreadyCompleted,
                 "unknown" => Answer::NotFound,
@@ -33,8 +33,8 @@ fn signal_reaches_its_target_in_every_place() {
             assert_eq!(answer(&effects), expected, "{form:?} {place}");
             match place {
                 "running" => {
-                    let told = |it: &Effect| matches!(it, Effect::Notify { index: 1, attempt: 1, .. });
-                    assert!(effects.iter().any(told), "{effects:?}");
+                    let notified = |it: &Effect| matches!(it, Effect::Notify { index: 1, attempt: 1, .. });
+                    assert!(effects.iter().any(notified), "{effects:?}");
                 }
                 "suspended" => assert_eq!((effects[0].clone(), world.status(id(1))), (start(id(1)), "running")),
                 "backing-off" | "paused" => assert_eq!((effects.len(), world.status(id(1))), (1, place)),
@@ -50,12 +50,12 @@ fn signal_reaches_its_target_in_every_place() {
 #[test]
 fn suspended_flow_resumes_only_on_awaited_signal() {
     let mut world = placed(Form::Flow, "suspended").unwrap();
-    let effects = world.ask(5, signal(id(1), SignalId::Index(18)));
+    let effects = world.apply_request(5, signal(id(1), SignalId::Index(18)));
     assert_eq!((effects, world.status(id(1))), (vec![answered(5, Answer::Appended)], "suspended"));
-    world.ask(5, signal(id(1), SignalId::Name("17".into())));
+    world.apply_request(5, signal(id(1), SignalId::Name("17".into())));
     assert_eq!(world.status(id(1)), "suspended");
     assert_eq!(world.row(id(1)).journal_len, 3);
-    world.ask(5, signal(id(1), SignalId::Index(17)));
+    world.apply_request(5, signal(id(1), SignalId::Index(17)));
     assert_eq!((world.status(id(1)), world.row(id(1)).attempt), ("running", 2));
 }
 
@@ -103,12 +103,12 @@ fn awakeable_completion_requires_token() {
             awakeable_token: given.clone(),
         };
         let before = world.rows.clone();
-        let effects = world.ask(5, Body::Signal(completion.clone()));
+        let effects = world.apply_request(5, Body::Signal(completion.clone()));
         assert_eq!(answer(&effects), expected, "{given:?}");
         assert_eq!(world.rows == before, expected == Answer::NotFound, "{given:?}");
         // Named signals need no token.
         let named = Signal { signal: Some(SignalId::Name("s".into())), ..completion };
-        assert_eq!(answer(&world.ask(5, Body::Signal(named))), Answer::Appended);
+        assert_eq!(answer(&world.apply_request(5, Body::Signal(named))), Answer::Appended);
     }
 }
 
@@ -129,7 +129,7 @@ fn cancel_signals_flows_and_ends_others() {
     for form in FORMS {
         for place in PLACES {
             let Some(mut world) = placed(form, place) else { continue };
-            let effects = world.ask(5, signal(id(1), SignalId::Index(SIGNAL_CANCEL)));
+            let effects = world.apply_request(5, signal(id(1), SignalId::Index(SIGNAL_CANCEL)));
             let end = completed(id(1), failure(409, "canceled"));
             match (form, place) {
                 (_, "completed") => assert_eq!(effects, [answered(5, Answer::AlreadyCompleted)]),

@@ -12,14 +12,14 @@ use crate::testing::*;
 fn direct_turn_on_the_applied_state_takes_effect() {
     let mut world = World::new();
     let changes = vec![set("n", "1"), set("m", "x")];
-    let effects = world.ask(5, Body::Turn(direct(1, version(0, 0), changes)));
+    let effects = world.apply_request(5, Body::Turn(direct(1, version(0, 0), changes)));
     assert_eq!(effects, [accepted(5, id(1)), completed(id(1), ok("ok"))]);
     let fields = world.object().fields;
     assert_eq!(world.object(), ObjectRow { state: Some(version(1, 9)), fields, ..ObjectRow::default() });
     assert_eq!((world.field("n"), world.status(id(1))), (Some("1".into()), "unknown"));
     // The activation's next turn ran on this turn's state.
     let removal = FieldChange { field: "m".into(), value: None };
-    let effects = world.ask(6, Body::Turn(direct(2, version(1, 9), vec![removal])));
+    let effects = world.apply_request(6, Body::Turn(direct(2, version(1, 9), vec![removal])));
     assert_eq!(effects, [accepted(6, id(2)), completed(id(2), ok("ok"))]);
     assert_eq!((world.field("m"), world.object().version()), (None, version(2, 9)));
 }
@@ -35,7 +35,7 @@ fn turn_that_changes_nothing_leaves_the_version() {
 fn error_is_an_outcome() {
     let mut world = World::new();
     let turn = Turn { outcome: Some(failure(500, "no")), ..direct(1, version(0, 0), vec![]) };
-    assert_eq!(world.ask(5, Body::Turn(turn)), [accepted(5, id(1)), completed(id(1), failure(500, "no"))]);
+    assert_eq!(world.apply_request(5, Body::Turn(turn)), [accepted(5, id(1)), completed(id(1), failure(500, "no"))]);
 }
 
 /// The rejection precedes `Enqueued`, so the request does not run on the invalid state.
@@ -44,7 +44,7 @@ fn direct_turn_on_another_state_goes_into_the_mailbox() {
     for base in [Some(version(1, 9)), Some(version(0, 9)), None] {
         let mut world = World::new();
         let turn = Turn { base, ..direct(1, version(0, 0), vec![set("n", "1")]) };
-        let effects = world.ask(5, Body::Turn(turn));
+        let effects = world.apply_request(5, Body::Turn(turn));
         assert_eq!((effects[0].clone(), effects[1].clone()), (rejected(), accepted(5, id(1))));
         assert_eq!((enqueued(&effects[2..]), effects.len()), (vec![id(1)], 3));
         assert_eq!((world.status(id(1)), world.field("n")), ("pending", None));
@@ -55,7 +55,7 @@ fn direct_turn_on_another_state_goes_into_the_mailbox() {
 fn direct_turn_overtakes_nothing() {
     let mut world = World::new();
     world.apply(invoked(invoke(1, turn_on("k"))));
-    let effects = world.ask(5, Body::Turn(direct(2, version(0, 0), vec![set("n", "1")])));
+    let effects = world.apply_request(5, Body::Turn(direct(2, version(0, 0), vec![set("n", "1")])));
     assert_eq!(effects[0], rejected());
     assert_eq!((world.object().tail, world.field("n")), (2, None));
     // A flow or a paused turn at the front also blocks the key.
@@ -68,7 +68,7 @@ fn direct_turn_overtakes_nothing() {
 fn repeated_direct_turn_is_answered_from_the_first() {
     let mut world = World::new();
     let turn = |n: &str, base| record(id(1), Some(keyed(1, turn_on("k"))), base, vec![set("n", n)]);
-    world.ask(5, Body::Turn(turn("1", version(0, 0))));
+    world.apply_request(5, Body::Turn(turn("1", version(0, 0))));
     let effects = world.changes_nothing(6, Body::Turn(turn("2", version(1, 9))));
     let answer = kept(id(1), ok("ok"), 6000);
     assert_eq!(effects, [known(6, id(1)), answer, rejected()]);
@@ -193,7 +193,7 @@ fn turns_that_are_not_exclusive_have_no_state_to_change() {
         let mut world = World::new();
         let turn =
             Turn { base: None, ..record(id(1), Some(keyed(1, target.clone())), version(0, 0), vec![set("n", "1")]) };
-        let effects = world.ask(5, Body::Turn(turn));
+        let effects = world.apply_request(5, Body::Turn(turn));
         assert_eq!(effects, [accepted(5, id(1)), timer_set(6000), completed(id(1), ok("ok"))]);
         assert_eq!((world.field("n"), world.object()), (None, ObjectRow::default()));
     }
@@ -204,15 +204,15 @@ fn sends_go_to_their_partitions_with_the_state() {
     let mut world = World::of(0, 2);
     let away = Invoke { id: bytes(far(31)), ..invoke(31, turn_on("q")) };
     let sends = vec![invoke(30, turn_on("q")), away.clone(), Invoke { execute_at: 1200, ..invoke(32, plain_turn()) }];
-    let effects = world.ask(5, Body::Turn(Turn { sends, ..direct(1, version(0, 0), vec![set("n", "1")]) }));
+    let effects = world.apply_request(5, Body::Turn(Turn { sends, ..direct(1, version(0, 0), vec![set("n", "1")]) }));
     assert_eq!(enqueued(&effects), [id(30)]);
-    let parcel = world.rows.row::<Outbox>(&(PartitionId(1), 1)).unwrap();
+    let message = world.rows.row::<Outbox>(&(PartitionId(1), 1)).unwrap();
     let sent = Invoke { invoked_by: bytes(id(1)), ..away };
     assert_eq!(
-        parcel,
+        message,
         abide_model::command::OutboxMessage::new(abide_model::command::OutboxBody::Invoke(Box::new(sent)))
     );
-    assert!(effects.contains(&Effect::Ship { to: PartitionId(1), seq: 1, parcel }));
+    assert!(effects.contains(&Effect::Ship { to: PartitionId(1), seq: 1, message }));
     assert_eq!((world.status(id(32)), world.row(id(30)).invoked_by), ("scheduled", bytes(id(1))));
 }
 
@@ -224,7 +224,7 @@ fn turn_cancels_unstarted_invocation() {
     world.apply(Body::Turn(first));
     assert_eq!(world.status(id(30)), "scheduled");
     let cancels = vec![bytes(id(30)), bytes(far(31)), bytes(id(99)), Bytes::from_static(b"none")];
-    let effects = world.ask(5, Body::Turn(Turn { cancels, ..direct(2, version(0, 0), vec![]) }));
+    let effects = world.apply_request(5, Body::Turn(Turn { cancels, ..direct(2, version(0, 0), vec![]) }));
     assert_eq!(world.status(id(30)), "unknown");
     let shipped = effects.iter().filter(|effect| matches!(effect, Effect::Ship { to: PartitionId(1), .. })).count();
     assert_eq!(shipped, 1, "{effects:?}");
@@ -235,7 +235,7 @@ fn turn_cancels_unstarted_invocation() {
 fn turn_may_send_to_its_own_object() {
     let mut world = World::new();
     let sends = vec![invoke(30, turn_on("k"))];
-    let effects = world.ask(5, Body::Turn(Turn { sends, ..direct(1, version(0, 0), vec![set("n", "1")]) }));
+    let effects = world.apply_request(5, Body::Turn(Turn { sends, ..direct(1, version(0, 0), vec![set("n", "1")]) }));
     assert_eq!((enqueued(&effects), others(&effects).len()), (vec![id(30)], 3));
     world.apply(Body::Turn(from_mailbox(30, version(1, 9), vec![set("n", "2")])));
     assert_eq!(world.field("n"), Some("2".into()));

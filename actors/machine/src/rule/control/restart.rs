@@ -99,7 +99,7 @@ fn again<V: View>(
 fn begin<V: View>(
     txn: &mut Txn<'_, V>,
     new: InvocationId,
-    copy: Copied,
+    copy: CopiedJournal,
     mut row: InvocationRow,
 ) -> Result<(), ReadError> {
     let mut entries = copy.entries;
@@ -125,15 +125,20 @@ fn begin<V: View>(
 }
 
 /// The part of a journal that a restart copies.
-struct Copied {
+struct CopiedJournal {
     entries: Vec<JournalRow>,
     /// Sleeps among the entries that have not ended.
     sleeps: OpenSleeps,
 }
 
 /// Returns the first `keep` of `len` entries followed by their results, or a refusal.
-fn copy<V: View>(txn: &Txn<'_, V>, id: InvocationId, len: u32, keep: u32) -> Result<Result<Copied, String>, ReadError> {
-    let mut copied = Copied { entries: Vec::new(), sleeps: OpenSleeps::default() };
+fn copy<V: View>(
+    txn: &Txn<'_, V>,
+    id: InvocationId,
+    len: u32,
+    keep: u32,
+) -> Result<Result<CopiedJournal, String>, ReadError> {
+    let mut copied = CopiedJournal { entries: Vec::new(), sleeps: OpenSleeps::default() };
     // Completions that kept commands wait for, with the index and kind of the command.
     let mut missing: BTreeMap<u32, (u32, Code)> = BTreeMap::new();
     for index in 0..len {

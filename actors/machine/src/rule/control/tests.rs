@@ -115,7 +115,7 @@ fn control(verb: Verb) -> Body {
 fn check(form: Form, state: &'static str, verb: Verb) {
     let mut world = placed(form, state).expect("every state in the table is reachable");
     let before = world.rows.clone();
-    let effects = world.ask(5, control(verb));
+    let effects = world.apply_request(5, control(verb));
     let answers = effects.iter().filter_map(|effect| match effect {
         Effect::Answered { request: 5, answer } => Some(answer),
         _ => None,

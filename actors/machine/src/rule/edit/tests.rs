@@ -33,7 +33,7 @@ fn with_state() -> World {
 #[test]
 fn idle_object_is_edited_at_once() {
     let mut world = with_state();
-    let effects = world.ask(5, edit_of_k(1, &set_to(vec![set("a", "x"), remove("b"), set("c", "y")])));
+    let effects = world.apply_request(5, edit_of_k(1, &set_to(vec![set("a", "x"), remove("b"), set("c", "y")])));
     assert_eq!(effects, [accepted(5, id(1)), changed(object("k")), completed(id(1), ok("")), abort(id(1), Some("k"))]);
     assert_eq!((world.field("a"), world.field("b"), world.field("c")), (Some("x".into()), None, Some("y".into())));
     let fields = world.object().fields;
@@ -65,7 +65,7 @@ fn edit_checks_expected_version() {
     for (expected, fits) in [(version(1, 9), true), (version(1, 0), false), (version(2, 9), false)] {
         let mut world = with_state();
         let what = StateEdit { expected: Some(expected), ..set_to(vec![set("a", "x")]) };
-        let effects = world.ask(5, edit_of_k(1, &what));
+        let effects = world.apply_request(5, edit_of_k(1, &what));
         assert_eq!(effects.contains(&changed(object("k"))), fits);
         assert_eq!(world.field("a"), Some(if fits { "x".into() } else { "1".into() }));
         let outcome = effects.iter().find_map(|effect| match effect {
@@ -120,7 +120,7 @@ fn edit_queues_after_turns() {
     let mut world = with_state();
     world.apply(invoked(invoke(1, turn_on("k"))));
     // Not offered to the host, which could not run it.
-    assert_eq!(world.ask(5, edit_of_k(2, &set_to(vec![set("a", "x")]))), [accepted(5, id(2))]);
+    assert_eq!(world.apply_request(5, edit_of_k(2, &set_to(vec![set("a", "x")]))), [accepted(5, id(2))]);
     assert_eq!((world.status(id(2)), world.field("a")), ("pending", Some("1".into())));
     world.apply(edit_of_k(3, &set_to(vec![set("b", "y")])));
     world.apply(invoked(invoke(4, turn_on("k"))));
@@ -257,7 +257,7 @@ fn workflow_is_edited_at_once() {
     let mut world = World::new();
     world.apply(invoked(run_call("w")));
     world.append(run_id("w"), vec![set_state("a", "1")]);
-    let effects = world.ask(5, invoked(edit(1, edit_of("w"), &replace(vec![set("b", "2")]))));
+    let effects = world.apply_request(5, invoked(edit(1, edit_of("w"), &replace(vec![set("b", "2")]))));
     let object: ObjectId = workflow("w");
     let over = Effect::Abort { invocation: id(1), object: Some(object.clone()) };
     assert_eq!(effects, [accepted(5, id(1)), changed(object.clone()), completed(id(1), ok("")), over]);

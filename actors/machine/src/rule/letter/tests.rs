@@ -141,7 +141,7 @@ fn request_that_failed_at_once_leaves_a_letter() {
 #[test]
 fn redrive_invokes_and_removes_letter() {
     let mut world = with_letter();
-    let effects = world.ask(5, to(0, bytes(id(50))));
+    let effects = world.apply_request(5, to(0, bytes(id(50))));
     assert_eq!(others(&effects), [accepted(0, id(50)), start(id(50)), answered(5, Answer::Created(id(50)))]);
     assert!(letters(&world).is_empty());
     assert_eq!(bounds(&world), LetterBoundsRow { next: 1, count: 0, ..LetterBoundsRow::default() });
@@ -159,7 +159,7 @@ fn redrive_invokes_and_removes_letter() {
 #[test]
 fn drop_removes_letter() {
     let mut world = with_letter();
-    assert_eq!(world.ask(5, to(0, Bytes::new())), [answered(5, Answer::Done)]);
+    assert_eq!(world.apply_request(5, to(0, Bytes::new())), [answered(5, Answer::Done)]);
     assert!(letters(&world).is_empty());
     for redrive_as in [Bytes::new(), bytes(id(50))] {
         assert_eq!(world.changes_nothing(5, to(0, redrive_as)), [answered(5, Answer::NotFound)]);
@@ -195,7 +195,7 @@ fn run_of_a_workflow_is_not_redriven() {
     letter.target = Some(Target { access: Access::Workflow as i32, ..flow_on("k") });
     world.rows.0.insert(Letters::encode_key(&("S".into(), 0)), Letters::encode_value(&letter));
     assert_eq!(refusal(&world.changes_nothing(5, to(0, bytes(id(50))))), Some(422));
-    assert_eq!(world.ask(5, to(0, Bytes::new())), [answered(5, Answer::Done)]);
+    assert_eq!(world.apply_request(5, to(0, Bytes::new())), [answered(5, Answer::Done)]);
 }
 
 /// Services do not push out each other's letters, and numbers are never used again.

@@ -231,7 +231,7 @@ fn bound_counts_all_lanes() {
     put(&mut world, &row);
     assert_eq!(refusal(&world.apply(invoked(invoke(2, low(turn_on("k")))))), None);
     for target in [high(turn_on("k")), turn_on("k"), low(turn_on("k"))] {
-        let effects: Vec<Effect> = world.ask(7, invoked(invoke(3, target)));
+        let effects: Vec<Effect> = world.apply_request(7, invoked(invoke(3, target)));
         assert_eq!(refusal(&effects), Some(u32::from(MAILBOX_FULL.0)));
     }
 }

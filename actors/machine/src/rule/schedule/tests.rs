@@ -58,7 +58,7 @@ fn row(world: &World) -> ScheduleRow {
 /// A world with the schedule, due at 2,000.
 fn waiting(definition: ScheduleDefinition) -> World {
     let mut world = World::new();
-    assert_eq!(world.ask(5, put(definition)), [timer_set(2000), answered(5, Answer::Done)]);
+    assert_eq!(world.apply_request(5, put(definition)), [timer_set(2000), answered(5, Answer::Done)]);
     world
 }
 
@@ -137,7 +137,7 @@ fn every_order_in_every_state() {
         for (name, order) in &orders {
             let mut world = in_state(state);
             let before = world.rows.clone();
-            let said = answer(&world.ask(5, order.clone()));
+            let said = answer(&world.apply_request(5, order.clone()));
             let expected = match (*name, state) {
                 ("put" | "create", "absent") => ("Done", Some("waiting")),
                 (_, "absent") => ("NotFound", None),
@@ -170,12 +170,12 @@ fn schedule_fires_when_due() {
     assert!(world.timers().is_empty() && row(&world).firing);
     // The leader receives one request.
     assert_eq!(world.at(2500).apply(fire()), []);
-    let effects = world.ask(5, fired(2000, &[10], 3000));
+    let effects = world.apply_request(5, fired(2000, &[10], 3000));
     assert_eq!(effects, [timer_set(3000), answered(5, Answer::Done), accepted(0, id(10)), start(id(10))]);
     assert_eq!((row(&world).due, row(&world).firing), (3000, false));
     let run = world.row(id(10));
     assert_eq!((run.schedule.as_str(), run.one_way), (NAME, false));
-    let sink = Sink::new(schedule().as_invocation(), row(&world).life, 0, Code::SCHEDULED_RUN_DONE);
+    let sink = Sink::new(schedule().as_invocation(), row(&world).incarnation, 0, Code::SCHEDULED_RUN_DONE);
     assert_eq!(run.sinks, [sink]);
     world.at(3000).apply(fire());
     assert!(row(&world).firing);
@@ -274,7 +274,7 @@ fn paused_schedule_is_never_due() {
     world.apply(to(ScheduleAction::Pause(true)));
     assert!(world.timers().is_empty());
     assert_eq!(world.at(9000).apply(fire()), []);
-    assert_eq!(world.ask(5, resumed(10_000)), [timer_set(10_000), answered(5, Answer::Done)]);
+    assert_eq!(world.apply_request(5, resumed(10_000)), [timer_set(10_000), answered(5, Answer::Done)]);
     assert_eq!(world.at(10_000).apply(fire()).len(), 1);
 }
 
@@ -296,7 +296,7 @@ fn put_replaces_the_definition_and_keeps_the_counters() {
 fn schedule_can_be_created_paused() {
     let mut world = World::new();
     let definition = ScheduleDefinition { paused: true, first_due: 0, ..definition() };
-    assert_eq!(world.ask(5, put(definition)), [answered(5, Answer::Done)]);
+    assert_eq!(world.apply_request(5, put(definition)), [answered(5, Answer::Done)]);
     assert_eq!((found(&world), row(&world).due), (Some("paused"), 0));
 }
 
@@ -342,7 +342,7 @@ fn fire_fault_is_stored() {
 fn refused_run_is_a_failure() {
     let mut world = firing(Overlap::Allow);
     world.apply(fired(2000, &[10], 3000));
-    let sink = Some(Sink::new(schedule().as_invocation(), row(&world).life, 0, Code::SCHEDULED_RUN_DONE));
+    let sink = Some(Sink::new(schedule().as_invocation(), row(&world).incarnation, 0, Code::SCHEDULED_RUN_DONE));
     let refused = Response { sink, outcome: Some(failure(430, "full")), callee: bytes(id(10)) };
     world.apply(Body::Deliver(abide_model::command::Deliver {
         from: 0,
@@ -447,7 +447,7 @@ fn run_is_not_a_call() {
     let flow = world.start_flow(1, plain_flow());
     let incarnation = world.row(flow).incarnation;
     let to_flow = Sink::new(flow, incarnation, 1, Code::SCHEDULED_RUN_DONE);
-    let to_schedule = Sink::new(schedule().as_invocation(), row(&world).life, 1, Code::CALL_DONE);
+    let to_schedule = Sink::new(schedule().as_invocation(), row(&world).incarnation, 1, Code::CALL_DONE);
     let outcome = Some(Outcome { kind: Some(OutcomeKind::Success(Bytes::new())) });
     let messages = [to_flow, to_schedule].map(|sink| {
         let response = Response { sink: Some(sink), outcome: outcome.clone(), callee: Bytes::new() };
@@ -476,7 +476,7 @@ fn edited(handler: &str, expected: Option<u64>, paused: Option<bool>) -> Body {
 fn edit_of_a_stale_version_is_refused() {
     let mut world = waiting(definition());
     let read = Some(row(&world).version());
-    assert_eq!(answer(&world.ask(5, edited("first", read, None))), "Done");
+    assert_eq!(answer(&world.apply_request(5, edited("first", read, None))), "Done");
     assert_eq!(answer(&world.changes_nothing(5, edited("second", read, None))), "409");
     assert_eq!(answer(&world.changes_nothing(5, edited("second", None, None))), "409");
     let read = Some(row(&world).version());

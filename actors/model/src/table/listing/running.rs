@@ -29,7 +29,7 @@ mod target {
 
 /// Returns whether an encoded row belongs to a running invocation.
 pub(super) fn runs(stored: &[u8]) -> Result<bool, ReadError> {
-    let mut fields = Fields(codec::content("invocations", stored)?);
+    let mut fields = WireFields(codec::content("invocations", stored)?);
     while let Some((tag, _)) = fields.next()? {
         if tag >= row::FIRST_STATUS {
             return Ok(tag == row::RUNNING);
@@ -40,14 +40,14 @@ pub(super) fn runs(stored: &[u8]) -> Result<bool, ReadError> {
 
 /// Returns the encoded key of its listing, or `None` if it does not run.
 pub(super) fn key(invocation: InvocationId, stored: &[u8]) -> Result<Option<RowKey>, ReadError> {
-    let mut fields = Fields(codec::content("invocations", stored)?);
-    let (mut described, mut runs, mut created_at) = (Fields(&[]), false, 0);
+    let mut fields = WireFields(codec::content("invocations", stored)?);
+    let (mut described, mut runs, mut created_at) = (WireFields(&[]), false, 0);
     while let Some((tag, value)) = fields.next()? {
         match (tag, value) {
-            (row::TARGET, Value::Bytes(bytes)) => described = Fields(bytes),
+            (row::TARGET, WireValue::Bytes(bytes)) => described = WireFields(bytes),
             (row::RUNNING, _) => runs = true,
             (row::FIRST_STATUS..=row::LAST_STATUS, _) => return Ok(None),
-            (row::CREATED_AT, Value::Number(at)) => created_at = at,
+            (row::CREATED_AT, WireValue::Number(at)) => created_at = at,
             _ => {}
         }
         if tag >= row::CREATED_AT {
@@ -60,8 +60,8 @@ pub(super) fn key(invocation: InvocationId, stored: &[u8]) -> Result<Option<RowK
     let (mut service, mut handler) = ("", "");
     while let Some((tag, value)) = described.next()? {
         match (tag, value) {
-            (target::SERVICE, Value::Bytes(name)) => service = text(name)?,
-            (target::HANDLER, Value::Bytes(name)) => handler = text(name)?,
+            (target::SERVICE, WireValue::Bytes(name)) => service = text(name)?,
+            (target::HANDLER, WireValue::Bytes(name)) => handler = text(name)?,
             _ => break,
         }
     }
@@ -86,22 +86,22 @@ fn malformed() -> ReadError {
 }
 
 /// Iterates over the fields of a protobuf message.
-struct Fields<'a>(&'a [u8]);
+struct WireFields<'a>(&'a [u8]);
 
-enum Value<'a> {
+enum WireValue<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
-impl<'a> Fields<'a> {
-    fn next(&mut self) -> Result<Option<(u32, Value<'a>)>, ReadError> {
+impl<'a> WireFields<'a> {
+    fn next(&mut self) -> Result<Option<(u32, WireValue<'a>)>, ReadError> {
         if self.0.is_empty() {
             return Ok(None);
         }
         let key = self.varint()?;
         let tag = u32::try_from(key >> 3).map_err(|_| malformed())?;
         let length = match WireType::try_from(key & 7).map_err(|_| malformed())? {
-            WireType::Varint => return Ok(Some((tag, Value::Number(self.varint()?)))),
+            WireType::Varint => return Ok(Some((tag, WireValue::Number(self.varint()?)))),
             WireType::LengthDelimited => usize::try_from(self.varint()?).map_err(|_| malformed())?,
             WireType::SixtyFourBit => 8,
             WireType::ThirtyTwoBit => 4,
@@ -109,7 +109,7 @@ impl<'a> Fields<'a> {
         };
         let (bytes, rest) = self.0.split_at_checked(length).ok_or_else(malformed)?;
         self.0 = rest;
-        Ok(Some((tag, Value::Bytes(bytes))))
+        Ok(Some((tag, WireValue::Bytes(bytes))))
     }
 
     #[inline]

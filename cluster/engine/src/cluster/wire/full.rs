@@ -1,7 +1,7 @@
 //! The part of a node's status that reports full queues between it and other nodes.
 
 use abide_model::id::NodeId;
-use abide_peer::{Bound, Lasts};
+use abide_peer::{Bound, RequestClass};
 use prost::Message;
 
 /// A queue to `node` that was recently full.
@@ -19,9 +19,9 @@ impl FullStatus {
     pub fn new(node: NodeId, bound: Bound) -> Self {
         let kind = match bound {
             Bound::Frames => 1,
-            Bound::Requests(Lasts::Moment) => 2,
-            Bound::Requests(Lasts::Work) => 3,
-            Bound::Requests(Lasts::Long) => 4,
+            Bound::Requests(RequestClass::Immediate) => 2,
+            Bound::Requests(RequestClass::Work) => 3,
+            Bound::Requests(RequestClass::Long) => 4,
         };
         Self { node: node.0, kind }
     }
@@ -30,9 +30,9 @@ impl FullStatus {
     pub fn bound(self) -> Option<Bound> {
         Some(match self.kind {
             1 => Bound::Frames,
-            2 => Bound::Requests(Lasts::Moment),
-            3 => Bound::Requests(Lasts::Work),
-            4 => Bound::Requests(Lasts::Long),
+            2 => Bound::Requests(RequestClass::Immediate),
+            3 => Bound::Requests(RequestClass::Work),
+            4 => Bound::Requests(RequestClass::Long),
             _ => return None,
         })
     }
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn bounds_are_golden_and_round_trip() {
-        let requests = [Lasts::Moment, Lasts::Work, Lasts::Long].map(Bound::Requests);
+        let requests = [RequestClass::Immediate, RequestClass::Work, RequestClass::Long].map(Bound::Requests);
         for (bound, kind) in [Bound::Frames].into_iter().chain(requests).zip(1..) {
             let full = FullStatus::new(NodeId(3), bound);
             assert_eq!(codec::encode(&full), [1, 8, 3, 16, kind][..]);

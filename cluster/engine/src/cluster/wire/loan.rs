@@ -73,7 +73,7 @@ pub(crate) struct AttemptEvents {
     #[prost(uint32, tag = "2")]
     pub(crate) attempt: u32,
     #[prost(message, repeated, tag = "3")]
-    pub(crate) news: Vec<WireAttemptEvent>,
+    pub(crate) events: Vec<WireAttemptEvent>,
 }
 
 /// A journal entry that the machine appended. Without an entry, it reports that the attempt's own entry is durable.
@@ -225,14 +225,14 @@ mod tests {
             ..WireAttempt::default()
         };
         assert_eq!(codec::encode(&wire), [1, 8, 1, 16, 2, 72, 3, 80, 4, 90, 1, b'v', 96, 5][..]);
-        let news = AttemptEvents {
+        let events = AttemptEvents {
             attempt: 1,
-            news: vec![WireAttemptEvent { index: 2, entry: None }],
+            events: vec![WireAttemptEvent { index: 2, entry: None }],
             ..AttemptEvents::default()
         };
-        assert_eq!(codec::encode(&news), [1, 16, 1, 26, 2, 8, 2][..]);
-        let deeds = AttemptCommands { partition: 1, attempt: 2, ..AttemptCommands::default() };
-        assert_eq!(codec::encode(&deeds), [1, 8, 1, 24, 2][..]);
+        assert_eq!(codec::encode(&events), [1, 16, 1, 26, 2, 8, 2][..]);
+        let commands = AttemptCommands { partition: 1, attempt: 2, ..AttemptCommands::default() };
+        assert_eq!(codec::encode(&commands), [1, 8, 1, 24, 2][..]);
         let code = CodeStatus { service: "S".into(), version: "1".into(), current: true };
         assert_eq!(codec::encode(&code), [1, 10, 1, b'S', 18, 1, b'1', 24, 1][..]);
     }

@@ -54,7 +54,7 @@ pub(crate) enum AttemptEvent {
 /// An attempt for another node and its later events. Dropping the receiver ends the loan.
 pub struct Loan {
     pub(crate) start: StartAttempt,
-    pub(crate) news: mpsc::Receiver<AttemptEvent>,
+    pub(crate) events: mpsc::Receiver<AttemptEvent>,
 }
 
 /// Sends a loan to a node.
@@ -62,17 +62,22 @@ pub(crate) type Lender = Arc<dyn Fn(NodeId, Loan) + Send + Sync>;
 
 /// An event from another node or from a loan's task.
 pub(crate) enum LoanEvent {
-    /// Runs an attempt and sends its commands to `deeds`. Closing that channel ends the loan.
-    Borrow { start: Box<StartAttempt>, deeds: mpsc::Sender<Body> },
+    /// Runs an attempt and sends its commands to `commands`. Closing that channel ends the loan.
+    Borrow { start: Box<StartAttempt>, commands: mpsc::Sender<Body> },
     /// Events from the leader's log for a borrowed attempt.
     AttemptEvent {
         id: InvocationId,
         attempt: u32,
-        news: Vec<AttemptEvent>,
+        events: Vec<AttemptEvent>,
         responder: oneshot::Sender<Result<(), Refusal>>,
     },
     /// Commands from a lent attempt.
-    Deeds { id: InvocationId, attempt: u32, bodies: Vec<Body>, responder: oneshot::Sender<Result<(), Refusal>> },
+    AttemptCommands {
+        id: InvocationId,
+        attempt: u32,
+        bodies: Vec<Body>,
+        responder: oneshot::Sender<Result<(), Refusal>>,
+    },
 }
 
 /// An attempt that another node runs.
@@ -82,14 +87,14 @@ struct Lent {
     attempt: u32,
     incarnation: u64,
     /// `None` after the channel overflowed.
-    news: Option<mpsc::Sender<AttemptEvent>>,
+    events: Option<mpsc::Sender<AttemptEvent>>,
 }
 
 /// An attempt that runs here for another node.
 struct Borrowed {
     attempt: u32,
     /// `None` after the channel overflowed.
-    deeds: Option<mpsc::Sender<Body>>,
+    commands: Option<mpsc::Sender<Body>>,
 }
 
 /// All loans of this node, in both directions.
@@ -165,11 +170,11 @@ impl Loans {
 
     fn lend(&mut self, to: NodeId, start: StartAttempt) {
         let Some(lender) = &self.lender else { return };
-        let (sender, news) = mpsc::channel(QUEUED_MAX);
+        let (sender, events) = mpsc::channel(QUEUED_MAX);
         let StartAttempt { term, attempt, .. } = start;
-        let lent = Lent { to, term, attempt, incarnation: start.work.incarnation, news: Some(sender) };
+        let lent = Lent { to, term, attempt, incarnation: start.work.incarnation, events: Some(sender) };
         self.lent.insert(start.work.id, lent);
-        lender(to, Loan { start, news });
+        lender(to, Loan { start, events });
     }
 
     /// Forwards an event to the borrower of its attempt. Returns `false` if the event is for a local thread.
@@ -182,8 +187,8 @@ impl Loans {
             HostEvent::Appended { attempt, .. } => (*attempt, AttemptEvent::Durable),
             _ => return false,
         };
-        if attempt == lent.attempt && lent.news.as_ref().is_some_and(|sender| sender.try_send(event).is_err()) {
-            lent.news = None;
+        if attempt == lent.attempt && lent.events.as_ref().is_some_and(|sender| sender.try_send(event).is_err()) {
+            lent.events = None;
         }
         true
     }
@@ -203,17 +208,17 @@ impl Loans {
         let Some((id, attempt)) = attempt_of(&body) else { return };
         if let Some(borrowed) = self.borrowed.get_mut(&id)
             && borrowed.attempt == attempt
-            && borrowed.deeds.as_ref().is_some_and(|sender| sender.try_send(body).is_err())
+            && borrowed.commands.as_ref().is_some_and(|sender| sender.try_send(body).is_err())
         {
-            borrowed.deeds = None;
+            borrowed.commands = None;
         }
     }
 
     /// Removes and returns the lent and the borrowed attempts whose channel has closed.
     fn take_broken(&mut self) -> (Vec<(InvocationId, Lent)>, Vec<InvocationId>) {
-        let gone = |lent: &Lent| lent.news.as_ref().is_none_or(mpsc::Sender::is_closed);
+        let gone = |lent: &Lent| lent.events.as_ref().is_none_or(mpsc::Sender::is_closed);
         let lent = self.lent.extract_if(.., |_, lent| gone(lent)).collect();
-        let gone = |borrowed: &Borrowed| borrowed.deeds.as_ref().is_none_or(mpsc::Sender::is_closed);
+        let gone = |borrowed: &Borrowed| borrowed.commands.as_ref().is_none_or(mpsc::Sender::is_closed);
         let borrowed = self.borrowed.extract_if(.., |_, borrowed| gone(borrowed)).map(|(id, _)| id).collect();
         (lent, borrowed)
     }
@@ -270,7 +275,7 @@ impl Attempts {
         if !self.may_borrow {
             // Their leaders choose other borrowers.
             for borrowed in self.loans.borrowed.values_mut() {
-                borrowed.deeds = None;
+                borrowed.commands = None;
             }
         }
         let (lent, borrowed) = self.loans.take_broken();
@@ -303,11 +308,11 @@ impl Attempts {
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         match event {
-            LoanEvent::Borrow { start, deeds } => self.borrow(start, deeds, replicas, host),
-            LoanEvent::AttemptEvent { id, attempt, news, responder } => {
-                let _ = responder.send(self.notify_borrowed(id, attempt, news, host));
+            LoanEvent::Borrow { start, commands } => self.borrow(start, commands, replicas, host),
+            LoanEvent::AttemptEvent { id, attempt, events, responder } => {
+                let _ = responder.send(self.notify_borrowed(id, attempt, events, host));
             }
-            LoanEvent::Deeds { id, attempt, bodies, responder } => {
+            LoanEvent::AttemptCommands { id, attempt, bodies, responder } => {
                 let partition = replicas.partition_of(id.partition_key);
                 if !replicas.leads(partition) || self.loans.lent.get(&id).is_none_or(|lent| lent.attempt != attempt) {
                     let _ = responder.send(Err(Refusal::NotFound));
@@ -326,7 +331,7 @@ impl Attempts {
     fn borrow(
         &mut self,
         start: Box<StartAttempt>,
-        deeds: mpsc::Sender<Body>,
+        commands: mpsc::Sender<Body>,
         replicas: &Replicas<impl StateStore>,
         host: &mut HostQueue,
     ) {
@@ -335,7 +340,7 @@ impl Attempts {
             return;
         }
         let invocation = start.work.id;
-        self.loans.borrowed.insert(invocation, Borrowed { attempt: start.attempt, deeds: Some(deeds) });
+        self.loans.borrowed.insert(invocation, Borrowed { attempt: start.attempt, commands: Some(commands) });
         host.push(invocation.partition_key, HostEvent::Start(start));
     }
 
@@ -343,13 +348,13 @@ impl Attempts {
         &mut self,
         invocation: InvocationId,
         attempt: u32,
-        news: Vec<AttemptEvent>,
+        events: Vec<AttemptEvent>,
         host: &mut HostQueue,
     ) -> Result<(), Refusal> {
         if self.loans.borrowed.get(&invocation).is_none_or(|borrowed| borrowed.attempt != attempt) {
             return Err(Refusal::NotFound);
         }
-        for event in news {
+        for event in events {
             let event = match event {
                 AttemptEvent::Entry { index, entry } => HostEvent::Notify { invocation, attempt, index, entry },
                 AttemptEvent::Durable => HostEvent::Appended { invocation, attempt },

@@ -112,8 +112,10 @@ mod tests {
         let (due, time) = (Millis(5), Millis(9));
         assert_eq!(pacer.time_to_fire(due, time, now, || driver.backlog()), Duration::ZERO);
         for _ in 0..=BACKLOG_MAX {
-            let look = Box::new(|_: Result<&dyn abide_model::view::RawView, _>| Ok(()));
-            handle.query(Query::Look { partition: PartitionId(0), look, caller: std::sync::Weak::new() }).unwrap();
+            let inspection = Box::new(|_: Result<&dyn abide_model::view::RawView, _>| Ok(()));
+            handle
+                .query(Query::Inspect { partition: PartitionId(0), inspection, caller: std::sync::Weak::new() })
+                .unwrap();
         }
         assert_eq!(pacer.time_to_fire(due, time, now, || driver.backlog()), POLL_INTERVAL);
         assert_eq!(pacer.time_to_fire(Millis(11), time, now, || driver.backlog()), Duration::from_millis(2));

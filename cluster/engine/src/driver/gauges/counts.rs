@@ -14,10 +14,10 @@ const ROWS_PER_REFRESH_MAX: usize = 256;
 
 /// The invocations of one partition that have not ended or have failed.
 #[derive(Default)]
-pub(super) struct InvocationCounts(BTreeMap<StatusKind, Scan>);
+pub(super) struct InvocationCounts(BTreeMap<StatusKind, CountScan>);
 
 #[derive(Default)]
-struct Scan {
+struct CountScan {
     /// The key at which the scan in progress continues.
     next: Option<Vec<u8>>,
     /// The sum of the rows before `next`.

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use super::Peers;
 use crate::driver::fatal::Fatal;
-use crate::driver::replicas::{Exported, Replicas};
+use crate::driver::replicas::{FinishedExport, Replicas};
 
 /// The newest state of each partition that awaits its upload. Clones share the queue.
 #[derive(Clone, Default)]
@@ -21,31 +21,31 @@ pub struct Unsaved(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    states: Mutex<BTreeMap<PartitionId, Arc<Exported>>>,
+    states: Mutex<BTreeMap<PartitionId, Arc<FinishedExport>>>,
     arrived: Notify,
 }
 
 impl Unsaved {
-    fn states(&self) -> MutexGuard<'_, BTreeMap<PartitionId, Arc<Exported>>> {
+    fn states(&self) -> MutexGuard<'_, BTreeMap<PartitionId, Arc<FinishedExport>>> {
         self.0.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Queues a state and replaces the partition's earlier one.
-    pub(super) fn put(&self, state: Arc<Exported>) {
+    pub(super) fn put(&self, state: Arc<FinishedExport>) {
         self.states().insert(state.partition, state);
         self.0.arrived.notify_one();
     }
 
-    pub(crate) fn take(&self) -> Option<Arc<Exported>> {
+    pub(crate) fn take(&self) -> Option<Arc<FinishedExport>> {
         self.states().pop_first().map(|(_, state)| state)
     }
 
     /// Requeues a state after a failed upload, unless a newer one has arrived.
-    pub(crate) fn put_back(&self, state: Arc<Exported>) {
+    pub(crate) fn put_back(&self, state: Arc<FinishedExport>) {
         self.states().entry(state.partition).or_insert(state);
     }
 
-    pub(crate) fn retain(&self, mut keep: impl FnMut(&Exported) -> bool) {
+    pub(crate) fn retain(&self, mut keep: impl FnMut(&FinishedExport) -> bool) {
         self.states().retain(|_, state| keep(state));
     }
 

@@ -141,7 +141,7 @@ pub(crate) fn decode_frame(from: NodeId, bytes: &Bytes) -> Vec<PeerInput> {
             inputs.push(PeerInput::Propose { partition, command });
         }
     }
-    inputs.extend(frame.wishes.into_iter().map(PeerInput::GroupChange));
+    inputs.extend(frame.group_changes.into_iter().map(PeerInput::GroupChange));
     inputs.extend(frame.status.map(|status| PeerInput::Status { from, status: Box::new(status) }));
     inputs
 }

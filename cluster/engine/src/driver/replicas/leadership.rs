@@ -159,7 +159,7 @@ impl<S: StateStore> Replicas<S> {
                 continue;
             }
             let stats = local.partition.stats();
-            let follows = |of: &&abide_partition::Progress| {
+            let follows = |of: &&abide_partition::FollowerProgress| {
                 of.active && of.matched > 0 && !of.snapshot && stats.members.voters.contains(&of.replica)
             };
             let candidates = stats.progress.iter().filter(follows).filter_map(|progress| {

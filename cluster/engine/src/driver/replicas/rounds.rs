@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use abide_model::id::{NodeId, PartitionId};
 use abide_partition::Input;
-use abide_storage::{STARTS_TOLD_APART, StateStore};
+use abide_storage::{DISTINCT_STARTS, StateStore};
 use tokio::time::Instant;
 
 use super::Replicas;
@@ -44,7 +44,7 @@ impl ReadNames {
     const BITS_OF_START: u32 = 40;
 
     pub(super) fn new(node: NodeId, start: u64) -> Self {
-        let start = start % STARTS_TOLD_APART;
+        let start = start % DISTINCT_STARTS;
         Self { node: u64::from(node.0) << Self::COUNT_BITS, count: start << Self::BITS_OF_START }
     }
 

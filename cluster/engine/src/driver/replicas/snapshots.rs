@@ -26,7 +26,7 @@ use crate::driver::fatal::Fatal;
 const EXPORT_TIME: Duration = Duration::from_secs(30);
 
 /// The rows of a partition as of a point of its log.
-pub(crate) struct Exported {
+pub(crate) struct FinishedExport {
     pub(crate) partition: PartitionId,
     /// The log position that the rows reflect.
     pub(crate) point: SnapshotPoint,
@@ -44,7 +44,7 @@ pub(crate) struct Exported {
     pub(crate) bytes_read: AtomicU64,
 }
 
-impl Exported {
+impl FinishedExport {
     pub(super) fn new(partition: PartitionId, taken: abide_partition::Exported) -> Self {
         let abide_partition::Exported { point, log_time, state_hash, cut, rows } = taken;
         let (taken_at, rows, bytes_read) = (clock::wall(), Mutex::new(rows), AtomicU64::new(0));
@@ -55,7 +55,7 @@ impl Exported {
 /// A snapshot to send to another node.
 pub struct Sending {
     pub(crate) message: Message,
-    pub(crate) exported: Arc<Exported>,
+    pub(crate) exported: Arc<FinishedExport>,
     /// Reports whether the snapshot arrived. Dropping it counts as a failure.
     pub(crate) arrived: oneshot::Sender<bool>,
 }
@@ -99,13 +99,13 @@ enum RestorePhase {
 pub(super) struct Exports {
     /// Whether a follower needs a new export.
     wanted: bool,
-    offered: Option<(Arc<Exported>, Instant)>,
+    offered: Option<(Arc<FinishedExport>, Instant)>,
     in_flight: Vec<OutgoingSnapshot>,
 }
 
 struct OutgoingSnapshot {
     to: u64,
-    exported: Arc<Exported>,
+    exported: Arc<FinishedExport>,
     arrived: oneshot::Receiver<bool>,
 }
 
@@ -145,7 +145,7 @@ impl<S: StateStore> Replicas<S> {
             if local.exports.wanted
                 && let Some(taken) = local.partition.export()?
             {
-                let exported = Arc::new(Exported::new(id, taken));
+                let exported = Arc::new(FinishedExport::new(id, taken));
                 let point = exported.point.clone();
                 local.exports.wanted = false;
                 local.exports.offered = Some((exported, Instant::now()));
@@ -156,8 +156,8 @@ impl<S: StateStore> Replicas<S> {
     }
 
     /// Takes the state that a replica captured for a cut.
-    pub(crate) fn take_cut(&mut self, id: PartitionId) -> Option<Exported> {
-        Some(Exported::new(id, self.open.get_mut(&id)?.partition.take_cut()?))
+    pub(crate) fn take_cut(&mut self, id: PartitionId) -> Option<FinishedExport> {
+        Some(FinishedExport::new(id, self.open.get_mut(&id)?.partition.take_cut()?))
     }
 
     /// Drops exports that have been idle for too long.
@@ -309,7 +309,7 @@ mod tests {
             cut: 0,
             rows,
         };
-        let exported = Arc::new(Exported::new(PartitionId(0), taken));
+        let exported = Arc::new(FinishedExport::new(PartitionId(0), taken));
         let mut exports = Exports::default();
         let mut tasks: Vec<_> = (1..=3)
             .map(|to| {

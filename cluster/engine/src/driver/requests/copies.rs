@@ -19,7 +19,7 @@ use abide_model::command::{Body, Command, Form, Invoke, Target};
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::table::{Completions, Invocations};
 use abide_model::view::View;
-use abide_partition::Recent;
+use abide_partition::RecentRequest;
 use abide_storage::StateStore;
 use tokio::sync::oneshot;
 
@@ -67,7 +67,7 @@ impl Requests {
         let (is_active, stored) = (is_active(partition, id, replicas)?, stored_result(partition, id, replicas)?);
         let is_known = is_active || stored.is_some();
         // Without a token, only the tables can distinguish the callers of a workflow.
-        if let (Recent::Done(outcome), None) = (&recent, &start_over)
+        if let (RecentRequest::Done(outcome), None) = (&recent, &start_over)
             && (invoke.request_token != 0 || !is_known)
         {
             let expires_at = stored.and_then(|stored| stored.expires_at);
@@ -80,10 +80,10 @@ impl Requests {
         match (recent, start_over) {
             // A second proposal could be applied after the end of the first, and would then run again.
             _ if is_active && may_attach => self.waiters.attach(id, responder),
-            (Recent::NotDone, Some(_)) if is_turn && !is_known => {
+            (RecentRequest::NotDone, Some(_)) if is_turn && !is_known => {
                 run_directly(partition, id, invoke, responder, replicas, host);
             }
-            (Recent::NotDone, _) => return self.propose_call(partition, invoke, responder, replicas),
+            (RecentRequest::NotDone, _) => return self.propose_call(partition, invoke, responder, replicas),
             (_, Some(start_over)) => drop(start_over.send(applied)),
             (_, None) if may_attach => return self.attach(partition, id, responder, replicas),
             // The machine refuses the second caller of a workflow's run.
@@ -112,17 +112,19 @@ impl Requests {
             |at: u64| Ok(Accepted { invocation: id, known: true, execute_at: (at > 0).then_some(Millis(at)) });
         let answer = match (recent, copy, known_start(partition, id, replicas)?) {
             // The memory holds no creations without a token, so only the tables show that such a request is active.
-            (Recent::NotDone, _, Some(at)) if invoke.request_token == 0 => accepted(at.unwrap_or(invoke.execute_at)),
-            (Recent::NotDone, ..) | (Recent::Unknown, SendCopy::Retry { retained: true, .. }, None) => {
+            (RecentRequest::NotDone, _, Some(at)) if invoke.request_token == 0 => {
+                accepted(at.unwrap_or(invoke.execute_at))
+            }
+            (RecentRequest::NotDone, ..) | (RecentRequest::Unknown, SendCopy::Retry { retained: true, .. }, None) => {
                 return self.propose_send(partition, id, invoke, responder, replicas);
             }
             (_, SendCopy::First { start_over, .. }, _) => {
                 let _ = start_over.send(applied);
                 return Ok(());
             }
-            (Recent::Done(_), ..) => accepted(invoke.execute_at),
-            (Recent::Unknown, _, Some(at)) => accepted(at.unwrap_or(invoke.execute_at)),
-            (Recent::Unknown, _, None) => Err(Refusal::OutcomeUnknown),
+            (RecentRequest::Done(_), ..) => accepted(invoke.execute_at),
+            (RecentRequest::Unknown, _, Some(at)) => accepted(at.unwrap_or(invoke.execute_at)),
+            (RecentRequest::Unknown, _, None) => Err(Refusal::OutcomeUnknown),
         };
         let _ = responder.send(answer);
         Ok(())

@@ -19,7 +19,7 @@ const INSPECTION_COST: usize = 32;
 
 #[derive(Default)]
 pub(super) struct HeldQueues {
-    held: BTreeMap<PartitionId, VecDeque<Held>>,
+    held: BTreeMap<PartitionId, VecDeque<HeldRequest>>,
     void: BTreeSet<ActivationId>,
     /// The last void activation of each object whose invocation was aborted. Activations up to it may have run that invocation
     /// and built on its result.
@@ -28,7 +28,7 @@ pub(super) struct HeldQueues {
 }
 
 /// Work that waits for earlier records.
-pub(super) struct Held {
+pub(super) struct HeldRequest {
     /// Identifies the records that must be applied first.
     pub(super) ticket: u64,
     /// The read round that must be confirmed first, or 0.
@@ -51,7 +51,7 @@ impl HeldWork {
     /// Returns its share of [`QUERIES_PER_PASS_MAX`].
     pub(super) fn cost(&self) -> usize {
         match self {
-            Self::Query(query) if matches!(**query, Query::Look { .. }) => INSPECTION_COST,
+            Self::Query(query) if matches!(**query, Query::Inspect { .. }) => INSPECTION_COST,
             Self::Query(_) => 1,
             Self::Answer { .. } | Self::Activate(_) => 0,
         }
@@ -60,7 +60,7 @@ impl HeldWork {
 
 impl HeldQueues {
     /// Queues `held`, or refuses it if the queue is full. Activations always fit, because an object requests one at a time.
-    pub(super) fn hold(&mut self, partition: PartitionId, held: Held) {
+    pub(super) fn hold(&mut self, partition: PartitionId, held: HeldRequest) {
         let queue = self.held.entry(partition).or_default();
         let is_full = queue.len() >= HELD_MAX;
         match held.work {
@@ -104,11 +104,15 @@ impl HeldQueues {
     }
 
     /// Removes the oldest element of a partition if it is ready.
-    pub(super) fn take_if(&mut self, partition: PartitionId, is_ready: impl FnOnce(&Held) -> bool) -> Option<Held> {
+    pub(super) fn take_if(
+        &mut self,
+        partition: PartitionId,
+        is_ready: impl FnOnce(&HeldRequest) -> bool,
+    ) -> Option<HeldRequest> {
         self.held.get_mut(&partition)?.pop_front_if(|held| is_ready(held))
     }
 
-    pub(super) fn abandon(&mut self, partition: PartitionId) -> VecDeque<Held> {
+    pub(super) fn abandon(&mut self, partition: PartitionId) -> VecDeque<HeldRequest> {
         self.held.remove(&partition).unwrap_or_default()
     }
 }

@@ -55,7 +55,7 @@ pub(crate) enum Query {
     /// Runs a shared turn on the local replica once that is fresh enough.
     Read { partition: PartitionId, invoke: Invoke, freshness: Freshness, responder: Responder },
     /// Inspects the tables. `caller` is alive while the result is awaited.
-    Look { partition: PartitionId, look: Inspection, caller: Weak<()> },
+    Inspect { partition: PartitionId, inspection: Inspection, caller: Weak<()> },
     /// A signal or an operator's order.
     Control { partition: PartitionId, body: Body, responder: oneshot::Sender<Result<Answer, Refusal>> },
 }
@@ -76,7 +76,7 @@ impl Query {
             Self::Output { responder, .. } => drop(responder.send(Err(refusal))),
             Self::Control { responder, .. } => drop(responder.send(Err(refusal))),
             // An inspection without tables reads nothing, so it cannot fail.
-            Self::Look { look, .. } => drop(look(Err(refusal))),
+            Self::Inspect { inspection, .. } => drop(inspection(Err(refusal))),
         }
     }
 
@@ -85,7 +85,7 @@ impl Query {
         match self {
             Self::Attach { responder, .. } | Self::Read { responder, .. } => responder.is_closed(),
             Self::Output { responder, .. } => responder.is_closed(),
-            Self::Look { caller, .. } => caller.strong_count() == 0,
+            Self::Inspect { caller, .. } => caller.strong_count() == 0,
             _ => false,
         }
     }
@@ -99,7 +99,7 @@ impl Query {
             | Self::Again { partition, .. }
             | Self::PassedOn { partition, .. }
             | Self::Read { partition, .. }
-            | Self::Look { partition, .. }
+            | Self::Inspect { partition, .. }
             | Self::Control { partition, .. } => *partition,
         }
     }

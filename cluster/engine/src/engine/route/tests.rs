@@ -32,7 +32,7 @@ struct ScriptedLeader {
 }
 
 impl PeerRequester for ScriptedLeader {
-    fn ask(
+    fn request(
         &self,
         to: NodeId,
         request: Request,
@@ -119,7 +119,7 @@ impl RouteFixture {
         });
     }
 
-    async fn ask(
+    async fn request(
         &self,
         invoke: &Invoke,
         answers: impl Into<VecDeque<Result<PeerResponse, RequestFailure>>>,
@@ -139,7 +139,7 @@ async fn call_retry_after_unknown_outcome_is_marked_repeated() {
     let fixture = RouteFixture::new();
     fixture.report_applied(40);
     let invoke = call(Access::Exclusive);
-    fixture.ask(&invoke, [Err(RequestFailure::NotSent("no".into())), lost(), done(&invoke)]).await.unwrap();
+    fixture.request(&invoke, [Err(RequestFailure::NotSent("no".into())), lost(), done(&invoke)]).await.unwrap();
     assert_eq!(fixture.copies(), [(false, 40), (false, 40), (true, 40)]);
 }
 
@@ -148,7 +148,7 @@ async fn read_retry_is_never_marked_repeated() {
     let fixture = RouteFixture::new();
     fixture.report_applied(40);
     let invoke = call(Access::Shared);
-    fixture.ask(&invoke, [lost(), lost(), done(&invoke)]).await.unwrap();
+    fixture.request(&invoke, [lost(), lost(), done(&invoke)]).await.unwrap();
     assert!(fixture.copies().iter().all(|(repeated, _)| !repeated));
     let keyed = Invoke { idempotency_key: Some("i".into()), ..invoke };
     assert!(!is_read(&keyed), "it leaves a record");
@@ -161,7 +161,7 @@ async fn call_on_new_node_waits_for_applied_index() {
     fixture.engine.cluster().leads(P0, 3, Some(LEADER));
     fixture.report_applied(90);
     let invoke = call(Access::Exclusive);
-    fixture.ask(&invoke, [lost(), done(&invoke)]).await.unwrap();
+    fixture.request(&invoke, [lost(), done(&invoke)]).await.unwrap();
     assert_eq!(fixture.copies(), [(false, 90), (true, 90)]);
 }
 
@@ -170,12 +170,12 @@ async fn overtaken_first_copy_starts_over_at_leader_index() {
     let fixture = RouteFixture::new();
     fixture.report_applied(40);
     let invoke = call(Access::Exclusive);
-    fixture.ask(&invoke, [Ok(PeerResponse::Overtaken(70)), lost(), done(&invoke)]).await.unwrap();
+    fixture.request(&invoke, [Ok(PeerResponse::Overtaken(70)), lost(), done(&invoke)]).await.unwrap();
     assert_eq!(fixture.copies(), [(false, 40), (false, 70), (true, 70)]);
     // A retry cannot start over, because the first copy may have run.
     let fixture = RouteFixture::new();
     fixture.report_applied(40);
-    let asked = fixture.ask(&invoke, [lost(), Ok(PeerResponse::Overtaken(70))]).await;
+    let asked = fixture.request(&invoke, [lost(), Ok(PeerResponse::Overtaken(70))]).await;
     assert_eq!(asked, Err(Refusal::OutcomeUnknown));
 }
 
@@ -228,9 +228,9 @@ async fn interrupted_call_retries_overloaded_leader() {
     fixture.report_applied(40);
     let invoke = call(Access::Exclusive);
     let busy = || Ok(PeerResponse::Refused(Refusal::Overloaded.into()));
-    assert_eq!(fixture.ask(&invoke, [busy()]).await, Err(Refusal::Overloaded), "no leader accepted the call");
+    assert_eq!(fixture.request(&invoke, [busy()]).await, Err(Refusal::Overloaded), "no leader accepted the call");
     let answers = [lost()].into_iter().chain((0..100).map(|_| busy())).chain([done(&invoke)]);
-    fixture.ask(&invoke, answers.collect::<VecDeque<_>>()).await.unwrap();
+    fixture.request(&invoke, answers.collect::<VecDeque<_>>()).await.unwrap();
 }
 
 /// The partition is repeatedly leaderless for most of the timeout, and each leader holds the request for an hour.

@@ -22,7 +22,7 @@ use crate::request::{Accepted, Retention};
 struct NoPeers;
 
 impl PeerRequester for NoPeers {
-    fn ask(
+    fn request(
         &self,
         _: NodeId,
         _: Request,

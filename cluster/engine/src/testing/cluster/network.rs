@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use abide_model::codec;
 use abide_model::id::NodeId;
-use abide_peer::{Caller, Declined, PartStream, Service as _, StreamCut};
+use abide_peer::{Declined, PartStream, PeerCaller, PeerHandler as _, StreamCut};
 use bytes::Bytes;
 use futures_util::stream::unfold;
 use rand_chacha::ChaCha8Rng;
@@ -142,7 +142,7 @@ impl Network {
     }
 
     fn changed(&self) {
-        self.0.changes.tell();
+        self.0.changes.notify();
     }
 
     pub(crate) fn set_pace(&self, pace: Pace) {
@@ -423,7 +423,7 @@ impl Network {
     ) -> Result<PeerResponse, RequestFailure> {
         let request = codec::encode(&request);
         let caller = caller(from);
-        let answer = async move |service: PeerService, request: Bytes| service.asked(caller, request).await;
+        let answer = async move |service: PeerService, request: Bytes| service.handle_request(caller, request).await;
         let reply: Result<Bytes, Declined> = match from {
             Some(from) => {
                 let bytes = request.len();
@@ -459,8 +459,8 @@ impl Drop for TransferGuard {
     }
 }
 
-fn caller(node: Option<NodeId>) -> Caller {
-    Caller {
+fn caller(node: Option<NodeId>) -> PeerCaller {
+    PeerCaller {
         node: node.map(|node| node.0),
         remote: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
         member: node.is_some(),
@@ -482,7 +482,7 @@ impl FrameSender for NetworkSender {
 }
 
 impl PeerRequester for NetworkSender {
-    fn ask(
+    fn request(
         &self,
         to: NodeId,
         request: Request,

@@ -312,10 +312,10 @@ fn new_leader_knows_recent_results() {
     };
     let Effect::Completed { invocation, .. } = found else { unreachable!() };
     assert!(
-        matches!(new.recent(invocation, 0, before), Recent::Done(_))
-            || matches!(new.recent(id(1), 0, before), Recent::Done(_))
+        matches!(new.recent(invocation, 0, before), RecentRequest::Done(_))
+            || matches!(new.recent(id(1), 0, before), RecentRequest::Done(_))
     );
-    assert_eq!(new.recent(id(77), 0, before), Recent::NotDone);
+    assert_eq!(new.recent(id(77), 0, before), RecentRequest::NotDone);
 }
 
 /// Scenario 5: acknowledged commands survive a restart of all replicas.
@@ -808,8 +808,9 @@ fn installed_snapshot_drops_remembered_flows() {
     group.propose(Command::new(Body::Invoke(Box::new(invoke))));
     group.propose(Command::new(Body::Control(Control::new(id, Verb::Kill))));
     group.tick(5);
-    let remembers =
-        |group: &Group| group.replicas[&late].partition.looked().get::<table::Completions>(&id).unwrap().is_some();
+    let remembers = |group: &Group| {
+        group.replicas[&late].partition.inspection_view().get::<table::Completions>(&id).unwrap().is_some()
+    };
     assert!(remembers(&group));
     group.isolate(late);
     group.count(1, 40);

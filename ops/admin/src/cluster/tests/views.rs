@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use abide_peer::{Bound, Lasts, Refusal};
+use abide_peer::{Bound, Refusal, RequestClass};
 use serde_json::json;
 
 use super::*;
@@ -208,8 +208,11 @@ async fn full_peer_queues_are_reported() {
     let fake = three();
     let full = |to, bound| FullStatus::new(NodeId(to), bound);
     fake.report(2, |status| {
-        status.full =
-            vec![full(1, Bound::Frames), full(3, Bound::Requests(Lasts::Long)), FullStatus { node: 3, kind: 99 }];
+        status.full = vec![
+            full(1, Bound::Frames),
+            full(3, Bound::Requests(RequestClass::Long)),
+            FullStatus { node: 3, kind: 99 },
+        ];
     });
     let all = fake.get("/cluster").await;
     let text = texts(&all);

@@ -157,6 +157,6 @@ fn proposal(completion: u32, took_ms: u32, result: Result<Bytes, Failure>) -> Ra
         Err(failure) => RunResult::Failure(failure),
     };
     let proposal =
-        ProposeRunCompletion { result_completion_id: completion, result: Some(result), took_ms, told: false };
+        ProposeRunCompletion { result_completion_id: completion, result: Some(result), took_ms, notify: false };
     RawMessage::new(Code::PROPOSE_RUN_COMPLETION, &proposal)
 }

@@ -12,11 +12,11 @@ fn call_receives_callee_id_then_result() {
     let mut world = World::new();
     let caller = world.start_flow(1, plain_flow());
     let effects = world.append(caller, vec![call(invoke(20, flow_on("k")), 1)]);
-    let told = Notification {
+    let notified = Notification {
         id: Some(NotificationId::Completion(1)),
         result: Some(NotificationResult::InvocationId(id(20).to_string())),
     };
-    assert_eq!(world.last_notification(caller), told);
+    assert_eq!(world.last_notification(caller), notified);
     assert!(matches!(&effects[0], Effect::Notify { index: 2, attempt: 1, .. }));
     assert_eq!(
         others(&effects)[1..],
@@ -48,9 +48,10 @@ fn callee_elsewhere_goes_through_the_outbox() {
     let callee = Invoke { id: bytes(far(20)), ..invoke(20, flow_on("k")) };
     let effects = world.append(caller, vec![call(callee.clone(), 1)]);
     let sink = Some(Sink::new(caller, 1, 2, Code::CALL_DONE));
-    let parcel = OutboxMessage::new(OutboxBody::Invoke(Box::new(Invoke { sink, invoked_by: bytes(caller), ..callee })));
-    assert_eq!(world.rows.row::<Outbox>(&(PartitionId(1), 1)), Some(parcel.clone()));
-    assert!(effects.contains(&Effect::Ship { to: PartitionId(1), seq: 1, parcel }));
+    let message =
+        OutboxMessage::new(OutboxBody::Invoke(Box::new(Invoke { sink, invoked_by: bytes(caller), ..callee })));
+    assert_eq!(world.rows.row::<Outbox>(&(PartitionId(1), 1)), Some(message.clone()));
+    assert!(effects.contains(&Effect::Ship { to: PartitionId(1), seq: 1, message }));
     assert_eq!(world.status(far(20)), "unknown");
 }
 

@@ -53,7 +53,7 @@ fn signal_is_delivered_in_the_same_step() {
 /// Invariant I6: the first completion resumes the flow, and a second one is only journaled.
 #[test]
 fn awakeable_is_completed_by_its_id() {
-    for (result, told) in [
+    for (result, notified) in [
         (
             AwakeableResult::Value(Value { content: "v".into() }),
             NotificationResult::Value(Value { content: "v".into() }),
@@ -68,7 +68,7 @@ fn awakeable_is_completed_by_its_id() {
         let effects = world.append(flow, vec![message(Code::COMPLETE_AWAKEABLE, &completion)]);
         assert_eq!(effects.last(), Some(&start(other)));
         let notification = world.last_notification(other);
-        assert_eq!((notification.id, notification.result), (Some(NotificationId::SignalIndex(17)), Some(told)));
+        assert_eq!((notification.id, notification.result), (Some(NotificationId::SignalIndex(17)), Some(notified)));
     }
 }
 
@@ -142,8 +142,11 @@ fn peek_is_answered_at_once() {
     let (mut world, flow) = waiting();
     world.apply(invoked(keyed(2, plain_flow())));
     world.append(flow, vec![wait_for(Code::GET_INVOCATION_OUTPUT, id(2), 1)]);
-    let told = world.last_notification(flow);
-    assert_eq!((told.id, told.result), (Some(NotificationId::Completion(1)), Some(NotificationResult::Void(Void {}))));
+    let notified = world.last_notification(flow);
+    assert_eq!(
+        (notified.id, notified.result),
+        (Some(NotificationId::Completion(1)), Some(NotificationResult::Void(Void {})))
+    );
     world.append(id(2), vec![output("r"), end()]);
     world.append(flow, vec![wait_for(Code::GET_INVOCATION_OUTPUT, id(2), 2)]);
     let result = world.last_notification(flow).result;

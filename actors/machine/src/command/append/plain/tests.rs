@@ -26,11 +26,11 @@ fn step_result_is_sent_on_request() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     let result = Some(RunResult::Value("a".into()));
-    let asking = ProposeRunCompletion { result_completion_id: 1, result, took_ms: 0, told: true };
+    let asking = ProposeRunCompletion { result_completion_id: 1, result, took_ms: 0, notify: true };
     let effects = world.append(flow, vec![run(1), message(Code::PROPOSE_RUN_COMPLETION, &asking)]);
     let entry = world.rows.row::<Journals>(&(flow, 2)).unwrap();
-    let told = Effect::Notify { invocation: flow, attempt: 1, index: 2, entry };
-    assert_eq!(effects, [told, Effect::Appended { invocation: flow, attempt: 1 }]);
+    let notified = Effect::Notify { invocation: flow, attempt: 1, index: 2, entry };
+    assert_eq!(effects, [notified, Effect::Appended { invocation: flow, attempt: 1 }]);
 }
 
 #[test]
@@ -38,10 +38,10 @@ fn step_may_fail_for_good() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
     let result = Some(RunResult::Failure(Failure::new(500, "x")));
-    let failed = ProposeRunCompletion { result_completion_id: 1, result, took_ms: 7, told: false };
+    let failed = ProposeRunCompletion { result_completion_id: 1, result, took_ms: 7, notify: false };
     world.append(flow, vec![run(1), message(Code::PROPOSE_RUN_COMPLETION, &failed)]);
-    let told = world.last_notification(flow).result;
-    assert_eq!(told, Some(NotificationResult::Failure(Failure::new(500, "x"))));
+    let notified = world.last_notification(flow).result;
+    assert_eq!(notified, Some(NotificationResult::Failure(Failure::new(500, "x"))));
     let took = |world: &World| {
         let last = world.row(flow).journal_len - 1;
         world.rows.row::<Journals>(&(flow, last)).unwrap().took_ms

@@ -26,7 +26,7 @@ fn world() -> (World, InvocationId, InvocationId, InvocationId) {
 }
 
 /// Returns the code, completion id and result of the last entry.
-fn told(world: &World, id: InvocationId) -> (Code, u32, NotificationResult) {
+fn last_result(world: &World, id: InvocationId) -> (Code, u32, NotificationResult) {
     let last = world.last_notification(id);
     let Some(NotificationId::Completion(completion)) = last.id else { panic!("no completion: {last:?}") };
     (*world.codes(id).last().unwrap(), completion, last.result.unwrap())
@@ -41,9 +41,9 @@ fn promise_completion_notifies_waiters() {
     let effects = world.append(b, vec![complete_promise("p", "v", 3)]);
     assert!(effects.contains(&start(run)));
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Notify { invocation, .. } if *invocation == a)));
-    assert_eq!(told(&world, run), (Code::GET_PROMISE_DONE, 1, value("v")));
-    assert_eq!(told(&world, a), (Code::GET_PROMISE_DONE, 7, value("v")));
-    assert_eq!(told(&world, b), (Code::COMPLETE_PROMISE_DONE, 3, NotificationResult::Void(Void {})));
+    assert_eq!(last_result(&world, run), (Code::GET_PROMISE_DONE, 1, value("v")));
+    assert_eq!(last_result(&world, a), (Code::GET_PROMISE_DONE, 7, value("v")));
+    assert_eq!(last_result(&world, b), (Code::COMPLETE_PROMISE_DONE, 3, NotificationResult::Void(Void {})));
     let row = world.rows.row::<Promises>(&promise("p")).unwrap();
     assert_eq!((row.listeners, row.completed_at), (vec![], 1000));
 }
@@ -54,9 +54,9 @@ fn completed_promise_resolves_immediately() {
     world.append(a, vec![complete_promise("p", "v", 1)]);
     let effects = world.append(run, vec![get_promise("p", 4)]);
     assert!(matches!(effects[0], Effect::Notify { index: 2, .. }));
-    assert_eq!(told(&world, run), (Code::GET_PROMISE_DONE, 4, value("v")));
+    assert_eq!(last_result(&world, run), (Code::GET_PROMISE_DONE, 4, value("v")));
     world.append(run, vec![peek_promise("p", 5)]);
-    assert_eq!(told(&world, run), (Code::PEEK_PROMISE_DONE, 5, value("v")));
+    assert_eq!(last_result(&world, run), (Code::PEEK_PROMISE_DONE, 5, value("v")));
 }
 
 #[test]
@@ -67,16 +67,16 @@ fn promise_completes_with_failure() {
     let result = Some(PromiseResult::Failure(failure.clone()));
     let command = CompletePromise { key: "p".into(), result, result_completion_id: 2, name: String::new() };
     world.append(a, vec![message(Code::COMPLETE_PROMISE, &command)]);
-    assert_eq!(told(&world, run), (Code::GET_PROMISE_DONE, 1, NotificationResult::Failure(failure.clone())));
+    assert_eq!(last_result(&world, run), (Code::GET_PROMISE_DONE, 1, NotificationResult::Failure(failure.clone())));
     world.append(run, vec![peek_promise("p", 2)]);
-    assert_eq!(told(&world, run).2, NotificationResult::Failure(failure));
+    assert_eq!(last_result(&world, run).2, NotificationResult::Failure(failure));
 }
 
 #[test]
 fn open_promise_shows_nothing() {
     let (mut world, run, ..) = world();
     world.append(run, vec![peek_promise("p", 1)]);
-    assert_eq!(told(&world, run), (Code::PEEK_PROMISE_DONE, 1, NotificationResult::Void(Void {})));
+    assert_eq!(last_result(&world, run), (Code::PEEK_PROMISE_DONE, 1, NotificationResult::Void(Void {})));
     assert!(world.rows.all::<Promises>().is_empty());
 }
 
@@ -87,9 +87,9 @@ fn promise_completes_once() {
     world.append(a, vec![complete_promise("p", "first", 1)]);
     world.append(b, vec![complete_promise("p", "second", 2)]);
     let refused = Failure::new(409, "promise was already completed");
-    assert_eq!(told(&world, b), (Code::COMPLETE_PROMISE_DONE, 2, NotificationResult::Failure(refused)));
+    assert_eq!(last_result(&world, b), (Code::COMPLETE_PROMISE_DONE, 2, NotificationResult::Failure(refused)));
     world.append(run, vec![get_promise("p", 3)]);
-    assert_eq!(told(&world, run).2, value("first"));
+    assert_eq!(last_result(&world, run).2, value("first"));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn one_append_may_wait_and_complete() {
     let (mut world, run, ..) = world();
     world.append(run, vec![get_promise("p", 1), complete_promise("p", "v", 2), suspend(&[1], &[])]);
     assert_eq!(world.status(run), "running");
-    assert_eq!(told(&world, run), (Code::GET_PROMISE_DONE, 1, value("v")));
+    assert_eq!(last_result(&world, run), (Code::GET_PROMISE_DONE, 1, value("v")));
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn workflow_need_not_run_yet() {
     world.append(early, vec![complete_promise("p", "v", 1), output("x"), end()]);
     world.apply(invoked(run_call("w")));
     world.append(run_id("w"), vec![get_promise("p", 1)]);
-    assert_eq!(told(&world, run_id("w")).2, value("v"));
+    assert_eq!(last_result(&world, run_id("w")).2, value("v"));
 }
 
 #[test]
@@ -204,7 +204,9 @@ fn workflow_removal_releases_waiters() {
     world.append(run, vec![output("x"), end()]);
     world.at(6000).apply(fire());
     assert_eq!(world.status(a), "running");
-    assert!(matches!(told(&world, a), (Code::GET_PROMISE_DONE, 1, NotificationResult::Failure(it)) if it.code == 404));
+    assert!(
+        matches!(last_result(&world, a), (Code::GET_PROMISE_DONE, 1, NotificationResult::Failure(it)) if it.code == 404)
+    );
     assert!(world.rows.all::<Promises>().is_empty());
     assert!(world.rows.row::<Invocations>(&run).is_none());
 }

@@ -66,7 +66,7 @@ fn reads_are_answered_at_once() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     let effects = world.append(flow, vec![get("a", 1), set_state("b", "2"), set_state("a", "1"), get("a", 2), keys(3)]);
-    let told: Vec<_> = effects
+    let notified: Vec<_> = effects
         .iter()
         .filter_map(|effect| match effect {
             Effect::Notify { index, entry, .. } => Some((*index, entry.message())),
@@ -82,8 +82,8 @@ fn reads_are_answered_at_once() {
             NotificationResult::StateKeys(StateKeys { keys: vec!["a".into(), "b".into()] }),
         ),
     ];
-    assert_eq!(told.len(), expected.len());
-    for (n, ((index, message), expected)) in (1..).zip(told.into_iter().zip(expected)) {
+    assert_eq!(notified.len(), expected.len());
+    for (n, ((index, message), expected)) in (1..).zip(notified.into_iter().zip(expected)) {
         let notification: abide_model::protocol::Notification = message.decode().unwrap();
         assert_eq!((index, message.code, notification.result.unwrap()), expected);
         assert_eq!(notification.id, Some(NotificationId::Completion(n)));

@@ -7,7 +7,7 @@ use crate::testing::*;
 fn missing_notification_suspends() {
     let mut world = World::new();
     let flow = world.start_flow(1, plain_flow());
-    assert_eq!(world.append(flow, vec![run(1), suspend(&[1], &[1])]), [rested(flow)]);
+    assert_eq!(world.append(flow, vec![run(1), suspend(&[1], &[1])]), [attempt_stopped(flow)]);
     assert_eq!(world.status(flow), "suspended");
 }
 

@@ -44,14 +44,14 @@ fn codes(world: &World, id: InvocationId) -> Vec<Code> {
 fn restart_without_prefix_begins_again() {
     for keep in [0, 1] {
         let mut world = ended(vec![]);
-        let effects = world.ask(5, Body::Control(restart(keep)));
+        let effects = world.apply_request(5, Body::Control(restart(keep)));
         assert_eq!(others(&effects), [accepted(0, id(50)), start(id(50)), answered(5, Answer::Created(id(50)))]);
         assert_eq!(codes(&world, id(50)), [Code::INPUT]);
         let row = world.row(id(50));
         assert_eq!((row.retention_ms, row.journal_retention_ms, row.state_ttl_ms), (5000, 5000, 9));
         assert!(row.one_way && row.sinks.is_empty() && row.chain.is_empty() && row.invoked_by.is_empty());
         assert_eq!((row.restarted_from, row.idempotency_key), (bytes(id(1)), None));
-        assert!(row.incarnation > world.machine.lives() - 1);
+        assert!(row.incarnation > world.machine.last_incarnation() - 1);
         world.append(id(50), vec![output("again"), end()]);
         assert_eq!(world.completion(id(50)).restarted_from, bytes(id(1)));
     }
@@ -61,16 +61,16 @@ fn restart_without_prefix_begins_again() {
 #[test]
 fn restart_with_prefix_copies_results() {
     use Code as C;
-    let (input, ran, called, told) = (C::INPUT, C::RUN_DONE, C::CALL_INVOCATION_ID, C::CALL_DONE);
+    let (input, ran, called, notified) = (C::INPUT, C::RUN_DONE, C::CALL_INVOCATION_ID, C::CALL_DONE);
     for (keep, expected) in [
         (2, vec![input, C::RUN, ran]),
         (3, vec![input, C::RUN, ran]),
         (4, vec![input, C::RUN, ran, C::SET_STATE]),
-        (5, vec![input, C::RUN, ran, C::SET_STATE, C::CALL, called, told]),
-        (6, vec![input, C::RUN, ran, C::SET_STATE, C::CALL, called, told]),
-        (7, vec![input, C::RUN, ran, C::SET_STATE, C::CALL, called, told]),
-        (8, vec![input, C::RUN, ran, C::SET_STATE, C::CALL, called, told, C::SIGNAL]),
-        (9, vec![input, C::RUN, ran, C::SET_STATE, C::CALL, called, told, C::SIGNAL, C::OUTPUT]),
+        (5, vec![input, C::RUN, ran, C::SET_STATE, C::CALL, called, notified]),
+        (6, vec![input, C::RUN, ran, C::SET_STATE, C::CALL, called, notified]),
+        (7, vec![input, C::RUN, ran, C::SET_STATE, C::CALL, called, notified]),
+        (8, vec![input, C::RUN, ran, C::SET_STATE, C::CALL, called, notified, C::SIGNAL]),
+        (9, vec![input, C::RUN, ran, C::SET_STATE, C::CALL, called, notified, C::SIGNAL, C::OUTPUT]),
     ] {
         let mut world = ended(vec![]);
         let state = world.object();

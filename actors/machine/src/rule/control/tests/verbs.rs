@@ -19,8 +19,8 @@ fn reschedule(id: InvocationId, execute_at: u64) -> Body {
 #[test]
 fn paused_attempt_messages_are_dropped() {
     let mut world = placed(Form::Flow, "running").unwrap();
-    let told = [rested(id(1)), abort(id(1), None), answered(0, Answer::Appended)];
-    assert_eq!(world.apply(order(id(1), Verb::Pause)), told);
+    let notified = [attempt_stopped(id(1)), abort(id(1), None), answered(0, Answer::Appended)];
+    assert_eq!(world.apply(order(id(1), Verb::Pause)), notified);
     world.ignores(appended(id(1), 1, 1, 1, vec![run(1)]));
     world.ignores(failed(id(1), 1, 1, Next::RetryAfter(5)));
     world.apply(order(id(1), Verb::Resume));
@@ -111,7 +111,7 @@ fn purge_leaves_nothing_and_the_id_is_free() {
     let mut world = placed(Form::Flow, "completed").unwrap();
     world.apply(order(id(1), Verb::Purge));
     assert!(world.rows.all::<Journals>().is_empty() && world.rows.all::<Expiries>().is_empty());
-    assert_eq!(world.ask(6, invoked(keyed(1, flow_on("k"))))[0], accepted(6, id(1)));
+    assert_eq!(world.apply_request(6, invoked(keyed(1, flow_on("k"))))[0], accepted(6, id(1)));
 }
 
 #[test]

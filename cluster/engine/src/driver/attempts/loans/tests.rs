@@ -166,9 +166,9 @@ fn events_of_a_lent_attempt_reach_its_borrower() {
     assert!(!loans.forward(id(7), &HostEvent::Abort { invocation: id(7), object: None }), "the local object needs it");
     assert!(!loans.forward(id(8), &durable(2)));
     let (to, mut loan) = lent.lock().unwrap().pop().unwrap();
-    assert_eq!((to, loan.news.try_recv(), loan.news.try_recv().is_err()), (OTHER, Ok(AttemptEvent::Durable), true));
+    assert_eq!((to, loan.events.try_recv(), loan.events.try_recv().is_err()), (OTHER, Ok(AttemptEvent::Durable), true));
     loans.end(id(7));
-    assert!(loan.news.is_closed(), "the closed channel stops the borrower");
+    assert!(loan.events.is_closed(), "the closed channel stops the borrower");
     assert!(loans.take_broken().0.is_empty(), "an attempt that is over needs no other");
 }
 
@@ -189,14 +189,14 @@ fn closed_or_full_channel_breaks_the_loan() {
     assert_eq!(broken, [(1, OTHER, 5, 2), (2, OTHER, 5, 2)]);
     assert!(loans.take_broken().0.is_empty(), "each is reported once");
     loans.abandon(|_| true);
-    assert!(carried.iter().all(|(_, loan)| loan.news.is_closed()));
+    assert!(carried.iter().all(|(_, loan)| loan.events.is_closed()));
 }
 
 #[test]
 fn commands_of_a_borrowed_attempt_reach_its_lender() {
     let (mut loans, _) = loans();
-    let (sender, mut deeds) = mpsc::channel(1);
-    loans.borrowed.insert(id(7), Borrowed { attempt: 2, deeds: Some(sender) });
+    let (sender, mut commands) = mpsc::channel(1);
+    loans.borrowed.insert(id(7), Borrowed { attempt: 2, commands: Some(sender) });
     let append = |unique, attempt| {
         let id = Bytes::copy_from_slice(&id(unique).to_bytes());
         Body::Append(Append { id, attempt, ..Append::default() })
@@ -204,14 +204,14 @@ fn commands_of_a_borrowed_attempt_reach_its_lender() {
     for (unique, attempt) in [(7, 1), (8, 2), (7, 2)] {
         loans.send_to_lender(append(unique, attempt));
     }
-    assert_eq!((deeds.try_recv(), deeds.try_recv().is_err()), (Ok(append(7, 2)), true));
+    assert_eq!((commands.try_recv(), commands.try_recv().is_err()), (Ok(append(7, 2)), true));
     assert_eq!(loans.take_broken().1, []);
     loans.send_to_lender(append(7, 2));
     loans.send_to_lender(append(7, 2));
     assert_eq!(loans.take_broken().1, [id(7)], "the channel is full");
-    let (sender, deeds) = mpsc::channel(1);
-    loans.borrowed.insert(id(9), Borrowed { attempt: 1, deeds: Some(sender) });
-    drop(deeds);
+    let (sender, commands) = mpsc::channel(1);
+    loans.borrowed.insert(id(9), Borrowed { attempt: 1, commands: Some(sender) });
+    drop(commands);
     assert_eq!((loans.take_broken().1, loans.borrowed()), (vec![id(9)], 0));
 }
 

@@ -9,7 +9,7 @@ use abide_api::{Binary, Cause, Invocation, InvocationDetails, Journal, RecordedE
 use abide_host::Refusal;
 use abide_inspect::{
     self as inspect, Cursor, Filter, KeyCursor, Letter, LetterAddress, LetterCursor, ListCursor, ObjectState, Page,
-    Plan, Step, Wait, Walk,
+    ScanPlan, ScanStep, Wait, Walk,
 };
 use abide_model::command::Target;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
@@ -44,16 +44,16 @@ const PAGE_ROWS: usize = 50_000;
 const PAGE_TIME: Duration = Duration::from_secs(2);
 
 /// Scans one partition after a cursor, up to a limit.
-type ScanFn<T> = fn(&dyn RawView, &Plan, &ListCursor, usize) -> Result<Step<T>, ReadError>;
+type ScanFn<T> = fn(&dyn RawView, &ScanPlan, &ListCursor, usize) -> Result<ScanStep<T>, ReadError>;
 
 impl Engine {
     pub async fn describe(&self, id: InvocationId) -> Result<Option<InvocationDetails>, EngineError> {
-        self.look(self.partition(id), move |view| inspect::describe(view, id)).await
+        self.inspect(self.partition(id), move |view| inspect::describe(view, id)).await
     }
 
     /// Returns the target of an active or completed invocation.
     pub async fn target(&self, id: InvocationId) -> Result<Option<Target>, EngineError> {
-        self.look(self.partition(id), move |view| inspect::target(view, id)).await
+        self.inspect(self.partition(id), move |view| inspect::target(view, id)).await
     }
 
     /// Returns the chain of causes for an invocation's wait, or `None` if it has ended. An unresponsive partition ends
@@ -64,7 +64,7 @@ impl Engine {
             let partition = self.partition(next);
             let wait = async { if silent.contains(&partition) { None } else { self.wait(partition, next).await } };
             match wait.await {
-                Some(wait) => walk.tell(wait),
+                Some(wait) => walk.record(wait),
                 None => {
                     silent.insert(partition);
                     walk.silent(partition);
@@ -91,17 +91,17 @@ impl Engine {
 
     /// Returns the reason why an invocation waits. The outer `None` means that its partition did not answer in time.
     async fn wait(&self, partition: PartitionId, id: InvocationId) -> Option<Option<Wait>> {
-        let look = |awaiting: Option<Awaiting>| async move {
-            let seen = self.look(partition, move |view| inspect::waits(view, id, awaiting.as_ref()));
+        let inspection = |awaiting: Option<Awaiting>| async move {
+            let seen = self.inspect(partition, move |view| inspect::waits(view, id, awaiting.as_ref()));
             timeout(WHY_TIMEOUT, seen).await.ok()?.ok()
         };
-        let seen = look(None).await?;
+        let seen = inspection(None).await?;
         if !seen.as_ref().is_some_and(|wait| wait.in_memory) {
             return Some(seen);
         }
         // Only the node that runs the code knows what it awaits. Fall back to the tables if that node does not answer.
         match timeout(WHY_TIMEOUT, self.waiting(partition, id)).await {
-            Ok(Some(awaiting)) => look(Some(awaiting)).await,
+            Ok(Some(awaiting)) => inspection(Some(awaiting)).await,
             Ok(None) | Err(_) => Some(seen),
         }
     }
@@ -110,7 +110,7 @@ impl Engine {
     async fn waiting(&self, partition: PartitionId, id: InvocationId) -> Option<Awaiting> {
         match self.0.cluster.route(partition) {
             Route::Here => self.0.host.waiting(id).await,
-            Route::There(node) => match self.ask(node, PeerRequest::Waiting(known(id)), WHY_TIMEOUT).await {
+            Route::There(node) => match self.request(node, PeerRequest::Waiting(known(id)), WHY_TIMEOUT).await {
                 Ok(PeerResponse::Waits(awaiting)) => Some(awaiting),
                 _ => None,
             },
@@ -120,7 +120,7 @@ impl Engine {
 
     /// Returns up to `limit` journal entries from index `from`, or `None` for an unknown invocation.
     pub async fn journal(&self, id: InvocationId, from: u32, limit: usize) -> Result<Option<Journal>, EngineError> {
-        self.look(self.partition(id), move |view| inspect::journal(view, id, from, limit)).await
+        self.inspect(self.partition(id), move |view| inspect::journal(view, id, from, limit)).await
     }
 
     /// Returns an active flow with its journal and its object's state, for rehearsal against other code. Returns `None` if there
@@ -130,15 +130,15 @@ impl Engine {
     /// Returns [`EngineError::Refused`], or [`EngineError::Invalid`] if the recording exceeds [`RECORDING_BYTES_MAX`].
     pub async fn recording(&self, id: InvocationId) -> Result<Option<Recording>, EngineError> {
         let partition = self.partition(id);
-        let look = |from| self.look(partition, move |view| inspect::recording(view, id, from));
-        let Some((mut recording, mut next)) = look(0).await? else { return Ok(None) };
+        let inspection = |from| self.inspect(partition, move |view| inspect::recording(view, id, from));
+        let Some((mut recording, mut next)) = inspection(0).await? else { return Ok(None) };
         let size = |entries: &[RecordedEntry]| entries.iter().map(|entry| entry.payload.0.len()).sum::<usize>();
         let mut bytes = size(&recording.journal);
         while let Some(from) = next {
             if bytes > RECORDING_BYTES_MAX {
                 return Err(EngineError::invalid(format!("its journal has more than {RECORDING_BYTES_MAX} bytes")));
             }
-            let Some((more, after)) = look(from).await? else { return Ok(None) };
+            let Some((more, after)) = inspection(from).await? else { return Ok(None) };
             bytes += size(&more.journal);
             recording.journal.extend(more.journal);
             next = after;
@@ -161,7 +161,7 @@ impl Engine {
         limit: usize,
         after: Option<Cursor>,
     ) -> Result<Page<Invocation, Cursor>, EngineError> {
-        let plan = Plan::new(filter, self.clock());
+        let plan = ScanPlan::new(filter, self.clock());
         let mut page = self.pages(plan, limit, after, inspect::step).await?;
         self.add_awaited_events(&mut page.items).await;
         Ok(page)
@@ -174,13 +174,13 @@ impl Engine {
         limit: usize,
         after: Option<Cursor>,
     ) -> Result<Page<InvocationId, Cursor>, EngineError> {
-        self.pages(Plan::new(filter, self.clock()).by_id(), limit, after, inspect::ids).await
+        self.pages(ScanPlan::new(filter, self.clock()).by_id(), limit, after, inspect::ids).await
     }
 
     /// Scans the partitions until a page is full.
     async fn pages<T: Send + 'static>(
         &self,
-        plan: Plan,
+        plan: ScanPlan,
         limit: usize,
         after: Option<Cursor>,
         take: ScanFn<T>,
@@ -196,7 +196,7 @@ impl Engine {
         let (mut rows, begun) = (0, Instant::now());
         loop {
             let (plan, place, left) = (Arc::clone(&plan), at.place.clone(), limit.max(1) - items.len());
-            let step = self.look(at.partition, move |view| take(view, &plan, &place, left)).await?;
+            let step = self.inspect(at.partition, move |view| take(view, &plan, &place, left)).await?;
             items.extend(step.found);
             rows += step.rows;
             match (step.next, self.next_partition(at.partition, only)) {
@@ -213,7 +213,7 @@ impl Engine {
     /// Returns the applied state of an object. An unknown key has empty state.
     pub async fn state(&self, object: ObjectId) -> Result<ObjectState, EngineError> {
         let partition = PartitionId::of(PartitionKey::of(&object.key), self.partitions());
-        self.look(partition, move |view| inspect::object_state(view, &object)).await
+        self.inspect(partition, move |view| inspect::object_state(view, &object)).await
     }
 
     /// Returns up to `limit` keys of `service` that have state and start with `prefix`.
@@ -235,8 +235,8 @@ impl Engine {
         loop {
             let (service, prefix) = (service.to_owned(), prefix.to_owned());
             let (after, left) = (at.key.take(), limit - items.len());
-            let look = move |view: &dyn RawView| inspect::keys(view, &service, &prefix, after.as_deref(), left);
-            let (found, last) = self.look(at.partition, look).await?;
+            let inspection = move |view: &dyn RawView| inspect::keys(view, &service, &prefix, after.as_deref(), left);
+            let (found, last) = self.inspect(at.partition, inspection).await?;
             items.extend(found);
             if last.is_some() {
                 at.key = last;
@@ -270,9 +270,9 @@ impl Engine {
         loop {
             let (partition, service) = (at.partition, service.map(str::to_owned));
             let (after, left) = (at.last.take(), limit - items.len());
-            let look =
+            let inspection =
                 move |view: &dyn RawView| inspect::letters(view, partition, service.as_deref(), after.as_ref(), left);
-            let (found, last) = self.look(partition, look).await?;
+            let (found, last) = self.inspect(partition, inspection).await?;
             items.extend(found);
             match (last, self.next_partition(partition, None)) {
                 (Some(last), _) => at.last = Some(last),
@@ -290,14 +290,14 @@ impl Engine {
             return Ok(None);
         }
         let address = at.clone();
-        self.look(at.partition, move |view| inspect::letter(view, &address)).await
+        self.inspect(at.partition, move |view| inspect::letter(view, &address)).await
     }
 
     /// Reads a partition's tables from the local replica, or else through its leader.
-    pub(super) async fn look<T: Send + 'static>(
+    pub(super) async fn inspect<T: Send + 'static>(
         &self,
         partition: PartitionId,
-        look: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
+        inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, EngineError> {
         let cluster = &self.0.cluster;
         // A follower with critically low space stops taking entries, so a read of its replica would time out.
@@ -305,10 +305,10 @@ impl Engine {
             && cluster.space().is_critical()
             && matches!(cluster.route(partition), Route::There(_));
         if self.0.others.is_none() || (cluster.hosts(partition) && !is_stalled) {
-            return Ok(self.read_local(partition, look).await?);
+            return Ok(self.read_local(partition, inspection).await?);
         }
         let view = RemoteView { engine: self.clone(), partition, runtime: Handle::current() };
-        let seen = tokio::task::spawn_blocking(move || look(&view)).await.map_err(|_| Refusal::OutcomeUnknown)?;
+        let seen = tokio::task::spawn_blocking(move || inspection(&view)).await.map_err(|_| Refusal::OutcomeUnknown)?;
         Ok(seen.map_err(|_| Refusal::NotLeader)?)
     }
 
@@ -316,12 +316,12 @@ impl Engine {
     pub(super) async fn read_local<T: Send + 'static>(
         &self,
         partition: PartitionId,
-        look: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
+        inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Refusal> {
         let (responder, receiver) = oneshot::channel();
-        let look = Box::new(move |view: Result<&dyn RawView, Refusal>| {
+        let inspection = Box::new(move |view: Result<&dyn RawView, Refusal>| {
             let seen = match view {
-                Ok(view) => Ok(look(view)?),
+                Ok(view) => Ok(inspection(view)?),
                 Err(refusal) => Err(refusal),
             };
             // The caller may have stopped waiting.
@@ -329,7 +329,7 @@ impl Engine {
             Ok(())
         });
         let waiting = Arc::new(());
-        self.0.driver.query(Query::Look { partition, look, caller: Arc::downgrade(&waiting) })?;
+        self.0.driver.query(Query::Inspect { partition, inspection, caller: Arc::downgrade(&waiting) })?;
         match timeout(READ_TIMEOUT, receiver).await {
             Ok(seen) => seen.unwrap_or(Err(Refusal::OutcomeUnknown)),
             // No quorum confirmed the read.
@@ -373,7 +373,7 @@ impl RemoteView {
         };
         let found = self.runtime.block_on(async {
             match self.engine.0.cluster.route(self.partition) {
-                Route::There(node) => self.engine.ask(node, PeerRequest::Rows(rows), READ_TIMEOUT).await,
+                Route::There(node) => self.engine.request(node, PeerRequest::Rows(rows), READ_TIMEOUT).await,
                 Route::Here | Route::NoLeader => Err(Refusal::NotLeader),
             }
         });
