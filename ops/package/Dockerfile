@@ -1,10 +1,10 @@
-# build.sh prepares the context: root/ has the program and the CA certificates, writable/ the empty /data and /tmp.
+# build.sh prepares the context: files/ has the program and the CA certificates, writable/ the empty /data and /tmp.
 FROM scratch
 ARG VERSION
 LABEL org.opencontainers.image.title="Abide" \
       org.opencontainers.image.version="$VERSION" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0"
-COPY root/ /
+COPY files/ /
 COPY --chown=65532:65532 writable/ /
 USER 65532:65532
 # The admin port has no authentication, so it stays on loopback until the operator opens it.

@@ -53,9 +53,9 @@ build_deb() {
 
 build_image() {
     local context=$stage/image
-    install_program "$context/root"
-    install -D -m 644 "${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt}" "$context/root/etc/ssl/certs/ca-certificates.crt"
-    shared_libraries | xargs -r cp --dereference --parents -t "$context/root"
+    install_program "$context/files"
+    install -D -m 644 "${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt}" "$context/files/etc/ssl/certs/ca-certificates.crt"
+    shared_libraries | xargs -r cp --dereference --parents -t "$context/files"
     mkdir -p "$context"/writable/{data,tmp}
     local arguments=(--file "$here/Dockerfile" --build-arg "VERSION=$version" --tag "abide:$version" "$context")
     rm -f "$out/abide-image.tar"

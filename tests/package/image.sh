@@ -6,6 +6,8 @@ source "$(dirname "$0")/common.sh"
 buildah=(buildah --storage-driver vfs --root "$work/store" --runroot "$work/run")
 container=$("${buildah[@]}" from --quiet "docker-archive:$1/abide-image.tar")
 mapfile -t command < <("${buildah[@]}" inspect "$container" | jq -r '.OCIv1.config | .Entrypoint + .Cmd | .[]')
+# Buildah would mount the volume that the image declares over ours.
+"${buildah[@]}" config --volume /data- "$container"
 install -d -o 0 -g 65532 -m 2775 volume volume/lost+found
 
 start() {
