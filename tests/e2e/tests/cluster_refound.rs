@@ -71,7 +71,7 @@ async fn wiped_founder_called_by_its_first_cluster_refuses_from_then_on() {
     }
     cluster.restart(0);
     cluster.restart_at_once(&[1, 2]);
-    until_told(&cluster, 0, "takes n1 for n1 of that cluster").await;
+    until_told(&cluster, 0, "expects n1 to be n1 of that cluster").await;
     for place in [1, 2] {
         until_told(&cluster, place, "a node of another cluster answers at").await;
     }
