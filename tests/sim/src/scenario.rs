@@ -305,8 +305,16 @@ impl Scenario {
             },
             // Messages for other partitions accumulate and are resent together.
             Rule::FramesFit => Self { kinds: &[Relayed], exchange_outage: ALWAYS, storm_ms: 8_000, ..bulky },
-            // Entries accumulate while followers are cut off.
-            Rule::AppendsFit => Self { kinds: &[Message], cut: ALWAYS, client_count: 6, storm_ms: 1_000, ..bulky },
+            // Entries accumulate during slow syncs and cuts, and raft merges them into one append.
+            Rule::AppendsFit => Self {
+                kinds: &[Message],
+                cut: ALWAYS,
+                client_count: 24,
+                request_bytes: 600_000,
+                sync_ms: 50,
+                storm_ms: 1_000,
+                ..bulky
+            },
         }
     }
 
