@@ -1,6 +1,6 @@
 # Turns on every optional part of the chart.
 replicas: 5
-image: { repository: abide, tag: test, pullSecrets: [{ name: registry }] }
+image: { repository: abide, tag: 20261225, pullSecrets: [{ name: registry }] }
 storage: { className: fast }
 snapshots: { to: "s3://backups/abide?region=eu-west-1", credentialsSecret: bucket }
 peerTlsSecret: certs

@@ -17,7 +17,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
-{{/* Formats a setting for the environment. JSON keeps large numbers out of exponent notation. */}}
+{{/* Formats a value as text. JSON keeps large numbers out of exponent notation. */}}
 {{- define "abide.value" -}}
 {{ if kindIs "slice" . }}{{ join "," . }}{{ else if kindIs "string" . }}{{ . }}{{ else }}{{ toJson . }}{{ end }}
 {{- end }}

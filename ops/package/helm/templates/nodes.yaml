@@ -47,7 +47,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: abide
-          image: "{{ required "set image.repository to the image that you pushed" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: "{{ required "set image.repository to the image that you pushed" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | include "abide.value" }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           envFrom:
             - configMapRef:
