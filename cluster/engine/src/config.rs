@@ -76,8 +76,8 @@ pub struct Config {
 pub struct Ingress {
     /// Listen address for client requests, HTTP/1.1 and h2c.
     pub addr: SocketAddr,
-    /// Maximum number of open connections. Further connections get 429 and are closed. One client address may use three
-    /// quarters of this limit and of `ingress.requests_max`.
+    /// Maximum number of open connections. A further one replaces an idle connection, or gets 429 if all are busy. One
+    /// client address may use three quarters of this limit and of `ingress.requests_max`.
     pub connections_max: u32,
     /// Maximum number of requests in flight, including those that wait for a result. Further requests get 429.
     pub requests_max: u32,
