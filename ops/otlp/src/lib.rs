@@ -1,0 +1,1 @@
+//! Exports traces with the OpenTelemetry protocol.

@@ -1,0 +1,1 @@
+//! Read-only SQL over invocations, state and the cluster.
