@@ -15,6 +15,7 @@
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 
+mod access;
 mod cluster;
 mod column;
 mod deployment;
@@ -42,6 +43,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
+pub use access::*;
 pub use cluster::*;
 pub use column::{Column, Fact};
 pub use deployment::*;

@@ -2,6 +2,7 @@
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
+use crate::Role::{self, Admin, Operate, Read, View};
 use crate::{
     AnswerBody, Batch, BatchDone, Cluster, Deployment, DeploymentBody, DeploymentChange, Deployments, Edited, Handler,
     Handlers, Hashes, Health, InvocationDetails, InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys,
@@ -17,6 +18,8 @@ pub struct Route {
     pub method: &'static str,
     /// The path, with parameters in braces.
     pub path: &'static str,
+    /// The role that a caller needs while `auth.required` is set. Health checks need none.
+    pub role: Option<Role>,
     /// The summary of the operation.
     pub about: &'static str,
     /// The names and descriptions of the query parameters.
@@ -45,50 +48,52 @@ const EDIT_STATUSES: &[(u16, &str)] = &[(200, "The edit is applied"), (202, "The
 
 /// All routes, by topic.
 pub const ROUTES: &[Route] = &[
-    get("/health", "Check that the node is ready").answers(of::<Health>),
-    get("/version", "Get the build version and the supported API versions").answers(of::<Version>),
-    get("/metrics", "Get metrics in the Prometheus text format"),
-    get("/openapi", "Get this OpenAPI description"),
-    get("/now", "Get current problems and activity").answers(of::<Now>),
+    open("/health", "Check that the node is ready").answers(of::<Health>),
+    open("/live", "Check that the process responds"),
+    open("/ready", "Check that requests would succeed"),
+    get("/version", View, "Get the build version and the supported API versions").answers(of::<Version>),
+    get("/metrics", View, "Get metrics in the Prometheus text format"),
+    get("/openapi", View, "Get this OpenAPI description"),
+    get("/now", View, "Get current problems and activity").answers(of::<Now>),
     // Services.
-    get("/services", "List services").answers(of::<Services>),
-    get("/services/{name}", "Get a service").answers(of::<Service>),
-    patch("/services/{name}", "Override the options of a deployed service until its next registration")
+    get("/services", View, "List services").answers(of::<Services>),
+    get("/services/{name}", View, "Get a service").answers(of::<Service>),
+    patch("/services/{name}", Admin, "Override the options of a deployed service until its next registration")
         .takes(of::<ServiceChange>)
         .answers(of::<Service>),
-    get("/services/{name}/openapi", "Get the OpenAPI description of a service"),
-    get("/services/{name}/handlers", "List the handlers of a service").answers(of::<Handlers>),
-    get("/services/{name}/handlers/{handler}", "Get a handler").answers(of::<Handler>),
-    post("/services/{name}/handlers/{handler}/invoke", "Invoke a public or private handler without waiting")
+    get("/services/{name}/openapi", View, "Get the OpenAPI description of a service"),
+    get("/services/{name}/handlers", View, "List the handlers of a service").answers(of::<Handlers>),
+    get("/services/{name}/handlers/{handler}", View, "Get a handler").answers(of::<Handler>),
+    post("/services/{name}/handlers/{handler}/invoke", Operate, "Invoke a public or private handler without waiting")
         .takes(of::<InvokeBody>)
         .answers(of::<Invoked>),
     // Deployments.
-    get("/deployments", "List deployments, newest first").answers(of::<Deployments>),
-    post("/deployments", "Register a deployment and route new invocations to it")
+    get("/deployments", View, "List deployments, newest first").answers(of::<Deployments>),
+    post("/deployments", Admin, "Register a deployment and route new invocations to it")
         .statuses(&[(200, "Already registered"), (201, "Registered, or would be in a dry run")])
         .takes(of::<DeploymentBody>)
         .answers(of::<Deployment>),
-    get("/deployments/{id}", "Get a deployment").answers(of::<Deployment>),
-    patch("/deployments/{id}", "Change the address or request options of a deployment")
+    get("/deployments/{id}", View, "Get a deployment").answers(of::<Deployment>),
+    patch("/deployments/{id}", Admin, "Change the address or request options of a deployment")
         .takes(of::<DeploymentChange>)
         .answers(of::<Deployment>),
-    delete("/deployments/{id}", "Remove a deployment")
+    delete("/deployments/{id}", Admin, "Remove a deployment")
         .statuses(&[(202, "Removed")])
         .query(&[("force", "`true` removes it even if invocations need it")]),
-    post("/query", "Count a deployment's unfinished invocations for Restate's CLI; other SQL is refused"),
-    get("/subscriptions", "An empty list for Restate's tools: Abide has no Kafka subscriptions"),
-    get("/kafka-clusters", "An empty list for Restate's tools: Abide connects to no Kafka cluster"),
+    post("/query", View, "Count a deployment's unfinished invocations for Restate's CLI; other SQL is refused"),
+    get("/subscriptions", View, "An empty list for Restate's tools: Abide has no Kafka subscriptions"),
+    get("/kafka-clusters", View, "An empty list for Restate's tools: Abide connects to no Kafka cluster"),
     // Invocations.
-    get("/invocations", "List matching invocations").query(&[FILTER, LIMIT, AFTER]).answers(of::<Invocations>),
-    get("/invocations/{id}", "Get an invocation").answers(of::<InvocationDetails>),
-    delete("/invocations/{id}", "Cancel, kill or purge an invocation")
+    get("/invocations", View, "List matching invocations").query(&[FILTER, LIMIT, AFTER]).answers(of::<Invocations>),
+    get("/invocations/{id}", View, "Get an invocation").answers(of::<InvocationDetails>),
+    delete("/invocations/{id}", Operate, "Cancel, kill or purge an invocation")
         .statuses(&[(202, "Accepted")])
         .query(&[("mode", "`cancel` (default), `kill` or `purge`")]),
-    get("/invocations/{id}/journal", "Get a page of an invocation's journal")
+    get("/invocations/{id}/journal", View, "Get a page of an invocation's journal")
         .query(&[("from", "The index of the first entry"), LIMIT])
         .answers(of::<Journal>),
-    get("/invocations/{id}/recording", "Export an unfinished flow for replay in a test").answers(of::<Recording>),
-    patch("/invocations/{id}/{order}", "Send an order to an invocation")
+    get("/invocations/{id}/recording", Read, "Export an unfinished flow for replay in a test").answers(of::<Recording>),
+    patch("/invocations/{id}/{order}", Operate, "Send an order to an invocation")
         .invocation_orders()
         .statuses(&[(200, "Applied; only `restart-as-new` returns a body")])
         .or_empty(202, "The invocation will receive the order later")
@@ -99,84 +104,90 @@ pub const ROUTES: &[Route] = &[
             ("delay", "For `reschedule`: the delay before the start"),
         ])
         .answers(of::<Renewed>),
-    post("/invocations/{id}/awakeables/{number}", "Complete an awakeable").takes(of::<AnswerBody>),
-    post("/invocations/{id}/signals/{name}", "Send a signal to an invocation").takes(of::<AnswerBody>),
-    post("/internal/invocations_batch_operations/{order}", "Send an order to many invocations")
+    post("/invocations/{id}/awakeables/{number}", Operate, "Complete an awakeable").takes(of::<AnswerBody>),
+    post("/invocations/{id}/signals/{name}", Operate, "Send a signal to an invocation").takes(of::<AnswerBody>),
+    post("/internal/invocations_batch_operations/{order}", Operate, "Send an order to many invocations")
         .invocation_orders()
         .takes(of::<Batch>)
         .answers(of::<BatchDone>),
     // State.
-    get("/services/{name}/keys", "List the keys that have state")
+    get("/services/{name}/keys", View, "List the keys that have state")
         .query(&[("prefix", "List only keys with this prefix"), LIMIT, AFTER])
         .answers(of::<Keys>),
-    get("/services/{name}/state/{key}", "Get the state of an object").answers(of::<State>),
-    patch("/services/{name}/state/{key}", "Set or clear state fields")
+    get("/services/{name}/state/{key}", Read, "Get the state of an object").answers(of::<State>),
+    patch("/services/{name}/state/{key}", Operate, "Set or clear state fields")
         .statuses(EDIT_STATUSES)
         .takes(of::<StateChange>)
         .answers(of::<Edited>),
-    delete("/services/{name}/state/{key}", "Clear the state of an object")
+    delete("/services/{name}/state/{key}", Operate, "Clear the state of an object")
         .statuses(EDIT_STATUSES)
         .query(&[("version", "Fail unless the state still has this version")])
         .answers(of::<Edited>),
-    post("/services/{name}/state", "Replace the state of an object")
+    post("/services/{name}/state", Operate, "Replace the state of an object")
         .statuses(&[(202, "The edit is applied or queued")])
         .takes(of::<StateReplacement>)
         .answers(of::<Edited>),
     // Dead letters.
-    get("/deadletters", "List failed one-way invocations")
+    get("/deadletters", View, "List failed one-way invocations")
         .query(&[("service", "List only this service's dead letters"), LIMIT, AFTER])
         .answers(of::<Letters>),
-    post("/deadletters/{service}/redrive", "Send a service's dead letters again")
+    post("/deadletters/{service}/redrive", Operate, "Send a service's dead letters again")
         .query(&[LIMIT])
         .answers(of::<Redriven>),
-    get("/deadletters/{service}/{partition}/{seq}", "Get a dead letter with its input").answers(of::<LetterDetails>),
-    delete("/deadletters/{service}/{partition}/{seq}", "Delete a dead letter"),
-    post("/deadletters/{service}/{partition}/{seq}/redrive", "Send a dead letter again").answers(of::<Renewed>),
+    get("/deadletters/{service}/{partition}/{seq}", Read, "Get a dead letter with its input")
+        .answers(of::<LetterDetails>),
+    delete("/deadletters/{service}/{partition}/{seq}", Operate, "Delete a dead letter"),
+    post("/deadletters/{service}/{partition}/{seq}/redrive", Operate, "Send a dead letter again")
+        .answers(of::<Renewed>),
     // Schedules.
-    get("/schedules", "List schedules").query(&[("limit", "The page size, 1 to 100"), AFTER]).answers(of::<Schedules>),
-    get("/schedules/{name}", "Get a schedule with its active and upcoming runs").answers(of::<ScheduleDetails>),
-    put("/schedules/{name}", "Create or replace a schedule")
+    get("/schedules", View, "List schedules")
+        .query(&[("limit", "The page size, 1 to 100"), AFTER])
+        .answers(of::<Schedules>),
+    get("/schedules/{name}", View, "Get a schedule with its active and upcoming runs").answers(of::<ScheduleDetails>),
+    put("/schedules/{name}", Operate, "Create or replace a schedule")
         .query(&[("create_only", "`true` fails if the schedule exists")])
         .takes(of::<ScheduleBody>)
         .answers(of::<ScheduleDetails>),
-    patch("/schedules/{name}", "Change a schedule").takes(of::<ScheduleBody>).answers(of::<ScheduleDetails>),
-    patch("/schedules/{name}/{order}", "Pause, resume or trigger a schedule")
+    patch("/schedules/{name}", Operate, "Change a schedule").takes(of::<ScheduleBody>).answers(of::<ScheduleDetails>),
+    patch("/schedules/{name}/{order}", Operate, "Pause, resume or trigger a schedule")
         .answers(either::<ScheduleDetails, Invoked>),
-    delete("/schedules/{name}", "Delete a schedule; active runs continue").statuses(&[(204, "Deleted")]),
+    delete("/schedules/{name}", Operate, "Delete a schedule; active runs continue").statuses(&[(204, "Deleted")]),
     // The cluster.
-    get("/cluster", "Get nodes, partitions, settings and problems").answers(of::<Cluster>),
-    get("/cluster/nodes", "List nodes").answers(of::<Nodes>),
-    get("/cluster/nodes/{id}", "Get a node").answers(of::<NodeDetails>),
-    post("/cluster/nodes/{id}/drain", "Move leaders and replicas off a node").answers(of::<NodeDetails>),
-    post("/cluster/nodes/{id}/activate", "Stop draining a node").answers(of::<NodeDetails>),
-    post("/cluster/nodes/{id}/remove", "Remove a node permanently")
+    get("/cluster", View, "Get nodes, partitions, settings and problems").answers(of::<Cluster>),
+    get("/cluster/nodes", View, "List nodes").answers(of::<Nodes>),
+    get("/cluster/nodes/{id}", View, "Get a node").answers(of::<NodeDetails>),
+    post("/cluster/nodes/{id}/drain", Admin, "Move leaders and replicas off a node").answers(of::<NodeDetails>),
+    post("/cluster/nodes/{id}/activate", Admin, "Stop draining a node").answers(of::<NodeDetails>),
+    post("/cluster/nodes/{id}/remove", Admin, "Remove a node permanently")
         .query(&[("force", "`true` abandons the replicas of a dead node")])
         .answers(of::<NodeDetails>),
-    post("/cluster/nodes/{id}/replace", "Rebuild a dead node's replicas on other nodes, then remove it")
+    post("/cluster/nodes/{id}/replace", Admin, "Rebuild a dead node's replicas on other nodes, then remove it")
         .statuses(&[(200, "Removed"), (202, "Replicas remain; repeat the request")])
         .answers(of::<NodeDetails>),
-    get("/cluster/partitions", "List partitions").answers(of::<Partitions>),
-    post("/cluster/partitions/{id}/leader", "Transfer leadership to another node")
+    get("/cluster/partitions", View, "List partitions").answers(of::<Partitions>),
+    post("/cluster/partitions/{id}/leader", Admin, "Transfer leadership to another node")
         .takes(of::<NodeBody>)
         .answers(of::<PartitionMoved>),
-    put("/cluster/partitions/{id}/pin", "Pin the leader to a node").takes(of::<NodeBody>).answers(of::<Partition>),
-    delete("/cluster/partitions/{id}/pin", "Unpin the leader").answers(of::<Partition>),
-    post("/cluster/leaders/balance", "Balance leaders across the nodes now").answers(of::<Transfers>),
-    get("/cluster/settings", "List cluster settings").answers(of::<Settings>),
-    get("/cluster/settings/{name}", "Get a cluster setting").answers(of::<Setting>),
-    put("/cluster/settings/{name}", "Change a cluster setting").takes(of::<SettingBody>).answers(of::<Setting>),
-    delete("/cluster/settings/{name}", "Reset a cluster setting to its default").answers(of::<Setting>),
-    get("/cluster/hashes", "Compare the state hashes of replicas").answers(of::<Hashes>),
-    post("/cluster/hashes/check", "Compare the state hashes, waiting briefly for lagging replicas")
+    put("/cluster/partitions/{id}/pin", Admin, "Pin the leader to a node")
+        .takes(of::<NodeBody>)
+        .answers(of::<Partition>),
+    delete("/cluster/partitions/{id}/pin", Admin, "Unpin the leader").answers(of::<Partition>),
+    post("/cluster/leaders/balance", Admin, "Balance leaders across the nodes now").answers(of::<Transfers>),
+    get("/cluster/settings", View, "List cluster settings").answers(of::<Settings>),
+    get("/cluster/settings/{name}", View, "Get a cluster setting").answers(of::<Setting>),
+    put("/cluster/settings/{name}", Admin, "Change a cluster setting").takes(of::<SettingBody>).answers(of::<Setting>),
+    delete("/cluster/settings/{name}", Admin, "Reset a cluster setting to its default").answers(of::<Setting>),
+    get("/cluster/hashes", View, "Compare the state hashes of replicas").answers(of::<Hashes>),
+    post("/cluster/hashes/check", Admin, "Compare the state hashes, waiting briefly for lagging replicas")
         .answers(of::<Hashes>),
     // Snapshots.
-    get("/cluster/snapshots", "List stored snapshots")
+    get("/cluster/snapshots", View, "List stored snapshots")
         .query(&[("partition", "List only this partition's snapshots"), ("limit", "The maximum number per partition")])
         .answers(of::<Snapshots>),
-    post("/cluster/snapshots", "Create snapshots of one or all partitions")
+    post("/cluster/snapshots", Admin, "Create snapshots of one or all partitions")
         .takes(of::<SnapshotBody>)
         .answers(of::<SnapshotsMade>),
-    post("/cluster/snapshots/verify", "Verify a snapshot").takes(of::<VerifyBody>).answers(of::<Verified>),
+    post("/cluster/snapshots/verify", Admin, "Verify a snapshot").takes(of::<VerifyBody>).answers(of::<Verified>),
 ];
 
 fn of<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
@@ -187,30 +198,36 @@ fn either<A: JsonSchema, B: JsonSchema>(schemas: &mut SchemaGenerator) -> Schema
     json_schema!({ "anyOf": [of::<A>(schemas), of::<B>(schemas)] })
 }
 
-const fn get(path: &'static str, about: &'static str) -> Route {
-    route("get", path, about)
+/// A health check, which needs no token.
+const fn open(path: &'static str, about: &'static str) -> Route {
+    route("get", path, None, about)
 }
 
-const fn post(path: &'static str, about: &'static str) -> Route {
-    route("post", path, about)
+const fn get(path: &'static str, role: Role, about: &'static str) -> Route {
+    route("get", path, Some(role), about)
 }
 
-const fn put(path: &'static str, about: &'static str) -> Route {
-    route("put", path, about)
+const fn post(path: &'static str, role: Role, about: &'static str) -> Route {
+    route("post", path, Some(role), about)
 }
 
-const fn patch(path: &'static str, about: &'static str) -> Route {
-    route("patch", path, about)
+const fn put(path: &'static str, role: Role, about: &'static str) -> Route {
+    route("put", path, Some(role), about)
 }
 
-const fn delete(path: &'static str, about: &'static str) -> Route {
-    route("delete", path, about)
+const fn patch(path: &'static str, role: Role, about: &'static str) -> Route {
+    route("patch", path, Some(role), about)
 }
 
-const fn route(method: &'static str, path: &'static str, about: &'static str) -> Route {
+const fn delete(path: &'static str, role: Role, about: &'static str) -> Route {
+    route("delete", path, Some(role), about)
+}
+
+const fn route(method: &'static str, path: &'static str, role: Option<Role>, about: &'static str) -> Route {
     Route {
         method,
         path,
+        role,
         about,
         query: &[],
         body: None,

@@ -21,8 +21,9 @@ pub const VERSION: u8 = 1;
 pub const LEVEL_8: u8 = 8;
 pub const LEVEL_9: u8 = 9;
 pub const LEVEL_10: u8 = 10;
+pub const LEVEL_11: u8 = 11;
 /// The newest version that this build can apply.
-const KNOWN: u8 = LEVEL_10;
+const KNOWN: u8 = LEVEL_11;
 
 #[cfg(feature = "next")]
 static IS_NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);

@@ -1,0 +1,90 @@
+//! Roles and verified identities.
+
+use std::fmt;
+use std::str::FromStr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A set of permissions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase", try_from = "String")]
+#[schemars(!try_from)]
+pub enum Role {
+    /// Reads everything on the admin port except payloads and state.
+    View,
+    /// Also reads payloads and state.
+    Read,
+    /// Calls public handlers on the ingress, and has no access to the admin port.
+    Invoke,
+    /// Includes `read` and `invoke`. Also gives orders, and changes schedules and state.
+    Operate,
+    /// Includes `operate`. Also manages nodes, deployments, settings and tokens.
+    Admin,
+}
+
+impl Role {
+    pub const ALL: [Self; 5] = [Self::View, Self::Read, Self::Invoke, Self::Operate, Self::Admin];
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::View => "view",
+            Self::Read => "read",
+            Self::Invoke => "invoke",
+            Self::Operate => "operate",
+            Self::Admin => "admin",
+        }
+    }
+
+    /// Returns whether this role has all permissions of `other`.
+    pub fn includes(self, other: Self) -> bool {
+        match self {
+            Self::Admin => true,
+            Self::Operate => other != Self::Admin,
+            Self::Read => matches!(other, Self::Read | Self::View),
+            Self::View | Self::Invoke => other == self,
+        }
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.as_str())
+    }
+}
+
+impl FromStr for Role {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let role = Self::ALL.into_iter().find(|role| role.as_str().eq_ignore_ascii_case(text.trim()));
+        role.ok_or_else(|| format!("{text:?} is not a role; use view, read, invoke, operate or admin"))
+    }
+}
+
+impl TryFrom<String> for Role {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+/// The verified owner of a token or JWT.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Identity {
+    /// The name of the token, or the subject of the JWT.
+    pub name: String,
+    pub role: Role,
+    /// The issuer of the JWT. A token has none.
+    pub issuer: Option<String>,
+    /// Labels that handlers can require, such as `billing`.
+    #[serde(default)]
+    pub claims: Vec<String>,
+    /// The services that the identity may call. An empty list allows all.
+    #[serde(default)]
+    pub services: Vec<String>,
+    /// The prefixes of the keys that the identity may call. An empty list allows all.
+    #[serde(default)]
+    pub key_prefixes: Vec<String>,
+}
