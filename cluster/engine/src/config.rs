@@ -74,7 +74,7 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Ingress {
-    /// Listen address for client requests, HTTP/1.1 and h2c.
+    /// Listen address for client requests, HTTP/1.1 and HTTP/2.
     pub addr: SocketAddr,
     /// Maximum number of open connections. A further one replaces an idle connection, or gets 429 if all are busy. One
     /// client address may use three quarters of this limit and of `ingress.requests_max`.
@@ -102,6 +102,18 @@ pub struct Ingress {
     /// prevent DNS rebinding. `*` allows all names, and so does an empty list unless `ingress.addr` is a loopback
     /// address.
     pub hosts: Vec<String>,
+    /// PEM file with the listener's certificate chain. If it is set, the listener serves only HTTPS. The node reloads
+    /// the file when it changes.
+    pub tls_cert: PathBuf,
+    /// PEM file with the private key of `ingress.tls_cert`.
+    pub tls_key: PathBuf,
+}
+
+impl Ingress {
+    #[must_use]
+    pub fn has_tls(&self) -> bool {
+        !self.tls_cert.as_os_str().is_empty()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -117,6 +129,18 @@ pub struct Admin {
     /// Host names, without port, that admin requests may use besides loopback names and addresses. Other names are
     /// refused to prevent DNS rebinding.
     pub hosts: Vec<String>,
+    /// PEM file with the listener's certificate chain. If it is set, the listener serves only HTTPS. The node reloads
+    /// the file when it changes.
+    pub tls_cert: PathBuf,
+    /// PEM file with the private key of `admin.tls_cert`.
+    pub tls_key: PathBuf,
+}
+
+impl Admin {
+    #[must_use]
+    pub fn has_tls(&self) -> bool {
+        !self.tls_cert.as_os_str().is_empty()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -384,6 +408,8 @@ impl Default for Ingress {
             credentials: true,
             origins: Vec::new(),
             hosts: Vec::new(),
+            tls_cert: PathBuf::new(),
+            tls_key: PathBuf::new(),
         }
     }
 }
@@ -395,6 +421,8 @@ impl Default for Admin {
             allow_remote: false,
             log_filter: String::new(),
             hosts: Vec::new(),
+            tls_cert: PathBuf::new(),
+            tls_key: PathBuf::new(),
         }
     }
 }
@@ -574,6 +602,16 @@ impl Config {
             self.admin.addr != self.ingress.addr || self.admin.addr.port() == 0,
             "admin.addr",
             "must differ from `ingress.addr`",
+        );
+        check(
+            self.ingress.has_tls() != self.ingress.tls_key.as_os_str().is_empty(),
+            "ingress.tls_key",
+            "must be set together with `ingress.tls_cert`",
+        );
+        check(
+            self.admin.has_tls() != self.admin.tls_key.as_os_str().is_empty(),
+            "admin.tls_key",
+            "must be set together with `admin.tls_cert`",
         );
         check(
             self.peer.advertise.is_empty() || self.peer.advertise.contains(':'),
