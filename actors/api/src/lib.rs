@@ -16,6 +16,7 @@
 //! ```
 
 mod access;
+mod audit;
 mod cluster;
 mod column;
 mod deployment;
@@ -35,6 +36,7 @@ mod snapshot;
 mod spent;
 mod state;
 mod time;
+mod token;
 mod value;
 mod why;
 
@@ -44,6 +46,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub use access::*;
+pub use audit::*;
 pub use cluster::*;
 pub use column::{Column, Fact};
 pub use deployment::*;
@@ -61,6 +64,7 @@ pub use snapshot::*;
 pub use spent::*;
 pub use state::*;
 pub use time::{Time, span};
+pub use token::*;
 pub use value::{Content, Failure};
 pub use why::*;
 

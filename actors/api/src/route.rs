@@ -4,12 +4,12 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::Role::{self, Admin, Operate, Read, View};
 use crate::{
-    AnswerBody, Batch, BatchDone, Cluster, Deployment, DeploymentBody, DeploymentChange, Deployments, Edited, Handler,
-    Handlers, Hashes, Health, InvocationDetails, InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys,
-    LetterDetails, Letters, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, Recording,
-    Redriven, Renewed, ScheduleBody, ScheduleDetails, Schedules, Service, ServiceChange, Services, Setting,
-    SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StateReplacement, Transfers,
-    Verified, VerifyBody, Version,
+    AnswerBody, Audit, Batch, BatchDone, Cluster, CreatedToken, Deployment, DeploymentBody, DeploymentChange,
+    Deployments, Edited, Handler, Handlers, Hashes, Health, InvocationDetails, InvocationOrder, Invocations,
+    InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, NodeBody, NodeDetails, Nodes, Now, Partition,
+    PartitionMoved, Partitions, Recording, Redriven, Renewed, ScheduleBody, ScheduleDetails, Schedules, Service,
+    ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State,
+    StateChange, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +55,18 @@ pub const ROUTES: &[Route] = &[
     get("/metrics", View, "Get metrics in the Prometheus text format"),
     get("/openapi", View, "Get this OpenAPI description"),
     get("/now", View, "Get current problems and activity").answers(of::<Now>),
+    // Access.
+    get("/whoami", View, "Get the caller's identity; the role `invoke` suffices too").answers(of::<Whoami>),
+    get("/tokens", Admin, "List tokens").answers(of::<Tokens>),
+    post("/tokens", Admin, "Create a token")
+        .statuses(&[(201, "Created; only this response contains the secret")])
+        .takes(of::<TokenBody>)
+        .answers(of::<CreatedToken>),
+    get("/tokens/{name}", Admin, "Get a token").answers(of::<TokenDetails>),
+    delete("/tokens/{name}", Admin, "Revoke a token").answers(of::<TokenDetails>),
+    get("/audit", View, "List changes, reads of payloads and refusals, newest first")
+        .query(&[("name", "List only the requests of this identity"), LIMIT, AFTER])
+        .answers(of::<Audit>),
     // Services.
     get("/services", View, "List services").answers(of::<Services>),
     get("/services/{name}", View, "Get a service").answers(of::<Service>),

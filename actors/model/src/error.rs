@@ -15,6 +15,8 @@ impl fmt::Display for ErrorCode {
 /// All codes with their short names.
 pub const CODES: &[(ErrorCode, &str)] = &[
     (INVALID_REQUEST, "invalid request"),
+    (UNAUTHENTICATED, "no valid token"),
+    (NOT_PERMITTED, "not permitted for this identity"),
     (FORBIDDEN, "not for this web page or host name"),
     (NOT_FOUND, "service, handler, invocation or node not found"),
     (TOO_SLOW, "request too slow"),
@@ -47,6 +49,10 @@ pub const CODES: &[(ErrorCode, &str)] = &[
 
 /// The request cannot be understood.
 pub const INVALID_REQUEST: ErrorCode = ErrorCode(400);
+/// The request has no token, or its token is unknown, expired or revoked.
+pub const UNAUTHENTICATED: ErrorCode = ErrorCode(401);
+/// The caller lacks the role or claim, or the target is outside its services and keys. The HTTP status is 403.
+pub const NOT_PERMITTED: ErrorCode = ErrorCode(433);
 /// A browser sent the request for a page of an origin that may not use the node, or under a name that is not the node's.
 pub const FORBIDDEN: ErrorCode = ErrorCode(403);
 /// The body did not arrive in time.

@@ -5,10 +5,16 @@
 //!
 //! The first paragraph of a setting's doc comment becomes its text in `--help` and `ops/abide.toml`.
 
+mod auth;
 mod fault;
+mod jwt;
+mod log;
 mod secret;
+mod sections;
 mod source;
+mod sql;
 mod text;
+mod tracing;
 pub mod units;
 
 use std::ffi::OsString;
@@ -23,8 +29,13 @@ use abide_sdk::service::{Exhausted, RetryPolicy};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::tracing::*;
+pub use auth::Auth;
 pub use fault::{ConfigError, Fault};
+pub use jwt::*;
+pub use log::*;
 pub use secret::Secret;
+pub use sql::*;
 pub use text::{annotated_defaults, usage};
 pub use units::ByteSize;
 
@@ -33,7 +44,8 @@ pub const ANY: &str = "*";
 
 /// The settings of a node. `--help` prints their defaults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
+#[serde(from = "sections::ConfigFile", into = "sections::ConfigFile")]
+#[schemars(!from, !into)]
 pub struct Config {
     /// Folder for the node's databases. The node creates it if necessary.
     pub data: PathBuf,
@@ -121,8 +133,8 @@ impl Ingress {
 pub struct Admin {
     /// Listen address for the admin API, the web UI and metrics.
     pub addr: SocketAddr,
-    /// Whether `admin.addr` may be reachable from other machines. There is no authentication, so any client that
-    /// connects controls the node.
+    /// Whether `admin.addr` may be reachable from other machines without `auth.required` or without TLS. Without
+    /// tokens, any client that connects controls the node.
     pub allow_remote: bool,
     /// Log filter of this node, for example `warn,abide_peer=debug`. It replaces `RUST_LOG`, and SIGHUP reloads it.
     pub log_filter: String,
@@ -188,6 +200,9 @@ pub struct ClusterConfig {
     /// users destructure it.
     #[serde(skip)]
     pub partitions_given: bool,
+    /// The sections behind [`Config::auth`] and the similar methods.
+    #[serde(skip)]
+    pub sections: sections::Sections,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -447,6 +462,7 @@ impl Default for ClusterConfig {
             replication_factor: 3,
             leader_patience: LEADER_PATIENCE,
             partitions_given: false,
+            sections: sections::Sections::default(),
         }
     }
 }
@@ -588,10 +604,12 @@ impl Config {
             "must list host names without scheme or port, for example \"abide.internal\", or \"*\"",
         );
         check(
-            self.admin.allow_remote || self.admin.addr.ip().is_loopback(),
+            self.admin.allow_remote
+                || self.admin.addr.ip().is_loopback()
+                || (self.auth().required && self.admin.has_tls()),
             "admin.addr",
-            "is not a loopback address, and the admin API has no authentication, so any client could control the node. \
-             Bind it to 127.0.0.1, or set `admin.allow_remote = true` if the network is trusted",
+            "is not a loopback address, so the admin API needs both `auth.required = true` and `admin.tls_cert`. \
+             Otherwise bind it to 127.0.0.1, or set `admin.allow_remote = true` if the network is trusted",
         );
         check(
             self.admin.hosts.iter().all(|host| is_host_name(host)),
@@ -684,6 +702,7 @@ impl Config {
         ] {
             check(retention <= RETENTION_MAX, key, "must be at most 36500d");
         }
+        self.cluster.sections.check(&mut check);
         faults
     }
 }

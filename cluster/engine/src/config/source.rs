@@ -30,7 +30,7 @@ const SHORT: [(&str, &str); 6] = [
 ];
 
 /// Settings whose values are never printed.
-const SECRETS: [&str; 2] = ["snapshot.secret_access_key", "snapshot.session_token"];
+const SECRETS: &[&str] = &["snapshot.secret_access_key", "snapshot.session_token"];
 
 pub(super) fn parse(
     args: impl Iterator<Item = OsString>,
@@ -249,7 +249,8 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
 /// Returns whether a variable is meant for the `abide` CLI, which uses the same names to locate nodes. A node started from an
 /// operator's shell ignores such values, because they are not listen addresses.
 fn is_for_cli(short: &str, value: &str) -> bool {
-    matches!(short, "admin" | "ingress") && (value.contains("://") || value.contains(','))
+    matches!(short, "token" | "token_file")
+        || (matches!(short, "admin" | "ingress") && (value.contains("://") || value.contains(',')))
 }
 
 /// Kubernetes sets such names in every container of a namespace that has a Service called `abide`.

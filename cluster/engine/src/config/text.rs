@@ -4,13 +4,15 @@ use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
 use super::Config;
+use super::sections::Sections;
 use super::source::known;
 
 /// Returns the key and description of every setting, in declaration order.
 pub(super) fn descriptions() -> Vec<(String, String)> {
     let settings = SchemaSettings::default().for_serialize().with(|settings| settings.inline_subschemas = true);
-    let schema = settings.into_generator().into_root_schema_for::<Config>();
-    describe_section("", schema.as_value())
+    let mut generator = settings.into_generator();
+    let schemas = [generator.root_schema_for::<Config>(), generator.root_schema_for::<Sections>()];
+    schemas.iter().flat_map(|schema| describe_section("", schema.as_value())).collect()
 }
 
 fn describe_section(prefix: &str, section: &Value) -> Vec<(String, String)> {
@@ -18,7 +20,7 @@ fn describe_section(prefix: &str, section: &Value) -> Vec<(String, String)> {
     // `properties` is sorted by name, but `required` keeps the order of the fields.
     for name in section["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         let field = &section["properties"][name];
-        if field["properties"].is_object() {
+        if field["type"] == "object" {
             descriptions.extend(describe_section(&format!("{prefix}{name}."), field));
         } else {
             let summary = field["description"].as_str().and_then(|text| text.split("\n\n").next());

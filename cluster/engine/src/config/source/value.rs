@@ -7,7 +7,7 @@ use abide_api::input::unquote;
 use toml::Value;
 
 /// Settings that name a file or folder.
-pub(super) const PATHS: [&str; 4] = ["data", "peer.certs", "snapshot.to", "deployments.identity"];
+pub(super) const PATHS: &[&str] = &["data", "peer.certs", "snapshot.to", "deployments.identity"];
 
 const QUOTES: [char; 7] = ['"', '\'', '“', '”', '„', '‘', '’'];
 

@@ -1,0 +1,14 @@
+//! The section `tracing`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::sections::Check;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Tracing {}
+
+impl Tracing {
+    pub(super) fn check(&self, _check: Check<'_>) {}
+}
