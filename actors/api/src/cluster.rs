@@ -124,6 +124,14 @@ pub struct Node {
     pub stopping: bool,
     /// The disk's sync latency, if it is too high for a leader.
     pub slow_disk_ms: Option<u64>,
+    /// The free space on the file system of the data folder.
+    pub disk_free_bytes: Option<u64>,
+    /// The size of that file system.
+    pub disk_total_bytes: Option<u64>,
+    /// The most committed entries that any replica on the node has yet to apply.
+    pub lag: Option<u64>,
+    /// The time at which the first of the node's certificates expires.
+    pub certificate_expires_at: Option<Time>,
     /// The offset of the node's clock from the majority of nodes, in ms. Positive means ahead.
     pub clock_off_ms: Option<i64>,
     /// The lead of the log time over the wall clock in the partitions that the node leads, in ms.

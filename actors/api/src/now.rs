@@ -1,18 +1,30 @@
 //! Current problems and activity.
 
+mod problem;
+
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Status, Time, Why, is_default};
+pub use problem::{ProblemKind, ProblemRow};
 
 /// The problems that need an operator, and the counts of unfinished invocations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Now {
     /// The time of this data, which may be a second old.
     pub at: Time,
-    /// The problems, most severe first. Invocations with the same cause share one entry.
+    /// The reason why requests to this node would fail, as `GET /ready` reports it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_ready: Option<String>,
+    /// The problems of all kinds, most severe first. Older nodes omit them.
+    #[serde(default)]
+    pub problems: Vec<ProblemRow>,
+    /// The number of further problems that exceed the limit of their kind.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub problems_omitted: u64,
+    /// The problems of unfinished invocations, which `problems` also covers. Invocations with the same cause share one entry.
     pub troubles: Vec<Trouble>,
     /// The handlers with unfinished invocations or recent activity.
     pub handlers: Vec<HandlerNow>,

@@ -4,6 +4,7 @@
 //! reports, which nodes exchange several times a second. The driver updates the view, and all other components read it.
 
 mod addresses;
+mod ready;
 mod space;
 pub mod wire;
 
@@ -25,6 +26,7 @@ use crate::clock;
 use crate::health::{Health, Phase};
 use crate::shutdown::Stop;
 use addresses::AddressBook;
+pub use ready::Availability;
 pub use space::DiskSpace;
 use wire::{BackupStatus, FullStatus, NodeAddress, NodeStatus, SavedStatus};
 
@@ -102,6 +104,9 @@ struct ClusterInner {
     /// The last replica of each group that was permanently removed from this node.
     removed_replicas: Mutex<BTreeMap<PartitionId, u64>>,
     space: space::SpaceState,
+    leader_reports: ready::LeaderReports,
+    /// The expiry of each listener's certificate, in ms since the Unix epoch.
+    certificates: Mutex<BTreeMap<String, u64>>,
     changes: Changes,
 }
 
@@ -213,6 +218,8 @@ impl Cluster {
             claim: Mutex::default(),
             removed_replicas: Mutex::default(),
             space: space::SpaceState::default(),
+            leader_reports: ready::LeaderReports::default(),
+            certificates: Mutex::default(),
             changes: Changes::new(),
         }))
     }
@@ -424,6 +431,15 @@ impl Cluster {
         self.0.backup.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Records when the certificate of `listener` (`ingress`, `admin` or `peer`) expires.
+    pub fn set_certificate_expiry(&self, listener: &str, at: Millis) {
+        self.certificates().insert(listener.to_owned(), at.0);
+    }
+
+    pub(crate) fn certificates(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        self.0.certificates.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn all_saved(&self) -> MutexGuard<'_, BTreeMap<PartitionId, Saved>> {
         self.0.saved.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -454,6 +470,9 @@ impl Cluster {
             }
         }
         let at = Instant::now();
+        if connected {
+            self.0.leader_reports.note(node, &status, at);
+        }
         let clock = (status.clock > 0).then(|| clock::ahead_of_steady(Millis(status.clock)));
         let complete: Vec<bool> =
             status.replicas.iter().map(|of| of.applied >= self.applied(PartitionId(of.partition))).collect();

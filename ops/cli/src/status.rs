@@ -209,6 +209,7 @@ mod tests {
             troubles: vec![trouble(TroubleKind::Paused, 3, 0), trouble(TroubleKind::Held, 1, 1)],
             silent: vec!["p1".into()],
             mailboxes: vec![abide_api::CrowdedMailbox { service: "A".into(), key: "k".into(), queued: 6, limit: 10 }],
+            ..Now::default()
         };
         assert_eq!(
             shown(now),

@@ -20,6 +20,8 @@ pub struct DiskSpace {
     pub free: u64,
     /// Kept free for accepted work and operators' commands.
     pub reserve: u64,
+    /// The size of the file system; 0 if unknown.
+    pub total: u64,
 }
 
 impl DiskSpace {
@@ -40,6 +42,7 @@ impl DiskSpace {
 pub(super) struct SpaceState {
     free: AtomicU64,
     reserve: AtomicU64,
+    total: AtomicU64,
     /// Whether any node reports low space. Requests take no lock while none does.
     any_low: AtomicBool,
 }
@@ -55,13 +58,18 @@ impl Cluster {
     /// Records a measurement of this node's disk.
     pub fn set_space(&self, space: DiskSpace) {
         self.0.space.free.store(space.free, Ordering::Relaxed);
+        self.0.space.total.store(space.total, Ordering::Relaxed);
         self.0.space.reserve.store(space.reserve, Ordering::Relaxed);
     }
 
     /// Returns the last measurement of this node's disk.
     pub fn space(&self) -> DiskSpace {
-        let SpaceState { free, reserve, .. } = &self.0.space;
-        DiskSpace { free: free.load(Ordering::Relaxed), reserve: reserve.load(Ordering::Relaxed) }
+        let SpaceState { free, reserve, total, .. } = &self.0.space;
+        DiskSpace {
+            free: free.load(Ordering::Relaxed),
+            reserve: reserve.load(Ordering::Relaxed),
+            total: total.load(Ordering::Relaxed),
+        }
     }
 
     /// Returns a node with low space that `partition` depends on: its leader, or a voter that its quorum needs.

@@ -110,6 +110,15 @@ pub struct NodeStatus {
     /// The state of its backups; `None` for builds up to level 8.
     #[prost(message, optional, tag = "21")]
     pub backup: Option<BackupStatus>,
+    /// Free bytes on the file system of its data folder.
+    #[prost(uint64, tag = "22")]
+    pub disk_free: u64,
+    /// Size of that file system in bytes; 0 if unknown, and for builds up to level 10.
+    #[prost(uint64, tag = "23")]
+    pub disk_total: u64,
+    /// The expiry of each listener's certificate, in ms since the Unix epoch.
+    #[prost(btree_map = "string, uint64", tag = "24")]
+    pub certificates: std::collections::BTreeMap<String, u64>,
 }
 
 /// The part of a node's status that describes one replica.

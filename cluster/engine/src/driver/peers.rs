@@ -137,6 +137,9 @@ impl Peers {
             cut: self.cluster.cut(),
             full: self.outgoing.full(),
             disk_low: self.cluster.space().is_low(),
+            disk_free: self.cluster.space().free,
+            disk_total: self.cluster.space().total,
+            certificates: self.cluster.certificates().clone(),
             features: abide_model::codec::features(),
             backup: Some(self.cluster.backup().clone()),
         };

@@ -50,7 +50,7 @@ impl Engine {
             }
         }
         let handlers = with_activity(tally.handlers(), self.activity().await);
-        Now { at: Time(self.clock()), troubles, handlers, silent, mailboxes }
+        Now { at: Time(self.clock()), troubles, handlers, silent, mailboxes, ..Now::default() }
     }
 
     /// Returns the longest mailboxes that are at least half full, of the partitions that answer.

@@ -20,6 +20,12 @@ pub(super) fn node(view: &ClusterView, node: NodeId) -> Node {
     let text = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     let alive = view.is_alive(node);
     let leads: Vec<_> = view.led_by(node).map(|partition| partition.to_string()).collect();
+    let status = view.reports.get(&node).map(|reported| &reported.status);
+    let measured = status.filter(|status| status.disk_total > 0);
+    let lags = status.into_iter().flat_map(|status| &status.replicas).filter_map(|replica| {
+        lag(view.leader_status(PartitionId(replica.partition)).map(|leader| leader.committed), Some(replica))
+    });
+    let expiry = status.and_then(|status| status.certificates.values().min());
     Node {
         id: node.to_string(),
         address: info.and_then(|info| text(&info.address)),
@@ -35,6 +41,10 @@ pub(super) fn node(view: &ClusterView, node: NodeId) -> Node {
         silent_ms: if alive { None } else { view.silent(node).map(Millis::of) },
         stopping: view.is_stopping(node),
         slow_disk_ms: view.disk_delay_ms(node),
+        disk_free_bytes: measured.map(|status| status.disk_free),
+        disk_total_bytes: measured.map(|status| status.disk_total),
+        lag: lags.max(),
+        certificate_expires_at: expiry.map(|at| Time(Millis(*at))),
         clock_off_ms: view.clock_off_ms(node),
         logs_ahead_ms: view.logs_ahead_ms(node),
         build: info.and_then(|info| text(&info.build)),

@@ -37,7 +37,7 @@ impl DataDisk {
     /// Returns the space, without a reserve where the file system does not report it.
     fn measure(&self) -> DiskSpace {
         let (free, total) = free_and_total(&self.folder).unwrap_or_default();
-        DiskSpace { free, reserve: self.reserve.min(total / 4) }
+        DiskSpace { free, reserve: self.reserve.min(total / 4), total }
     }
 
     /// Deletes the ballast if the start may need its space. Call it with the folder locked, before the first write.

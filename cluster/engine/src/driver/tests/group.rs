@@ -227,7 +227,7 @@ fn copy_becomes_a_witness_after_applying_entries() {
 
 #[test]
 fn full_disk_refuses_invocations_only_when_the_quorum_needs_it() {
-    let full = crate::cluster::DiskSpace { free: 1, reserve: 100 };
+    let full = crate::cluster::DiskSpace { free: 1, reserve: 100, total: 400 };
     let refusing = |group: &Group| group.clusters.iter().filter(|cluster| cluster.check_space(P0).is_err()).count();
     let mut group = Group::new(3, 0);
     group.clusters[2].set_space(full);

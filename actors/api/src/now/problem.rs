@@ -1,0 +1,85 @@
+//! One format for the problems of the cluster, of handlers and of invocations.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Severity, Time, Why, is_default};
+
+/// A row of the table of problems. The texts may contain keys and error messages, which are not escaped.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ProblemRow {
+    /// The kind of problem.
+    pub kind: ProblemKind,
+    /// The severity. A note is not a failure.
+    pub severity: Severity,
+    /// The affected handler, object, service, schedule, nodes or partitions.
+    pub name: String,
+    /// The cause, with times in UTC.
+    pub cause: String,
+    /// The number of affected items. The kind defines the unit.
+    pub count: u64,
+    /// The earliest known time of the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
+    /// The next step for an operator: advice or a command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<String>,
+    /// The affected service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    /// The affected handler.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handler: Option<String>,
+    /// A filter for `GET /invocations`. For held keys and mailboxes, it finds waiting invocations.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filter: Option<String>,
+    /// The wait chain of one affected invocation, which is its first link.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub why: Option<Why>,
+    /// The number of invocations that wait for the affected keys.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub waiting: u64,
+}
+
+/// The kind of a problem.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ProblemKind {
+    /// A problem of `GET /cluster`, or partitions that do not respond. Counts nodes or partitions.
+    Cluster,
+    /// Invocations are paused. Counts invocations.
+    Paused,
+    /// No node has the version of the code that invocations need. Counts invocations.
+    Version,
+    /// Many recent calls of a handler have failed. Counts failed calls.
+    FailureRate,
+    /// Attempts fail and are retried. Counts invocations.
+    Failing,
+    /// A schedule's latest run has failed. Counts its failed runs.
+    Schedule,
+    /// A service has dead letters. Counts letters.
+    DeadLetters,
+    /// A mailbox is at least half full. Counts its invocations.
+    Mailbox,
+    /// A handler holds keys that other invocations need. Counts keys.
+    Held,
+    /// A kind of a later build.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl ProblemKind {
+    /// Returns the singular noun for the items that [`ProblemRow::count`] counts, if there is one.
+    #[must_use]
+    pub const fn unit(self) -> Option<&'static str> {
+        match self {
+            Self::Paused | Self::Version | Self::Failing | Self::Mailbox => Some("invocation"),
+            Self::FailureRate => Some("failure"),
+            Self::Schedule => Some("failed run"),
+            Self::DeadLetters => Some("dead letter"),
+            Self::Held => Some("key"),
+            Self::Cluster | Self::Unknown => None,
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Decides from the status reports whether requests to this node would succeed. It sends no messages, so it never waits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use abide_model::id::{NodeId, PartitionId};
+use abide_partition::Members;
+use tokio::time::Instant;
+
+use super::wire::NodeStatus;
+use super::{Cluster, Route, SILENCE_MAX, node_of};
+
+/// Time for which a partition with a quorum may lack a leader. Requests wait through an election, and a failover must not take
+/// every node out of its load balancer.
+const ELECTION_MAX: Duration = Duration::from_secs(5);
+
+/// The latest report of each partition's leader.
+#[derive(Default)]
+pub(super) struct LeaderReports(Mutex<BTreeMap<PartitionId, LeaderReport>>);
+
+struct LeaderReport {
+    node: NodeId,
+    term: u64,
+    members: Members,
+    at: Instant,
+}
+
+impl LeaderReports {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<PartitionId, LeaderReport>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note(&self, node: NodeId, status: &NodeStatus, at: Instant) {
+        let mut all = self.all();
+        for replica in status.replicas.iter().filter(|replica| replica.leads) {
+            let partition = PartitionId(replica.partition);
+            if all.get(&partition).is_none_or(|known| known.term <= replica.term) {
+                let members = replica.members.clone().unwrap_or_default();
+                all.insert(partition, LeaderReport { node, term: replica.term, members, at });
+            }
+        }
+    }
+}
+
+/// The state of a partition, as one node sees it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Availability {
+    /// Whether the partition has a reachable leader, or is about to elect one.
+    pub serves: bool,
+    /// The number of voters that the last leader reported.
+    pub voters: usize,
+    /// The number of those voters on live nodes.
+    pub reachable: usize,
+    /// The time since a leader last reported, if one ever did.
+    pub leader_silent: Option<Duration>,
+}
+
+impl Cluster {
+    /// Returns the availability of each given partition.
+    pub fn availability(&self, partitions: impl Iterator<Item = PartitionId>) -> Vec<(PartitionId, Availability)> {
+        let now = Instant::now();
+        let mut alive = BTreeSet::from([self.node()]);
+        alive.extend(self.all_statuses().iter().filter(|(_, report)| report.is_alive(now)).map(|(node, _)| *node));
+        let reachable = |voters: &[u64]| voters.iter().filter(|voter| alive.contains(&node_of(**voter))).count();
+        let has_quorum = |voters: &[u64]| voters.is_empty() || reachable(voters) > voters.len() / 2;
+        let assess = |leader: &LeaderReport| {
+            let (members, silent) = (&leader.members, now.saturating_duration_since(leader.at));
+            // Another leader may reach voters that this node cannot. It steps down if it loses its quorum.
+            let is_led_elsewhere = leader.node != self.node() && alive.contains(&leader.node) && silent < SILENCE_MAX;
+            let can_commit = has_quorum(&members.voters) && has_quorum(&members.voters_outgoing);
+            Availability {
+                serves: is_led_elsewhere || (can_commit && silent < ELECTION_MAX),
+                voters: members.voters.len(),
+                reachable: reachable(&members.voters),
+                leader_silent: Some(silent),
+            }
+        };
+        // A new leader serves before its first report, and an engine without a cluster never reports.
+        let unreported = |id| Availability { serves: self.route(id) == Route::Here, ..Availability::default() };
+        let leaders = self.0.leader_reports.all();
+        partitions.map(|id| (id, leaders.get(&id).map_or_else(|| unreported(id), assess))).collect()
+    }
+
+    /// Checks that each of the cluster's `partitions` would accept a new invocation from this node.
+    ///
+    /// # Errors
+    /// Returns the reason why requests would fail. It names no nodes, because probes need no credentials.
+    pub fn check_ready(&self, partitions: u32) -> Result<(), String> {
+        let all = || (0..partitions).map(PartitionId);
+        let stopped = self.availability(all()).iter().filter(|(_, state)| !state.serves).count();
+        if stopped > 0 {
+            return Err(format!("no leader with a quorum is reachable for {stopped} of {partitions} partitions"));
+        }
+        match all().filter(|id| self.full_node(*id).is_some()).count() {
+            0 => Ok(()),
+            full => Err(format!("a full disk stops new invocations in {full} of {partitions} partitions")),
+        }
+    }
+}
