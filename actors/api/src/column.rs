@@ -89,6 +89,7 @@ impl Column {
         column("version", "Code version", |it| text(&it.version)),
         column("deployment", "Deployment", |it| Some(Fact::Text(&it.deployment_id))),
         column("idempotency-key", "Idempotency key", |it| text(&it.idempotency_key)),
+        column("trace", "Trace", |it| text(&it.trace_id)),
         Self { words: &["high", "low"], ..column("priority", "Priority", |it| text(&it.priority)) },
         column("journal", "Journal entries", |it| number(it.journal_size)),
         time("expires", "Result expires", |it| it.expires_at.map(Fact::Time)),

@@ -187,6 +187,9 @@ pub struct Invocation {
     /// The invocation that this one is a restart of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarted_from: Option<String>,
+    /// The id of its trace as 32 hex digits, if the trace was sampled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trace_id: Option<String>,
     /// Its priority, when that is not the normal one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<String>,
