@@ -31,6 +31,7 @@ mod job;
 mod live;
 mod page;
 mod selection;
+mod sign_in;
 mod state;
 mod text;
 
@@ -42,6 +43,7 @@ use axum::routing::{get, post};
 
 use self::address::PageAddress;
 use self::api::AdminClient;
+pub use self::sign_in::sign_in_page;
 use self::state::UiState;
 
 const STYLE: &str = include_str!("style.css");
