@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{Content, Failure, JournalEntry, Signal, Spent, Time, Why, is_default, lenient};
+use crate::{Content, Failure, JournalEntry, Matches, Signal, Spent, Time, Why, is_default, lenient};
 
 /// The status of an invocation, in lifecycle order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
@@ -253,6 +253,12 @@ pub struct Invocations {
     /// The cursor of the next page, if there may be one. Pass it as `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// The cursor of the previous page of a sorted list. Pass it as `after`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous: Option<String>,
+    /// The counts of a sorted list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub matches: Option<Matches>,
 }
 
 /// The details of an invocation, with the start of its journal.
@@ -476,6 +482,17 @@ pub struct InvokeBody {
 pub struct Invoked {
     /// The invocation id.
     pub invocation_id: String,
+    /// The result, if the request had `wait` and the invocation ended in time.
+    #[serde(default, deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<Outcome>,
+}
+
+/// The changed input for `restart-as-new`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestartBody {
+    /// The argument of the new invocation.
+    pub input: Box<RawValue>,
 }
 
 /// The invocation created by a restart or a redrive.

@@ -5,11 +5,12 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use crate::Role::{self, Admin, Operate, Read, View};
 use crate::{
     AnswerBody, Audit, Batch, BatchDone, Cluster, CreatedToken, Deployment, DeploymentBody, DeploymentChange,
-    Deployments, Edited, Handler, Handlers, Hashes, Health, InvocationDetails, InvocationOrder, Invocations,
+    Deployments, Edited, Handler, Handlers, Hashes, Health, History, InvocationDetails, InvocationOrder, Invocations,
     InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, NodeBody, NodeDetails, Nodes, Now, Partition,
-    PartitionMoved, Partitions, Recording, Redriven, Renewed, ScheduleBody, ScheduleDetails, Schedules, Service,
-    ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State,
-    StateChange, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
+    PartitionMoved, Partitions, Recording, Redriven, Renewed, RestartBody, ScheduleBody, ScheduleDetails, Schedules,
+    SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots,
+    SnapshotsMade, State, StateChange, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers, Verified,
+    VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +44,14 @@ const LIMIT: (&str, &str) = ("limit", "The page size, 1 to 1,000");
 const AFTER: (&str, &str) = ("after", "The `next` cursor of the previous page");
 const FILTER: (&str, &str) =
     ("filter", "Conditions that must all match, such as `status=paused service=Account older=1h`");
+const SORT: (&str, &str) = (
+    "sort",
+    "Sorts and counts the matches: `newest`, `oldest`, `changed`, `target`, `due`, `attempts`, `slowest` or `queue`",
+);
+const IDEMPOTENCY_KEY: (&str, &str) = (
+    "idempotency_key",
+    "Requests with the same key start their invocations once. The header `idempotency-key` works too",
+);
 
 const EDIT_STATUSES: &[(u16, &str)] = &[(200, "The edit is applied"), (202, "The edit is still queued")];
 
@@ -67,6 +76,17 @@ pub const ROUTES: &[Route] = &[
     get("/audit", View, "List changes, reads of payloads and refusals, newest first")
         .query(&[("name", "List only the requests of this identity"), LIMIT, AFTER])
         .answers(of::<Audit>),
+    get("/history", View, "Get the rates, errors and latency of handlers")
+        .query(&[
+            ("range", "The length of the range, up to `6h`; `1h` by default"),
+            ("until", "The end of the range; now by default"),
+            ("service", "Select only this service"),
+            ("handler", "Select only this handler"),
+        ])
+        .answers(of::<History>),
+    get("/search", View, "Find services, objects and schedules, and the filter for invocations")
+        .query(&[("text", "The text of a search box")])
+        .answers(of::<SearchResults>),
     // Services.
     get("/services", View, "List services").answers(of::<Services>),
     get("/services/{name}", View, "Get a service").answers(of::<Service>),
@@ -76,7 +96,8 @@ pub const ROUTES: &[Route] = &[
     get("/services/{name}/openapi", View, "Get the OpenAPI description of a service"),
     get("/services/{name}/handlers", View, "List the handlers of a service").answers(of::<Handlers>),
     get("/services/{name}/handlers/{handler}", View, "Get a handler").answers(of::<Handler>),
-    post("/services/{name}/handlers/{handler}/invoke", Operate, "Invoke a public or private handler without waiting")
+    post("/services/{name}/handlers/{handler}/invoke", Operate, "Invoke a public or private handler")
+        .query(&[("wait", "Wait this long for the result, up to `1m`"), IDEMPOTENCY_KEY])
         .takes(of::<InvokeBody>)
         .answers(of::<Invoked>),
     // Deployments.
@@ -96,13 +117,15 @@ pub const ROUTES: &[Route] = &[
     get("/subscriptions", View, "An empty list for Restate's tools: Abide has no Kafka subscriptions"),
     get("/kafka-clusters", View, "An empty list for Restate's tools: Abide connects to no Kafka cluster"),
     // Invocations.
-    get("/invocations", View, "List matching invocations").query(&[FILTER, LIMIT, AFTER]).answers(of::<Invocations>),
+    get("/invocations", View, "List matching invocations")
+        .query(&[FILTER, SORT, LIMIT, AFTER])
+        .answers(of::<Invocations>),
     get("/invocations/{id}", View, "Get an invocation").answers(of::<InvocationDetails>),
     delete("/invocations/{id}", Operate, "Cancel, kill or purge an invocation")
         .statuses(&[(202, "Accepted")])
         .query(&[("mode", "`cancel` (default), `kill` or `purge`")]),
     get("/invocations/{id}/journal", View, "Get a page of an invocation's journal")
-        .query(&[("from", "The index of the first entry"), LIMIT])
+        .query(&[("from", "The index of the first entry"), ("last", "Start this many entries before the end"), LIMIT])
         .answers(of::<Journal>),
     get("/invocations/{id}/recording", Read, "Export an unfinished flow for replay in a test").answers(of::<Recording>),
     patch("/invocations/{id}/{order}", Operate, "Send an order to an invocation")
@@ -114,17 +137,20 @@ pub const ROUTES: &[Route] = &[
             ("from", "For `restart-as-new`: the last journal entry to copy"),
             ("at", "For `reschedule`: the new start time"),
             ("delay", "For `reschedule`: the delay before the start"),
+            IDEMPOTENCY_KEY,
         ])
+        .takes(of::<RestartBody>)
         .answers(of::<Renewed>),
     post("/invocations/{id}/awakeables/{number}", Operate, "Complete an awakeable").takes(of::<AnswerBody>),
     post("/invocations/{id}/signals/{name}", Operate, "Send a signal to an invocation").takes(of::<AnswerBody>),
     post("/internal/invocations_batch_operations/{order}", Operate, "Send an order to many invocations")
         .invocation_orders()
+        .query(&[IDEMPOTENCY_KEY])
         .takes(of::<Batch>)
         .answers(of::<BatchDone>),
     // State.
     get("/services/{name}/keys", View, "List the keys that have state")
-        .query(&[("prefix", "List only keys with this prefix"), LIMIT, AFTER])
+        .query(&[("prefix", "List only keys with this prefix"), ("count", "`true` counts the keys"), LIMIT, AFTER])
         .answers(of::<Keys>),
     get("/services/{name}/state/{key}", Read, "Get the state of an object").answers(of::<State>),
     patch("/services/{name}/state/{key}", Operate, "Set or clear state fields")
@@ -144,12 +170,13 @@ pub const ROUTES: &[Route] = &[
         .query(&[("service", "List only this service's dead letters"), LIMIT, AFTER])
         .answers(of::<Letters>),
     post("/deadletters/{service}/redrive", Operate, "Send a service's dead letters again")
-        .query(&[LIMIT])
+        .query(&[LIMIT, IDEMPOTENCY_KEY])
         .answers(of::<Redriven>),
     get("/deadletters/{service}/{partition}/{seq}", Read, "Get a dead letter with its input")
         .answers(of::<LetterDetails>),
     delete("/deadletters/{service}/{partition}/{seq}", Operate, "Delete a dead letter"),
     post("/deadletters/{service}/{partition}/{seq}/redrive", Operate, "Send a dead letter again")
+        .query(&[IDEMPOTENCY_KEY])
         .answers(of::<Renewed>),
     // Schedules.
     get("/schedules", View, "List schedules")
@@ -162,6 +189,7 @@ pub const ROUTES: &[Route] = &[
         .answers(of::<ScheduleDetails>),
     patch("/schedules/{name}", Operate, "Change a schedule").takes(of::<ScheduleBody>).answers(of::<ScheduleDetails>),
     patch("/schedules/{name}/{order}", Operate, "Pause, resume or trigger a schedule")
+        .query(&[IDEMPOTENCY_KEY])
         .answers(either::<ScheduleDetails, Invoked>),
     delete("/schedules/{name}", Operate, "Delete a schedule; active runs continue").statuses(&[(204, "Deleted")]),
     // The cluster.

@@ -16,6 +16,12 @@ pub struct Keys {
     /// The cursor of the next page, if there may be one. Pass it as `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// The number of keys with the prefix, if the request had `count=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub total: Option<u64>,
+    /// Whether counting stopped early, so that `total` is a lower bound.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub total_cut: bool,
 }
 
 /// The state of an object.

@@ -24,7 +24,11 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
     let after = parameters.get("after").map(|text| request::cursor(&text)).transpose()?;
     let mut page = engine.list(filter, parameters.limit()?, after).await?;
     page.items.iter_mut().for_each(Invocation::fill_aliases);
-    Ok(answer::json(&Invocations { invocations: page.items, next: page.next.map(|next| next.to_string()) }))
+    Ok(answer::json(&Invocations {
+        invocations: page.items,
+        next: page.next.map(|next| next.to_string()),
+        ..Invocations::default()
+    }))
 }
 
 /// Describes an invocation, with its reason for waiting and its time breakdown.

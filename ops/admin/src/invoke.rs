@@ -43,7 +43,7 @@ async fn invoke(
     }
     let request = InvokeRequest { service, handler, key, input, execute_at, ..InvokeRequest::default() };
     let accepted = engine.send(request).await?;
-    Ok(answer::json(&Invoked { invocation_id: accepted.invocation.to_string() }))
+    Ok(answer::json(&Invoked { invocation_id: accepted.invocation.to_string(), outcome: None }))
 }
 
 /// Completes an awakeable of an invocation, by its number.

@@ -116,7 +116,7 @@ async fn order(
         "resume" => engine.schedules_resume(&name).await?,
         "trigger" => {
             let id = engine.schedules_trigger(&name).await?;
-            return Ok(answer::json(&Invoked { invocation_id: id.to_string() }));
+            return Ok(answer::json(&Invoked { invocation_id: id.to_string(), outcome: None }));
         }
         _ => {
             return Err(AdminError::not_found(format!(

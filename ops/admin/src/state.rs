@@ -72,7 +72,7 @@ async fn keys(
     let limit = parameters.limit()?;
     let prefix = prefix.as_deref().unwrap_or_default();
     let page = engine.keys(&object.service, prefix, limit, after.as_deref()).await?;
-    Ok(answer::json(&Keys { keys: page.items, next: page.next }))
+    Ok(answer::json(&Keys { keys: page.items, next: page.next, ..Keys::default() }))
 }
 
 /// Replaces the whole state.

@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn keys_render_with_a_paging_hint() {
-        let page = Keys { keys: vec!["a".into(), "b\u{7}".into()], next: Some("n".into()) };
+        let page = Keys { keys: vec!["a".into(), "b\u{7}".into()], next: Some("n".into()), ..Keys::default() };
         assert_eq!(keys(&page, &PLAIN), "KEY\na\nb\\u{7}\nNext page: --after n\n");
         assert_eq!(keys(&Keys::default(), &PLAIN), "No keys have state.\n");
     }

@@ -26,7 +26,7 @@ fn ui() -> (Router, RequestLog) {
         target: "Mail/<script>alert(1)</script>/send".into(),
         ..Invocation::default()
     };
-    let list = move || async move { json(&Invocations { invocations: vec![invocation()], next: None }) };
+    let list = move || async move { json(&Invocations { invocations: vec![invocation()], ..Invocations::default() }) };
     let refuse = || async {
         let refused = Refused { message: "the cluster is not known yet".into(), ..Refused::default() };
         (StatusCode::SERVICE_UNAVAILABLE, json(&refused))

@@ -134,7 +134,7 @@ mod tests {
             one("inv_1ddd", Status::Running, "Mail/send", "2026-05-01T11:59:59Z", 1, Some(code)),
             one("inv_1eee", Status::Paused, "Mail/send", "2026-05-01T11:59:59Z", 70, Some(operator)),
         ];
-        Invocations { invocations, next: Some("p3.x".into()) }
+        Invocations { invocations, next: Some("p3.x".into()), ..Invocations::default() }
     }
 
     fn shown(width: Option<usize>) -> String {
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn columns_can_be_chosen() {
         let chosen: Vec<_> = ["handler", "accepted", "result"].into_iter().map(|name| column(name).unwrap()).collect();
-        let page = Invocations { invocations: page().invocations[..2].to_vec(), next: None };
+        let page = Invocations { invocations: page().invocations[..2].to_vec(), ..Invocations::default() };
         let now = humantime::parse_rfc3339("2026-05-01T12:00:00Z").unwrap();
         assert_eq!(
             render(&page, &chosen, &Style { width: None, colors: false, absolute: false, now }),
