@@ -43,6 +43,18 @@ pub struct WhyLink {
     /// The number of other events that the invocation also waits for.
     #[serde(default, skip_serializing_if = "is_default")]
     pub others: usize,
+    /// All failures of an invocation that is paused or waits for a retry. Unlike `failures`, a resumption does not reset them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed: Option<FailureHistory>,
+}
+
+/// The failed attempts of an invocation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailureHistory {
+    /// The number of failed attempts.
+    pub total: u32,
+    /// The time of the first one.
+    pub since: Time,
 }
 
 /// The event that an invocation waits for.
@@ -202,6 +214,7 @@ impl WhyLink {
     /// Appends the description of this link, without a subject.
     fn clause(&self, out: &mut String, due: &impl Fn(Time) -> String) {
         let name = |name: &Option<String>| name.as_ref().map(|name| format!(" `{name}`")).unwrap_or_default();
+        let total = |recent: &u32| self.failed.map_or(*recent, |failed| failed.total);
         let _ = match &self.cause {
             Cause::Start { at } => write!(out, "starts {}", due(*at)),
             Cause::Key { holder: Some(holder), ahead } if *ahead > 1 => {
@@ -217,11 +230,11 @@ impl WhyLink {
             Cause::Awakeable { .. } => write!(out, "waits for an awakeable to be completed from outside"),
             Cause::Signal { name } => write!(out, "waits for signal `{name}`"),
             Cause::Retry { at, failures, failure } => {
-                write!(out, "failed{}, and retries {}", describe_failures(*failures, failure.as_ref()), due(*at))
+                write!(out, "failed{}, and retries {}", describe_failures(total(failures), failure.as_ref()), due(*at))
             }
             Cause::Operator { failures: 0, failure: None } => write!(out, "is paused until an operator resumes it"),
             Cause::Operator { failures, failure } => {
-                write!(out, "is paused after it failed{}", describe_failures(*failures, failure.as_ref()))
+                write!(out, "is paused after it failed{}", describe_failures(total(failures), failure.as_ref()))
             }
             Cause::Version { version } => write!(out, "waits for a node that has version `{version}` of its code"),
             Cause::Cycle => write!(out, "is deadlocked in a cycle of waits"),
@@ -261,7 +274,7 @@ mod tests {
     use super::*;
 
     fn link(target: &str, cause: Cause) -> WhyLink {
-        WhyLink { invocation_id: format!("inv_{target}"), target: target.to_owned(), cause, others: 0 }
+        WhyLink { invocation_id: format!("inv_{target}"), target: target.to_owned(), cause, ..WhyLink::default() }
     }
 
     fn calls(target: &str) -> Cause {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use abide_api::{Cause, Why, WhyLink};
+use abide_api::{Cause, FailureHistory, Why, WhyLink};
 use abide_model::command::{Form, Priority, Target};
 use abide_model::error::NO_CODE;
 use abide_model::id::{InvocationId, ObjectId};
@@ -10,7 +10,7 @@ use abide_model::protocol::{
     Call, Code, InvocationTarget, Notification, NotificationId, NotificationResult, PlainCommand, PromiseCommand, Sleep,
 };
 use abide_model::table::{
-    Awaiting, InvocationRow, Invocations, JournalRow, Lanes, MailboxPosition, Mailboxes, Objects, Status,
+    Awaiting, Failures, InvocationRow, Invocations, JournalRow, Lanes, MailboxPosition, Mailboxes, Objects, Status,
 };
 use abide_model::view::{RawView, ReadError, View};
 
@@ -60,7 +60,10 @@ fn find_wait(
 ) -> Result<Option<Wait>, ReadError> {
     let Some(row) = view.get::<Invocations>(&id)? else { return Ok(None) };
     let of = row.target.clone().unwrap_or_default();
-    let link = |cause| WhyLink { invocation_id: id.to_string(), target: of.to_string(), cause, others: 0 };
+    let is_stopped = row.has_failures && matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)));
+    let history = if is_stopped { view.get::<Failures>(&id)? } else { None };
+    let failed = history.map(|history| FailureHistory { total: history.total, since: time(history.since()) });
+    let link = |cause| WhyLink { invocation_id: id.to_string(), target: of.to_string(), cause, failed, others: 0 };
     let alone = |cause| Wait { link: link(cause), ..Wait::default() };
     let last = row.last_failure.as_ref();
     let lacks_code = last.is_some_and(|failure| failure.code == u32::from(NO_CODE.0));
@@ -113,7 +116,11 @@ fn queue(view: &dyn RawView, of: &Target, row: &InvocationRow) -> Result<(Cause,
 }
 
 /// Returns the invocation at a mailbox position.
-fn queued(view: &dyn RawView, object: ObjectId, place: MailboxPosition) -> Result<Option<InvocationId>, ReadError> {
+pub(crate) fn queued(
+    view: &dyn RawView,
+    object: ObjectId,
+    place: MailboxPosition,
+) -> Result<Option<InvocationId>, ReadError> {
     let row = match place.class {
         Priority::Normal => view.get::<Mailboxes>(&(object, place.seq))?,
         class => view.get::<Lanes>(&(object, class, place.seq))?,

@@ -79,7 +79,8 @@ impl Walk {
             _ => None,
         });
         let cause = Cause::Silence { partition: partition.to_string() };
-        let link = WhyLink { invocation_id: id.to_string(), target: target.unwrap_or_default(), cause, others: 0 };
+        let link =
+            WhyLink { invocation_id: id.to_string(), target: target.unwrap_or_default(), cause, ..WhyLink::default() };
         self.record(Some(Wait { link, ..Wait::default() }));
     }
 
@@ -131,7 +132,8 @@ mod tests {
     }
 
     fn wait(own: u128, cause: Cause, on: &[u128]) -> (u128, Wait) {
-        let link = WhyLink { invocation_id: id(own).to_string(), target: format!("S/{own}"), cause, others: 0 };
+        let link =
+            WhyLink { invocation_id: id(own).to_string(), target: format!("S/{own}"), cause, ..WhyLink::default() };
         (own, Wait { link, on: on.iter().copied().map(id).collect(), in_memory: false })
     }
 

@@ -23,7 +23,7 @@ use abide_model::command::{
 };
 use abide_model::id::{InvocationId, ObjectId, PartitionId, ScheduleId};
 use abide_model::protocol::{Code, Failure, Input, Notification, NotificationId, NotificationResult, Value, Void};
-use abide_model::table::{FailedAttempt, LetterRow};
+use abide_model::table::{FailuresRow, LetterRow};
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -128,7 +128,7 @@ pub(crate) struct InvocationModel {
     failures: u32,
     last_failure: Option<Failure>,
     /// The last failed attempts and the total count.
-    history: (Vec<FailedAttempt>, u32),
+    history: FailuresRow,
     seq: Option<u64>,
     pub(crate) incarnation: u64,
     version: Option<String>,
@@ -327,7 +327,7 @@ impl PartitionModel {
             times: (self.log_time, 0),
             failures: 0,
             last_failure: None,
-            history: (Vec::new(), 0),
+            history: FailuresRow::default(),
             seq: None,
             incarnation: self.lives,
             version: None,

@@ -13,6 +13,7 @@
 
 mod form;
 
+use abide_model::codec::LEVEL_11;
 use abide_model::command::{AttemptFailed, Form, Next};
 use abide_model::effect::{Answer, Effect};
 use abide_model::error::INVALID_REQUEST;
@@ -95,6 +96,9 @@ fn remember<V: View>(
         next: failed.next,
     });
     let surplus = history.attempts.len().saturating_sub(FAILURES_KEPT);
+    if surplus > 0 && txn.has_level(LEVEL_11) {
+        history.first_at = history.since();
+    }
     history.attempts.drain(..surplus);
     row.has_failures = true;
     txn.put::<Failures>(&id, &history);

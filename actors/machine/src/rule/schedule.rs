@@ -31,6 +31,7 @@
 //!
 //! The schedule is the sink of its runs, so it receives their outcomes.
 
+use abide_model::codec::LEVEL_11;
 use abide_model::command::{
     CatchUp, Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition,
     ScheduleEdit, ScheduleFire, ScheduleOrder, Sink, Verb,
@@ -230,7 +231,7 @@ fn fire<V: View>(
     }
     row.skipped = row.skipped.saturating_add(fire.skipped);
     if !fire.fault.is_empty() {
-        row.last_fault = cut(&fire.fault);
+        note_fault(txn, row, &fire.fault);
     }
     let overlap = row.definition.as_ref().map_or(Overlap::Allow, ScheduleDefinition::overlap);
     // Drop the earliest runs, as the catch-up policy does.
@@ -240,7 +241,7 @@ fn fire<V: View>(
     for invoke in fire.runs.into_iter().skip(surplus) {
         if let Err(failure) = accept::validate(&invoke, txn.sizes()) {
             row.skipped = row.skipped.saturating_add(1);
-            row.last_fault = cut(&failure.message);
+            note_fault(txn, row, &failure.message);
             continue;
         }
         match overlap {
@@ -296,10 +297,19 @@ pub(crate) fn run_ended<V: View>(
     if let Some(OutcomeKind::Failure(failure)) = &outcome.kind {
         row.failed = row.failed.saturating_add(1);
         let name = InvocationId::from_bytes(run).map_or_else(String::new, |run| format!("{run}: "));
-        row.last_fault = cut(&format!("{name}{} (code {})", failure.message, failure.code));
+        note_fault(txn, &mut row, &format!("{name}{} (code {})", failure.message, failure.code));
+    } else {
+        row.failing_since = 0;
     }
     txn.put::<Schedules>(&id, &row);
     Ok(())
+}
+
+fn note_fault<V: View>(txn: &Txn<'_, V>, row: &mut ScheduleRow, fault: &str) {
+    row.last_fault = cut(fault);
+    if row.failing_since == 0 && txn.has_level(LEVEL_11) {
+        row.failing_since = txn.now().0;
+    }
 }
 
 /// Truncates a fault for display.

@@ -326,6 +326,17 @@ pub struct FailuresRow {
     /// Total failed attempts, including those no longer kept.
     #[prost(uint32, tag = "2")]
     pub total: u32,
+    /// Log time of the first failure, once `attempts` has dropped it; otherwise 0. Since [`crate::codec::LEVEL_11`].
+    #[prost(uint64, tag = "3")]
+    pub first_at: u64,
+}
+
+impl FailuresRow {
+    /// Returns the log time of the earliest known failure.
+    #[must_use]
+    pub fn since(&self) -> u64 {
+        if self.first_at > 0 { self.first_at } else { self.attempts.first().map_or(0, |attempt| attempt.at) }
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -444,6 +455,9 @@ pub struct ScheduleRow {
     /// The incarnation, which distinguishes schedules that reuse a name.
     #[prost(uint64, tag = "14")]
     pub incarnation: u64,
+    /// Log time of the first fault after the last successful run; otherwise 0. Since [`crate::codec::LEVEL_11`].
+    #[prost(uint64, tag = "15")]
+    pub failing_since: u64,
 }
 
 impl ScheduleRow {

@@ -135,7 +135,7 @@ fn golden_failures_letters_and_schedules() {
         journal_len: 3,
         next: Some(Next::RetryAfter(4)),
     };
-    let failures = FailuresRow { attempts: vec![attempt], total: 5 };
+    let failures = FailuresRow { attempts: vec![attempt], total: 5, first_at: 0 };
     assert_eq!(
         Failures::encode_value(&failures).as_ref(),
         [1, 0x0a, 16, 8, 1, 16, 2, 0x1a, 6, 8, 244, 3, 0x12, 1, b'x', 32, 3, 48, 4, 16, 5]
@@ -180,6 +180,7 @@ fn golden_failures_letters_and_schedules() {
         failed: 7,
         last_fault: "f".into(),
         incarnation: 8,
+        failing_since: 0,
     };
     assert_eq!(
         Schedules::encode_value(&schedule).as_ref(),

@@ -10,9 +10,9 @@ use abide_model::protocol::NotificationId;
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{
     self, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Expiries, Expiry, ExpiryKey,
-    Failures, FailuresRow, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters,
-    Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, PromiseRow, Promises, Ready, Schedules, Sequences,
-    Status as RowStatus, Table, Timers,
+    Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters, Listing, Listings,
+    Mailboxes, ObjectRow, Objects, Outbox, PromiseRow, Promises, Ready, Schedules, Sequences, Status as RowStatus,
+    Table, Timers,
 };
 use abide_model::view::View;
 
@@ -90,8 +90,8 @@ fn invocations<V: View>(view: &V, part: &PartitionModel) -> Check {
         })?;
     }
     listings(view, part)?;
-    let failed = part.invocations.iter().filter(|(_, inv)| inv.history.1 > 0);
-    let expected = failed.map(|(id, inv)| (*id, FailuresRow { attempts: inv.history.0.clone(), total: inv.history.1 }));
+    let failed = part.invocations.iter().filter(|(_, inv)| inv.history.total > 0);
+    let expected = failed.map(|(id, inv)| (*id, inv.history.clone()));
     same(Invariant::I4EffectOnce, part, "failures", &all::<Failures, V>(view)?, &expected.collect())
 }
 
@@ -155,7 +155,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         version: inv.version.clone(),
         schedule: inv.terms.schedule.clone(),
         restarted_from: inv.terms.repeats.clone(),
-        has_failures: inv.history.1 > 0,
+        has_failures: inv.history.total > 0,
         full: false,
         journal_bytes: match inv.target.form() {
             Form::Flow => {

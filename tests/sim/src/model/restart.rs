@@ -61,7 +61,7 @@ impl PartitionModel {
             times: (self.log_time, 0),
             failures: 0,
             last_failure: None,
-            history: (Vec::new(), 0),
+            history: abide_model::table::FailuresRow::default(),
             seq: None,
             incarnation: self.lives,
             version,

@@ -30,6 +30,7 @@ pub(crate) struct ScheduleModel {
     pub(super) active: Vec<Bytes>,
     pub(super) failed: u64,
     pub(super) last_fault: String,
+    failing_since: Option<u64>,
     pub(super) life: u64,
     /// The number of due times and manual triggers so far.
     pub(crate) accounted: u64,
@@ -71,6 +72,7 @@ impl PartitionModel {
                 sched.skipped += fire.skipped;
                 if !fire.fault.is_empty() {
                     sched.last_fault.clone_from(&fire.fault);
+                    sched.failing_since.get_or_insert(now);
                 }
                 let mut stopped = Vec::new();
                 for invoke in fire.runs {
@@ -179,6 +181,9 @@ impl PartitionModel {
             sched.failed += 1;
             let run = InvocationId::from_bytes(run).map_or_else(String::new, |run| run.to_string());
             sched.last_fault = format!("{run}: {} (code {})", failure.message, failure.code);
+            sched.failing_since.get_or_insert(self.log_time);
+        } else {
+            sched.failing_since = None;
         }
     }
 }
@@ -200,6 +205,7 @@ impl ScheduleModel {
             failed: self.failed,
             last_fault: self.last_fault.clone(),
             incarnation: self.life,
+            failing_since: self.failing_since.unwrap_or(0),
         }
     }
 

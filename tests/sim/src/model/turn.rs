@@ -136,11 +136,14 @@ impl PartitionModel {
         inv.last_failure = Some(failed.failure.clone().unwrap_or_default());
         let journal_len = u32::try_from(inv.journal.len()).unwrap_or(u32::MAX);
         let (attempt, failure, next) = (inv.attempt, failed.failure.clone(), failed.next);
-        inv.history.0.push(FailedAttempt { attempt, at, failure, journal_len, next });
-        if inv.history.0.len() > FAILURES_KEPT {
-            inv.history.0.remove(0);
+        inv.history.attempts.push(FailedAttempt { attempt, at, failure, journal_len, next });
+        if inv.history.attempts.len() > FAILURES_KEPT {
+            let dropped = inv.history.attempts.remove(0);
+            if inv.history.first_at == 0 {
+                inv.history.first_at = dropped.at;
+            }
         }
-        inv.history.1 += 1;
+        inv.history.total += 1;
     }
 }
 

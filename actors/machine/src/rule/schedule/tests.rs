@@ -1,5 +1,6 @@
 //! The cases of [`super`].
 
+use abide_model::codec::{LEVEL_10, LEVEL_11};
 use abide_model::command::{
     Body, CatchUp, Command, Invoke, Next, OutboxBody, Outcome, OutcomeKind, Overlap, Response, ScheduleAction,
     ScheduleDefinition, ScheduleEdit, ScheduleFire, ScheduleNext, ScheduleOrder, Sink,
@@ -196,6 +197,20 @@ fn time_is_fired_once() {
     let mut world = firing(Overlap::Allow);
     world.apply(fired(2000, &[10], 3000));
     assert_eq!(refusal(&world.changes_nothing(5, fired(2000, &[11], 3000))), Some(409));
+}
+
+#[test]
+fn failing_since_from_level_11_lasts_until_a_run_succeeds() {
+    for (level, since) in [(LEVEL_10, 0), (LEVEL_11, 2100)] {
+        let mut world = firing(Overlap::Allow);
+        world.machine.set_version(level);
+        world.apply(fired(2000, &[10, 11, 12], 3000));
+        world.at(2100).fail(id(10), Next::Fail(true));
+        world.at(2200).fail(id(11), Next::Fail(true));
+        assert_eq!(row(&world).failing_since, since);
+        finish(&mut world, 12);
+        assert_eq!(row(&world).failing_since, 0);
+    }
 }
 
 #[test]
