@@ -30,7 +30,7 @@ const SHORT: [(&str, &str); 6] = [
 ];
 
 /// Settings whose values are never printed.
-const SECRETS: &[&str] = &["snapshot.secret_access_key", "snapshot.session_token"];
+const SECRETS: &[&str] = &["snapshot.secret_access_key", "snapshot.session_token", "auth.jwt.client_secret"];
 
 pub(super) fn parse(
     args: impl Iterator<Item = OsString>,
@@ -249,7 +249,7 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
 /// Returns whether a variable is meant for the `abide` CLI, which uses the same names to locate nodes. A node started from an
 /// operator's shell ignores such values, because they are not listen addresses.
 fn is_for_cli(short: &str, value: &str) -> bool {
-    matches!(short, "token" | "token_file")
+    matches!(short, "token" | "token_file" | "ca")
         || (matches!(short, "admin" | "ingress") && (value.contains("://") || value.contains(',')))
 }
 

@@ -41,11 +41,13 @@ pub enum Rejection {
     Origin,
     /// An idle connection was closed to make room.
     Evicted,
+    /// The TLS handshake failed or took too long.
+    Handshake,
 }
 
 impl Rejection {
     /// All reasons, in the order of the enum.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Url,
         Self::Headers,
         Self::Body,
@@ -60,6 +62,7 @@ impl Rejection {
         Self::Host,
         Self::Origin,
         Self::Evicted,
+        Self::Handshake,
     ];
 
     #[must_use]
@@ -79,6 +82,7 @@ impl Rejection {
             Self::Host => "host",
             Self::Origin => "origin",
             Self::Evicted => "evicted",
+            Self::Handshake => "handshake",
         }
     }
 }

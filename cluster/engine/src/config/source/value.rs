@@ -7,7 +7,18 @@ use abide_api::input::unquote;
 use toml::Value;
 
 /// Settings that name a file or folder.
-pub(super) const PATHS: &[&str] = &["data", "peer.certs", "snapshot.to", "deployments.identity"];
+pub(super) const PATHS: &[&str] = &[
+    "data",
+    "peer.certs",
+    "snapshot.to",
+    "deployments.identity",
+    "ingress.tls_cert",
+    "ingress.tls_key",
+    "admin.tls_cert",
+    "admin.tls_key",
+    "auth.jwt.keys",
+    "auth.jwt.ca",
+];
 
 const QUOTES: [char; 7] = ['"', '\'', '“', '”', '„', '‘', '’'];
 

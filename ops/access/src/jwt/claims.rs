@@ -1,0 +1,67 @@
+//! Maps the claims of a verified JWT to an identity.
+
+use abide_api::{Identity, Role};
+use abide_engine::config;
+use serde_json::Value;
+
+use super::{JwtError, invalid};
+
+/// Maximum size of a name, in bytes. OpenID Connect has the same limit for subjects.
+const NAME_BYTES_MAX: usize = 255;
+/// A JWT with several roles gets the first of these.
+const PRECEDENCE: [Role; 5] = [Role::Admin, Role::Operate, Role::Read, Role::View, Role::Invoke];
+
+pub(super) fn identity(settings: &config::Jwt, claims: &Value) -> Result<Identity, JwtError> {
+    let name = find(claims, &settings.name_claim).as_str().unwrap_or_default();
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+        let claim = &settings.name_claim;
+        return Err(invalid(&format!("needs a claim `{claim}` with a name of up to {NAME_BYTES_MAX} bytes")));
+    }
+    Ok(Identity {
+        name: name.to_owned(),
+        role: role(settings, claims)?,
+        issuer: Some(settings.issuer.clone()),
+        claims: settings.handler_claims.iter().flat_map(|claim| values(claims, claim)).map(str::to_owned).collect(),
+        services: limit(claims, "abide_services")?,
+        key_prefixes: limit(claims, "abide_key_prefixes")?,
+    })
+}
+
+fn role(settings: &config::Jwt, claims: &Value) -> Result<Role, JwtError> {
+    let claim = &settings.role_claim;
+    let given = values(claims, claim);
+    let granted: Vec<Role> = if settings.roles.is_empty() {
+        given.iter().filter_map(|value| value.parse().ok()).collect()
+    } else {
+        settings.role_rules().filter(|(value, _)| given.contains(value)).map(|(_, role)| role).collect()
+    };
+    PRECEDENCE.into_iter().find(|role| granted.contains(role)).ok_or_else(|| {
+        JwtError::NoRole(format!("the claim `{claim}` of the JWT maps to no role; see `auth.jwt.roles`"))
+    })
+}
+
+/// Reads a claim that restricts calls. An empty one is refused, because an empty list in an [`Identity`] allows everything.
+fn limit(claims: &Value, name: &str) -> Result<Vec<String>, JwtError> {
+    let allowed = values(claims, name);
+    if allowed.is_empty() && claims.get(name).is_some() {
+        return Err(JwtError::NoRole(format!("the claim `{name}` of the JWT allows nothing")));
+    }
+    Ok(allowed.into_iter().map(str::to_owned).collect())
+}
+
+/// Returns the claim `name`, which may be a URL or a path such as `realm_access.roles`.
+fn find<'a>(claims: &'a Value, name: &str) -> &'a Value {
+    claims.get(name).unwrap_or_else(|| name.split('.').fold(claims, |value, field| &value[field]))
+}
+
+fn values<'a>(claims: &'a Value, name: &str) -> Vec<&'a str> {
+    let mut values: Vec<&str> = match find(claims, name) {
+        // Only scopes are split: the group `former admin` must not grant `admin`.
+        Value::String(text) if matches!(name, "scope" | "scp") => text.split(' ').collect(),
+        Value::String(text) => vec![text],
+        Value::Array(items) => items.iter().filter_map(Value::as_str).collect(),
+        _ => Vec::new(),
+    };
+    values.retain(|value| !value.is_empty());
+    values
+}

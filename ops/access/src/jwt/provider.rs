@@ -1,0 +1,135 @@
+//! The HTTP client for the identity provider. It follows no redirects.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use abide_engine::config;
+use bytes::Bytes;
+use http::{Request, header, request};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, RootCertStore};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{Instant, timeout};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// Time for which a discovery document is reused.
+const DISCOVERY_AGE_MAX: Duration = Duration::from_secs(600);
+/// Time after a failed discovery before the next attempt.
+const DISCOVERY_PAUSE: Duration = Duration::from_secs(5);
+/// Maximum concurrent exchanges of authorization codes.
+const EXCHANGES_MAX: usize = 8;
+
+/// The used fields of an OpenID Connect discovery document.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ProviderEndpoints {
+    issuer: String,
+    pub(super) jwks_uri: String,
+    pub(super) authorization_endpoint: String,
+    pub(super) token_endpoint: String,
+    pub(super) token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+pub(super) struct Provider {
+    issuer: String,
+    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    /// The result of the last discovery, and the time until which it is reused.
+    discovered: Mutex<Option<(Result<ProviderEndpoints, String>, Instant)>>,
+    pub(super) exchanges: Semaphore,
+}
+
+impl Provider {
+    pub(super) fn new(settings: &config::Jwt) -> Result<Self, String> {
+        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .with_root_certificates(roots(settings)?)
+            .with_no_client_auth();
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+        Ok(Self {
+            issuer: settings.issuer.clone(),
+            // Requests are rare, so an idle connection would usually be closed before its next use.
+            client: Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector),
+            discovered: Mutex::default(),
+            exchanges: Semaphore::new(EXCHANGES_MAX),
+        })
+    }
+
+    pub(super) async fn endpoints(&self) -> Result<ProviderEndpoints, String> {
+        let mut discovered = self.discovered.lock().await;
+        if let Some((result, until)) = &*discovered
+            && Instant::now() < *until
+        {
+            return result.clone();
+        }
+        let result = self.discover().await;
+        let age_max = if result.is_ok() { DISCOVERY_AGE_MAX } else { DISCOVERY_PAUSE };
+        *discovered = Some((result.clone(), Instant::now() + age_max));
+        result
+    }
+
+    async fn discover(&self) -> Result<ProviderEndpoints, String> {
+        let url = format!("{}/.well-known/openid-configuration", self.issuer.trim_end_matches('/'));
+        let found = ProviderEndpoints::deserialize(self.get(&url).await?).map_err(|error| format!("{url}: {error}"))?;
+        if found.issuer != self.issuer {
+            return Err(format!("{url} names the issuer {:?}; `auth.jwt.issuer` must match it exactly", found.issuer));
+        }
+        Ok(found)
+    }
+
+    pub(super) async fn get(&self, url: &str) -> Result<Value, String> {
+        self.send(url, Request::builder(), String::new()).await
+    }
+
+    /// Returns the JSON of a successful response.
+    pub(super) async fn send(&self, url: &str, request: request::Builder, body: String) -> Result<Value, String> {
+        check_url(url)?;
+        let request = request.uri(url).header(header::ACCEPT, "application/json").header(header::USER_AGENT, "abide");
+        let exchange = async {
+            let request = request.body(Full::from(body)).map_err(|error| error.to_string())?;
+            let (head, body) = self.client.request(request).await.map_err(|error| causes(&error))?.into_parts();
+            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+            let body = body.map_err(|error| format!("no response of up to {RESPONSE_BYTES_MAX} bytes: {error}"))?;
+            let document = serde_json::from_slice::<Value>(&body.to_bytes());
+            if !head.status.is_success() {
+                let document = document.unwrap_or_default();
+                let code = document["error"].as_str().map(|code| format!(" ({code:.100})"));
+                return Err(format!("status {}{}", head.status.as_u16(), code.unwrap_or_default()));
+            }
+            document.map_err(|error| format!("the response is not JSON: {error}"))
+        };
+        let result = timeout(REQUEST_TIMEOUT, exchange).await;
+        let result = result.unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")));
+        result.map_err(|reason| format!("{url}: {reason}"))
+    }
+}
+
+pub(super) fn check_url(url: &str) -> Result<(), String> {
+    if config::Jwt::is_secure_url(url) { Ok(()) } else { Err(format!("the endpoint {url:?} is not an https URL")) }
+}
+
+fn roots(settings: &config::Jwt) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    if settings.ca.as_os_str().is_empty() {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        return Ok(roots);
+    }
+    let unusable = |reason: &str| format!("`auth.jwt.ca`: cannot use `{}`: {reason}", settings.ca.display());
+    let pem = std::fs::read_to_string(&settings.ca).map_err(|error| unusable(&error.to_string()))?;
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.replace('\u{feff}', "").as_bytes()).flatten());
+    if roots.is_empty() { Err(unusable("it holds no certificate in PEM format")) } else { Ok(roots) }
+}
+
+fn causes(error: &(dyn Error + 'static)) -> String {
+    std::iter::successors(Some(error), |&error| error.source()).map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}

@@ -1,0 +1,156 @@
+use std::sync::Mutex;
+use std::time::Duration;
+
+use abide_api::Role;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::signature::{Ed25519KeyPair, KeyPair as _};
+use serde_json::json;
+
+use super::keys::{KEYS_AGE_MAX, LOAD_PAUSE};
+use super::*;
+
+fn key(id: u8) -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&[id; 32]).unwrap()
+}
+
+fn jwks(id: u8) -> String {
+    let x = URL_SAFE_NO_PAD.encode(key(id).public_key());
+    json!({"keys": [{"kty": "future"}, {"kty": "OKP", "crv": "Ed25519", "kid": id.to_string(), "x": x}]}).to_string()
+}
+
+/// Signs valid claims with `changes` applied. `null` removes a claim.
+fn sign_with(header: &Value, id: u8, changes: &Value) -> String {
+    let mut claims = json!({"iss": "test", "aud": "abide", "sub": "ada", "role": "view", "exp": u32::MAX});
+    let fields = claims.as_object_mut().unwrap();
+    fields.extend(changes.as_object().unwrap().clone());
+    fields.retain(|_, value| !value.is_null());
+    let message = [header, &claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    format!("{message}.{}", URL_SAFE_NO_PAD.encode(key(id).sign(message.as_bytes())))
+}
+
+fn sign(id: u8, changes: &Value) -> String {
+    sign_with(&json!({"alg": "EdDSA", "kid": id.to_string()}), id, changes)
+}
+
+fn settings() -> config::Jwt {
+    config::Jwt { issuer: "test".into(), audience: "abide".into(), ..config::Jwt::default() }
+}
+
+/// Returns a verifier whose key file is already deleted, so it keeps the keys of its start.
+fn with_keys(keys: &str, settings: config::Jwt) -> Result<JwtVerifier, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, keys).unwrap();
+    JwtVerifier::new(&config::Jwt { keys: file.path().display().to_string(), ..settings }).map(Option::unwrap)
+}
+
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn jwt_with_a_fault_is_refused_with_the_cause() {
+    let verifier = with_keys(&jwks(1), settings()).unwrap();
+    let valid = sign(1, &json!({"aud": ["other", "abide"]}));
+    assert_eq!(verifier.verify(&valid).await.ok(), Some(verifier.cached(&valid).unwrap()));
+    for (jwt, cause) in [
+        (sign(1, &json!({"exp": 1})), "expired"),
+        (sign(1, &json!({"exp": null})), "`exp`"),
+        (sign(1, &json!({"nbf": u32::MAX})), "not valid yet"),
+        (sign(1, &json!({"aud": "other"})), "audience"),
+        (sign(1, &json!({"aud": ""})), "audience"),
+        (sign(1, &json!({"aud": null})), "`aud`"),
+        (sign(1, &json!({"iss": "other"})), "issuer"),
+        (sign(1, &json!({"iss": null})), "`iss`"),
+        (sign(1, &json!({"sub": "a\nb"})), "`sub`"),
+        (sign(1, &json!({"pad": "x".repeat(JWT_BYTES_MAX)})), "8192 bytes"),
+        (sign(2, &json!({})), "not signed by"),
+        (sign_with(&json!({"alg": "EdDSA", "kid": "1"}), 2, &json!({})), "not signed by"),
+        (sign_with(&json!({"alg": "HS256"}), 1, &json!({})), "shared secret"),
+        (sign_with(&json!({"alg": "none"}), 1, &json!({})), "unsigned"),
+        ("a.b.c".to_owned(), "malformed"),
+    ] {
+        let error = verifier.verify(&jwt).await.unwrap_err();
+        assert!(matches!(&error, JwtError::Invalid(text) if text.contains(cause)), "{cause}: {error}");
+        assert_eq!(verifier.cached(&jwt), None);
+    }
+}
+
+/// OpenSSL made the fixtures: an RSA key, a P-256 key, and a JWT signed by each.
+#[tokio::test]
+async fn pem_file_with_bom_and_crlf_verifies_rsa_and_ecdsa() {
+    let pem = format!("\u{feff}{}", include_str!("fixtures/public.pem").replace('\n', "\r\n"));
+    let verifier = with_keys(&pem, settings()).unwrap();
+    for jwt in include_str!("fixtures/signed.txt").lines() {
+        assert_eq!(verifier.verify(jwt).await.unwrap().name, "ada");
+    }
+}
+
+#[test]
+fn key_file_without_a_public_key_is_refused() {
+    for keys in ["", "{", r#"{"kty":"oct","k":"AAAA"}"#, r#"{"kty":"OKP","crv":"Ed25519","x":"AAAA"}"#] {
+        assert!(with_keys(keys, settings()).err().unwrap().contains("`auth.jwt.keys`"), "{keys}");
+    }
+}
+
+#[test]
+fn claims_map_to_the_highest_role_and_to_limits() {
+    let mapped = config::Jwt {
+        role_claim: "realm.groups".into(),
+        roles: vec!["staff=view".into(), "cn=on call = Operate".into()],
+        handler_claims: vec!["scope".into(), "https://app.example/teams".into()],
+        ..settings()
+    };
+    let claims = json!({
+        "sub": "ada", "realm": {"groups": ["staff", "admin", "cn=on call"]},
+        "scope": "billing audit", "https://app.example/teams": ["a b"], "abide_services": "Account",
+    });
+    let identity = claims::identity(&mapped, &claims).unwrap();
+    assert_eq!(identity.role, Role::Operate);
+    assert_eq!(identity.claims, ["billing", "audit", "a b"]);
+    assert_eq!(identity.services, ["Account"]);
+    for claims in [
+        json!({"sub": "ada"}),
+        json!({"sub": "ada", "role": "former admin"}),
+        json!({"sub": "ada", "role": "invoke", "abide_services": []}),
+        json!({"sub": "ada", "role": "invoke", "abide_key_prefixes": [""]}),
+    ] {
+        assert!(matches!(claims::identity(&settings(), &claims), Err(JwtError::NoRole(_))), "{claims}");
+    }
+}
+
+#[tokio::test]
+async fn jwks_url_follows_rotation_and_outlasts_an_outage() {
+    // The served document and the number of requests.
+    let served = Arc::new(Mutex::new(("down".to_owned(), 0)));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let keys = format!("http://{}/keys", listener.local_addr().unwrap());
+    let shared = Arc::clone(&served);
+    let router = axum::Router::new().fallback(move || {
+        let mut served = shared.lock().unwrap();
+        served.1 += 1;
+        std::future::ready(served.0.clone())
+    });
+    tokio::spawn(async { axum::serve(listener, router).await });
+    let verifier = JwtVerifier::new(&config::Jwt { keys, ..settings() }).unwrap().unwrap();
+    let [old, new] = [1, 2].map(|id| sign(id, &json!({})));
+    assert!(matches!(verifier.verify(&old).await, Err(JwtError::Unavailable(_))));
+
+    served.lock().unwrap().0 = jwks(1);
+    skip(LOAD_PAUSE).await;
+    verifier.verify(&old).await.unwrap();
+    for _ in 0..100 {
+        assert!(matches!(verifier.verify(&new).await, Err(JwtError::Invalid(_))));
+    }
+    assert!(served.lock().unwrap().1 < 10);
+
+    served.lock().unwrap().0 = jwks(2);
+    skip(LOAD_PAUSE).await;
+    verifier.verify(&new).await.unwrap();
+    served.lock().unwrap().0 = "down".to_owned();
+    skip(KEYS_AGE_MAX).await;
+    verifier.verify(&new).await.unwrap();
+    assert!(matches!(verifier.verify(&old).await, Err(JwtError::Invalid(_))));
+}
