@@ -84,6 +84,7 @@ impl Column {
             })
         },
         column("caller", "Called by", |it| it.invoked_by_id.as_deref().map(Fact::Invocation)),
+        column("caller-name", "Caller name", |it| text(&it.caller)),
         column("schedule", "Schedule", |it| text(&it.schedule)),
         column("repeats", "Restarted from", |it| it.restarted_from.as_deref().map(Fact::Invocation)),
         column("version", "Code version", |it| text(&it.version)),

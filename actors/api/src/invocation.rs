@@ -153,6 +153,9 @@ pub struct Invocation {
     /// The id of the calling invocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invoked_by_id: Option<String>,
+    /// The verified name of the token or JWT that made the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caller: Option<String>,
     /// Attempts that were started.
     pub attempt: u32,
     /// Failed attempts since the last progress.

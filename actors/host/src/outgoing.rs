@@ -115,8 +115,9 @@ fn resolve<P: Port>(
     // The protocol encodes a missing key as an empty one.
     let key = request.key.filter(|key| !key.is_empty() || descriptor.kind != Kind::Service);
     let mut request = HandlerRequest { key, ..request };
-    // A handler that forwards its own headers does not pass on its scope.
+    // A handler that forwards its own headers does not pass on its scope or its caller.
     request.headers.retain(|header| header.key != scope::HEADER);
+    abide_model::protocol::caller::remove(&mut request.headers);
     if let Some(name) = callee.scope.filter(|name| !name.is_empty()) {
         let scope = Scope::new(name).map_err(|error| Failure::new(400, error.to_string()))?;
         scope.qualify_request(request.key.as_mut(), request.idempotency_key.as_mut());

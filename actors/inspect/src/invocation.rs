@@ -31,6 +31,7 @@ macro_rules! common {
                 () => InvokedBy::Ingress,
             },
             invoked_by_id: made_by,
+            caller: text(Some($row.caller)),
             attempt: $row.attempt,
             journal_size: $row.journal_len,
             deployment_id: deployment(version.as_deref()),

@@ -1,6 +1,7 @@
 //! Rules that several commands share.
 
 pub(crate) mod accept;
+pub(crate) mod caller;
 pub(crate) mod complete;
 pub(crate) mod control;
 pub(crate) mod edit;

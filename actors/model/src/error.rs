@@ -38,6 +38,7 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (DISK_FULL, "disk almost full"),
     (DEADLOCK, "deadlock"),
     (RATE_LIMITED, "rate limit reached"),
+    (QUOTA_EXCEEDED, "quota exceeded"),
     (NO_CODE, "no code of the pinned version"),
     (NOT_READY, "no result yet"),
     (NO_LEADER, "no leader"),
@@ -95,6 +96,8 @@ pub const DISK_FULL: ErrorCode = ErrorCode(507);
 pub const DEADLOCK: ErrorCode = ErrorCode(508);
 /// A rate limit of the service, handler or key is reached; nothing was accepted.
 pub const RATE_LIMITED: ErrorCode = ErrorCode(431);
+/// The quota of a token or service is used up; nothing was accepted.
+pub const QUOTA_EXCEEDED: ErrorCode = ErrorCode(432);
 /// This build has no code of the version that the invocation is pinned to.
 pub const NO_CODE: ErrorCode = ErrorCode(572);
 /// The request's partition has no leader, or this node is not its leader. The request was not accepted.

@@ -2,6 +2,7 @@
 //!
 //! The protocol fixes the field numbers and type codes. The bytes of an entry are stored and replayed exactly as received.
 
+pub mod caller;
 pub mod credentials;
 pub mod scope;
 

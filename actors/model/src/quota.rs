@@ -3,8 +3,11 @@
 //! Nodes learn of a changed setting at different times. The leader therefore writes its values into each log entry, and all
 //! replicas apply the entry with those values.
 
+mod named;
+
 use prost::Message;
 
+pub use self::named::{QUOTAS_MAX, QuotaLimits, QuotaSubject};
 use crate::limits::MAILBOX_MAX;
 use crate::setting::Setting;
 pub use crate::setting::{FLOW_MEMORY, JOURNAL_BYTES, MAILBOX, STATE_BYTES};

@@ -140,6 +140,36 @@
 //! # fn main() {}
 //! ```
 //!
+//! # Callers
+//!
+//! With the setting `auth.required`, every HTTP request needs a token or JWT. `cx.caller()` returns its verified name, and `require`
+//! restricts a handler to a role or claim. On a struct, `require` applies to all handlers without their own.
+//!
+//! ```
+//! use abide::prelude::*;
+//!
+//! #[object]
+//! struct Invoice {
+//!     approved_by: Option<String>,
+//! }
+//!
+//! #[handlers]
+//! impl Invoice {
+//!     #[handler(require = "billing")]
+//!     fn approve(&mut self, cx: &mut Turn) {
+//!         self.approved_by = cx.caller().map(str::to_owned);
+//!     }
+//! }
+//! # fn main() {}
+//! ```
+//!
+//! `abide tokens create --name ann --role invoke --claim billing` creates a token for this handler. Other tokens get 403, also for
+//! its results. The name is journaled, and the token never reaches a handler.
+//!
+//! Handlers, schedules and the in-process client are trusted: `require` does not restrict them, and their callee has no caller.
+//! Without `auth.required`, the handler accepts all requests if the ingress listens on loopback, and none otherwise. In tests,
+//! `world.client_as("ann", &["billing"])` calls with a name and claims.
+//!
 //! # Tests
 //!
 //! The `testing` feature, for `[dev-dependencies]`, runs handlers on the real engine in memory. Tests use virtual time and can crash the

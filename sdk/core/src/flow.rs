@@ -57,11 +57,12 @@ pub use step::Step;
 pub struct Flow {
     replay: Rc<RefCell<Replay>>,
     key: OnceCell<String>,
+    caller: OnceCell<Option<String>>,
 }
 
 impl Flow {
     pub(crate) fn new(replay: Rc<RefCell<Replay>>) -> Self {
-        Self { replay, key: OnceCell::new() }
+        Self { replay, key: OnceCell::new(), caller: OnceCell::new() }
     }
 
     /// Returns the key of this object; empty for services.
@@ -80,6 +81,13 @@ impl Flow {
     #[must_use]
     pub fn id(&self) -> InvocationId {
         self.replay.borrow().id
+    }
+
+    /// Like [`crate::Turn::caller`]. The name is journaled, so a replay returns it even after the token was revoked.
+    #[must_use]
+    pub fn caller(&self) -> Option<&str> {
+        let journaled = || abide_model::protocol::caller::name(&self.replay.borrow().headers).map(str::to_owned);
+        self.caller.get_or_init(journaled).as_deref()
     }
 
     /// Like [`crate::Turn::headers`].
@@ -340,20 +348,20 @@ impl Flow {
     /// Returns a client for the object `T` with this key.
     #[must_use]
     pub fn object<T: Object + Callable>(&self, key: impl Into<String>) -> T::Client<FlowCaller> {
-        T::client(self.caller(), Some(key.into()))
+        T::client(self.flow_caller(), Some(key.into()))
     }
 
     /// Returns a client for the service `T`.
     #[must_use]
     pub fn service<T: Service + Callable>(&self) -> T::Client<FlowCaller> {
-        T::client(self.caller(), None)
+        T::client(self.flow_caller(), None)
     }
 
     /// Returns a client for the workflow `T` with this key. A second call of its `run` fails with code 409; a second send changes
     /// nothing.
     #[must_use]
     pub fn workflow<T: Workflow + Callable>(&self, key: impl Into<String>) -> T::Client<FlowCaller> {
-        T::client(self.caller(), Some(key.into()))
+        T::client(self.flow_caller(), Some(key.into()))
     }
 
     /// Builds an untyped request, for a service that is not known at compile time.
@@ -364,10 +372,10 @@ impl Flow {
         handler: &str,
         argument: &serde_json::Value,
     ) -> Request<FlowCaller, serde_json::Value, AnyError> {
-        Request::new(self.caller(), service, key.map(str::to_owned), handler, Some(argument))
+        Request::new(self.flow_caller(), service, key.map(str::to_owned), handler, Some(argument))
     }
 
-    fn caller(&self) -> FlowCaller {
+    fn flow_caller(&self) -> FlowCaller {
         FlowCaller { replay: Rc::clone(&self.replay) }
     }
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use abide_model::id::{InvocationId, Millis};
-use abide_model::protocol::Header;
+use abide_model::protocol::{Header, caller};
 use bytes::Bytes;
 
 use crate::client::{Callable, TurnCaller};
@@ -111,6 +111,14 @@ impl Turn {
     #[must_use]
     pub fn random_u128(&self) -> u128 {
         self.random.borrow_mut().u128()
+    }
+
+    /// Returns the verified name of the caller: the name of its token, or the subject of its JWT.
+    ///
+    /// Returns `None` if the node requires no token, and for requests from handlers, schedules and the in-process client.
+    #[must_use]
+    pub fn caller(&self) -> Option<&str> {
+        caller::name(&self.start.headers)
     }
 
     /// Request headers, in lower case. They include `authorization` and `cookie` unless the service or the node removes them
@@ -223,6 +231,12 @@ impl Read {
     #[must_use]
     pub fn now(&self) -> Millis {
         self.start.now
+    }
+
+    /// Like [`Turn::caller`].
+    #[must_use]
+    pub fn caller(&self) -> Option<&str> {
+        caller::name(&self.start.headers)
     }
 
     /// Like [`Turn::headers`].

@@ -16,6 +16,7 @@ const RUN_OPTIONS: &[(&str, &str, ValueParser)] = &[
     ("priority", r#" = "high""#, |meta| priority(&meta.value()?.parse()?)),
     ("request_priority", " = true", |meta| Ok(meta.value()?.parse::<LitBool>()?.into_token_stream())),
     ("credentials", r#" = ["authorization"]"#, |meta| credentials(&meta.value()?.parse()?)),
+    ("require", r#" = "billing""#, |meta| requirement(&meta.value()?.parse()?)),
     ("concurrency", " = 10", |meta| concurrency(&meta.value()?.parse()?)),
     ("rate", r#" = "100/s""#, |meta| rate(&meta.value()?.parse()?)),
     ("key_rate", r#" = "5/s""#, |meta| rate(&meta.value()?.parse()?)),
@@ -114,6 +115,10 @@ impl RunOptions {
     pub(crate) fn expression(&self) -> TokenStream {
         let support = quote!(::abide::__private::macro_support);
         let fields = self.fields.iter().map(|(field, value)| {
+            // `Options` is public and cannot get a field, so the requirement is metadata, as for deployments.
+            if *field == "require" {
+                return quote!(metadata: [("abide.require".into(), #value.into())].into());
+            }
             let field = proc_macro2::Ident::new(field, proc_macro2::Span::call_site());
             quote!(#field: ::core::option::Option::Some(#value))
         });
@@ -181,6 +186,14 @@ fn concurrency(count: &LitInt) -> Result<TokenStream> {
         return Err(Error::new(count.span(), "with 0 nothing would ever run: write at least 1"));
     }
     Ok(quote!(#count))
+}
+
+fn requirement(word: &LitStr) -> Result<TokenStream> {
+    let text = word.value();
+    if text.is_empty() || text.trim() != text || text.contains(',') {
+        return Err(Error::new(word.span(), "write one role or claim, such as \"operate\" or \"billing\""));
+    }
+    Ok(quote!(#word))
 }
 
 fn priority(word: &LitStr) -> Result<TokenStream> {

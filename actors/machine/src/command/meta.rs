@@ -16,6 +16,7 @@ mod join;
 mod node_state;
 mod pin;
 mod place;
+mod quota;
 mod setting;
 
 use abide_model::command::{MetaAction, MetaOrder};

@@ -24,7 +24,7 @@ use bytes::Bytes;
 
 use crate::rule::accept::{self, First};
 use crate::rule::complete::By;
-use crate::rule::{complete, mailbox, route, state, state_size};
+use crate::rule::{caller, complete, mailbox, route, state, state_size};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, mut turn: Turn) -> Result<(), ReadError> {
@@ -98,7 +98,7 @@ fn with_request<V: View>(
         reject(txn, object, &turn);
         return complete::complete_at_once(txn, id, &invoke, target, complete::failed(failure));
     }
-    commit(txn, id, object.as_ref().zip(state), &turn, invoke.state_ttl_ms)?;
+    commit(txn, id, object.as_ref().zip(state), &turn, invoke.state_ttl_ms, caller::of(txn, &invoke))?;
     complete::complete_at_once(txn, id, &invoke, target, turn.outcome.unwrap_or_default())
 }
 
@@ -124,7 +124,7 @@ fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> 
         reject(txn, object, &turn);
         return complete::complete(txn, id, &row, complete::failed(failure), By::Flow, true);
     }
-    commit(txn, id, object.as_ref().zip(state), &turn, row.state_ttl_ms)?;
+    commit(txn, id, object.as_ref().zip(state), &turn, row.state_ttl_ms, &row.caller)?;
     complete::complete(txn, id, &row, turn.outcome.unwrap_or_default(), By::Turn, true)
 }
 
@@ -135,9 +135,11 @@ fn commit<V: View>(
     object: Option<(&ObjectId, ObjectRow)>,
     turn: &Turn,
     ttl_ms: u64,
+    caller_name: &str,
 ) -> Result<(), ReadError> {
     if let Some((object, mut state)) = object.filter(|_| !turn.changes.is_empty()) {
         state::write_of(txn, object, &mut state, &turn.changes)?;
+        caller::attribute(&mut state, caller_name);
         let version = state.version().next(ActivationId(turn.activation));
         state::set_version_of(txn, object, state, version, ttl_ms);
     }

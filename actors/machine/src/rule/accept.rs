@@ -248,6 +248,7 @@ pub(crate) fn record<V: View>(
         target: Some(target),
         modified_at: now.0,
         journal_len: 1,
+        caller: super::caller::of(txn, invoke).to_owned(),
         journal_bytes: if is_counted { journal_entry_bytes(&entry.payload) } else { 0 },
         sinks: invoke.sink.iter().cloned().collect(),
         incarnation,

@@ -118,7 +118,10 @@ pub(crate) fn complete_at_once<V: View>(
     target: Target,
     outcome: Outcome,
 ) -> Result<(), ReadError> {
-    let row = InvocationRow::accepted(invoke, txn.now());
+    let mut row = InvocationRow::accepted(invoke, txn.now());
+    if row.retention_ms > 0 || row.journal_retention_ms > 0 {
+        super::caller::of(txn, invoke).clone_into(&mut row.caller);
+    }
     letter::leave_at_once(txn, id, &row, invoke, &outcome)?;
     retain(txn, id, &target, &row, &outcome, 0);
     if let Some(sink) = &invoke.sink {

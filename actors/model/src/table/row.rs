@@ -141,6 +141,9 @@ pub struct InvocationRow {
     /// The value of `journal_bytes` when `full` was set. The room for compensation counts from there.
     #[prost(uint64, tag = "32")]
     pub full_at_bytes: u64,
+    /// The name of the verified caller, or empty. Since [`crate::codec::LEVEL_11`].
+    #[prost(string, tag = "60")]
+    pub caller: String,
     /// The time that a delayed invocation was accepted for, in ms since the Unix epoch; otherwise 0. Repeated requests return it.
     /// Since [`crate::codec::LEVEL_9`].
     #[prost(uint64, tag = "40")]
@@ -175,6 +178,7 @@ impl InvocationRow {
             idempotency_key: self.idempotency_key.clone(),
             invoked_by: self.invoked_by.clone(),
             attempt: self.attempt,
+            caller: self.caller.clone(),
             version: self.version.clone().unwrap_or_default(),
             schedule: self.schedule.clone(),
             restarted_from: self.restarted_from.clone(),
@@ -296,6 +300,9 @@ pub struct CompletionRow {
     /// Whether the journal is only in a replica's cache. Never stored.
     #[prost(bool, tag = "18")]
     pub remembered: bool,
+    /// As [`InvocationRow::caller`].
+    #[prost(string, tag = "60")]
+    pub caller: String,
     /// As [`InvocationRow::started_at`].
     #[prost(uint64, tag = "19")]
     pub started_at: u64,
@@ -548,6 +555,10 @@ pub struct ObjectRow {
     /// Whether the object has a row in [`super::CrowdedMailboxes`].
     #[prost(bool, tag = "12")]
     pub crowded: bool,
+    /// The [hash](crate::protocol::caller::hash) of the last verified caller that changed the state, or 0. The state counts
+    /// towards that caller's quota.
+    #[prost(fixed64, tag = "20")]
+    pub caller_hash: u64,
     /// Bytes of the names and values of its fields in [`super::States`]; 0 when there are none or they are not counted yet.
     #[prost(uint64, tag = "13")]
     pub state_bytes: u64,

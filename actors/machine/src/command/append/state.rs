@@ -10,7 +10,7 @@ use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, describe};
-use crate::rule::{notify, state};
+use crate::rule::{caller, notify, state};
 use crate::txn::Txn;
 
 pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
@@ -78,7 +78,8 @@ pub(super) fn publish<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt)
 /// Gives the object a new version.
 pub(super) fn bump<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt) -> Result<(), ReadError> {
     let Some(object) = &attempt.object else { return Ok(()) };
-    state::publish(txn, object, attempt.row.state_ttl_ms)
+    state::publish(txn, object, attempt.row.state_ttl_ms)?;
+    caller::attribute_stored(txn, object, &attempt.row.caller)
 }
 
 fn field(key: &Bytes) -> Option<String> {

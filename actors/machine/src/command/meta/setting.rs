@@ -7,6 +7,7 @@
 //! | the current value | done; nothing changes |
 //! | an unknown name; a value that does not fit | 400 |
 
+use abide_model::codec::LEVEL_11;
 use abide_model::command::SetSetting;
 use abide_model::effect::Answer;
 use abide_model::quota;
@@ -18,6 +19,9 @@ use crate::rule::refusal;
 use crate::txn::Txn;
 
 pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetSetting) -> Result<Answer, ReadError> {
+    if txn.has_level(LEVEL_11) && quota::QuotaSubject::of_setting(&order.name).is_some() {
+        return super::quota::carry_out(txn, order);
+    }
     let Some(setting) = Setting::named(&order.name) else {
         let names: Vec<_> = SETTINGS.iter().map(|setting| setting.name).collect();
         let shown: String = order.name.chars().take(64).collect();

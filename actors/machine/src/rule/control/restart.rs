@@ -88,6 +88,7 @@ fn again<V: View>(
         journal_retention_ms: row.journal_retention_ms,
         state_ttl_ms: row.state_ttl_ms,
         one_way: row.one_way,
+        caller: row.caller.clone(),
         version: resume::version(pinned, control.version.as_deref()),
         restarted_from: Bytes::copy_from_slice(&id.to_bytes()),
         incarnation: txn.next_incarnation(),
