@@ -56,8 +56,27 @@ pub struct Problem {
     pub severity: Severity,
     /// The affected nodes and partitions.
     pub about: Vec<String>,
-    /// A human-readable description.
+    /// The cause and the action as one sentence.
     pub text: String,
+    /// The cause alone. Older nodes omit it.
+    #[serde(default)]
+    pub cause: String,
+    /// The next step for an operator.
+    pub action: Option<String>,
+    /// The time at which the problem began.
+    pub since: Option<Time>,
+}
+
+impl Problem {
+    #[must_use]
+    pub fn new(severity: Severity, about: Vec<String>, cause: String) -> Self {
+        Self { severity, about, text: cause.clone(), cause, action: None, since: None }
+    }
+
+    #[must_use]
+    pub fn with_action(self, action: &str) -> Self {
+        Self { text: format!("{}; {action}", self.text), action: Some(action.to_owned()), ..self }
+    }
 }
 
 /// The severity of a problem, highest first.

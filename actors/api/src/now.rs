@@ -81,7 +81,7 @@ pub struct Trouble {
     /// The number of invocations that wait for its key.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waiting: u64,
-    /// The time of the last change.
+    /// The time of the first failure, of the pause, or at which the key was taken.
     pub since: Time,
     /// A filter that finds all of them.
     pub filter: String,

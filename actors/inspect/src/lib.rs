@@ -5,12 +5,14 @@
 //!
 //! Results use the document types of the admin API ([`abide_api`]) where one exists.
 
+mod faults;
 mod filter;
 mod invocation;
 mod journal;
 mod letters;
 mod list;
 mod mailboxes;
+mod queues;
 mod spent;
 mod state;
 mod tally;
@@ -23,12 +25,14 @@ use std::ops::ControlFlow;
 use abide_model::table::Table;
 use abide_model::view::{RawView, ReadError, RowKey};
 
+pub use faults::{Fault, FaultPage, letter_faults, schedule_faults};
 pub use filter::{Filter, FilterError};
 pub use invocation::{active, completed, describe, target};
 pub use journal::{entry, page as journal, recording};
 pub use letters::{Letter, LetterAddress, LetterCursor, LetterPage, letter, letters};
 pub use list::{Cursor, ListCursor, ScanPlan, ScanStep, ids, is_listed, step};
 pub use mailboxes::crowded_mailboxes;
+pub use queues::{HeldKey, held_keys, pending_since};
 pub use spent::spent;
 pub use state::{KeyCursor, ObjectState, keys, object_state};
 pub use tally::{Affected, Cause, Tally};

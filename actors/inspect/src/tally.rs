@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use abide_api::{HandlerNow, Status, Time, TroubleKind};
 use abide_model::error::NO_CODE;
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::table::{Counts, Group, Listing, Listings, StatusKind, Table};
+use abide_model::table::{Counts, Failures, Group, Listing, Listings, StatusKind, Table};
 use abide_model::view::{RawView, ReadError, RowKey, View};
 
 use crate::invocation::{status, time};
@@ -16,6 +16,9 @@ use crate::{Budget, key_after, visit};
 const CAUSES_MAX: usize = 500;
 /// Maximum keys whose queue lengths are tracked.
 const QUEUES_MAX: usize = 10_000;
+
+/// Retrying invocations per group that are searched for the earliest failure.
+const HISTORIES_MAX: usize = 32;
 
 /// Counts of unfinished invocations.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -39,7 +42,7 @@ pub struct Cause {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Affected {
     pub count: u64,
-    /// The invocation that has been unchanged longest.
+    /// The invocation that has had the problem longest.
     pub oldest: InvocationId,
     pub since: Time,
 }
@@ -55,13 +58,14 @@ impl Tally {
         if let Some(last) = last {
             from = key_after(last);
         }
+        let mut histories = Budget::default();
         visit::<Counts>(view, &from, &to, &mut Budget::default(), |group, row| {
-            self.count(view, group, row.count)?;
+            self.count(view, group, row.count, &mut histories)?;
             Ok(ControlFlow::Continue(()))
         })
     }
 
-    fn count(&mut self, view: &dyn RawView, group: Group, count: u64) -> Result<(), ReadError> {
+    fn count(&mut self, view: &dyn RawView, group: Group, count: u64, histories: &mut Budget) -> Result<(), ReadError> {
         if group.status == StatusKind::Failed {
             return Ok(());
         }
@@ -76,7 +80,9 @@ impl Tally {
         {
             let (service, handler) = (group.service.clone(), group.handler.clone());
             let cause = Cause { kind, service, handler, failure: group.detail.clone() };
-            self.affect(cause, Affected { count, oldest: oldest.invocation, since: time(oldest.at.0) });
+            let failed = if kind == TroubleKind::Paused { None } else { first_failed(view, &group, histories)? };
+            let (since, oldest) = failed.unwrap_or((oldest.at.0, oldest.invocation));
+            self.affect(cause, Affected { count, oldest, since: time(since) });
         }
         if group.status == StatusKind::Queued {
             let object = ObjectId { service: group.service.clone(), key: group.detail };
@@ -148,7 +154,7 @@ impl Tally {
 }
 
 /// Returns the group's invocation that has been unchanged longest.
-fn oldest(view: &dyn RawView, group: &Group) -> Result<Option<Listing>, ReadError> {
+pub(crate) fn oldest(view: &dyn RawView, group: &Group) -> Result<Option<Listing>, ReadError> {
     let (from, to) = group.bounds();
     let mut first = None;
     view.scan_bytes::<Listings>(&from, &to, &mut |listing, _| {
@@ -156,4 +162,24 @@ fn oldest(view: &dyn RawView, group: &Group) -> Result<Option<Listing>, ReadErro
         ControlFlow::Break(())
     })?;
     Ok(first)
+}
+
+/// Returns the earliest failure among the group's first invocations. The index has only the time of the latest retry.
+fn first_failed(
+    view: &dyn RawView,
+    group: &Group,
+    budget: &mut Budget,
+) -> Result<Option<(u64, InvocationId)>, ReadError> {
+    let (from, to) = group.bounds();
+    let mut found = Vec::new();
+    let mut listings = Budget { rows: HISTORIES_MAX, ..Budget::default() };
+    visit::<Listings>(view, &from, &to, &mut listings, |listing, _| {
+        let stored = view.get_raw(&Failures::encode_key(&listing.invocation))?;
+        if let Some(stored) = &stored {
+            found.push((Failures::decode_value(stored)?.since(), listing.invocation));
+        }
+        let has_budget = budget.take(stored.map_or(0, |stored| stored.len()));
+        Ok(if has_budget { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    Ok(found.into_iter().min())
 }

@@ -4,6 +4,7 @@
 //! reports, which nodes exchange several times a second. The driver updates the view, and all other components read it.
 
 mod addresses;
+mod gauges;
 mod ready;
 mod space;
 pub mod wire;
@@ -26,6 +27,7 @@ use crate::clock;
 use crate::health::{Health, Phase};
 use crate::shutdown::Stop;
 use addresses::AddressBook;
+pub use gauges::observe_cluster;
 pub use ready::Availability;
 pub use space::DiskSpace;
 use wire::{BackupStatus, FullStatus, NodeAddress, NodeStatus, SavedStatus};

@@ -1,15 +1,19 @@
 //! The health, version, metrics and activity of the responding node.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use abide_api::{Now, Version, VersionFeatures};
+use abide_api::{Now, ProblemKind, ProblemRow, Version, VersionFeatures};
 use abide_engine::clock;
+use abide_engine::cluster::observe_cluster;
 use abide_engine::engine::Engine;
 use abide_engine::health::{Health, Phase};
 use abide_engine::metrics::render;
+use abide_model::error::NO_LEADER;
 use axum::Router;
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -17,9 +21,12 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::answer::{self, AdminError};
+use super::cluster::problems;
 
 /// The time for which the `/now` response is cached.
 const NOW_TIME: Duration = Duration::from_secs(1);
+/// The longest gap between two `/now` responses across which a problem counts as the same.
+const CONTINUITY_MAX: Duration = Duration::from_secs(30);
 
 struct LocalNode {
     engine: Engine,
@@ -30,9 +37,21 @@ struct LocalNode {
     now: Mutex<Option<(Instant, Now)>>,
 }
 
+impl LocalNode {
+    /// Returns the reason why requests to this node would fail.
+    fn not_ready(&self) -> Option<String> {
+        match self.health.phase() {
+            Phase::Ready => self.engine.cluster().check_ready(self.engine.partitions()).err(),
+            phase => Some(format!("the node is {}", phase.word())),
+        }
+    }
+}
+
 pub(super) fn router(engine: Engine, ingress_url: String, metrics: PrometheusHandle, health: Health) -> Router {
     Router::new()
         .route("/health", get(self::health))
+        .route("/live", get(StatusCode::OK))
+        .route("/ready", get(ready))
         .route("/metrics", get(self::metrics))
         .route("/version", get(version))
         .route("/openapi", get(openapi))
@@ -47,7 +66,16 @@ async fn health(State(node): State<Arc<LocalNode>>) -> Response {
     }
 }
 
+async fn ready(State(node): State<Arc<LocalNode>>) -> Result<StatusCode, AdminError> {
+    match (node.not_ready(), node.health.phase()) {
+        (None, _) => Ok(StatusCode::OK),
+        (Some(reason), Phase::Ready) => Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER, reason)),
+        (Some(_), phase) => Err(AdminError::not_ready(phase)),
+    }
+}
+
 async fn metrics(State(node): State<Arc<LocalNode>>) -> Response {
+    observe_cluster(node.engine.cluster(), node.engine.partitions(), node.not_ready().is_none());
     let content_type = [(axum::http::header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     (content_type, render(&node.metrics)).into_response()
 }
@@ -71,11 +99,27 @@ async fn now(State(node): State<Arc<LocalNode>>) -> Response {
     let mut last = node.now.lock().await;
     if let Some((counted, now)) = &*last
         && counted.elapsed() < NOW_TIME
+        && now.not_ready == node.not_ready()
     {
         return answer::json(now);
     }
-    let now = node.engine.now().await;
+    let mut now = node.engine.now().await;
+    now.not_ready = node.not_ready();
+    now.problems.splice(..0, problems::rows(node.engine.cluster()));
+    now.problems.sort_by_key(|row| (row.severity, row.kind, Reverse(row.count)));
+    if let Some((_, before)) = last.as_ref().filter(|(counted, _)| counted.elapsed() < CONTINUITY_MAX) {
+        keep_since(&mut now.problems, &before.problems);
+    }
     let response = answer::json(&now);
     *last = Some((Instant::now(), now));
     response
+}
+
+/// Keeps the start of lasting problems. Failure rates come from a sliding window and retries from a sample, so their start moves.
+fn keep_since(rows: &mut [ProblemRow], before: &[ProblemRow]) {
+    for row in rows.iter_mut().filter(|row| matches!(row.kind, ProblemKind::FailureRate | ProblemKind::Failing)) {
+        if let Some(known) = before.iter().find(|known| known.kind == row.kind && known.filter == row.filter) {
+            row.since = row.since.min(known.since);
+        }
+    }
 }

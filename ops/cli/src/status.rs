@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use abide_api::{Now, Status, Trouble, TroubleKind, Version, span};
+use abide_api::{Now, ProblemKind, ProblemRow, Severity, Status, Trouble, TroubleKind, Version, span};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use ureq::http::Method;
 
 use crate::api::{ParsedResponse, Path};
 use crate::context::CliContext;
-use crate::error::CliError;
+use crate::error::{CliError, Exit};
 use crate::invocations::tone;
 use crate::text::{Style, Tone, clean, count};
 
@@ -68,11 +68,18 @@ pub(crate) fn run(context: &CliContext) -> Result<(), CliError> {
             Err(error) => return Err(error),
         }
     }
+    let not_ready = report.now.as_ref().and_then(|now| now.not_ready.clone());
+    report.healthy &= not_ready.is_none();
     if context.output.is_json() && health.is_err() {
         return health.map(drop);
     }
     context.output.result(&report, |style| render(&report, style))?;
-    health.map(drop)
+    match not_ready {
+        Some(reason) => {
+            Err(CliError::Shown { message: format!("requests fail: {}", clean(&reason)), exit: Exit::Failed })
+        }
+        None => health.map(drop),
+    }
 }
 
 /// Counts the unfinished invocations of an older node, which has no `/now`.
@@ -92,33 +99,77 @@ fn count_by_listing(context: &CliContext) -> Result<BTreeMap<Status, u64>, CliEr
 }
 
 fn render(report: &StatusReport, style: &Style) -> String {
-    let (word, tone) = if report.healthy { ("healthy", Tone::Good) } else { ("not ready", Tone::Bad) };
+    let now = report.now.as_deref();
+    let has_failures = now.is_some_and(|now| now.problems.iter().any(|row| row.severity < Severity::Note));
+    let is_complete = now.is_none_or(|now| now.silent.is_empty());
+    let (word, tone) = match (report.healthy, has_failures) {
+        (false, _) => ("not ready", Tone::Bad),
+        (true, true) => ("ready, but has problems", Tone::Warning),
+        (true, false) => ("healthy", Tone::Good),
+    };
     let mut out = format!("{} is {}\n", clean(&report.address), style.paint(tone, word));
     for (label, value) in [
         ("version", Some(clean(&report.version))),
         ("ingress", Some(clean(&report.ingress))),
         ("services", report.services.map(|services| services.to_string())),
-        ("invocations", report.invocations.as_ref().map(|counts| unfinished(counts, style))),
+        ("invocations", report.invocations.as_ref().map(|counts| unfinished(counts, is_complete, style))),
     ] {
         if let Some(value) = value {
             out.push_str(&format!("  {label:<13}{value}\n"));
         }
     }
-    if let Some(now) = &report.now {
-        out.push_str(&troubles(now, style));
+    match now {
+        Some(now) if !now.problems.is_empty() => out.push_str(&problems(now, style)),
+        Some(now) if report.healthy => out.push_str(&troubles(now, style)),
+        _ => {}
     }
     out
 }
 
 /// `12 running, 1 paused`.
-fn unfinished(counts: &BTreeMap<Status, u64>, style: &Style) -> String {
+fn unfinished(counts: &BTreeMap<Status, u64>, is_complete: bool, style: &Style) -> String {
     if counts.is_empty() {
-        return "none unfinished".to_owned();
+        return if is_complete { "none unfinished" } else { "unknown" }.to_owned();
     }
     let one = |(status, number): (&Status, &u64)| style.paint(tone(*status), &format!("{number} {status}"));
     counts.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
+fn problems(now: &Now, style: &Style) -> String {
+    let rows: String = now.problems.iter().take(TROUBLES_MAX).map(|row| render_problem(row, now, style)).collect();
+    match now.problems.len().saturating_sub(TROUBLES_MAX) as u64 + now.problems_omitted {
+        0 => format!("\n{rows}"),
+        more => format!("\n{rows}… and {more} more\n"),
+    }
+}
+
+/// Renders the name and the cause, and below them the extent and the action.
+fn render_problem(row: &ProblemRow, now: &Now, style: &Style) -> String {
+    let (mark, tone) = match row.severity {
+        Severity::Bad => ("!", Tone::Bad),
+        Severity::Warning => ("!", Tone::Warning),
+        Severity::Note => ("-", Tone::Calm),
+    };
+    let name = clean(&row.name);
+    let sentence = match &row.why {
+        Some(why) if row.kind == ProblemKind::Held => format!("{name} holds its key and {}", style.why(why)),
+        Some(why) => format!("{name} {}", style.why(why)),
+        None if row.kind == ProblemKind::Cluster && row.cause.contains(&row.name) => clean(&row.cause),
+        None => format!("{name}: {}", clean(&row.cause)),
+    };
+    let only = row.why.as_ref().and_then(|why| why.links.first()).filter(|_| row.count == 1);
+    let details = [
+        only.map(|link| link.invocation_id.clone()).or_else(|| row.kind.unit().map(|unit| count(row.count, unit))),
+        (row.waiting > 0).then(|| format!("{} waiting", count(row.waiting, "call"))),
+        row.since.map(|since| format!("for {}", span(Duration::from_millis(now.at.0.0.saturating_sub(since.0.0))))),
+        row.action.clone(),
+    ];
+    let details = clean(&details.into_iter().flatten().collect::<Vec<_>>().join("; "));
+    let line = format!("{} {sentence}\n", style.paint(tone, mark));
+    if details.is_empty() { line } else { format!("{line}  {}\n", style.paint(Tone::Faint, &details)) }
+}
+
+/// Renders a response without `problems`: the node has none, or runs an older build.
 fn troubles(now: &Now, style: &Style) -> String {
     let mut out = "\n".to_owned();
     if !now.silent.is_empty() {
@@ -223,6 +274,22 @@ mod tests {
              ! Mail/send holds its key and waits for signal `go`\n  \
                inv_1a, for 1m 30s; 1 other waits for its key\n"
         );
+    }
+
+    #[test]
+    fn status_with_failures_is_not_called_healthy() {
+        let row = ProblemRow {
+            kind: ProblemKind::DeadLetters,
+            severity: Severity::Warning,
+            name: "Mail".into(),
+            cause: "no\u{1b}[2J".into(),
+            count: 3,
+            action: Some("redrive".into()),
+            ..ProblemRow::default()
+        };
+        let text = shown(Now { problems: vec![row], problems_omitted: 2, ..Now::default() });
+        assert!(text.starts_with("x is ready, but has problems\n"), "{text}");
+        assert!(text.ends_with("! Mail: no\\u{1b}[2J\n  3 dead letters; redrive\n… and 2 more\n"), "{text}");
     }
 
     #[test]

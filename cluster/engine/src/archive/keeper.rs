@@ -110,9 +110,16 @@ impl Archive {
     }
 
     async fn save_waiting(&self, keeper: &mut KeeperState) {
-        if let Some(all_saved) = self.upload_waiting(|cut, outcome| keeper.note(cut, outcome)).await {
+        let all_saved = self.upload_waiting(|cut, outcome| keeper.note(cut, outcome)).await;
+        self.report_failing(all_saved == Some(false));
+        if let Some(all_saved) = all_saved {
             if all_saved { keeper.backoff.succeeded() } else { keeper.backoff.failed(Instant::now()) }
         }
+    }
+
+    fn report_failing(&self, is_failing: bool) {
+        let mut status = self.0.cluster.backup();
+        status.failing_since = is_failing.then(|| status.failing_since.unwrap_or(clock::wall().0));
     }
 
     /// Retries failed uploads, and begins a cut if one is due.
@@ -130,6 +137,7 @@ impl Archive {
         if let Err(error) = self.learn(keeper).await {
             tracing::warn!(code = error.code(), %error, "cannot read the snapshot store");
             self.0.metrics.failed();
+            self.report_failing(true);
             keeper.backoff.failed(Instant::now());
             return;
         }

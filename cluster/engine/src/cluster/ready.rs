@@ -98,3 +98,56 @@ impl Cluster {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::DiskSpace;
+    use crate::cluster::wire::ReplicaStatus;
+
+    fn report(cluster: &Cluster, node: u32, leads: bool) {
+        let members = leads.then(|| Members { voters: vec![1, 2, 3], ..Members::default() });
+        let replicas = vec![ReplicaStatus { term: 1, leads, members, ..ReplicaStatus::default() }];
+        cluster.record_status(NodeId(node), NodeStatus { replicas, ..NodeStatus::default() });
+    }
+
+    /// Returns the view of n1 in a cluster of three nodes with one partition.
+    fn led_by(leader: u32) -> Cluster {
+        let cluster = Cluster::new(NodeId(1));
+        assert!(cluster.check_ready(1).is_err());
+        (1..=3).for_each(|node| report(&cluster, node, node == leader));
+        cluster
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn readiness_without_quorum_ends_at_once() {
+        for leader in 1..=3 {
+            let cluster = led_by(leader);
+            cluster.silent(NodeId(2));
+            assert_eq!(cluster.check_ready(1), Ok(()));
+            cluster.silent(NodeId(3));
+            assert!(cluster.check_ready(1).unwrap_err().contains("1 of 1 partitions"));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn readiness_during_election_lasts_for_a_limited_time() {
+        let cluster = led_by(2);
+        for is_ready in [true, false] {
+            tokio::time::advance(ELECTION_MAX / 2).await;
+            report(&cluster, 3, false);
+            assert_eq!(cluster.check_ready(1).is_ok(), is_ready);
+        }
+        report(&cluster, 3, true);
+        assert_eq!(cluster.check_ready(1), Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn readiness_with_full_disk_ends_only_if_the_partition_needs_it() {
+        for (leader, is_ready) in [(1, false), (2, true)] {
+            let cluster = led_by(leader);
+            cluster.set_space(DiskSpace { free: 1, reserve: 100, total: 400 });
+            assert_eq!(cluster.check_ready(1).is_ok(), is_ready);
+        }
+    }
+}

@@ -1,16 +1,18 @@
 //! Refreshes the gauges and warns of crowded mailboxes. Read errors are ignored, because the next command reports them.
 
 mod counts;
+mod pending;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use abide_model::id::{Millis, PartitionId};
+use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_model::table::key::KeyWriter;
-use abide_model::table::{LetterBounds, Table as _, TimerKind, Timers};
+use abide_model::table::{LetterBounds, StatusKind, Table as _, TimerKind, Timers};
 use abide_model::view::View;
+use abide_partition::Stats;
 use abide_storage::StateStore;
 use tokio::time::Instant;
 
@@ -19,9 +21,10 @@ use super::periodic::Periodic;
 use super::replicas::Replicas;
 use super::requests::Requests;
 use crate::clock;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, LastStatus, node_of};
 use crate::metrics::DriverMetrics;
 use counts::InvocationCounts;
+use pending::OldestPending;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two warnings of the same severity for one partition.
@@ -31,7 +34,7 @@ const TIMERS_COUNTED_MAX: u64 = 1_000;
 pub(super) struct Gauges {
     refresh: Periodic,
     partitions: u32,
-    invocations: BTreeMap<PartitionId, InvocationCounts>,
+    invocations: BTreeMap<PartitionId, (InvocationCounts, OldestPending)>,
     /// The time of the last warning, by partition and by whether the mailbox was full.
     mailbox_warnings: BTreeMap<(PartitionId, bool), Instant>,
     cluster: Cluster,
@@ -65,19 +68,31 @@ impl Gauges {
         self.report_mailboxes(replicas);
         attempts.set_gauges();
         self.metrics.set_clock(clock::off(), clock::ahead());
-        self.invocations.retain(|id, _| replicas.get(*id).is_some());
+        self.invocations.retain(|id, _| {
+            let is_hosted = replicas.get(*id).is_some();
+            if !is_hosted {
+                self.metrics.clear_replica(*id);
+            }
+            is_hosted
+        });
+        let reports = self.cluster.statuses();
         for (id, partition) in replicas.iter() {
             let (stats, view) = (partition.stats(), partition.view());
             self.metrics.set_replica(id, &stats);
+            self.metrics.set_follower_lag(id, follower_lag(id, &stats, &reports));
             self.metrics.set_timers_due(id, count_due_timers(view, stats.timers_from, clock::now()));
             self.metrics.set_letters(id, count_dead_letters(view));
-            let counts = self.invocations.entry(id).or_default();
+            let (counts, pending) = self.invocations.entry(id).or_default();
             if stats.leading {
                 counts.refresh(view);
             } else {
                 *counts = InvocationCounts::default();
             }
-            self.metrics.set_invocations(id, &counts.totals());
+            let totals = counts.totals();
+            let has_pending = totals.get(&StatusKind::Queued).is_some_and(|count| *count > 0);
+            let since = if has_pending { pending.refresh(view) } else { None };
+            self.metrics.set_pending_age(id, since.map_or(0, |since| clock::now().0.saturating_sub(since.0) / 1_000));
+            self.metrics.set_invocations(id, &totals);
         }
     }
 
@@ -108,6 +123,19 @@ impl Gauges {
     }
 }
 
+/// Returns the number of entries that the slowest follower lacks. A new leader counts each follower as empty until it responds,
+/// so the follower's last report stands in. Followers of unknown progress are left out.
+fn follower_lag(partition: PartitionId, stats: &Stats, reports: &BTreeMap<NodeId, LastStatus>) -> u64 {
+    let indexes = stats.progress.iter().filter_map(|follower| {
+        if follower.matched > 0 {
+            return Some(follower.matched);
+        }
+        let mut replicas = reports.get(&node_of(follower.replica))?.status.replicas.iter();
+        replicas.find(|of| of.partition == partition.0 && of.replica == follower.replica).map(|of| of.committed)
+    });
+    indexes.min().map_or(0, |slowest| stats.last.saturating_sub(slowest))
+}
+
 fn count_due_timers(view: &impl View, from: Millis, now: Millis) -> u64 {
     let end = now.plus(1);
     let mut begin = KeyWriter::new(Timers::TAG);
@@ -130,4 +158,23 @@ fn count_dead_letters(view: &impl View) -> u64 {
         ControlFlow::Continue(())
     });
     count
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_partition::FollowerProgress;
+
+    use super::*;
+    use crate::cluster::wire::{NodeStatus, ReplicaStatus};
+
+    #[test]
+    fn follower_lag_after_election_uses_the_last_report() {
+        let follower = |replica, matched| FollowerProgress { replica, matched, active: true, snapshot: false };
+        let stats = Stats { last: 90_000, progress: vec![follower(2, 89_998), follower(3, 0)], ..Stats::default() };
+        let cluster = Cluster::new(NodeId(1));
+        assert_eq!(follower_lag(PartitionId(0), &stats, &cluster.statuses()), 2);
+        let replicas = vec![ReplicaStatus { replica: 3, committed: 89_990, ..ReplicaStatus::default() }];
+        cluster.record_status(NodeId(3), NodeStatus { replicas, ..NodeStatus::default() });
+        assert_eq!(follower_lag(PartitionId(0), &stats, &cluster.statuses()), 10);
+    }
 }

@@ -1,85 +1,145 @@
 //! Summarizes current problems and activity across all partitions.
 
+mod failures;
+mod held;
+
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use abide_api::{Cause, CrowdedMailbox, HandlerNow, Now, Time, Trouble, TroubleKind};
-use abide_inspect::{self as inspect, Affected, Tally};
-use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
+use abide_api::input::quote;
+use abide_api::{CrowdedMailbox, HandlerNow, Now, ProblemKind, ProblemRow, Severity, Time, Trouble, TroubleKind};
+use abide_inspect::{self as inspect, Affected, Fault, FaultPage, Tally};
+use abide_model::id::{NodeId, PartitionId};
 use abide_model::quota;
-use abide_model::view::{RawView, RowKey};
-use futures_util::future::{join, join_all};
-use tokio::time::Instant;
+use abide_model::view::{RawView, ReadError, RowKey};
+use futures_util::future::{join, join_all, join4};
+use tokio::time::{Instant, timeout};
 
 use super::Engine;
 use crate::activity::HandlerActivity;
 use crate::cluster::wire::{PeerRequest, PeerResponse};
 
-const CAUSES_MAX: usize = 50;
-/// Maximum number of contended keys to inspect.
+/// Maximum number of problems of each kind.
+const ROWS_MAX: usize = 50;
+/// Maximum number of keys that are listed individually.
 const QUEUES_MAX: usize = 20;
 const ACTIVITY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Running time after which the holder of a contended key is reported.
-const RUNS_MAX_MS: u64 = 10_000;
+/// Timeout of each read. It is short because operators need this summary most on an unhealthy cluster.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+type FaultScan = fn(&dyn RawView, Option<&[u8]>) -> Result<FaultPage, ReadError>;
+
+/// The data of one or more partitions.
+#[derive(Default)]
+struct Survey {
+    tally: Tally,
+    mailboxes: Vec<CrowdedMailbox>,
+    letters: Vec<Fault>,
+    schedules: Vec<Fault>,
+}
 
 impl Engine {
-    /// Returns the problems that need an operator and the work in progress.
+    /// Returns the work in progress and its problems. The admin API adds the problems of the cluster and sorts them.
     pub async fn now(&self) -> Now {
-        let partitions = (0..self.partitions()).map(PartitionId);
-        let tallies = join_all(partitions.map(|partition| async move { (partition, self.tally(partition).await) }));
-        let (found, mailboxes) = join(tallies, self.crowded_mailboxes()).await;
-        let (mut tally, mut silent) = (Tally::default(), Vec::new());
-        for (partition, counted) in found {
-            match counted {
-                Some(counted) => tally.merge(counted),
-                None => silent.push(partition.to_string()),
-            }
-        }
-        let mut causes = tally.causes();
-        causes.truncate(CAUSES_MAX);
+        let ((survey, silent), activity) = join(self.survey_all(), self.activity()).await;
+        let Survey { tally, mut mailboxes, letters, schedules } = survey;
+        let mut now = Now { at: Time(self.clock()), ..Now::default() };
+
+        let causes = truncated(&mut now, tally.causes(), ROWS_MAX);
         let causes = join_all(causes.into_iter().map(|(cause, affected)| self.trouble(cause, affected))).await;
-        let mut troubles: Vec<Trouble> = causes.into_iter().flatten().collect();
-        let queues = tally.queues(QUEUES_MAX);
-        for held in join_all(queues.into_iter().map(|(object, waiting)| self.held(object, waiting))).await {
-            let Some(held) = held else { continue };
-            // If the key's holder is already listed, add the waiting count there, so that it appears once.
-            let alone = |known: &&mut Trouble| known.count == 1 && known.invocation_id == held.invocation_id;
-            match troubles.iter_mut().find(alone) {
-                Some(known) => known.waiting = held.waiting,
-                None => troubles.push(held),
-            }
+        (now.troubles, now.problems) = causes.into_iter().flatten().unzip();
+        self.add_held_keys(&mut now, tally.queues(usize::MAX)).await;
+
+        mailboxes.sort_by_key(|mailbox| Reverse(mailbox.queued));
+        now.mailboxes = truncated(&mut now, mailboxes, QUEUES_MAX);
+        now.problems.extend(now.mailboxes.iter().map(mailbox_row));
+        for mut rows in [failures::rates(&activity, now.at), failures::letters(letters), failures::schedules(schedules)]
+        {
+            rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
+            let rows = truncated(&mut now, rows, ROWS_MAX);
+            now.problems.extend(rows);
         }
-        let handlers = with_activity(tally.handlers(), self.activity().await);
-        Now { at: Time(self.clock()), troubles, handlers, silent, mailboxes, ..Now::default() }
+        if !silent.is_empty() {
+            now.problems.push(ProblemRow {
+                kind: ProblemKind::Cluster,
+                severity: Severity::Warning,
+                name: "incomplete data".to_owned(),
+                cause: format!("{} of {} partitions did not report their invocations", silent.len(), self.partitions()),
+                count: silent.len() as u64,
+                ..ProblemRow::default()
+            });
+        }
+        let handlers = with_activity(tally.handlers(), activity.into_iter().map(|(_, report)| report).collect());
+        Now { handlers, silent, ..now }
     }
 
-    /// Returns the longest mailboxes that are at least half full, of the partitions that answer.
-    async fn crowded_mailboxes(&self) -> Vec<CrowdedMailbox> {
+    /// Returns the data of the partitions that respond, and the names of the others.
+    async fn survey_all(&self) -> (Survey, Vec<String>) {
+        let partitions = self.cluster().availability((0..self.partitions()).map(PartitionId));
+        let surveys = partitions.into_iter().map(|(partition, state)| async move {
+            (partition, if state.serves { self.survey(partition).await } else { None })
+        });
+        let (mut all, mut silent) = (Survey::default(), Vec::new());
+        for (partition, survey) in join_all(surveys).await {
+            let Some(survey) = survey else {
+                silent.push(partition.to_string());
+                continue;
+            };
+            all.tally.merge(survey.tally);
+            all.mailboxes.extend(survey.mailboxes);
+            all.letters.extend(survey.letters);
+            all.schedules.extend(survey.schedules);
+        }
+        (all, silent)
+    }
+
+    async fn survey(&self, partition: PartitionId) -> Option<Survey> {
         let limit = self.cluster().wanted().number(&quota::MAILBOX);
-        let read =
-            |partition| self.inspect(PartitionId(partition), move |view| inspect::crowded_mailboxes(view, limit));
-        let mut found: Vec<_> =
-            join_all((0..self.partitions()).map(read)).await.into_iter().flatten().flatten().collect();
-        found.sort_by_key(|mailbox| std::cmp::Reverse(mailbox.queued));
-        found.truncate(QUEUES_MAX);
-        found
+        let (tally, mailboxes, letters, schedules) = join4(
+            self.tally(partition),
+            self.inspect_briefly(partition, move |view| inspect::crowded_mailboxes(view, limit)),
+            self.faults(partition, inspect::letter_faults),
+            self.faults(partition, inspect::schedule_faults),
+        )
+        .await;
+        Some(Survey { tally: tally?, mailboxes: mailboxes?, letters: letters?, schedules: schedules? })
+    }
+
+    /// Returns `None` if the partition does not respond within [`READ_TIMEOUT`].
+    async fn inspect_briefly<T: Send + 'static>(
+        &self,
+        partition: PartitionId,
+        inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
+    ) -> Option<T> {
+        timeout(READ_TIMEOUT, self.inspect(partition, inspection)).await.ok()?.ok()
+    }
+
+    async fn faults(&self, partition: PartitionId, scan: FaultScan) -> Option<Vec<Fault>> {
+        let (mut all, mut last) = (Vec::new(), None::<RowKey>);
+        loop {
+            let (found, next) = self.inspect_briefly(partition, move |view| scan(view, last.as_deref())).await?;
+            all.extend(found);
+            last = next;
+            if last.is_none() {
+                return Some(all);
+            }
+        }
     }
 
     /// Collects recent handler statistics from this node and the peers that respond.
-    async fn activity(&self) -> Vec<HandlerActivity> {
-        let now = Instant::now();
-        let alive = self
-            .cluster()
-            .statuses()
-            .into_iter()
-            .filter(|(node, report)| *node != self.cluster().node() && report.is_alive(now));
-        let requests = alive.map(|(node, _)| self.request(node, PeerRequest::Activity(true), ACTIVITY_TIMEOUT));
-        let report = join_all(requests).await.into_iter().filter_map(|report| match report {
-            Ok(PeerResponse::Activity(report)) => Some(report.handlers),
-            // Older builds do not support this request.
-            Ok(_) | Err(_) => None,
+    async fn activity(&self) -> Vec<(NodeId, HandlerActivity)> {
+        let (own, now) = (self.cluster().node(), Instant::now());
+        let alive = self.cluster().statuses().into_iter().filter(|(node, report)| *node != own && report.is_alive(now));
+        let requests = alive.map(|(node, _)| async move {
+            match self.request(node, PeerRequest::Activity(true), ACTIVITY_TIMEOUT).await {
+                Ok(PeerResponse::Activity(report)) => (node, report.handlers),
+                // Older builds do not support this request.
+                Ok(_) | Err(_) => (node, Vec::new()),
+            }
         });
-        report.flatten().chain(self.driver().activity().report()).collect()
+        let reports = join_all(requests).await.into_iter().chain([(own, self.driver().activity().report())]);
+        reports.flat_map(|(node, handlers)| handlers.into_iter().map(move |handler| (node, handler))).collect()
     }
 
     /// Counts a partition's invocations. Returns `None` if it does not respond or its feature level has no counts.
@@ -93,7 +153,7 @@ impl Engine {
                 let last = tally.add(view, after.as_deref())?;
                 Ok(is_listed.then_some((tally, last)))
             };
-            let (counted, next) = self.inspect(partition, count).await.ok()??;
+            let (counted, next) = self.inspect_briefly(partition, count).await??;
             all.merge(counted);
             last = next;
             if last.is_none() {
@@ -103,48 +163,73 @@ impl Engine {
     }
 
     /// Describes a cause by its oldest invocation. Returns `None` if that invocation has ended meanwhile.
-    async fn trouble(&self, cause: inspect::Cause, affected: Affected) -> Option<Trouble> {
+    async fn trouble(&self, cause: inspect::Cause, affected: Affected) -> Option<(Trouble, ProblemRow)> {
         let why = self.why(affected.oldest).await?;
-        let status = if cause.kind == TroubleKind::Paused { "paused" } else { "backing-off" };
+        let (kind, severity, status, verb) = match cause.kind {
+            TroubleKind::Paused => (ProblemKind::Paused, Severity::Bad, "paused", "resume"),
+            TroubleKind::Version => (ProblemKind::Version, Severity::Bad, "backing-off", "list"),
+            TroubleKind::Failing | TroubleKind::Held => {
+                (ProblemKind::Failing, Severity::Warning, "backing-off", "list")
+            }
+        };
         let mut filter = format!("status={status} service={} handler={}", cause.service, cause.handler);
         if !cause.failure.is_empty() {
             filter.push_str(&format!(" error=\"{}\"", cause.failure));
         }
-        Some(Trouble {
-            kind: cause.kind,
-            target: why.links.first()?.target.clone(),
-            invocation_id: affected.oldest.to_string(),
-            why,
-            count: affected.count,
+        let Affected { count, oldest, since } = affected;
+        let target = why.links.first()?.target.clone();
+        let row = ProblemRow {
+            kind,
+            severity,
+            name: if count == 1 { target.clone() } else { format!("{}/{}", cause.service, cause.handler) },
+            cause: why.text.clone(),
+            count,
+            since: Some(since),
+            action: Some(command(verb, &filter)),
+            service: Some(cause.service),
+            handler: Some(cause.handler),
+            filter: Some(filter.clone()),
+            why: Some(why.clone()),
             waiting: 0,
-            since: affected.since,
-            filter,
-        })
+        };
+        let invocation_id = oldest.to_string();
+        Some((Trouble { kind: cause.kind, target, invocation_id, why, count, waiting: 0, since, filter }, row))
     }
+}
 
-    /// Reports the invocation that holds a contended key, unless it is likely to release the key soon.
-    async fn held(&self, object: ObjectId, waiting: u64) -> Option<Trouble> {
-        let partition = PartitionId::of(PartitionKey::of(&object.key), self.partitions());
-        let found = object.clone();
-        let holder: InvocationId = self.inspect(partition, move |view| inspect::holder(view, &found)).await.ok()??;
-        let why = self.why(holder).await?;
-        let own = why.links.first()?;
-        let soon = |since: Time| self.clock().0.saturating_sub(since.0.0) < RUNS_MAX_MS;
-        if matches!(&own.cause, Cause::Code { since } | Cause::Step { since, .. } if soon(*since)) {
-            return None;
-        }
-        let since = self.describe(holder).await.ok()??.modified_at;
-        Some(Trouble {
-            kind: TroubleKind::Held,
-            target: own.target.clone(),
-            invocation_id: holder.to_string(),
-            why,
-            count: 1,
-            waiting,
-            since,
-            filter: format!("status=pending service={} key={}", object.service, quoted(&object.key)),
-        })
+/// Keeps the first `limit` problems, and counts the others as omitted.
+fn truncated<T>(now: &mut Now, mut problems: Vec<T>, limit: usize) -> Vec<T> {
+    now.problems_omitted += problems.len().saturating_sub(limit) as u64;
+    problems.truncate(limit);
+    problems
+}
+
+fn mailbox_row(mailbox: &CrowdedMailbox) -> ProblemRow {
+    let (severity, state) = if mailbox.is_full() {
+        (Severity::Bad, "is full and refuses clients")
+    } else {
+        (Severity::Warning, "is filling up")
+    };
+    let filter = pending_filter(&mailbox.service, &mailbox.key);
+    ProblemRow {
+        kind: ProblemKind::Mailbox,
+        severity,
+        name: format!("{}/{}", mailbox.service, mailbox.key),
+        cause: format!("the mailbox {state}: {} of {} invocations", mailbox.queued, mailbox.limit),
+        count: mailbox.queued,
+        action: Some(command("list", &filter)),
+        service: Some(mailbox.service.clone()),
+        filter: Some(filter),
+        ..ProblemRow::default()
     }
+}
+
+fn pending_filter(service: &str, key: &str) -> String {
+    format!("status=pending service={service} key={}", quoted(key))
+}
+
+fn command(verb: &str, filter: &str) -> String {
+    format!("abide inv {verb} --filter {}", quote(filter))
 }
 
 fn with_activity(counted: Vec<HandlerNow>, report: Vec<HandlerActivity>) -> Vec<HandlerNow> {

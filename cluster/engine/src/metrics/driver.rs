@@ -52,6 +52,7 @@ struct PartitionMetrics {
     term: Gauge,
     log_entries: Gauge,
     follower_lag: Gauge,
+    pending_age: Gauge,
 }
 
 impl DriverMetrics {
@@ -74,6 +75,7 @@ impl DriverMetrics {
                 leader: gauge!("abide_partition_leader", "partition" => partition.clone()),
                 term: gauge!("abide_partition_term", "partition" => partition.clone()),
                 log_entries: gauge!("abide_log_entries", "partition" => partition.clone()),
+                pending_age: gauge!("abide_pending_oldest_age_seconds", "partition" => partition.clone()),
                 follower_lag: gauge!("abide_follower_lag_entries", "partition" => partition),
             }
         };
@@ -166,8 +168,24 @@ impl DriverMetrics {
         self.set(partition, |metrics| &metrics.leader, u64::from(stats.leading));
         self.set(partition, |metrics| &metrics.term, stats.term);
         self.set(partition, |metrics| &metrics.log_entries, stats.last + 1 - stats.first);
-        let slowest = stats.progress.iter().map(|progress| stats.last.saturating_sub(progress.matched)).max();
-        self.set(partition, |metrics| &metrics.follower_lag, slowest.unwrap_or(0));
+    }
+
+    /// Resets the gauges of a replica that has left this node.
+    pub fn clear_replica(&self, partition: PartitionId) {
+        self.set_replica(partition, &Stats { first: 1, ..Stats::default() });
+        self.set_follower_lag(partition, 0);
+        self.set_pending_age(partition, 0);
+        self.set_timers_due(partition, 0);
+        self.set_letters(partition, 0);
+        self.set_invocations(partition, &BTreeMap::new());
+    }
+
+    pub fn set_follower_lag(&self, partition: PartitionId, entries: u64) {
+        self.set(partition, |metrics| &metrics.follower_lag, entries);
+    }
+
+    pub fn set_pending_age(&self, partition: PartitionId, seconds: u64) {
+        self.set(partition, |metrics| &metrics.pending_age, seconds);
     }
 
     pub fn diverged(&self, partition: PartitionId) {

@@ -49,6 +49,10 @@ const PEER: &[&str] = &["peer"];
 #[rustfmt::skip]
 pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_build_info", Gauge, &["version", "commit"], "", "Always 1. The labels identify the build; `commit` is empty if it is unknown."),
+    doc("abide_ready", Gauge, &[], "", "1 while `GET /ready` returns 200."),
+    doc("abide_node_info", Gauge, &["member"], "", "Always 1. The label is the name of this node."),
+    doc("abide_node_unreachable", Gauge, &["member"], "", "1 while this node has no contact with the member. Removed members count as 0."),
+    doc("abide_certificate_expiry_timestamp_seconds", Gauge, &["certificate"], "seconds", "Unix time at which a certificate in use expires: ingress, admin, peer or peer-ca."),
     doc("abide_start_seconds", Gauge, &["step"], "seconds", "Duration of each step of the last start: databases (check and open), logs (read), replay (apply the entries after the last checkpoint)."),
     doc("abide_process_resident_bytes", Gauge, &[], "bytes", "Resident memory of the process."),
     doc("abide_process_cpu_seconds", Gauge, &[], "seconds", "Processor time of the process since its start, user and system."),
@@ -69,6 +73,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_log_fsync_commands", Histogram, &[], "commands", "Commands made durable by one fsync."),
     doc("abide_log_fsync_seconds", Histogram, &[], "seconds", "Duration of a log write, including its fsync."),
     doc("abide_disk_free_bytes", Gauge, &[], "bytes", "Free space on the file system of the data folder. Alarm: less than four times `abide_disk_reserve_bytes`."),
+    doc("abide_disk_size_bytes", Gauge, &[], "bytes", "Size of the file system of the data folder."),
     doc("abide_disk_reserve_bytes", Gauge, &[], "bytes", "Free space below which the node transfers its leaderships or refuses new invocations with 507."),
     doc("abide_disk_slow", Gauge, &[], "", "1 while the log's disk is slow, and for ten seconds after it recovers. Leaderships move to other nodes meanwhile."),
     doc("abide_clock_off_seconds", Gauge, &[], "seconds", "Offset of the system clock from the majority of nodes, which the node corrects for. Positive means ahead, and offsets within 5 s count as 0. Alarm: anything but 0."),
@@ -89,6 +94,9 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_flows_waiting_for_memory", Gauge, &[], "flows", "Native flows that wait because the cluster setting `flow_memory_bytes` is reached."),
     doc("abide_dead_letters", Gauge, PARTITION, "letters", "One-way invocations that failed and wait for an operator: `GET /deadletters` lists them."),
     doc("abide_partition_leader", Gauge, PARTITION, "", "1 where this node leads the partition."),
+    doc("abide_partition_available", Gauge, PARTITION, "", "1 while this node reaches a leader with a quorum, and during the first 5 s of an election."),
+    doc("abide_partition_voters", Gauge, PARTITION, "replicas", "Voters that the partition's last leader reported."),
+    doc("abide_partition_voters_reachable", Gauge, PARTITION, "replicas", "Voters on nodes that this node reaches, including itself."),
     doc("abide_partition_term", Gauge, PARTITION, "", "The partition's term; it grows with every election."),
     doc("abide_log_entries", Gauge, PARTITION, "entries", "Entries in the partition's log."),
     doc("abide_follower_lag_entries", Gauge, PARTITION, "entries", "Entries that the slowest follower lacks, where this node leads."),
@@ -99,9 +107,11 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_flow_seconds", Gauge, &["service", "handler", "part"], "seconds", "Cumulative time of flows from acceptance to completion, by activity. Each node samples at most 50 flows per second, so compare the parts, not the sums."),
     doc("abide_invocations", Gauge, &["partition", "status"], "invocations", "Unfinished invocations and retained `failed` ones, where this node leads. A count lags by one second per 256 keys with waiting invocations. Alarm: any `paused` invocation, because it needs an operator."),
 
+    doc("abide_pending_oldest_age_seconds", Gauge, PARTITION, "seconds", "Time for which the oldest pending invocation has waited for its key, where this node leads. The search inspects 64 queues per second."),
     doc("abide_attempts_lent_total", Counter, &[], "attempts", "Flow attempts that this leader delegated to a node that has their code."),
     doc("abide_attempts_borrowed", Gauge, &[], "attempts", "Attempts that run here for other leaders."),
 
+    doc("abide_snapshot_interval_seconds", Gauge, &[], "seconds", "The cluster setting `snapshot_interval`; 0 if periodic snapshots are off."),
     doc("abide_snapshot_age_seconds", Gauge, PARTITION, "seconds", "Age of the newest snapshot of a partition, or how long this node has waited for the first one. Every node reports every partition once any node saves. Alarm: more than three intervals, or absent."),
     doc("abide_snapshot_cut_age_seconds", Gauge, &[], "seconds", "Age of the newest cut that the store has for every partition, which is the work that a restore would lose. Alarm: more than three intervals."),
     doc("abide_snapshot_check_age_seconds", Gauge, PARTITION, "seconds", "Time since the snapshot of a partition was last read back in full without damage; 0 if this node does not lead it. Alarm: more than 72 intervals or two days."),

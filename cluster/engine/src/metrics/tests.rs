@@ -52,6 +52,9 @@ fn handles_and_inventory_agree() {
     Headless::default().stop().unwrap();
     set_version("0.1.0 (abc1234)");
     started("replay", Duration::from_millis(120));
+    let view = crate::cluster::Cluster::new(abide_model::id::NodeId(1));
+    view.set_certificate_expiry("admin", abide_model::id::Millis(1_000));
+    crate::cluster::observe_cluster(&view, 2, true);
     let driver = DriverMetrics::new(2);
     driver.entry_proposed(3);
     driver.applied(3);

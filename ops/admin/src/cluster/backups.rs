@@ -42,16 +42,21 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
         return Vec::new();
     };
     let mut found = Vec::new();
-    let mut report = |severity, about: Vec<String>, text: &str| {
+    let mut report = |severity, about: Vec<String>, cause: &str, action: Option<&str>| {
         if !about.is_empty() {
-            found.push(Problem { severity, text: format!("{}: {text}", about.join(", ")), about });
+            let text = format!("{}: {cause}", about.join(", "));
+            let problem = Problem { text, ..Problem::new(severity, about, cause.to_owned()) };
+            found.push(match action {
+                Some(action) => problem.with_action(action),
+                None => problem,
+            });
         }
     };
-    let text = "`snapshot.to` is not set, so the partitions led there are not saved; set it on every node";
-    report(Severity::Bad, nodes(view, false), text);
+    let text = "`snapshot.to` is not set, so the partitions led there are not saved";
+    report(Severity::Bad, nodes(view, false), text, Some("set it on every node"));
     let damaged = reports(view).flat_map(|(_, report)| &report.damaged).map(|id| PartitionId(*id).to_string());
-    let text = "a snapshot in the store is damaged; the next snapshot uploads the damaged parts again";
-    report(Severity::Bad, damaged.collect(), text);
+    let text = "a snapshot in the store is damaged";
+    report(Severity::Bad, damaged.collect(), text, Some("the next snapshot uploads the damaged parts again"));
 
     let interval_ms = view.wanted.number(&SNAPSHOT_INTERVAL);
     let limit = Duration::from_millis(interval_ms.max(INTERVAL_MS_MIN) * INTERVALS_MAX);
@@ -59,10 +64,10 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
     let age = |at: u64| Duration::from_millis(now.saturating_sub(at));
     let is_overdue = |at: Option<u64>| interval_ms > 0 && age(at.unwrap_or(since)) > limit;
     let (overdue, others): (Vec<_>, Vec<_>) = partitions.into_iter().partition(|id| is_overdue(saved_at(*id)));
-    let text = format!("no snapshot in the last {}; see the leader's log", span(limit));
-    report(Severity::Bad, overdue.iter().map(ToString::to_string).collect(), &text);
+    let text = format!("no snapshot in the last {}", span(limit));
+    report(Severity::Bad, overdue.iter().map(ToString::to_string).collect(), &text, Some("see the leader's log"));
     let unsaved = others.into_iter().filter(|id| saved_at(*id).is_none());
-    report(Severity::Note, unsaved.map(|id| id.to_string()).collect(), "no snapshot yet");
+    report(Severity::Note, unsaved.map(|id| id.to_string()).collect(), "no snapshot yet", None);
 
     let cut_at = whole_cut_at(view.reports.values()).map(|Millis(at)| at);
     if saves_since.is_some() && is_overdue(cut_at) {
@@ -70,8 +75,19 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
             Some(at) => format!("the newest consistent backup is {} old", span(age(at))),
             None => "there is no consistent backup".to_owned(),
         };
-        let text = format!("{state}; check that all partitions are saved, and that all nodes use the same store");
-        found.push(Problem { severity: Severity::Bad, about: Vec::new(), text });
+        let action = "check that all partitions are saved, and that all nodes use the same store";
+        found.push(Problem::new(Severity::Bad, Vec::new(), state).with_action(action));
     }
+    found.extend(failing(view));
     found
+}
+
+/// Reports failed saves at once, before the snapshots are overdue.
+fn failing(view: &ClusterView) -> Option<Problem> {
+    let (nodes, times): (Vec<_>, Vec<_>) =
+        reports(view).filter_map(|(node, report)| Some((node.to_string(), report.failing_since?))).unzip();
+    let since = Some(Time(Millis(times.into_iter().min()?)));
+    let cause = format!("{} cannot save snapshots", nodes.join(", "));
+    let action = "`abide cluster snapshots create` and the node's log show the error";
+    Some(Problem { since, ..Problem::new(Severity::Warning, nodes, cause).with_action(action) })
 }

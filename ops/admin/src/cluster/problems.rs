@@ -1,10 +1,11 @@
 //! Detects cluster problems and describes them, most severe first.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use abide_api::{Problem, Severity, Verdict};
-use abide_model::id::{NodeId, PartitionId, ReplicaId};
+use abide_api::{Problem, ProblemKind, ProblemRow, Severity, Time, Verdict};
+use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
 use abide_model::setting::REPLACE_AFTER;
 use abide_model::table::NodeState;
 use abide_peer::{Bound, Refusal, RequestClass};
@@ -21,6 +22,26 @@ use abide_engine::config::units::friendly;
 /// The time without progress after which a lagging replica counts as stalled. A snapshot that loads for longer also deserves attention.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
+/// The time before its expiry from which a certificate is reported.
+const CERTIFICATE_NOTICE: Duration = Duration::from_hours(14 * 24);
+
+/// Returns the problems that are more severe than a note, as rows for `/now`.
+pub(crate) fn rows(cluster: &Cluster) -> Vec<ProblemRow> {
+    let view = ClusterView::of(cluster);
+    let partitions: Vec<_> = view.partitions().iter().map(ToString::to_string).collect();
+    let problems = find(&view).into_iter().filter(|problem| problem.severity < Severity::Note);
+    let rows = problems.map(|Problem { severity, about, cause, action, since, .. }| {
+        let name = match &about {
+            none if none.is_empty() => "cluster".to_owned(),
+            all if *all == partitions => "all partitions".to_owned(),
+            some => short(some),
+        };
+        let count = about.len().max(1) as u64;
+        ProblemRow { kind: ProblemKind::Cluster, severity, name, cause, count, since, action, ..ProblemRow::default() }
+    });
+    rows.collect()
+}
+
 /// Returns the descriptions of all problems that are more severe than a note.
 #[must_use]
 pub fn serious(cluster: &Cluster) -> Vec<String> {
@@ -31,12 +52,13 @@ pub fn serious(cluster: &Cluster) -> Vec<String> {
 pub(super) fn find(view: &ClusterView) -> Vec<Problem> {
     if view.wanted.cluster.cluster_id.is_empty() {
         let text = format!("{} does not know the cluster yet: its meta replica has not started", view.asked);
-        return vec![Problem { severity: Severity::Bad, about: vec![view.asked.to_string()], text }];
+        return vec![Problem::new(Severity::Bad, vec![view.asked.to_string()], text)];
     }
     let mut found = Vec::from_iter(claimed(view));
     for node in view.wanted.nodes.keys() {
         found.extend(of_node(view, *node));
         found.extend(wrong_clock(view, *node));
+        found.extend(certificates(view, *node));
         found.extend(logs_ahead(view, *node));
         found.extend(view.full(*node).map(|(to, bound)| full(*node, to, bound)));
     }
@@ -55,11 +77,11 @@ fn claimed(view: &ClusterView) -> Option<Problem> {
     let at = address.as_deref().unwrap_or("ADDR");
     let text = format!(
         "{by} of cluster {cluster_id} expects {} to be {meant} of that cluster. If its data folder was emptied or \
-         replaced, this is a second cluster without the data of the first: stop {}, and start it with an empty folder \
-         and `--join {at}`",
-        view.asked, view.asked
+         replaced, this is a second cluster without the data of the first",
+        view.asked
     );
-    Some(Problem { severity: Severity::Bad, about: vec![view.asked.to_string()], text })
+    let action = format!("stop {}, and start it with an empty folder and `--join {at}`", view.asked);
+    Some(Problem::new(Severity::Bad, vec![view.asked.to_string()], text).with_action(&action))
 }
 
 /// Returns the reason why a node is unreachable, unless it is simply down.
@@ -99,22 +121,19 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
                 span(Duration::from_millis(view.wanted.number(&REPLACE_AFTER)))
             ),
         };
-        let text = match unreached(view, node) {
-            Some(why) => format!("{why}; {next}"),
-            None => format!("{node} has been unreachable{since}; {next}"),
-        };
-        return Some(Problem { severity: Severity::Bad, about, text });
+        let cause = unreached(view, node).unwrap_or_else(|| format!("{node} has been unreachable{since}"));
+        let silent = view.silent(node).map(Millis::of);
+        let since = silent.map(|silent| Time(Millis(clock::wall().0.saturating_sub(silent))));
+        return Some(Problem { since, ..Problem::new(Severity::Bad, about, cause).with_action(&next) });
     }
     if view.is_stopping(node) {
         let text = format!("{node} is stopping and transfers its leaderships");
-        return Some(Problem { severity: Severity::Note, about, text });
+        return Some(Problem::new(Severity::Note, about, text));
     }
     if view.is_disk_low(node) {
-        let text = format!(
-            "the disk of {node} is almost full, and partitions that need the node refuse new invocations: free space or \
-             enlarge the disk"
-        );
-        return Some(Problem { severity: Severity::Bad, about, text });
+        let text =
+            format!("the disk of {node} is almost full, and partitions that need the node refuse new invocations");
+        return Some(Problem::new(Severity::Bad, about, text).with_action("free space or enlarge the disk"));
     }
     if let Some(delay) = view.disk_delay_ms(node) {
         let led = view.led_by(node).count();
@@ -123,7 +142,7 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
             _ => format!("it still leads {led} of the partitions, and their requests wait for it"),
         };
         let text = format!("the disk of {node} is slow ({} per sync): {next}", friendly(Duration::from_millis(delay)));
-        return Some(Problem { severity: Severity::Warning, about, text });
+        return Some(Problem::new(Severity::Warning, about, text));
     }
     if state == NodeState::Draining {
         let stuck = view.stuck(node);
@@ -133,7 +152,7 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
         } else {
             stuck.unwrap_or_else(|| format!("{node} is draining: {} left", named(&view.left_on(node))))
         };
-        return Some(Problem { severity, about, text });
+        return Some(Problem::new(severity, about, text));
     }
     None
 }
@@ -143,12 +162,26 @@ fn wrong_clock(view: &ClusterView, node: NodeId) -> Option<Problem> {
     let off = view.clock_off_ms(node).filter(|off| !clock::is_near(*off, 0))?;
     let by = span(Duration::from_millis(off.unsigned_abs() + 500));
     let way = if off > 0 { "ahead" } else { "behind" };
-    let text = if view.majority_of_clocks().is_some() {
-        format!("the clock of {node} is {by} {way}; the node follows the other clocks until it is corrected")
+    let (cause, action) = if view.majority_of_clocks().is_some() {
+        (format!("the clock of {node} is {by} {way}"), "the node follows the other clocks until it is corrected")
     } else {
-        format!("the clock of {node} is {by} {way} compared to {}; correct the one that is wrong", view.asked)
+        (format!("the clock of {node} is {by} {way} compared to {}", view.asked), "correct the one that is wrong")
     };
-    Some(Problem { severity: Severity::Warning, about: vec![node.to_string()], text })
+    Some(Problem::new(Severity::Warning, vec![node.to_string()], cause).with_action(action))
+}
+
+/// Reports the certificates of a live node that have expired or expire soon.
+fn certificates(view: &ClusterView, node: NodeId) -> impl Iterator<Item = Problem> {
+    let reported = view.reports.get(&node).filter(|_| view.is_alive(node));
+    reported.into_iter().flat_map(|reported| &reported.status.certificates).filter_map(move |(name, at)| {
+        let (severity, verb) = match Duration::from_millis(at.saturating_sub(clock::wall().0)) {
+            Duration::ZERO => (Severity::Bad, "expired"),
+            left if left < CERTIFICATE_NOTICE => (Severity::Warning, "expires"),
+            _ => return None,
+        };
+        let cause = format!("the {name} certificate of {node} {verb} at {}", Millis(*at));
+        Some(Problem::new(severity, vec![node.to_string()], cause).with_action("replace its files"))
+    })
 }
 
 /// Reports log times that a fast clock has advanced.
@@ -161,18 +194,16 @@ fn logs_ahead(view: &ClusterView, node: NodeId) -> Option<Problem> {
         span(ahead),
         span(ahead * 2)
     );
-    Some(Problem { severity: Severity::Warning, about: vec![node.to_string()], text })
+    Some(Problem::new(Severity::Warning, vec![node.to_string()], text))
 }
 
 /// Reports a full queue between two nodes.
 fn full(from: NodeId, to: NodeId, bound: Bound) -> Problem {
-    let (severity, text) = match bound {
+    let (severity, cause, action) = match bound {
         Bound::Frames => (
             Severity::Warning,
-            format!(
-                "the send queue from {from} to {to} is full, so replicas on {to} fall behind; check the network \
-                 between them and the load on {to}"
-            ),
+            format!("the send queue from {from} to {to} is full, so replicas on {to} fall behind"),
+            format!("check the network between them and the load on {to}"),
         ),
         Bound::Requests(class) => {
             let what = match class {
@@ -180,14 +211,12 @@ fn full(from: NodeId, to: NodeId, bound: Bound) -> Problem {
                 RequestClass::Work => "calls",
                 RequestClass::Long => "long-running calls and attaches",
             };
-            let text = format!(
-                "{from} has reached its limit of {what} forwarded to {to}, and refuses more with 429 (AB0429); \
-                 spread clients over more nodes, or reduce their concurrency"
-            );
-            (Severity::Bad, text)
+            let text =
+                format!("{from} has reached its limit of {what} forwarded to {to}, and refuses more with 429 (AB0429)");
+            (Severity::Bad, text, "spread clients over more nodes, or reduce their concurrency".to_owned())
         }
     };
-    Problem { severity, about: vec![from.to_string(), to.to_string()], text }
+    Problem::new(severity, vec![from.to_string(), to.to_string()], cause).with_action(&action)
 }
 
 /// Reports fewer active nodes than the replication factor.
@@ -197,13 +226,16 @@ fn few_nodes(view: &ClusterView) -> Option<Problem> {
     if active >= factor || active == 0 {
         return None;
     }
+    // A single-node cluster is assumed to be intentional.
+    if view.wanted.nodes.len() == 1 {
+        let cause = "this cluster has a single node, so nothing is replicated".to_owned();
+        return Some(Problem::new(Severity::Note, Vec::new(), cause).with_action("add two nodes to survive a failure"));
+    }
     let nodes = if active == 1 { "1 node is".to_owned() } else { format!("{active} nodes are") };
     let votes = view.seen.groups.values().map(|group| group.voters.len()).min();
     let alone = if votes == Some(1) { "; a partition with a single voter stops while that node is down" } else { "" };
-    // A single-node cluster is assumed to be intentional.
-    let severity = if view.wanted.nodes.len() == 1 { Severity::Note } else { Severity::Warning };
     let text = format!("{nodes} active of the {factor} that `replication_factor` requires{alone}");
-    Some(Problem { severity, about: Vec::new(), text })
+    Some(Problem::new(Severity::Warning, Vec::new(), text))
 }
 
 /// Reports nodes that hold back the feature level.
@@ -213,14 +245,13 @@ fn builds(view: &ClusterView) -> Option<Problem> {
     let (lowest, highest) = (*levels.values().min()?, *levels.values().max()?);
     let behind: Vec<_> =
         levels.iter().filter(|(_, level)| **level < highest).map(|(node, _)| node.to_string()).collect();
-    (lowest < highest).then(|| Problem {
-        severity: Severity::Note,
-        text: format!(
+    (lowest < highest).then(|| {
+        let text = format!(
             "feature level {highest} needs newer builds on {}; the cluster runs at level {}",
             behind.join(", "),
             view.wanted.cluster.features
-        ),
-        about: behind,
+        );
+        Problem::new(Severity::Note, behind, text)
     })
 }
 
@@ -234,7 +265,7 @@ fn of_partitions(view: &ClusterView) -> Vec<Problem> {
     }
     let problems = found.into_iter().map(|((severity, text), partitions)| {
         let about: Vec<_> = partitions.iter().map(ToString::to_string).collect();
-        Problem { severity, text: format!("{}: {text}", short(&about)), about }
+        Problem { text: format!("{}: {text}", short(&about)), ..Problem::new(severity, about, text) }
     });
     problems.collect()
 }
@@ -266,9 +297,11 @@ fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, St
     if !away.is_empty() {
         let (votes, left) = (group.voters.len(), group.voters.len() - away.len());
         let text = format!("{left} of {votes} voters are reachable");
-        let spare = left > votes / 2 + 1;
-        let text = if spare { text } else { format!("{text}; another failure stops requests") };
-        found.push((Severity::Warning, text));
+        found.push(match left.cmp(&(votes / 2 + 1)) {
+            Ordering::Less => (Severity::Bad, format!("{text}, which is no quorum")),
+            Ordering::Equal => (Severity::Warning, format!("{text}; another failure stops requests")),
+            Ordering::Greater => (Severity::Warning, text),
+        });
     }
     for replica in group.members().filter(|replica| view.is_alive(replica.node)) {
         let committed = view.leader_status(partition).map(|leader| leader.committed);

@@ -14,4 +14,7 @@ pub struct BackupStatus {
     /// Partitions that the node leads and whose last full check found damage.
     #[prost(uint32, repeated, tag = "3")]
     pub damaged: Vec<u32>,
+    /// The time since which the node has failed to save snapshots or to read the store.
+    #[prost(uint64, optional, tag = "4")]
+    pub failing_since: Option<u64>,
 }

@@ -14,7 +14,8 @@ fn saving(stale: &[u32], whole_cut_at: Option<u64>) -> FakeNode {
     let fake = three();
     for node in 1..=3 {
         fake.report(node, |status| {
-            status.backup = Some(BackupStatus { saves_since: Some(hours_ago(24)), whole_cut_at, damaged: Vec::new() });
+            status.backup =
+                Some(BackupStatus { saves_since: Some(hours_ago(24)), whole_cut_at, ..BackupStatus::default() });
             for replica in &mut status.replicas {
                 let hours = if stale.contains(&replica.partition) { 2 } else { 0 };
                 replica.saved.get_or_insert_with(SavedStatus::default).created_at = hours_ago(hours);
@@ -53,4 +54,11 @@ async fn backups_overdue_name_partitions_and_age_of_the_cut() {
 #[tokio::test(start_paused = true)]
 async fn backups_nodes_save_to_different_stores_have_no_cut() {
     assert_problems(&saving(&[], None), &["there is no consistent backup"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn backups_failing_are_reported_before_they_are_overdue() {
+    let fake = saving(&[], Some(hours_ago(0)));
+    fake.report(3, |status| status.backup.as_mut().unwrap().failing_since = Some(hours_ago(0)));
+    assert_problems(&fake, &["n3 cannot save snapshots"]).await;
 }

@@ -270,3 +270,14 @@ async fn hashes_are_compared_at_shared_indexes() {
     let hashes = fake.get("/cluster/hashes").await;
     assert_eq!(hashes["partitions"][0]["different"], json!(["n2", "n3"]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn certificates_near_their_expiry_are_problems() {
+    let (fake, now, day) = (three(), abide_engine::clock::wall().0, 86_400_000);
+    let ends = [("admin", now - day), ("ingress", now + 13 * day), ("peer", now + 15 * day)];
+    fake.report(2, |status| status.certificates = ends.map(|(name, at)| (name.to_owned(), at)).into());
+    let text = texts(&fake.get("/cluster").await);
+    assert_eq!(text.len(), 2, "{text:?}");
+    assert!(text[0].starts_with("bad: the admin certificate of n2 expired at "), "{text:?}");
+    assert!(text[1].starts_with("warning: the ingress certificate of n2 expires at "), "{text:?}");
+}

@@ -1,0 +1,81 @@
+//! Finds failures that no caller sees: dead letters and failing schedules.
+
+use std::ops::ControlFlow;
+
+use abide_api::Time;
+use abide_model::id::InvocationId;
+use abide_model::table::{LetterBounds, Letters, ScheduleRow, Schedules, Table};
+use abide_model::view::{RawView, ReadError, RowKey, View};
+
+use crate::invocation::time;
+use crate::{Budget, key_after, visit};
+
+/// The failures of one service or schedule in a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fault {
+    /// The name of the service or schedule.
+    pub name: String,
+    pub count: u64,
+    pub since: Option<Time>,
+    /// The message of one failure.
+    pub message: String,
+}
+
+/// Faults, and the encoded key of the last row if more may follow.
+pub type FaultPage = (Vec<Fault>, Option<RowKey>);
+
+/// Returns the services with dead letters after the key `last`, each with its oldest failure.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn letter_faults(view: &dyn RawView, last: Option<&[u8]>) -> Result<FaultPage, ReadError> {
+    let (first, to) = LetterBounds::whole();
+    let (mut found, mut inputs) = (Vec::new(), Budget::default());
+    let from = last.map_or(first, key_after);
+    let last = visit::<LetterBounds>(view, &from, &to, &mut Budget::default(), |service, bounds| {
+        let mut has_budget = true;
+        if bounds.count > 0 {
+            let start = if bounds.kept > 0 { 0 } else { bounds.oldest };
+            let [from, to] = [start, bounds.next].map(|seq| Letters::encode_key(&(service.clone(), seq)));
+            view.scan_bytes::<Letters>(&from, &to, &mut |(name, _), letter| {
+                has_budget = inputs.take(letter.input.len());
+                let message = letter.failure.unwrap_or_default().message;
+                found.push(Fault { name, count: bounds.count, since: Some(time(letter.failed_at)), message });
+                ControlFlow::Break(())
+            })?;
+        }
+        Ok(if has_budget { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    Ok((found, last))
+}
+
+/// Returns the schedules after the key `last` that have failed since their last success. Omits paused schedules.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn schedule_faults(view: &dyn RawView, last: Option<&[u8]>) -> Result<FaultPage, ReadError> {
+    let (first, to) = Schedules::whole();
+    let mut found = Vec::new();
+    let last = visit::<Schedules>(view, &last.map_or(first, key_after), &to, &mut Budget::default(), |_, row| {
+        if !row.paused && is_failing(&row) {
+            found.push(Fault {
+                name: row.definition.unwrap_or_default().name,
+                count: row.failed,
+                since: (row.failing_since > 0).then(|| time(row.failing_since)),
+                message: row.last_fault,
+            });
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok((found, last))
+}
+
+fn is_failing(row: &ScheduleRow) -> bool {
+    if row.last_fault.is_empty() {
+        return false;
+    }
+    // Faults before level 11 did not set `failing_since`.
+    let never_succeeded = row.failed + row.active.len() as u64 >= row.runs;
+    let names_run = |run: InvocationId| row.last_fault.starts_with(&run.to_string());
+    row.failing_since > 0 || never_succeeded || InvocationId::from_bytes(&row.last_run).is_some_and(names_run)
+}

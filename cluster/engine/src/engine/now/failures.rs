@@ -1,0 +1,158 @@
+//! Reports invocations that ended with a failure: high failure rates, dead letters and failing schedules.
+
+use std::collections::BTreeMap;
+
+use abide_api::input::quote;
+use abide_api::{ProblemKind, ProblemRow, Severity, Time};
+use abide_inspect::Fault;
+use abide_model::id::{Millis, NodeId};
+
+use super::command;
+use crate::activity::HandlerActivity;
+
+/// A failure rate covers at least this many ms. It extends further back until it covers [`CALLS_MIN`] calls.
+const WINDOW_MS_MIN: u64 = 60_000;
+const CALLS_MIN: u64 = 20;
+/// Fewer failures are no problem, whatever their share.
+const FAILURES_MIN: u64 = 5;
+const WARNING_PERCENT: u64 = 20;
+const BAD_PERCENT: u64 = 50;
+/// Characters shown of a failure message.
+const MESSAGE_MAX: usize = 200;
+
+#[derive(Clone, Copy, Default)]
+struct FailureRate {
+    ended: u64,
+    failed: u64,
+    /// The age of the earliest failure, rounded down to whole slots.
+    age_ms: u64,
+}
+
+impl FailureRate {
+    /// Returns the recent failure rate if it is high.
+    fn if_high(report: &HandlerActivity) -> Option<Self> {
+        let (activity, mut rate) = (report.clone().document(), Self::default());
+        for (slot, (ended, failed)) in (0..).zip(activity.ended.iter().zip(&activity.failed).rev()) {
+            let age_ms = slot * activity.slot_ms;
+            if age_ms > WINDOW_MS_MIN && rate.ended >= CALLS_MIN {
+                break;
+            }
+            rate.ended += u64::from(*ended);
+            rate.failed += u64::from(*failed);
+            if *failed > 0 {
+                rate.age_ms = age_ms;
+            }
+        }
+        (rate.failed >= FAILURES_MIN && rate.reaches(WARNING_PERCENT)).then_some(rate)
+    }
+
+    fn reaches(self, percent: u64) -> bool {
+        self.failed * 100 >= self.ended * percent
+    }
+}
+
+/// Returns a row for each handler with a high failure rate in the cluster or on one node.
+pub(super) fn rates(reports: &[(NodeId, HandlerActivity)], now: Time) -> Vec<ProblemRow> {
+    let mut handlers: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (node, report) in reports {
+        handlers.entry((&report.service, &report.handler)).or_default().push((*node, report));
+    }
+    let rows = handlers.into_iter().filter_map(|((service, handler), nodes)| {
+        let mut total = HandlerActivity::default();
+        for (_, report) in &nodes {
+            total.add(report);
+        }
+        let on_nodes =
+            nodes.iter().filter_map(|(node, report)| Some((FailureRate::if_high(report)?, format!(" on {node}"))));
+        let everywhere = FailureRate::if_high(&total).map(|rate| (rate, String::new()));
+        let (rate, place) = everywhere.or_else(|| on_nodes.max_by_key(|(rate, _)| rate.failed))?;
+        let filter = format!("result=failure service={service} handler={handler}");
+        Some(ProblemRow {
+            kind: ProblemKind::FailureRate,
+            severity: if rate.reaches(BAD_PERCENT) { Severity::Bad } else { Severity::Warning },
+            name: format!("{service}/{handler}"),
+            cause: format!("{} of the last {} calls{place} failed", rate.failed, rate.ended),
+            count: rate.failed,
+            since: Some(Time(Millis(now.0.0.saturating_sub(rate.age_ms)))),
+            action: Some(command("list", &filter)),
+            service: Some(service.clone()),
+            handler: Some(handler.clone()),
+            filter: Some(filter),
+            ..ProblemRow::default()
+        })
+    });
+    rows.collect()
+}
+
+/// Merges the dead letters of all partitions into one row for each service.
+pub(super) fn letters(mut faults: Vec<Fault>) -> Vec<ProblemRow> {
+    faults.sort_by_key(|fault| fault.since);
+    let mut services = BTreeMap::new();
+    for Fault { name, count, since, message } in faults {
+        let row = services.entry(name.clone()).or_insert_with(|| ProblemRow {
+            kind: ProblemKind::DeadLetters,
+            severity: Severity::Warning,
+            cause: format!("one-way messages failed, the first with “{}”", shortened(&message)),
+            since,
+            action: Some(format!("abide deadletters list --service {}", quote(&name))),
+            service: Some(name.clone()),
+            name,
+            ..ProblemRow::default()
+        });
+        row.count += count;
+    }
+    services.into_values().collect()
+}
+
+pub(super) fn schedules(faults: Vec<Fault>) -> Vec<ProblemRow> {
+    let rows = faults.into_iter().map(|Fault { name, count, since, message }| ProblemRow {
+        kind: ProblemKind::Schedule,
+        severity: Severity::Warning,
+        cause: format!("the schedule's last run failed: {}", shortened(&message)),
+        count,
+        since,
+        action: Some(format!("abide schedules describe {}", quote(&name))),
+        name,
+        ..ProblemRow::default()
+    });
+    rows.collect()
+}
+
+fn shortened(message: &str) -> String {
+    match message.char_indices().nth(MESSAGE_MAX) {
+        Some((end, _)) => format!("{}…", &message[..end]),
+        None => message.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each node lists `(age in slots, ended, failed)`.
+    fn cause(nodes: &[&[(usize, u32, u32)]]) -> Option<(Severity, String)> {
+        let reports = (1..).zip(nodes).map(|(node, slots)| {
+            let mut report = HandlerActivity { ended: vec![0; 30], failed: vec![0; 30], ..HandlerActivity::default() };
+            for (age, ended, failed) in *slots {
+                (report.ended[29 - age], report.failed[29 - age]) = (*ended, *failed);
+            }
+            (NodeId(node), report)
+        });
+        rates(&reports.collect::<Vec<_>>(), Time::default()).pop().map(|row| (row.severity, row.cause))
+    }
+
+    #[test]
+    fn failure_rate_counts_in_the_cluster_and_on_each_node() {
+        let spread = cause(&[&[(0, 10, 3)], &[(1, 10, 2)]]);
+        assert_eq!(spread, Some((Severity::Warning, "5 of the last 20 calls failed".into())));
+        let local = cause(&[&[(0, 9_000, 0)], &[(0, 30, 30)]]);
+        assert_eq!(local, Some((Severity::Bad, "30 of the last 30 calls on n2 failed".into())));
+        assert_eq!((cause(&[&[(0, 4, 4)]]), cause(&[&[(0, 100, 19)]])), (None, None));
+    }
+
+    #[test]
+    fn failure_rate_lasts_until_later_calls_succeed() {
+        assert!(cause(&[&[(25, 200, 200)]]).is_some());
+        assert_eq!(cause(&[&[(8, 200, 200), (0, 20, 0)]]), None);
+    }
+}
