@@ -16,6 +16,7 @@ mod rule;
 mod schedules;
 mod serve;
 mod snapshots;
+mod tables;
 mod validate;
 
 use std::sync::{Arc, OnceLock};
@@ -51,6 +52,7 @@ use crate::transport::Transport;
 
 pub use deployments::{DeploymentChange, DeploymentError, NewDeployment, Registered};
 pub use schedules::{Declared, SCHEDULES_PER_PAGE_MAX};
+pub use tables::PartitionTables;
 
 /// The entry point of a running node. Clones share it.
 #[derive(Clone)]

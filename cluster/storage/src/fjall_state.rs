@@ -152,7 +152,23 @@ struct FjallSnapshot {
     dir: PathBuf,
 }
 
+impl FjallSnapshot {
+    fn read_error(&self, error: fjall::Error) -> StorageError {
+        StorageError::Engine {
+            store: STORE,
+            action: "read",
+            path: self.dir.clone(),
+            advice: ADVICE,
+            source: Box::new(error),
+        }
+    }
+}
+
 impl StateSnapshot for FjallSnapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        Ok(self.snapshot.get(&self.keyspace, key).map_err(|error| self.read_error(error))?.map(Into::into))
+    }
+
     fn scan(
         &self,
         from: &[u8],
@@ -162,13 +178,7 @@ impl StateSnapshot for FjallSnapshot {
         if from >= to {
             return Ok(());
         }
-        visit_rows(self.snapshot.range(&self.keyspace, from..to), visit).map_err(|error| StorageError::Engine {
-            store: STORE,
-            action: "read",
-            path: self.dir.clone(),
-            advice: ADVICE,
-            source: Box::new(error),
-        })
+        visit_rows(self.snapshot.range(&self.keyspace, from..to), visit).map_err(|error| self.read_error(error))
     }
 }
 

@@ -10,6 +10,7 @@
 mod export;
 mod generation;
 mod layer;
+mod tables;
 
 use std::mem;
 use std::ops::{Bound, ControlFlow};
@@ -24,6 +25,7 @@ pub use generation::{SWEEP_ROWS, Sweep, drop_rows, generations, load_rows};
 use generation::{join, prefix};
 pub use layer::SLOT_OVERHEAD_BYTES;
 use layer::{LAYERS, Layer, MergedLayers};
+pub use tables::TableSnapshot;
 
 /// Write-back overlay of one partition.
 ///

@@ -51,6 +51,12 @@ pub trait StateStore: Send + Sync + 'static {
 
 /// An immutable view of the state.
 pub trait StateSnapshot: Send {
+    /// As [`StateStore::get`].
+    ///
+    /// # Errors
+    /// Any [`StorageError`] is fatal.
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
+
     /// As [`StateStore::scan`].
     ///
     /// # Errors

@@ -88,7 +88,7 @@ impl Requests {
         let partition = query.partition();
         // A follower serves only inspections and reads.
         let refused = match &query {
-            Query::Inspect { .. } | Query::Read { .. } => !replicas.is_readable(partition),
+            Query::Inspect { .. } | Query::Tables { .. } | Query::Read { .. } => !replicas.is_readable(partition),
             Query::Call { leadership: Some(named), .. } => replicas.leadership(partition) != Some(*named),
             _ => !replicas.leads(partition),
         };
@@ -111,10 +111,16 @@ impl Requests {
                 let request = self.waiters.control(partition, responder);
                 replicas.propose(partition, Command { request, body: Some(body) })
             }
-            Query::Read { freshness, .. } if is_fresh(partition, freshness, replicas) => {
+            Query::Read { freshness, .. } | Query::Tables { freshness, .. }
+                if is_fresh(partition, freshness, replicas) =>
+            {
                 self.run_read(query, replicas, host)
             }
-            Query::Attach { .. } | Query::Output { .. } | Query::Inspect { .. } | Query::Read { .. } => {
+            Query::Attach { .. }
+            | Query::Output { .. }
+            | Query::Inspect { .. }
+            | Query::Tables { .. }
+            | Query::Read { .. } => {
                 let round = replicas.next_round(partition);
                 if round == 0 {
                     return self.run_read(query, replicas, host);
@@ -167,6 +173,11 @@ impl Requests {
             }
             Query::Inspect { partition, inspection, .. } => {
                 check_read(partition, inspection(Ok(&replicas.partition(partition).inspection_view())))
+            }
+            Query::Tables { partition, tags, responder, .. } => {
+                let snapshot = check_read(partition, replicas.partition(partition).view().snapshot(tags))?;
+                let _ = responder.send(Ok(snapshot));
+                Ok(())
             }
             Query::Read { partition, invoke, responder, .. } => {
                 run_shared_turn(partition, invoke, responder, replicas, host)

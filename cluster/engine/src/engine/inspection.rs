@@ -31,7 +31,7 @@ use crate::request::EngineError;
 /// Rows per request to another node.
 const REMOTE_ROWS: u32 = 200;
 /// Maximum time a query waits for a quorum.
-const READ_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of each query that explains a wait. It is short because operators use these queries on unhealthy clusters.
 const WHY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of running flows per page whose leaders are queried for the awaited events.
@@ -299,17 +299,21 @@ impl Engine {
         partition: PartitionId,
         inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, EngineError> {
-        let cluster = &self.0.cluster;
-        // A follower with critically low space stops taking entries, so a read of its replica would time out.
-        let is_stalled = partition != PartitionId::META
-            && cluster.space().is_critical()
-            && matches!(cluster.route(partition), Route::There(_));
-        if self.0.others.is_none() || (cluster.hosts(partition) && !is_stalled) {
+        if self.reads_locally(partition) {
             return Ok(self.read_local(partition, inspection).await?);
         }
         let view = RemoteView { engine: self.clone(), partition, runtime: Handle::current() };
         let seen = tokio::task::spawn_blocking(move || inspection(&view)).await.map_err(|_| Refusal::OutcomeUnknown)?;
         Ok(seen.map_err(|_| Refusal::NotLeader)?)
+    }
+
+    pub(super) fn reads_locally(&self, partition: PartitionId) -> bool {
+        let cluster = &self.0.cluster;
+        // A follower with critically low space stops taking entries, so a read of its replica would time out.
+        let is_stalled = partition != PartitionId::META
+            && cluster.space().is_critical()
+            && matches!(cluster.route(partition), Route::There(_));
+        self.0.others.is_none() || (cluster.hosts(partition) && !is_stalled)
     }
 
     /// Reads the local replica on the driver's thread, once it has applied all acknowledged writes.
@@ -356,10 +360,10 @@ impl Engine {
 
 /// Reads the tables of a partition without a local replica through other nodes. Reads block the thread and do not share a
 /// snapshot.
-struct RemoteView {
-    engine: Engine,
-    partition: PartitionId,
-    runtime: Handle,
+pub(super) struct RemoteView {
+    pub(super) engine: Engine,
+    pub(super) partition: PartitionId,
+    pub(super) runtime: Handle,
 }
 
 impl RemoteView {

@@ -183,6 +183,10 @@ type StateRows = BTreeMap<Box<[u8]>, Bytes>;
 struct MemSnapshot(StateRows);
 
 impl StateSnapshot for MemSnapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        Ok(self.0.get(key).cloned())
+    }
+
     fn scan(
         &self,
         from: &[u8],

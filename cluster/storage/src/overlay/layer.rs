@@ -12,7 +12,7 @@ use bytes::Bytes;
 pub const SLOT_OVERHEAD_BYTES: usize = 96;
 
 /// The value or tombstone of a key in one layer.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct LayerSlot {
     /// `None` is a tombstone, which hides lower layers.
     pub(super) value: Option<Bytes>,

@@ -51,7 +51,7 @@ impl HeldWork {
     /// Returns its share of [`QUERIES_PER_PASS_MAX`].
     pub(super) fn cost(&self) -> usize {
         match self {
-            Self::Query(query) if matches!(**query, Query::Inspect { .. }) => INSPECTION_COST,
+            Self::Query(query) if matches!(**query, Query::Inspect { .. } | Query::Tables { .. }) => INSPECTION_COST,
             Self::Query(_) => 1,
             Self::Answer { .. } | Self::Activate(_) => 0,
         }

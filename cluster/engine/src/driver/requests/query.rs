@@ -7,6 +7,7 @@ use abide_model::command::{Body, Invoke};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::view::{RawView, ReadError};
+use abide_storage::TableSnapshot;
 use tokio::sync::oneshot;
 
 use crate::request::{Accepted, Freshness};
@@ -56,6 +57,13 @@ pub(crate) enum Query {
     Read { partition: PartitionId, invoke: Invoke, freshness: Freshness, responder: Responder },
     /// Inspects the tables. `caller` is alive while the result is awaited.
     Inspect { partition: PartitionId, inspection: Inspection, caller: Weak<()> },
+    /// Takes a snapshot of the tables with these tags once the local replica is fresh enough.
+    Tables {
+        partition: PartitionId,
+        tags: &'static [u8],
+        freshness: Freshness,
+        responder: oneshot::Sender<Result<TableSnapshot, Refusal>>,
+    },
     /// A signal or an operator's order.
     Control { partition: PartitionId, body: Body, responder: oneshot::Sender<Result<Answer, Refusal>> },
 }
@@ -75,6 +83,7 @@ impl Query {
             Self::Send { responder, .. } => drop(responder.send(Err(refusal))),
             Self::Output { responder, .. } => drop(responder.send(Err(refusal))),
             Self::Control { responder, .. } => drop(responder.send(Err(refusal))),
+            Self::Tables { responder, .. } => drop(responder.send(Err(refusal))),
             // An inspection without tables reads nothing, so it cannot fail.
             Self::Inspect { inspection, .. } => drop(inspection(Err(refusal))),
         }
@@ -85,6 +94,7 @@ impl Query {
         match self {
             Self::Attach { responder, .. } | Self::Read { responder, .. } => responder.is_closed(),
             Self::Output { responder, .. } => responder.is_closed(),
+            Self::Tables { responder, .. } => responder.is_closed(),
             Self::Inspect { caller, .. } => caller.strong_count() == 0,
             _ => false,
         }
@@ -99,6 +109,7 @@ impl Query {
             | Self::Again { partition, .. }
             | Self::PassedOn { partition, .. }
             | Self::Read { partition, .. }
+            | Self::Tables { partition, .. }
             | Self::Inspect { partition, .. }
             | Self::Control { partition, .. } => *partition,
         }
