@@ -7,7 +7,8 @@ use abide_model::protocol::Failure;
 use bytes::Bytes;
 
 use crate::service::{
-    Executable, Fields, FlowFuture, HandlerDescriptor, HandlerResult, Instance, Kind, Options, ServiceDescriptor,
+    Executable, Fields, FlowFuture, HandlerDescriptor, HandlerResult, Instance, Kind, Options, Payload,
+    ServiceDescriptor,
 };
 use crate::state::StateError;
 use crate::{Flow, Read, Turn};
@@ -33,6 +34,12 @@ pub trait Entity: Sized + 'static {
     /// Returns the default options of this entity's handlers.
     fn options() -> Options {
         Options::default()
+    }
+
+    /// Describes the stored fields, as far as their types have a JSON Schema.
+    #[doc(hidden)]
+    fn __state_schema() -> Payload {
+        Payload::Json
     }
 
     /// Creates an instance from stored state.
@@ -308,6 +315,10 @@ impl<T: Handlers> Default for Executor<T> {
 impl<T: Handlers> Executable for Executor<T> {
     fn descriptor(&self) -> &ServiceDescriptor {
         &self.descriptor
+    }
+
+    fn state_schema(&self) -> Payload {
+        T::__state_schema()
     }
 
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError> {

@@ -100,6 +100,17 @@ pub fn save<T: Entity + State>(entity: &T) -> Result<Fields, StateError> {
     crate::state::encode_fields(entity).map_err(|error| error.of(T::NAME))
 }
 
+/// Returns the schema of the `whole` state if its type has one, or else combines the schemas of its `fields`.
+#[must_use]
+pub fn state_schema(whole: Payload, fields: &[(&str, Payload)]) -> Payload {
+    if whole.schema().is_some() {
+        return whole;
+    }
+    let described = fields.iter().filter_map(|(name, field)| Some(((*name).to_owned(), field.schema()?.clone())));
+    let properties: serde_json::Map<_, _> = described.collect();
+    Payload::Described(serde_json::json!({ "type": "object", "properties": properties }))
+}
+
 /// Reports a service that was bound without its constructor.
 ///
 /// # Errors

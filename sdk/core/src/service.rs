@@ -171,6 +171,12 @@ pub trait Executable: Send + Sync + 'static {
     /// [`StateError`] when the stored fields do not fit the type.
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError>;
 
+    /// Describes the stored fields, as far as their types have a JSON Schema.
+    #[doc(hidden)]
+    fn state_schema(&self) -> Payload {
+        Payload::Json
+    }
+
     /// Returns the executor of a service whose code runs in another process. Such a service has no instances.
     fn remote(&self) -> Option<&dyn Remote> {
         None

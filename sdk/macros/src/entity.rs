@@ -75,6 +75,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
         Role::Service => (quote!(Service), unkeyed(&derives, options.bound_with)),
     };
     let keyed = (role != Role::Service).then(|| quote!(impl #support::Keyed for #ident {}));
+    let state_schema = (role != Role::Service).then(|| crate::state_schema::method(&item));
     let version = match &options.version {
         Some(version) => quote!(#version),
         None => quote!(""),
@@ -105,6 +106,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
             #private
 
             #run_options
+            #state_schema
 
             fn load(fields: &#support::Fields) -> ::core::result::Result<Self, #support::StateError> {
                 #load

@@ -18,6 +18,7 @@ mod namesakes;
 mod options;
 mod own_default;
 mod signature;
+mod state_schema;
 mod test;
 
 use proc_macro::TokenStream;
