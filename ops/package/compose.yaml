@@ -1,4 +1,4 @@
-# Three nodes and Prometheus on one machine. Ports are published on loopback only.
+# Three nodes, Prometheus and Grafana on one machine. Ports are published on loopback only.
 name: abide
 
 x-node: &node
@@ -44,7 +44,27 @@ services:
   prometheus:
     image: prom/prometheus:v3.5.0
     ports: ["127.0.0.1:9090:9090"]
-    volumes: ["./prometheus.yaml:/etc/prometheus/prometheus.yml:ro", "prometheus:/prometheus"]
+    volumes:
+      - ./prometheus.yaml:/etc/prometheus/prometheus.yml:ro
+      - ../prometheus/rules.yaml:/etc/prometheus/rules.yaml:ro
+      - prometheus:/prometheus
+  grafana:
+    image: grafana/grafana:12.1.0
+    ports: ["127.0.0.1:3000:3000"]
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_AUTH_BASIC_ENABLED: "false"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/abide/dashboards/overview.json
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
+      GF_ANALYTICS_CHECK_FOR_PLUGIN_UPDATES: "false"
+      GF_NEWS_NEWS_FEED_ENABLED: "false"
+      GF_PLUGINS_PREINSTALL_DISABLED: "true"
+    volumes:
+      - ./grafana/datasource.yaml:/etc/grafana/provisioning/datasources/abide.yaml:ro
+      - ./grafana/dashboards.yaml:/etc/grafana/provisioning/dashboards/abide.yaml:ro
+      - ../grafana:/etc/abide/dashboards:ro
 
 volumes:
   node1:

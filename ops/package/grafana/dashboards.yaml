@@ -1,0 +1,7 @@
+apiVersion: 1
+providers:
+  - name: abide
+    folder: Abide
+    type: file
+    options:
+      path: /etc/abide/dashboards

@@ -1,0 +1,330 @@
+# Run with `promtool test rules ops/prometheus/rules.test.yaml`. Series have one sample per minute.
+rule_files: [rules.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'abide_build_info{job="abide", instance="a"}', values: 1x4 stale}
+      - {series: 'abide_build_info{job="abide", instance="b"}', values: 1x9 stale}
+    alert_rule_test:
+      - {alertname: AbideClusterAway, eval_time: 11m, exp_alerts: []}
+      - alertname: AbideClusterAway
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: abide}
+            exp_annotations:
+              summary: "No node of abide answers scrapes."
+              runbook: ops/runbooks/alerts.md#abideclusteraway
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_node_unreachable{job="abide", member="n2"}', values: 0x9 1x80}
+    alert_rule_test:
+      - {alertname: AbideNodeAway, eval_time: 11m, exp_alerts: []}
+      - alertname: AbideNodeAway
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, member: n2}
+            exp_annotations:
+              summary: "n2 is unreachable."
+              runbook: ops/runbooks/alerts.md#abidenodeaway
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_ready{job="abide", instance="a"}', values: 1x9 0x80}
+    alert_rule_test:
+      - {alertname: AbideNodeNotReady, eval_time: 11m, exp_alerts: []}
+      - alertname: AbideNodeNotReady
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, instance: a}
+            exp_annotations:
+              summary: "Requests to a fail."
+              runbook: ops/runbooks/alerts.md#abidenodenotready
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_partition_available{job="abide", instance="a", partition="p0"}', values: 0x90}
+      - {series: 'abide_partition_available{job="abide", instance="b", partition="p0"}', values: 1x9 0x80}
+    alert_rule_test:
+      - {alertname: AbidePartitionWithoutLeader, eval_time: 10m, exp_alerts: []}
+      - alertname: AbidePartitionWithoutLeader
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: abide}
+            exp_annotations:
+              summary: "Partitions without a leader: 1."
+              runbook: ops/runbooks/alerts.md#abidepartitionwithoutleader
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_partition_voters{job="abide", partition="p0"}', values: 3x90}
+      - {series: 'abide_partition_voters_reachable{job="abide", partition="p0"}', values: 3x9 2x80}
+      - {series: 'abide_partition_voters{job="abide", partition="p1"}', values: 1x90}
+      - {series: 'abide_partition_voters_reachable{job="abide", partition="p1"}', values: 1x90}
+      - {series: 'abide_partition_voters{job="abide", partition="p2"}', values: 5x90}
+      - {series: 'abide_partition_voters_reachable{job="abide", partition="p2"}', values: 4x90}
+    alert_rule_test:
+      - {alertname: AbideOneNodeFromStandstill, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideOneNodeFromStandstill
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: abide}
+            exp_annotations:
+              summary: "Partitions that stop if another node fails: 1."
+              runbook: ops/runbooks/alerts.md#abideonenodefromstandstill
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_follower_lag_entries{job="abide", partition="p0"}', values: 0 50000 9000x7 20000x80}
+    alert_rule_test:
+      - {alertname: AbideReplicaLag, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideReplicaLag
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, partition: p0}
+            exp_annotations:
+              summary: "A replica of p0 is 20000 entries behind."
+              runbook: ops/runbooks/alerts.md#abidereplicalag
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_replica_divergence_total{job="abide", instance="a", partition="p0"}', values: 0x9 1x80}
+    alert_rule_test:
+      - {alertname: AbideReplicaDiverged, eval_time: 9m, exp_alerts: []}
+      - alertname: AbideReplicaDiverged
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: abide, instance: a, partition: p0}
+            exp_annotations:
+              summary: "The state of p0 on a differed from other replicas."
+              runbook: ops/runbooks/alerts.md#abidereplicadiverged
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_clock_off_seconds{job="abide", instance="a"}', values: 0x9 -600x80}
+    alert_rule_test:
+      - {alertname: AbideClockOff, eval_time: 11m, exp_alerts: []}
+      - alertname: AbideClockOff
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, instance: a}
+            exp_annotations:
+              summary: "The clock of a is off by 10m 0s."
+              runbook: ops/runbooks/alerts.md#abideclockoff
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_logs_ahead_seconds{job="abide", instance="a"}', values: 1x9 600x80}
+    alert_rule_test:
+      - {alertname: AbideLogTimeAhead, eval_time: 11m, exp_alerts: []}
+      - alertname: AbideLogTimeAhead
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "Log time is 10m 0s ahead of the time of day."
+              runbook: ops/runbooks/alerts.md#abidelogtimeahead
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_disk_slow{job="abide", instance="a"}', values: 0 0 1 0x6 1x80}
+    alert_rule_test:
+      - {alertname: AbideSlowDisk, eval_time: 15m, exp_alerts: []}
+      - alertname: AbideSlowDisk
+        eval_time: 19m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, instance: a}
+            exp_annotations:
+              summary: "The disk of a is slow."
+              runbook: ops/runbooks/alerts.md#abideslowdisk
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_disk_free_bytes{job="abide", instance="a"}', values: 10000-50x90}
+      - {series: 'abide_disk_reserve_bytes{job="abide", instance="a"}', values: 100x90}
+      - {series: 'abide_disk_free_bytes{job="abide", instance="b"}', values: 10000-5x90}
+      - {series: 'abide_disk_reserve_bytes{job="abide", instance="b"}', values: 100x90}
+    alert_rule_test:
+      - {alertname: AbideDiskFilling, eval_time: 30m, exp_alerts: []}
+      - alertname: AbideDiskFilling
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, instance: a}
+            exp_annotations:
+              summary: "The disk of a will be full within six hours."
+              runbook: ops/runbooks/alerts.md#abidediskfilling
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_disk_free_bytes{job="abide", instance="a"}', values: 300x9 150x80}
+      - {series: 'abide_disk_reserve_bytes{job="abide", instance="a"}', values: 100x90}
+    alert_rule_test:
+      - {alertname: AbideDiskAlmostFull, eval_time: 10m, exp_alerts: []}
+      - alertname: AbideDiskAlmostFull
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: abide, instance: a}
+            exp_annotations:
+              summary: "The disk of a is almost full."
+              runbook: ops/runbooks/alerts.md#abidediskalmostfull
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_certificate_expiry_timestamp_seconds{job="abide", instance="a", certificate="peer"}', values: 1210170x90}
+    alert_rule_test:
+      - {alertname: AbideCertificateEnding, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideCertificateEnding
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, instance: a, certificate: peer}
+            exp_annotations:
+              summary: "The peer certificate of a has less than 14 days left."
+              runbook: ops/runbooks/alerts.md#abidecertificateending
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_process_open_files{job="abide", instance="a"}', values: 700x9 900x80}
+      - {series: 'abide_process_open_files_max{job="abide", instance="a"}', values: 1000x90}
+    alert_rule_test:
+      - {alertname: AbideOpenFiles, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideOpenFiles
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, instance: a}
+            exp_annotations:
+              summary: "a uses 90% of its open files."
+              runbook: ops/runbooks/alerts.md#abideopenfiles
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_build_info{job="abide", instance="a"}', values: 1x90}
+      - {series: 'abide_build_info{job="abide", instance="b"}', values: 1x90}
+      - {series: 'abide_snapshots_total{job="abide", instance="b"}', values: 0x90}
+    alert_rule_test:
+      - {alertname: AbideSnapshotsMissing, eval_time: 29m, exp_alerts: []}
+      - alertname: AbideSnapshotsMissing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, instance: a}
+            exp_annotations:
+              summary: "a saves no snapshots."
+              runbook: ops/runbooks/alerts.md#abidesnapshotsmissing
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_snapshot_cut_age_seconds{job="abide", instance="a"}', values: 0+60x90}
+      - {series: 'abide_snapshot_interval_seconds{job="abide", instance="a"}', values: 600x90}
+      - {series: 'abide_snapshot_cut_age_seconds{job="manual"}', values: 0+60x90}
+      - {series: 'abide_snapshot_interval_seconds{job="manual"}', values: 0x90}
+    alert_rule_test:
+      - {alertname: AbideSnapshotOld, eval_time: 35m, exp_alerts: []}
+      - alertname: AbideSnapshotOld
+        eval_time: 36m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: abide}
+            exp_annotations:
+              summary: "No consistent backup was saved in the last three intervals."
+              runbook: ops/runbooks/alerts.md#abidesnapshotold
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_snapshot_check_age_seconds{job="abide", instance="a"}', values: 43000x9 44000x80}
+      - {series: 'abide_snapshot_interval_seconds{job="abide", instance="a"}', values: 600x90}
+      - {series: 'abide_snapshot_check_age_seconds{job="manual"}', values: 90000x90}
+      - {series: 'abide_snapshot_interval_seconds{job="manual"}', values: 0x90}
+    alert_rule_test:
+      - {alertname: AbideSnapshotCheckOld, eval_time: 24m, exp_alerts: []}
+      - alertname: AbideSnapshotCheckOld
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "The full check of a snapshot is overdue."
+              runbook: ops/runbooks/alerts.md#abidesnapshotcheckold
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_snapshot_damaged_total{job="abide", instance="a"}', values: 0x9 2x80}
+    alert_rule_test:
+      - {alertname: AbideSnapshotDamaged, eval_time: 9m, exp_alerts: []}
+      - alertname: AbideSnapshotDamaged
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: abide}
+            exp_annotations:
+              summary: "The snapshot store has damaged or lost an object."
+              runbook: ops/runbooks/alerts.md#abidesnapshotdamaged
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_pending_oldest_age_seconds{job="abide", instance="a"}', values: 0+60x90}
+      - {series: 'abide_invocations{job="abide", status="pending"}', values: 0+10x90}
+      - {series: 'abide_pending_oldest_age_seconds{job="draining"}', values: 0+60x90}
+      - {series: 'abide_invocations{job="draining", status="pending"}', values: 900-10x90}
+    alert_rule_test:
+      - {alertname: AbideQueueGrowing, eval_time: 10m, exp_alerts: []}
+      - alertname: AbideQueueGrowing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "Queues are growing, and the oldest invocation has waited 11m 0s."
+              runbook: ops/runbooks/alerts.md#abidequeuegrowing
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_invocations{job="abide", status="paused"}', values: 0x9 3x80}
+      - {series: 'abide_invocations{job="abide", status="running"}', values: 7x90}
+    alert_rule_test:
+      - {alertname: AbideInvocationsPaused, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideInvocationsPaused
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, status: paused}
+            exp_annotations:
+              summary: "Paused invocations: 3."
+              runbook: ops/runbooks/alerts.md#abideinvocationspaused
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_invocations{job="abide", status="backing-off"}', values: 0x9 1x4 0 1x70}
+    alert_rule_test:
+      - {alertname: AbideInvocationsRetrying, eval_time: 24m, exp_alerts: []}
+      - alertname: AbideInvocationsRetrying
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, status: backing-off}
+            exp_annotations:
+              summary: "Invocations keep failing and retrying."
+              runbook: ops/runbooks/alerts.md#abideinvocationsretrying
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_dead_letters{job="abide", instance="a", partition="p0"}', values: 0x9 2x80}
+      - {series: 'abide_dead_letters{job="abide", instance="b", partition="p0"}', values: 0x9 2x80}
+      - {series: 'abide_dead_letters{job="abide", instance="b", partition="p1"}', values: 0x9 2x80}
+    alert_rule_test:
+      - {alertname: AbideDeadLetters, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideDeadLetters
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "Dead letters: 4."
+              runbook: ops/runbooks/alerts.md#abidedeadletters
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_invocations_completed_total{job="abide", service="Mail", handler="send", outcome="failure"}', values: 0+60x90}
+      - {series: 'abide_invocations_completed_total{job="abide", service="Mail", handler="send", outcome="success"}', values: 0+60x90}
+      - {series: 'abide_invocations_completed_total{job="abide", service="Mail", handler="list", outcome="failure"}', values: 0+6x90}
+      - {series: 'abide_invocations_completed_total{job="abide", service="Mail", handler="list", outcome="success"}', values: 0+60x90}
+    alert_rule_test:
+      - {alertname: AbideHandlerFailing, eval_time: 10m, exp_alerts: []}
+      - alertname: AbideHandlerFailing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Mail, handler: send}
+            exp_annotations:
+              summary: "50% of the invocations of Mail/send fail."
+              runbook: ops/runbooks/alerts.md#abidehandlerfailing

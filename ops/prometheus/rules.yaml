@@ -1,0 +1,203 @@
+# Recording and alert rules. The label `job` identifies a cluster, so scrape each cluster in its own job.
+# Each alert ends in a comparison with its threshold. The tests remove it to check that a real cluster supplies the data.
+groups:
+  - name: abide
+    rules:
+      - record: job_handler:abide_invocations_completed:rate5m
+        expr: sum by (job, service, handler) (rate(abide_invocations_completed_total[5m]))
+      - record: job_handler:abide_invocations_failed:rate5m
+        expr: sum by (job, service, handler) (rate(abide_invocations_completed_total{outcome="failure"}[5m]))
+      - record: job_handler:abide_ingress_request_seconds:p99_5m
+        expr: histogram_quantile(0.99, sum by (job, service, handler, le) (rate(abide_ingress_request_seconds_bucket[5m])))
+      - record: job_status:abide_invocations:sum
+        expr: sum by (job, status) (abide_invocations)
+      - record: job_partition:abide_spare_voters:max
+        expr: max by (job, partition) (abide_partition_voters_reachable - floor((abide_partition_voters > 1) / 2) - 1)
+      - record: job:abide_snapshot_interval_seconds:max
+        expr: max by (job) (abide_snapshot_interval_seconds)
+
+      - alert: AbideClusterAway
+        expr: (count by (job) (abide_build_info) or 0 * count by (job) (last_over_time(abide_build_info[1d]))) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} answers scrapes."
+          runbook: ops/runbooks/alerts.md#abideclusteraway
+
+      - alert: AbideNodeAway
+        expr: max by (job, member) (abide_node_unreachable) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} is unreachable."
+          runbook: ops/runbooks/alerts.md#abidenodeaway
+
+      - alert: AbideNodeNotReady
+        expr: abide_ready == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests to {{ $labels.instance }} fail."
+          runbook: ops/runbooks/alerts.md#abidenodenotready
+
+      - alert: AbidePartitionWithoutLeader
+        expr: sum by (job) (1 - max by (job, partition) (abide_partition_available)) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Partitions without a leader: {{ $value }}."
+          runbook: ops/runbooks/alerts.md#abidepartitionwithoutleader
+
+      - alert: AbideOneNodeFromStandstill
+        expr: sum by (job) (job_partition:abide_spare_voters:max == bool 0) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Partitions that stop if another node fails: {{ $value }}."
+          runbook: ops/runbooks/alerts.md#abideonenodefromstandstill
+
+      - alert: AbideReplicaLag
+        expr: max by (job, partition) (abide_follower_lag_entries) > 10000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica of {{ $labels.partition }} is {{ $value }} entries behind."
+          runbook: ops/runbooks/alerts.md#abidereplicalag
+
+      - alert: AbideReplicaDiverged
+        expr: increase(abide_replica_divergence_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The state of {{ $labels.partition }} on {{ $labels.instance }} differed from other replicas."
+          runbook: ops/runbooks/alerts.md#abidereplicadiverged
+
+      - alert: AbideClockOff
+        expr: abs(abide_clock_off_seconds) > 5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}."
+          runbook: ops/runbooks/alerts.md#abideclockoff
+
+      - alert: AbideLogTimeAhead
+        expr: max by (job) (abide_logs_ahead_seconds) > 5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Log time is {{ $value | humanizeDuration }} ahead of the time of day."
+          runbook: ops/runbooks/alerts.md#abidelogtimeahead
+
+      - alert: AbideSlowDisk
+        expr: avg_over_time(abide_disk_slow[5m]) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow."
+          runbook: ops/runbooks/alerts.md#abideslowdisk
+
+      - alert: AbideDiskFilling
+        expr: predict_linear(abide_disk_free_bytes[1h], 6 * 3600) - abide_disk_reserve_bytes < 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within six hours."
+          runbook: ops/runbooks/alerts.md#abidediskfilling
+
+      - alert: AbideDiskAlmostFull
+        expr: abide_disk_free_bytes / abide_disk_reserve_bytes < 2
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is almost full."
+          runbook: ops/runbooks/alerts.md#abidediskalmostfull
+
+      - alert: AbideCertificateEnding
+        expr: (abide_certificate_expiry_timestamp_seconds - time()) / 86400 < 14
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 14 days left."
+          runbook: ops/runbooks/alerts.md#abidecertificateending
+
+      - alert: AbideOpenFiles
+        expr: abide_process_open_files / abide_process_open_files_max > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open files."
+          runbook: ops/runbooks/alerts.md#abideopenfiles
+
+      - alert: AbideSnapshotsMissing
+        expr: (count by (job, instance) (abide_snapshots_total) or 0 * count by (job, instance) (abide_build_info)) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} saves no snapshots."
+          runbook: ops/runbooks/alerts.md#abidesnapshotsmissing
+
+      - alert: AbideSnapshotOld
+        expr: max by (job) (abide_snapshot_cut_age_seconds) / clamp_min(job:abide_snapshot_interval_seconds:max > 0, 4) > 3
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No consistent backup was saved in the last three intervals."
+          runbook: ops/runbooks/alerts.md#abidesnapshotold
+
+      - alert: AbideSnapshotCheckOld
+        expr: |-
+          max by (job) (abide_snapshot_check_age_seconds)
+          / clamp_max(72 * (job:abide_snapshot_interval_seconds:max > 0) or job:abide_snapshot_interval_seconds:max + 172800, 172800) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The full check of a snapshot is overdue."
+          runbook: ops/runbooks/alerts.md#abidesnapshotcheckold
+
+      - alert: AbideSnapshotDamaged
+        expr: sum by (job) (increase(abide_snapshot_damaged_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The snapshot store has damaged or lost an object."
+          runbook: ops/runbooks/alerts.md#abidesnapshotdamaged
+
+      - alert: AbideQueueGrowing
+        expr: |-
+          max by (job) (abide_pending_oldest_age_seconds)
+          * on (job) (delta(job_status:abide_invocations:sum{status="pending"}[10m]) > bool 0) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queues are growing, and the oldest invocation has waited {{ $value | humanizeDuration }}."
+          runbook: ops/runbooks/alerts.md#abidequeuegrowing
+
+      - alert: AbideInvocationsPaused
+        expr: job_status:abide_invocations:sum{status="paused"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Paused invocations: {{ $value }}."
+          runbook: ops/runbooks/alerts.md#abideinvocationspaused
+
+      - alert: AbideInvocationsRetrying
+        expr: max_over_time(job_status:abide_invocations:sum{status="backing-off"}[2m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Invocations keep failing and retrying."
+          runbook: ops/runbooks/alerts.md#abideinvocationsretrying
+
+      - alert: AbideDeadLetters
+        expr: sum by (job) (max by (job, partition) (abide_dead_letters)) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Dead letters: {{ $value }}."
+          runbook: ops/runbooks/alerts.md#abidedeadletters
+
+      - alert: AbideHandlerFailing
+        expr: job_handler:abide_invocations_failed:rate5m / (job_handler:abide_invocations_completed:rate5m > 0) > 0.2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the invocations of {{ $labels.service }}/{{ $labels.handler }} fail."
+          runbook: ops/runbooks/alerts.md#abidehandlerfailing
