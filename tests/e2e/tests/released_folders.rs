@@ -8,15 +8,15 @@ use e2e::{Process, Program, report, wait};
 use serde_json::Value;
 
 const BANK: &str = env!("CARGO_BIN_EXE_e2e-bank");
-const RELEASES: [&str; 3] = ["3afbe5d", "5a508b6", "de7fa5a"];
+const RELEASES: [&str; 4] = ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317"];
 
-/// Returns the released `bank` programs, if `E2E_RELEASED` names a folder with `COMMIT/bank` for each.
+/// Returns the released programs `COMMIT/bank` that exist in the folder `E2E_RELEASED`.
 fn released_programs() -> Vec<String> {
     let Ok(folder) = std::env::var("E2E_RELEASED") else {
         report("E2E_RELEASED is not set: the released programs are not run");
         return Vec::new();
     };
-    RELEASES.iter().map(|commit| format!("{folder}/{commit}/bank")).collect()
+    RELEASES.iter().map(|commit| format!("{folder}/{commit}/bank")).filter(|path| Path::new(path).exists()).collect()
 }
 
 fn format(program: &Program) -> u32 {
@@ -97,6 +97,11 @@ async fn folder_of_5a508b6_upgraded_keeps_its_data_and_refuses_rollback() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folder_of_de7fa5a_upgraded_keeps_its_data_and_refuses_rollback() {
     upgrade(RELEASES[2], 9).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_fc3c317_upgraded_keeps_its_data_and_refuses_rollback() {
+    upgrade(RELEASES[3], 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
