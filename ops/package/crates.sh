@@ -24,7 +24,10 @@ for archive in "$stage"/package/*.crate; do
     mkdir -p "$project/vendor/$name"
     # Archives have fixed file times. Without -m, cargo would not notice an update.
     tar -xzmf "$archive" --strip-components 1 -C "$project/vendor/$name"
-    # Cargo warns about unused patches, and programs do not need the command's crates.
-    case $name in abide-cli | abide-restore) continue ;; esac
+    # Cargo warns about unused patches, so the crates that a program may not need are found by path.
+    manifest=$project/vendor/$name/Cargo.toml
+    awk -F '[].]' '1; /^.dependencies.abide-(otlp|restore|sql).$/ { print "path = \"../" $2 "\"" }' "$manifest" >"$stage/manifest"
+    mv "$stage/manifest" "$manifest"
+    case $name in abide-cli | abide-otlp | abide-restore | abide-sql) continue ;; esac
     echo "$name = { path = \"vendor/$name\" }" >>"$config"
 done

@@ -11,11 +11,15 @@ git -C "$repository" ls-files -z | tar -C "$repository" --null -T - -c | tar -x 
 cd "$work/abide"
 eval "$(sed -n '/^ops\/package\/crates.sh/,/^cargo run/p' README.md | sed '$d')"
 
-# The command depends on the remaining packages and on the feature s3, so one build covers them all.
-echo 'abide-restore = { path = "vendor/abide-restore" }' >>.cargo/config.toml
-cargo add --quiet abide-cli --path vendor/abide-cli
 cargo build --quiet
 for package in vendor/*; do
     ls "$package"/{README.md,LICENSE-MIT,LICENSE-APACHE} >/dev/null
 done
 bash "$repository/tests/package/account.sh" "$CARGO_TARGET_DIR/debug/hello"
+
+# The command needs the remaining packages. Their dependencies take ten minutes to build, so by default they are only resolved.
+cargo add --quiet abide-cli --path vendor/abide-cli
+diff <(ls vendor) <(cargo tree --quiet --prefix none | grep -o '^abide[a-z-]*' | sort -u)
+if [ "${1:-}" = --all ]; then
+    cargo build --quiet
+fi
