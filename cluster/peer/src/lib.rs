@@ -58,3 +58,4 @@ pub use peers::{PeerStatus, Peers};
 pub use refusal::Refusal;
 pub use service::{Declined, PeerCaller, PeerHandler};
 pub use settings::{FRAME_BYTES_MAX, PeerLimits, PeerSettings, Timing, TlsFiles, TlsMode, TlsSettings};
+pub use tls::certificate_end;

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     net::TcpListener,
     sync::{Arc, Mutex, RwLock},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
@@ -142,6 +142,12 @@ impl Peers {
     #[must_use]
     pub fn boot_id(&self) -> u64 {
         self.0.context.identity().boot_id
+    }
+
+    /// Returns when the node's certificate (`peer`) and its authority (`peer-ca`) expire. Without TLS the list is empty.
+    #[must_use]
+    pub fn certificate_ends(&self) -> Vec<(&'static str, SystemTime)> {
+        self.0.context.tls.as_ref().map(|tls| tls.current().ends()).unwrap_or_default()
     }
 
     /// Reloads the certificate files for new connections, even if they appear unchanged. A failure is logged.

@@ -8,7 +8,7 @@ use std::{
     fs,
     path::Path,
     sync::{Arc, Mutex},
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use rustls::{
@@ -39,11 +39,18 @@ pub(crate) struct Material {
     key: PrivateKeyDer<'static>,
     verifier: Arc<WebPkiServerVerifier>,
     server: Arc<ServerConfig>,
+    /// The end of the longest-lived authority. The file holds two while one replaces the other.
+    ca_end: Option<SystemTime>,
 }
 
 impl Material {
     pub(crate) fn server(&self) -> Arc<ServerConfig> {
         self.server.clone()
+    }
+
+    pub(crate) fn ends(&self) -> Vec<(&'static str, SystemTime)> {
+        let ends = [("peer", certificate_end(&self.chain[0])), ("peer-ca", self.ca_end)];
+        ends.into_iter().filter_map(|(name, end)| Some((name, end?))).collect()
     }
 
     /// Settings for a connection to `node`, or to any node.
@@ -63,6 +70,7 @@ impl Material {
     fn read(files: &TlsFiles) -> Result<Self, PeerError> {
         let broken = |path: &Path, reason: String| PeerError::Material { path: path.to_path_buf(), reason };
         let roots_der = certificates(&files.ca)?;
+        let ca_end = roots_der.iter().filter_map(certificate_end).max();
         let chain = certificates(&files.certificate)?;
         let key = fs::read(&files.key).map_err(|error| PeerError::file("read", &files.key, error))?;
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(|error| broken(&files.key, error.to_string()))?;
@@ -87,7 +95,21 @@ impl Material {
             .map_err(|error| broken(&files.key, error.to_string()))?;
         server.alpn_protocols = vec![ALPN.to_vec()];
         server.send_tls13_tickets = 0;
-        Ok(Self { chain, key, verifier, server: Arc::new(server) })
+        Ok(Self { chain, key, verifier, server: Arc::new(server), ca_end })
+    }
+}
+
+/// Returns the time at which a certificate expires, or `None` if it is malformed.
+#[must_use]
+pub fn certificate_end(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
+    // webpki reports the date only in its error for an expired certificate.
+    let never = UnixTime::since_unix_epoch(Duration::MAX);
+    let certificate = EndEntityCert::try_from(certificate).ok()?;
+    match certificate.verify_for_usage(&[], &[], &[], never, KeyUsage::server_auth(), None, None) {
+        Err(webpki::Error::CertExpired { not_after, .. }) => {
+            Some(SystemTime::UNIX_EPOCH + Duration::from_secs(not_after.as_secs()))
+        }
+        _ => None,
     }
 }
 

@@ -1,4 +1,4 @@
-//! A TCP listener that serves HTTP/1.1 and h2c on one port and limits the resources that a peer can hold.
+//! A TCP listener that serves HTTP/1.1 and HTTP/2 on one port, with or without TLS, and limits the resources that a peer can hold.
 //!
 //! `pool` limits the number of connections, and `connection` their buffers and idle time.
 
@@ -6,6 +6,8 @@ mod activity;
 mod connection;
 mod pool;
 mod progress;
+mod stream;
+mod tls;
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -26,6 +28,7 @@ use tokio::time::sleep;
 
 use self::connection::HttpServer;
 use self::pool::ConnectionPool;
+pub(crate) use self::tls::ListenerTls;
 use crate::open_files::ConnectionLimit;
 
 /// The default of [`ListenerSettings::stall_timeout`].
@@ -97,7 +100,7 @@ impl ReservedPort {
     pub fn listen(self) -> Result<Listener, BindError> {
         let Self { socket, addr, name } = self;
         let socket = socket.listen(BACKLOG).map_err(|source| BindError { addr, door: name, source })?;
-        Ok(Listener { socket, addr })
+        Ok(Listener { socket, addr, tls: None })
     }
 }
 
@@ -105,6 +108,7 @@ impl ReservedPort {
 pub struct Listener {
     socket: TcpListener,
     addr: SocketAddr,
+    tls: Option<Arc<ListenerTls>>,
 }
 
 impl Listener {
@@ -119,6 +123,10 @@ impl Listener {
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    pub(crate) fn with_tls(self, tls: Option<Arc<ListenerTls>>) -> Self {
+        Self { tls, ..self }
     }
 
     /// Serves connections until `stop` is requested, calling `service` once per connection. Requests in flight then get up to `drain` to
@@ -138,7 +146,7 @@ impl Listener {
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
         let mut pool = ConnectionPool::new(self.addr, settings.limit, Arc::clone(&settings.rejections));
-        let server = Arc::new(HttpServer::new(settings, stop.clone()));
+        let server = Arc::new(HttpServer::new(settings, self.tls.clone(), stop.clone()));
         let mut stopped = pin!(stop.requested());
         loop {
             let accepted = tokio::select! {
@@ -151,7 +159,7 @@ impl Listener {
                     Some(slot) => {
                         pool.spawn(slot, |activity| Arc::clone(&server).run(stream, service(client.ip()), activity))
                     }
-                    None => pool.refuse(stream),
+                    None => pool.refuse(stream, self.tls.as_deref()),
                 },
                 Err(error) => {
                     // The process is out of file descriptors, or the client has disconnected.
@@ -163,7 +171,7 @@ impl Listener {
         for (stream, client) in close(self.socket) {
             match pool.reserve(client) {
                 Some(slot) => pool.spawn(slot, |activity| Arc::clone(&server).run(stream, service(client), activity)),
-                None => pool.refuse(stream),
+                None => pool.refuse(stream, self.tls.as_deref()),
             }
         }
         Drained { cut: pool.drain(drain).await }

@@ -3,6 +3,7 @@
 //! A node starts in this order: data directory, databases, handler threads, driver, listeners. It stops in reverse order, so accepted work
 //! is either finished or durable in the log.
 
+mod certificates;
 mod disk;
 mod ports;
 mod runtimes;
@@ -31,6 +32,7 @@ use abide_storage::{DataDir, DataDirError, StorageError};
 use tokio::task::JoinHandle as TaskHandle;
 use tokio::time::{sleep, timeout};
 
+use self::certificates::ListenerCertificates;
 use self::ports::ListenAddresses;
 use self::runtimes::{BackgroundRuntime, Runtimes};
 use crate::ingress::Ingress;
@@ -148,6 +150,7 @@ pub struct Node {
     stop: Stop,
     health: Health,
     addresses: ListenAddresses,
+    certificates: ListenerCertificates,
     shutdown_delay: Duration,
     /// The listeners and background tasks.
     tasks: Vec<TaskHandle<()>>,
@@ -200,6 +203,16 @@ impl Node {
     #[must_use]
     pub fn admin(&self) -> SocketAddr {
         self.addresses.admin
+    }
+
+    #[must_use]
+    pub fn ingress_url(&self) -> String {
+        url(self.addresses.ingress, self.certificates.ingress.is_some())
+    }
+
+    #[must_use]
+    pub fn admin_url(&self) -> String {
+        url(self.addresses.admin, self.certificates.admin.is_some())
     }
 
     #[must_use]
@@ -261,4 +274,8 @@ impl Node {
             tracing::error!("the driver panicked; the next start replays the log");
         }
     }
+}
+
+fn url(addr: SocketAddr, has_tls: bool) -> String {
+    format!("{}://{addr}", if has_tls { "https" } else { "http" })
 }

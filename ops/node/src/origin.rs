@@ -38,6 +38,8 @@ pub(crate) struct OriginPolicy {
     origins: Vec<String>,
     /// The hint in the error for a refused origin.
     advice: &'static str,
+    /// The start of the listener's own origin. It is empty if the scheme is unknown, because a proxy may add TLS.
+    scheme: &'static str,
 }
 
 impl OriginPolicy {
@@ -51,13 +53,20 @@ impl OriginPolicy {
             hosts_setting: "ingress.hosts",
             origins: settings.origins.clone(),
             advice: "; if they are yours, add the origin to `ingress.origins`",
+            scheme: own_scheme(settings.has_tls()),
         }
     }
 
     /// Returns the policy for the admin listener, which always checks host names and accepts no other origin.
     pub(crate) fn admin(settings: &config::Admin) -> Self {
         let hosts = Some(settings.hosts.clone());
-        Self { hosts, hosts_setting: "admin.hosts", origins: Vec::new(), advice: "" }
+        Self {
+            hosts,
+            hosts_setting: "admin.hosts",
+            origins: Vec::new(),
+            advice: "",
+            scheme: own_scheme(settings.has_tls()),
+        }
     }
 
     /// Checks a request. Returns the value for `Access-Control-Allow-Origin` if the request comes from another allowed origin.
@@ -82,7 +91,11 @@ impl OriginPolicy {
             (Some("same-origin" | "none"), _) | (None, None) => return Ok(None),
             // A followed link is safe: the linking page cannot read the response, and GET changes nothing.
             (Some(_), None) if method == Method::GET && text(&FETCH_MODE) == Some("navigate") => return Ok(None),
-            (None, Some(origin)) if host.is_some_and(|host| is_same_origin(origin, host)) => return Ok(None),
+            (None, Some(origin))
+                if origin.starts_with(self.scheme) && host.is_some_and(|host| is_same_origin(origin, host)) =>
+            {
+                return Ok(None);
+            }
             _ => {}
         }
         if self.origins.iter().any(|known| known == ANY) {
@@ -99,6 +112,10 @@ impl OriginPolicy {
         };
         Err(OriginError::Origin { origin, advice: self.advice })
     }
+}
+
+fn own_scheme(has_tls: bool) -> &'static str {
+    if has_tls { "https://" } else { "" }
 }
 
 /// Returns whether a foreign page may have caused an admitted GET request. The cause may be a followed link or, on untrusted connections
@@ -208,6 +225,13 @@ mod tests {
             assert_eq!(checked.is_ok(), fine, "{method} {headers:?}");
             assert!(checked.is_err() || checked == Ok(None), "{method} {headers:?}");
         }
+    }
+
+    #[test]
+    fn plain_page_of_the_same_host_is_foreign_under_tls() {
+        let policy = OriginPolicy::admin(&config::Admin { tls_cert: "node.pem".into(), ..config::Admin::default() });
+        let accepts = |origin| check(&policy, &Method::POST, &[("host", "localhost"), ("origin", origin)]).is_ok();
+        assert!(accepts("https://localhost") && !accepts("http://localhost"));
     }
 
     #[test]

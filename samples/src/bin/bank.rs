@@ -11,7 +11,7 @@ fn main() -> ExitCode {
     abide::Server::builder()
         .bind::<Account>()
         .hint(|bank| {
-            let url = format!("http://{}", bank.ingress());
+            let url = bank.ingress_url();
             format!(
                 "\nTry:\n  \
                  curl {url}/Account/alice/deposit --json 100\n  \

@@ -12,7 +12,7 @@ fn main() -> ExitCode {
         .bind::<Room>()
         .bind::<Inbox>()
         .hint(|node| {
-            let url = format!("http://{}", node.ingress());
+            let url = node.ingress_url();
             format!(
                 "\nTry:\n  \
                  curl {url}/Room/lobby/join --json '\"ada\"'\n  \

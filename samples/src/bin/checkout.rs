@@ -19,7 +19,7 @@ fn main() -> ExitCode {
         .bind::<Order>()
         .bind_with(move || Payments::new(book.clone(), LIMIT))
         .hint(|node| {
-            let url = format!("http://{}", node.ingress());
+            let url = node.ingress_url();
             format!(
                 "\nTry:\n  \
                  curl {url}/Stock/lamp/restock --json '{{\"quantity\":5,\"price\":1999}}'\n  \

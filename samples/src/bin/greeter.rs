@@ -10,6 +10,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     abide::Server::builder()
         .bind::<Greeter>()
-        .hint(|node| format!("\nTry:\n  curl http://{}/Greeter/greet --json '\"Ada\"'", node.ingress()))
+        .hint(|node| format!("\nTry:\n  curl {}/Greeter/greet --json '\"Ada\"'", node.ingress_url()))
         .serve()
 }

@@ -19,7 +19,7 @@ fn main() -> ExitCode {
         .bind::<Reminders>()
         .schedule(digest)
         .hint(|node| {
-            let (url, admin) = (format!("http://{}", node.ingress()), format!("http://{}", node.admin()));
+            let (url, admin) = (node.ingress_url(), node.admin_url());
             format!(
                 "\nTry:\n  \
                  curl {url}/Reminders/ada/remind --json '{{\"text\":\"water the plants\",\"in_seconds\":5}}'\n  \

@@ -12,7 +12,7 @@ fn main() -> ExitCode {
         .bind::<Signup>()
         .bind::<Letterbox>()
         .hint(|node| {
-            let url = format!("http://{}", node.ingress());
+            let url = node.ingress_url();
             format!(
                 "\nTry:\n  \
                  curl {url}/Signup/ada/run/send --json '\"ada@example.org\"'\n  \

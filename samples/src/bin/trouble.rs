@@ -18,8 +18,8 @@ fn main() -> ExitCode {
         .bind::<Checkout>()
         .schedule(Schedule::cron("monthly-report", "0 6 1 * *").call("Report", "make").input(&3))
         .hint(|node| {
-            let (ingress, admin) = (node.ingress(), node.admin());
-            format!("\nMake trouble:\n  curl -X POST http://{ingress}/Trouble/make\nand look at it:\n  http://{admin}/")
+            let (ingress, admin) = (node.ingress_url(), node.admin_url());
+            format!("\nMake trouble:\n  curl -X POST {ingress}/Trouble/make\nand look at it:\n  {admin}/")
         })
         .serve()
 }

@@ -181,8 +181,8 @@ impl ServerBuilder {
         let (levels, mut level) = tokio::sync::watch::channel(None);
         running.0.on_log_level(move |level| drop(levels.send_replace(level.map(str::to_owned))));
         supervisor.report_ready();
-        print_line(&format!("ingress  http://{}", running.ingress()));
-        print_line(&format!("admin    http://{}", running.admin()));
+        print_line(&format!("ingress  {}", running.ingress_url()));
+        print_line(&format!("admin    {}", running.admin_url()));
         print_line(&format!("peer     {}", running.0.peer()));
         print_line(&format!("data     {}", config.data.display()));
         if let Some(hint) = self.hint {
@@ -287,6 +287,18 @@ impl Running {
     #[must_use]
     pub fn admin(&self) -> SocketAddr {
         self.0.admin()
+    }
+
+    /// Returns the URL of the ingress, such as `https://127.0.0.1:8080`.
+    #[must_use]
+    pub fn ingress_url(&self) -> String {
+        self.0.ingress_url()
+    }
+
+    /// Returns the URL of the admin API and the web UI.
+    #[must_use]
+    pub fn admin_url(&self) -> String {
+        self.0.admin_url()
     }
 
     /// Waits until the node is removed from its cluster. It then refuses all requests and should be stopped.

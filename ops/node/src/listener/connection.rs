@@ -27,9 +27,10 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-use super::ListenerSettings;
 use super::activity::ConnectionActivity;
 use super::progress::TrackedStream;
+use super::stream::ClientStream;
+use super::{ListenerSettings, ListenerTls};
 
 /// Maximum concurrent streams of an HTTP/2 connection.
 const STREAMS_MAX: u32 = 256;
@@ -55,13 +56,40 @@ const _: () = assert!(H2_HEADER_BYTES_MAX as usize > limits::HEADER_BYTES_MAX);
 pub(super) struct HttpServer {
     builder: Builder<TokioExecutor>,
     settings: ListenerSettings,
+    tls: Option<Arc<ListenerTls>>,
     stop: Stop,
     half_closed: Arc<Semaphore>,
 }
 
 impl HttpServer {
-    pub(super) fn new(settings: ListenerSettings, stop: Stop) -> Self {
-        Self { builder: builder(), settings, stop, half_closed: Arc::new(Semaphore::new(HALF_CLOSED_MAX)) }
+    pub(super) fn new(settings: ListenerSettings, tls: Option<Arc<ListenerTls>>, stop: Stop) -> Self {
+        Self { builder: builder(), settings, tls, stop, half_closed: Arc::new(Semaphore::new(HALF_CLOSED_MAX)) }
+    }
+
+    /// Completes the TLS handshake, if the listener has a certificate. Until then, the connection counts as idle.
+    async fn establish(&self, stream: TcpStream, activity: &ConnectionActivity) -> Option<ClientStream> {
+        let Some(tls) = &self.tls else { return Some(ClientStream::Plain(stream)) };
+        let lingered = async {
+            self.stop.requested().await;
+            sleep(LINGER_TIME).await;
+        };
+        let rejection = tokio::select! {
+            biased;
+            result = ClientStream::handshake(stream, tls.acceptor()) => match result {
+                Ok(stream) => {
+                    activity.touch();
+                    return Some(stream);
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "a TLS handshake failed");
+                    Rejection::Handshake
+                }
+            },
+            () = activity.evicted.notified() => Rejection::Evicted,
+            () = lingered => return None,
+        };
+        self.settings.rejections.count(rejection);
+        None
     }
 
     pub(super) async fn run<S, B>(self: Arc<Self>, stream: TcpStream, service: S, activity: Arc<ConnectionActivity>)
@@ -77,6 +105,7 @@ impl HttpServer {
         let _open = Decrement(open.clone());
         // Responses are written whole, so Nagle's algorithm would only delay them.
         let _ = stream.set_nodelay(true);
+        let Some(stream) = self.establish(stream, &activity).await else { return };
         let service = ObservedService { inner: service, activity: Arc::clone(&activity) };
         let io = TokioIo::new(TrackedStream::new(stream, Arc::clone(&activity), Arc::clone(&self.half_closed)));
         let mut connection = pin!(self.builder.serve_connection(io, service));

@@ -9,13 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_engine::metrics::{Rejection, Rejections};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::{self, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_rustls::TlsAcceptor;
 
+use super::ListenerTls;
 use super::activity::{ConnectionActivity, EVICTION_AGE};
+use super::stream::ClientStream;
 use crate::open_files::ConnectionLimit;
 use crate::shares::{Reservation, Shares};
 
@@ -115,12 +117,13 @@ impl ConnectionPool {
         self.open.insert(task.id(), (client, activity));
     }
 
-    pub(super) fn refuse(&mut self, stream: TcpStream) {
+    pub(super) fn refuse(&mut self, stream: TcpStream, tls: Option<&ListenerTls>) {
         self.rejections.count(Rejection::Connections);
         self.warn("refusing new connections because the open ones are busy");
         if let Ok(permit) = Arc::clone(&self.refusals).try_acquire_owned() {
+            let acceptor = tls.map(ListenerTls::http1_acceptor);
             tokio::spawn(async move {
-                let _ = timeout(REFUSAL_TIME, send_refusal(stream)).await;
+                let _ = timeout(REFUSAL_TIME, send_refusal(stream, acceptor)).await;
                 drop(permit);
             });
         }
@@ -154,19 +157,14 @@ impl ConnectionPool {
     }
 }
 
-/// Sends a 429 for an excess connection. The request is read too, or the peer might see a reset before the response.
-async fn send_refusal(mut stream: TcpStream) -> io::Result<()> {
+/// Sends a 429 for an excess connection.
+async fn send_refusal(stream: TcpStream, acceptor: Option<TlsAcceptor>) -> io::Result<()> {
     const BODY: &str = "{\"code\":429,\"message\":\"too many connections, in total or from your address \
                         (`ingress.connections_max`, or the limit of open files); try again later\",\
                         \"source\":\"ingress\",\"abide_code\":\"AB0429\"}";
-    let answer = format!(
-        "HTTP/1.1 429 Too Many Requests\r\ncontent-type: application/json\r\nretry-after: 1\r\n\
-         x-restate-error-source: ingress\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{BODY}",
-        BODY.len()
-    );
-    stream.write_all(answer.as_bytes()).await?;
-    stream.shutdown().await?;
-    let mut sink = [0; 1024];
-    while stream.read(&mut sink).await? > 0 {}
-    Ok(())
+    let stream = match acceptor {
+        Some(acceptor) => ClientStream::handshake(stream, acceptor).await?,
+        None => ClientStream::Plain(stream),
+    };
+    stream.refuse("429 Too Many Requests", "retry-after: 1\r\nx-restate-error-source: ingress\r\n", BODY).await
 }

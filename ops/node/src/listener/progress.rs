@@ -9,11 +9,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Sleep, sleep};
 
 use super::activity::ConnectionActivity;
+use super::stream::ClientStream;
 
 /// Time that a half-closed client may wait for its response. A disconnected client looks the same, and its request would otherwise stay in
 /// memory.
@@ -22,7 +22,7 @@ const HALF_CLOSE_TIME: Duration = Duration::from_secs(10);
 /// A stream whose writes count as activity, because a client may still be reading a response long after the HTTP layer received it. A
 /// client that half-closes after its request still gets a response within [`HALF_CLOSE_TIME`].
 pub(super) struct TrackedStream {
-    stream: TcpStream,
+    stream: ClientStream,
     activity: Arc<ConnectionActivity>,
     /// Limits the half-closed clients of a listener.
     permits: Arc<Semaphore>,
@@ -31,7 +31,7 @@ pub(super) struct TrackedStream {
 }
 
 impl TrackedStream {
-    pub(super) fn new(stream: TcpStream, activity: Arc<ConnectionActivity>, permits: Arc<Semaphore>) -> Self {
+    pub(super) fn new(stream: ClientStream, activity: Arc<ConnectionActivity>, permits: Arc<Semaphore>) -> Self {
         Self { stream, activity, permits, half_closed: None }
     }
 
@@ -88,7 +88,12 @@ impl AsyncWrite for TrackedStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        // TLS buffers the end of a response, so only the flush shows that the client is not reading.
+        if matches!(self.stream, ClientStream::Tls(_)) {
+            self.activity.blocked.store(flushed.is_pending(), Ordering::Relaxed);
+        }
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

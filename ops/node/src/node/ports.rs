@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::certificates::ListenerCertificates;
 use super::{DRAIN_TIME, StartError};
 use crate::listener::{Listener, ReservedPort};
 use crate::open_files::FileBudget;
@@ -23,6 +24,7 @@ pub(super) struct ListenAddresses {
 
 pub(super) struct Ports {
     pub(super) addresses: ListenAddresses,
+    pub(super) certificates: ListenerCertificates,
     /// Refuses connections until the node can serve requests.
     pub(super) ingress: ReservedPort,
     /// Passes the API to the running admin listener.
@@ -34,8 +36,9 @@ pub(super) struct Ports {
 /// Returns the HTTP ports and the socket for other nodes.
 pub(super) fn bind(config: &Config, runtime: &Handle, files: FileBudget) -> Result<(Ports, TcpListener), StartError> {
     let _entered = runtime.enter();
+    let certificates = ListenerCertificates::open(config)?;
     let ingress = ReservedPort::bind(config.ingress.addr, "ingress")?;
-    let admin = Listener::bind(config.admin.addr, "admin")?;
+    let admin = Listener::bind(config.admin.addr, "admin")?.with_tls(certificates.admin.clone());
     let refused = |source| StartError::Peer { addr: config.peer.addr, source };
     let peer = TcpListener::bind(config.peer.addr).map_err(refused)?;
     let addresses =
@@ -43,11 +46,12 @@ pub(super) fn bind(config: &Config, runtime: &Handle, files: FileBudget) -> Resu
 
     let stop = Stop::default();
     let (admin_api, api) = watch::channel(None);
-    let (router, settings, admin_stop) = (operators::startup::router(api), config.admin.clone(), stop.clone());
+    let (router, mut settings, admin_stop) = (operators::startup::router(api), config.admin.clone(), stop.clone());
+    settings.hosts.extend(certificates.admin.iter().flat_map(|tls| tls.current().names.clone()));
     let admin_task = runtime.spawn(async move {
         if let Err(error) = operators::serve(admin, router, &settings, files.admin, admin_stop, DRAIN_TIME).await {
             tracing::error!(%error, "cannot serve the admin API");
         }
     });
-    Ok((Ports { addresses, ingress, admin_api, admin_task, stop }, peer))
+    Ok((Ports { addresses, certificates, ingress, admin_api, admin_task, stop }, peer))
 }

@@ -322,9 +322,10 @@ fn serve(
     let NodeMembership { node, info, joined, peers, transport, identity, founded_here, .. } = member;
     let OpenedNode { cluster, host, driver_thread, archive } = opened;
     let (runtime, peer_runtime) = (runtimes.listeners.handle(), runtimes.peers.handle());
-    let Ports { addresses, ingress: at_ingress, admin_api, admin_task, stop } = ports;
+    let Ports { addresses, certificates, ingress: at_ingress, admin_api, admin_task, stop } = ports;
     let mut tasks = vec![
         admin_task,
+        runtime.spawn(certificates.clone().watch(peers.clone(), cluster.clone(), stop.clone())),
         peer_runtime.spawn(cluster::roster(
             cluster.clone(),
             peers.clone(),
@@ -366,7 +367,7 @@ fn serve(
     let settings = ingress::IngressSettings::new(&config.ingress, addresses.ingress, start.files.ingress);
     let at_ingress = {
         let _entered = runtime.enter();
-        at_ingress.listen()?
+        at_ingress.listen()?.with_tls(certificates.ingress.clone())
     };
     let ingress = Ingress::new(engine.clone(), &settings, health.clone());
     let serving = ingress.serve(at_ingress, settings, stop.clone(), DRAIN_TIME);
@@ -381,6 +382,7 @@ fn serve(
         stop,
         health,
         addresses,
+        certificates,
         shutdown_delay: config.ingress.shutdown_delay,
         tasks,
         runtimes,
