@@ -1,9 +1,10 @@
 //! A blocking client for the admin API and the ingress, with limits on time and response size.
 //!
-//! The client tries its addresses in order. It starts each later request with the address that answered last.
+//! With several addresses, the client first probes for a node that responds. It starts each later request with the address that answered last.
 
 use std::cell::Cell;
 use std::ops::Deref;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use abide_api::{Refused, Renewed};
@@ -14,12 +15,16 @@ use serde_json::value::RawValue;
 use ureq::Agent;
 use ureq::http::{Method, Request};
 
+use crate::credentials::Credentials;
 use crate::error::CliError;
 
 /// The maximum response size, in bytes.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
 const CONNECT_TIME: Duration = Duration::from_secs(5);
+
+/// Time that an address has to answer a probe before the next one is probed as well.
+const PROBE_DELAY: Duration = Duration::from_millis(300);
 
 /// The characters to escape in a path segment: all but the unreserved ones of RFC 3986.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~').remove(b'.');
@@ -58,12 +63,20 @@ impl ListenerKind {
 }
 
 /// A client of one listener.
+#[derive(Clone)]
 pub(crate) struct HttpClient {
-    agent: Agent,
-    bases: Vec<String>,
+    nodes: Vec<NodeAddress>,
     /// The index of the address that answered last.
-    current: Cell<usize>,
+    current: Cell<Option<usize>>,
+    timeout: Option<Duration>,
     listener: ListenerKind,
+}
+
+#[derive(Clone)]
+struct NodeAddress {
+    base: String,
+    agent: Agent,
+    token: Option<String>,
 }
 
 /// An HTTP response with any status.
@@ -74,7 +87,7 @@ pub(crate) struct HttpResponse {
 }
 
 impl HttpClient {
-    /// Creates a client for `addresses`, each `http://host:port` or `host:port`. `timeout` is the request timeout, if any.
+    /// Creates a client for `addresses`, each a URL or `host:port`. `timeout` is the request timeout, if any.
     ///
     /// # Errors
     /// Returns [`CliError::Usage`] if an address is invalid.
@@ -82,18 +95,23 @@ impl HttpClient {
         listener: ListenerKind,
         addresses: &[String],
         timeout: Option<Duration>,
+        credentials: &Credentials,
     ) -> Result<Self, CliError> {
-        let bases = addresses.iter().map(|address| base(listener, address)).collect::<Result<Vec<_>, _>>()?;
-        let config = Agent::config_builder()
-            .http_status_as_error(false)
-            // Nodes are local or on a private network, so ignore the proxy of the environment.
-            .proxy(None)
-            .max_redirects(0)
-            .timeout_connect(Some(CONNECT_TIME))
-            .timeout_global(timeout)
-            .user_agent(concat!("abide-cli/", env!("CARGO_PKG_VERSION")))
-            .build();
-        Ok(Self { agent: config.into(), bases, current: Cell::new(0), listener })
+        let node = |address: &String| {
+            let base = base(listener, address)?;
+            let config = Agent::config_builder()
+                .http_status_as_error(false)
+                // Nodes are local or on a private network, so ignore the proxy of the environment.
+                .proxy(None)
+                .max_redirects(0)
+                .timeout_connect(Some(CONNECT_TIME))
+                .tls_config(credentials.tls(&base))
+                .user_agent(concat!("abide-cli/", env!("CARGO_PKG_VERSION")))
+                .build();
+            Ok(NodeAddress { agent: config.into(), token: credentials.token(&base).map(str::to_owned), base })
+        };
+        let nodes = addresses.iter().map(node).collect::<Result<_, CliError>>()?;
+        Ok(Self { nodes, current: Cell::new(None), timeout, listener })
     }
 
     /// Returns a copy of this client without a timeout, for slow operations.
@@ -101,12 +119,16 @@ impl HttpClient {
     /// # Errors
     /// Never fails, because the addresses were already validated.
     pub(crate) fn without_timeout(&self) -> Result<Self, CliError> {
-        Self::new(self.listener, &self.bases, None)
+        Ok(Self { timeout: None, ..self.clone() })
     }
 
     /// The address that answered last.
     pub(crate) fn base(&self) -> &str {
-        &self.bases[self.current.get()]
+        &self.nodes[self.current.get().unwrap_or_default()].base
+    }
+
+    pub(crate) fn bases(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.base.clone()).collect()
     }
 
     /// Fetches the document at `path`.
@@ -162,32 +184,66 @@ impl HttpClient {
         self.send_body(method, path, None)
     }
 
+    /// Returns the index of the first address that responds. A frozen node still accepts connections, and an order sent to it could not
+    /// be repeated elsewhere.
+    fn probe(&self) -> Result<usize, CliError> {
+        let path = match self.listener {
+            ListenerKind::Admin => "/live",
+            ListenerKind::Ingress => "/restate/health",
+        };
+        let (sender, results) = mpsc::channel();
+        let mut last = ureq::Error::ConnectionFailed;
+        for (number, node) in self.nodes.iter().enumerate() {
+            let request = node.agent.get(format!("{}{path}", node.base)).config().timeout_global(self.timeout).build();
+            let sender = sender.clone();
+            std::thread::spawn(move || {
+                let _ = sender.send(request.call().map(|_| number));
+            });
+            match results.recv_timeout(PROBE_DELAY) {
+                Ok(Ok(number)) => return Ok(number),
+                Ok(Err(error)) => last = error,
+                Err(_) => {}
+            }
+        }
+        drop(sender);
+        for result in results {
+            match result {
+                Ok(number) => return Ok(number),
+                Err(error) => last = error,
+            }
+        }
+        Err(self.unreachable(self.bases().join(", "), &last))
+    }
+
     fn send_body(&self, method: &Method, path: &Path, body: Option<&str>) -> Result<HttpResponse, CliError> {
-        let first = self.current.get();
+        let first = match self.current.get() {
+            None if self.nodes.len() > 1 => self.probe()?,
+            current => current.unwrap_or_default(),
+        };
         let mut last = None;
-        for offset in 0..self.bases.len() {
-            let number = (first + offset) % self.bases.len();
-            let base = &self.bases[number];
-            match self.send_to(base, method, path, body) {
+        for offset in 0..self.nodes.len() {
+            let number = (first + offset) % self.nodes.len();
+            let node = &self.nodes[number];
+            match self.send_to(node, method, path, body) {
                 Ok(answer) => {
-                    self.current.set(number);
+                    self.current.set(Some(number));
                     return Ok(answer);
                 }
                 Err(SendFailure::Address(error)) => return Err(error),
                 // Do not retry a request that may have taken effect.
                 Err(SendFailure::Transport(error)) if *method != Method::GET && !not_sent(&error) => {
-                    return Err(self.unreachable(base.clone(), &error));
+                    return Err(self.unreachable(node.base.clone(), &error));
                 }
                 Err(SendFailure::Transport(error)) => last = Some(error),
             }
         }
         let error = last.expect("there is at least one address");
-        Err(self.unreachable(self.bases.join(", "), &error))
+        Err(self.unreachable(self.bases().join(", "), &error))
     }
 
     fn send_to(
         &self,
-        base: &str,
+        NodeAddress { base, agent, token }: &NodeAddress,
         method: &Method,
         path: &Path,
         body: Option<&str>,
@@ -197,13 +253,18 @@ impl HttpClient {
             SendFailure::Address(CliError::Usage(text))
         };
         let request = Request::builder().method(method).uri(format!("{base}{}", path.0));
-        let request = request.header("accept", "application/json");
+        let mut request = request.header("accept", "application/json");
+        if let Some(token) = token {
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
         let sent = match body {
             Some(body) => {
                 let request = request.header("content-type", "application/json").body(body);
-                self.agent.run(request.map_err(bad)?)
+                agent.run(agent.configure_request(request.map_err(bad)?).timeout_global(self.timeout).build())
             }
-            None => self.agent.run(request.body(()).map_err(bad)?),
+            None => {
+                agent.run(agent.configure_request(request.body(()).map_err(bad)?).timeout_global(self.timeout).build())
+            }
         };
         let mut response = sent.map_err(SendFailure::Transport)?;
         let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).lossy_utf8(true).read_to_string();
@@ -214,7 +275,7 @@ impl HttpClient {
         CliError::Unreachable {
             what: self.listener.what(),
             address,
-            cause: error.to_string(),
+            cause: cause(error),
             flag: self.listener.flag(),
             variable: self.listener.variable(),
         }
@@ -229,9 +290,27 @@ enum SendFailure {
     Transport(ureq::Error),
 }
 
+fn tls_error(error: &ureq::Error) -> Option<&rustls::Error> {
+    let ureq::Error::Io(error) = error else { return None };
+    error.get_ref()?.downcast_ref()
+}
+
+fn cause(error: &ureq::Error) -> String {
+    use rustls::CertificateError::{BadSignature, UnknownIssuer};
+    match tls_error(error) {
+        Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) => {
+            "its certificate is from an unknown authority; trust that with `--ca FILE` or ABIDE_CA".to_owned()
+        }
+        Some(rustls::Error::InvalidMessage(_)) => "it does not serve TLS; try http://".to_owned(),
+        Some(error) => error.to_string(),
+        None => error.to_string(),
+    }
+}
+
 /// Returns whether the request failed before it reached a node.
 fn not_sent(error: &ureq::Error) -> bool {
     match error {
+        _ if matches!(tls_error(error), Some(rustls::Error::InvalidCertificate(_))) => true,
         ureq::Error::Io(error) => error.kind() == std::io::ErrorKind::ConnectionRefused,
         ureq::Error::Timeout(what) => matches!(what, ureq::Timeout::Connect | ureq::Timeout::Resolve),
         ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => true,
@@ -304,7 +383,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for ParsedResponse<T> {
     }
 }
 
-/// Normalizes an address to `http://host:port`.
+/// Normalizes an address to `scheme://host:port`.
 fn base(listener: ListenerKind, address: &str) -> Result<String, CliError> {
     let bad = |reason: &str| {
         CliError::Usage(format!(
@@ -315,22 +394,24 @@ fn base(listener: ListenerKind, address: &str) -> Result<String, CliError> {
         ))
     };
     let address = address.trim().trim_matches(['"', '\'']).trim_end_matches('/');
-    if address.starts_with("https://") {
-        return Err(bad("this listener does not support TLS"));
-    }
-    let host = address.strip_prefix("http://").unwrap_or(address);
-    if host.is_empty() || host.contains("://") || host.contains(char::is_whitespace) {
+    let (scheme, host) = address.split_once("://").unwrap_or(("http", address));
+    let scheme = scheme.to_ascii_lowercase();
+    if !matches!(&*scheme, "http" | "https")
+        || host.is_empty()
+        || host.contains("://")
+        || host.contains(char::is_whitespace)
+    {
         return Err(bad("it is not an HTTP address"));
     }
     if let Ok(port @ 1..) = host.strip_prefix(':').unwrap_or(host).parse::<u16>() {
-        return Ok(format!("http://127.0.0.1:{port}"));
+        return Ok(format!("{scheme}://127.0.0.1:{port}"));
     }
     // The resolver would take any other number for the IPv4 address of an unrelated host.
     let name = host.split([':', '/']).next().unwrap_or(host);
     if name.bytes().all(|byte| byte.is_ascii_digit()) && !host.starts_with("0:") {
         return Err(bad("it is neither a host nor a port from 1 to 65535"));
     }
-    Ok(format!("http://{host}"))
+    Ok(format!("{scheme}://{host}"))
 }
 
 /// A path with its query, escaped as it is built.
@@ -374,7 +455,8 @@ mod tests {
         for address in ["http://localhost:9070", "http://localhost:9070/", "localhost:9070", " localhost:9070 "] {
             assert_eq!(base(ListenerKind::Admin, address).unwrap(), "http://localhost:9070");
         }
-        for address in ["", "https://x", "ftp://x", "a b"] {
+        assert_eq!(base(ListenerKind::Admin, "HTTPS://x/").unwrap(), "https://x");
+        for address in ["", "ftp://x", "a b"] {
             assert!(base(ListenerKind::Admin, address).unwrap_err().to_string().contains("ABIDE_ADMIN"), "{address}");
         }
     }

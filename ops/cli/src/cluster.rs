@@ -51,9 +51,9 @@ pub(crate) enum ClusterCommand {
     /// Check that replicas have the same state.
     #[command(subcommand)]
     Hash(hashes::HashCommand),
-    /// Create certificates for connections between nodes. Runs locally.
-    #[command(subcommand)]
-    Certs(certs::CertsCommand),
+    /// Create certificates for the ingress, the admin port and connections between nodes. Runs locally.
+    #[command(name = "certificates", visible_alias = "certs")]
+    Certs(certs::CertsArgs),
     /// Create, list and verify snapshots of partitions.
     #[command(subcommand)]
     Snapshots(snapshots::Online),
@@ -98,7 +98,7 @@ pub(crate) fn run(context: &CliContext, command: ClusterCommand) -> Result<(), C
 ///
 /// # Errors
 /// Fails if a file already exists or cannot be written.
-pub(crate) fn certs(output: &Console, command: &certs::CertsCommand) -> Result<(), CliError> {
+pub(crate) fn certs(output: &Console, command: &certs::CertsArgs) -> Result<(), CliError> {
     certs::run(output, command)
 }
 

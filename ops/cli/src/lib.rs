@@ -6,6 +6,7 @@
 mod api;
 mod cluster;
 mod context;
+mod credentials;
 mod deadletters;
 mod deployments;
 mod editor;
@@ -33,6 +34,7 @@ use clap_complete::Shell;
 
 use crate::api::{HttpClient, ListenerKind};
 use crate::context::CliContext;
+use crate::credentials::{CredentialArgs, Credentials, login};
 use crate::error::CliError;
 use crate::output::Console;
 
@@ -47,6 +49,7 @@ Exit codes:
   130  confirmation declined";
 
 const GLOBAL_HEADING: &str = "Global options";
+const INGRESS_DEFAULT: &str = "http://127.0.0.1:8080";
 
 /// Inspect and control an Abide node or cluster.
 #[derive(Parser)]
@@ -64,8 +67,10 @@ struct Global {
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "ABIDE_ADMIN", hide_env_values = true, default_value = "http://127.0.0.1:9070", value_name = "URL", value_delimiter = ',')]
     admin: Vec<String>,
     /// Address of the ingress, or several. Only `attach` and `output` use it.
-    #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "ABIDE_INGRESS", hide_env_values = true, default_value = "http://127.0.0.1:8080", value_name = "URL", value_delimiter = ',')]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "ABIDE_INGRESS", hide_env_values = true, default_value = INGRESS_DEFAULT, value_name = "URL", value_delimiter = ',')]
     ingress: Vec<String>,
+    #[command(flatten)]
+    credentials: CredentialArgs,
     /// The timeout of each request.
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, default_value = "30s", value_name = "TIME", value_parser = abide_api::input::duration)]
     request_timeout: Duration,
@@ -108,6 +113,16 @@ enum CliCommand {
     /// Create, list, verify and restore snapshots, with or without a running node.
     #[command(subcommand)]
     Snapshot(snapshots::SnapshotCommand),
+    /// Check a token and store it for the addresses in --admin and --ingress.
+    ///
+    /// The token comes from --token, --token-file, their variables or standard input. The authorities of --ca are stored with it.
+    Login,
+    /// Remove the stored token of the addresses in --admin. The token stays valid.
+    Logout {
+        /// Remove the tokens of all addresses.
+        #[arg(long)]
+        all: bool,
+    },
     /// Run a node that gets all its services from deployments.
     #[command(disable_help_flag = true)]
     Serve {
@@ -138,6 +153,9 @@ pub fn main() -> ExitCode {
         let _ = output.write(&format!("{:#}\n", error.json()));
     }
     output.note(&format!("abide: {error}"));
+    if matches!(error, CliError::Answered { status: 401, .. }) {
+        output.note("Run `abide login`, or pass a token with --token-file or ABIDE_TOKEN.");
+    }
     ExitCode::from(error.exit() as u8)
 }
 
@@ -152,8 +170,9 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         clap_complete::generate(shell, &mut Cli::command(), "abide", &mut script);
         return output.write(&String::from_utf8_lossy(&script));
     }
-    let admin = HttpClient::new(ListenerKind::Admin, &global.admin, Some(global.request_timeout))?;
-    let context = CliContext { admin, ingress: global.ingress, timeout: global.request_timeout, output };
+    let credentials = Credentials::load(global.credentials)?;
+    let admin = HttpClient::new(ListenerKind::Admin, &global.admin, Some(global.request_timeout), &credentials)?;
+    let context = CliContext { admin, ingress: global.ingress, credentials, timeout: global.request_timeout, output };
     match command {
         CliCommand::Status => status::run(&context),
         CliCommand::Cluster(command) => cluster::run(&context, command),
@@ -164,6 +183,8 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::State(command) => state::run(&context, command),
         CliCommand::Deadletters(command) => deadletters::run(&context, command),
         CliCommand::Snapshot(command) => snapshots::run(&context, command),
+        CliCommand::Login => login::login(&context),
+        CliCommand::Logout { all } => login::logout(&context, all),
         CliCommand::Serve { .. } | CliCommand::Completions { .. } => Ok(()),
     }
 }
@@ -172,8 +193,8 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
 fn serve(settings: Vec<OsString>) -> ExitCode {
     let hint = |node: &abide::Running| {
         format!(
-            "\nRegister a service:\n  abide deployments register http://localhost:9080 --admin http://{}",
-            node.admin()
+            "\nRegister a service:\n  abide deployments register http://localhost:9080 --admin {}",
+            node.admin_url()
         )
     };
     abide::Server::builder().hint(hint).serve_with(settings)

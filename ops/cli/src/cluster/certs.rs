@@ -1,4 +1,4 @@
-//! `abide cluster certs`: an authority and certificates of nodes, for clusters without a public key infrastructure.
+//! `abide cluster certificates`: an authority and certificates of nodes, for clusters without a public key infrastructure.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,8 +12,20 @@ use crate::error::CliError;
 use crate::output::Console;
 use crate::text::{Style, Tone, clean};
 
+/// Names in every certificate, for clients on the node's machine and for forwarded ports.
+const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
+#[derive(Args)]
+#[command(subcommand_negates_reqs = true)]
+pub(crate) struct CertsArgs {
+    #[command(flatten)]
+    create: Option<Create>,
+    #[command(subcommand)]
+    command: Option<CertsCommand>,
+}
+
 #[derive(Subcommand)]
-pub(crate) enum CertsCommand {
+enum CertsCommand {
     /// Create node certificates, and a certificate authority if the folder has none.
     Create(Create),
 }
@@ -27,8 +39,8 @@ pub(crate) struct Create {
     /// The node to create a certificate for, such as n2. May be repeated. By default, one certificate is valid for any node.
     #[arg(long = "node", value_name = "NODE", value_parser = node)]
     nodes: Vec<u32>,
-    /// A host name or address to add for other programs. Nodes ignore it. May be repeated.
-    #[arg(long = "host", value_name = "HOST")]
+    /// A host name or address at which clients reach the nodes, besides localhost. May be repeated.
+    #[arg(long = "host", value_name = "HOST", value_delimiter = ',', value_parser = host)]
     hosts: Vec<String>,
     /// Validity of the node certificates. The default is one year.
     #[arg(long, value_name = "TIME", value_parser = abide_api::input::duration)]
@@ -69,12 +81,22 @@ fn node(text: &str) -> Result<u32, String> {
     number.ok_or_else(|| "expected a node such as n2".to_owned())
 }
 
+fn host(text: &str) -> Result<String, String> {
+    let host = text.trim().trim_matches(['[', ']']);
+    match rustls::pki_types::ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)) {
+        Ok(_) => Ok(host.to_owned()),
+        Err(_) => Err("expected a host name or IP address, without scheme or port".to_owned()),
+    }
+}
+
 /// Creates certificates without contacting a node.
 ///
 /// # Errors
 /// Fails if a file already exists or cannot be written.
-pub(super) fn run(output: &Console, command: &CertsCommand) -> Result<(), CliError> {
-    let CertsCommand::Create(order) = command;
+pub(super) fn run(output: &Console, args: &CertsArgs) -> Result<(), CliError> {
+    let ((Some(CertsCommand::Create(order)), _) | (None, Some(order))) = (&args.command, &args.create) else {
+        return Err(CliError::Usage("name a folder for the certificates with --dir".to_owned()));
+    };
     let made = create(order)?;
     output.result(&made, |style| render(&made, style))
 }
@@ -88,9 +110,11 @@ fn create(order: &Create) -> Result<CreatedCerts, CliError> {
     }
     let default = CertOptions::for_node();
     let options = CertOptions { validity: order.valid_for.unwrap_or(default.validity), force: order.force };
+    let mut hosts = order.hosts.clone();
+    hosts.extend(LOCAL_HOSTS.map(str::to_owned).into_iter().filter(|local| !order.hosts.contains(local)));
     let one = |node: Option<u32>| {
         let dir = order.dir.join(node.map_or_else(|| "node".to_owned(), |node| format!("n{node}")));
-        let files = create_node(&dir, &order.dir, node, &order.hosts, options).map_err(cli_error)?;
+        let files = create_node(&dir, &order.dir, node, &hosts, options).map_err(cli_error)?;
         Ok::<_, CliError>(certificate(node, &dir, &files))
     };
     let nodes = if order.nodes.is_empty() {
@@ -140,7 +164,8 @@ fn render(made: &CreatedCerts, style: &Style) -> String {
         let who = node.as_deref().unwrap_or("any node");
         out.push_str(&format!("certificate for {who} created in {}\n", clean(dir)));
     }
-    let how = "On each machine: copy the node's folder there, and set `peer.tls = \"require\"` and `peer.certs` to it.";
+    let how = "On each machine: copy the node's folder there, and set `peer.tls = \"require\"` and `peer.certs` to it.\n\
+               For HTTPS: set `tls_cert` to its node.pem and `tls_key` to its node-key.pem, under `ingress` and `admin`.";
     out.push_str(&format!("{}\n", style.paint(Tone::Faint, how)));
     out
 }

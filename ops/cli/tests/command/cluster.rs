@@ -1,6 +1,6 @@
 //! Nodes, partitions, leaders, settings, hashes and certificates; several addresses.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
@@ -163,21 +163,33 @@ fn unreachable_address_falls_back_to_the_next() {
 
 #[test]
 fn unanswered_order_is_not_sent_again() {
-    // The first server accepts the order and never responds.
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let addr = silent.local_addr().unwrap();
+    // The server answers probes, and drops every other request.
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let addresses = format!("{0},{0}", server.local_addr().unwrap());
+    let (sender, dropped) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
-        for stream in silent.incoming() {
-            let _ = stream.unwrap().read(&mut [0; 1_000]);
+        for mut stream in server.incoming().map(Result::unwrap) {
+            let mut request = [0; 1_000];
+            if stream.read(&mut request).unwrap_or(0) == 0 || request.starts_with(b"GET /live") {
+                let _ = stream.write_all(b"HTTP/1.1 204 x\r\nconnection: close\r\n\r\n");
+            } else {
+                sender.send(()).unwrap();
+            }
         }
     });
-    let fake = FakeServer::start(&[("", 200, ALL)]);
-    let there = fake.command(&[]).get_envs().find(|(name, _)| *name == "ABIDE_ADMIN").unwrap().1.unwrap().to_owned();
-    let addresses = format!("{addr},{}", there.to_str().unwrap());
-    let ran = CommandOutput::of(bare(&["cluster", "nodes", "drain", "n2"]).args(["--admin", &addresses]));
-    assert_eq!((ran.code, fake.lines().len()), (5, 0), "{ran:?}");
-    let ran = CommandOutput::of(bare(&["cluster", "status"]).args(["--admin", &addresses]));
-    assert_eq!((ran.code, fake.lines().len()), (0, 1), "{ran:?}");
+    for (args, attempts) in [(&["cluster", "nodes", "drain", "n2"][..], 1), (&["cluster", "status"], 2)] {
+        let ran = CommandOutput::of(bare(args).args(["--admin", &addresses]));
+        assert_eq!((ran.code, dropped.try_iter().count()), (5, attempts), "{ran:?}");
+    }
+}
+
+#[test]
+fn frozen_first_address_is_skipped_also_for_orders() {
+    let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
+    let fake = FakeServer::start(&[("POST /cluster/nodes/n2/drain", 200, DRAINING)]);
+    let addresses = format!("{},{}", frozen.local_addr().unwrap(), fake.addr);
+    let ran = fake.run(&["cluster", "nodes", "drain", "n2", "--admin", &addresses, "--request-timeout", "1h"]);
+    assert_eq!(ran.code, 0, "{ran:?}");
 }
 
 #[test]
@@ -213,4 +225,9 @@ fn certificates_are_replaced_only_with_force() {
         "{any:?}"
     );
     assert_eq!(create(&["--node", "0"]).code, 2);
+    assert_eq!(create(&["--host", "https://abide.example:8080"]).code, 2);
+    for args in [&["cluster", "--json", "certificates"][..], &["cluster", "certs", "--json", "create"]] {
+        let ran = CommandOutput::of(bare(args).args(["--dir", dir, "--force"]));
+        assert_eq!(ran.json()["authority"]["created"], false, "{ran:?}");
+    }
 }

@@ -14,12 +14,13 @@ pub(crate) struct ReceivedRequest {
     pub(crate) body: Value,
     /// The body before parsing, with all its digits.
     pub(crate) raw: String,
+    pub(crate) token: Option<String>,
 }
 
 type Answers = Vec<(&'static str, u16, String)>;
 
 pub(crate) struct FakeServer {
-    addr: SocketAddr,
+    pub(crate) addr: SocketAddr,
     asked: Arc<Mutex<Vec<ReceivedRequest>>>,
 }
 
@@ -66,7 +67,19 @@ impl FakeServer {
 pub(crate) fn bare(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_abide"));
     command.args(args).stdin(Stdio::null());
-    for name in ["ABIDE_ADMIN", "ABIDE_INGRESS", "COLUMNS", "VISUAL", "EDITOR", "NO_COLOR"] {
+    for name in [
+        "ABIDE_ADMIN",
+        "ABIDE_INGRESS",
+        "ABIDE_TOKEN",
+        "ABIDE_TOKEN_FILE",
+        "ABIDE_CA",
+        "HOME",
+        "XDG_CONFIG_HOME",
+        "COLUMNS",
+        "VISUAL",
+        "EDITOR",
+        "NO_COLOR",
+    ] {
         command.env_remove(name);
     }
     command
@@ -100,13 +113,14 @@ fn answer(mut stream: TcpStream, answers: &Answers, remembered: &Mutex<Vec<Recei
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut first = String::new();
     reader.read_line(&mut first).unwrap();
-    let mut length = 0;
+    let (mut length, mut token) = (0, None);
     loop {
         let mut header = String::new();
         reader.read_line(&mut header).unwrap();
         if header.trim().is_empty() {
             break;
         }
+        token = token.or(header.trim().strip_prefix("authorization: Bearer ").map(str::to_owned));
         if let Some(value) = header.to_ascii_lowercase().strip_prefix("content-length:") {
             length = value.trim().parse().unwrap();
         }
@@ -118,7 +132,7 @@ fn answer(mut stream: TcpStream, answers: &Answers, remembered: &Mutex<Vec<Recei
     let (status, text) = known.map_or((404, r#"{"message":"nothing here"}"#), |(_, status, text)| (*status, text));
     let raw = String::from_utf8(body.clone()).unwrap();
     let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).unwrap() };
-    remembered.lock().unwrap().push(ReceivedRequest { line, body, raw });
+    remembered.lock().unwrap().push(ReceivedRequest { line, body, raw, token });
     let length = text.len();
     write!(stream, "HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{text}").unwrap();
     // A connection that is closed with bytes unread is reset, and the answer may be lost with it.

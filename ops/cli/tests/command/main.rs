@@ -3,6 +3,7 @@
 
 mod cluster;
 mod control;
+mod credentials;
 mod fake;
 mod manage;
 mod outcome;

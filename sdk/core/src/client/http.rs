@@ -40,8 +40,8 @@ type Connector = HttpConnector;
 /// # Ok::<(), abide_sdk::client::InvalidBase>(())
 /// ```
 ///
-/// A node serves only plain HTTP, but a proxy in front of it may terminate TLS and authenticate callers. `https://` URLs need the `https`
-/// feature, which trusts the system's certificate authorities. [`HttpTransport::token`] sets the caller's credentials.
+/// `https://` URLs need the `https` feature. [`HttpTransport::new`] trusts the system's certificate authorities, and `with_ca` a private
+/// one. [`HttpTransport::token`] sets the caller's credentials.
 #[derive(Clone, Debug)]
 pub struct HttpTransport {
     base: String,
@@ -81,6 +81,30 @@ fn connector(tls: bool) -> Result<Connector, String> {
     Ok(builder.https_or_http().enable_http1().wrap_connector(tcp))
 }
 
+/// Creates a TLS connector that trusts only the authorities in `pem`.
+#[cfg(feature = "https")]
+fn private_connector(pem: &[u8]) -> Result<Connector, String> {
+    use rustls::pki_types::CertificateDer;
+    use rustls::pki_types::pem::PemObject as _;
+
+    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten());
+    if roots.is_empty() {
+        return Err("its authority is not a certificate in PEM format".to_owned());
+    }
+    let config = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let config = config.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    let config = config.with_root_certificates(roots).with_no_client_auth();
+    let mut tcp = tcp();
+    tcp.enforce_http(false);
+    Ok(hyper_rustls::HttpsConnectorBuilder::new()
+        .with_tls_config(config)
+        .https_only()
+        .enable_http1()
+        .wrap_connector(tcp))
+}
+
 /// Creates a plain connector. Fails if `tls` is set.
 #[cfg(not(feature = "https"))]
 fn connector(tls: bool) -> Result<Connector, String> {
@@ -100,6 +124,24 @@ impl HttpTransport {
     /// # Errors
     /// [`InvalidBase`] unless `base` is an `http` URL; with the feature `https`, also an `https` one.
     pub fn new(base: &str) -> Result<Self, InvalidBase> {
+        Self::with_connector(base, connector)
+    }
+
+    /// Creates a transport that trusts only the certificate authorities in `pem`, such as the content of `ca.pem` from
+    /// `abide cluster certificates`.
+    ///
+    /// # Errors
+    /// [`InvalidBase`] unless `base` is an `https` URL and `pem` holds a certificate.
+    #[cfg(feature = "https")]
+    pub fn with_ca(base: &str, pem: &[u8]) -> Result<Self, InvalidBase> {
+        let plain = || Err("a certificate authority needs `https://`".to_owned());
+        Self::with_connector(base, |tls| if tls { private_connector(pem) } else { plain() })
+    }
+
+    fn with_connector(
+        base: &str,
+        connector: impl FnOnce(bool) -> Result<Connector, String>,
+    ) -> Result<Self, InvalidBase> {
         let invalid = |reason: String| InvalidBase { base: base.to_owned(), reason };
         let uri: Uri = base.parse().map_err(|error: hyper::http::uri::InvalidUri| invalid(error.to_string()))?;
         if !matches!(uri.scheme_str(), Some("http" | "https")) || uri.authority().is_none() || uri.query().is_some() {
