@@ -7,7 +7,7 @@ LABEL org.opencontainers.image.title="Abide" \
 COPY files/ /
 COPY --chown=65532:65532 writable/ /
 USER 65532:65532
-# The admin port has no authentication, so it stays on loopback until the operator opens it.
+# The admin port needs no token by default, so it stays on loopback until the operator opens it.
 ENV PATH=/usr/bin \
     ABIDE_DATA=/data \
     ABIDE_INGRESS__ADDR=0.0.0.0:8080 \

@@ -4,6 +4,11 @@ image: { repository: abide, tag: 20261225, pullSecrets: [{ name: registry }] }
 storage: { className: fast }
 snapshots: { to: "s3://backups/abide?region=eu-west-1", credentialsSecret: bucket }
 peerTlsSecret: certs
+tlsSecret: https
+auth:
+  required: true
+  jwt: { issuer: "https://login.example", client_id: ui, roles: [sre=admin, staff=view] }
+  oidcSecret: oidc
 networkPolicy:
   adminFrom: [{ podSelector: { matchLabels: { app: prometheus } } }]
 settings:

@@ -23,10 +23,21 @@ snapshots:
 # A Secret with ca.pem, node.pem and node-key.pem. Without it, traffic between nodes is not encrypted.
 peerTlsSecret: ""
 
+# A Secret with tls.crt and tls.key, as cert-manager writes it. With it, the ingress and the admin port serve only HTTPS.
+tlsSecret: ""
+
+auth:
+  # Requires tokens on both ports. Each pod has an admin token in /data/admin-token.
+  required: false
+  # The settings under `auth.jwt` in abide.toml, for example `{issuer: "https://login.example", audience: abide}`.
+  jwt: {}
+  # A Secret with the key client-secret, for signing in to the web UI through the identity provider.
+  oidcSecret: ""
+
 # The policy opens the ingress to all pods, the peer port to the nodes, and the admin port to `adminFrom`.
 networkPolicy:
   enabled: true
-  # NetworkPolicy peers, such as Prometheus. The admin port has no authentication.
+  # NetworkPolicy peers, such as Prometheus. Without `auth.required`, they can operate the cluster.
   adminFrom: []
 
 # Settings in the layout of abide.toml, for example `retention: {completed: 7d}`.

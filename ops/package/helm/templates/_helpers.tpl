@@ -21,3 +21,19 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "abide.value" -}}
 {{ if kindIs "slice" . }}{{ join "," . }}{{ else if kindIs "string" . }}{{ . }}{{ else }}{{ toJson . }}{{ end }}
 {{- end }}
+
+{{- define "abide.scheme" -}}
+{{ if .Values.tlsSecret }}https{{ else }}http{{ end }}
+{{- end }}
+
+{{/* Adds the nested `settings` to the dictionary `env`, under the names of their variables. */}}
+{{- define "abide.flatten" -}}
+{{- range $key, $value := .settings }}
+{{- $name := print $.prefix ($key | replace "." "__" | upper) }}
+{{- if kindIs "map" $value }}
+{{- include "abide.flatten" (dict "env" $.env "prefix" (print $name "__") "settings" $value) }}
+{{- else }}
+{{- $_ := set $.env $name $value }}
+{{- end }}
+{{- end }}
+{{- end }}

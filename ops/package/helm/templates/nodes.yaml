@@ -1,3 +1,4 @@
+{{- $scheme := include "abide.scheme" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -16,7 +17,7 @@ spec:
     metadata:
       labels: {{- include "abide.labels" . | nindent 8 }}
       {{- $checksum := include (print .Template.BasePath "/settings.yaml") . | sha256sum }}
-      {{- $defaults := dict "checksum/settings" $checksum "prometheus.io/scrape" "true" "prometheus.io/port" "9070" }}
+      {{- $defaults := dict "checksum/settings" $checksum "prometheus.io/scrape" "true" "prometheus.io/port" "9070" "prometheus.io/scheme" $scheme }}
       annotations: {{- mergeOverwrite $defaults .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       serviceAccountName: {{ include "abide.name" . }}
@@ -62,6 +63,11 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - name: ABIDE_PEER__ADVERTISE
               value: $(POD_NAME).{{ include "abide.peers" . }}:5122
+            {{- with (.Values.auth).oidcSecret }}
+            - name: ABIDE_AUTH__JWT__CLIENT_SECRET
+              valueFrom:
+                secretKeyRef: { name: {{ quote . }}, key: client-secret }
+            {{- end }}
             {{- range .Values.env }}
             - {{ toJson . }}
             {{- end }}
@@ -70,15 +76,15 @@ spec:
             - { name: admin, containerPort: 9070 }
             - { name: peer, containerPort: 5122 }
           startupProbe:
-            httpGet: { path: /health, port: admin }
+            httpGet: { path: /live, port: admin, scheme: {{ upper $scheme }} }
             periodSeconds: 2
             failureThreshold: 300
           readinessProbe:
-            httpGet: { path: /health, port: admin }
+            httpGet: { path: /ready, port: admin, scheme: {{ upper $scheme }} }
             periodSeconds: 2
             timeoutSeconds: 2
           livenessProbe:
-            httpGet: { path: /version, port: admin }
+            httpGet: { path: /live, port: admin, scheme: {{ upper $scheme }} }
             timeoutSeconds: 5
             failureThreshold: 6
           {{- with int .Values.preStopSeconds }}
@@ -98,10 +104,19 @@ spec:
             {{- if .Values.peerTlsSecret }}
             - { name: certs, mountPath: /certs, readOnly: true }
             {{- end }}
+            {{- if .Values.tlsSecret }}
+            - { name: tls, mountPath: /tls, readOnly: true }
+            {{- end }}
       volumes:
         - { name: tmp, emptyDir: {} }
         {{- with .Values.peerTlsSecret }}
         - name: certs
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 0440
+        {{- end }}
+        {{- with .Values.tlsSecret }}
+        - name: tls
           secret:
             secretName: {{ quote . }}
             defaultMode: 0440

@@ -24,15 +24,16 @@
 {{- with .Values.snapshots.to }}
 {{- $env = set $env "SNAPSHOT__TO" . }}
 {{- end }}
-{{- range $section, $content := .Values.settings }}
-{{- if kindIs "map" $content }}
-{{- range $key, $value := $content }}
-{{- $env = set $env (printf "%s__%s" $section $key | upper) $value }}
+{{- if .Values.tlsSecret }}
+{{- range list "INGRESS" "ADMIN" }}
+{{- $env = merge $env (dict (print . "__TLS_CERT") "/tls/tls.crt" (print . "__TLS_KEY") "/tls/tls.key") }}
 {{- end }}
-{{- else }}
-{{- $env = set $env ($section | replace "." "__" | upper) $content }}
 {{- end }}
-{{- end -}}
+{{- if (.Values.auth).required }}
+{{- $env = set $env "AUTH__REQUIRED" true }}
+{{- end }}
+{{- include "abide.flatten" (dict "env" $env "prefix" "AUTH__JWT__" "settings" (.Values.auth).jwt) }}
+{{- include "abide.flatten" (dict "env" $env "prefix" "" "settings" .Values.settings) -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
