@@ -88,3 +88,7 @@ pub struct Identity {
     #[serde(default)]
     pub key_prefixes: Vec<String>,
 }
+
+/// A request extension with the client's address, for the audit log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientAddr(pub std::net::IpAddr);

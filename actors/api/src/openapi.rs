@@ -35,13 +35,20 @@ pub fn admin(version: &str) -> Value {
             "parameters": parameters(route),
             "responses": responses,
         });
+        // The empty requirement applies to clusters without `auth.required`.
+        operation["security"] = route.role.map_or(json!([]), |role| json!([{ "token": [role] }, {}]));
         if let Some(body) = route.body {
             operation["requestBody"] = json!({ "content": content(body(&mut schemas).to_value()) });
         }
         paths.entry(route.path).or_insert_with(|| json!({}))[route.method] = operation;
     }
     let about = "Errors have a message and a stable code. Every path also exists under /v2 to /v5.";
-    document("Abide admin API", about, version, paths, schemas.take_definitions(true))
+    let mut document = document("Abide admin API", about, version, paths, schemas.take_definitions(true));
+    let about = "A token or JWT, needed while `auth.required` is set. Each operation names its lowest role. The status is 401 \
+                 without a valid token, and 403 with a lower role.";
+    document["components"]["securitySchemes"] =
+        json!({ "token": { "type": "http", "scheme": "bearer", "description": about } });
+    document
 }
 
 /// Returns the operation id, such as `get_invocations_id`.

@@ -73,6 +73,7 @@ pub const ROUTES: &[Route] = &[
         .answers(of::<CreatedToken>),
     get("/tokens/{name}", Admin, "Get a token").answers(of::<TokenDetails>),
     delete("/tokens/{name}", Admin, "Revoke a token").answers(of::<TokenDetails>),
+    delete("/auth", Admin, "Stop requiring tokens, once no node has `auth.required`").statuses(&[(204, "Turned off")]),
     get("/audit", View, "List changes, reads of payloads and refusals, newest first")
         .query(&[("name", "List only the requests of this identity"), LIMIT, AFTER])
         .answers(of::<Audit>),

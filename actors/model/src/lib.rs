@@ -10,6 +10,7 @@
 //!
 //! This crate uses no clock, randomness, threads or `async`.
 
+pub mod access;
 pub mod codec;
 pub mod command;
 pub mod effect;

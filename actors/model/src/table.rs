@@ -32,6 +32,10 @@
 //! | 18 | [`Counts`] | status u8, service, handler, code u32, detail | how many are listed there |
 //! | 19 | [`Deployments`] | id | services that run elsewhere; in [`PartitionId::META`] only |
 //! | 1A | [`CrowdedMailboxes`] | service, key | – (its mailbox is at least half full) |
+//! | 20 | [`AccessPolicy`] | – | whether tokens are required; this and all below in [`PartitionId::META`] only |
+//! | 21 | [`AccessTokens`] | name | a token, with the hash of its secret |
+//! | 22 | [`AuditEntries`] | class u8, seq u64 | an entry of the audit log |
+//! | 23 | [`AuditBounds`] | class u8 | bounds of its entries |
 
 mod fields;
 pub mod key;
@@ -41,6 +45,7 @@ mod row;
 use bytes::Bytes;
 use prost::Message;
 
+use crate::access::{AccessRow, AuditBoundsRow, AuditClass, AuditRow, TokenRow};
 pub use crate::cluster::{
     ClusterRow, DeploymentRow, Incarnation, NodeRow, NodeState, PlacementRow, ServiceOverrides, SettingRow,
 };
@@ -314,6 +319,24 @@ table! {
     CrowdedMailboxes, 0x1A, "crowded mailboxes", ObjectId => Empty,
     |key, out| { out.text(&key.service); out.text(&key.key); },
     |parts| { Some(ObjectId { service: parts.text()?, key: parts.text()? }) }
+}
+
+table! {
+    AccessPolicy, 0x20, "access policy", () => AccessRow,
+    |_key, _out| {}, |_parts| { Some(()) }
+}
+table! {
+    AccessTokens, 0x21, "access tokens", String => TokenRow,
+    |key, out| { out.text(key); }, |parts| { parts.text() }
+}
+table! {
+    AuditEntries, 0x22, "audit entries", (AuditClass, u64) => AuditRow,
+    |key, out| { out.u8(key.0 as u8); out.u64(key.1); },
+    |parts| { Some((AuditBounds::read_key(parts)?, parts.u64()?)) }
+}
+table! {
+    AuditBounds, 0x23, "audit bounds", AuditClass => AuditBoundsRow,
+    |key, out| { out.u8(*key as u8); }, |parts| { AuditClass::try_from(i32::from(parts.u8()?)).ok() }
 }
 
 fn write_group(group: &Group, out: &mut key::KeyWriter) {

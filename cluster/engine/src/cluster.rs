@@ -3,6 +3,7 @@
 //! Membership and the wanted placement come from the meta tables, which every node replicates. The actual state comes from status
 //! reports, which nodes exchange several times a second. The driver updates the view, and all other components read it.
 
+mod access;
 mod addresses;
 mod gauges;
 mod ready;
@@ -96,6 +97,7 @@ struct ClusterInner {
     backup: Mutex<BackupStatus>,
     /// The latest known cut.
     cut: AtomicU64,
+    access: access::AccessState,
     statuses: Mutex<BTreeMap<NodeId, LastStatus>>,
     /// Groups of which this node has a replica.
     hosted: RwLock<BTreeSet<PartitionId>>,
@@ -212,6 +214,7 @@ impl Cluster {
             saved: Mutex::default(),
             backup: Mutex::default(),
             cut: AtomicU64::new(0),
+            access: access::AccessState::default(),
             statuses: Mutex::default(),
             hosted: RwLock::default(),
             contacts: RwLock::default(),
@@ -231,7 +234,7 @@ impl Cluster {
     }
 
     /// Returns whether this node is the only member. A node with empty meta tables has joined others and is not alone.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub fn is_alone(&self) -> bool {
         self.wanted().nodes.keys().eq([&self.0.node])
     }
 
@@ -452,11 +455,13 @@ impl Cluster {
     }
 
     pub fn set_wanted(&self, wanted: Wanted) {
+        self.0.access.note_row(&wanted.access);
         *self.0.wanted.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(wanted);
         self.changed();
     }
 
     pub fn record_status(&self, node: NodeId, status: NodeStatus) {
+        self.0.access.note_report(status.tokens_required_version);
         self.locate(&status.addresses);
         let connected = !self.all_unreached().contains_key(&node);
         for replica in &status.replicas {

@@ -3,6 +3,7 @@
 //! The engine finds the handler, assigns the invocation id and chooses the shortest durable path. A turn goes directly to its
 //! object's handler thread and enters the log with its result. All other requests enter the log first.
 
+mod access;
 mod deployments;
 mod inspection;
 mod limiter;

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use abide_host::{Host, HostSettings};
-use abide_model::command::{OutcomeKind, Priority};
+use abide_model::command::{NodeInfo, OutcomeKind, Priority};
 use abide_partition::Bounds;
 use abide_sdk::Registry;
 use abide_sdk::prelude::*;
@@ -194,6 +194,26 @@ impl Headless {
         Self::start_with(registry, MemLog::new(), MemState::new(), 1 << 20)
     }
 
+    /// Starts a cluster of one node, which has a meta group.
+    pub async fn founded(registry: Registry) -> Self {
+        let settings = DriverSettings { meta: true, ..settings(4, 1 << 20) };
+        let headless = Self::start_driver(registry, MemLog::new(), MemState::new(), settings, |_| {});
+        let (engine, features) = (&headless.engine, abide_model::codec::features());
+        let info = NodeInfo {
+            store_uuid: "store".into(),
+            address: "localhost:1".into(),
+            build: "test".into(),
+            features,
+            ..NodeInfo::default()
+        };
+        let mut changes = engine.cluster().changes();
+        crate::membership::join::found(engine, "cl_test", engine.partitions(), info, 3).await.unwrap();
+        while !engine.cluster().is_alone() {
+            changes.changed().await.unwrap();
+        }
+        headless
+    }
+
     fn start_with(registry: Registry, log: MemLog, state: MemState, overlay_bytes: usize) -> Self {
         Self::start_prepared(registry, log, state, overlay_bytes, |_| {})
     }
@@ -206,13 +226,22 @@ impl Headless {
         overlay_bytes: usize,
         prepare: impl FnOnce(&mut Driver<MemLog, MemState>),
     ) -> Self {
-        let partitions = 4;
+        Self::start_driver(registry, log, state, settings(4, overlay_bytes), prepare)
+    }
+
+    fn start_driver(
+        registry: Registry,
+        log: MemLog,
+        state: MemState,
+        settings: DriverSettings,
+        prepare: impl FnOnce(&mut Driver<MemLog, MemState>),
+    ) -> Self {
+        let partitions = settings.partitions;
         let state = Arc::new(state);
         let (handle, events) = DriverHandle::new(1024);
         let host =
             Host::start(registry.clone(), handle.clone(), HostSettings { partitions, ..HostSettings::default() })
                 .unwrap();
-        let settings = settings(partitions, overlay_bytes);
         let (mut driver, engine) =
             open_alone(log.clone(), &state, settings, &host, (handle.clone(), events), registry).unwrap();
         prepare(&mut driver);
@@ -249,6 +278,12 @@ impl Headless {
         self.host.stop();
         self.handle.stop();
         self.thread.join().unwrap()
+    }
+
+    /// Returns the index of the partition's last applied log entry.
+    #[must_use]
+    pub fn applied(&self, partition: abide_model::id::PartitionId) -> u64 {
+        self.engine.cluster().applied(partition)
     }
 
     /// Builds a request to a counter.

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use abide_model::access::{AccessRow, TokenRow};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::setting::Setting;
 use abide_model::table::{
-    Cluster, ClusterRow, DeploymentRow, Deployments, NodeRow, Nodes, PlacementRow, Placements, Settings, Table,
+    AccessPolicy, AccessTokens, Cluster, ClusterRow, DeploymentRow, Deployments, NodeRow, Nodes, PlacementRow,
+    Placements, Settings, Table,
 };
 use abide_model::view::{ReadError, View};
 
@@ -22,6 +24,9 @@ pub struct Wanted {
     pub settings: BTreeMap<String, String>,
     /// Services that run elsewhere, by the id of their deployment.
     pub deployments: BTreeMap<String, DeploymentRow>,
+    pub access: AccessRow,
+    /// Tokens by name.
+    pub tokens: BTreeMap<String, TokenRow>,
 }
 
 impl Wanted {
@@ -41,6 +46,8 @@ impl Wanted {
             placements: all::<Placements>(view)?,
             settings,
             deployments: all::<Deployments>(view)?,
+            access: view.get::<AccessPolicy>(&())?.unwrap_or_default(),
+            tokens: all::<AccessTokens>(view)?,
         }))
     }
 

@@ -38,7 +38,7 @@ pub struct RestoreOrder {
 /// it founds the cluster; others join as always.
 ///
 /// Membership is reset: each group has one replica, on node 1. Message numbers between partitions are reconciled
-/// ([`crate::exchange`]). Only the settings of the meta group are restored.
+/// ([`crate::exchange`]). Only the settings, tokens and audit log of the meta group are restored.
 ///
 /// # Errors
 /// [`RestoreError::NotEmpty`] and [`RestoreError::InvalidLeftOut`] before anything is written.

@@ -1,9 +1,10 @@
-//! Restores the cluster settings. The rest of the meta group is dropped, because its nodes and placements are obsolete.
+//! Restores the cluster settings, the tokens and the audit log. The rest of the meta group is dropped, because its
+//! nodes and placements are obsolete.
 
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_model::table::{AppliedRow, Settings, Table};
+use abide_model::table::{AccessPolicy, AccessTokens, AppliedRow, AuditBounds, AuditEntries, Settings, Table};
 use abide_snapshot::Repository;
 use abide_storage::{LogPosition, LogWrite, StateStore, load_rows};
 use bytes::Bytes;
@@ -15,6 +16,9 @@ use crate::{PassedOver, RestoreError, applied};
 
 /// The restored settings count as the first entry of the meta log.
 const START: LogPosition = LogPosition { index: 1, term: 1 };
+
+/// The tags of the restored tables. Without the access policy, a restore would open a protected cluster.
+const TABLES: [u8; 5] = [Settings::TAG, AccessPolicy::TAG, AccessTokens::TAG, AuditEntries::TAG, AuditBounds::TAG];
 
 /// The result of restoring the settings.
 pub(crate) struct RestoredSettings {
@@ -46,8 +50,9 @@ pub(crate) async fn carry_over<S: StateStore>(
             Err(error) => return Err(error),
         }
     }
-    let mut carried = RestoredSettings { settings: settings.len(), log: None, passed: candidates.passed };
-    if carried.settings > 0 || start != START {
+    let count = settings.iter().filter(|(key, _)| key.first() == Some(&Settings::TAG)).count();
+    let mut carried = RestoredSettings { settings: count, log: None, passed: candidates.passed };
+    if !settings.is_empty() || start != START {
         let store = Arc::clone(store);
         let store = blocking(move || load_rows(&*store, PartitionId::META.0, 0, settings).map(|()| store)).await?;
         applied::write(&*store, PartitionId::META, &applied::alone(AppliedRow::default(), start))?;
@@ -63,7 +68,7 @@ async fn read(
     let mut rows = Vec::new();
     let mut parts = std::pin::pin!(repository.read(manifest));
     while let Some(part) = parts.try_next().await? {
-        rows.extend(part.filter(|(key, _)| key.first() == Some(&Settings::TAG)));
+        rows.extend(part.filter(|(key, _)| key.first().is_some_and(|tag| TABLES.contains(tag))));
     }
     Ok(rows)
 }

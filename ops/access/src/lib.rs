@@ -1,1 +1,18 @@
-//! Access control: verifies tokens and JWTs.
+//! Access control: verifies tokens and JWTs, manages tokens and keeps the audit log. See `ops/security.md`.
+
+mod audit;
+mod authenticator;
+mod denial;
+mod exposure;
+mod index;
+pub mod jwt;
+mod lease;
+mod secret;
+mod token_file;
+mod tokens;
+mod upkeep;
+
+pub use audit::AuditEvent;
+pub use authenticator::Authenticator;
+pub use denial::Denial;
+pub use secret::{bearer, is_token, mask};

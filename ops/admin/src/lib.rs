@@ -2,12 +2,13 @@
 //!
 //! Each module registers its own routes, and [`abide_api::ROUTES`] describes them.
 //!
-//! [`router`] does not authenticate requests. The listener that serves it must control access.
+//! [`router`] checks tokens and roles. The listener that serves it must check origins and limit bodies.
 
 // The macros in tests generate paths that start with `abide`.
 #[cfg(test)]
 extern crate abide_sdk as abide;
 
+mod access;
 mod answer;
 mod bulk;
 mod cluster;
@@ -25,9 +26,11 @@ mod services;
 pub mod snapshot_report;
 mod snapshots;
 mod state;
+mod tokens;
 
 use std::net::SocketAddr;
 
+use abide_access::Authenticator;
 use abide_engine::config::Config;
 use abide_engine::engine::Engine;
 use abide_engine::health::Health;
@@ -35,9 +38,7 @@ use abide_engine::transport::Transport;
 use abide_model::limits;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
-use axum::http::Method;
-use axum::middleware::{self, Next};
-use axum::response::Response;
+use axum::middleware;
 use metrics_exporter_prometheus::PrometheusHandle;
 
 pub use self::answer::AdminError;
@@ -54,6 +55,7 @@ pub fn router(
     ingress: SocketAddr,
     metrics: PrometheusHandle,
     health: Health,
+    access: &Authenticator,
 ) -> Router {
     let ingress_url = format!("http://{ingress}/");
     let api = Router::new()
@@ -68,12 +70,14 @@ pub fn router(
         .merge(state::routes())
         .with_state(engine.clone())
         .merge(cluster::router(cluster::NodeControl { engine: engine.clone(), transport }))
+        .merge(tokens::router(access.clone()))
         .merge(deployments::router(engine.clone(), config.into()))
         .merge(services::router(engine.clone(), config.into(), ingress_url.clone()))
         .merge(node::router(engine.clone(), ingress_url, metrics, health))
         .layer(middleware::map_request(|request: Request| async { request::check_spelling(request) }))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
-    let api = versioned(api);
+    // The UI sends its requests through the API, so this layer checks and records them too.
+    let api = versioned(api).layer(middleware::from_fn_with_state(access.clone(), access::check));
     api.clone().merge(abide_ui::router(api))
 }
 
@@ -89,17 +93,6 @@ fn versioned(api: Router) -> Router {
         .route("/v1/{*rest}", axum::routing::any(removed))
         .fallback(|| async { AdminError::not_found("there is no such route; `GET /openapi` lists them") })
         .method_not_allowed_fallback(|| async { AdminError::method() })
-        .layer(middleware::from_fn(log_orders))
-}
-
-/// Logs orders. This layer wraps only the API, because the UI sends its orders through the API.
-async fn log_orders(request: Request, next: Next) -> Response {
-    let order = (request.method() != Method::GET).then(|| (request.method().clone(), request.uri().path().to_owned()));
-    let response = next.run(request).await;
-    if let Some((method, path)) = order {
-        tracing::info!(%method, path, status = response.status().as_u16(), "an operator's order");
-    }
-    response
 }
 
 #[cfg(test)]

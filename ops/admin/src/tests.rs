@@ -1,5 +1,6 @@
 //! Tests of the admin API on an engine with in-memory disks.
 
+mod access;
 mod bulk;
 mod fixtures;
 mod invocations;
@@ -21,7 +22,8 @@ use abide_model::command::Outcome;
 use abide_model::id::{InvocationId, Millis, PartitionKey};
 use abide_model::protocol::{Failure, SignalResult, Value as Content};
 use axum::body::Body;
-use axum::response::IntoResponse;
+use axum::http::Method;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
@@ -58,11 +60,16 @@ impl TestApi {
     }
 
     fn new(headless: Headless) -> Self {
+        Self::with_config(headless, &Config::default())
+    }
+
+    fn with_config(headless: Headless, config: &Config) -> Self {
         let (engine, health) = (headless.engine.clone(), Health::default());
         health.enter(Phase::Ready);
         let ingress = SocketAddr::from(([127, 0, 0, 1], 8080));
+        let access = Authenticator::new(&engine, config).unwrap();
         let router =
-            router(&engine, Transport::default(), &Config::default(), ingress, recorder().clone(), health.clone());
+            router(&engine, Transport::default(), config, ingress, recorder().clone(), health.clone(), &access);
         Self { engine, health, router, headless: Some(headless) }
     }
 

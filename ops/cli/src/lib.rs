@@ -4,6 +4,7 @@
 //! native handlers.
 
 mod api;
+mod audit;
 mod cluster;
 mod context;
 mod credentials;
@@ -24,6 +25,7 @@ mod store;
 mod table;
 mod target;
 mod text;
+mod tokens;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -110,6 +112,11 @@ enum CliCommand {
     /// Manage one-way invocations that failed permanently.
     #[command(subcommand, visible_alias = "dl")]
     Deadletters(deadletters::LettersCommand),
+    /// Create, list and revoke access tokens.
+    #[command(subcommand)]
+    Tokens(tokens::TokensCommand),
+    /// Show the audit log: changes, reads of payloads and refusals, newest first.
+    Audit(audit::AuditArgs),
     /// Create, list, verify and restore snapshots, with or without a running node.
     #[command(subcommand)]
     Snapshot(snapshots::SnapshotCommand),
@@ -182,6 +189,8 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::Schedules(command) => schedules::run(&context, command),
         CliCommand::State(command) => state::run(&context, command),
         CliCommand::Deadletters(command) => deadletters::run(&context, command),
+        CliCommand::Tokens(command) => tokens::run(&context, command),
+        CliCommand::Audit(args) => audit::run(&context, args),
         CliCommand::Snapshot(command) => snapshots::run(&context, command),
         CliCommand::Login => login::login(&context),
         CliCommand::Logout { all } => login::logout(&context, all),

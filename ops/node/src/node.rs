@@ -102,6 +102,9 @@ pub enum StartError {
         /// The reason why the key is unusable.
         reason: String,
     },
+    /// The settings of `auth` or the file `admin-token` cannot be used.
+    #[error("cannot start access control: {0}")]
+    Access(String),
     /// The operating system refused a thread or a runtime.
     #[error("cannot start {what}: {source}")]
     System {

@@ -1,8 +1,9 @@
 //! The admin listener, with its access rules and limits. `abide_admin` handles the requests.
 //!
-//! The listener has no authentication, so it binds to loopback by default. It refuses requests that a web page could forge: those for a
+//! The listener binds to loopback by default. It refuses requests that a web page could forge: those for a
 //! foreign host name (DNS rebinding) and those from another origin. It sends no CORS headers.
 
+mod deferred;
 mod guard;
 pub(crate) mod startup;
 
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_admin::BODY_BYTES_MAX;
+use abide_api::ClientAddr;
 use abide_engine::config;
 use abide_engine::metrics::{ListenerMetrics, Rejections};
 use abide_engine::shutdown::Stop;
@@ -20,7 +22,7 @@ use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::service::TowerToHyperService;
 
-use self::guard::{AdminGuard, ClientAddr};
+use self::guard::AdminGuard;
 use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::open_files::ConnectionLimit;
 
@@ -32,7 +34,7 @@ const BODIES_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
 /// The admin API would be exposed to the network without an explicit setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "refusing to serve the admin API on {0}: it is not a loopback address, and there is no authentication. Bind \
+    "refusing to serve the admin API on {0}: it is not a loopback address, and it lacks tokens or TLS. Bind \
      `admin.addr` to 127.0.0.1, or set `admin.allow_remote = true` when the network is trusted"
 )]
 pub(crate) struct OpenToNetwork(SocketAddr);

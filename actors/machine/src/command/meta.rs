@@ -7,7 +7,9 @@
 //! | a leader begins | as everywhere | as everywhere |
 //! | anything else | 400; nothing changes | as everywhere |
 
+mod access;
 mod announce;
+mod audit;
 mod deploy;
 mod features;
 mod found;
@@ -59,6 +61,7 @@ fn carry_out<V: View>(txn: &mut Txn<'_, V>, action: MetaAction) -> Result<Answer
         (Some(cluster), MetaAction::RaiseFeatures(order)) => features::carry_out(txn, cluster, order),
         (Some(_), MetaAction::Deploy(order)) => deploy::carry_out(txn, order),
         (Some(_), MetaAction::Undeploy(order)) => deploy::undo(txn, &order),
+        (Some(_), MetaAction::Access(order)) => access::carry_out(txn, order),
     }
 }
 

@@ -2,12 +2,13 @@
 
 use prost::Message;
 
+use crate::access::AccessOrder;
 use crate::cluster::{DeploymentRow, NodeInfo, NodeState};
 
 /// An order that changes the cluster's nodes, placements or settings.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MetaOrder {
-    #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub action: Option<MetaAction>,
 }
 
@@ -40,6 +41,8 @@ pub enum MetaAction {
     Deploy(Deploy),
     #[prost(message, tag = "10")]
     Undeploy(Undeploy),
+    #[prost(message, tag = "11")]
+    Access(AccessOrder),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

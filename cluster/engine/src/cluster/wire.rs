@@ -104,6 +104,12 @@ pub struct NodeStatus {
     /// Whether its disk has less free space than its reserve.
     #[prost(bool, tag = "11")]
     pub disk_low: bool,
+    /// The latest version of the access policy that it knows, or 0 if that version requires no tokens.
+    #[prost(uint64, tag = "40")]
+    pub tokens_required_version: u64,
+    /// Whether its own settings have `auth.required`.
+    #[prost(bool, tag = "41")]
+    pub tokens_configured: bool,
     /// The highest feature level of its build; 0 for builds up to level 8, which do not report it.
     #[prost(uint32, tag = "20")]
     pub features: u32,

@@ -134,6 +134,8 @@ impl Peers {
             addresses: self.cluster.unrecorded_addresses(),
             clock: clock::system().0,
             logs_ahead_ms: clock::ahead(),
+            tokens_required_version: self.cluster.tokens_required_version(),
+            tokens_configured: self.cluster.has_tokens_configured(),
             cut: self.cluster.cut(),
             full: self.outgoing.full(),
             disk_low: self.cluster.space().is_low(),

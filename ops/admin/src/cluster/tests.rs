@@ -137,7 +137,7 @@ fn three() -> FakeNode {
         nodes: (1..=3).map(|node| (NodeId(node), node_row(node))).collect(),
         placements: partitions().map(|partition| (partition, placement.clone())).collect(),
         settings: BTreeMap::new(),
-        deployments: BTreeMap::new(),
+        ..Wanted::default()
     });
     for node in 1..=3_u32 {
         let leader = |partition: u32| u64::from(partition % 3) + 1;

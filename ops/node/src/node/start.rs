@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use abide_access::Authenticator;
 use abide_engine::archive::{self, Archive, SnapshotLocation};
 use abide_engine::cluster;
 use abide_engine::cluster::Cluster;
@@ -355,15 +356,21 @@ fn serve(
     };
 
     let recorder = metrics::recorder().clone();
-    let api = abide_admin::router(&engine, transport, config, addresses.ingress, recorder, health.clone());
-    admin_api.send_replace(Some(api));
-
-    runtime.block_on(async {
+    let access = Authenticator::new(&engine, config).map_err(StartError::Access)?;
+    let api = abide_admin::router(&engine, transport, config, addresses.ingress, recorder, health.clone(), &access);
+    let open_admin = async {
+        access.start(&config.data).await?;
+        tasks.push(runtime.spawn(access.clone().run(stop.clone())));
+        admin_api.send_replace(Some(api));
+        Ok(())
+    };
+    let learn_leaders = async {
         tokio::select! {
             () = cluster::until_known(&cluster, identity.partitions) => {}
             () = health.removed() => {}
         }
-    });
+    };
+    runtime.block_on(async { tokio::join!(open_admin, learn_leaders).0 }).map_err(StartError::Access)?;
     let settings = ingress::IngressSettings::new(&config.ingress, addresses.ingress, start.files.ingress);
     let at_ingress = {
         let _entered = runtime.enter();

@@ -1,25 +1,26 @@
 //! Middleware that applies the origin policy and body limits to every admin request.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use abide_admin::{AdminError, BODY_BYTES_MAX};
+use abide_api::ClientAddr;
 use axum::Extension;
-use axum::body::Body;
+use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
 use super::BODIES_BYTES_MAX;
+use super::deferred::DeferredBody;
 use crate::origin::{OriginError, OriginPolicy};
-use crate::upload::{UploadTimeouts, Uploads, unencoded};
+use crate::upload::{UploadError, UploadTimeouts, Uploads, unencoded};
 use abide_engine::config;
 use abide_engine::metrics::{ListenerMetrics, Rejection, Rejections};
 
-/// A request extension with the client's address.
-#[derive(Clone, Copy)]
-pub(super) struct ClientAddr(pub(super) IpAddr);
+/// Size of the largest body that is received before the token is checked. An unread body would close an HTTP/1 connection.
+const EAGER_BYTES_MAX: u64 = 16 << 10;
 
 pub(super) struct AdminGuard {
     origins: OriginPolicy,
@@ -32,6 +33,14 @@ impl AdminGuard {
     pub(super) fn new(settings: &config::Admin, rejections: Arc<Rejections>, metrics: ListenerMetrics) -> Self {
         let uploads = Uploads::new(BODY_BYTES_MAX, BODIES_BYTES_MAX, UploadTimeouts::default());
         Self { origins: OriginPolicy::admin(settings), uploads, rejections, metrics }
+    }
+
+    fn refuse(&self, error: &UploadError) -> Response {
+        let (status, code, rejection) = error.class();
+        if let Some(rejection) = rejection {
+            self.rejections.count(rejection);
+        }
+        AdminError::new(status, code, error.to_string()).into_response()
     }
 }
 
@@ -50,19 +59,26 @@ pub(super) async fn check(
         return AdminError::forbidden(foreign).into_response();
     }
     let (head, body) = request.into_parts();
-    match guard.uploads.read(client, body, false).await.and_then(|body| unencoded(&head.headers, body)) {
-        Ok(body) => {
-            // The span adds the client's address to every log line of the request.
-            next.run(Request::from_parts(head, Body::from(body)))
-                .instrument(tracing::info_span!("operator", %client))
-                .await
+    let is_small = body.size_hint().upper().is_some_and(|bytes| bytes <= EAGER_BYTES_MAX);
+    let (reader, headers) = (Arc::clone(&guard), head.headers.clone());
+    let receive =
+        async move { reader.uploads.read(client, body, false).await.and_then(|body| unencoded(&headers, body)) };
+    let (report, mut failure) = oneshot::channel();
+    let body = if is_small {
+        match receive.await {
+            Ok(body) => Body::from(body),
+            Err(error) => return guard.refuse(&error),
         }
-        Err(error) => {
-            let (status, code, rejection) = error.class();
-            if let Some(rejection) = rejection {
-                guard.rejections.count(rejection);
-            }
-            AdminError::new(status, code, error.to_string()).into_response()
-        }
-    }
+    } else {
+        Body::new(DeferredBody::new(async move {
+            receive.await.map_err(|error| {
+                let message = error.to_string();
+                let _ = report.send(error);
+                message
+            })
+        }))
+    };
+    // The span adds the client's address to every log line of the request.
+    let response = next.run(Request::from_parts(head, body)).instrument(tracing::info_span!("operator", %client)).await;
+    failure.try_recv().map_or(response, |error| guard.refuse(&error))
 }

@@ -1,0 +1,76 @@
+//! Appends to the audit log, and drops the entries that have expired or exceed the capacity of their class.
+
+use abide_model::access::{AUDIT_BATCH_MAX, AUDIT_RETENTION_MS, AuditBatch, AuditClass};
+use abide_model::table::{AuditBounds, AuditEntries};
+use abide_model::view::{ReadError, View};
+
+use crate::txn::Txn;
+
+/// Entries that one batch may drop from a class. It exceeds the size of a batch, so the log never outgrows its capacity.
+const DROPPED_MAX: usize = 4 * AUDIT_BATCH_MAX;
+
+pub(super) fn append<V: View>(txn: &mut Txn<'_, V>, batch: &AuditBatch) -> Result<(), ReadError> {
+    for class in AuditClass::ALL {
+        let before = txn.get::<AuditBounds>(&class)?.unwrap_or_default();
+        if before.batches.get(&batch.node) == Some(&batch.id) {
+            continue;
+        }
+        let mut bounds = before.clone();
+        for entry in batch.entries.iter().take(AUDIT_BATCH_MAX).filter(|entry| entry.class() == class) {
+            txn.insert::<AuditEntries>(&(class, bounds.next), entry);
+            bounds.next += 1;
+            bounds.batches.insert(batch.node, batch.id);
+        }
+        for _ in 0..DROPPED_MAX {
+            let key = (class, bounds.first);
+            let Some(oldest) = txn.get::<AuditEntries>(&key)? else { break };
+            let is_expired = batch.now.saturating_sub(oldest.time) > AUDIT_RETENTION_MS;
+            if !is_expired && bounds.next - bounds.first <= class.capacity() {
+                break;
+            }
+            txn.delete::<AuditEntries>(&key);
+            bounds.first += 1;
+        }
+        if bounds != before {
+            txn.put::<AuditBounds>(&class, &bounds);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::access::{AccessAction, AuditRow};
+    use abide_model::command::MetaAction;
+
+    use super::*;
+    use crate::command::meta::access::tests::order;
+    use crate::command::meta::builders::*;
+
+    fn batch(id: u64, now: u64, class: AuditClass, count: usize) -> MetaAction {
+        let entries = vec![AuditRow { class: class.into(), time: now, ..AuditRow::default() }; count];
+        order(AccessAction::Audit(AuditBatch { node: 1, id, now, entries }))
+    }
+
+    #[test]
+    fn anonymous_flood_displaces_only_its_own_class() {
+        let mut world = cluster(1);
+        submit(&mut world, batch(0, 1, AuditClass::Operation, 1));
+        for id in 1..=21 {
+            submit(&mut world, batch(id, 2, AuditClass::Anonymous, AUDIT_BATCH_MAX));
+        }
+        let rows = world.rows.all::<AuditEntries>();
+        assert_eq!((rows[0].0, rows.len() as u64), ((AuditClass::Operation, 0), 1 + AuditClass::Anonymous.capacity()));
+    }
+
+    #[test]
+    fn audit_batch_is_stored_once_and_expires() {
+        let mut world = cluster(1);
+        submit(&mut world, batch(1, 0, AuditClass::Operation, 2));
+        unchanged(&mut world, batch(1, 0, AuditClass::Operation, 2));
+        unchanged(&mut world, batch(2, AUDIT_RETENTION_MS, AuditClass::Operation, 0));
+        assert_eq!(world.rows.all::<AuditEntries>().len(), 2);
+        submit(&mut world, batch(3, AUDIT_RETENTION_MS + 1, AuditClass::Operation, 0));
+        assert!(world.rows.all::<AuditEntries>().is_empty());
+    }
+}

@@ -1,0 +1,68 @@
+//! Reads and orders of access control in the meta group.
+
+use std::time::Duration;
+
+use abide_host::Refusal;
+use abide_model::access::{AccessAction, AccessOrder};
+use abide_model::codec::LEVEL_11;
+use abide_model::command::{Body, MetaAction, MetaOrder};
+use abide_model::effect::Answer;
+use abide_model::error::BUILD_TOO_OLD;
+use abide_model::id::PartitionId;
+use abide_model::protocol::Failure;
+use abide_model::table::AccessPolicy;
+use abide_model::view::{RawView, ReadError, View};
+
+use super::Engine;
+use crate::request::EngineError;
+
+/// Number of times that an order is repeated after an unknown outcome.
+const REPEATS_MAX: u32 = 5;
+const REPEAT_DELAY: Duration = Duration::from_millis(100);
+
+impl Engine {
+    /// Returns whether the cluster's feature level has tokens and the audit log.
+    #[must_use]
+    pub fn has_access_tables(&self) -> bool {
+        self.cluster().wanted().cluster.features >= u32::from(LEVEL_11)
+    }
+
+    /// Reads the local meta replica once it has applied all acknowledged writes. `read` blocks the driver, so it must be short.
+    pub async fn read_meta<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, EngineError> {
+        Ok(self.read_local(PartitionId::META, read).await?)
+    }
+
+    /// Waits until [`Cluster::wanted`](crate::cluster::Cluster::wanted) has every change of tokens that was acknowledged
+    /// before this call. Fails without a quorum.
+    pub async fn confirm_access(&self) -> Result<(), EngineError> {
+        let version = self.read_meta(|view| Ok(view.get::<AccessPolicy>(&())?.map_or(0, |row| row.version))).await?;
+        // The driver publishes the tables later in the pass that answered the read.
+        let mut changes = self.cluster().changes();
+        while self.cluster().wanted().access.version < version {
+            changes.changed().await.map_err(|_| Refusal::ShuttingDown)?;
+        }
+        Ok(())
+    }
+
+    /// Applies an order, and repeats it across a failover. Fails while older nodes, which cannot decode it, are members.
+    pub async fn order_access(&self, action: AccessAction) -> Result<(), EngineError> {
+        if !self.has_access_tables() {
+            let failure = Failure::coded(409, BUILD_TOO_OLD, "tokens can be used once all nodes are upgraded");
+            return Err(Refusal::Invalid(failure).into());
+        }
+        let order = Body::Meta(MetaOrder::new(MetaAction::Access(AccessOrder { action: Some(action) })));
+        for repeats in 0..=REPEATS_MAX {
+            match self.route_control(PartitionId::META, order.clone()).await {
+                Ok(Answer::Refused(failure)) => return Err(Refusal::Invalid(failure).into()),
+                Ok(_) => return Ok(()),
+                Err(Refusal::OutcomeUnknown) => tokio::time::sleep(REPEAT_DELAY).await,
+                Err(refusal) if repeats == 0 => return Err(refusal.into()),
+                Err(_) => break,
+            }
+        }
+        Err(Refusal::OutcomeUnknown.into())
+    }
+}

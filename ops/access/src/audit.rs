@@ -1,0 +1,203 @@
+//! Queues audit entries and stores them in meta in batches.
+
+mod page;
+
+use std::collections::{HashMap, VecDeque};
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use abide_api::Identity;
+use abide_engine::clock;
+use abide_engine::request::EngineError;
+use abide_model::access::{AUDIT_BATCH_MAX, AccessAction, AuditBatch, AuditClass, AuditRow};
+
+use crate::{Authenticator, secret};
+
+/// Maximum number of entries of one class that wait for a quorum.
+const QUEUED_MAX: usize = 4_096;
+/// Time within which equal reads and refusals share an entry, in ms.
+const WINDOW_MS: u64 = 60_000;
+/// Number of distinct reads or refusals per window and class that keep their path and address.
+const DISTINCT_MAX: usize = 500;
+/// Maximum size of each text in an entry.
+const TEXT_BYTES_MAX: usize = 256;
+/// Replaces the method and the path of requests that are only counted.
+const ANY: &str = "*";
+
+/// A request to record.
+pub struct AuditEvent<'a> {
+    pub class: AuditClass,
+    pub identity: Option<&'a Identity>,
+    pub address: Option<IpAddr>,
+    pub method: &'a str,
+    pub path: &'a str,
+    pub detail: Option<&'a str>,
+    pub status: u16,
+}
+
+#[derive(Default)]
+pub(crate) struct AuditQueue {
+    classes: Mutex<[ClassQueue; AuditClass::ALL.len()]>,
+    /// The batch in flight. It stays here after a failure or a cancellation, and is repeated under its id.
+    unsent: tokio::sync::Mutex<Option<AuditBatch>>,
+}
+
+#[derive(Default)]
+struct ClassQueue {
+    rows: VecDeque<AuditRow>,
+    /// The time of each recent entry and the number of its repeats. The keys have no time.
+    windows: HashMap<AuditRow, (u64, u32)>,
+}
+
+impl ClassQueue {
+    fn add(&mut self, mut row: AuditRow, now: u64) {
+        if row.class() >= AuditClass::Access {
+            if self.windows.len() >= DISTINCT_MAX && !self.windows.contains_key(&row) {
+                row = AuditRow { method: ANY.into(), path: ANY.into(), address: None, detail: None, ..row };
+            }
+            if self.windows.len() >= 2 * DISTINCT_MAX && !self.windows.contains_key(&row) {
+                row = AuditRow { name: None, issuer: None, ..row };
+            }
+            if let Some((_, repeats)) = self.windows.get_mut(&row) {
+                *repeats = repeats.saturating_add(1);
+                return;
+            }
+            self.windows.insert(row.clone(), (now, 0));
+        }
+        self.push(AuditRow { time: now, count: 1, ..row });
+    }
+
+    fn push(&mut self, mut row: AuditRow) {
+        if self.rows.len() >= QUEUED_MAX
+            && let Some(last) = self.rows.pop_back()
+        {
+            row = AuditRow {
+                class: row.class,
+                time: row.time,
+                node: row.node,
+                method: ANY.into(),
+                path: ANY.into(),
+                detail: Some("not recorded, because the queue of the audit log was full".into()),
+                count: last.count.saturating_add(row.count),
+                ..AuditRow::default()
+            };
+        }
+        self.rows.push_back(row);
+    }
+
+    fn close_windows(&mut self, now: u64) {
+        let closed: Vec<_> = self.windows.extract_if(|_, (since, _)| now.abs_diff(*since) >= WINDOW_MS).collect();
+        for (row, (_, count)) in closed.into_iter().filter(|(_, (_, repeats))| *repeats > 0) {
+            self.push(AuditRow { time: clock::wall().0, count, ..row });
+        }
+    }
+}
+
+impl AuditQueue {
+    /// Queues one entry for the repeats of each window that has ended at `now`.
+    pub(crate) fn close_windows(&self, now: u64) {
+        self.classes().iter_mut().for_each(|queue| queue.close_windows(now));
+    }
+
+    /// Removes the entries of one batch, with changes before reads and refusals.
+    fn take(&self) -> Vec<AuditRow> {
+        let mut classes = self.classes();
+        classes
+            .iter_mut()
+            .flat_map(|queue| std::iter::from_fn(|| queue.rows.pop_front()))
+            .take(AUDIT_BATCH_MAX)
+            .collect()
+    }
+
+    fn classes(&self) -> MutexGuard<'_, [ClassQueue; AuditClass::ALL.len()]> {
+        self.classes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Authenticator {
+    /// Queues an entry for the audit log.
+    pub fn record(&self, event: &AuditEvent<'_>) {
+        let row = AuditRow {
+            class: event.class.into(),
+            name: event.identity.map(|identity| shorten(&identity.name)),
+            issuer: event.identity.and_then(|identity| identity.issuer.as_deref()).map(shorten),
+            role: event.identity.map(|identity| identity.role.to_string()),
+            address: event.address.map(|address| address.to_canonical().to_string()),
+            node: self.0.engine.cluster().node().0,
+            method: shorten(event.method),
+            path: shorten(event.path),
+            detail: event.detail.map(shorten),
+            status: event.status.into(),
+            ..AuditRow::default()
+        };
+        self.0.audit.classes()[event.class as usize].add(row, clock::wall().0);
+    }
+
+    /// Stores the queued entries. Cancelling the future loses none.
+    pub async fn flush_audit(&self) -> Result<(), EngineError> {
+        let mut unsent = self.0.audit.unsent.lock().await;
+        let mut has_more = true;
+        loop {
+            if let Some(batch) = unsent.clone() {
+                self.0.engine.order_access(AccessAction::Audit(batch)).await?;
+                *unsent = None;
+            }
+            let entries = if has_more { self.0.audit.take() } else { Vec::new() };
+            if entries.is_empty() {
+                return Ok(());
+            }
+            has_more = entries.len() == AUDIT_BATCH_MAX;
+            *unsent = Some(self.batch(entries));
+        }
+    }
+
+    pub(crate) async fn expire_audit(&self) -> Result<(), EngineError> {
+        self.0.engine.order_access(AccessAction::Audit(self.batch(Vec::new()))).await
+    }
+
+    fn batch(&self, entries: Vec<AuditRow>) -> AuditBatch {
+        let id = u64::from_le_bytes(secret::random());
+        AuditBatch { node: self.0.engine.cluster().node().0, id, now: clock::wall().0, entries }
+    }
+}
+
+/// Masks secrets and removes the middle of a long text, because the end of a path names the action.
+fn shorten(text: &str) -> String {
+    let text = secret::mask(text);
+    if text.len() <= TEXT_BYTES_MAX {
+        return text;
+    }
+    let kept = (TEXT_BYTES_MAX - '…'.len_utf8()) / 2;
+    format!("{}…{}", &text[..text.floor_char_boundary(kept)], &text[text.ceil_char_boundary(text.len() - kept)..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flood_of_requests_is_counted_in_bounded_entries() {
+        for (class, paths, entries) in [
+            (AuditClass::Anonymous, 1, 2),
+            (AuditClass::Anonymous, 10_000, DISTINCT_MAX + 2),
+            (AuditClass::Operation, 1, QUEUED_MAX),
+        ] {
+            let mut queue = ClassQueue::default();
+            for number in 0..10_000 {
+                queue.add(
+                    AuditRow { class: class.into(), path: format!("/{}", number % paths), ..AuditRow::default() },
+                    0,
+                );
+            }
+            queue.close_windows(WINDOW_MS);
+            assert_eq!((queue.rows.len(), queue.rows.iter().map(|row| row.count).sum::<u32>()), (entries, 10_000));
+            assert!(queue.windows.is_empty());
+        }
+    }
+
+    #[test]
+    fn long_text_keeps_both_ends() {
+        let short = shorten(&format!("/{}/kill", "é".repeat(500)));
+        assert!(short.len() <= TEXT_BYTES_MAX && short.starts_with("/é") && short.ends_with("é/kill"), "{short}");
+    }
+}

@@ -1,0 +1,144 @@
+//! The start and the background work of access control.
+
+use std::path::Path;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use abide_api::Role;
+use abide_engine::clock;
+use abide_engine::request::EngineError;
+use abide_engine::shutdown::Stop;
+use abide_model::access::{AccessAction, AuditClass, InstallToken, TokenRow, TokenUses, node_token_name};
+use abide_model::table::NodeState;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{AuditEvent, Authenticator, secret, token_file};
+
+/// Maximum time that each step of the start waits for other nodes.
+const START_TIMEOUT: Duration = Duration::from_secs(2);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Time between two orders that drop expired audit entries.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// Time that a stopping node has to store its last audit entries.
+const STOP_TIMEOUT: Duration = Duration::from_millis(250);
+/// Lag of a token's stored last use at which it is updated, in ms.
+const USE_LAG_MS: u64 = 60_000;
+
+impl Authenticator {
+    /// Learns whether the cluster requires tokens, and if so registers the `admin-token` file in `data`. Call it before the
+    /// node serves requests.
+    ///
+    /// # Errors
+    /// Returns the reason if the file is malformed or cannot be read or written.
+    pub async fn start(&self, data: &Path) -> Result<(), String> {
+        poll(|| self.is_required() || self.knows_majority()).await;
+        for warning in self.warnings() {
+            tracing::warn!("{warning}");
+        }
+        if !self.is_required() {
+            return Ok(());
+        }
+        let path = data.join(token_file::NAME);
+        let hash = token_file::load_or_create(&path).map_err(|error| format!("`{}`: {error}", path.display()))?;
+        let (role, created_at) = (Role::Admin.to_string(), clock::wall().0);
+        let _ = self.0.node_token.set(TokenRow { hash: hash.into(), role, created_at, ..TokenRow::default() });
+        self.0.index.write().unwrap_or_else(PoisonError::into_inner).version = None;
+
+        let engine = &self.0.engine;
+        poll(|| engine.has_access_tables()).await;
+        if engine.has_access_tables() {
+            // `run` retries after a failure.
+            let _ = timeout(START_TIMEOUT, self.register()).await;
+        } else if !engine.cluster().wanted().nodes.is_empty() {
+            tracing::warn!(
+                "until all nodes are upgraded, `auth.required` protects only the nodes that have the setting"
+            );
+        }
+        Ok(())
+    }
+
+    /// Renews the lease, and stores audit entries and the last uses of tokens, until the node stops.
+    pub async fn run(self, stop: Stop) {
+        tokio::select! {
+            () = self.0.lease.renew(&self.0.engine) => {}
+            () = self.store_periodically() => {}
+            () = stop.requested() => {}
+        }
+        self.0.audit.close_windows(u64::MAX);
+        let _ = timeout(STOP_TIMEOUT, self.flush_audit()).await;
+    }
+
+    /// Returns whether a majority of the nodes has reported whether it requires tokens.
+    fn knows_majority(&self) -> bool {
+        let cluster = self.0.engine.cluster();
+        let members = cluster.wanted().nodes.values().filter(|row| row.state() != NodeState::Removed).count();
+        let others = cluster.statuses().keys().filter(|node| **node != cluster.node()).count();
+        if members == 0 { others > 0 } else { others >= members / 2 }
+    }
+
+    async fn store_periodically(&self) {
+        let mut expired = Instant::now();
+        loop {
+            sleep(INTERVAL).await;
+            if !self.0.engine.has_access_tables() {
+                continue;
+            }
+            self.0.audit.close_windows(clock::wall().0);
+            let mut results = vec![self.register().await, self.flush_audit().await, self.store_uses().await];
+            if expired.elapsed() >= EXPIRY_INTERVAL {
+                expired = Instant::now();
+                results.push(self.expire_audit().await);
+            }
+            for error in results.into_iter().filter_map(Result::err) {
+                tracing::debug!(%error, "cannot update the access tables yet");
+            }
+        }
+    }
+
+    /// Stores this node's token and its setting `auth.required` in meta, unless they are there.
+    async fn register(&self) -> Result<(), EngineError> {
+        let (engine, cluster) = (&self.0.engine, self.0.engine.cluster());
+        let Some(row) = self.0.node_token.get() else { return Ok(()) };
+        let lacks_token = || cluster.wanted().access.installed.get(&cluster.node().0) != Some(&row.hash);
+        let lacks_setting = || cluster.has_tokens_configured() && !cluster.wanted().access.required;
+        if !lacks_token() && !lacks_setting() {
+            return Ok(());
+        }
+        engine.confirm_access().await?;
+        if lacks_token() {
+            let session_key = secret::random::<32>().into();
+            let order = InstallToken { node: cluster.node().0, row: row.clone(), session_key };
+            engine.order_access(AccessAction::Install(order)).await?;
+            let path = format!("/tokens/{}", node_token_name(cluster.node()));
+            self.record_start(&path, "registered the file `admin-token`");
+        }
+        if lacks_setting() {
+            engine.order_access(AccessAction::Require(true)).await?;
+            self.record_start("/auth", "turned on `auth.required`");
+        }
+        engine.confirm_access().await
+    }
+
+    fn record_start(&self, path: &str, detail: &str) {
+        let (class, detail) = (AuditClass::Administration, Some(detail));
+        self.record(&AuditEvent { class, identity: None, address: None, method: "START", path, detail, status: 200 });
+    }
+
+    async fn store_uses(&self) -> Result<(), EngineError> {
+        let mut uses = TokenUses::default();
+        for (name, row) in &self.0.engine.cluster().wanted().tokens {
+            let is_newer = |time: &u64| row.last_used_at.is_none_or(|stored| *time >= stored + USE_LAG_MS);
+            uses.times.extend(self.index().used_at(row).filter(is_newer).map(|time| (name.clone(), time)));
+        }
+        if uses.times.is_empty() { Ok(()) } else { self.0.engine.order_access(AccessAction::Used(uses)).await }
+    }
+}
+
+/// Waits up to [`START_TIMEOUT`] for a condition. It polls, because status reports wake no watcher.
+async fn poll(condition: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while !condition() && begun.elapsed() < START_TIMEOUT {
+        sleep(START_POLL_INTERVAL).await;
+    }
+}

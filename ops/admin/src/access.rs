@@ -1,0 +1,75 @@
+//! Checks each request against the role of its route, and records it in the audit log.
+
+mod record;
+mod redact;
+mod rule;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use abide_access::{Authenticator, Denial, bearer};
+use abide_api::{Identity, Role};
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+
+use self::record::RequestRecord;
+use self::rule::AccessRule;
+use super::{AdminError, BODY_BYTES_MAX};
+
+/// Time that the response to a change waits for its audit entry. The entry stays queued afterwards.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The middleware around every route of the API. It adds the caller's `Arc<Identity>` to the request if tokens are required.
+pub(super) async fn check(State(access): State<Authenticator>, request: Request, next: Next) -> Response {
+    let (mut head, body) = request.into_parts();
+    let rule = AccessRule::of(&head);
+    let Some(role) = rule.role else { return next.run(Request::from_parts(head, body)).await };
+    let mut record = RequestRecord::new(&access, &head, &rule);
+    let verified = match rule.is_diagnosis() {
+        true => access.authenticate_for_diagnosis(bearer(&head.headers)).await,
+        false => access.authenticate(bearer(&head.headers)).await,
+    };
+    let identity = match verified {
+        Ok(identity) => identity,
+        Err(denial) => return refuse(record, denial),
+    };
+    head.extensions.remove::<Arc<Identity>>();
+    if let Some(identity) = &identity {
+        record.identify(identity);
+        if !identity.role.includes(role) && !rule.allows_any_role() {
+            let Identity { name, role: has, .. } = &**identity;
+            let message = format!("this request needs the role `{role}`, but `{name}` has the role `{has}`");
+            return refuse(record, Denial::not_permitted(message));
+        }
+        head.extensions.insert(Arc::clone(identity));
+    }
+    // The listener receives a large body only when it is read here. It replaces this error with the exact cause.
+    let Ok(body) = axum::body::to_bytes(body, BODY_BYTES_MAX).await else {
+        let message = format!("the body is incomplete or exceeds {BODY_BYTES_MAX} bytes");
+        return AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, abide_model::error::TOO_LARGE, message).into_response();
+    };
+    record.begin(&rule, &body);
+    let response = next.run(Request::from_parts(head, body.into())).await;
+    record.finish(response.status());
+    match identity {
+        Some(_) if rule.is_change() => {
+            let _ = tokio::time::timeout(AUDIT_TIMEOUT, access.flush_audit()).await;
+            response
+        }
+        Some(identity) if !identity.role.includes(Role::Read) && rule.needs_redaction() => {
+            redact::response(response).await
+        }
+        _ => response,
+    }
+}
+
+fn refuse(record: RequestRecord<'_>, denial: Denial) -> Response {
+    record.refuse(&denial);
+    let mut response = AdminError::new(denial.status, denial.code, denial.message).into_response();
+    if denial.status == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"abide\""));
+    }
+    response
+}

@@ -1,0 +1,90 @@
+//! Finds the access rule of a request in the route table.
+
+use abide_api::{ROUTES, Role, Route};
+use axum::extract::MatchedPath;
+use axum::http::Method;
+use axum::http::request::Parts;
+
+/// Reports that a node without a quorum still serves to the tokens that it last knew.
+const DIAGNOSES: &[&str] = &[
+    "/metrics",
+    "/version",
+    "/whoami",
+    "/now",
+    "/problems",
+    "/cluster",
+    "/cluster/nodes",
+    "/cluster/nodes/{id}",
+    "/cluster/partitions",
+];
+
+/// Routes of the role `view` that show payloads to higher roles.
+const WITH_PAYLOADS: &[&str] = &["/invocations/{id}", "/invocations/{id}/journal", "/schedules/{name}", QUERY];
+
+/// Routes that describe code and settings. They have no payloads, but use the same field names.
+const DESCRIPTIONS: &[&str] = &[
+    "/openapi",
+    "/services",
+    "/services/{name}",
+    "/services/{name}/openapi",
+    "/services/{name}/handlers",
+    "/services/{name}/handlers/{handler}",
+    "/deployments",
+    "/deployments/{id}",
+    "/cluster/settings",
+    "/cluster/settings/{name}",
+];
+
+/// SQL checks the role for each column itself, and streams its response.
+const QUERY: &str = "/query";
+
+pub(super) struct AccessRule {
+    /// The role that the request needs, or `None` for a health check.
+    pub(super) role: Option<Role>,
+    pub(super) route: Option<&'static Route>,
+}
+
+impl AccessRule {
+    /// Uses the pattern that the router matched, so no spelling of a path can reach one handler under the rule of another.
+    pub(super) fn of(head: &Parts) -> Self {
+        let Some(matched) = head.extensions.get::<MatchedPath>().map(MatchedPath::as_str) else {
+            // No handler runs, and the response is 404.
+            return Self { role: Some(Role::View), route: None };
+        };
+        let pattern = ["/v2", "/v3", "/v4", "/v5"].iter().find_map(|prefix| matched.strip_prefix(prefix));
+        let method = if head.method == Method::HEAD { "get" } else { head.method.as_str() };
+        let route = ROUTES.iter().find(|route| {
+            route.method.eq_ignore_ascii_case(method) && shape(route.path).eq(shape(pattern.unwrap_or(matched)))
+        });
+        Self { role: route.map_or(Some(Role::Admin), |route| route.role), route }
+    }
+
+    pub(super) fn is_change(&self) -> bool {
+        self.route.is_some_and(|route| route.method != "get") && matches!(self.role, Some(Role::Operate | Role::Admin))
+    }
+
+    pub(super) fn is_diagnosis(&self) -> bool {
+        self.role == Some(Role::View) && self.is_among(DIAGNOSES)
+    }
+
+    pub(super) fn allows_any_role(&self) -> bool {
+        self.is_among(&["/whoami"])
+    }
+
+    pub(super) fn shows_payloads(&self) -> bool {
+        self.role == Some(Role::Read) || self.is_among(WITH_PAYLOADS)
+    }
+
+    pub(super) fn needs_redaction(&self) -> bool {
+        !self.is_among(DESCRIPTIONS) && !self.is_among(&[QUERY])
+    }
+
+    fn is_among(&self, paths: &[&str]) -> bool {
+        self.route.is_some_and(|route| paths.contains(&route.path))
+    }
+}
+
+/// Returns the segments of a pattern, with `None` for each parameter.
+fn shape(pattern: &str) -> impl Iterator<Item = Option<&str>> {
+    pattern.split('/').map(|segment| (!segment.starts_with('{')).then_some(segment))
+}
