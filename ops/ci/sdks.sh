@@ -16,7 +16,8 @@ if [ "${#missing[@]}" -gt 0 ]; then
 fi
 
 [ -x python/.venv/bin/hypercorn ] || python3 -m venv python/.venv
-python/.venv/bin/pip install --quiet --disable-pip-version-check -r python/requirements.txt 'restate-sdk[client]==1.3.0'
+python/.venv/bin/pip install --quiet --disable-pip-version-check -r python/requirements.txt 'restate-sdk[client]==1.3.0' \
+    opentelemetry-proto==1.46.2
 npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock
 # The tests also use the clients and the `restate` command. Its install script only reports telemetry, so scripts are off.
 SCARF_ANALYTICS=false npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock --no-save --ignore-scripts \

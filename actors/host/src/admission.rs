@@ -4,6 +4,7 @@ use abide_model::command::{Access, Form, Invoke, Priority, Target};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::{Failure, Header};
+use abide_model::trace::set_traceparent;
 use abide_sdk::service::{Executable, Kind, Options};
 use bytes::Bytes;
 
@@ -57,7 +58,7 @@ pub fn admit(
     service: &dyn Executable,
     number: usize,
     options: &Options,
-    request: HandlerRequest,
+    mut request: HandlerRequest,
     kept: Retention,
     now: Millis,
     draw: impl Fn() -> u128,
@@ -83,6 +84,7 @@ pub fn admit(
     let keeps_result = request.attachable || !has_id_of_its_own;
     let retention_ms = if keeps_result { options.retention.map_or(default_ms, Millis::of) } else { 0 };
     let journal_ms = options.journal_retention.map_or(kept.journal_ms, Millis::of);
+    set_traceparent(id, &mut request.headers);
     let invoke = Invoke {
         id: Bytes::copy_from_slice(&id.to_bytes()),
         target: Some(Target {

@@ -11,6 +11,7 @@ mod worker;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use abide_model::command::Access;
 use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 use abide_model::table::{Awaiting, JournalRow};
+use abide_model::trace::TraceContext;
 use abide_sdk::attempt::{Attempt, AttemptStart, Execution};
 
 use crate::env::Env;
@@ -26,6 +28,7 @@ use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
 use crate::guard::{Guarded, catch};
 use crate::port::{HostRequest, Port, Refusal};
+use crate::trace::LogScope;
 use drive::AttemptTask;
 use lease::LeaseGuard;
 pub(crate) use pool::{CHECK_INTERVAL, FlowPool};
@@ -120,10 +123,11 @@ impl<P: Port> Flows<P> {
         let task = AttemptTask::new(Rc::clone(&self.env), &start);
         let seen = Cell::new(start.journal_len());
         let number = start.attempt;
-        let attempt = match begin(&self.env, start) {
+        let scope = LogScope::new(id, &start.work.headers);
+        let attempt = match scope.run(|| begin(&self.env, start)) {
             Ok(attempt) => attempt,
             Err(fault) => {
-                actix::spawn(task.fail_at_start(fault));
+                actix::spawn(async move { scope.around(pin!(task.fail_at_start(fault))).await });
                 return;
             }
         };
@@ -140,7 +144,7 @@ impl<P: Port> Flows<P> {
         self.count();
         let (running, env) = (Rc::clone(&self.running), Rc::clone(&self.env));
         actix::spawn(async move {
-            task.run(&slot).await;
+            scope.around(pin!(task.run(&slot))).await;
             slot.end();
             forget(&running, id, &slot);
             set_active(&env, &running);
@@ -217,7 +221,17 @@ fn set_active<P: Port>(env: &Env<P>, running: &RunningAttempts) {
 
 fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn Execution>>, AttemptFault> {
     let StartAttempt {
-        work, failures, last_failure, journal, stored, fields, version, idempotency_key, weight, ..
+        work,
+        attempt,
+        failures,
+        last_failure,
+        journal,
+        stored,
+        fields,
+        version,
+        idempotency_key,
+        weight,
+        ..
     } = start;
     let target = work.target;
     let service = env.code(&target.service, &target.handler, version.as_deref())?;
@@ -227,10 +241,8 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     let (id, key) = (work.id, target.key);
     let start = AttemptStart { id, key, shared, fields, journal, failures, clock, idempotency_key, weight };
     if let Some(remote) = service.executable.remote() {
-        let attempt = match &stored {
-            Some(stored) => remote.begin_stored(start, stored, handler),
-            None => Ok(remote.begin(start, handler)),
-        };
+        let span = TraceContext::of(&work.headers).map(|it| it.traceparent(it.attempt_span(id, attempt)));
+        let attempt = remote.begin_traced(start, stored.as_ref(), handler, span);
         return attempt.map(Guarded::new).map_err(|reason| AttemptFault::error(Failure::new(500, reason)));
     }
     match catch(|| Attempt::start_stored(start, stored, &service.executable, handler)) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use abide_model::codec::{self, LEVEL_9};
+use abide_model::codec::{self, LEVEL_9, LEVEL_11};
 use abide_model::command::Invoke;
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::scope;
@@ -24,6 +24,11 @@ impl LogFormat {
     #[must_use]
     pub fn sizes(&self) -> &'static SizeLimits {
         SizeLimits::of(self.0.load(Ordering::Relaxed))
+    }
+
+    /// Returns whether every node stores the traces of invocations.
+    pub(crate) fn has_traces(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= LEVEL_11
     }
 
     /// Checks that every node can run an admitted invocation.

@@ -20,10 +20,11 @@ use crate::backlog::{ShardBacklog, calls_in};
 use crate::env::Env;
 use crate::event::HostEvent;
 use crate::format::LogFormat;
-use crate::metrics::overloaded_mailbox;
+use crate::metrics::{SpanMetrics, overloaded_mailbox};
 use crate::port::{DirectCall, Port, Refusal};
 use crate::settings::HostSettings;
 use crate::shard::{Inbound, Shard};
+use crate::trace::Tracer;
 
 /// Owns the handler threads. Dropping it stops them without waiting.
 pub struct Host {
@@ -148,6 +149,7 @@ struct HostChannels {
     partitions: u32,
     overloaded: Counter,
     format: LogFormat,
+    tracer: Option<Tracer>,
 }
 
 struct ShardSender {
@@ -166,12 +168,15 @@ impl ShardSender {
 impl HostHandle {
     fn new(shards: Vec<ShardSender>, settings: &HostSettings) -> Self {
         let (mailbox, partitions) = (settings.mailbox, settings.partitions);
+        // Dashboards expect these counters on every node.
+        SpanMetrics::new();
         Self(Arc::new(HostChannels {
             shards,
             mailbox,
             partitions,
             overloaded: overloaded_mailbox(),
             format: settings.format.clone(),
+            tracer: settings.tracer.clone(),
         }))
     }
 
@@ -179,6 +184,12 @@ impl HostHandle {
     #[must_use]
     pub fn format(&self) -> &LogFormat {
         &self.0.format
+    }
+
+    /// Returns the tracer, if the node exports traces.
+    #[must_use]
+    pub fn tracer(&self) -> Option<&Tracer> {
+        self.0.tracer.as_ref()
     }
 
     /// Queues a direct call on the thread of its target.

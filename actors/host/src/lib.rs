@@ -16,6 +16,7 @@
 //! | `turn` | runs one turn or read of user code |
 //! | [`admission`] | converts requests into invocations |
 //! | `outgoing` | resolves the sends and calls of handlers |
+//! | [`trace`] | sampling, the queue of spans, ids in logs |
 //! | `metrics` | every metric by name |
 //!
 //! A turn that blocks holds up its own shard only. Flows run on worker threads (`flow::pool`), and consensus runs elsewhere.
@@ -39,6 +40,7 @@ mod random;
 mod service;
 mod settings;
 mod shard;
+pub mod trace;
 mod turn;
 
 #[cfg(test)]

@@ -132,3 +132,22 @@ impl ServiceMetrics {
         }
     }
 }
+
+/// The counters of a node that exports traces.
+#[derive(Debug)]
+pub struct SpanMetrics {
+    pub exported: Counter,
+    pub export_failed: Counter,
+    pub(crate) queue_full: Counter,
+}
+
+impl SpanMetrics {
+    pub(crate) fn new() -> Self {
+        let dropped = |reason: &'static str| counter!("abide_spans_dropped_total", "reason" => reason);
+        Self {
+            exported: counter!("abide_spans_exported_total"),
+            export_failed: dropped("export_failed"),
+            queue_full: dropped("queue_full"),
+        }
+    }
+}

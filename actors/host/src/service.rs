@@ -52,6 +52,9 @@ pub(crate) fn read<P: Port>(env: &Env<P>, service: &BoundService, id: Invocation
     match run(env, service, handler, fields, &TurnRequest::of_invoke(id, &call.invoke)) {
         Ok(ServiceTurnEnd { outcome, messages }) if messages.is_empty() => {
             env.metrics.calls_turn.increment(1);
+            if let Some(tracer) = &env.settings.tracer {
+                tracer.end_unlogged(&call.invoke, &outcome);
+            }
             // The caller may have disconnected.
             let _ = call.responder.send(Ok(Completion { invocation: id, outcome, expires_at: None }));
         }

@@ -8,6 +8,7 @@ use abide_sdk::service::RetryPolicy;
 
 use crate::admission::Retention;
 use crate::format::LogFormat;
+use crate::trace::Tracer;
 
 /// Settings for running handlers. Limits apply per thread or per object, so memory use grows with `threads`.
 #[derive(Clone, Debug)]
@@ -48,6 +49,8 @@ pub struct HostSettings {
     pub clock: fn() -> Millis,
     /// Makes ids and jitter repeatable in tests.
     pub seed: Option<u64>,
+    /// Present if the node exports traces.
+    pub tracer: Option<Tracer>,
 }
 
 impl Default for HostSettings {
@@ -75,6 +78,7 @@ impl Default for HostSettings {
             format: LogFormat::default(),
             clock: crate::clock::system,
             seed: None,
+            tracer: None,
         }
     }
 }

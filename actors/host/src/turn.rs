@@ -2,12 +2,13 @@
 
 use std::time::Instant;
 
-use abide_model::command::{FieldChange, Invoke};
+use abide_model::command::{FieldChange, Invoke, Target};
 use abide_model::effect::Work;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::InvocationId;
 use abide_model::limits;
 use abide_model::protocol::{Failure, Header};
+use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
 use abide_sdk::__private::fields_after_turn;
 use abide_sdk::service::{Fields, Instance};
 use abide_sdk::turn::{Read, Turn, TurnStart};
@@ -19,23 +20,31 @@ use crate::fault::AttemptFault;
 use crate::guard::{Guarded, catch};
 use crate::outgoing;
 use crate::port::Port;
+use crate::trace::{LogScope, Propagation, now_us};
 
 /// A request as user code sees it.
 pub(crate) struct TurnRequest<'a> {
     pub(crate) id: InvocationId,
     pub(crate) key: Option<&'a str>,
+    pub(crate) target: Option<&'a Target>,
     pub(crate) input: &'a Bytes,
     pub(crate) headers: &'a [Header],
 }
 
 impl<'a> TurnRequest<'a> {
     pub(crate) fn of_work(work: &'a Work) -> Self {
-        Self { id: work.id, key: work.target.key.as_deref(), input: &work.input, headers: &work.headers }
+        Self {
+            id: work.id,
+            key: work.target.key.as_deref(),
+            target: Some(&work.target),
+            input: &work.input,
+            headers: &work.headers,
+        }
     }
 
     pub(crate) fn of_invoke(id: InvocationId, invoke: &'a Invoke) -> Self {
         let key = invoke.target.as_ref().and_then(|target| target.key.as_deref());
-        Self { id, key, input: &invoke.input, headers: &invoke.headers }
+        Self { id, key, target: invoke.target.as_ref(), input: &invoke.input, headers: &invoke.headers }
     }
 }
 
@@ -89,6 +98,17 @@ pub(crate) fn run<P: Port>(
     handler: usize,
     request: &TurnRequest<'_>,
 ) -> Result<TurnOutput, TurnError> {
+    observed(env, request, || run_turn(env, service, instance, before, handler, request))
+}
+
+fn run_turn<P: Port>(
+    env: &Env<P>,
+    service: &BoundService,
+    instance: &mut LoadedInstance,
+    before: &Fields,
+    handler: usize,
+    request: &TurnRequest<'_>,
+) -> Result<TurnOutput, TurnError> {
     let begun = Instant::now();
     let ran = catch(|| {
         let mut cx = Turn::new(start(env, request));
@@ -117,7 +137,14 @@ pub(crate) fn run<P: Port>(
         return Err(too_large(format!("field `{field}` has {size} bytes, more than {}", sizes.state_value)));
     }
     let sends = sends.into_iter().map(|send| outgoing::send(env, request.id, send));
-    let sends = sends.collect::<Result<_, _>>().map_err(TurnError::Failed)?;
+    let mut sends = sends.collect::<Result<Vec<_>, _>>().map_err(TurnError::Failed)?;
+    if !sends.is_empty()
+        && let Some(trace) = Propagation::new(env.settings.tracer.as_ref(), request.id, request.headers)
+    {
+        for send in &mut sends {
+            trace.apply(send, None, || env.random.u128());
+        }
+    }
     let cancels = cancels.iter().map(|id| Bytes::copy_from_slice(&id.to_bytes())).collect();
     let done = TurnOutput { value, fields, changes, messages: Messages { sends, cancels } };
     check_whole(request, &done, env.settings.turn_bytes.min(sizes.turn))?;
@@ -150,6 +177,16 @@ pub(crate) fn read<P: Port>(
     handler: usize,
     request: &TurnRequest<'_>,
 ) -> Result<Bytes, TurnError> {
+    observed(env, request, || run_read(env, service, instance, handler, request))
+}
+
+fn run_read<P: Port>(
+    env: &Env<P>,
+    service: &BoundService,
+    instance: &LoadedInstance,
+    handler: usize,
+    request: &TurnRequest<'_>,
+) -> Result<Bytes, TurnError> {
     let begun = Instant::now();
     let ran = catch(|| instance.read(handler, &Read::new(start(env, request)), request.input.clone()));
     service.metrics.turn(handler, begun.elapsed());
@@ -161,6 +198,27 @@ pub(crate) fn read<P: Port>(
         Ok(result) => result.map_err(|failure| failed(failure, max)),
         Err(panic) => Err(TurnError::Broken(AttemptFault::panic(&panic))),
     }
+}
+
+/// Runs an attempt with its ids in the log, and reports its span.
+fn observed<P: Port, T>(
+    env: &Env<P>,
+    request: &TurnRequest<'_>,
+    attempt: impl FnOnce() -> Result<T, TurnError>,
+) -> Result<T, TurnError> {
+    let tracer = env.settings.tracer.as_ref();
+    let sampled = tracer.and_then(|tracer| Some((tracer, TraceContext::of(request.headers)?, now_us())));
+    let result = LogScope::new(request.id, request.headers).run(attempt);
+    if let Some((tracer, context, start_us)) = sampled {
+        let outcome = match &result {
+            Ok(_) => SpanOutcome::Success,
+            Err(TurnError::Failed(failure)) => SpanOutcome::Failure(failure.code),
+            Err(TurnError::Broken(fault)) => SpanOutcome::Failure(fault.failure.code),
+        };
+        let parent = Span::invocation(context, request.id, request.target, outcome);
+        tracer.end(parent.into_child(SpanId(env.random.u64().max(1)), SpanKind::Attempt { number: None }, start_us));
+    }
+    result
 }
 
 /// Returns the handler's failure, or a 413 if that is too large.

@@ -40,6 +40,7 @@ macro_rules! common {
             idempotency_key: $row.idempotency_key.filter(|_| target.run_object().is_none()),
             schedule: text(Some($row.schedule)),
             restarted_from: repeats,
+            trace_id: $row.trace.map(|trace| trace.context.trace().to_string()),
             priority: Some(target.class())
                 .filter(|class| *class != Priority::Normal)
                 .map(|class| class.word().to_owned()),

@@ -20,3 +20,4 @@ pub(crate) mod sleeps;
 pub(crate) mod start;
 pub(crate) mod state;
 pub(crate) mod state_size;
+pub(crate) mod trace;

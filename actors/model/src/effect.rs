@@ -9,6 +9,7 @@ use crate::id::{ActivationId, InvocationId, Millis, NodeId, ObjectId, PartitionI
 use crate::protocol::{Code, Failure, Header, Input};
 use crate::raw::ReadError;
 use crate::table::{InvocationRow, JournalRow, ScheduleRow};
+use crate::trace::Span;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
@@ -86,6 +87,8 @@ pub enum Effect {
     },
     /// A timer was set, possibly before the leader's next wake-up.
     TimerSet { due: Millis },
+    /// A span of a sampled invocation ended. A new leader does not repeat it.
+    SpanEnded(Box<Span>),
 }
 
 /// An invocation with its input, ready to run.

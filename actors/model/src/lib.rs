@@ -6,6 +6,7 @@
 //! - [`table`], [`view`]: persistent tables and read access to them
 //! - [`limits`], [`setting`]: limits and cluster settings
 //! - [`error`]: codes of public errors
+//! - [`trace`]: trace context and spans
 //! - [`testing`]: in-memory tables for tests
 //!
 //! This crate uses no clock, randomness, threads or `async`.
@@ -22,6 +23,7 @@ pub mod quota;
 pub mod setting;
 pub mod table;
 pub mod testing;
+pub mod trace;
 pub mod view;
 
 mod base62;

@@ -6,6 +6,7 @@ use abide_model::command::Access;
 use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Code, Input, RawMessage};
 use abide_model::table::JournalRow;
+use abide_model::trace::TraceParent;
 use abide_sdk::attempt::{AttemptStart, Execution, StoredJournal};
 use abide_sdk::service::{Executable, Fields, Instance, Kind, Remote, ServiceDescriptor, StateError};
 use bytes::Bytes;
@@ -81,11 +82,7 @@ impl Executable for RemoteService {
 
 impl Remote for RemoteService {
     fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution> {
-        let entries = u32::try_from(start.journal.len()).unwrap_or(u32::MAX);
-        let end = JournalEnd { entries, appended_at: start.journal.last().map_or(0, |entry| entry.appended_at) };
-        let (attempt, exchange) = self.prepare(start, end, handler);
-        self.launch(exchange);
-        Box::new(attempt)
+        self.begin_loaded(start, handler, None)
     }
 
     fn begin_stored(
@@ -94,10 +91,21 @@ impl Remote for RemoteService {
         stored: &StoredJournal,
         handler: usize,
     ) -> Result<Box<dyn Execution>, String> {
+        self.begin_traced(start, Some(stored), handler, None)
+    }
+
+    fn begin_traced(
+        &self,
+        start: AttemptStart,
+        stored: Option<&StoredJournal>,
+        handler: usize,
+        span: Option<TraceParent>,
+    ) -> Result<Box<dyn Execution>, String> {
+        let Some(stored) = stored else { return Ok(self.begin_loaded(start, handler, span)) };
         let (entries, loaded, weight, protocol) =
             (stored.entries(), start.journal.len(), start.weight.clone(), self.protocol);
         let end = JournalEnd { entries, appended_at: stored.read(entries.saturating_sub(1))?.appended_at };
-        let (mut attempt, exchange) = self.prepare(start, end, handler);
+        let (mut attempt, exchange) = self.prepare(start, end, handler, span);
         let encode = move |entry: JournalRow| weight.hold(frame::encode(&for_protocol(entry.message(), protocol)));
         for index in (0..entries).skip(loaded) {
             let entry = stored.read(index)?;
@@ -126,6 +134,14 @@ struct JournalEnd {
 }
 
 impl RemoteService {
+    fn begin_loaded(&self, start: AttemptStart, handler: usize, span: Option<TraceParent>) -> Box<dyn Execution> {
+        let entries = u32::try_from(start.journal.len()).unwrap_or(u32::MAX);
+        let end = JournalEnd { entries, appended_at: start.journal.last().map_or(0, |entry| entry.appended_at) };
+        let (attempt, exchange) = self.prepare(start, end, handler, span);
+        self.launch(exchange);
+        Box::new(attempt)
+    }
+
     /// Sends the request of an exchange whose outbox has the whole journal.
     fn launch(&self, exchange: Exchange) {
         if !self.is_open || exchange.settings.inactivity.is_zero() {
@@ -135,14 +151,20 @@ impl RemoteService {
     }
 
     /// Creates an attempt and its exchange, with the loaded entries in the outbox.
-    fn prepare(&self, mut start: AttemptStart, end: JournalEnd, handler: usize) -> (RemoteAttempt, Exchange) {
+    fn prepare(
+        &self,
+        mut start: AttemptStart,
+        end: JournalEnd,
+        handler: usize,
+        span: Option<TraceParent>,
+    ) -> (RemoteAttempt, Exchange) {
         let input = start.journal.first().map(JournalRow::message).filter(|first| first.code == Code::INPUT);
         let input: Input = input.and_then(|input| input.decode().ok()).unwrap_or_default();
         let scope = take_scope(&mut start, &input);
         let settings = self.attempt_settings[handler].clone();
         let outbox = RequestQueue::default();
         let mut headers = headers(&start, self.protocol);
-        trace::forward(&input.headers, &mut headers);
+        trace::forward(&input.headers, span, &mut headers);
         write(&start, end, &input.awakeable_token, scope, self.protocol, &settings.state, &outbox);
         let (sender, events) = inbox::channel();
         let segment = |text: &str| utf8_percent_encode(text, SEGMENT).to_string();

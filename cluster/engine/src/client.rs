@@ -32,7 +32,7 @@ impl LocalTransport {
             }
             Start::At(time) => Some(time),
         };
-        InvokeRequest {
+        self.engine.traced(InvokeRequest {
             service: request.service,
             handler: request.handler,
             key: request.key,
@@ -40,7 +40,7 @@ impl LocalTransport {
             headers: request.headers,
             idempotency_key: request.idempotency_key,
             execute_at,
-        }
+        })
     }
 }
 

@@ -126,6 +126,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         let Events { events, mail, activity } = events;
         let now = Instant::now();
         let metrics = Arc::new(DriverMetrics::new(settings.partitions));
+        let runner = Runner::new(registry.clone(), settings.retention).with_tracer(host.tracer());
         let mut driver = Self {
             inputs: DriverInputs { events, peers: mail, ended: false },
             host: HostQueue::new(host),
@@ -133,7 +134,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             requests: Requests::new(Completions::new(registry, &activity)),
             attempts: Attempts::new(settings.attempts, registry, lender, &cluster, &metrics),
             peers: Peers::new(&settings, post, unsaved, &cluster, &metrics, now),
-            due: Due::new(Runner::new(registry.clone(), settings.retention), &cluster, &metrics, now),
+            due: Due::new(runner, &cluster, &metrics, now),
             gauges: Gauges::new(settings.partitions, &cluster, &metrics, now),
             replicas: Replicas::new(settings, state, snapshots, deployments, &cluster, &metrics, now),
             #[cfg(feature = "testing")]
@@ -465,6 +466,11 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             }
             Effect::ScheduleDue { schedule, .. } => due.add_schedule(schedule),
             Effect::TimerFired { due: due_at, at } => due.count_fired_timer(due_at, at),
+            Effect::SpanEnded(span) => {
+                if let Some(tracer) = host.handle().tracer() {
+                    tracer.end(*span);
+                }
+            }
             Effect::Ship { .. } | Effect::Acknowledge { .. } | Effect::TimerSet { .. } => {
                 unreachable!("the partition handles these effects")
             }

@@ -24,6 +24,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use abide_host::admission::{HandlerRequest, admit, check_lengths};
+use abide_host::trace::Tracer;
 use abide_host::{Completion, HostHandle, Refusal};
 use abide_inspect::LetterAddress;
 use abide_model::command::{Access, Body, Form, Invoke, LetterOrder, Signal, StateEdit, Target};
@@ -136,6 +137,21 @@ impl Engine {
     #[must_use]
     pub fn driver(&self) -> &DriverHandle {
         &self.0.driver
+    }
+
+    /// Returns the tracer, if the node exports traces.
+    #[must_use]
+    pub fn tracer(&self) -> Option<&Tracer> {
+        self.0.host.tracer()
+    }
+
+    /// Samples a request that does not come through the ingress.
+    #[must_use]
+    pub fn traced(&self, mut request: InvokeRequest) -> InvokeRequest {
+        if let Some(tracer) = self.tracer() {
+            tracer.begin(&mut request.headers, random::u128);
+        }
+        request
     }
 
     pub fn set_deployments(&self, deployments: Deployments) {

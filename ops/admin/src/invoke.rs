@@ -42,7 +42,7 @@ async fn invoke(
         return Err(AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, TOO_LARGE, text));
     }
     let request = InvokeRequest { service, handler, key, input, execute_at, ..InvokeRequest::default() };
-    let accepted = engine.send(request).await?;
+    let accepted = engine.send(engine.traced(request)).await?;
     Ok(answer::json(&Invoked { invocation_id: accepted.invocation.to_string(), outcome: None }))
 }
 

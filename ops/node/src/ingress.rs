@@ -13,6 +13,7 @@ mod headers;
 mod path;
 mod request;
 mod target;
+mod trace;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -42,6 +43,7 @@ use self::answer::BufferedResponse;
 use self::directory::{DirectoryCache, HandlerDirectory, PublicHandler};
 use self::error::IngressError;
 use self::path::{IngressRoute, ResultMode, ResultTarget};
+use self::trace::RequestSpan;
 use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::open_files::ConnectionLimit;
 use crate::origin::{self, OriginPolicy};
@@ -199,13 +201,14 @@ impl IngressState {
         let upload = UnreadBody { client, body, waits: head.version < Version::HTTP_2 };
         let directory = self.directories.now();
         let mut counted = &directory.unknown;
+        let mut span = RequestSpan::default();
         let mut slot = self.request_slots.reservation(client);
         let (reader, answered) = match self.origins.check(&head.method, &head.uri, &head.headers) {
             Err(foreign) => (None, Err(foreign.into())),
             Ok(reader) if !slot.grow(1) => (reader, Err(IngressError::TooMany)),
             Ok(reader) => tokio::select! {
                 biased;
-                answered = self.route(&directory, &head, upload, &mut counted) => (reader, answered),
+                answered = self.route(&directory, &head, upload, &mut counted, &mut span) => (reader, answered),
                 // A removed node never receives the outcome.
                 () = self.health.removed() => (reader, Err(EngineError::Refused(Refusal::OutcomeUnknown).into())),
             },
@@ -220,6 +223,7 @@ impl IngressState {
             }
         };
         counted.answered(answer.status().as_u16(), begun.elapsed());
+        span.end(&mut answer);
         answer::allow_origin(&mut answer, reader);
         if head.method == Method::HEAD {
             answer::strip_body(&mut answer);
@@ -234,6 +238,7 @@ impl IngressState {
         head: &Parts,
         body: UnreadBody<B>,
         counted: &mut &'a HandlerMetrics,
+        span: &mut RequestSpan,
     ) -> Result<BufferedResponse, IngressError>
     where
         B: Body<Data = Bytes> + Send,
@@ -275,6 +280,7 @@ impl IngressState {
                     scope.qualify_request(invoke.key.as_mut(), invoke.idempotency_key.as_mut());
                     invoke.headers.push(scope.header());
                 }
+                span.begin(&self.engine, &head.method, &mut invoke, send);
                 if send { self.send(invoke).await } else { self.call(invoke, found).await }
             }
             IngressRoute::Result { of, wait } => {

@@ -21,4 +21,5 @@ mod upload;
 pub use abide_engine::testing;
 pub use abide_engine::{config, engine, request, schedule};
 pub use abide_host::print_panics_once;
+pub use abide_host::trace::{LOG_SPAN_TARGET, LogIds};
 pub use node::{Node, StartError};

@@ -9,12 +9,14 @@ mod ports;
 mod runtimes;
 mod second_cluster;
 mod start;
+#[cfg(not(feature = "otlp"))]
+mod without_otlp;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use abide_engine::client::LocalTransport;
 use abide_engine::config::{Config, ConfigError};
@@ -26,6 +28,8 @@ use abide_engine::request::EngineError;
 use abide_engine::shutdown::Stop;
 use abide_host::Host;
 use abide_model::error::NODE_REMOVED;
+#[cfg(feature = "otlp")]
+use abide_otlp::{ExportThread, Exporter};
 use abide_peer::Peers;
 use abide_sdk::{Client, Registry};
 use abide_storage::{DataDir, DataDirError, StorageError};
@@ -35,6 +39,8 @@ use tokio::time::{sleep, timeout};
 use self::certificates::ListenerCertificates;
 use self::ports::ListenAddresses;
 use self::runtimes::{BackgroundRuntime, Runtimes};
+#[cfg(not(feature = "otlp"))]
+use self::without_otlp::{ExportThread, Exporter};
 use crate::ingress::Ingress;
 use crate::listener::BindError;
 use crate::log_level;
@@ -49,6 +55,8 @@ const RETIRE_TIME: Duration = Duration::from_secs(3);
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// Further time for each of background tasks, handler threads and peers to end before the node abandons them.
 const ABANDON_TIME: Duration = Duration::from_millis(300);
+/// Time that the collector has for the last spans. It shrinks to [`ABANDON_TIME`] after a slow stop.
+const FLUSH_TIME: Duration = Duration::from_secs(3);
 
 // Docker kills a container 10 s after SIGTERM. One second remains for the last checkpoint.
 const _: () = assert!(RETIRE_TIME.as_millis() + DRAIN_TIME.as_millis() + 3 * ABANDON_TIME.as_millis() <= 9_000);
@@ -164,6 +172,7 @@ pub struct Node {
     host: Host,
     driver: DriverHandle,
     driver_thread: JoinHandle<()>,
+    exporter: Option<ExportThread>,
 }
 
 impl Node {
@@ -252,6 +261,7 @@ impl Node {
     /// closes the listeners and drains the requests in flight.
     pub fn stop(self) {
         let delay = if self.health.phase() == Phase::Ready { self.shutdown_delay } else { Duration::ZERO };
+        let begun = Instant::now();
         self.health.enter(Phase::Stopping);
         let retired = self.driver.retire();
         self.runtimes.listeners.handle().block_on(async {
@@ -275,6 +285,10 @@ impl Node {
         }
         if self.driver_thread.join().is_err() {
             tracing::error!("the driver panicked; the next start replays the log");
+        }
+        if let Some(exporter) = self.exporter {
+            let left = (RETIRE_TIME.max(delay) + DRAIN_TIME).saturating_sub(begun.elapsed());
+            exporter.flush(left.clamp(ABANDON_TIME, FLUSH_TIME));
         }
     }
 }

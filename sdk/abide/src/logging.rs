@@ -1,10 +1,18 @@
 //! Logs to standard error. The filter is the first of these that is set: the cluster setting `log_level`, `admin.log_filter`, `RUST_LOG`.
 
+mod console;
+mod ids;
+
 use std::io::{IsTerminal as _, stderr};
 
+use abide_node::LOG_SPAN_TARGET;
+use abide_node::config::LineFormat;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, fmt, reload};
+
+pub(crate) use console::Console;
+use ids::IdFormatter;
 
 /// The environment variable with the log filter, for example `info` or `warn,abide_peer=debug`.
 const VARIABLE: &str = "RUST_LOG";
@@ -33,11 +41,22 @@ pub(crate) struct Logging {
 }
 
 impl Logging {
-    pub(crate) fn init(node: Targets) -> Self {
-        let (filter, handle) = reload::Layer::new(node.clone());
+    pub(crate) fn init(node: Targets, format: LineFormat) -> Self {
+        let (filter, handle) = reload::Layer::new(without_invocation_span(&node));
         let colour = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        let layer = fmt::layer().with_writer(stderr).with_ansi(colour);
+        let layer = fmt::layer().with_writer(stderr);
+        let layer = match format {
+            LineFormat::Text => {
+                layer.with_ansi(colour).event_format(IdFormatter(fmt::format().with_ansi(colour), format)).boxed()
+            }
+            LineFormat::Json => {
+                layer.json().event_format(IdFormatter(fmt::format().json().with_current_span(false), format)).boxed()
+            }
+        };
         let handle = tracing_subscriber::registry().with(filter).with(layer).try_init().ok().map(|()| handle);
+        if format == LineFormat::Json {
+            console::print_panics_as_json();
+        }
         Self { handle, node, cluster: None }
     }
 
@@ -56,9 +75,14 @@ impl Logging {
     fn apply(&self) {
         if let Some(handle) = &self.handle {
             // This fails only if the subscriber is gone, and then the filter no longer matters.
-            let _ = handle.reload(self.cluster.as_ref().unwrap_or(&self.node).clone());
+            let _ = handle.reload(without_invocation_span(self.cluster.as_ref().unwrap_or(&self.node)));
         }
     }
+}
+
+/// Disables the span around handlers, because [`IdFormatter`] adds its ids.
+fn without_invocation_span(filter: &Targets) -> Targets {
+    filter.clone().with_target(LOG_SPAN_TARGET, LevelFilter::OFF)
 }
 
 /// Parses `admin.log_filter`. An empty setting selects the filter from the environment.

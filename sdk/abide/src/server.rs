@@ -13,7 +13,7 @@ use abide_node::schedule::Schedule;
 use abide_sdk::service::Executable;
 use abide_sdk::{Client, Handlers, KeptHandlers, Keyed, Registry, RegistryBuilder, Service};
 
-use crate::logging::{self, Logging};
+use crate::logging::{self, Console, Logging};
 use crate::schedules::Schedules;
 use crate::supervisor::Supervisor;
 
@@ -150,19 +150,20 @@ impl ServerBuilder {
             }
         };
         match logging::node_filter(&config.admin.log_filter) {
-            Ok(filter) => self.run(&config, &flags, Logging::init(filter)),
+            Ok(filter) => self.run(&config, &flags, Logging::init(filter, config.log().format)),
             Err(error) => {
-                eprintln!("error: {error}");
+                Console(config.log().format).error(error);
                 ExitCode::from(EXIT_USAGE)
             }
         }
     }
 
     fn run(self, config: &Config, flags: &[OsString], mut logging: Logging) -> ExitCode {
+        let console = Console(config.log().format);
         let mut supervisor = match Supervisor::listen() {
             Ok(supervisor) => supervisor,
             Err(error) => {
-                eprintln!("error: cannot install signal handlers: {error}");
+                console.error(format!("cannot install signal handlers: {error}"));
                 return ExitCode::FAILURE;
             }
         };
@@ -170,23 +171,23 @@ impl ServerBuilder {
         let running = match Running::start(config, &self.registry.build(), self.schedules) {
             Ok(running) => running,
             Err(StartError::Removed(_)) => {
-                eprintln!("error: {}", removal_message(&config.data));
+                console.error(removal_message(&config.data));
                 return ExitCode::from(EXIT_REMOVED);
             }
             Err(error) => {
-                eprintln!("error: {error}");
+                console.error(error);
                 return ExitCode::FAILURE;
             }
         };
         let (levels, mut level) = tokio::sync::watch::channel(None);
         running.0.on_log_level(move |level| drop(levels.send_replace(level.map(str::to_owned))));
         supervisor.report_ready();
-        print_line(&format!("ingress  {}", running.ingress_url()));
-        print_line(&format!("admin    {}", running.admin_url()));
-        print_line(&format!("peer     {}", running.0.peer()));
-        print_line(&format!("data     {}", config.data.display()));
+        console.print(&format!("ingress  {}", running.ingress_url()));
+        console.print(&format!("admin    {}", running.admin_url()));
+        console.print(&format!("peer     {}", running.0.peer()));
+        console.print(&format!("data     {}", config.data.display()));
         if let Some(hint) = self.hint {
-            print_line(&hint(&running));
+            console.print(&hint(&running));
         }
         let removed = running.0.runtime().block_on(async {
             loop {
@@ -202,7 +203,7 @@ impl ServerBuilder {
         match removed {
             None => ExitCode::SUCCESS,
             Some(Removed) => {
-                eprintln!("error: {}", removal_message(&config.data));
+                console.error(removal_message(&config.data));
                 ExitCode::from(EXIT_REMOVED)
             }
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use abide_model::command::{Access, Form, Priority};
 use abide_model::protocol::Failure;
+use abide_model::trace::TraceParent;
 use bytes::Bytes;
 
 use crate::attempt::{AttemptStart, Execution, StoredJournal};
@@ -203,6 +204,24 @@ pub trait Remote {
             start.journal.push(stored.read(index)?);
         }
         Ok(self.begin(start, handler))
+    }
+
+    /// Like [`Remote::begin`] or [`Remote::begin_stored`]. `span` is the attempt's span, if its trace is sampled.
+    ///
+    /// # Errors
+    /// Fails when an entry cannot be read.
+    #[doc(hidden)]
+    fn begin_traced(
+        &self,
+        start: AttemptStart,
+        stored: Option<&StoredJournal>,
+        handler: usize,
+        _span: Option<TraceParent>,
+    ) -> Result<Box<dyn Execution>, String> {
+        match stored {
+            Some(stored) => self.begin_stored(start, stored, handler),
+            None => Ok(self.begin(start, handler)),
+        }
     }
 }
 

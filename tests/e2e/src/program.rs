@@ -147,7 +147,9 @@ impl Program {
         let mut surfaces = ["ingress", "admin", "peer"].map(|name| (name, None));
         while surfaces.iter().any(|(_, address)| address.is_none()) {
             let line = next();
-            let (name, address) = line.split_once(' ').unwrap_or((&line, ""));
+            let json = serde_json::from_str::<serde_json::Value>(&line).unwrap_or_default();
+            let line = json["fields"]["message"].as_str().unwrap_or(&line);
+            let (name, address) = line.split_once(' ').unwrap_or((line, ""));
             if let Some(surface) = surfaces.iter_mut().find(|(known, _)| *known == name) {
                 surface.1 = Some(address.trim().to_owned());
             }

@@ -1,6 +1,7 @@
 //! Runs the sample services with the published SDKs alongside native handlers.
 
 mod restate_command;
+mod traces;
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};

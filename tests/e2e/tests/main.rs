@@ -33,6 +33,7 @@ mod history;
 mod http;
 mod kill9_bank;
 mod limits;
+mod logs;
 mod operators;
 mod order;
 mod peer_address;

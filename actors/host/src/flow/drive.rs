@@ -27,6 +27,7 @@ use crate::guard::catch;
 use crate::metrics::FailureKind;
 use crate::outgoing;
 use crate::port::{HostRequest, Job, Port};
+use crate::trace::Propagation;
 
 /// Size of a journal at which the log warns, in bytes: half of the default limit.
 const JOURNAL_BYTES_WARNED: u64 = Quotas::IMPLIED.journal_bytes / 2;
@@ -61,6 +62,7 @@ pub(super) struct AttemptTask<P> {
     journal_bytes: u64,
     /// Counts the memory of a native attempt until it ends.
     weight: Option<Weight>,
+    trace: Option<Box<Propagation>>,
 }
 
 /// The result of polling the attempt.
@@ -95,6 +97,7 @@ impl<P: Port> AttemptTask<P> {
             code.as_ref().filter(|_| start.journal_len() <= 1).and_then(|code| env.changed_form(code, target));
         let is_remote = code.is_some_and(|code| code.executable.remote().is_some());
         Self {
+            trace: Propagation::new(env.settings.tracer.as_ref(), start.work.id, &start.work.headers),
             env,
             id: start.work.id,
             partition: start.partition,
@@ -198,6 +201,11 @@ impl<P: Port> AttemptTask<P> {
                     unresolved = Some(failure);
                     break;
                 }
+            }
+        }
+        if let Some(trace) = &self.trace {
+            for message in &mut resolved {
+                trace.apply_to_message(message, || self.env.random.u128());
             }
         }
         self.count(&resolved);

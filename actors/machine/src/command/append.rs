@@ -17,10 +17,11 @@ use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::{Code, Failure, Output, OutputResult, PlainCommand, RawMessage};
 use abide_model::table::{Empty, InvocationRow, Invocations, Journals, Status};
+use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 
 use crate::rule::complete::By;
-use crate::rule::{accept, complete, notify, signal, start};
+use crate::rule::{accept, complete, notify, signal, start, trace};
 use crate::txn::Txn;
 
 /// The attempt whose append is being applied.
@@ -91,6 +92,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
             }
             Err(Violation(failure)) => {
                 state::publish(txn, &attempt)?;
+                trace::end_attempt(txn, id, &mut attempt.row, SpanOutcome::Failure(failure.code));
                 attempt.row.last_failure = Some(failure);
                 start::rest(txn, id, &mut attempt.row, Status::Paused(Empty {}));
                 txn.emit(Effect::Abort { invocation: id, object: None });

@@ -23,11 +23,12 @@ use abide_model::protocol::Failure;
 use abide_model::table::{
     Empty, FailedAttempt, Failures, FailuresRow, InvocationRow, Invocations, Objects, Status, TimerKey, TimerKind,
 };
+use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 
 use crate::rule::accept::{self, First};
 use crate::rule::complete::By;
-use crate::rule::{complete, mailbox, start};
+use crate::rule::{complete, mailbox, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: AttemptFailed) -> Result<(), ReadError> {
@@ -63,6 +64,8 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
     }
     row.last_failure = Some(failed.failure.clone().unwrap_or_default());
     remember(txn, id, &mut row, &failed)?;
+    let code = failed.failure.as_ref().map_or(0, |failure| failure.code);
+    trace::end_attempt(txn, id, &mut row, SpanOutcome::Failure(code));
     match failed.next {
         Some(Next::RetryAfter(ms)) => {
             let due = txn.now().plus(ms.max(1));

@@ -9,7 +9,7 @@ use abide_model::table::{Completions, Invocations, Status, Table, TimerKey, Time
 use abide_model::view::{ReadError, View};
 
 use crate::rule::sleeps::slept;
-use crate::rule::{accept, expiry, notify, schedule, start};
+use crate::rule::{accept, expiry, notify, schedule, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
@@ -59,6 +59,7 @@ fn fire<V: View>(txn: &mut Txn<'_, V>, timer: TimerKey) -> Result<(), ReadError>
     let Some(mut row) = txn.get::<Invocations>(&id)? else { return Ok(()) };
     match timer.kind {
         TimerKind::Start if row.status == Some(Status::Scheduled(timer.due.0)) => {
+            trace::end_delay(txn, id, &row);
             let work = start::work(txn, id, &row)?;
             accept::admit(txn, id, &mut row, work)
         }

@@ -23,10 +23,11 @@ use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
     Completions, InvocationRow, Invocations, JournalRow, Journals, Objects, Status, TimerKey, TimerKind,
 };
+use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::{complete, edit, letter, mailbox, notify, start};
+use super::{complete, edit, letter, mailbox, notify, start, trace};
 use crate::txn::Txn;
 
 /// The failure of a second call of a workflow's `run`.
@@ -110,7 +111,7 @@ fn accept_with<V: View>(
     };
     if first == First::Failed && work.target.exclusive_object().is_none() && work.target.form() != Form::Edit {
         // Count the attempt as started to keep the numbering consistent, but do not make the host run it again.
-        start::begin(txn, &mut row);
+        start::begin(txn, id, &mut row);
         txn.insert::<Invocations>(&id, &row);
         return Ok(());
     }
@@ -196,6 +197,7 @@ pub(crate) fn answer_if_known<V: View>(
         return refuse(txn, request, invoke, failure).map(|()| true);
     }
     if let Some(row) = txn.get::<Completions>(&id)? {
+        trace::duplicate(txn, invoke, row.trace.as_deref());
         known(txn, row.execute_at);
         let outcome = row.outcome.unwrap_or_default();
         if let Some(sink) = &invoke.sink {
@@ -207,6 +209,7 @@ pub(crate) fn answer_if_known<V: View>(
         return Ok(true);
     }
     if let Some(mut row) = txn.get::<Invocations>(&id)? {
+        trace::duplicate(txn, invoke, row.trace.as_deref());
         match row.status {
             // Rows from before log format 9 have the time only in their status.
             Some(Status::Scheduled(due)) if row.execute_at == 0 => known(txn, due),
@@ -254,6 +257,7 @@ pub(crate) fn record<V: View>(
         incarnation,
         chain: invoke.chain.clone(),
         restarted_from: invoke.restarted_from.clone(),
+        trace: trace::begin(txn, invoke),
         ..InvocationRow::accepted(invoke, now)
     }
 }
@@ -281,6 +285,7 @@ pub(crate) fn refuse<V: View>(
     invoke: &Invoke,
     failure: Failure,
 ) -> Result<(), ReadError> {
+    trace::end_at_once(txn, invoke, SpanOutcome::Failure(failure.code));
     if let (Some(sink), Some(id)) = (&invoke.sink, invoke.id()) {
         notify::respond(txn, id, sink, Some(complete::failed(failure.clone())))?;
     }

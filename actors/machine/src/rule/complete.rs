@@ -12,7 +12,7 @@ use abide_model::table::{
 use abide_model::view::{ReadError, View};
 
 use super::sleeps::OpenSleeps;
-use super::{edit, expiry, letter, mailbox, notify};
+use super::{edit, expiry, letter, mailbox, notify, trace};
 use crate::txn::Txn;
 
 /// The cause of a completion, which determines the effects sent to the host.
@@ -60,6 +60,7 @@ pub(crate) fn end<V: View>(
     keep: bool,
 ) -> Result<(), ReadError> {
     forget_timers(txn, id, row)?;
+    trace::end(txn, id, row, (&outcome).into());
     letter::leave(txn, id, row, &outcome, by)?;
     let keeps_journal = keep && row.journal_retention_ms > 0;
     if !keeps_journal {
@@ -121,6 +122,10 @@ pub(crate) fn complete_at_once<V: View>(
     let mut row = InvocationRow::accepted(invoke, txn.now());
     if row.retention_ms > 0 || row.journal_retention_ms > 0 {
         super::caller::of(txn, invoke).clone_into(&mut row.caller);
+    }
+    row.trace = trace::begin(txn, invoke);
+    if row.trace.is_some() {
+        trace::end_at_once(txn, invoke, (&outcome).into());
     }
     letter::leave_at_once(txn, id, &row, invoke, &outcome)?;
     retain(txn, id, &target, &row, &outcome, 0);

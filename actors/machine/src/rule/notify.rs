@@ -11,7 +11,7 @@ use abide_model::table::{Completions, InvocationRow, Invocations, JournalRow, Jo
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::{complete, route, schedule, start};
+use super::{complete, route, schedule, start, trace};
 use crate::txn::Txn;
 
 /// Appends `message` to the journal; the caller writes the row.
@@ -38,6 +38,7 @@ pub(crate) fn append_entry<V: View>(
     }
     row.modified_at = txn.now().0;
     txn.insert::<Journals>(&(id, index), entry);
+    trace::on_entry(txn, id, row, entry);
     index
 }
 

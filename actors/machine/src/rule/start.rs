@@ -4,8 +4,10 @@ use abide_model::codec::LEVEL_8;
 use abide_model::effect::{Effect, Work};
 use abide_model::id::InvocationId;
 use abide_model::table::{Empty, InvocationRow, Invocations, Journals, Ready, Status, TimerKey, Timers};
+use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 
+use super::trace;
 use crate::txn::Txn;
 
 /// Makes the next attempt of `id` due. Attempts are numbered so that late messages from an older one can be dropped.
@@ -16,13 +18,14 @@ pub(crate) fn start<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut I
     } else {
         txn.insert::<Ready>(&id, &Empty {});
     }
-    begin(txn, row);
+    begin(txn, id, row);
     row.modified_at = txn.now().0;
     txn.put::<Invocations>(&id, row);
     txn.emit(Effect::Start { invocation: id });
 }
 
-pub(crate) fn begin<V: View>(txn: &Txn<'_, V>, row: &mut InvocationRow) {
+pub(crate) fn begin<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+    trace::begin_attempt(txn, id, row);
     if row.attempt == 0 && txn.has_level(LEVEL_8) {
         row.started_at = txn.now().0;
     }
@@ -32,6 +35,7 @@ pub(crate) fn begin<V: View>(txn: &Txn<'_, V>, row: &mut InvocationRow) {
 
 /// Moves `id` to a status in which no attempt is due or running.
 pub(crate) fn rest<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, status: Status) {
+    trace::end_attempt(txn, id, row, SpanOutcome::Interrupted);
     row.status = Some(status);
     row.modified_at = txn.now().0;
     txn.delete::<Ready>(&id);

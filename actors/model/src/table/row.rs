@@ -6,6 +6,7 @@ use prost::Message;
 use crate::command::{Holder, Invoke, Next, Outcome, Priority, ScheduleDefinition, Sink, StateVersion, Target};
 use crate::id::Millis;
 use crate::protocol::{Failure, Header, NotificationId, PromiseResult, RawMessage};
+use crate::trace::TraceRow;
 
 /// The value of an index row.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -148,6 +149,9 @@ pub struct InvocationRow {
     /// Since [`crate::codec::LEVEL_9`].
     #[prost(uint64, tag = "40")]
     pub execute_at: u64,
+    /// Present if its trace is sampled. Since [`crate::codec::LEVEL_11`].
+    #[prost(message, optional, boxed, tag = "50")]
+    pub trace: Option<Box<TraceRow>>,
 }
 
 impl InvocationRow {
@@ -188,6 +192,7 @@ impl InvocationRow {
             one_way: self.one_way,
             started_at: self.started_at,
             execute_at: self.execute_at,
+            trace: self.trace.as_ref().map(|trace| TraceRow::boxed(trace.context)),
             ..CompletionRow::default()
         }
     }
@@ -309,6 +314,9 @@ pub struct CompletionRow {
     /// As [`InvocationRow::execute_at`].
     #[prost(uint64, tag = "40")]
     pub execute_at: u64,
+    /// As [`InvocationRow::trace`], without open spans.
+    #[prost(message, optional, boxed, tag = "50")]
+    pub trace: Option<Box<TraceRow>>,
 }
 
 /// A promise of a workflow.

@@ -7,7 +7,18 @@ use super::sections::Check;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Log {}
+pub struct Log {
+    /// `text`, or `json` for one JSON object per line.
+    pub format: LineFormat,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LineFormat {
+    #[default]
+    Text,
+    Json,
+}
 
 impl Log {
     pub(super) fn check(&self, _check: Check<'_>) {}

@@ -211,6 +211,9 @@ impl Requests {
             host.push(invocation.partition_key, HostEvent::Call(call));
             return;
         }
+        if let Some(tracer) = host.handle().tracer() {
+            tracer.end_unlogged(&call.invoke, &outcome);
+        }
         if let Some(target) = &call.invoke.target {
             self.count_completion(target, &outcome);
         }

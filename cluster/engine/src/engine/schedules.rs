@@ -201,7 +201,7 @@ impl Engine {
     }
 
     fn runner(&self) -> Runner {
-        Runner::new(self.0.registry.clone(), self.0.retention)
+        Runner::new(self.0.registry.clone(), self.0.retention).with_tracer(self.tracer())
     }
 
     async fn order_schedule(&self, name: &str, action: ScheduleAction) -> Result<(), EngineError> {

@@ -31,7 +31,7 @@ fn names_are_unique_and_follow_the_conventions() {
 
 /// Whether a metric is registered by another crate.
 fn elsewhere(name: &str) -> bool {
-    name.starts_with("abide_host_") || name.starts_with("abide_peer_")
+    name.starts_with("abide_spans_") || name.starts_with("abide_host_") || name.starts_with("abide_peer_")
 }
 
 #[test]

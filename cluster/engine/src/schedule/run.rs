@@ -2,6 +2,7 @@
 
 use abide_api::Time;
 use abide_host::admission::{HandlerRequest, admit};
+use abide_host::trace::Tracer;
 use abide_model::command::{
     Access, Body, Command, Invoke, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleOrder,
 };
@@ -23,11 +24,16 @@ pub(crate) struct Runner {
     registry: Registry,
     /// The default for handlers that set none.
     retention: Retention,
+    tracer: Option<Tracer>,
 }
 
 impl Runner {
     pub(crate) fn new(registry: Registry, retention: Retention) -> Self {
-        Self { registry, retention }
+        Self { registry, retention, tracer: None }
+    }
+
+    pub(crate) fn with_tracer(self, tracer: Option<&Tracer>) -> Self {
+        Self { tracer: tracer.cloned(), ..self }
     }
 
     /// Builds the invocation for the due time `at`. Fails if the handler is unknown or cannot be scheduled.
@@ -52,6 +58,9 @@ impl Runner {
         let mut headers = definition.headers.clone();
         for (key, value) in PLATFORM_HEADERS.into_iter().zip([name.clone(), Time(at).to_string()]) {
             headers.push(Header { key: key.into(), value });
+        }
+        if let Some(tracer) = &self.tracer {
+            tracer.begin(&mut headers, random::u128);
         }
         let (key, input) = (key.clone(), input.clone());
         let request = HandlerRequest { key, input, headers, attachable: true, ..HandlerRequest::default() };

@@ -52,7 +52,7 @@ use abide_storage::{
 use super::disk::DataDisk;
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::{Runtimes, background};
-use super::{ABANDON_TIME, DRAIN_TIME, EXIT_FATAL, Node, StartError, second_cluster};
+use super::{ABANDON_TIME, DRAIN_TIME, EXIT_FATAL, ExportThread, Exporter, Node, StartError, second_cluster};
 use crate::ingress::{self, Ingress};
 use crate::open_files::FileBudget;
 
@@ -66,6 +66,7 @@ pub(super) fn start(config: &Config, registry: &Registry, version: &'static str)
     for ignored in &config.ignored {
         tracing::warn!("{ignored} It is ignored.");
     }
+    let exporter = Exporter::configure(config.tracing()).map_err(std::io::Error::other).map_err(export_failed)?;
     let files = FileBudget::claim(config.ingress.connections_max as usize);
     metrics::recorder();
     metrics::set_version(version);
@@ -77,9 +78,13 @@ pub(super) fn start(config: &Config, registry: &Registry, version: &'static str)
     let start = StartContext { config, registry, runtimes, health, driver, deployments, files, version };
     let (ports, at_peer) = bind(config, start.runtimes.listeners.handle(), files)?;
     let (mut member, data) = identify(&start, at_peer, &ports.addresses)?;
-    let opened = open(&start, &member, data, events)?;
+    let opened = open(&start, &member, data, events, exporter)?;
     let engine = lead(&start, &mut member, &opened)?;
     serve(start, member, opened, engine, ports)
+}
+
+fn export_failed(source: std::io::Error) -> StartError {
+    StartError::System { what: "the export of traces", source }
 }
 
 /// Loads the key that signs requests to deployments. Returns `None` if `path` is empty.
@@ -195,6 +200,7 @@ struct OpenedNode {
     driver_thread: JoinHandle<()>,
     /// The snapshot destination and its upload queue, if configured.
     archive: Option<(SnapshotLocation, Unsaved)>,
+    exporter: Option<ExportThread>,
 }
 
 fn open(
@@ -202,6 +208,7 @@ fn open(
     member: &NodeMembership,
     data: DataDir,
     events: Events,
+    exporter: Option<Exporter>,
 ) -> Result<OpenedNode, StartError> {
     let StartContext { config, registry, runtimes, driver, deployments, .. } = start;
     let NodeMembership { identity, node, transport, .. } = member;
@@ -218,7 +225,10 @@ fn open(
     cluster.set_own_address(&member.info.address, member.peers.boot_id());
     let known = cluster.clone();
     let log = FormatGuard::new(log, &data, move || level_bound(&known));
-    let host = Host::start((*registry).clone(), driver.clone(), host_settings(config, partitions))?;
+    let handlers = host_settings(config, partitions);
+    let started = exporter.map(|it| it.start(&identity.cluster_id, *node, start.version, handlers.format.clone()));
+    let (tracer, exporter) = started.transpose().map_err(export_failed)?.unzip();
+    let host = Host::start((*registry).clone(), driver.clone(), HostSettings { tracer, ..handlers })?;
     let settings = DriverSettings {
         partitions,
         node: *node,
@@ -276,7 +286,7 @@ fn open(
     })?;
     is_ready.recv().map_err(|_| StartError::DriverGone)?;
     step("replay");
-    Ok(OpenedNode { cluster, host, driver_thread, archive })
+    Ok(OpenedNode { cluster, host, driver_thread, archive, exporter })
 }
 
 fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNode) -> Result<Engine, StartError> {
@@ -321,7 +331,7 @@ fn serve(
 ) -> Result<Node, StartError> {
     let StartContext { config, runtimes, health, driver, .. } = start;
     let NodeMembership { node, info, joined, peers, transport, identity, founded_here, .. } = member;
-    let OpenedNode { cluster, host, driver_thread, archive } = opened;
+    let OpenedNode { cluster, host, driver_thread, archive, exporter } = opened;
     let (runtime, peer_runtime) = (runtimes.listeners.handle(), runtimes.peers.handle());
     let Ports { addresses, certificates, ingress: at_ingress, admin_api, admin_task, stop } = ports;
     let mut tasks = vec![
@@ -398,6 +408,7 @@ fn serve(
         host,
         driver,
         driver_thread,
+        exporter,
     })
 }
 

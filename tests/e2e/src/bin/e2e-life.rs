@@ -161,7 +161,33 @@ impl Clock {
     }
 }
 
+/// Handlers for the tests of logs and traces.
+#[service]
+struct Diary;
+
+#[handlers]
+impl Diary {
+    fn note(&self, cx: &mut Turn, text: String) -> Option<String> {
+        tracing::warn!(text, "noted");
+        cx.headers().iter().find(|header| header.key == "traceparent").map(|header| header.value.clone())
+    }
+
+    fn remind(&self, cx: &mut Turn) {
+        cx.object::<Job>("reminded").finish().send_after(Duration::from_secs(1));
+    }
+
+    async fn ponder(&self, cx: &mut Flow, text: String) -> Result<(), Terminal> {
+        let think = || async {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            tracing::warn!(text, "noted");
+            Ok(())
+        };
+        cx.run("think", think).await?;
+        Err(Terminal::new(500, text))
+    }
+}
+
 fn main() -> ExitCode {
     let server = abide::Server::builder().bind::<Approval>().bind::<Job>().bind::<Poison>();
-    server.bind::<Ring>().bind::<Gate>().bind::<Clock>().serve()
+    server.bind::<Ring>().bind::<Gate>().bind::<Clock>().bind::<Diary>().serve()
 }

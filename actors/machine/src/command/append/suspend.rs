@@ -2,10 +2,11 @@
 
 use abide_model::protocol::{Notification, RawMessage, Suspension};
 use abide_model::table::{Awaiting, Journals, Status};
+use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
-use crate::rule::start;
+use crate::rule::{start, trace};
 use crate::txn::Txn;
 
 pub(super) fn suspension<V: View>(
@@ -24,6 +25,7 @@ pub(super) fn suspension<V: View>(
     if awaiting == Awaiting::default() {
         return Ok(Err(Violation::new("a Suspension waits for nothing")));
     }
+    trace::end_attempt(txn, attempt.id, &mut attempt.row, SpanOutcome::Suspended);
     if is_satisfied(txn, attempt, &awaiting)? {
         start::start(txn, attempt.id, &mut attempt.row);
     } else {

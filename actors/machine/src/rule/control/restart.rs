@@ -92,6 +92,7 @@ fn again<V: View>(
         version: resume::version(pinned, control.version.as_deref()),
         restarted_from: Bytes::copy_from_slice(&id.to_bytes()),
         incarnation: txn.next_incarnation(),
+        trace: row.trace.clone(),
         ..InvocationRow::default()
     }
 }

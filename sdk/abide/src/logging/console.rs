@@ -1,0 +1,61 @@
+//! Output that no log filter hides: the node's addresses, the reason for an exit, and panics.
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::fmt::Display;
+use std::io::{Write as _, stderr, stdout};
+
+use abide_node::LogIds;
+use abide_node::config::LineFormat;
+use serde_json::{Value, json};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
+
+/// Prints in the format of the log, and ignores a closed pipe.
+#[derive(Clone, Copy)]
+pub(crate) struct Console(pub(crate) LineFormat);
+
+impl Console {
+    /// Prints to standard output.
+    pub(crate) fn print(self, message: &str) {
+        let _ = match self.0 {
+            LineFormat::Text => writeln!(stdout(), "{message}"),
+            LineFormat::Json => stdout().write_all(&json_line("INFO", json!({ "message": message }))),
+        };
+    }
+
+    /// Prints to standard error.
+    pub(crate) fn error(self, error: impl Display) {
+        let _ = match self.0 {
+            LineFormat::Text => writeln!(stderr(), "error: {error}"),
+            LineFormat::Json => stderr().write_all(&json_line("ERROR", json!({ "message": error.to_string() }))),
+        };
+    }
+}
+
+/// Replaces the process's panic hook with one that prints JSON.
+pub(super) fn print_panics_as_json() {
+    std::panic::set_hook(Box::new(|panic| {
+        let mut fields = json!({ "message": panic.to_string(), "thread": std::thread::current().name() });
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            fields["backtrace"] = backtrace.to_string().into();
+        }
+        let _ = stderr().write_all(&json_line("ERROR", fields));
+    }));
+}
+
+fn json_line(level: &str, fields: Value) -> Vec<u8> {
+    let mut timestamp = String::new();
+    // Writing to a string cannot fail.
+    let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
+    let mut line = json!({ "timestamp": timestamp, "level": level, "target": "abide" });
+    line["fields"] = fields;
+    if let Some(ids) = LogIds::current() {
+        line["invocation_id"] = ids.invocation.to_string().into();
+        if let Some(parent) = ids.trace {
+            line["trace_id"] = parent.trace.to_string().into();
+            line["span_id"] = parent.span.to_string().into();
+        }
+    }
+    format!("{line}\n").into_bytes()
+}
