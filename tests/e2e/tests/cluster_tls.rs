@@ -20,7 +20,7 @@ const PLAIN: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const SETTINGS: u8 = 4;
 
 /// Creates a CA and three node certificates as the runbook describes.
-fn certificates() -> TempDir {
+pub(crate) fn certificates() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let nowhere = Http::new("http://127.0.0.1:1".to_owned());
     let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &nowhere, &nowhere);

@@ -15,6 +15,7 @@ mod cluster_join;
 mod cluster_large;
 mod cluster_move;
 mod cluster_reads;
+mod cluster_ready;
 mod cluster_refound;
 mod cluster_removed;
 mod cluster_restart;

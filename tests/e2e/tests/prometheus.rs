@@ -1,16 +1,22 @@
 //! Scrapes, queries and lints the metrics with Prometheus, and compares them with their documentation.
 
+mod monitoring;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use e2e::{Http, Process, Program, wait};
 use serde_json::{Value, json};
 
 const MISSING: &str = "`prometheus` and `promtool` are not installed; `ops/ci/install.sh` installs them";
+
+fn ops(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ops").join(path)
+}
 
 /// Missing tools skip the test locally and fail it in CI.
 fn is_installed() -> bool {
@@ -39,18 +45,19 @@ async fn busy() -> (Program, Process) {
     (program, process)
 }
 
-/// A Prometheus that scrapes one node every 200 ms.
+/// A Prometheus that scrapes nodes and evaluates the shipped rules.
 struct Prometheus {
     child: Child,
     http: Http,
 }
 
 impl Prometheus {
-    fn start(folder: &Path, node: &Http) -> Self {
-        let target = node.base().trim_start_matches("http://");
+    fn start(folder: &Path, nodes: &[&Http]) -> Self {
+        let targets: Vec<_> = nodes.iter().map(|node| node.base().trim_start_matches("http://")).collect();
+        let (targets, rules) = (json!(targets), json!([ops("prometheus/rules.yaml")]));
         let config = format!(
-            "global:\n  scrape_interval: 200ms\nscrape_configs:\n  - job_name: abide\n    static_configs:\n      \
-             - targets: ['{target}']\n"
+            "global:\n  scrape_interval: 1s\n  evaluation_interval: 1s\nrule_files: {rules}\n\
+             scrape_configs:\n  - job_name: abide\n    static_configs:\n      - targets: {targets}\n"
         );
         let file = folder.join("prometheus.yml");
         fs::write(&file, config).unwrap();
@@ -99,7 +106,7 @@ async fn prometheus_scrapes_and_queries_latency() {
         return;
     }
     let (program, process) = busy().await;
-    let prometheus = Prometheus::start(&program.path(""), &process.admin);
+    let prometheus = Prometheus::start(&program.path(""), &[&process.admin]);
     prometheus.becomes_positive("up{job=\"abide\"}").await;
     let of_add = "service=\"Counter\",handler=\"add\"";
     let count = prometheus.becomes_positive(&format!("abide_ingress_request_seconds_count{{{of_add}}}")).await;
@@ -113,13 +120,13 @@ async fn prometheus_scrapes_and_queries_latency() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
     });
-    let rate = format!("rate(abide_ingress_request_seconds_count{{{of_add}}}[2s])");
+    let rate = format!("rate(abide_ingress_request_seconds_count{{{of_add}}}[1m])");
     prometheus.becomes_positive(&rate).await;
-    let quantile = format!("histogram_quantile(0.5, rate(abide_ingress_request_seconds_bucket{{{of_add}}}[2s]))");
+    let quantile = format!("histogram_quantile(0.5, rate(abide_ingress_request_seconds_bucket{{{of_add}}}[1m]))");
     let median = prometheus.becomes_positive(&quantile).await;
     assert!(median < 5.0, "{median} s");
-    prometheus.becomes_positive("rate(abide_log_fsync_seconds_count[2s])").await;
-    prometheus.becomes_positive("rate(process_cpu_seconds_total[2s])").await;
+    prometheus.becomes_positive("rate(abide_log_fsync_seconds_count[1m])").await;
+    prometheus.becomes_positive("rate(process_cpu_seconds_total[1m])").await;
     prometheus.becomes_positive("process_open_fds / process_max_fds").await;
     load.abort();
     process.stop();
@@ -173,8 +180,8 @@ async fn metrics_match_their_documentation() {
             assert_eq!(&found, labels, "{sample}");
         }
     }
-    // These metrics require peers or a snapshot location.
-    let elsewhere = ["abide_peer_", "abide_snapshot"];
+    // These metrics require peers, certificates or a snapshot location.
+    let elsewhere = ["abide_peer_", "abide_certificate_", "abide_snapshot"];
     let is_elsewhere = |name: &String| elsewhere.iter().any(|prefix| name.starts_with(prefix));
     let missing: Vec<_> =
         documented.keys().filter(|name| !shown.contains_key(name.as_str()) && !is_elsewhere(name)).collect();
@@ -207,8 +214,7 @@ async fn counters_are_exported_before_first_event() {
 
 /// The rows of the table in `ops/metrics.md`.
 fn table() -> Vec<Vec<String>> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ops/metrics.md");
-    let text = fs::read_to_string(path).unwrap();
+    let text = fs::read_to_string(ops("metrics.md")).unwrap();
     let rows = text.lines().filter(|line| line.starts_with("| `"));
     rows.map(|row| row.trim_matches('|').split('|').map(|cell| cell.trim().to_owned()).collect()).collect()
 }

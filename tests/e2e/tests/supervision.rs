@@ -89,6 +89,9 @@ async fn starting_node_fails_health_checks_and_handles_signals() {
         .env("ABIDE_ADMIN", admin.to_string());
     let process = program.begin();
     until_unhealthy(&Http::new(format!("http://{admin}")), "starting").await;
+    for (path, status) in [("/live", 200), ("/ready", 503)] {
+        assert_eq!(Http::new(format!("http://{admin}")).get(path).expect().await.status, status, "{path}");
+    }
     process.signal("HUP");
     process.stop();
 }

@@ -86,7 +86,7 @@ async fn failures_after_resumptions_keep_one_count_and_start() {
     for total in 1..=limits::FAILURES_KEPT + 2 {
         api.listed("status=paused", 1).await;
         let found = api.get(&format!("/invocations/{id}")).await;
-        let since = first.get_or_insert_with(|| found["attempts"][0]["at"].clone());
+        let since = first.get_or_insert_with(|| found["attempts"][0]["failed_at"].clone());
         assert_eq!(found["why"]["links"][0]["failed"], json!({ "total": total, "since": since }));
         assert!(total == 1 || found["why"]["text"].as_str().unwrap().contains(&format!("{total} times")), "{found}");
         assert!(api.send(Method::PATCH, &format!("/invocations/{id}/resume"), "").await.0 < 300);

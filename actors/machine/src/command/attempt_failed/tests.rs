@@ -1,9 +1,26 @@
+use abide_model::codec::{LEVEL_10, LEVEL_11};
 use abide_model::command::{AttemptFailed, Body, Invoke, Next, Verb};
+use abide_model::limits::FAILURES_KEPT;
+use abide_model::table::Failures;
 use bytes::Bytes;
 
 use crate::testing::*;
 
 const RETRY: Next = Next::RetryAfter(100);
+
+#[test]
+fn first_failure_time_from_level_11_outlasts_the_history() {
+    for (level, since) in [(LEVEL_10, 1200), (LEVEL_11, 1000)] {
+        let mut world = World::new();
+        world.machine.set_version(level);
+        let id = world.start_flow(1, plain_flow());
+        for retry in (1100..).step_by(100).take(FAILURES_KEPT + 2) {
+            world.fail(id, RETRY);
+            world.at(retry).apply(fire());
+        }
+        assert_eq!(world.rows.row::<Failures>(&id).unwrap().since(), since);
+    }
+}
 
 #[test]
 fn retry_waits_for_its_time() {

@@ -10,6 +10,7 @@ use abide_engine::cluster::{Claim, Unreached};
 #[tokio::test]
 async fn overview_lists_nodes_partitions_and_settings() {
     let fake = three();
+    fake.report(2, |status| (status.disk_free, status.disk_total) = (30, 100));
     let all = fake.get("/cluster").await;
     assert_eq!((&all["cluster_id"], &all["features"], &all["problems"]), (&json!("cl_1"), &json!(1), &json!([])));
     assert_eq!(all["settings"]["replication_factor"], "3");
@@ -21,7 +22,7 @@ async fn overview_lists_nodes_partitions_and_settings() {
             "state": "active", "alive": true, "silent_ms": null, "stopping": false, "slow_disk_ms": null,
             "clock_off_ms": null, "logs_ahead_ms": 0, "build": "0.1.0",
             "features": 1, "boot": 9, "joined_at": "2026-11-23T06:47:12.191Z", "leaders": 1, "leads": ["p1"], "replicas": 3,
-            "empty": false,
+            "empty": false, "disk_free_bytes": 30, "disk_total_bytes": 100, "lag": 2, "certificate_expires_at": null,
         })
     );
     let p1 = &all["partitions"][1];

@@ -1,0 +1,44 @@
+//! Probes and `abide status` on a node that loses and regains its quorum.
+
+use e2e::{Cli, Cluster, wait};
+
+async fn until_probes_return(cluster: &Cluster, ready: u16) {
+    let node = cluster.node(0);
+    for (http, path) in [(&node.admin, "/ready"), (&node.ingress, "/restate/ready")] {
+        wait::until(path, || async {
+            let answer = http.get(path).expect().await;
+            if answer.status == ready { Ok(()) } else { Err(answer) }
+        })
+        .await;
+    }
+    for (http, path) in [(&node.admin, "/live"), (&node.admin, "/health"), (&node.ingress, "/restate/health")] {
+        assert_eq!(http.get(path).expect().await.status, 200, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn node_without_quorum_is_live_but_not_ready() {
+    let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-actors"), 3).await;
+    let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &cluster.node(0).admin, &cluster.node(0).ingress);
+    cluster.kill(2);
+    let until_status = async |code: i32, missing: &str| {
+        wait::until("the status names the missing node", || async {
+            let told = cli.run("status");
+            let mut problems = told.document["now"]["problems"].as_array().into_iter().flatten();
+            let is_named = problems.any(|row| row["name"] == missing && row["severity"] == "bad");
+            if is_named && told.code == code && told.document["healthy"] == (code == 0) { Ok(()) } else { Err(told) }
+        })
+        .await;
+    };
+    until_status(0, "n3").await;
+    until_probes_return(&cluster, 200).await;
+
+    // A frozen node keeps its connections open.
+    cluster.pause(1);
+    until_probes_return(&cluster, 503).await;
+    until_status(1, "n2").await;
+
+    cluster.resume(1);
+    until_probes_return(&cluster, 200).await;
+    assert_eq!(cluster.node(0).ingress.json("/Counter/c/add", 1).ok::<i64>().await, 1);
+}
