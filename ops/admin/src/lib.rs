@@ -23,6 +23,7 @@ mod query;
 mod request;
 mod schedules;
 mod services;
+mod session;
 pub mod snapshot_report;
 mod snapshots;
 mod state;
@@ -57,7 +58,7 @@ pub fn router(
     health: Health,
     access: &Authenticator,
 ) -> Router {
-    let ingress_url = format!("http://{ingress}/");
+    let ingress_url = format!("{}://{ingress}/", if config.ingress.has_tls() { "https" } else { "http" });
     let api = Router::new()
         .merge(bulk::routes())
         .merge(invocations::routes())
@@ -78,7 +79,7 @@ pub fn router(
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
     // The UI sends its requests through the API, so this layer checks and records them too.
     let api = versioned(api).layer(middleware::from_fn_with_state(access.clone(), access::check));
-    api.clone().merge(abide_ui::router(api))
+    api.clone().merge(session::protect(abide_ui::router(api), access.clone(), config.admin.has_tls()))
 }
 
 /// Serves `api` at the root and under each version prefix.
