@@ -7,6 +7,7 @@
 pub mod args;
 pub mod report;
 
+pub(crate) mod access;
 pub(crate) mod http1;
 mod keys;
 mod line;

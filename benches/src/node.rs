@@ -64,7 +64,7 @@ impl NodeProcess {
         let (mut ingress, mut admin, mut peer) = (None, None, None);
         let mut line = String::new();
         while output.read_line(&mut line).context("reading the output of the node")? > 0 {
-            match line.split_once("http://") {
+            match line.split_once("http://").or_else(|| line.split_once("https://")) {
                 Some((name, addr)) if name.trim() == "ingress" => ingress = Some(addr.trim().parse()?),
                 Some((name, addr)) if name.trim() == "admin" => admin = Some(addr.trim().parse()?),
                 _ => {}

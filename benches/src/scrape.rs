@@ -1,11 +1,14 @@
 //! Reads a node's `/metrics`.
 
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use tokio_rustls::rustls::{ClientConnection, StreamOwned};
+
+use crate::load::access::NodeAccess;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -16,9 +19,24 @@ pub struct Page(BTreeMap<String, f64>);
 impl Page {
     /// Blocks until the admin listener responds.
     pub fn fetch(admin: SocketAddr) -> anyhow::Result<Self> {
-        let mut stream = TcpStream::connect(admin).context("connecting to the admin port")?;
+        Self::fetch_with(admin, &NodeAccess::default())
+    }
+
+    pub(crate) fn fetch_with(admin: SocketAddr, access: &NodeAccess) -> anyhow::Result<Self> {
+        let stream = TcpStream::connect(admin).context("connecting to the admin port")?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.write_all(format!("GET /metrics HTTP/1.0\r\nhost: {admin}\r\nconnection: close\r\n\r\n").as_bytes())?;
+        let request =
+            format!("GET /metrics HTTP/1.0\r\nhost: {admin}\r\n{}connection: close\r\n\r\n", access.header_line());
+        match access.tls.clone() {
+            Some(tls) => {
+                Self::exchange(StreamOwned::new(ClientConnection::new(tls, admin.ip().into())?, stream), &request)
+            }
+            None => Self::exchange(stream, &request),
+        }
+    }
+
+    fn exchange(mut stream: impl Read + Write, request: &str) -> anyhow::Result<Self> {
+        stream.write_all(request.as_bytes())?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).context("reading /metrics")?;
         match answer.split_once("\r\n\r\n") {

@@ -87,6 +87,12 @@ pub struct Args {
     /// Process id of the running node, for CPU, memory and disk figures.
     #[arg(long, requires = "to")]
     pub pid: Option<u32>,
+    /// File with a token for both ports. It is read after the node has started.
+    #[arg(long)]
+    pub token_file: Option<PathBuf>,
+    /// Use TLS on both ports, and trust the authority in this PEM file.
+    #[arg(long)]
+    pub ca: Option<PathBuf>,
     /// Partitions of the spawned node.
     #[arg(long, default_value_t = 8)]
     pub partitions: u32,

@@ -7,19 +7,28 @@ use std::net::SocketAddr;
 
 use anyhow::{Context as _, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+
+use super::access::{NodeAccess, Stream};
 
 pub(crate) struct Connection {
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
+    authorization: String,
     request: Vec<u8>,
     answer: Vec<u8>,
 }
 
 impl Connection {
     pub(crate) async fn open(to: SocketAddr) -> anyhow::Result<Self> {
-        let stream = TcpStream::connect(to).await.context("connecting to the ingress")?;
-        stream.set_nodelay(true)?;
-        Ok(Self { stream, request: Vec::with_capacity(256), answer: Vec::with_capacity(1024) })
+        Self::open_with(to, &NodeAccess::default()).await
+    }
+
+    pub(super) async fn open_with(to: SocketAddr, access: &NodeAccess) -> anyhow::Result<Self> {
+        Ok(Self {
+            stream: access.connect(to).await?,
+            authorization: access.header_line(),
+            request: Vec::with_capacity(256),
+            answer: Vec::with_capacity(1024),
+        })
     }
 
     pub(crate) async fn post(&mut self, path: &str, body: &str) -> anyhow::Result<(u16, &[u8])> {
@@ -32,9 +41,11 @@ impl Connection {
         let (length, kind) = (body.len(), "content-type: application/json");
         write!(
             self.request,
-            "{method} {path} HTTP/1.1\r\nhost: localhost\r\n{kind}\r\ncontent-length: {length}\r\n\r\n{body}"
+            "{method} {path} HTTP/1.1\r\nhost: localhost\r\n{kind}\r\n{}content-length: {length}\r\n\r\n{body}",
+            self.authorization
         )?;
         self.stream.write_all(&self.request).await.context("writing a request")?;
+        self.stream.flush().await?;
         self.answer.clear();
         loop {
             if let Some(head) = Head::parse(&self.answer)? {

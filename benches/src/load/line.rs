@@ -11,6 +11,7 @@ use hyper::Request;
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
+use super::access::NodeAccess;
 use super::args::Target;
 use super::http1::Connection;
 use crate::app::{Counter, Steps};
@@ -21,7 +22,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 pub(super) enum Line {
     Client(Client),
     Http1(Connection),
-    Http2(SendRequest<Full<Bytes>>),
+    /// A connection and the value of its `authorization` header.
+    Http2(SendRequest<Full<Bytes>>, Option<String>),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,9 +74,8 @@ impl Call {
 }
 
 /// Opens an HTTP/2 connection with prior knowledge.
-pub(super) async fn open_http2(to: SocketAddr) -> anyhow::Result<SendRequest<Full<Bytes>>> {
-    let stream = tokio::net::TcpStream::connect(to).await.context("connecting to the ingress")?;
-    stream.set_nodelay(true)?;
+pub(super) async fn open_http2(to: SocketAddr, access: &NodeAccess) -> anyhow::Result<SendRequest<Full<Bytes>>> {
+    let stream = access.connect(to).await?;
     let (sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     // Connection errors surface in the calls.
@@ -90,10 +91,13 @@ impl Line {
                 let (status, body) = connection.post(&call.path(), &call.body()).await?;
                 read(status, body)?
             }
-            Self::Http2(sender) => {
-                let request = Request::post(format!("http://b{}", call.path()))
-                    .header("content-type", "application/json")
-                    .body(Full::new(Bytes::from(call.body())))?;
+            Self::Http2(sender, authorization) => {
+                let mut request = Request::post(format!("http://localhost{}", call.path()));
+                if let Some(authorization) = authorization {
+                    request = request.header("authorization", authorization.as_str());
+                }
+                let request =
+                    request.header("content-type", "application/json").body(Full::new(Bytes::from(call.body())))?;
                 sender.ready().await?;
                 let answer = sender.send_request(request).await?;
                 let status = answer.status().as_u16();

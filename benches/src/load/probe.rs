@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 
+use super::access::NodeAccess;
 use crate::process::{Device, Reading};
 use crate::scrape::Page;
 
@@ -15,6 +16,7 @@ pub(super) struct Sources {
     /// Completed calls.
     pub(super) done: Arc<AtomicU64>,
     pub(super) admin: SocketAddr,
+    pub(super) access: NodeAccess,
     /// The node's process id, if it is local.
     pub(super) node: Option<u32>,
     pub(super) device: Option<Device>,
@@ -33,7 +35,7 @@ pub(super) struct Snapshot {
 impl Sources {
     fn look(&self) -> anyhow::Result<Snapshot> {
         // Fetch the slow metrics page first, so that the other samples are close together.
-        let page = Page::fetch(self.admin)?;
+        let page = Page::fetch_with(self.admin, &self.access)?;
         Ok(Snapshot {
             at: Instant::now(),
             done: self.done.load(Ordering::Relaxed),

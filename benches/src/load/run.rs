@@ -13,6 +13,7 @@ use anyhow::{Context as _, bail};
 use hdrhistogram::Histogram;
 use tokio::task::LocalSet;
 
+use super::access::NodeAccess;
 use super::args::{Args, Mode, Target};
 use super::keys::Keys;
 use super::line::{self, Call, Line};
@@ -122,16 +123,20 @@ impl Node {
 
     /// Opens transports for `count` callers.
     async fn lines(&self, args: &Args, count: usize, connections: usize) -> anyhow::Result<Vec<Line>> {
+        let access = NodeAccess::read(args)?;
         let mut lines = Vec::with_capacity(count);
         match self {
             Self::Here { running, .. } => lines.extend((0..count).map(|_| Line::Client(running.client()))),
             _ if args.h2c => {
                 for _ in 0..connections {
-                    lines.push(Line::Http2(line::open_http2(self.ingress()).await?));
+                    lines.push(Line::Http2(
+                        line::open_http2(self.ingress(), &access).await?,
+                        access.authorization.clone(),
+                    ));
                 }
                 for number in connections..count {
-                    if let Line::Http2(sender) = &lines[number % connections] {
-                        lines.push(Line::Http2(sender.clone()));
+                    if let Line::Http2(sender, authorization) = &lines[number % connections] {
+                        lines.push(Line::Http2(sender.clone(), authorization.clone()));
                     }
                 }
             }
@@ -139,7 +144,7 @@ impl Node {
                 let doors: Vec<SocketAddr> = [self.ingress()].into_iter().chain(args.also.iter().copied()).collect();
                 for number in 0..count {
                     let door = doors[number % doors.len()];
-                    lines.push(Line::Http1(super::http1::Connection::open(door).await?));
+                    lines.push(Line::Http1(super::http1::Connection::open_with(door, &access).await?));
                 }
             }
         }
@@ -211,7 +216,13 @@ async fn load(args: &Args, connections: usize, node: &Node, device: Option<Devic
         errors: Cell::new(0),
         first_error: RefCell::default(),
     });
-    let sources = Sources { done: Arc::clone(&shared.done), admin: node.admin(), node: node.pid(), device };
+    let sources = Sources {
+        done: Arc::clone(&shared.done),
+        admin: node.admin(),
+        access: NodeAccess::read(args)?,
+        node: node.pid(),
+        device,
+    };
     let watch = sources.watch(from, to);
     let due = args.rate.map(|rate| {
         let due = Due::default();
