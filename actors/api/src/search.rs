@@ -65,7 +65,7 @@ pub fn filter_value(value: &str) -> String {
 /// ```
 #[must_use]
 pub fn search_filter(text: &str) -> String {
-    let (conditions, words): (Vec<_>, Vec<_>) = words(text).into_iter().partition(|word| is_condition(word));
+    let (conditions, words): (Vec<_>, Vec<_>) = filter_words(text).into_iter().partition(|word| is_condition(word));
     let has_status = conditions.iter().any(|word| word.starts_with("status="));
     let mut filter: Vec<_> = conditions.into_iter().map(str::to_owned).collect();
     if !words.is_empty() {
@@ -85,8 +85,9 @@ fn is_condition(word: &str) -> bool {
     word.split_once('=').is_some_and(|(given, _)| names.any(|name| given == name || input::is_near_miss(given, name)))
 }
 
-/// Splits at white space outside of quotes.
-fn words(text: &str) -> Vec<&str> {
+/// Splits a filter at white space outside of quotes.
+#[must_use]
+pub fn filter_words(text: &str) -> Vec<&str> {
     let (mut quoted, mut escaped) = (false, false);
     let is_gap = |char: char| {
         quoted ^= char == '"' && !escaped;

@@ -1,200 +1,116 @@
-//! Handles submitted forms. Each form names an order, its target and the page to return to.
+//! Actions. `GET /ui/do` renders the question or form of an action, and `POST /ui/do` executes it.
 //!
-//! The listener has already checked the origin of the request, as it does for the API. The form itself asks for confirmation of
-//! irreversible orders ([`crate::controls::confirmed`]).
+//! The field `of` names the [`Subject`], `order` and `id` the action, and `back` the page to return to. The script shows a form in a
+//! dialog. Without the script, the form is a page of its own. The listener has already checked the origin of the request.
 
-use abide_api::input::{self, quote};
-use abide_api::{AnswerBody, Batch, BatchDone, Handler, InvocationOrder, InvokeBody, Invoked, Renewed, StateChange};
-use axum::extract::{RawForm, State};
-use axum::http::{Method, StatusCode};
+pub(crate) mod batch;
+mod button;
+pub(crate) mod call;
+mod cluster;
+mod field;
+pub(crate) mod invocation;
+mod letter;
+pub(crate) mod panel;
+mod restart;
+mod schedule;
+
+use axum::extract::RawForm;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::html;
-use serde_json::value::RawValue;
+use serde_json::json;
 
-use crate::address::{PageAddress, parameter};
-use crate::api::{AdminClient, ApiError, escaped};
-use crate::controls::hidden;
-use crate::page::{PageContent, refused};
-use crate::selection::{PendingOrder, SELECTED_MAX};
-use crate::state::UiState;
-use crate::{form, frame, text};
+pub(crate) use self::button::{Action, Subject};
+use self::panel::{Draft, Panel};
+use crate::address::{Address, Fields};
+use crate::api::ApiError;
+use crate::frame;
+use crate::page::PageContent;
+use crate::visit::Visit;
 
-/// A URL-encoded form body.
-struct SubmittedForm(String);
+/// The request header with which the script asks for a panel without the page around it.
+const FRAGMENT: &str = "x-abide-fragment";
 
-impl SubmittedForm {
-    fn get(&self, name: &str) -> String {
-        parameter(&self.0, name).unwrap_or_default()
-    }
+/// The result of an action.
+enum Reply {
+    /// Stay on the page and confirm with this message.
+    Done(String),
+    Open(Address),
+    Show(Panel),
+}
 
-    fn invocation_order(&self) -> Result<InvocationOrder, ApiError> {
-        self.get("order").parse().map_err(|error: String| bad_request(&error))
-    }
-
-    /// Returns the page to go back to. It is always a page of this UI, whatever the form contains.
-    fn back(&self) -> String {
-        Some(self.get("back"))
-            .filter(|back| back == "/ui" || back.starts_with("/ui/"))
-            .unwrap_or_else(|| "/ui".to_owned())
+pub(crate) async fn ask(visit: Visit, headers: HeaderMap) -> Response {
+    let draft = Draft::blank(&visit.here.query);
+    match panel(&visit, &draft).await {
+        Ok(panel) => show(&visit, &headers, &draft, panel).await,
+        Err(error) => show(&visit, &headers, &draft.failed(error), Panel::message("Couldn't open the form")).await,
     }
 }
 
-/// Executes an order, then shows the page again or an error.
-pub(crate) async fn act(State(ui): State<UiState>, RawForm(form): RawForm) -> Response {
-    let form = SubmittedForm(String::from_utf8_lossy(&form).into_owned());
-    match execute(&ui, &form).await {
-        Ok(NextPage::Back) => Redirect::to(&form.back()).into_response(),
-        Ok(NextPage::To(place)) => Redirect::to(&place.address()).into_response(),
-        Ok(NextPage::Show(page)) => show(&ui.api, page).await,
-        Err(fault) => show(&ui.api, refused(&fault, Some(&form.back()))).await,
-    }
-}
-
-async fn show(api: &AdminClient, page: PageContent) -> Response {
-    frame::response(page.status, frame::whole(api, None, page).await)
-}
-
-enum NextPage {
-    /// Redirect to the page of the form.
-    Back,
-    /// Redirect to another page.
-    To(PageAddress),
-    /// Respond with this page.
-    Show(PageContent),
-}
-
-async fn execute(ui: &UiState, form: &SubmittedForm) -> Result<NextPage, ApiError> {
-    let (order, id) = (form.get("order"), form.get("id"));
-    let api = &ui.api;
-    let segment = escaped(&id);
-    match form.get("of").as_str() {
-        "invocation" => invocation(api, form).await,
-        "answer" => {
-            let body = AnswerBody { value: json(&form.get("value"))?, failure: None };
-            api.send(Method::POST, &format!("/invocations/{segment}/{order}"), &body).await?;
-            Ok(NextPage::Back)
+pub(crate) async fn submit(visit: Visit, headers: HeaderMap, RawForm(form): RawForm) -> Response {
+    let draft = Draft::submitted(Fields::parse(&String::from_utf8_lossy(&form)));
+    let (message, next) = match execute(&visit, &draft).await {
+        Ok(Reply::Done(message)) => (Some(message), None),
+        Ok(Reply::Open(address)) => (None, Some(address.to_string())),
+        Ok(Reply::Show(panel)) => return show(&visit, &headers, &draft, panel).await,
+        Err(error) => {
+            let draft = draft.clone().failed(permitted(&visit, &draft).err().unwrap_or(error));
+            let panel = panel(&visit, &draft).await.unwrap_or_else(|_| Panel::message("Couldn't complete the action"));
+            return show(&visit, &headers, &draft, panel).await;
         }
-        "handler" => {
-            let (service, handler) = (escaped(&form.get("service")), escaped(&form.get("handler")));
-            let key = Some(form.get("key")).filter(|key| !key.is_empty());
-            let path = format!("/services/{service}/handlers/{handler}");
-            let asked: Handler = api.get(&path).await?;
-            let input = match &asked.input_json_schema {
-                Some(schema) => form::read(schema, |name| form.get(name)).map_err(|error| bad_request(&error))?,
-                None => json(&form.get("value"))?,
-            };
-            let body = InvokeBody { key, input, delay: None };
-            let made: Invoked = api.call(Method::POST, &(path + "/invoke"), &body).await?;
-            Ok(NextPage::To(PageAddress::Invocation { id: made.invocation_id }))
-        }
-        "invocations" => batch(ui, form).await,
-        "schedule" if order == "delete" => {
-            api.order(Method::DELETE, &format!("/schedules/{segment}")).await?;
-            Ok(NextPage::Back)
-        }
-        "schedule" => {
-            api.order(Method::PATCH, &format!("/schedules/{segment}/{}", escaped(&order))).await?;
-            Ok(NextPage::Back)
-        }
-        "node" => {
-            api.order(Method::POST, &format!("/cluster/nodes/{segment}/{}", escaped(&order))).await?;
-            Ok(NextPage::Back)
-        }
-        "leaders" => {
-            api.order(Method::POST, "/cluster/leaders/balance").await?;
-            Ok(NextPage::Back)
-        }
-        "field" => edit(api, form).await,
-        _ => Err(bad_request("the form is invalid; go back and reload the page")),
-    }
-}
-
-async fn invocation(api: &AdminClient, form: &SubmittedForm) -> Result<NextPage, ApiError> {
-    let order = form.invocation_order()?;
-    let path = format!("/invocations/{}/{order}", escaped(&form.get("id")));
-    match order {
-        InvocationOrder::Restart => {
-            let path = format!("{path}?from={}", escaped(&form.get("from")));
-            let renewed: Renewed = api.call(Method::PATCH, path.trim_end_matches("?from="), &()).await?;
-            return Ok(NextPage::To(PageAddress::Invocation { id: renewed.new_invocation_id }));
-        }
-        InvocationOrder::Reschedule => {
-            let delay = form.get("delay");
-            // The API would read a bare number as milliseconds.
-            input::duration(&delay).map_err(|error| bad_request(&error))?;
-            api.order(Method::PATCH, &format!("{path}?delay={}", escaped(&delay))).await?;
-        }
-        _ => api.order(Method::PATCH, &path).await?,
-    }
-    Ok(NextPage::Back)
-}
-
-/// Handles an order for all matches of a filter. It first shows their number and asks for confirmation.
-async fn batch(ui: &UiState, form: &SubmittedForm) -> Result<NextPage, ApiError> {
-    let (api, order, filter) = (&ui.api, form.invocation_order()?, form.get("filter"));
-    if !form.get("sure").is_empty() {
-        let selection = ui.selections.take(&form.get("sure")).ok_or_else(|| {
-            bad_request(
-                "this confirmation was already used, has expired or is from another node; select the invocations again",
-            )
-        })?;
-        let number = ui.jobs.begin(api, selection);
-        let number = number.ok_or_else(|| bad_request("too many batch orders are running; wait for one to finish"))?;
-        return Ok(NextPage::To(PageAddress::Job { number }));
-    }
-    let path = format!("/internal/invocations_batch_operations/{order}");
-    let body = Batch { filter: Some(filter.clone()), dry_run: true, limit: Some(SELECTED_MAX), ..Batch::default() };
-    let tried: BatchDone = api.call(Method::POST, &path, &body).await?;
-    let matched = tried.matched.unwrap_or_default();
-    let ids = tried.invocation_ids.unwrap_or_default();
-    let selected = ids.len();
-    let many = text::count(selected as u64, "invocation");
-    let back = PageAddress::list(&filter).address();
-    let token = ui.selections.insert(PendingOrder { order, filter: filter.clone(), ids });
-    let fields = [("of", "invocations"), ("order", order.word()), ("sure", &token), ("back", &back)];
-    let body = html! {
-        h1 { "Do you want to " (order) " " (many) "?" }
-        p { code { (filter) } }
-        p { "As a command: " code { "abide invocations " (order) " --filter " (quote(&filter)) } }
-        @if matched > selected {
-            p { (matched) " match, but one order takes at most " (SELECTED_MAX) ". Repeat it for the rest." }
-        }
-        @if selected > 0 {
-            form method="post" action="/ui/do" {
-                (hidden(&fields))
-                button class="strong" { "Yes, " (order) " " (many) }
-            }
-        }
-        p { a href=(back) { "No, go back" } }
     };
-    Ok(NextPage::Show(PageContent { status: StatusCode::OK, title: order.to_string(), body }))
+    if headers.contains_key(FRAGMENT) {
+        let reply = json!({ "message": message, "next": next });
+        return ([(header::CONTENT_TYPE, "application/json")], reply.to_string()).into_response();
+    }
+    Redirect::to(next.as_deref().unwrap_or(draft.back())).into_response()
 }
 
-/// Sets or clears one field. Fails if the state has changed since the page was rendered.
-async fn edit(api: &AdminClient, form: &SubmittedForm) -> Result<NextPage, ApiError> {
-    let (service, key, field, value) = (form.get("service"), form.get("key"), form.get("field"), form.get("value"));
-    let mut change = StateChange { version: Some(form.get("version")), ..StateChange::default() };
-    if form.get("order") == "clear" {
-        change.clear.push(field);
+fn permitted(visit: &Visit, draft: &Draft) -> Result<Subject, ApiError> {
+    let subject = Subject::parse(draft.get("of"))?;
+    if visit.may(subject.route()) {
+        Ok(subject)
     } else {
-        let value = json(&value)?.ok_or_else(|| bad_request(&format!("there is no value for `{field}`")))?;
-        change.set.insert(field, value);
+        Err(ApiError::new(StatusCode::FORBIDDEN, "Your role does not allow this action."))
     }
-    let path = format!("/services/{}/state/{}", escaped(&service), escaped(&key));
-    let _: abide_api::Edited = api.call(Method::PATCH, &path, &change).await?;
-    Ok(NextPage::To(PageAddress::Object { service, key }))
 }
 
-/// Parses user input as JSON. Returns `None` for empty input.
-fn json(text: &str) -> Result<Option<Box<RawValue>>, ApiError> {
-    let text = text.trim();
-    if text.is_empty() {
-        return Ok(None);
+async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiError> {
+    match permitted(visit, draft)? {
+        Subject::Invocation => invocation::panel(visit, draft).await,
+        Subject::Answer => Ok(invocation::answer_panel(draft)),
+        Subject::Batch => Err(invalid_form()),
+        Subject::Handler => call::panel(visit, draft, None).await,
+        Subject::Field => field::panel(visit, draft).await,
+        Subject::Schedule => schedule::panel(visit, draft).await,
+        Subject::Letter => letter::panel(visit, draft).await,
+        subject @ (Subject::Node | Subject::Leaders | Subject::Snapshot) => cluster::panel(subject, draft),
     }
-    form::parse(text).map(Some).map_err(|error| bad_request(&error))
 }
 
-fn bad_request(message: &str) -> ApiError {
-    let refused = abide_api::Refused { message: message.to_owned(), ..abide_api::Refused::default() };
-    ApiError { status: StatusCode::BAD_REQUEST, refused }
+/// Leaves the check of the role to the API, so that refusals reach the audit log.
+async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiError> {
+    match Subject::parse(draft.get("of"))? {
+        Subject::Invocation => invocation::execute(visit, draft).await,
+        Subject::Answer => invocation::answer(visit, draft).await,
+        Subject::Batch => batch::execute(visit, draft).await,
+        Subject::Handler => call::execute(visit, draft).await,
+        Subject::Field => field::execute(visit, draft).await,
+        Subject::Schedule => schedule::execute(visit, draft).await,
+        Subject::Letter => letter::execute(visit, draft).await,
+        Subject::Node => cluster::change_node(visit, draft).await,
+        Subject::Leaders => cluster::move_leaders(visit, draft).await,
+        Subject::Snapshot => cluster::snapshot(visit).await,
+    }
+}
+
+async fn show(visit: &Visit, headers: &HeaderMap, draft: &Draft, panel: Panel) -> Response {
+    let (status, body) = (draft.status(), panel.render(draft));
+    if headers.contains_key(FRAGMENT) {
+        return frame::response(status, body);
+    }
+    frame::whole(visit, PageContent { status, title: panel.title.replace('`', ""), body, is_live: false }).await
+}
+
+fn invalid_form() -> ApiError {
+    ApiError::invalid("The form is invalid. Reload the page and try again.")
 }

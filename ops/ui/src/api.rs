@@ -1,87 +1,107 @@
-//! An in-process client of the admin API.
+//! An in-process client of the admin API. It acts as the user of one request.
 
-use abide_api::Refused;
+use std::fmt::Display;
+
+use abide_api::{ClientAddr, QueryBody, QueryTable, Refused};
 use axum::Router;
-use axum::body::Body;
-use axum::http::{Method, Request, StatusCode, header};
+use axum::body::{Body, Bytes};
+use axum::http::request::{Builder, Parts};
+use axum::http::{HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::BodyExt as _;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tower::ServiceExt as _;
 
-/// The characters to escape in a path segment: all but the unreserved ones of RFC 3986.
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~').remove(b'.');
-
-pub(crate) fn escaped(text: &str) -> String {
-    utf8_percent_encode(text, SEGMENT).to_string()
-}
-
 #[derive(Clone)]
 pub(crate) struct AdminClient {
     router: Router,
+    credential: Option<HeaderValue>,
+    client: Option<ClientAddr>,
 }
 
-/// A failed API request.
+/// A failed API request, or invalid input in a form.
 #[derive(Clone, Debug)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
-    pub(crate) refused: Refused,
+    pub(crate) message: String,
+    pub(crate) code: Option<String>,
+    /// The form field that caused the error.
+    pub(crate) field: Option<String>,
+}
+
+impl ApiError {
+    pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        Self { status, message: message.into(), code: None, field: None }
+    }
+
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    /// Attributes an error about invalid input to a form field. Other errors stay as they are.
+    pub(crate) fn at(self, field: &str) -> Self {
+        Self { field: (self.status == StatusCode::BAD_REQUEST).then(|| field.to_owned()), ..self }
+    }
 }
 
 impl AdminClient {
-    pub(crate) fn new(admin: Router) -> Self {
-        Self { router: admin }
+    pub(crate) fn new(router: Router, request: &Parts) -> Self {
+        let credential = request.headers.get(header::AUTHORIZATION).cloned();
+        Self { router, credential, client: request.extensions.get().copied() }
     }
 
-    /// Fetches a document.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
-        let body = self.request(Method::GET, path, Body::empty()).await?;
-        serde_json::from_slice(&body).map_err(|error| unreadable(path, &error))
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: impl Display) -> Result<T, ApiError> {
+        parse(&self.order(Method::GET, path).await?)
     }
 
-    /// Sends a request without a body and discards the response body.
-    pub(crate) async fn order(&self, method: Method, path: &str) -> Result<(), ApiError> {
-        self.request(method, path, Body::empty()).await.map(drop)
+    /// Sends a request without a body.
+    pub(crate) async fn order(&self, method: Method, path: impl Display) -> Result<Bytes, ApiError> {
+        self.request(Request::builder().method(method).uri(path.to_string()), Body::empty()).await
     }
 
-    /// Sends a JSON request and discards the response body.
-    pub(crate) async fn send(&self, method: Method, path: &str, body: &impl Serialize) -> Result<(), ApiError> {
-        let body = serde_json::to_vec(body).map_err(|error| unreadable(path, &error))?;
-        self.request(method, path, body.into()).await.map(drop)
-    }
-
-    /// Sends a JSON request and parses the response.
-    pub(crate) async fn call<T: DeserializeOwned>(
+    /// Sends a request with a JSON body.
+    pub(crate) async fn send(
         &self,
         method: Method,
-        path: &str,
+        path: impl Display,
         body: &impl Serialize,
-    ) -> Result<T, ApiError> {
-        let body = serde_json::to_vec(body).map_err(|error| unreadable(path, &error))?;
-        let answer = self.request(method, path, body.into()).await?;
-        serde_json::from_slice(&answer).map_err(|error| unreadable(path, &error))
+    ) -> Result<Bytes, ApiError> {
+        let body = serde_json::to_vec(body).map_err(internal)?;
+        self.request(Request::builder().method(method).uri(path.to_string()), body.into()).await
     }
 
-    async fn request(&self, method: Method, path: &str, body: Body) -> Result<Vec<u8>, ApiError> {
-        let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, "application/json");
-        let request = request.body(body).map_err(|error| ApiError {
-            status: StatusCode::BAD_REQUEST,
-            refused: Refused { message: format!("`{path}` is not an address: {error}"), ..Refused::default() },
-        })?;
+    pub(crate) async fn query(&self, sql: &str, max_rows: usize) -> Result<QueryTable, ApiError> {
+        let body = serde_json::to_vec(&QueryBody { query: sql.to_owned(), max_rows: Some(max_rows) });
+        let request = Request::post("/query").header(header::ACCEPT, QueryTable::MEDIA_TYPE);
+        parse(&self.request(request, body.map_err(internal)?.into()).await?)
+    }
+
+    async fn request(&self, mut request: Builder, body: Body) -> Result<Bytes, ApiError> {
+        if let Some(credential) = &self.credential {
+            request = request.header(header::AUTHORIZATION, credential);
+        }
+        if let Some(client) = self.client {
+            request = request.extension(client);
+        }
+        let request = request.header(header::CONTENT_TYPE, "application/json").body(body);
+        let request = request.map_err(|error| ApiError::invalid(format!("invalid address: {error}")))?;
         let Ok(response) = self.router.clone().oneshot(request).await;
         let status = response.status();
-        let body = response.into_body().collect().await;
-        let body = body.map(|body| body.to_bytes().to_vec()).unwrap_or_default();
+        let body = response.into_body().collect().await.map_err(internal)?.to_bytes();
         if status.is_success() {
             return Ok(body);
         }
-        let fallback = || Refused { message: String::from_utf8_lossy(&body).into_owned(), ..Refused::default() };
-        Err(ApiError { status, refused: serde_json::from_slice(&body).unwrap_or_else(|_| fallback()) })
+        Err(match serde_json::from_slice::<Refused>(&body) {
+            Ok(refused) => ApiError { code: refused.abide_code, ..ApiError::new(status, refused.message) },
+            Err(_) => ApiError::new(status, format!("{status} {}", String::from_utf8_lossy(&body))),
+        })
     }
 }
 
-fn unreadable(path: &str, error: &serde_json::Error) -> ApiError {
-    let message = format!("invalid response from `{path}`: {error}");
-    ApiError { status: StatusCode::INTERNAL_SERVER_ERROR, refused: Refused { message, ..Refused::default() } }
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    serde_json::from_slice(body).map_err(internal)
+}
+
+fn internal(error: impl Display) -> ApiError {
+    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("invalid document of the admin API: {error}"))
 }

@@ -7,6 +7,10 @@ use maud::{Markup, html};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::act::panel::Draft;
+use crate::api::ApiError;
+use crate::json;
+
 /// Name of the whole argument in a form; its fields are `value.NAME`.
 const WHOLE: &str = "value";
 
@@ -37,22 +41,32 @@ impl<'a> InputField<'a> {
     }
 
     /// Converts the entered text to JSON. Returns `None` for an empty optional field.
-    fn read(&self, text: &str) -> Result<Option<String>, String> {
-        let label = self.label;
-        let quoted = || Value::from(text).to_string();
-        let trimmed = text.trim();
-        if self.optional && trimmed.is_empty() {
+    fn read(&self, draft: &Draft) -> Result<Option<String>, ApiError> {
+        let text = draft.get(&self.name);
+        let invalid = |message: &str| ApiError::invalid(message).at(&self.name);
+        if self.optional && text.trim().is_empty() {
             return Ok(None);
         }
-        let json = match self.kind {
-            InputKind::Text | InputKind::Choice(_) => quoted(),
-            InputKind::Number if serde_json::from_str::<Value>(trimmed).is_ok_and(|value| value.is_number()) => {
-                trimmed.to_owned()
+        Ok(Some(match self.kind {
+            InputKind::Text | InputKind::Choice(_) => Value::from(text).to_string(),
+            InputKind::Number if text.trim().parse::<serde_json::Number>().is_ok() => text.trim().to_owned(),
+            InputKind::Number => return Err(invalid("Enter a number, such as 1200 or 0.5.")),
+            InputKind::Boolean | InputKind::Json => {
+                draft.json(&self.name)?.ok_or_else(|| invalid("Enter a value."))?.to_string()
             }
-            InputKind::Number => return Err(format!("`{text}` is not a number, which {label} requires")),
-            InputKind::Boolean | InputKind::Json => trimmed.to_owned(),
+        }))
+    }
+
+    fn render(&self, draft: &Draft) -> Markup {
+        let hint = html! { @if self.optional { "Optional. " } (self.about.unwrap_or_default()) };
+        let control = draft.control(&self.name, self.label).hint(hint);
+        let words = match &self.kind {
+            InputKind::Text | InputKind::Number => return control.input("text"),
+            InputKind::Json => return control.editor(),
+            InputKind::Boolean => &["false", "true"],
+            InputKind::Choice(words) => words.as_slice(),
         };
-        Ok(Some(json))
+        control.select(self.optional.then_some(&"").into_iter().chain(words).map(|word| (word, word)))
     }
 }
 
@@ -96,7 +110,7 @@ impl<'a> InputKind<'a> {
 /// Returns one field per property of an object, or a single field for any other argument.
 fn fields(schema: &Value) -> Vec<InputField<'_>> {
     let Some(properties) = schema["properties"].as_object().filter(|all| !all.is_empty()) else {
-        return vec![InputField::new(WHOLE.to_owned(), "Argument", schema, true)];
+        return vec![InputField::new(WHOLE.to_owned(), "Input", schema, true)];
     };
     let required = |name: &str| schema["required"].as_array().is_some_and(|all| all.iter().any(|one| one == name));
     let field = |(name, of): (&'_ String, _)| (format!("{WHOLE}.{name}"), of, required(name));
@@ -110,61 +124,38 @@ fn fields(schema: &Value) -> Vec<InputField<'_>> {
 }
 
 /// Renders the input fields for an argument.
-pub(crate) fn render(schema: &Value) -> Markup {
-    html! {
-        @for field in fields(schema) {
-            label {
-                (field.label)
-                @if field.optional { " " span class="faint" { "optional" } }
-                @if let Some(about) = field.about { " " span class="faint" { (about) } }
-                @match &field.kind {
-                    InputKind::Text => input name=(field.name) autocomplete="off";,
-                    InputKind::Number => input name=(field.name) inputmode="decimal" required[!field.optional] autocomplete="off";,
-                    InputKind::Boolean => (choice(&field, &["false", "true"])),
-                    InputKind::Choice(words) => (choice(&field, words)),
-                    InputKind::Json => textarea name=(field.name) rows="3" spellcheck="false" placeholder="JSON" required[!field.optional] {},
-                }
-            }
-        }
-    }
+pub(crate) fn render(schema: &Value, draft: &Draft) -> Markup {
+    html! { @for field in fields(schema) { (field.render(draft)) } }
 }
 
-fn choice(field: &InputField<'_>, words: &[&str]) -> Markup {
-    html! {
-        select name=(field.name) {
-            @if field.optional { option {} }
-            @for word in words { option { (word) } }
-        }
-    }
-}
-
-/// Builds the handler's argument from a submitted form.
-///
-/// # Errors
-/// Returns a message for the user if the input does not match the schema.
-pub(crate) fn read(schema: &Value, form: impl Fn(&str) -> String) -> Result<Option<Box<RawValue>>, String> {
-    let fields = fields(schema);
-    let json = match fields.as_slice() {
-        [whole] if whole.name == WHOLE => whole.read(&form(WHOLE))?,
+/// Builds the handler's argument from a submitted form. An error names its field.
+pub(crate) fn read(schema: &Value, draft: &Draft) -> Result<Option<Box<RawValue>>, ApiError> {
+    match fields(schema).as_slice() {
+        [whole] if whole.name == WHOLE => json::parse(&whole.read(draft)?.unwrap_or_default()),
         fields => {
             let mut parts = Vec::with_capacity(fields.len());
             for field in fields {
-                let value = field.read(&form(&field.name))?;
-                parts.extend(value.map(|value| format!("{}:{value}", Value::from(field.label))));
+                parts.extend(field.read(draft)?.map(|value| format!("{}:{value}", Value::from(field.label))));
             }
-            Some(format!("{{{}}}", parts.join(",")))
+            json::parse(&format!("{{{}}}", parts.join(",")))
         }
-    };
-    json.map(|json| parse(&json)).transpose()
+    }
 }
 
-/// Parses user input as JSON.
-///
-/// # Errors
-/// Returns a message for the user if the JSON is invalid.
-pub(crate) fn parse(text: &str) -> Result<Box<RawValue>, String> {
-    RawValue::from_string(text.to_owned())
-        .map_err(|error| format!("`{text}` is not JSON: {error}. Strings need quotes: \"yes\""))
+/// Returns a small value with the shape that a schema requires.
+pub(crate) fn example(schema: &Value) -> Value {
+    match InputKind::of(schema) {
+        (_, true) => Value::Null,
+        (InputKind::Text, _) => "text".into(),
+        (InputKind::Number, _) => 1.into(),
+        (InputKind::Boolean, _) => false.into(),
+        (InputKind::Choice(words), _) => words.first().copied().into(),
+        (InputKind::Json, _) if schema["type"] == "array" => Value::Array(Vec::new()),
+        (InputKind::Json, _) => {
+            let required = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
+            required.map(|name| (name, example(&schema["properties"][name]))).collect()
+        }
+    }
 }
 
 #[cfg(test)]
@@ -189,8 +180,17 @@ mod tests {
         })
     }
 
-    fn submitted<'a>(pairs: &'a [(&'a str, &'a str)]) -> impl Fn(&str) -> String + 'a {
-        |name| pairs.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned()).unwrap_or_default()
+    fn submitted(pairs: &[(&str, &str)]) -> Draft {
+        let mut fields = crate::address::Fields::default();
+        for (name, value) in pairs {
+            fields.set(name, (*value).to_owned());
+        }
+        Draft::submitted(fields)
+    }
+
+    #[test]
+    fn example_has_the_required_properties() {
+        assert_eq!(example(&order()), json!({ "item": "text", "count": 1, "wrapped": false, "size": "small" }));
     }
 
     #[test]
@@ -202,26 +202,28 @@ mod tests {
             ("value.size", "large"),
             ("value.tags", "[1]"),
         ];
-        let value = read(&order(), submitted(&filled)).unwrap().unwrap();
+        let value = read(&order(), &submitted(&filled)).unwrap().unwrap();
         let expected = json!({ "item": "5 \"lamps\"", "count": 2, "wrapped": true, "size": "large", "tags": [1] });
         assert_eq!(serde_json::from_str::<Value>(value.get()).unwrap(), expected);
         let text = |schema: Value, value| {
-            read(&schema, submitted(&[(WHOLE, value)])).map(|json| json.map(|json| json.get().to_owned()))
+            read(&schema, &submitted(&[(WHOLE, value)]))
+                .map(|json| json.map(|json| json.get().to_owned()))
+                .map_err(|error| error.message)
         };
         assert_eq!(text(json!({ "type": "string" }), "lamp"), Ok(Some("\"lamp\"".into())));
         assert_eq!(text(json!({ "type": ["integer", "null"] }), ""), Ok(None));
         assert_eq!(text(json!({ "$ref": "#/$defs/Tree" }), "{}"), Ok(Some("{}".into())));
-        assert!(text(json!({ "type": "integer" }), "two").unwrap_err().contains("`two` is not a number"));
+        assert!(text(json!({ "type": "integer" }), "two").unwrap_err().contains("Enter a number"));
         assert!(text(json!(true), "yes").unwrap_err().contains("is not JSON"));
     }
 
     #[test]
     fn form_has_one_field_per_property() {
-        let form = render(&order()).into_string();
+        let form = render(&order(), &submitted(&[])).into_string();
         for part in [
             "name=\"value.item\"",
             "What is ordered",
-            "<select name=\"value.size\"><option>small",
+            "<select name=\"value.size\"><option value=\"small\">",
             "optional",
             "<textarea",
         ] {

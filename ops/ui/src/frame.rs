@@ -1,119 +1,176 @@
 //! The layout that all pages share.
 
-use abide_api::{Cluster, Severity, Version};
-use axum::http::{HeaderName, StatusCode, header};
+use std::time::Duration;
+
+use abide_api::{Cluster, Node, NodeState, Severity, Time, Version};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 
-use crate::address::PageAddress;
-use crate::api::AdminClient;
 use crate::page::PageContent;
+use crate::visit::Visit;
+use crate::widget::icon;
+use crate::{asset, text};
 
 /// The content security policy. It forbids inline scripts and styles, other hosts and framing.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+/// The longest time for which the number of problems may delay a page.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The label, path segment and icon of each navigation entry.
+const SECTIONS: [(&str, &str, icon::Icon); 9] = [
+    ("Overview", "", icon::PULSE),
+    ("Invocations", "invocations", icon::LIST),
+    ("Dead letters", "deadletters", icon::LETTER),
+    ("Schedules", "schedules", icon::CLOCK),
+    ("Services", "services", icon::CODE),
+    ("Objects", "objects", icon::CUBE),
+    ("SQL", "sql", icon::TABLE),
+    ("Cluster", "cluster", icon::SERVERS),
+    ("Audit log", "audit", icon::SHIELD),
+];
 
-pub(crate) fn response(status: StatusCode, page: Markup) -> Response {
+pub(crate) fn response(status: StatusCode, html: Markup) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::CACHE_CONTROL, "no-store"),
         (header::REFERRER_POLICY, "same-origin"),
-        (HeaderName::from_static("x-content-type-options"), "nosniff"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
-    (status, headers, page.into_string()).into_response()
+    (status, headers, html.into_string()).into_response()
 }
 
-/// Renders a complete page. The response to an order has no address and gets no live updates.
-pub(crate) async fn whole(api: &AdminClient, place: Option<&PageAddress>, page: PageContent) -> Markup {
-    let (version, cluster) = (api.get::<Version>("/version").await.ok(), api.get::<Cluster>("/cluster").await.ok());
-    let version = version.map(|version| version.version).unwrap_or_default();
-    let search = match place {
-        Some(PageAddress::Invocations { filter, .. }) => filter.as_str(),
-        _ => "",
+/// Returns the text of the problem badge. It is empty without problems, and `?` if their number is unknown.
+pub(crate) async fn problem_count(visit: &Visit) -> String {
+    let Ok(Ok(now)) = tokio::time::timeout(COUNT_TIMEOUT, visit.now()).await else { return "?".to_owned() };
+    match now.problems.iter().filter(|problem| problem.severity < Severity::Note).count() {
+        0 => String::new(),
+        count if now.problems_omitted > 0 => format!("{count}+"),
+        count => count.to_string(),
+    }
+}
+
+/// Responds with a page and the navigation around it.
+pub(crate) async fn whole(visit: &Visit, page: PageContent) -> Response {
+    let (version, cluster, problems) =
+        tokio::join!(visit.api.get::<Version>("/version"), visit.api.get::<Cluster>("/cluster"), problem_count(visit));
+    let (version, cluster) = (version.unwrap_or_default().version, cluster.unwrap_or_default());
+    let title = if problems.is_empty() { page.title } else { format!("({problems}) {}", page.title) };
+    let body = html! {
+        a class="skip button" href="#main" { "Skip to content" }
+        div class="sidebar" {
+            (navigation(visit, &problems))
+            footer {
+                @if let Some(user) = &visit.user.identity {
+                    form class="user" method="post" action="/ui/sign-out" {
+                        span { strong { (user.name) } small { "Role: " (user.role) } }
+                        button { "Sign out" }
+                    }
+                }
+                p { "Node " (cluster.asked) " · Abide " (version) }
+                p { "Times in " span data-zone { "UTC" } }
+            }
+        }
+        div class="sheet" {
+            header class="top" {
+                (lost_connection(&cluster))
+                div class="topbar" {
+                    form class="find" action="/ui/find" role="search" {
+                        (icon::SEARCH)
+                        input name="q" placeholder="Search targets, keys, ids, errors" aria-label="Search"
+                            autocomplete="off" spellcheck="false";
+                        kbd class="scripted" { "/" }
+                    }
+                    span id="live" { "As of " (text::clock(Time::now())) }
+                    button class="quiet scripted" id="theme" aria-label="Switch between light and dark" { (icon::THEME) }
+                }
+            }
+            @if visit.user.open {
+                aside class="banner" aria-label="Security" {
+                    (icon::SHIELD) p { strong { "This node is open. " } (text::prose(&visit.user.warnings.join(" "))) }
+                }
+            }
+            main id="main" data-live=[page.is_live.then(|| visit.here.to_string())] { (page.body) }
+        }
+        dialog id="dialog" aria-labelledby="panel-title" {}
+        div id="toast" role="status" {}
+        script src=(asset::url("app.js")) defer {}
+        script src=(asset::url("live.js")) defer {}
     };
-    let worst = cluster.as_ref().and_then(|cluster| cluster.problems.iter().map(|problem| problem.severity).min());
-    let alarm = worst.is_some_and(|worst| worst < Severity::Note);
+    response(page.status, document(&title, &body))
+}
+
+/// Responds with a page that needs no data of the node.
+pub(crate) fn bare(page: &PageContent) -> Response {
+    response(page.status, document(&page.title, &html! { main class="bare" { (logo()) (page.body) } }))
+}
+
+fn document(title: &str, body: &Markup) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
-            (head(&page.title, &version))
-            body {
-                header {
-                    a class="brand" href="/ui" { "Abide" }
-                    nav aria-label="Pages" {
-                        @for (name, to) in pages() {
-                            a href=(to.address()) aria-current=[place.is_some_and(|place| is_under(&to, place)).then_some("page")] {
-                                (name)
-                                @if alarm && to == PageAddress::Cluster { span class="alarm" title="the cluster has problems" { "!" } }
-                            }
-                        }
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) " · Abide" }
+                link rel="icon" href=(asset::url("icon.svg"));
+                link rel="stylesheet" href=(asset::url("style.css"));
+                script src=(asset::url("theme.js")) {}
+            }
+            body data-root="/ui" { (body) }
+        }
+    }
+}
+
+fn logo() -> Markup {
+    html! { img src=(asset::url("icon.svg")) alt="" width="24" height="24"; }
+}
+
+fn navigation(visit: &Visit, problems: &str) -> Markup {
+    let segments = visit.here.segments();
+    let current = match segments.first().map_or("", String::as_str) {
+        "jobs" => "invocations",
+        section => section,
+    };
+    html! {
+        nav aria-label="Pages" {
+            a class="brand" href="/ui" { (logo()) "Abide" }
+            @for (label, section, icon) in SECTIONS {
+                @if section != "audit" || visit.may(("get", "/audit")) {
+                    a href=(format!("/ui/{section}").trim_end_matches('/')) aria-current=[(section == current).then_some("page")] {
+                        (icon) (label)
+                        @if section.is_empty() { span id="problems" title="Problems with failures" { (problems) } }
                     }
-                    form class="find" action="/ui/find" role="search" {
-                        input name="q" value=(search) placeholder="id, key, or status=paused service=…"
-                            aria-label="Find invocations" autocomplete="off" spellcheck="false";
-                        button { "Find" }
-                    }
-                }
-                main id="main" data-live=[place.map(PageAddress::address)] { (page.body) }
-                footer {
-                    @if let Some(cluster) = &cluster { "node " (cluster.asked) " · " }
-                    "Abide " (version)
-                    span id="live" role="status" {}
                 }
             }
         }
     }
 }
 
-/// Renders the page for an unknown path.
-pub(crate) fn nothing(path: &str) -> Markup {
+/// Renders the bar that the script shows when updates stop. It must be in the page before the node fails.
+fn lost_connection(cluster: &Cluster) -> Markup {
+    let others = cluster.nodes.iter().filter(|node| node.id != cluster.asked && node.state != Some(NodeState::Removed));
     html! {
-        (DOCTYPE)
-        html lang="en" {
-            (head("Not found", ""))
-            body { main { h1 { "Page not found" } p { "There is no page " code { (path) } "." } a href="/ui" { "Go to Now" } } }
+        div id="lost" hidden {
+            (icon::WARNING)
+            p { strong role="alert" { "Lost the connection to " (cluster.asked) ", reconnecting… " } span id="age" {} }
+            @for node in others {
+                @if let Some(url) = admin_url(node) { a href={ (url) "/ui" } { "Open " (node.id) } }
+            }
         }
     }
 }
 
-fn head(title: &str, version: &str) -> Markup {
-    html! {
-        head {
-            meta charset="utf-8";
-            meta name="viewport" content="width=device-width, initial-scale=1";
-            meta name="color-scheme" content="light dark";
-            title { (title) " · Abide" }
-            link rel="icon" href={ "/ui/icon.svg?v=" (version) };
-            link rel="stylesheet" href={ "/ui/style.css?v=" (version) };
-            script src={ "/ui/live.js?v=" (version) } defer {}
-        }
+/// Returns the base URL of a node's admin port. An address without a scheme takes that of the page.
+fn admin_url(node: &Node) -> Option<String> {
+    let admin = node.admin.as_deref()?.trim_end_matches('/');
+    if admin.starts_with("http://") || admin.starts_with("https://") {
+        return Some(admin.to_owned());
     }
-}
-
-fn pages() -> [(&'static str, PageAddress); 6] {
-    [
-        ("Now", PageAddress::Now),
-        ("Invocations", PageAddress::list("")),
-        ("Objects", PageAddress::Objects { service: None, prefix: String::new(), after: None }),
-        ("Schedules", PageAddress::Schedules),
-        ("Services", PageAddress::Services),
-        ("Cluster", PageAddress::Cluster),
-    ]
-}
-
-/// Returns whether `place` belongs to the navigation entry `top`.
-fn is_under(top: &PageAddress, place: &PageAddress) -> bool {
-    matches!(
-        (top, place),
-        (PageAddress::Now, PageAddress::Now)
-            | (
-                PageAddress::Invocations { .. },
-                PageAddress::Invocations { .. } | PageAddress::Invocation { .. } | PageAddress::Job { .. }
-            )
-            | (PageAddress::Objects { .. }, PageAddress::Objects { .. } | PageAddress::Object { .. })
-            | (PageAddress::Schedules, PageAddress::Schedules)
-            | (PageAddress::Services, PageAddress::Services | PageAddress::Service { .. })
-            | (PageAddress::Cluster, PageAddress::Cluster)
-    )
+    let (mut host, port) = admin.rsplit_once(':')?;
+    if matches!(host, "0.0.0.0" | "[::]") {
+        host = node.address.as_deref()?.rsplit_once(':')?.0;
+    }
+    Some(format!("//{host}:{port}"))
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use abide_api::{Batch, BatchDone, Failed, InvocationOrder};
 use axum::http::Method;
 
-use crate::api::{AdminClient, ApiError};
+use crate::api::{AdminClient, ApiError, parse};
 use crate::selection::PendingOrder;
 
 /// The number of invocations per batch request.
@@ -95,7 +95,7 @@ impl Jobs {
     async fn run(&self, api: &AdminClient, number: u64, path: &str, ids: &[String]) -> JobState {
         for ids in ids.chunks(STEP) {
             let batch = Batch { invocation_ids: Some(ids.to_vec()), ..Batch::default() };
-            let done: BatchDone = match api.call(Method::POST, path, &batch).await {
+            let done: BatchDone = match api.send(Method::POST, path, &batch).await.and_then(|reply| parse(&reply)) {
                 Ok(done) => done,
                 Err(fault) => return JobState::Stopped(fault),
             };

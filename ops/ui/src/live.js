@@ -2,7 +2,6 @@
 "use strict";
 
 const main = document.getElementById("main");
-const told = document.getElementById("live");
 
 // Times: in the time zone of whoever looks, all of it when the pointer rests on them.
 
@@ -25,9 +24,11 @@ function write(time, now) {
   const today = at.toDateString() === new Date(now).toDateString();
   const left = at - now;
   switch (time.dataset.as) {
-    case "ago": return left > 0 ? "just now" : span(-left) + " ago";
-    case "due": return left <= 0 ? "now" : left < 90000 ? "in " + span(left)
+    case "ago": return left > -1000 ? "just now" : span(-left) + " ago";
+    case "due": return left < 1000 ? "now" : left < 90000 ? "in " + span(left)
       : "at " + (today ? "" : day.format(at) + ", ") + short.format(at);
+    case "until": return (today ? "" : day.format(at) + ", ") + short.format(at) + (left > 0 ? " (in " + span(left) + ")" : "");
+    case "moment": return (today ? "" : day.format(at) + ", ") + clock.format(at);
     default: return clock.format(at);
   }
 }
@@ -52,7 +53,7 @@ function renew(old, fresh) {
     return;
   }
   // Somebody is about to answer a question, or to write.
-  if ((old.matches("details.sure") && old.open) || (old.matches("form") && isBusy(old))) return;
+  if (old.matches("form") && isBusy(old)) return;
   if (old.matches("time") && old.dateTime === fresh.dateTime && old.dataset.as === fresh.dataset.as) return;
   for (const { name } of [...old.attributes]) {
     if (!fresh.hasAttribute(name) && !(old.matches("details") && name === "open")) old.removeAttribute(name);
@@ -85,15 +86,9 @@ function renew(old, fresh) {
 // What changed while the pointer rests on a button or a link, or while text is selected, waits: nothing moves under a click.
 
 let waiting = null;
-let moved = 0;
-
-// Neither does what somebody has written: a new line above a form may put another one in its place.
-const isWritten = () => [...main.querySelectorAll("input:not([type=hidden]), textarea")]
-  .some((field) => field.value !== field.defaultValue);
 
 function settle() {
-  const aims = Date.now() - moved < 2000 && main.querySelector("a:hover, button:hover, summary:hover");
-  if (waiting === null || aims || isWritten() || !getSelection().isCollapsed) return;
+  if (waiting === null || !say("update")) return;
   const fresh = document.createElement("main");
   fresh.innerHTML = waiting;
   waiting = null;
@@ -114,25 +109,23 @@ function listen() {
   }
   if (source) return;
   source = new EventSource(main.dataset.live);
-  source.onopen = () => say("live", false);
-  source.onmessage = (event) => { waiting = JSON.parse(event.data); settle(); };
-  source.onerror = () => say("Lost the connection, reconnecting…", true);
+  say("connecting");
+  source.onmessage = (event) => { waiting = JSON.parse(event.data); say("change"); settle(); };
+  source.addEventListener("checked", (event) => say("checked", JSON.parse(event.data)));
+  source.onerror = () => say("lost");
 }
 
-function say(text, stale) {
-  told.textContent = text;
-  document.documentElement.classList.toggle("stale", stale);
+function say(text, detail) {
+  return document.dispatchEvent(new CustomEvent("live:" + text, { detail, cancelable: true }));
 }
 
 document.addEventListener("visibilitychange", listen);
-document.addEventListener("pointermove", () => { moved = Date.now(); }, { passive: true });
 document.addEventListener("pointerout", () => setTimeout(settle, 50));
-document.addEventListener("keydown", (event) => {
-  if (event.key === "/" && !event.target.matches("input, select, textarea")) {
-    event.preventDefault();
-    document.querySelector(".find input").focus();
-  }
-  if (event.key === "Escape") for (const open of document.querySelectorAll("details.sure[open]")) open.open = false;
+document.addEventListener("live:times", tick);
+document.addEventListener("live:restart", () => {
+  if (source) source.close();
+  source = null;
+  listen();
 });
 setInterval(() => { tick(); settle(); }, 1000);
 tick();

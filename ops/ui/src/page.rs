@@ -1,79 +1,74 @@
 //! The pages, rendered from current API responses. If the request for one section fails, that section shows the error.
 
+mod audit;
 mod cluster;
 mod invocation;
 mod invocations;
 mod job;
+mod letters;
 mod now;
 mod objects;
 mod schedules;
+mod service;
 mod services;
-mod timeline;
+mod sql;
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
 
-use crate::address::PageAddress;
 use crate::api::ApiError;
-use crate::state::UiState;
+use crate::visit::Visit;
+use crate::widget;
+
+/// The number of rows of a paged list.
+const PER_PAGE: usize = 50;
 
 /// A page without its frame.
 pub(crate) struct PageContent {
     pub(crate) status: StatusCode,
     pub(crate) title: String,
     pub(crate) body: Markup,
+    pub(crate) is_live: bool,
 }
 
 impl PageContent {
-    fn new(title: impl Into<String>, body: Markup) -> Self {
-        Self { status: StatusCode::OK, title: title.into(), body }
+    pub(crate) fn new(title: impl Into<String>, body: Markup) -> Self {
+        Self { status: StatusCode::OK, title: title.into(), body, is_live: true }
     }
 }
 
-/// Renders the page at `place`.
-pub(crate) async fn render(ui: &UiState, place: &PageAddress) -> PageContent {
-    let api = &ui.api;
-    let page = match place {
-        PageAddress::Now => now::page(api).await,
-        PageAddress::Invocations { filter, after } => invocations::page(api, filter, after.as_deref()).await,
-        PageAddress::Invocation { id } => invocation::page(api, id).await,
-        PageAddress::Job { number } => job::page(&ui.jobs, *number),
-        PageAddress::Objects { service, prefix, after } => {
-            objects::list(api, service.as_deref(), prefix, after.as_deref()).await
-        }
-        PageAddress::Object { service, key } => objects::one(api, service, key).await,
-        PageAddress::Schedules => schedules::page(api).await,
-        PageAddress::Services => services::list(api).await,
-        PageAddress::Service { name } => services::one(api, name).await,
-        PageAddress::Cluster => cluster::page(api).await,
+pub(crate) async fn render(visit: &Visit) -> PageContent {
+    let segments = visit.here.segments();
+    let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
+    let key = visit.here.get("key");
+    let page = match segments.as_slice() {
+        [] => Ok(now::page(visit).await),
+        ["invocations"] => Ok(invocations::page(visit).await),
+        ["invocations", id] => invocation::page(visit, id).await,
+        ["jobs", number] => job::page(visit, number),
+        ["deadletters"] => letters::list(visit).await,
+        ["deadletters", service, partition, seq] => letters::one(visit, service, partition, seq).await,
+        ["objects"] => objects::list(visit).await,
+        ["objects", service] if !key.is_empty() => Ok(objects::one(visit, service, key).await),
+        ["objects", service, key] => Ok(objects::one(visit, service, key).await),
+        ["schedules"] => Ok(schedules::page(visit).await),
+        ["services"] => services::page(visit).await,
+        ["services", name] => service::page(visit, name).await,
+        ["cluster"] => cluster::page(visit).await,
+        ["sql"] => Ok(sql::page(visit).await),
+        ["audit"] => audit::page(visit).await,
+        _ => Err(ApiError::new(StatusCode::NOT_FOUND, "There is no page at this address.")),
     };
-    page.unwrap_or_else(|fault| refused(&fault, None))
+    page.unwrap_or_else(|error| refused(&error))
 }
 
-/// Renders an error page, with a link back if there is one.
-pub(crate) fn refused(fault: &ApiError, back: Option<&str>) -> PageContent {
-    let title = if fault.status == StatusCode::NOT_FOUND { "Not found" } else { "Request failed" };
-    let body = html! {
-        h1 { (title) }
-        (error_line(fault))
-        @if let Some(back) = back { p { a href=(back) { "Go back" } } }
+pub(crate) fn refused(error: &ApiError) -> PageContent {
+    let title = match error.status {
+        StatusCode::NOT_FOUND => "Not found",
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => "No access",
+        _ => "Couldn't load this page",
     };
-    PageContent { status: fault.status, title: title.to_owned(), body }
-}
-
-fn error_line(fault: &ApiError) -> Markup {
-    html! {
-        p class="fault" role="alert" {
-            (fault.refused.message)
-            @if let Some(code) = &fault.refused.abide_code { " " span class="faint" { (code) } }
-        }
-    }
-}
-
-/// Renders a section of a page, or its error.
-fn part<T>(found: Result<T, ApiError>, show: impl FnOnce(T) -> Markup) -> Markup {
-    match found {
-        Ok(found) => show(found),
-        Err(fault) => error_line(&fault),
-    }
+    let body =
+        html! { h1 { (title) } (widget::error(error)) p { a class="button" href="/ui" { "Go to the overview" } } };
+    PageContent { status: error.status, ..PageContent::new(title, body) }
 }

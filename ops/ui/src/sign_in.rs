@@ -4,8 +4,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use maud::html;
 
-use crate::api::escaped;
+use crate::address::Address;
 use crate::frame;
+use crate::page::PageContent;
 
 /// Renders the sign-in page. `next` is the page to open afterwards, and `provider` names the identity provider.
 pub fn sign_in_page(status: StatusCode, next: &str, provider: Option<&str>, error: Option<&str>) -> Response {
@@ -13,7 +14,7 @@ pub fn sign_in_page(status: StatusCode, next: &str, provider: Option<&str>, erro
         h1 { "Sign in to Abide" }
         @if let Some(error) = error { p class="notice bad" role="alert" { (error) } }
         @if let Some(provider) = provider {
-            a class="button primary" href={ "/ui/sign-in/provider?next=" (escaped(next)) } { "Continue with " (provider) }
+            a class="button primary" href=(Address::new("/ui/sign-in/provider").with("next", next)) { "Continue with " (provider) }
         }
         form class="fields" method="post" action="/ui/sign-in" {
             input type="hidden" name="next" value=(next);
@@ -25,5 +26,5 @@ pub fn sign_in_page(status: StatusCode, next: &str, provider: Option<&str>, erro
             code { "abide tokens create" } "."
         }
     };
-    frame::response(status, body)
+    frame::bare(&PageContent { status, ..PageContent::new("Sign in", body) })
 }

@@ -1,76 +1,108 @@
-//! Formats times, statuses and values for all pages.
+//! Formats numbers, times and names.
 
-use abide_api::{Content, Failure, Millis, Status, Time, Why};
+use std::time::Duration;
+
+use abide_api::Time;
 use maud::{Markup, html};
 
-use crate::address::PageAddress;
-
-/// The maximum number of characters of a collapsed value.
-const LINE_MAX: usize = 80;
-/// The delimiters that mark times in the plain text of [`Why::sentence`].
-const MARKS: [char; 2] = ['\u{1}', '\u{2}'];
-
-/// The format of a time. The script rewrites times in the browser's time zone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TimeFormat {
-    /// `3m ago`.
-    Ago,
-    /// `in 4s`, or `at 18:02`.
-    Due,
-    /// `18:02:33`.
-    Clock,
-}
-
-/// Renders a time in UTC. An absolute time keeps the page unchanged between live updates.
-pub(crate) fn time(time: Time, form: TimeFormat) -> Markup {
+/// Renders a time in UTC, which the script rewrites in the browser's zone. An absolute time needs no live updates.
+fn time(time: Time, format: &str) -> Markup {
     let text = time.to_string();
     let (date, clock) = (text.get(..10).unwrap_or_default(), text.get(11..19).unwrap_or_default());
-    let (form, shown) = match form {
-        TimeFormat::Ago => ("ago", format!("{date} {clock} UTC")),
-        TimeFormat::Due => ("due", format!("at {date} {clock} UTC")),
-        TimeFormat::Clock => ("clock", format!("{clock} UTC")),
-    };
-    html! { time datetime=(text) data-as=(form) title=(text) { (shown) } }
-}
-
-/// Renders the reason for waiting, with times that the script updates.
-pub(crate) fn why(why: &Why) -> Markup {
-    let [begin, end] = MARKS;
-    let text = why.sentence(|time| format!("{begin}{}{end}", time.0.0));
-    // User text may contain a delimiter, so accept only a number between both delimiters.
-    let marked = |part: &str| {
-        let (ms, rest) = part.split_once(end)?;
-        Some((Time(Millis(ms.parse().ok()?)), rest.to_owned()))
-    };
     html! {
-        @for part in text.split(begin) {
-            @match marked(part) {
-                Some((at, rest)) => { (time(at, TimeFormat::Due)) (rest) }
-                None => (part),
-            }
+        time datetime=(text) data-as=(format) {
+            @if format == "due" { "at " }
+            @if format != "clock" { (date) " " }
+            (clock) " UTC"
         }
     }
 }
 
-pub(crate) fn status(status: Status, failed: bool) -> Markup {
-    let (class, word) = match status {
-        Status::Completed if failed => ("bad", "failed"),
-        Status::Completed => ("done", "completed"),
-        Status::Running => ("good", "running"),
-        Status::BackingOff => ("warn", "failing"),
-        Status::Paused => ("bad", "paused"),
-        Status::Scheduled | Status::Pending | Status::Suspended | Status::Unknown => ("calm", status.word()),
-    };
-    html! { span class={ "status " (class) } { (word) } }
+/// `3m ago`.
+pub(crate) fn ago(at: Time) -> Markup {
+    time(at, "ago")
 }
 
-/// Renders a value on one line. A longer value is collapsed.
-pub(crate) fn value(text: &str) -> Markup {
-    if text.chars().count() <= LINE_MAX && !text.contains('\n') {
-        return html! { code { (text) } };
+/// `in 4s`, `at 18:02` or `now`.
+pub(crate) fn due(at: Time) -> Markup {
+    time(at, "due")
+}
+
+/// `18:02 (in 1h 59m)`.
+pub(crate) fn until(at: Time) -> Markup {
+    time(at, "until")
+}
+
+/// `18:02:33`.
+pub(crate) fn clock(at: Time) -> Markup {
+    time(at, "clock")
+}
+
+/// `18:02:33`, with the date unless it is today.
+pub(crate) fn moment(at: Time) -> Markup {
+    time(at, "moment")
+}
+
+pub(crate) fn ms_between(from: Time, to: Time) -> u64 {
+    to.0.0.saturating_sub(from.0.0)
+}
+
+pub(crate) fn span(ms: u64) -> String {
+    if ms == 0 { "<1ms".to_owned() } else { abide_api::span(Duration::from_millis(ms)) }
+}
+
+pub(crate) fn latency(ms: f64) -> String {
+    match ms {
+        ..10.0 => format!("{}ms", decimal(ms)),
+        1_000.0..10_000.0 => format!("{}s", decimal(ms / 1_000.0)),
+        _ => span(ms.round() as u64),
     }
-    let first: String = text.chars().take(LINE_MAX).map(|char| if char == '\n' { ' ' } else { char }).collect();
-    html! { details class="value" { summary { code { (first) "…" } } pre { (text) } } }
+}
+
+/// `1,234,567`.
+pub(crate) fn number(number: u64) -> String {
+    let digits = number.to_string();
+    digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect::<Vec<_>>().join(",")
+}
+
+/// Rounds to two digits or to a whole number. A positive value never becomes zero.
+pub(crate) fn decimal(value: f64) -> String {
+    match value {
+        ..=0.0 => "0".to_owned(),
+        ..0.01 => "<0.01".to_owned(),
+        ..1.0 => ((value * 100.0).round() / 100.0).to_string(),
+        ..10.0 => ((value * 10.0).round() / 10.0).to_string(),
+        _ => number(value.round() as u64),
+    }
+}
+
+pub(crate) fn bytes(bytes: u64) -> String {
+    let power = (bytes.max(1).ilog2() / 10).min(4);
+    let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
+    format!("{} {unit}", decimal(bytes as f64 / 1024_u64.pow(power) as f64))
+}
+
+/// `1 invocation`, `2 invocations`.
+pub(crate) fn count(count: u64, one: &str) -> String {
+    format!("{} {one}{}", number(count), if count == 1 { "" } else { "s" })
+}
+
+/// Shortens text to `max` characters and marks the cut.
+pub(crate) fn excerpt(text: &str, max: usize) -> String {
+    text.char_indices().nth(max).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// Renders `Service/key/handler` so that lines break at the slashes.
+pub(crate) fn name(target: &str) -> Markup {
+    html! { @for (index, part) in target.split('/').enumerate() { @if index > 0 { "/" wbr; } (part) } }
+}
+
+/// Renders a message with its `backquoted` parts as code.
+pub(crate) fn prose(text: &str) -> Markup {
+    if text.matches('`').count() % 2 == 1 {
+        return html! { (text) };
+    }
+    html! { @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 /// Quotes the operands of a command for the shell. Adds `--` if one of them would be read as an option.
@@ -79,59 +111,20 @@ pub(crate) fn operands(words: &[&str]) -> String {
     separator.into_iter().chain(words).map(|word| abide_api::input::quote(word)).collect::<Vec<_>>().join(" ")
 }
 
-pub(crate) fn content(content: &Content) -> Markup {
-    html! {
-        @if let Some(text) = &content.value { (value(text)) }
-        @if let Some(binary) = &content.value_base64 { span class="faint" { "binary, base64 " } (value(binary)) }
-        @if content.value_cut { span class="faint" { " and more" } }
-    }
-}
-
-pub(crate) fn failure(failure: &Failure) -> Markup {
-    html! { span class="failure" { (value(&failure.message)) " " span class="faint" { "[" (failure.code) "]" } } }
-}
-
-/// `1 invocation`, `2 invocations`.
-pub(crate) fn count(number: u64, one: &str) -> String {
-    let digits = number.to_string();
-    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
-    format!("{} {one}{}", groups.join(","), if number == 1 { "" } else { "s" })
-}
-
-pub(crate) fn link(place: &PageAddress, text: &str) -> Markup {
-    html! { a href=(place.address()) { (text) } }
-}
-
-/// Renders a link to an invocation, labelled with its target.
-pub(crate) fn target(id: &str, target: &str) -> Markup {
-    html! { a class="target" href=(PageAddress::Invocation { id: id.to_owned() }.address()) title=(id) { (target) } }
-}
-
 #[cfg(test)]
 mod tests {
-    use abide_api::{Cause, WhyLink};
-
     use super::*;
 
     #[test]
-    fn value_escapes_html() {
-        let shown = value("<script>alert(1)</script>").into_string();
-        assert_eq!(shown, "<code>&lt;script&gt;alert(1)&lt;/script&gt;</code>");
+    fn numbers_are_short_and_never_rounded_to_zero() {
+        assert_eq!([count(1, "call"), count(1_234_567, "call")], ["1 call", "1,234,567 calls"]);
+        assert_eq!([0.0, 0.001, 0.256, 2.0, 1234.5].map(decimal), ["0", "<0.01", "0.26", "2", "1,235"]);
+        assert_eq!([0.42, 12.3, 1_500.0, 61_000.0].map(latency), ["0.42ms", "12ms", "1.5s", "1m 1s"]);
+        assert_eq!([0, 1_536].map(bytes), ["0 B", "1.5 KiB"]);
     }
 
     #[test]
-    fn wait_reason_has_machine_readable_times() {
-        let sleeps = Cause::Sleep { until: Time(Millis(1_000)) };
-        let link = |target: &str, cause| WhyLink { target: target.into(), cause, ..WhyLink::default() };
-        let odd = Cause::Result { callee: "A/\u{1}5/h".into(), callee_id: None };
-        let shown = why(&Why::new(vec![link("S/h", odd), link("A/h", sleeps)])).into_string();
-        assert!(shown.contains("<time datetime=\"1970-01-01T00:00:01Z\" data-as=\"due\""), "{shown}");
-    }
-
-    #[test]
-    fn count_groups_thousands() {
-        assert_eq!(count(1, "call"), "1 call");
-        assert_eq!(count(1_234_567, "call"), "1,234,567 calls");
-        assert_eq!(count(100, "call"), "100 calls");
+    fn prose_escapes_html() {
+        assert_eq!(prose("<b> `<i>`").into_string(), "&lt;b&gt; <code>&lt;i&gt;</code>");
     }
 }

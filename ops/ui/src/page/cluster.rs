@@ -1,108 +1,117 @@
-//! The cluster page: nodes, partitions and problems.
+//! The cluster page: problems, nodes and partitions.
 
-use abide_api::{Cluster, Node, NodeState, Partition, Severity, span};
+use abide_api::{Cluster, Node, NodeState, Partition, Severity};
 use maud::{Markup, html};
 
-use super::PageContent;
-use crate::api::{AdminClient, ApiError};
-use crate::controls::{button, confirmed};
-use crate::text::{self, TimeFormat};
+use super::{PageContent, now};
+use crate::act::{Action, Subject};
+use crate::api::ApiError;
+use crate::visit::Visit;
+use crate::{text, widget};
 
-pub(super) async fn page(api: &AdminClient) -> Result<PageContent, ApiError> {
-    let cluster: Cluster = api.get("/cluster").await?;
-    Ok(PageContent::new(
-        "Cluster",
-        html! {
-            h1 { "Cluster" }
-            @for problem in &cluster.problems { div class={ "trouble " (class(problem.severity)) } { p { (problem.text) } } }
-            @if cluster.problems.is_empty() { p class="calm-now" { "No problems right now." } }
-            h2 { "Nodes" }
-            div class="wide" {
-                table {
-                    thead { tr { th { "Node" } th { "Status" } th { "Address" } th class="number" { "Leads" } th class="number" { "Replicas" } th { "Build" } th { span class="unseen" { "Actions" } } } }
-                    tbody { @for node in cluster.nodes.iter().filter(|node| node.state != Some(NodeState::Removed)) { (self::node(node)) } }
-                }
-            }
-            h2 { "Partitions" }
-            @if cluster.nodes.len() > 1 { (button("Balance leaders", &[("of", "leaders"), ("back", "/ui/cluster")])) }
-            div class="wide" {
-                table class="partitions" {
-                    thead {
-                        tr {
-                            th { "Partition" }
-                            @for node in current_nodes(&cluster) { th { (node.id) } }
-                            th class="number" { "Log" } th { "Last snapshot" }
-                        }
-                    }
-                    tbody { @for partition in &cluster.partitions { (self::partition(&cluster, partition)) } }
-                }
-            }
-            p class="faint" { "As a command: " code { "abide cluster status" } }
-        },
-    ))
+const NODE_COLUMNS: [(&str, &str); 8] = [
+    ("Node", ""),
+    ("Status", "w-l"),
+    ("Disk", ""),
+    ("Leads", "w-xs number"),
+    ("Replicas", "w-xs number"),
+    ("Lag", "w-xs number"),
+    ("Build", "w-m number"),
+    ("", "w-xxs"),
+];
+const PARTITION_COLUMNS: [(&str, &str); 6] = [
+    ("Partition", "w-m"),
+    ("Leader", "w-m"),
+    ("Followers", ""),
+    ("Log entries", "w-m number"),
+    ("Last snapshot", "w-m number"),
+    ("", "w-xxs"),
+];
+
+pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
+    let mut cluster: Cluster = visit.api.get("/cluster").await?;
+    cluster.nodes.retain(|node| node.state != Some(NodeState::Removed));
+    let actions = html! {
+        @if cluster.nodes.len() > 1 { (Action::new(visit, Subject::Leaders, "").submits("Balance leaders")) }
+        @if cluster.backups.as_ref().is_some_and(|backups| !backups.saving_nodes.is_empty()) {
+            (Action::new(visit, Subject::Snapshot, "").submits("Create snapshot"))
+        }
+    };
+    let body = html! {
+        (widget::heading("Cluster", now::cluster_line(&cluster), actions))
+        div class="notices" { @for problem in &cluster.problems { (widget::notice(tone(problem.severity), text::prose(&problem.text))) } }
+        (widget::card("Nodes", "", widget::table(&NODE_COLUMNS, cluster.nodes.iter().map(|one| node(visit, one, one.id == cluster.asked)))))
+        (widget::card("Partitions", "", widget::table(&PARTITION_COLUMNS, cluster.partitions.iter().map(|one| partition(visit, one)))))
+        (widget::command("abide cluster status"))
+    };
+    Ok(PageContent::new("Cluster", body))
 }
 
-pub(super) fn class(severity: Severity) -> &'static str {
+pub(super) fn tone(severity: Severity) -> &'static str {
     match severity {
         Severity::Bad => "bad",
         Severity::Warning => "warn",
-        Severity::Note => "calm",
+        Severity::Note => "",
     }
 }
 
-fn current_nodes(cluster: &Cluster) -> impl Iterator<Item = &Node> {
-    cluster.nodes.iter().filter(|node| node.state != Some(NodeState::Removed))
-}
-
-fn node(node: &Node) -> Markup {
-    let about = |order| [("of", "node"), ("order", order), ("id", node.id.as_str()), ("back", "/ui/cluster")];
-    let silent = node.silent_ms.map(|ms| span(std::time::Duration::from_millis(ms)));
+fn node(visit: &Visit, node: &Node, is_local: bool) -> Markup {
+    let action = |order| Action::new(visit, Subject::Node, order).with("id", &node.id);
+    let is_draining = node.state == Some(NodeState::Draining);
     html! {
         tr id=(node.id) {
-            td { strong { (node.id) } @if let Some(zone) = &node.zone { " " span class="faint" { (zone) } } }
+            td class="title" {
+                (node.id)
+                @if is_local { " " span class="tag" { "this node" } }
+                @if let Some(zone) = &node.zone { " " span class="tag" { (zone) } }
+                small { (node.address.as_deref().unwrap_or_default()) }
+            }
             td {
-                @match (node.alive, node.state) {
-                    (false, _) => span class="status bad" { "unreachable" @if let Some(silent) = silent { " for " (silent) } },
-                    (true, _) if node.stopping => span class="status warn" { "stopping" },
-                    (true, Some(NodeState::Draining)) => span class="status warn" { "draining" },
-                    (true, _) => span class="status good" { "alive" },
+                @if !node.alive { (widget::badge("bad", "Unreachable")) @if let Some(ms) = node.silent_ms { small { "for " (text::span(ms)) } } }
+                @else if node.stopping { (widget::badge("", "Stopping")) }
+                @else if is_draining { (widget::badge("busy", "Draining")) }
+                @else if node.slow_disk_ms.is_some() { (widget::badge("warn", "Slow disk")) }
+                @else { (widget::badge("good", "Up")) }
+            }
+            td class="wide" {
+                @if let (Some(free), Some(total)) = (node.disk_free_bytes, node.disk_total_bytes) {
+                    progress aria-label="Used disk space" max=(total) value=(total.saturating_sub(free)) {}
+                    small { (text::bytes(free)) " free of " (text::bytes(total)) }
                 }
             }
-            td { (node.address.as_deref().unwrap_or_default()) }
-            td class="number" { (node.leaders) }
-            td class="number" { (node.replicas) }
-            td { (node.build.as_deref().unwrap_or_default()) }
-            td class="acts" {
-                @match node.state {
-                    Some(NodeState::Active) => (confirmed("Drain", "Move all leaders and replicas off this node?", &about("drain"))),
-                    Some(NodeState::Draining) => (button("Activate", &about("activate"))),
-                    _ => {}
-                }
-            }
+            td class="number" data-label="Leads" { (node.leaders) }
+            td class="number" data-label="Replicas" { (node.replicas) }
+            td class="number" data-label="Lag" { @if let Some(lag) = node.lag { (text::number(lag)) } }
+            td class="number" data-label="Build" { (node.build.as_deref().unwrap_or_default()) }
+            td class="end" { (widget::more(if is_draining { action("activate").submits("Activate") } else { action("drain").opens("Drain") })) }
         }
     }
 }
 
-fn partition(cluster: &Cluster, partition: &Partition) -> Markup {
-    let on = |node: &Node| partition.replicas.iter().find(|replica| replica.node == node.id);
+fn partition(visit: &Visit, partition: &Partition) -> Markup {
+    let followers = || partition.replicas.iter().filter(|replica| partition.leader.as_ref() != Some(&replica.node));
+    let moves = html! {
+        @for replica in followers().filter(|replica| replica.alive) {
+            (Action::new(visit, Subject::Leaders, "").with("partition", &partition.id).with("id", &replica.node).submits(&format!("Move leader to {}", replica.node)))
+        }
+    };
     html! {
         tr {
-            td { (partition.id) @if partition.leader.is_none() { " " span class="status bad" { "no leader" } } }
-            @for node in current_nodes(cluster) {
-                td {
-                    @match on(node) {
-                        Some(_) if partition.leader.as_ref() == Some(&node.id) => strong { "leads" },
-                        Some(replica) if !replica.alive => span class="faint" { "unreachable" },
-                        Some(replica) if replica.snapshot_in_progress => "receiving a snapshot",
-                        Some(replica) => {
-                            "follows" @if let Some(lag) = replica.lag.filter(|lag| *lag > 0) { ", " (lag) " behind" }
-                        }
-                        None => {}
-                    }
+            td class="title" { (partition.id) }
+            td data-label="Leader" { @if let Some(leader) = &partition.leader { (widget::badge("busy", leader)) } @else { (widget::badge("bad", "No leader")) } }
+            td class="wide" { @for replica in followers() {
+                @let node = &replica.node;
+                @match replica.lag {
+                    _ if !replica.alive => (widget::badge("bad", &format!("{node} unreachable"))),
+                    _ if replica.snapshot_in_progress => (widget::badge("", &format!("{node} receives a snapshot"))),
+                    Some(lag @ 1..) => (widget::badge("", &format!("{node}, {} behind", text::number(lag)))),
+                    _ => (widget::badge("", node)),
                 }
-            }
-            td class="number" { @if let Some(entries) = partition.size.log_entries { (entries) } }
-            td { @if let Some(at) = partition.last_snapshot { (text::time(at, TimeFormat::Ago)) } }
+                " "
+            } }
+            td class="number" data-label="Log entries" { @if let Some(entries) = partition.size.log_entries { (text::number(entries)) } }
+            td class="number hint" data-label="Last snapshot" { @if let Some(at) = partition.last_snapshot { (text::ago(at)) } }
+            td class="end" { (widget::more(moves)) }
         }
     }
 }

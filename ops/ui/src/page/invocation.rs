@@ -1,190 +1,146 @@
 //! The page of one invocation: its wait chain, timeline, failures and available orders.
 
-use abide_api::{
-    Attempt, Cause, Column, Fact, Finish, InvocationDetails, InvocationOrder, Next, Outcome, Status, WhyLink,
-};
+mod details;
+mod steps;
+mod timeline;
+
+use abide_api::InvocationOrder::{Cancel, Kill, Pause, Purge, Reschedule, Restart, Resume};
+use abide_api::{Attempt, Cause, Invocation, InvocationDetails, Next, Outcome, Status, WhyLink};
 use axum::http::StatusCode;
 use maud::{Markup, html};
 
-use super::{PageContent, timeline};
-use crate::address::PageAddress;
-use crate::api::{AdminClient, ApiError, escaped};
-use crate::controls::{button, confirmed, hidden};
-use crate::text::{self, TimeFormat};
+use super::PageContent;
+use crate::act::{Action, Subject, invocation};
+use crate::address::Address;
+use crate::api::ApiError;
+use crate::text;
+use crate::visit::Visit;
+use crate::widget::{self, cause, icon, value};
 
-/// The columns that the page shows elsewhere.
-const HEADER_COLUMNS: [&str; 7] = ["target", "service", "handler", "key", "due", "result", "journal"];
-
-pub(super) async fn page(api: &AdminClient, id: &str) -> Result<PageContent, ApiError> {
-    let found: InvocationDetails = match api.get(&format!("/invocations/{}", escaped(id))).await {
-        Err(fault) if fault.status == StatusCode::NOT_FOUND => return Ok(gone(id)),
+pub(super) async fn page(visit: &Visit, id: &str) -> Result<PageContent, ApiError> {
+    let found: InvocationDetails = match visit.api.get(Address::new("/invocations").join(id)).await {
+        Err(error) if error.status == StatusCode::NOT_FOUND => return Ok(gone(id)),
         found => found?,
     };
-    let failed = found.completion_result == Some(Finish::Failure);
-    Ok(PageContent::new(
-        found.target.clone(),
-        html! {
-            h1 { (found.target) " " (text::status(found.status, failed)) }
-            @if let Some(why) = &found.why {
-                p class="sentence" { "It " (text::why(why)) "." }
-                @if why.links.len() > 1 { (chain(&why.links[1..])) }
-                @if let Some(last) = why.last() { (answer(last, id)) }
+    let (lines, details) = tokio::join!(steps::load(visit, &found), details::card(visit, &found));
+    let title = html! { span { (text::name(&found.target)) } " " (widget::status(&found)) };
+    let body = html! {
+        (widget::parent("Invocations", &Address::list("")))
+        (widget::heading(title, html! { code { (found.id) } (widget::copy("id")) }, orders(visit, &found)))
+        div class="columns" {
+            div {
+                (situation(visit, &found))
+                (widget::or_error(lines, |lines| timeline::card(&found, &lines)))
+                (attempts(&found))
             }
-            @if let Some(at) = found.asked_to_stop().filter(|_| found.status != Status::Completed) {
-                p class="sentence" { "Cancellation was requested " (text::time(at, text::TimeFormat::Ago)) "." }
-            }
-            (outcome(&found))
-            (orders(&found))
-            (timeline::spent(&found))
-            (timeline::show(&found))
-            (attempts(&found))
-            (facts(&found))
-            p class="faint" { "As a command: " code { "abide invocations describe " (found.id) } }
-        },
-    ))
+            div { (details::payloads(visit, &found)) (details) }
+        }
+        (widget::command(&format!("abide invocations describe {}", found.id)))
+    };
+    Ok(PageContent::new(&found.target, body))
 }
 
 /// Renders the page of an unknown invocation. An open page also changes to this when its invocation ends and is not retained.
 fn gone(id: &str) -> PageContent {
+    let advice = html! { "Set " code { "journal_retention" } " on a handler to keep its invocations longer." };
     let body = html! {
-        h1 { "Invocation not found" }
-        p class="sentence" { "It has ended and was not retained, or it never existed: " code { (id) } "." }
-        p {
-            "By default, results of requests are kept for a day. Other invocations stay in memory while there is \
-             room. Set "
-            code { "journal_retention" } " on a handler to keep them longer."
-        }
+        (widget::parent("Invocations", &Address::list("")))
+        (widget::heading("Invocation not found", html! { code { (id) } }, ""))
+        div class="card" { (widget::empty(icon::SEARCH, "It has ended and was not kept, or it never existed.", advice)) }
     };
-    PageContent { status: StatusCode::NOT_FOUND, title: "Invocation not found".to_owned(), body }
+    PageContent { status: StatusCode::NOT_FOUND, ..PageContent::new("Invocation not found", body) }
 }
 
-/// Renders the wait chain.
-fn chain(links: &[WhyLink]) -> Markup {
+/// Renders the reason why the invocation waits or has failed.
+fn situation(visit: &Visit, found: &InvocationDetails) -> Markup {
+    if let Some(Outcome::Failure { failure }) = &found.outcome {
+        return html! { section class="card padded" { h2 { "Failed" } (value::failure(failure)) } };
+    }
+    let Some((first, rest)) = found.why.as_ref().and_then(|why| why.links.split_first()) else { return html! {} };
+    let last = rest.last().unwrap_or(first);
     html! {
-        ol class="chain" aria-label="Wait chain" {
-            @for link in links {
-                li { (text::target(&link.invocation_id, &link.target)) " " (text::why(&abide_api::Why::new(vec![link.clone()]))) }
+        section class="card padded" id="situation" {
+            h2 class="sentence" { (cause::clause(first)) }
+            @if let Some(at) = found.asked_to_stop() { p { "Cancellation was requested " (text::ago(at)) "." } }
+            @if !rest.is_empty() {
+                ol class="chain" aria-label="Wait chain" { @for link in rest { li { (cause::target(link)) " " (cause::clause(link)) } } }
             }
+            @if let Cause::Retry { failure: Some(failure), .. } | Cause::Operator { failure: Some(failure), .. } = &last.cause {
+                (value::failure(failure))
+            }
+            (answer(visit, last))
         }
     }
 }
 
-/// Renders a form that supplies the value that the last link waits for, if an operator can supply it.
-fn answer(last: &WhyLink, page: &str) -> Markup {
-    let (order, what) = match &last.cause {
-        Cause::Awakeable { signal } => (format!("awakeables/{signal}"), "the awakeable".to_owned()),
-        Cause::Signal { name } => (format!("signals/{}", escaped(name)), format!("signal `{name}`")),
+/// Renders a form for the value that the end of the chain waits for, if an operator can supply it.
+fn answer(visit: &Visit, last: &WhyLink) -> Markup {
+    let order = match &last.cause {
+        Cause::Awakeable { signal } => format!("awakeables/{signal}"),
+        Cause::Signal { name } => format!("signals/{name}"),
         _ => return html! {},
     };
-    let back = PageAddress::Invocation { id: page.to_owned() }.address();
-    let about = [("of", "answer"), ("order", order.as_str()), ("id", last.invocation_id.as_str()), ("back", &back)];
-    html! {
-        form method="post" action="/ui/do" class="answer" {
-            (hidden(&about))
-            label { "Answer " (what) " of " (last.target) " with " input name="value" placeholder="JSON, such as \"yes\"" autocomplete="off"; }
-            button class="strong" { "Answer" }
-        }
-    }
-}
-
-fn outcome(found: &InvocationDetails) -> Markup {
-    html! {
-        @match &found.outcome {
-            Some(Outcome::Success { value, .. }) => p class="sentence" { "It returned " (text::content(value)) },
-            Some(Outcome::Failure { failure }) => p class="sentence" { "It failed: " (text::failure(failure)) },
-            None => {}
-        }
-    }
+    let action = Action::new(visit, Subject::Answer, &order).with("id", &last.invocation_id);
+    let controls = html! {
+        input name="value" aria-label={ "Answer for " (last.target) } placeholder="JSON, such as \"yes\"" required autocomplete="off";
+        button class="primary" { "Answer" }
+        (widget::more(action.opens("Reject, or answer without a value")))
+    };
+    action.form(Some("reply"), controls)
 }
 
 /// Renders the orders that the invocation's status allows.
-fn orders(found: &InvocationDetails) -> Markup {
-    let id = found.id.as_str();
-    let back = PageAddress::Invocation { id: id.to_owned() }.address();
-    let order =
-        |order: InvocationOrder| [("of", "invocation"), ("order", order.word()), ("id", id), ("back", back.as_str())];
-    let over = found.status == Status::Completed;
+fn orders(visit: &Visit, found: &Invocation) -> Markup {
+    let order = |order| invocation::action(visit, order, &found.id);
     html! {
-        div class="acts" {
-            @match found.status {
-                Status::BackingOff => (button("Retry now", &order(InvocationOrder::Resume))),
-                Status::Paused => (button("Resume", &order(InvocationOrder::Resume))),
-                Status::Scheduled => {
-                    form method="post" action="/ui/do" class="act" {
-                        (hidden(&order(InvocationOrder::Reschedule)))
-                        label { "Start in " input name="delay" value="1m" size="5"; }
-                        button { "Reschedule" }
-                    }
-                }
-                Status::Running | Status::Suspended => (button("Pause", &order(InvocationOrder::Pause))),
-                Status::Pending | Status::Completed | Status::Unknown => {}
-            }
-            @if over {
-                @if found.journal_size > 0 && !found.remembered {
-                    (confirmed("Run again", "Start a new invocation with the same input?", &order(InvocationOrder::Restart)))
-                }
-                @if found.expires_at.is_some() { (confirmed("Delete record", "Delete the result and the journal?", &order(InvocationOrder::Purge))) }
-            } @else {
-                (confirmed("Cancel", "Stop this invocation? Its handler can still undo its work.", &order(InvocationOrder::Cancel)))
-                (confirmed("Kill", "End this invocation immediately? Its work is not undone.", &order(InvocationOrder::Kill)))
-            }
+        @match found.status {
+            Status::BackingOff => (order(Resume).primary().submits("Retry now")),
+            Status::Paused => (order(Resume).primary().submits("Resume")),
+            Status::Scheduled => (order(Reschedule).primary().opens("Reschedule")),
+            Status::Completed => (order(Restart).primary().opens("Run again")),
+            _ => {}
+        }
+        @if found.status != Status::Completed {
+            (order(Cancel).opens("Cancel"))
+            (widget::more(html! {
+                @if found.status == Status::Scheduled { (invocation::action(visit, invocation::START, &found.id).opens("Start now")) }
+                @if crate::act::batch::statuses(Pause).contains(&found.status) { (order(Pause).submits("Pause")) }
+                (order(Kill).opens("Kill"))
+            }))
+        } @else if found.expires_at.is_some() {
+            (widget::more(order(Purge).opens("Delete record")))
         }
     }
 }
 
 fn attempts(found: &InvocationDetails) -> Markup {
-    let row = |attempt: &Attempt| {
+    let Some(oldest) = found.attempts.first() else { return html! {} };
+    let total = u64::from(found.attempts_failed);
+    let row = |(age, attempt): (u64, &Attempt)| {
         html! {
             tr {
-                td { (text::time(attempt.failed_at, TimeFormat::Clock)) }
-                td class="number" { (attempt.attempt) }
-                td class="why" { @if let Some(failure) = &attempt.failure { (text::failure(failure)) } }
-                td {
+                td class="hint" data-label="Failure" { (total.saturating_sub(age)) }
+                td { (text::moment(attempt.failed_at)) }
+                td class="wide" { @if let Some(failure) = &attempt.failure { span { (text::prose(&failure.message)) } } }
+                td class="hint" {
                     @match attempt.next {
-                        Some(Next::RetryAfterMs(ms)) => { "retry after " (abide_api::span(std::time::Duration::from_millis(ms))) }
-                        Some(Next::Pause) => { "paused" }
-                        Some(Next::Fail) => { "failed" }
+                        Some(Next::RetryAfterMs(ms)) => { "Wait " (text::span(ms)) }
+                        Some(Next::Pause) => { "Pause" }
+                        Some(Next::Fail) => { "Fail" }
                         None => {}
                     }
                 }
             }
         }
     };
-    html! {
-        @if !found.attempts.is_empty() {
-            h2 { (text::count(found.attempts_failed.into(), "failed attempt")) }
-            @if found.attempts_failed as usize > found.attempts.len() { p class="faint" { "The last " (found.attempts.len()) ":" } }
-            div class="wide" {
-                table class="stack" {
-                    thead { tr { th { "Time" } th class="number" { "Attempt" } th { "Failure" } th { "Then" } } }
-                    tbody { @for attempt in found.attempts.iter().rev() { (row(attempt)) } }
-                }
-            }
-        }
-    }
-}
-
-fn facts(found: &InvocationDetails) -> Markup {
-    let key = found.target_service_key.as_ref().map(|key| {
-        text::link(&PageAddress::Object { service: found.target_service_name.clone(), key: key.clone() }, key)
-    });
-    let fact = |fact| match fact {
-        Fact::Text(text) => html! { (text) },
-        Fact::Number(number) => html! { (number) },
-        Fact::Invocation(id) => text::target(id, id),
-        Fact::Time(at) if at > found.modified_at => text::time(at, TimeFormat::Due),
-        Fact::Time(at) => text::time(at, TimeFormat::Ago),
+    let is_whole = found.attempts.len() as u64 >= total;
+    let body = html! {
+        (widget::table(&[("No.", "w-xxs"), ("Time", "w-m"), ("Error", ""), ("Then", "w-m")], (0..).zip(found.attempts.iter().rev()).map(row)))
+        @if !is_whole { footer { "The last " (found.attempts.len()) " of " (text::number(total)) ". Earlier failures are not kept." } }
     };
-    let columns = Column::ALL.iter().filter(|column| !HEADER_COLUMNS.contains(&column.name));
-    html! {
-        h2 { "Details" }
-        dl {
-            dt { "Id" } dd { code { (found.id) } }
-            @if let Some(key) = key { dt { "Key" } dd { (key) } }
-            @for column in columns {
-                @if let Some(of) = column.of(found) { dt { (column.title) } dd { (fact(of)) } }
-            }
-            @if found.waiting_for_result > 0 { dt { "Waiting callers" } dd { (found.waiting_for_result) } }
-        }
-    }
+    widget::card(
+        html! { (text::count(total, "failure")) @if is_whole { " since " (text::moment(oldest.failed_at)) } },
+        "",
+        body,
+    )
 }

@@ -1,110 +1,152 @@
-//! Invocations that match a filter, each with the reason why it waits, and orders for all of them.
+//! The invocations that match a filter, in order and with their exact number.
+
+mod orders;
+mod related;
+mod toolbar;
 
 use abide_api::input::quote;
-use abide_api::{Finish, Invocation, InvocationOrder, Invocations, Status};
+use abide_api::{Invocation, Invocations, Sort, search_filter};
 use maud::{Markup, html};
 
-use super::PageContent;
-use crate::address::PageAddress;
-use crate::api::{AdminClient, ApiError, escaped};
-use crate::controls::button;
-use crate::text::{self, TimeFormat};
+use super::{PER_PAGE, PageContent};
+use crate::act::Subject;
+use crate::address::Address;
+use crate::api::ApiError;
+use crate::visit::Visit;
+use crate::widget::{self, cause, icon, value};
+use crate::{filter, text};
 
-const PER_PAGE: usize = 100;
-const BATCH_ORDERS: [(&str, InvocationOrder); 4] = [
-    ("Resume", InvocationOrder::Resume),
-    ("Pause", InvocationOrder::Pause),
-    ("Cancel", InvocationOrder::Cancel),
-    ("Kill", InvocationOrder::Kill),
-];
-/// Shortcuts for common filters.
-const QUICK: [(&str, &str); 6] = [
-    ("all", ""),
-    ("failing or paused", "status=paused,backing-off"),
-    ("running", "status=running,suspended"),
-    ("waiting for a key", "status=pending"),
-    ("scheduled", "status=scheduled"),
-    ("failed", "result=failure"),
-];
+/// Fetches a page of a sorted list. An empty `sort` means newest first.
+pub(super) async fn fetch(
+    visit: &Visit,
+    filter: &str,
+    sort: &str,
+    after: &str,
+    limit: usize,
+) -> Result<Invocations, ApiError> {
+    let sort = if sort.is_empty() { Sort::Newest.word() } else { sort };
+    let path = Address::new("/invocations").with("filter", filter).with("sort", sort);
+    visit.api.get(path.with("after", after).with("limit", limit)).await
+}
 
-pub(super) async fn page(api: &AdminClient, filter: &str, after: Option<&str>) -> Result<PageContent, ApiError> {
-    let after_part = after.map(|after| format!("&after={}", escaped(after))).unwrap_or_default();
-    let found =
-        api.get::<Invocations>(&format!("/invocations?filter={}&limit={PER_PAGE}{after_part}", escaped(filter))).await;
-    Ok(PageContent::new(
-        "Invocations",
-        html! {
-            h1 { "Invocations" }
-            form action="/ui/invocations" class="filter" {
-                input name="filter" value=(filter) aria-label="Filter" autocomplete="off" spellcheck="false"
-                    placeholder="status=paused service=Account key=alice older=1h error=\"no route\"";
-                button { "Filter" }
-            }
-            p class="chips" {
-                @for (name, quick) in QUICK {
-                    a class="chip" href=(PageAddress::list(quick).address()) aria-current=[(filter == quick).then_some("true")] { (name) }
+pub(super) async fn page(visit: &Visit) -> PageContent {
+    let here = &visit.here;
+    let filter = search_filter(here.get("filter"));
+    let any_status = filter::without(&filter, &["status", "result"]);
+    let (found, wider, hits) = tokio::join!(
+        fetch(visit, &filter, here.get("sort"), here.get("after"), PER_PAGE),
+        async { if any_status == filter { None } else { Some(fetch(visit, &any_status, "", "", 1).await) } },
+        related::search_hits(visit, &filter),
+    );
+    let matches = found.as_ref().ok().and_then(|found| found.matches.as_ref());
+    let counts = wider.as_ref().unwrap_or(&found).as_ref().ok().and_then(|found| found.matches.as_ref());
+    let about = html! {
+        @if let Some(matches) = matches {
+            @if !matches.missing.is_empty() { "At least " }
+            (text::number(matches.total)) (if matches.total == 1 { " matches" } else { " match" })
+        }
+    };
+    let command = if filter.is_empty() { String::new() } else { format!(" --filter {}", quote(&filter)) };
+    let body = html! {
+        (widget::heading("Invocations", about, html! { @if let Some(matches) = matches { (orders::for_matches(visit, &filter, matches)) } }))
+        (toolbar::controls(here, &filter))
+        (hits)
+        section class="card" id="matches" {
+            (toolbar::status_tabs(here, &filter, counts))
+            @if let Some(matches) = matches { (related::error_groups(&filter, matches)) }
+            (widget::or_error(found, |found| list(visit, &found)))
+        }
+        (orders::for_selection(visit))
+        (widget::command(&format!("abide invocations list{command}")))
+    };
+    PageContent::new("Invocations", body)
+}
+
+fn list(visit: &Visit, found: &Invocations) -> Markup {
+    let offset = found.matches.as_ref().map_or(0, |matches| matches.offset);
+    html! {
+        (gaps(found))
+        @if found.invocations.is_empty() {
+            @let title = if total(found) == 0 { "No invocation matches." } else { "This page is empty now." };
+            (widget::empty(icon::SEARCH, title, html! { a class="button" href="/ui/invocations" { "Show all invocations" } }))
+        } @else {
+            (table(&found.invocations, visit.may(Subject::Batch.route())))
+            footer {
+                span {
+                    (text::number(offset + 1)) "–" (text::number(offset + found.invocations.len() as u64)) " of " (text::number(total(found)))
+                    (sample_note(found))
+                }
+                @for (label, cursor) in [("Previous", &found.previous), ("Next", &found.next)] {
+                    @if let Some(cursor) = cursor { a class="button" href=(visit.here.with("after", cursor)) { (label) } }
                 }
             }
-            (super::part(found, |found| rows(filter, after, &found)))
-        },
-    ))
-}
-
-fn rows(filter: &str, after: Option<&str>, found: &Invocations) -> Markup {
-    let next = found
-        .next
-        .as_ref()
-        .map(|next| PageAddress::Invocations { filter: filter.to_owned(), after: Some(next.clone()) });
-    html! {
-        @if found.invocations.is_empty() && found.next.is_none() {
-            p { "No invocation matches." }
-        } @else {
-            (table(&found.invocations))
-        }
-        p class="pages" {
-            @if after.is_some() { (text::link(&PageAddress::list(filter), "First page")) " " }
-            @if let Some(next) = next { (text::link(&next, "Next page")) }
-        }
-        @if !filter.trim().is_empty() && !found.invocations.is_empty() { (orders(filter)) }
-        p class="faint" { "As a command: " code { "abide invocations list" @if !filter.is_empty() { " --filter " (quote(filter)) } } }
-    }
-}
-
-/// Renders the orders for all matches. The next page shows their number and asks for confirmation.
-fn orders(filter: &str) -> Markup {
-    html! {
-        div class="acts" {
-            span class="faint" { "All matches:" }
-            @for (word, order) in BATCH_ORDERS {
-                (button(&format!("{word}…"), &[("of", "invocations"), ("order", order.word()), ("filter", filter)]))
-            }
         }
     }
 }
 
-pub(super) fn table(invocations: &[Invocation]) -> Markup {
+fn total(found: &Invocations) -> u64 {
+    found.matches.as_ref().map_or(found.invocations.len() as u64, |matches| matches.total)
+}
+
+fn sample_note(found: &Invocations) -> &'static str {
+    let is_sampled =
+        found.invocations.iter().any(|invocation| invocation.remembered && invocation.expires_at.is_none());
+    if is_sampled { " · Calls without a stored result are a recent sample" } else { "" }
+}
+
+/// Warns if partitions or nodes are missing from a list.
+pub(super) fn gaps(found: &Invocations) -> Markup {
+    let missing = found.matches.as_ref().map(|matches| matches.missing.join(", ")).unwrap_or_default();
+    html! { @if !missing.is_empty() { (widget::notice("warn", format!("This list is incomplete: {missing} did not respond."))) } }
+}
+
+/// Renders the start of a list on another page. `all` is the address of the whole list.
+pub(super) fn excerpt(found: Result<Invocations, ApiError>, all: &Address) -> Markup {
+    widget::or_error(found, |found| {
+        html! {
+            (gaps(&found))
+            @if found.invocations.is_empty() { (widget::empty(icon::LIST, "No recorded calls.", "New calls appear here.")) }
+            @else { (table(&found.invocations, false)) (excerpt_footer(&found, all)) }
+        }
+    })
+}
+
+pub(super) fn excerpt_footer(found: &Invocations, all: &Address) -> Markup {
     html! {
-        div class="wide" {
-            table class="stack" {
-                thead { tr { th { "Target" } th { "Status" } th { "Why" } th class="number" { "Attempts" } th { "Accepted" } } }
-                tbody { @for invocation in invocations { (row(invocation)) } }
-            }
+        footer {
+            span { (found.invocations.len()) " of " (text::number(total(found))) (sample_note(found)) }
+            a class="button" href=(all) { "Show all" }
         }
     }
 }
 
-fn row(invocation: &Invocation) -> Markup {
-    let failed = invocation.completion_result == Some(Finish::Failure);
+fn table(invocations: &[Invocation], is_selectable: bool) -> Markup {
+    html! {
+        table class="list" {
+            thead { tr {
+                @if is_selectable {
+                    th class="pick" { label { span class="unseen" { "Select all on this page" } input type="checkbox" id="pick-all" form="selection" class="scripted"; } }
+                }
+                th class="w-target" { "Target" } th class="w-m" { "Status" } th { "Details" }
+                th class="w-xs number" { "Duration" } th class="w-m number" { "Accepted" }
+            } }
+            tbody { @for invocation in invocations { (row(invocation, is_selectable)) } }
+        }
+    }
+}
+
+fn row(invocation: &Invocation, is_selectable: bool) -> Markup {
     html! {
         tr id=(invocation.id) {
-            td { (text::target(&invocation.id, &invocation.target)) }
-            td { (text::status(invocation.status, failed)) }
-            td class="why" {
-                @if let Some(why) = &invocation.why { (text::why(why)) }
-                @if let Some(failure) = &invocation.completion_failure { (text::value(failure)) }
+            @if is_selectable { td class="pick" { (orders::checkbox(invocation)) } }
+            td class="title" { (widget::row_link(&Address::invocation(&invocation.id), &invocation.target)) small class="id" { (invocation.id) } }
+            td { (widget::status(invocation)) }
+            td class="wide" {
+                @if let Some(why) = &invocation.why { (cause::summary(why)) }
+                @if let Some(failure) = &invocation.completion_failure { (value::message(failure)) }
             }
-            td class="number" { @if invocation.attempt > 1 || invocation.status != Status::Completed { (invocation.attempt) } }
-            td { (text::time(invocation.created_at, TimeFormat::Ago)) }
+            td class="number" data-label="Took" { @if let Some(end) = invocation.completed_at { (text::span(text::ms_between(invocation.created_at, end))) } }
+            td class="number hint" { (text::ago(invocation.created_at)) }
         }
     }
 }

@@ -1,44 +1,58 @@
 //! The progress page of a batch job.
 
-use abide_api::Refused;
+use abide_api::Failed;
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::html;
 
-use super::{PageContent, error_line};
-use crate::address::PageAddress;
+use super::PageContent;
+use crate::act::batch;
+use crate::address::Address;
 use crate::api::ApiError;
-use crate::job::{BatchJob, JobState, Jobs};
-use crate::text;
+use crate::job::JobState;
+use crate::visit::Visit;
+use crate::{text, widget};
 
-pub(super) fn page(jobs: &Jobs, number: u64) -> Result<PageContent, ApiError> {
-    let job = jobs.get(number).ok_or_else(|| {
-        let message = "this node does not know the job: the node has restarted, or the job runs on another node";
-        ApiError {
-            status: StatusCode::NOT_FOUND,
-            refused: Refused { message: message.to_owned(), ..Refused::default() },
-        }
-    })?;
-    let title = match job.state {
-        JobState::Running => format!("{} in progress", job.order),
-        JobState::Done => format!("{} done", job.order),
-        JobState::Stopped(_) => format!("{} stopped", job.order),
-    };
-    Ok(PageContent::new(title.clone(), body(&job, &title)))
-}
-
-fn body(job: &BatchJob, title: &str) -> Markup {
-    let (refused, examples) = &job.refused;
-    let passed = job.succeeded + refused;
-    let all = job.wanted.max(passed);
-    html! {
-        h1 { (text::count(job.succeeded as u64, "invocation")) ": " (title) }
-        progress max=(all.max(1)) value=(passed) { (passed) }
-        p { (passed) " of " (all) ", for " code { (job.filter) } }
-        @if let JobState::Stopped(fault) = &job.state { (error_line(fault)) }
-        @if *refused > 0 {
-            p { (text::count(*refused as u64, "invocation")) " refused the order:" }
-            ul { @for failed in examples { li { (text::target(&failed.invocation_id, &failed.invocation_id)) ": " (failed.error) } } }
-        }
-        p { (text::link(&PageAddress::list(&job.filter), "Show current matches")) }
+pub(super) fn page(visit: &Visit, number: &str) -> Result<PageContent, ApiError> {
+    // Jobs do not come from the API, so the API cannot check the role.
+    if !visit.may(("get", "/invocations")) {
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "Your role does not allow this page."));
     }
+    let job = number.parse().ok().and_then(|number| visit.jobs.get(number)).ok_or_else(|| {
+        ApiError::new(
+            StatusCode::NOT_FOUND,
+            "This node does not know the job. It has restarted, or the job runs on another node.",
+        )
+    })?;
+    let (refused, examples) = &job.refused;
+    let badge = match job.state {
+        JobState::Running => widget::badge("busy", "In progress"),
+        JobState::Done if *refused > 0 => widget::badge("warn", "Done with refusals"),
+        JobState::Done => widget::badge("good", "Done"),
+        JobState::Stopped(_) => widget::badge("bad", "Stopped"),
+    };
+    let title = format!("{} {}", batch::verb(job.order), text::count(job.wanted as u64, "invocation"));
+    let row = |failed: &Failed| {
+        html! {
+            tr {
+                td class="title" { (widget::row_link(&Address::invocation(&failed.invocation_id), &failed.invocation_id)) }
+                td class="wide" { (text::prose(&failed.error)) }
+            }
+        }
+    };
+    let matches = html! { a class="button" href=(Address::list(&job.filter)) { "Show current matches" } };
+    let body = html! {
+        (widget::heading(html! { (title) " " (badge) }, html! { code { (job.filter) } }, matches))
+        section class="card padded" {
+            h2 { (text::number(job.succeeded as u64)) " of " (text::number(job.wanted as u64)) " accepted the order" }
+            progress aria-label="Progress" max=(job.wanted.max(1)) value=(job.succeeded + refused) {}
+            @if let JobState::Stopped(error) = &job.state { (widget::error(error)) }
+        }
+        @if *refused > 0 {
+            (widget::card("Refusals", "", html! {
+                (widget::table(&[("Invocation", "w-target"), ("Reason", "")], examples.iter().map(row)))
+                footer { (examples.len()) " of " (text::number(*refused as u64)) }
+            }))
+        }
+    };
+    Ok(PageContent::new(title, body))
 }

@@ -1,127 +1,106 @@
-//! The pages that list, show and edit object state. Edits check for concurrent changes.
+//! The list of keys, and the page of one object with its state and its queue.
 
-use abide_api::{Invocations, Keys, Service, Services, State};
+use abide_api::{Keys, Services, Sort, State};
 use maud::{Markup, html};
 
-use super::{PageContent, invocations, part};
-use crate::address::{PageAddress, quoted};
-use crate::api::{AdminClient, ApiError, escaped};
-use crate::controls::{confirmed, hidden};
-use crate::text::{self, TimeFormat};
+use super::{PER_PAGE, PageContent, invocations};
+use crate::act::panel::hidden;
+use crate::act::{Action, Subject};
+use crate::address::Address;
+use crate::api::ApiError;
+use crate::visit::Visit;
+use crate::widget::{self, icon, value};
+use crate::{filter, text};
 
-const PER_PAGE: usize = 200;
+const KEYS_PER_PAGE: usize = 120;
 
-pub(super) async fn list(
-    api: &AdminClient,
-    service: Option<&str>,
-    prefix: &str,
-    after: Option<&str>,
-) -> Result<PageContent, ApiError> {
-    let services: Services = api.get("/services").await?;
-    let keyed: Vec<&Service> = services.services.iter().filter(|service| service.kind.is_keyed()).collect();
-    let Some(service) = service.or_else(|| keyed.first().map(|service| service.name.as_str())) else {
-        return Ok(PageContent::new("Objects", html! { h1 { "Objects" } p { "No objects or workflows yet." } }));
+pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
+    let here = &visit.here;
+    let mut services = visit.api.get::<Services>("/services").await?.services;
+    services.retain(|service| service.kind.is_keyed());
+    let heading = widget::heading("Objects", "The keys of objects and workflows that have state", "");
+    let show_services = html! { a class="button" href="/ui/services" { "Show services" } };
+    let Some(service) = here.query.filled("service").or(services.first().map(|service| service.name.as_str())) else {
+        let empty = widget::empty(icon::CUBE, "No objects or workflows yet.", show_services);
+        return Ok(PageContent::new("Objects", html! { (heading) div class="card" { (empty) } }));
     };
-    let after_part = after.map(|after| format!("&after={}", escaped(after))).unwrap_or_default();
-    let query = format!("prefix={}&limit={PER_PAGE}{after_part}", escaped(prefix));
-    let found = api.get::<Keys>(&format!("/services/{}/keys?{query}", escaped(service))).await;
-    let next = |next: &String| PageAddress::Objects {
-        service: Some(service.to_owned()),
-        prefix: prefix.to_owned(),
-        after: Some(next.clone()),
-    };
-    Ok(PageContent::new(
-        "Objects",
+    let prefix = here.get("prefix");
+    let path =
+        Address::new("/services").join(service).join("keys").with("prefix", prefix).with("after", here.get("after"));
+    let found = visit.api.get(path.with("limit", KEYS_PER_PAGE).with("count", true)).await;
+    let keys = |found: Keys| {
         html! {
-            h1 { "Objects" }
-            p class="chips" {
-                @for known in &keyed {
-                    @let place = PageAddress::Objects { service: Some(known.name.clone()), prefix: String::new(), after: None };
-                    a class="chip" href=(place.address()) aria-current=[(known.name == service).then_some("true")] { (known.name) }
-                }
-            }
-            form action="/ui/objects" class="filter" {
-                input type="hidden" name="service" value=(service);
-                input name="prefix" value=(prefix) aria-label="Key prefix" placeholder="key prefix"
-                    autocomplete="off" spellcheck="false";
-                button { "Find keys" }
-            }
-            (part(found, |found| html! {
-                @if found.keys.is_empty() && found.next.is_none() { p { "No key of " (service) " with this prefix has state." } }
-                ul class="keys" {
-                    @for key in &found.keys {
-                        li { (text::link(&PageAddress::Object { service: service.to_owned(), key: key.clone() }, key)) }
-                    }
-                }
-                @if let Some(more) = found.next.as_ref().map(next) { p class="pages" { (text::link(&more, "Next page")) } }
-            }))
-            p class="faint" { "As a command: " code { "abide state keys " (text::operands(&[service])) } }
-        },
-    ))
-}
-
-pub(super) async fn one(api: &AdminClient, service: &str, key: &str) -> Result<PageContent, ApiError> {
-    let state: State = api.get(&format!("/services/{}/state/{}", escaped(service), escaped(key))).await?;
-    let filter = format!("service={} key={}", quoted(service), quoted(key));
-    let found = api.get::<Invocations>(&format!("/invocations?filter={}&limit=50", escaped(&filter))).await;
-    Ok(PageContent::new(
-        format!("{service}/{key}"),
-        html! {
-            h1 { (text::link(&PageAddress::Objects { service: Some(service.to_owned()), prefix: String::new(), after: None }, service)) "/" (key) }
-            @if state.fields.is_empty() && state.binary.is_empty() {
-                p { "It has no state." }
+            @if found.keys.is_empty() && found.next.is_none() {
+                @let title = format!("No key of {service}{} has state.", if prefix.is_empty() { "" } else { " with this prefix" });
+                (widget::empty(icon::CUBE, &title, html! { a class="button" href=(Address::service(service)) { "Show its handlers" } }))
             } @else {
-                div class="wide" {
-                    table class="fields stack" {
-                        thead { tr { th { "Field" } th { "Value" } th { span class="unseen" { "Actions" } } } }
-                        tbody {
-                            @for (field, value) in &state.fields { (row(&state, field, value.get())) }
-                            @for (field, value) in &state.binary {
-                                tr { td { code { (field) } } td { span class="faint" { "binary, base64 " } (text::value(value)) } td {} }
-                            }
-                        }
-                    }
-                }
-            }
-            @if let Some(at) = state.expires_at { p class="faint" { "Unless it changes, the state expires " (text::time(at, TimeFormat::Due)) } }
-            h2 { "Invocations" }
-            (part(found, |found| html! {
-                @if found.invocations.is_empty() { p { "No recorded calls." } } @else { (invocations::table(&found.invocations)) }
-            }))
-            p class="faint" { "As a command: " code { "abide state get " (text::operands(&[service, key])) } }
-        },
-    ))
-}
-
-fn row(state: &State, field: &str, value: &str) -> Markup {
-    let about = |order| {
-        [
-            ("of", "field"),
-            ("order", order),
-            ("service", state.service.as_str()),
-            ("key", state.key.as_str()),
-            ("field", field),
-            ("version", state.version.as_str()),
-        ]
-    };
-    let back = PageAddress::Object { service: state.service.clone(), key: state.key.clone() }.address();
-    let back = [("back", back.as_str())];
-    let clear: Vec<_> = about("clear").into_iter().chain(back).collect();
-    html! {
-        tr {
-            td { code { (field) } }
-            td { (text::value(value)) }
-            td class="acts" {
-                details class="sure" {
-                    summary { "Edit" }
-                    form method="post" action="/ui/do" {
-                        (hidden(&about("set"))) (hidden(&back))
-                        label { "JSON" textarea name="value" rows="4" cols="40" spellcheck="false" { (value) } }
-                        button class="strong" { "Save" }
-                    }
-                }
-                (confirmed("Clear", &format!("Delete the field `{field}`?"), &clear))
+                ul class="keys" { @for key in &found.keys { li { a href=(Address::object(service, key)) { (key) } } } }
+                (widget::pager(here, html! {
+                    (found.keys.len())
+                    @if let Some(total) = found.total { " of " @if found.total_cut { "at least " } (text::count(total, "key")) }
+                }, found.next.as_deref()))
             }
         }
+    };
+    let body = html! {
+        (heading)
+        form class="toolbar" action="/ui/objects" {
+            (hidden("service", service))
+            div class="filter" {
+                (icon::SEARCH) input name="prefix" value=(prefix) aria-label="Key prefix" placeholder="Key prefix" autocomplete="off" spellcheck="false";
+            }
+            button { "Find keys" }
+        }
+        section class="card" {
+            nav class="tabs" aria-label="Service" {
+                @for known in &services { (widget::choice(&Address::objects(&known.name).with("prefix", prefix), known.name == service, &known.name)) }
+            }
+            (widget::or_error(found, keys))
+        }
+        (widget::command(&format!("abide state keys {}", text::operands(&[service]))))
+    };
+    Ok(PageContent::new("Objects", body))
+}
+
+pub(super) async fn one(visit: &Visit, service: &str, key: &str) -> PageContent {
+    let state = if visit.may(("get", "/services/{name}/state/{key}")) {
+        let found = visit.api.get(Address::new("/services").join(service).join("state").join(key)).await;
+        widget::or_error(found, |state| fields(visit, &state))
+    } else {
+        widget::empty(icon::SHIELD, "The state is hidden.", text::prose("It needs the role `read`."))
+    };
+    let filter = filter::with(&filter::handler(service, ""), "key", key);
+    let calls = invocations::fetch(visit, &filter, Sort::Queue.word(), "", PER_PAGE).await;
+    let calls = invocations::excerpt(calls, &Address::list(&filter).with("sort", Sort::Queue));
+    let name = format!("{service}/{key}");
+    let body = html! {
+        (widget::parent("Objects", &Address::objects(service)))
+        (widget::heading(&name, "", html! { a class="button" href=(Address::service(service)) { "Show handlers" } }))
+        (widget::card("State", "", state))
+        (widget::card("Calls", html! { span class="hint" { "The holder of the key, its queue, then other calls" } }, calls))
+        (widget::command(&format!("abide state get {}", text::operands(&[service, key]))))
+    };
+    PageContent::new(name, body)
+}
+
+fn fields(visit: &Visit, state: &State) -> Markup {
+    if state.fields.is_empty() && state.binary.is_empty() {
+        return widget::empty(icon::CUBE, "No state.", "Fields appear when a handler sets them.");
+    }
+    let json = state.fields.iter().map(|(field, value)| (field, value.get(), true));
+    let binary = state.binary.iter().map(|(field, value)| (field, value.as_str(), false));
+    let rows = json.chain(binary).map(|(field, value, is_json)| {
+        let action = |order| Action::new(visit, Subject::Field, order).with("service", &state.service).with("key", &state.key).with("field", field);
+        html! {
+            tr {
+                td class="title" { (field) }
+                td class="wide" { (value::inline(value)) @if !is_json { small { "Binary, shown as base64" } } }
+                td class="end" { div class="actions" { @if is_json { (action("set").opens("Edit")) (widget::more(action("clear").opens("Delete"))) } } }
+            }
+        }
+    });
+    html! {
+        (widget::table(&[("Field", "w-target"), ("Value", ""), ("", "w-l")], rows))
+        footer { span { "Version " (state.version) @if let Some(at) = state.expires_at { " · Expires " (text::due(at)) " unless it changes" } } }
     }
 }

@@ -1,129 +1,139 @@
-//! The page of schedules and scheduled invocations.
+//! The page of future work: schedules and delayed calls.
 
-use abide_api::{Invocation, InvocationOrder, Invocations, Schedule, ScheduleStatus, Schedules, Time};
+use abide_api::{
+    Invocation, InvocationOrder, Journal, Role, Schedule, ScheduleDetails, ScheduleStatus, Schedules, Sort,
+};
+use futures_util::future::join_all;
 use maud::{Markup, html};
 
-use super::{PageContent, part};
-use crate::address::PageAddress;
-use crate::api::{AdminClient, ApiError};
-use crate::controls::{button, confirmed, hidden};
-use crate::text::{self, TimeFormat};
+use super::{PER_PAGE, PageContent, invocations};
+use crate::act::{Action, Subject, invocation};
+use crate::address::Address;
+use crate::api::ApiError;
+use crate::visit::Visit;
+use crate::widget::{self, icon, value};
+use crate::{filter, text};
 
-pub(super) async fn page(api: &AdminClient) -> Result<PageContent, ApiError> {
-    let schedules = api.get::<Schedules>("/schedules").await;
-    let delayed = api.get::<Invocations>("/invocations?filter=status%3Dscheduled&limit=100").await;
-    Ok(PageContent::new(
-        "Schedules",
-        html! {
-            h1 { "Schedules" }
-            (part(schedules, |found| rules(&found)))
-            h2 { "Delayed invocations" }
-            (part(delayed, |found| self::delayed(&found)))
-        },
-    ))
+const DELAYED: &str = "status=scheduled";
+/// The most delayed calls shown. Each one costs a request for its input.
+const DELAYED_MAX: usize = 20;
+
+pub(super) async fn page(visit: &Visit) -> PageContent {
+    let (rules, delayed) = tokio::join!(rules(visit), delayed(visit));
+    let other = html! {
+        a class="button" href=(Address::list("status=failing").with("sort", Sort::Due)) { "Next retries" }
+        a class="button" href=(Address::list("status=suspended")) { "Suspended flows" }
+    };
+    let body = html! {
+        (widget::heading("Schedules", "Recurring and delayed calls", other))
+        section class="card" { (widget::or_error(rules, |rules| rules)) }
+        (widget::card("Delayed calls", "", widget::or_error(delayed, |delayed| delayed)))
+        (widget::command("abide schedules list"))
+    };
+    PageContent::new("Schedules", body)
 }
 
-fn rules(found: &Schedules) -> Markup {
-    let mut schedules: Vec<&Schedule> = found.schedules.iter().collect();
-    // Sort by the next run, and put schedules without one last.
+async fn rules(visit: &Visit) -> Result<Markup, ApiError> {
+    let path = Address::new("/schedules");
+    let (mut schedules, footer) = if let Some(name) = visit.here.query.filled("name") {
+        let found: ScheduleDetails = visit.api.get(path.join(name)).await?;
+        (
+            vec![found.schedule],
+            html! { footer { span { "Filtered by name" } a class="button" href="/ui/schedules" { "Show all" } } },
+        )
+    } else {
+        let after = visit.here.get("after");
+        let Schedules { schedules, next } = visit.api.get(path.with("after", after).with("limit", PER_PAGE)).await?;
+        let is_whole = after.is_empty() && next.is_none();
+        if is_whole && schedules.is_empty() {
+            return Ok(widget::empty(
+                icon::CLOCK,
+                "No schedules yet.",
+                text::prose("Declare one in your program, or run `abide schedules create`."),
+            ));
+        }
+        let footer = html! { @if !is_whole { (widget::pager(&visit.here, format!("{} on this page", schedules.len()), next.as_deref())) } };
+        (schedules, footer)
+    };
     schedules.sort_by_key(|schedule| (schedule.next_at.is_none(), schedule.next_at));
-    html! {
-        @if schedules.is_empty() {
-            p { "No schedules yet. Create one with " code { "abide schedules create" } ", or declare it in your program." }
-        } @else {
-            div class="wide" {
-                table class="stack" {
-                    thead { tr { th { "Schedule" } th { "Next" } th { "When" } th { "Runs" } th { "Last" } th { span class="unseen" { "Actions" } } } }
-                    tbody { @for schedule in schedules { (rule(schedule)) } }
-                }
-            }
-            @if found.next.is_some() { p class="faint" { "There are more: " code { "abide schedules list" } } }
-        }
-    }
+    let columns = [("Schedule", "w-name"), ("Next run", "w-xl"), ("Rule", ""), ("Runs", ""), ("", "w-l")];
+    Ok(html! { (widget::table(&columns, schedules.iter().map(|schedule| rule(visit, schedule)))) (footer) })
 }
 
-fn rule(schedule: &Schedule) -> Markup {
-    let about =
-        |order| [("of", "schedule"), ("order", order), ("id", schedule.name.as_str()), ("back", "/ui/schedules")];
-    let key = schedule.key.as_ref().map(|key| format!("{key}/")).unwrap_or_default();
+fn rule(visit: &Visit, schedule: &Schedule) -> Markup {
+    let action = |order| Action::new(visit, Subject::Schedule, order).with("id", &schedule.name);
+    let is_paused = schedule.status == ScheduleStatus::Paused;
     html! {
-        tr id={ "s-" (schedule.id) } {
-            td { strong { (schedule.name) } br; span class="faint" { (schedule.service) "/" (key) (schedule.handler) } }
+        tr id=(schedule.id) {
+            td class="title" {
+                (widget::row_link(&Address::list(&filter::with("", "schedule", &schedule.name)), &schedule.name))
+                small { (schedule.service) "/" @if let Some(key) = &schedule.key { (key) "/" } (schedule.handler) }
+            }
+            td class="wide" {
+                @if is_paused { (widget::badge("", "Paused")) }
+                @else if let Some(at) = schedule.next_at { (text::until(at)) }
+                @else { (widget::badge("", "Finished")) }
+            }
+            td class="wide" {
+                @if let Some(cron) = &schedule.cron { code { (cron) } " " span class="hint" { (schedule.zone.as_deref().unwrap_or("UTC")) } }
+                @if let Some(every) = &schedule.every { "Every " (every) }
+                @if let Some(at) = schedule.at { "Once, " (text::moment(at)) }
+                @if let Some(fault) = &schedule.spec_fault { small class="invalid" { (fault) } }
+            }
             td {
-                @match (schedule.status, schedule.next_at) {
-                    (ScheduleStatus::Paused, _) => span class="status bad" { "paused" },
-                    (_, Some(at)) => (text::time(at, TimeFormat::Due)),
-                    (_, None) => span class="status done" { "over" },
-                }
+                (text::count(schedule.runs, "run"))
+                @for (count, word) in [(schedule.failed, "failed"), (schedule.skipped, "skipped")] { @if count > 0 { ", " (text::number(count)) " " (word) } }
+                @if let (Some(at), Some(id)) = (schedule.last_run_at, &schedule.last_run) { small { a href=(Address::invocation(id)) { "Last run " (text::ago(at)) } } }
+                @if let Some(fault) = &schedule.last_fault { small class="invalid" { (value::message(fault)) } }
             }
-            td { (when(schedule)) }
-            td { (schedule.runs) @if schedule.failed > 0 { ", " (schedule.failed) " failed" } @if schedule.skipped > 0 { ", " (schedule.skipped) " skipped" } }
-            td class="why" {
-                @if let (Some(at), Some(id)) = (schedule.last_run_at, &schedule.last_run) {
-                    a href=(PageAddress::Invocation { id: id.clone() }.address()) { (text::time(at, TimeFormat::Ago)) }
-                }
-                @if let Some(fault) = &schedule.last_fault { " " (text::value(fault)) }
-            }
-            td class="acts" {
-                (button("Run now", &about("trigger")))
-                @if schedule.status == ScheduleStatus::Paused { (button("Resume", &about("resume"))) }
-                @else { (button("Pause", &about("pause"))) }
-                (confirmed("Delete", "Delete this schedule? Active runs continue.", &about("delete")))
-            }
+            td class="end" { div class="actions" {
+                (action("edit").opens("Edit"))
+                (widget::more(html! {
+                    (action("trigger").opens("Run now"))
+                    @if is_paused { (action("resume").submits("Resume")) } @else { (action("pause").submits("Pause")) }
+                    (action("delete").opens("Delete"))
+                }))
+            } }
         }
     }
 }
 
-fn when(schedule: &Schedule) -> Markup {
-    html! {
-        @if let Some(cron) = &schedule.cron { code { (cron) } " " span class="faint" { (schedule.zone.as_deref().unwrap_or("UTC")) } }
-        @if let Some(every) = &schedule.every { "every " (every) }
-        @if let Some(at) = schedule.at { "once " (text::time(at, TimeFormat::Due)) }
-        @if let Some(fault) = &schedule.spec_fault { span class="failure" { (fault) } }
-    }
-}
-
-fn delayed(found: &Invocations) -> Markup {
-    html! {
-        @if found.invocations.is_empty() {
-            p { "No delayed calls." }
+async fn delayed(visit: &Visit) -> Result<Markup, ApiError> {
+    let found = invocations::fetch(visit, DELAYED, Sort::Due.word(), "", DELAYED_MAX).await?;
+    let rows = join_all(found.invocations.iter().map(|call| delayed_call(visit, call)).collect::<Vec<_>>()).await;
+    Ok(html! {
+        (invocations::gaps(&found))
+        @if rows.is_empty() {
+            (widget::empty(icon::CLOCK, "No delayed calls.", text::prose("Add `/send?delay=1h` to the path of a call to delay it.")))
         } @else {
-            div class="wide" {
-                table class="stack" {
-                    thead { tr { th { "Starts" } th { "Target" } th { span class="unseen" { "Actions" } } } }
-                    tbody {
-                        // The API sorts only within each partition.
-                        @for invocation in by_time(&found.invocations) { (later(invocation)) }
-                    }
-                }
-            }
-            @if found.next.is_some() { p { (text::link(&PageAddress::list("status=scheduled"), "Show all")) } }
+            (widget::table(&[("Target", "w-name"), ("Starts", "w-xl"), ("Input", ""), ("", "w-l")], rows))
+            (invocations::excerpt_footer(&found, &Address::list(DELAYED).with("sort", Sort::Due)))
         }
-    }
+    })
 }
 
-fn by_time(invocations: &[Invocation]) -> Vec<&Invocation> {
-    let mut all: Vec<_> = invocations.iter().collect();
-    all.sort_by_key(|invocation| invocation.scheduled_start_at.unwrap_or(Time::default()));
-    all
-}
-
-fn later(invocation: &Invocation) -> Markup {
-    let about = |order: InvocationOrder| {
-        [("of", "invocation"), ("order", order.word()), ("id", invocation.id.as_str()), ("back", "/ui/schedules")]
+async fn delayed_call(visit: &Visit, call: &Invocation) -> Markup {
+    let input = if visit.has(Role::Read) {
+        let journal = visit
+            .api
+            .get::<Journal>(Address::new("/invocations").join(&call.id).join("journal").with("limit", 1))
+            .await;
+        journal.ok().and_then(|journal| Some(value::inline_content(&journal.journal.first()?.value))).ok_or("Unknown")
+    } else {
+        Err("Hidden")
     };
     html! {
-        tr id=(invocation.id) {
-            td { @if let Some(at) = invocation.scheduled_start_at { (text::time(at, TimeFormat::Due)) } }
-            td { (text::target(&invocation.id, &invocation.target)) }
-            td class="acts" {
-                form method="post" action="/ui/do" class="act" {
-                    (hidden(&about(InvocationOrder::Reschedule)))
-                    label { "Start in " input name="delay" value="1m" size="5"; }
-                    button { "Reschedule" }
-                }
-                (confirmed("Cancel", "Cancel this call before it starts?", &about(InvocationOrder::Cancel)))
-            }
+        tr id=(call.id) {
+            td class="title" { (widget::row_link(&Address::invocation(&call.id), &call.target)) }
+            td class="wide" { @if let Some(at) = call.scheduled_start_at { (text::until(at)) } }
+            td { (input.unwrap_or_else(|reason| html! { span class="hint" { (reason) } })) }
+            td class="end" { div class="actions" {
+                (invocation::action(visit, InvocationOrder::Reschedule, &call.id).opens("Reschedule"))
+                (widget::more(html! {
+                    (invocation::action(visit, invocation::START, &call.id).opens("Start now"))
+                    (invocation::action(visit, InvocationOrder::Cancel, &call.id).opens("Cancel"))
+                }))
+            } }
         }
     }
 }

@@ -1,0 +1,72 @@
+//! The state editor. An edit fails if the state has changed since the form was opened, and the form then shows both values.
+
+use abide_api::{Edited, State, StateChange};
+use axum::http::{Method, StatusCode};
+use maud::html;
+
+use super::panel::hidden;
+use super::{Draft, Panel, Reply};
+use crate::address::Address;
+use crate::api::{ApiError, parse};
+use crate::visit::Visit;
+use crate::widget::{self, value};
+use crate::{json, text};
+
+fn path(draft: &Draft) -> Address {
+    Address::new("/services").join(draft.get("service")).join("state").join(draft.get("key"))
+}
+
+pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiError> {
+    let state: State = visit.api.get(path(draft)).await?;
+    let (field, object) = (draft.get("field"), format!("{}/{}", state.service, state.key));
+    let stored = state.fields.get(field).map_or("", |value| value.get());
+    let common = html! {
+        (hidden("key", draft.get("key"))) (hidden("field", field)) (hidden("version", draft.version(&state.version)))
+        @if state.queued > 0 {
+            (widget::notice("", format!("The edit waits behind {}. It fails if the state changes first.", text::count(state.queued, "call"))))
+        }
+    };
+    if draft.get("order") == "clear" {
+        let body = html! { (common) (value::block(stored, "value")) };
+        return Ok(
+            Panel::question(format!("Delete `{field}` of {object}?"), body, "Delete field").destructive("Keep it")
+        );
+    }
+    let is_conflict = draft.status() == StatusCode::CONFLICT;
+    let body = html! {
+        (common)
+        (draft.control("value", if is_conflict { "Yours" } else { "Value" }).initial(&json::pretty(stored)).editor())
+        @if is_conflict {
+            section {
+                h2 { "Theirs, stored now" }
+                @if stored.is_empty() { p { "The field has no JSON value now." } } @else { (value::block(stored, "their value")) }
+            }
+            section { h2 { "Difference from theirs to yours" } (value::difference(stored, draft.get("value"))) }
+        }
+    };
+    let panel =
+        Panel::form(format!("Edit `{field}` of {object}"), body, if is_conflict { "Overwrite theirs" } else { "Save" });
+    let panel = panel.on_failure(format!("Couldn't save `{field}`"));
+    Ok(if is_conflict { panel.destructive("Keep theirs") } else { panel })
+}
+
+pub(super) async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiError> {
+    let field = draft.get("field");
+    let mut change = StateChange { version: Some(draft.get("version").to_owned()), ..StateChange::default() };
+    let done = if draft.get("order") == "clear" {
+        change.clear.push(field.to_owned());
+        "Deleted"
+    } else {
+        let value = draft.json("value")?.ok_or_else(|| ApiError::invalid("Enter a value.").at("value"))?;
+        change.set.insert(field.to_owned(), value);
+        "Saved"
+    };
+    let edited: Edited =
+        parse(&visit.api.send(Method::PATCH, path(draft), &change).await.map_err(|error| error.at("value"))?)?;
+    // A queued edit can still fail, and its page shows that.
+    Ok(if edited.applied {
+        Reply::Done(format!("{done} {field}"))
+    } else {
+        Reply::Open(Address::invocation(&edited.invocation_id))
+    })
+}

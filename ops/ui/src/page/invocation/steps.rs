@@ -1,0 +1,236 @@
+//! Turns the journals of an invocation and its children into the lines of a timeline.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use abide_api::{Cause, InvocationDetails, Journal, JournalEntry, Millis, Signal, SpentOn, Status, Time};
+use futures_util::future::join_all;
+use maud::{Markup, html};
+
+use crate::address::Address;
+use crate::api::ApiError;
+use crate::text;
+use crate::visit::Visit;
+use crate::widget::{self, value};
+
+/// The number of entries shown from each end of a long journal.
+const WINDOW: u32 = 100;
+/// The most children whose journals are loaded, and the most entries shown of each.
+const CHILDREN_MAX: usize = 24;
+const CHILD_ENTRIES_MAX: u32 = 20;
+
+pub(super) enum Line {
+    Step(Step),
+    /// A notice about omitted entries.
+    Gap(Markup),
+}
+
+pub(super) struct Step {
+    /// The number of calls between the page's invocation and this step.
+    pub(super) depth: usize,
+    pub(super) label: Markup,
+    pub(super) detail: Markup,
+    pub(super) kind: SpentOn,
+    pub(super) begin: Time,
+    pub(super) end: StepEnd,
+    pub(super) is_failing: bool,
+    callee: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StepEnd {
+    At(Time),
+    Open,
+    /// The step has no duration, or its result is not among the loaded entries.
+    Unknown,
+}
+
+pub(super) async fn load(visit: &Visit, found: &InvocationDetails) -> Result<Vec<Line>, ApiError> {
+    let mut lines = own_lines(visit, found).await?;
+    lines.extend(unjournaled(found, 0));
+    let mut budget = CHILDREN_MAX;
+    loop {
+        let callee = |(position, line): (usize, &mut Line)| match line {
+            Line::Step(step) => Some((position, step.callee.take()?)),
+            Line::Gap(_) => None,
+        };
+        let mut calls: Vec<_> = lines.iter_mut().enumerate().filter_map(callee).collect();
+        if calls.is_empty() {
+            return Ok(lines);
+        }
+        let is_cut = calls.len() > budget;
+        calls.truncate(budget);
+        budget -= calls.len();
+        let requests = calls.iter().map(|(_, id)| visit.api.get(Address::new("/invocations").join(id)));
+        let children = join_all(requests.collect::<Vec<_>>()).await;
+        for ((position, _), child) in calls.into_iter().zip(children).rev() {
+            // A child that was not kept still has the line of its call.
+            if let (Ok(child), Line::Step(call)) = (child, &mut lines[position]) {
+                let inner = expand(call, &child);
+                lines.splice(position + 1..position + 1, inner);
+            }
+        }
+        if is_cut {
+            lines.push(Line::Gap(
+                html! { "Only the first " (CHILDREN_MAX) " calls show their steps. Open a call to see the rest." },
+            ));
+            return Ok(lines);
+        }
+    }
+}
+
+/// Returns all of a short journal. A long one shows one window, which `from` selects, and its end.
+async fn own_lines(visit: &Visit, found: &InvocationDetails) -> Result<Vec<Line>, ApiError> {
+    let size = found.journal_size;
+    if size <= 2 * WINDOW && found.journal_next.is_none() {
+        return Ok(steps(found, &found.journal, 0..u32::MAX, 0));
+    }
+    let tail = size.saturating_sub(WINDOW);
+    let from = visit.here.get("from").parse().unwrap_or(0).min(size);
+    let (mut lines, mut next) = (Vec::new(), 0);
+    let gap = |hidden: Range<u32>, from: u32| {
+        Line::Gap(html! {
+            (text::number(hidden.len() as u64)) " of " (text::number(size.into())) " entries are hidden here. "
+            a href=(visit.here.with("from", from)) { (if hidden.start == 0 { "Show earlier entries" } else { "Show the next entries" }) }
+        })
+    };
+    for start in [from, tail] {
+        let start = start.max(next);
+        if start >= size {
+            break;
+        }
+        if start > next {
+            lines.push(gap(next..start, if next == 0 { start.saturating_sub(WINDOW) } else { next }));
+        }
+        // The entries after the window hold the results of its last steps.
+        let path =
+            Address::new("/invocations").join(&found.id).join("journal").with("from", start).with("limit", 2 * WINDOW);
+        let entries = visit.api.get::<Journal>(path).await?.journal;
+        next = entries.last().map_or(start, |last| last.index + 1).min(start + WINDOW);
+        lines.extend(steps(found, &entries, start..next, 0));
+    }
+    if next < size {
+        lines.push(gap(next..size, next));
+    }
+    Ok(lines)
+}
+
+/// Adds a child's status to its call, and returns the child's lines.
+fn expand(call: &mut Step, child: &InvocationDetails) -> Vec<Line> {
+    if matches!(child.status, Status::BackingOff | Status::Paused) || child.completion_failure.is_some() {
+        call.is_failing = true;
+        call.label = html! { (call.label) " " (widget::status(child)) };
+    }
+    if call.end == StepEnd::Unknown {
+        call.end = child.completed_at.map_or(StepEnd::Open, StepEnd::At);
+    }
+    let mut lines = steps(child, &child.journal, 0..CHILD_ENTRIES_MAX, call.depth + 1);
+    if child.journal_size > CHILD_ENTRIES_MAX {
+        lines.push(Line::Gap(html! {
+            (CHILD_ENTRIES_MAX) " of " (text::number(child.journal_size.into())) " entries of " a href=(Address::invocation(&child.id)) { (child.target) }
+        }));
+    }
+    lines.extend(unjournaled(child, call.depth + 1));
+    lines
+}
+
+/// Returns a line for each command with an index in `shown`. `entries` must have no gaps.
+fn steps(of: &InvocationDetails, entries: &[JournalEntry], shown: Range<u32>, depth: usize) -> Vec<Line> {
+    let results: HashMap<_, _> = entries
+        .iter()
+        .filter(|entry| entry.is_notification())
+        .filter_map(|entry| Some((entry.completion_id?, entry)))
+        .collect();
+    let may_be_open =
+        of.status != Status::Completed && entries.last().is_some_and(|last| last.index + 1 >= of.journal_size);
+    let step = |command: &JournalEntry| {
+        let [result, callee] =
+            [command.completion_id, command.invocation_id_completion_id].map(|id| results.get(&id?).copied());
+        let callee = callee.and_then(|entry| entry.invocation_id.clone());
+        let failure = result.and_then(|result| result.failure.as_ref()).or(command.failure.as_ref());
+        // Native code journals a step only after running it.
+        let began =
+            result.and_then(|result| Some(Time(Millis(result.appended_at.0.0.saturating_sub(result.took_ms?.into())))));
+        let end = match result {
+            Some(result) => StepEnd::At(result.appended_at),
+            None if may_be_open && command.completion_id.is_some() => StepEnd::Open,
+            None => StepEnd::Unknown,
+        };
+        let (verb, kind) = describe(command);
+        let name = [&command.target, &command.name, &command.promise, &command.key, &command.invocation_id]
+            .into_iter()
+            .flatten()
+            .next();
+        let label = html! {
+            span class="verb" { (verb) } " "
+            @match (callee.as_ref().or(command.invocation_id.as_ref()), name) {
+                (Some(id), Some(name)) => { a href=(Address::invocation(id)) { (text::name(name)) } }
+                (_, Some(name)) => { (name) }
+                _ => { @if let Some(Signal::Name(name)) = &command.signal { (name) } }
+            }
+            @if let Some(at) = command.wake_up_at.filter(|_| end == StepEnd::Open) { " until " (text::moment(at)) }
+            @if let Some(at) = command.invoke_at { " for " (text::moment(at)) }
+        };
+        let output = result
+            .filter(|result| result.value.value.as_deref() != Some("null"))
+            .map(|result| value::inline_content(&result.value));
+        let detail = html! {
+            (value::inline_content(&command.value))
+            @if let Some(failure) = failure { " " span class="invalid" { (value::message(&failure.message)) } }
+            @else if let Some(output) = output.filter(|output| !output.0.is_empty()) { " → " (output) }
+        };
+        let begin = began.map_or(command.appended_at, |began| began.min(command.appended_at));
+        Line::Step(Step { depth, label, detail, kind, begin, end, is_failing: failure.is_some(), callee })
+    };
+    let is_shown = |entry: &&JournalEntry| {
+        // The line of a call already has the child's input and result.
+        let is_repeated = depth > 0 && matches!(entry.kind.as_str(), "Input" | "Output");
+        shown.contains(&entry.index) && !is_repeated && (!entry.is_notification() || entry.signal.is_some())
+    };
+    entries.iter().filter(is_shown).map(step).collect()
+}
+
+/// Returns a line for a current wait that has no journal entry.
+fn unjournaled(of: &InvocationDetails, depth: usize) -> Option<Line> {
+    let last_entry =
+        of.journal.last().filter(|_| of.journal_next.is_none()).map_or(of.modified_at, |entry| entry.appended_at);
+    let (verb, kind, begin) = match &of.why.as_ref()?.links.first()?.cause {
+        Cause::Awakeable { .. } => ("Wait for an awakeable", SpentOn::Signals, last_entry),
+        Cause::Signal { .. } => ("Wait for a signal", SpentOn::Signals, last_entry),
+        Cause::Key { .. } => ("Wait for the key", SpentOn::Start, of.created_at),
+        Cause::Start { .. } => ("Wait for the start time", SpentOn::Start, of.created_at),
+        Cause::Retry { .. } => ("Fail and retry", SpentOn::Retries, last_entry),
+        Cause::Operator { .. } => ("Paused", SpentOn::Paused, of.modified_at),
+        Cause::Code { since } => ("Run", SpentOn::Code, *since),
+        _ => return None,
+    };
+    let label = html! { span class="verb" { (verb) } };
+    let failure = of.last_failure.as_ref().filter(|_| depth > 0 && matches!(kind, SpentOn::Retries | SpentOn::Paused));
+    let detail = html! { @if let Some(failure) = failure { (value::message(&failure.message)) } };
+    Some(Line::Step(Step { depth, label, detail, kind, begin, end: StepEnd::Open, is_failing: false, callee: None }))
+}
+
+/// Returns the label of a journal entry and its category in the legend.
+fn describe(entry: &JournalEntry) -> (&str, SpentOn) {
+    match entry.kind.as_str() {
+        "Input" => ("Start", SpentOn::Code),
+        "Output" => ("Return", SpentOn::Code),
+        "Run" => ("Step", SpentOn::Steps),
+        "Sleep" => ("Sleep", SpentOn::Sleep),
+        "Call" => ("Call", SpentOn::Calls),
+        "OneWayCall" => ("Send", SpentOn::Calls),
+        "AttachInvocation" => ("Wait for", SpentOn::Calls),
+        "GetEagerState" | "GetLazyState" => ("Get", SpentOn::Code),
+        "SetState" => ("Set", SpentOn::Code),
+        "ClearState" => ("Clear", SpentOn::Code),
+        "ClearAllState" => ("Clear all state", SpentOn::Code),
+        "GetPromise" => ("Wait for promise", SpentOn::Signals),
+        "PeekPromise" => ("Peek at promise", SpentOn::Signals),
+        "CompletePromise" => ("Complete promise", SpentOn::Signals),
+        "SendSignal" => ("Signal", SpentOn::Signals),
+        "Signal" if entry.signal == Some(Signal::Number(1)) => ("Receive cancellation", SpentOn::Signals),
+        "Signal" => ("Receive", SpentOn::Signals),
+        "CompleteAwakeable" => ("Complete awakeable", SpentOn::Signals),
+        other => (other, SpentOn::Code),
+    }
+}

@@ -1,0 +1,100 @@
+//! The controls that change the filter and the order of the list.
+
+use abide_api::{Finish, Matches, Sort, status_named};
+use maud::{Markup, html};
+
+use crate::act::panel::hidden;
+use crate::address::Address;
+use crate::widget::{self, icon};
+use crate::{filter, text};
+
+const TABS: [&str; 8] = ["Running", "Suspended", "Queued", "Scheduled", "Failing", "Paused", "Failed", "Succeeded"];
+const PERIODS: [(&str, &str); 5] =
+    [("", "Any time"), ("5m", "Last 5 minutes"), ("1h", "Last hour"), ("6h", "Last 6 hours"), ("1d", "Last day")];
+
+fn filtered(here: &Address, filter: &str) -> Address {
+    here.with("after", "").with("filter", filter)
+}
+
+pub(super) fn controls(here: &Address, filter: &str) -> Markup {
+    let current: Sort = here.get("sort").parse().unwrap_or_default();
+    let sorts = html! {
+        @for sort in Sort::ALL { (widget::choice(&here.with("after", "").with("sort", sort), sort == current, sort_label(sort))) }
+    };
+    html! {
+        div class="toolbar" id="toolbar" {
+            form class="filter" action="/ui/invocations" {
+                (icon::SEARCH)
+                input name="filter" value=(here.get("filter")) aria-label="Filter" autocomplete="off" spellcheck="false"
+                    placeholder="Filter by text, or service=Mail older=1h";
+                @if current != Sort::default() { (hidden("sort", current.word())) }
+            }
+            (period(here, filter))
+            (widget::dropdown(sort_label(current), sorts))
+            div class="scripted" id="saved" { (widget::dropdown("Saved", html! {})) }
+        }
+    }
+}
+
+fn sort_label(sort: Sort) -> &'static str {
+    match sort {
+        Sort::Newest => "Newest first",
+        Sort::Oldest => "Oldest first",
+        Sort::Changed => "Last changed",
+        Sort::Target => "By target",
+        Sort::Due => "Next due",
+        Sort::Attempts => "Most attempts",
+        Sort::Slowest => "Slowest first",
+        Sort::Queue => "Queue order",
+    }
+}
+
+fn period(here: &Address, filter: &str) -> Markup {
+    let any_time = filter::without(filter, &["newer", "older", "since", "until"]);
+    let is_preset = filter::without(filter, &["newer"]) == any_time;
+    let current = PERIODS.iter().find(|(newer, _)| is_preset && *newer == filter::get(filter, "newer"));
+    let current = current.map_or("Custom range", |(_, label)| label);
+    let items = html! {
+        @for (newer, label) in PERIODS { (widget::choice(&filtered(here, &filter::with(&any_time, "newer", newer)), label == current, label)) }
+        form class="fields" action="/ui/find" {
+            (hidden("q", &any_time))
+            label { "From" input type="datetime-local" name="since"; }
+            label { "To" input type="datetime-local" name="until"; }
+            button { "Apply range" }
+        }
+    };
+    widget::dropdown(html! { (icon::CLOCK) (current) }, items)
+}
+
+/// Renders one tab per status. `counts` are the matches of the filter without its status.
+pub(super) fn status_tabs(here: &Address, filter: &str, counts: Option<&Matches>) -> Markup {
+    let any_status = filter::without(filter, &["status", "result"]);
+    let tab = |label: &str, status: &str, is_current: bool, count: Option<u64>| {
+        let label = html! { (label) @if let Some(count) = count { " " span class="count" { (text::number(count)) } } };
+        widget::choice(&filtered(here, &filter::with(&any_status, "status", status)), is_current, label)
+    };
+    let count = |name| {
+        let (counts, (status, finish)) = (counts?, status_named(name)?);
+        let all = counts.statuses.get(&status).copied().unwrap_or_default();
+        Some(match finish {
+            Some(Finish::Failure) => counts.failed,
+            Some(Finish::Success) => all.saturating_sub(counts.failed),
+            None => all,
+        })
+    };
+    let is_selected = |name| {
+        let result = match filter::get(filter, "result") {
+            "failure" => "failed",
+            "success" => "succeeded",
+            _ => filter::get(filter, "status"),
+        };
+        let mut selected = result.split(',').filter_map(status_named);
+        status_named(name).is_some_and(|tab| selected.any(|one| one == tab || one == (tab.0, None)))
+    };
+    html! {
+        nav class="tabs" aria-label="Status" {
+            (tab("All", "", any_status == filter, counts.map(|counts| counts.total)))
+            @for name in TABS { (tab(name, &name.to_lowercase(), is_selected(name), count(name))) }
+        }
+    }
+}

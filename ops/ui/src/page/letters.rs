@@ -1,0 +1,130 @@
+//! The pages of dead letters: one-way calls that failed.
+
+use std::cmp::Reverse;
+
+use abide_api::{Content, Letter, LetterDetails, Letters, ProblemKind};
+use axum::http::StatusCode;
+use maud::{Markup, html};
+
+use super::{PER_PAGE, PageContent};
+use crate::act::{Action, Subject};
+use crate::address::Address;
+use crate::api::ApiError;
+use crate::text;
+use crate::visit::Visit;
+use crate::widget::{self, icon, value};
+
+const LIST: &str = "/ui/deadletters";
+
+pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
+    let (service, after) = (visit.here.get("service"), visit.here.get("after"));
+    let mut found: Letters = visit
+        .api
+        .get(Address::new("/deadletters").with("service", service).with("after", after).with("limit", PER_PAGE))
+        .await?;
+    found.deadletters.sort_by_key(|letter| Reverse(letter.failed_at));
+    let now = visit.now().await.ok();
+    let problems = now.iter().flat_map(|now| &now.problems).filter(|problem| problem.kind == ProblemKind::DeadLetters);
+    let counts: Vec<_> = problems.filter_map(|problem| Some((problem.service.as_deref()?, problem.count))).collect();
+    let total: u64 =
+        counts.iter().filter(|(name, _)| service.is_empty() || *name == service).map(|(_, count)| count).sum();
+    let shown = found.deadletters.len() as u64;
+    let is_whole = after.is_empty() && found.next.is_none();
+    let extent = if is_whole {
+        text::count(shown, "letter")
+    } else if total >= shown && now.is_some_and(|now| now.problems_omitted == 0) {
+        format!("{shown} of {}, newest first within this page", text::number(total))
+    } else {
+        format!("{shown} on this page")
+    };
+    let send_all =
+        Action::new(visit, Subject::Letter, "redrive-all").with("service", service).primary().opens("Send all again");
+    let columns = [("Target", "w-target"), ("Error", ""), ("Failed", "w-m"), ("", "w-l")];
+    let body = html! {
+        (widget::heading("Dead letters", "One-way calls that failed, kept with their input", html! { @if !service.is_empty() && shown > 0 { (send_all) } }))
+        section class="card" {
+            @if !counts.is_empty() {
+                nav class="tabs" aria-label="Service" {
+                    (widget::choice(&Address::new(LIST), service.is_empty(), "All"))
+                    @for (name, count) in &counts {
+                        (widget::choice(&Address::new(LIST).with("service", name), *name == service, html! { (name) " " span class="count" { (text::number(*count)) } }))
+                    }
+                }
+            }
+            @if is_whole && shown == 0 {
+                (widget::empty(icon::LETTER, "No dead letters.", "If a one-way call fails, you can inspect it here and send it again."))
+            } @else {
+                (widget::table(&columns, found.deadletters.iter().map(|letter| row(visit, letter))))
+                (widget::pager(&visit.here, extent, found.next.as_deref()))
+            }
+        }
+        (widget::command("abide deadletters list"))
+    };
+    Ok(PageContent::new("Dead letters", body))
+}
+
+fn row(visit: &Visit, letter: &Letter) -> Markup {
+    let place = &letter.place;
+    let page = Address::new(LIST).join(&place.service).join(&place.partition).join(&place.seq.to_string());
+    let target = letter.target.as_ref().unwrap_or(&place.service);
+    html! {
+        tr {
+            td class="title" {
+                @if visit.may(("get", "/deadletters/{service}/{partition}/{seq}")) { (widget::row_link(&page, target)) } @else { (text::name(target)) }
+            }
+            td class="wide" { @if let Some(failure) = &letter.failure { (value::message(&failure.message)) } }
+            td class="hint" { (text::ago(letter.failed_at)) }
+            td class="end" { div class="actions" { (actions(visit, letter)) } }
+        }
+    }
+}
+
+fn actions(visit: &Visit, Letter { place, .. }: &Letter) -> Markup {
+    let action = |order| {
+        Action::new(visit, Subject::Letter, order)
+            .with("service", &place.service)
+            .with("partition", &place.partition)
+            .with("id", place.seq)
+    };
+    html! { (action("redrive").opens("Send again")) (widget::more(action("delete").opens("Delete"))) }
+}
+
+pub(super) async fn one(visit: &Visit, service: &str, partition: &str, seq: &str) -> Result<PageContent, ApiError> {
+    let parent = widget::parent("Dead letters", &Address::new(LIST));
+    let found: LetterDetails = match visit
+        .api
+        .get(Address::new("/deadletters").join(service).join(partition).join(seq))
+        .await
+    {
+        Err(error) if error.status == StatusCode::NOT_FOUND => {
+            let body = html! { (parent) (widget::heading("Letter not found", "It was sent again or deleted, or it never existed.", "")) };
+            return Ok(PageContent { status: error.status, ..PageContent::new("Letter not found", body) });
+        }
+        found => found?,
+    };
+    let letter = &found.letter;
+    let target = letter.target.as_deref().unwrap_or(service);
+    let input = Content { value: found.input, value_base64: found.input_base64, value_cut: found.input_cut };
+    let body = html! {
+        (parent)
+        (widget::heading(html! { span { (text::name(target)) } " " (widget::badge("bad", "Dead letter")) }, "", actions(visit, letter)))
+        div class="columns" {
+            section class="card padded" {
+                @if let Some(failure) = &letter.failure { h2 { "Error" } (value::failure(failure)) }
+                h2 { "Input" } (value::block_content(&input, "input"))
+                @if !found.headers.is_empty() { h2 { "Headers" } dl { @for header in &found.headers { dt { (header.key) } dd { (header.value) } } } }
+            }
+            section class="card padded" {
+                h2 { "Details" }
+                dl {
+                    dt { "Accepted" } dd { (text::moment(letter.created_at)) }
+                    dt { "Failed" } dd { (text::moment(letter.failed_at)) }
+                    @for (title, id) in [("Invocation", &letter.invocation_id), ("Called by", &letter.invoked_by_id)] {
+                        @if let Some(id) = id { dt { (title) } dd { a href=(Address::invocation(id)) { (id) } } }
+                    }
+                }
+            }
+        }
+    };
+    Ok(PageContent::new(target, body))
+}

@@ -1,0 +1,112 @@
+//! The table of problems. All buttons of a row act on the same invocations.
+
+use abide_api::{InvocationOrder, Now, ProblemKind, ProblemRow, Severity, WhyLink};
+use maud::{Markup, html};
+
+use crate::act::{batch, invocation};
+use crate::address::Address;
+use crate::page::cluster::tone;
+use crate::text;
+use crate::visit::Visit;
+use crate::widget::{self, cause, icon, value};
+
+const COLUMNS: [(&str, &str); 6] =
+    [("Name", "w-name"), ("Status", "w-m"), ("Cause", ""), ("Count", "w-m"), ("Since", "w-s"), ("", "w-l")];
+
+pub(super) fn card(visit: &Visit, now: &Now) -> Markup {
+    if now.problems.is_empty() {
+        return html! { p class="all-clear" { (icon::CHECK) "No problems right now." } };
+    }
+    let shown = now.problems.len() as u64;
+    let body = html! {
+        (widget::table(&COLUMNS, now.problems.iter().map(|problem| row(visit, problem))))
+        @if now.problems_omitted > 0 {
+            footer {
+                span { (shown) " of " (text::count(shown + now.problems_omitted, "problem")) }
+                a class="button" href=(Address::list("status=failing,paused,queued")) { "Show the invocations" }
+            }
+        }
+    };
+    widget::card("Problems", "", body)
+}
+
+fn example(problem: &ProblemRow) -> Option<&WhyLink> {
+    problem.why.as_ref()?.links.first()
+}
+
+fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
+    let kind = match problem.kind {
+        ProblemKind::Cluster => "Cluster",
+        ProblemKind::Paused => "Paused",
+        ProblemKind::Version => "No code",
+        ProblemKind::FailureRate => "Error rate",
+        ProblemKind::Failing => "Failing",
+        ProblemKind::Schedule => "Schedule",
+        ProblemKind::DeadLetters => "Dead letters",
+        ProblemKind::Mailbox => "Long queue",
+        ProblemKind::Held => "Blocked",
+        ProblemKind::Unknown => "Problem",
+    };
+    html! {
+        tr {
+            td class="title" { (widget::row_link(&destination(problem), &problem.name)) }
+            td { (widget::badge(tone(problem.severity), kind)) }
+            td class="wide" { (explanation(problem)) }
+            td {
+                @if let Some(unit) = problem.kind.unit() { (text::count(problem.count, unit)) }
+                @if problem.waiting > 0 { small { (text::count(problem.waiting, "call")) " waiting" } }
+            }
+            td class="hint" { @if let Some(since) = problem.since { (text::ago(since)) } }
+            td class="end" { div class="actions" { (actions(visit, problem)) } }
+        }
+    }
+}
+
+fn explanation(problem: &ProblemRow) -> Markup {
+    match (&problem.why, example(problem)) {
+        (Some(why), Some(holder)) if problem.kind == ProblemKind::Held => html! {
+            (cause::target(holder)) " " (cause::clause(holder)) (cause::root(why))
+            @if problem.count > 1 { small { "1 of " (text::number(problem.count)) " holders" } }
+        },
+        (Some(why), Some(_)) if problem.kind != ProblemKind::Mailbox => cause::summary(why),
+        _ if problem.kind == ProblemKind::Cluster => html! {
+            (text::prose(&problem.cause))
+            @if let Some(advice) = problem.action.as_ref().filter(|_| problem.severity < Severity::Note) { small { (text::prose(advice)) } }
+        },
+        _ => value::message(&problem.cause),
+    }
+}
+
+fn destination(problem: &ProblemRow) -> Address {
+    match (problem.kind, example(problem)) {
+        (ProblemKind::Cluster, _) => Address::new("/ui/cluster"),
+        (ProblemKind::Schedule, _) => Address::schedule(&problem.name),
+        (ProblemKind::DeadLetters, _) => {
+            Address::new("/ui/deadletters").with("service", problem.service.as_deref().unwrap_or_default())
+        }
+        (_, Some(only)) if problem.count == 1 => Address::invocation(&only.invocation_id),
+        _ => Address::list(problem.filter.as_deref().unwrap_or_default()),
+    }
+}
+
+fn actions(visit: &Visit, problem: &ProblemRow) -> Markup {
+    use InvocationOrder::{Cancel, Kill, Resume};
+    use ProblemKind::{Failing, Held, Paused};
+    let only = example(problem).filter(|_| problem.count == 1);
+    match (problem.kind, only, &problem.filter) {
+        (Held | Paused | Failing, Some(only), _) => {
+            let order = |order| invocation::action(visit, order, &only.invocation_id);
+            let (cancel, kill) = (order(Cancel).opens("Cancel"), order(Kill).opens("Kill"));
+            let resume = order(Resume).submits(if problem.kind == Failing { "Retry now" } else { "Resume" });
+            html! { @if problem.kind == Held { (cancel) (widget::more(kill)) } @else { (resume) (widget::more(html! { (cancel) (kill) })) } }
+        }
+        (Paused | Failing, None, Some(filter)) => {
+            let all = |order, label| batch::action(visit, order, filter).submits(label);
+            html! {
+                (all(Resume, if problem.kind == Failing { "Retry all" } else { "Resume all" }))
+                (widget::more(html! { (all(Cancel, "Cancel all")) (all(Kill, "Kill all")) }))
+            }
+        }
+        _ => html! { a class="button" href=(destination(problem)) { "Inspect" } },
+    }
+}

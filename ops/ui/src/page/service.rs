@@ -1,0 +1,108 @@
+//! The page of a service. The parameter `handler` narrows its charts and calls to one handler.
+
+use abide_api::{Handler, Limits, RetryPolicy, Series, Service};
+use maud::{Markup, html};
+
+use super::now::activity;
+use super::{PageContent, invocations};
+use crate::act::call;
+use crate::address::Address;
+use crate::api::ApiError;
+use crate::visit::Visit;
+use crate::widget::{self, chart};
+use crate::{filter, text};
+
+const RECENT_MAX: usize = 10;
+
+pub(super) async fn page(visit: &Visit, name: &str) -> Result<PageContent, ApiError> {
+    let service: Service = visit.api.get(Address::new("/services").join(name)).await?;
+    let selected = visit.here.get("handler");
+    let filter = filter::handler(name, selected);
+    let (history, recent) =
+        tokio::join!(chart::history(visit, name), invocations::fetch(visit, &filter, "", "", RECENT_MAX));
+    let series =
+        |name: &str| Some(&history.as_ref().ok()?.handlers.iter().find(|handler| handler.handler == name)?.series);
+    let columns: Vec<_> = [("Handler", "")].into_iter().chain(activity::COLUMNS).chain([("", "w-s")]).collect();
+    let rows = service.handlers.iter().map(|handler| row(visit, name, handler, series(&handler.name)));
+    let actions = html! {
+        @if service.kind.is_keyed() { a class="button" href=(Address::objects(name)) { "Show objects" } }
+        (chart::range_picker(&visit.here))
+    };
+    let about = text::prose(service.documentation.as_deref().unwrap_or_default());
+    let idle = Series::default();
+    let body = html! {
+        (widget::parent("Services", &Address::new("/ui/services")))
+        (widget::heading(html! { (name) " " span class="tag" { (service.kind.word()) } }, html! { p { (about) } }, actions))
+        section class="card" {
+            nav class="tabs" aria-label="Handler" {
+                (widget::choice(&visit.here.with("handler", ""), selected.is_empty(), "All handlers"))
+                @for Handler { name, .. } in &service.handlers { (widget::choice(&visit.here.with("handler", name), name == selected, name)) }
+            }
+            @match &history {
+                Ok(history) => (chart::charts(history, if selected.is_empty() { &history.all } else { series(selected).unwrap_or(&idle) })),
+                Err(error) => (widget::error(error)),
+            }
+        }
+        (widget::card("Handlers", "", widget::table(&columns, rows)))
+        (widget::card(html! { "Recent calls" @if !selected.is_empty() { " of " (selected) } }, "", invocations::excerpt(recent, &Address::list(&filter))))
+        (settings(&service))
+    };
+    Ok(PageContent::new(name, body))
+}
+
+fn row(visit: &Visit, service: &str, handler: &Handler, series: Option<&Series>) -> Markup {
+    html! {
+        tr {
+            td class="title wide" {
+                (widget::row_link(&visit.here.with("handler", &handler.name), &handler.name))
+                @if let Some(kind) = handler.kind { " " span class="tag" { (kind.word()) } }
+                @if !handler.public { " " span class="tag" { "private" } }
+                @for limit in limits(&handler.limits) { " " span class="tag" { (limit) } }
+                @if let Some(about) = &handler.documentation { small { (text::prose(about)) } }
+            }
+            (activity::cells(&filter::handler(service, &handler.name), series))
+            td class="end" { (call::action(visit, service, &handler.name).opens("Call")) }
+        }
+    }
+}
+
+fn settings(service: &Service) -> Markup {
+    let limits = limits(&service.limits);
+    html! {
+        section class="card padded" {
+            h2 { "Settings" }
+            dl {
+                dt { "Keep results for" } dd { (service.idempotency_retention) }
+                dt { "Keep journals for" } dd { (service.journal_retention) }
+                dt { "Retries" } dd { (policy(&service.retry_policy)) }
+                @if let Some(version) = &service.version {
+                    dt { "Code version" }
+                    dd { a href=(Address::list(&filter::with(&filter::handler(&service.name, ""), "version", version))) { (version) } }
+                }
+                @if let Some(ttl) = &service.state_ttl { dt { "State expires after" } dd { (ttl) } }
+                @if !limits.is_empty() { dt { "Limits" } dd { (limits.join(", ")) } }
+            }
+        }
+    }
+}
+
+fn limits(limits: &Limits) -> Vec<String> {
+    let parts = [
+        limits.rate.clone(),
+        limits.key_rate.as_ref().map(|rate| format!("{rate} for each key")),
+        limits.concurrency.map(|most| format!("{most} at the same time")),
+        limits.priority.as_ref().map(|priority| format!("priority {priority}")),
+    ];
+    parts.into_iter().flatten().collect()
+}
+
+fn policy(policy: &RetryPolicy) -> Markup {
+    html! {
+        @if let Some(first) = &policy.initial_interval { "First after " (first) ". " }
+        @if let Some(longest) = &policy.max_interval { "At most " (longest) " apart. " }
+        @match policy.max_attempts {
+            Some(most) => { (if policy.on_max_attempts.as_deref() == Some("Pause") { "Pause" } else { "Fail" }) " after " (most) " attempts." }
+            None => { "Unlimited attempts." }
+        }
+    }
+}

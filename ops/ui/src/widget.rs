@@ -1,0 +1,118 @@
+//! The components that pages are built from. `style.css` defines their look.
+
+pub(crate) mod cause;
+pub(crate) mod chart;
+pub(crate) mod icon;
+pub(crate) mod value;
+
+use abide_api::{Finish, Invocation, Status};
+use maud::{Markup, Render, html};
+
+use crate::address::Address;
+use crate::api::ApiError;
+use crate::text;
+
+/// Renders the title of a page, a line below it and its actions.
+pub(crate) fn heading(title: impl Render, about: impl Render, actions: impl Render) -> Markup {
+    html! { div class="heading" { div { h1 { (title) } div class="about" { (about) } } div class="actions" { (actions) } } }
+}
+
+/// Renders the link from a detail page to its list.
+pub(crate) fn parent(label: &str, address: &Address) -> Markup {
+    html! { a class="parent" href=(address) { (icon::BACK) (label) } }
+}
+
+pub(crate) fn card(title: impl Render, tools: impl Render, body: impl Render) -> Markup {
+    html! { section class="card" { header { h2 { (title) } div class="actions" { (tools) } } (body) } }
+}
+
+/// Renders a table that becomes cards on a phone. Each column has a title and the classes for its width and alignment.
+pub(crate) fn table(columns: &[(&str, &str)], rows: impl IntoIterator<Item = Markup>) -> Markup {
+    html! {
+        table class="list" {
+            thead { tr { @for (title, class) in columns {
+                th class=(class) { @if title.is_empty() { span class="unseen" { "Actions" } } (title) }
+            } } }
+            tbody { @for row in rows { (row) } }
+        }
+    }
+}
+
+pub(crate) fn empty(icon: icon::Icon, title: &str, next_step: impl Render) -> Markup {
+    html! { div class="empty" { (icon) strong { (title) } div { (next_step) } } }
+}
+
+pub(crate) fn notice(tone: &str, text: impl Render) -> Markup {
+    html! { div class={ "notice " (tone) } { (text) } }
+}
+
+pub(crate) fn error(error: &ApiError) -> Markup {
+    html! { p class="notice bad" role="alert" { (text::prose(&error.message)) @if let Some(code) = &error.code { " (" (code) ")" } } }
+}
+
+/// Renders a section of a page, or its error.
+pub(crate) fn or_error<T>(found: Result<T, ApiError>, show: impl FnOnce(T) -> Markup) -> Markup {
+    found.map_or_else(|fault| error(&fault), show)
+}
+
+pub(crate) fn badge(tone: &str, label: &str) -> Markup {
+    html! { span class={ "badge " (tone) } { (label) } }
+}
+
+/// Renders a status under a name that filters accept.
+pub(crate) fn status(invocation: &Invocation) -> Markup {
+    match invocation.status {
+        Status::Completed if invocation.completion_result == Some(Finish::Failure) => badge("bad", "Failed"),
+        Status::Completed => badge("good", "Succeeded"),
+        Status::Running => badge("busy", "Running"),
+        Status::BackingOff => badge("warn", "Failing"),
+        Status::Paused => badge("bad", "Paused"),
+        Status::Pending => badge("", "Queued"),
+        Status::Scheduled => badge("", "Scheduled"),
+        Status::Suspended => badge("", "Suspended"),
+        Status::Unknown => badge("", "Unknown"),
+    }
+}
+
+/// Renders the link that a click anywhere in its table row follows.
+pub(crate) fn row_link(address: &Address, name: &str) -> Markup {
+    html! { a class="row" href=(address) { (text::name(name)) } }
+}
+
+/// Renders one of several links that select a view.
+pub(crate) fn choice(address: &Address, is_current: bool, label: impl Render) -> Markup {
+    html! { a href=(address) aria-current=[is_current.then_some("true")] { (label) } }
+}
+
+/// Puts secondary actions behind "…". A menu without items is left out.
+pub(crate) fn more(items: Markup) -> Markup {
+    html! {
+        @if !items.0.is_empty() {
+            details class="menu" { summary class="button quiet" aria-label="More actions" { (icon::MORE) } div { (items) } }
+        }
+    }
+}
+
+pub(crate) fn dropdown(label: impl Render, items: Markup) -> Markup {
+    html! { details class="menu" { summary class="button" { (label) (icon::DOWN) } div { (items) } } }
+}
+
+/// Renders a button that copies the text of the element before it.
+pub(crate) fn copy(what: &str) -> Markup {
+    html! { button type="button" class="copy quiet scripted" aria-label={ "Copy " (what) } { (icon::COPY) } }
+}
+
+pub(crate) fn command(line: &str) -> Markup {
+    html! { div class="command" { code { (line) } (copy("command")) } }
+}
+
+/// Renders the footer of a list whose cursors lead only forward.
+pub(crate) fn pager(here: &Address, shown: impl Render, next: Option<&str>) -> Markup {
+    html! {
+        footer {
+            span { (shown) }
+            @if !here.get("after").is_empty() { a class="button" href=(here.with("after", "")) { "First page" } }
+            @if let Some(next) = next { a class="button" href=(here.with("after", next)) { "Next" } }
+        }
+    }
+}
