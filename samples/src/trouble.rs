@@ -124,6 +124,11 @@ impl Checkout {
         cx.run("order a parcel", || takes(60)).await?;
         Ok(format!("paid {amount}"))
     }
+
+    /// Always fails. A one-way call leaves a dead letter.
+    fn refund(&self, _cx: &mut Turn, amount: u32) -> Result<(), Terminal> {
+        Err(Terminal::new(502, format!("the bank declined the refund of {amount}")))
+    }
 }
 
 async fn takes(ms: u64) -> Result<(), abide::StepError> {
@@ -141,6 +146,15 @@ impl Report {
         let parts = (0..parts).map(|number| cx.service::<Report>().part(number).call());
         let pages = cx.join_all(parts).await;
         pages.into_iter().try_fold(0, |all, pages| Ok(all + pages?))
+    }
+
+    /// Writes one step per row, and keeps its journal so that it can run again from a step.
+    #[handler(journal_retention = "1h")]
+    async fn export(&self, cx: &mut Flow, rows: u16) -> Result<u16, Terminal> {
+        for row in 1..=rows {
+            cx.run(&format!("write row {row}"), || takes(0)).await?;
+        }
+        Ok(rows)
     }
 
     /// Builds one part. Higher numbers take longer.

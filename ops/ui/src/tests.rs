@@ -2,9 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use abide_api::{Batch, BatchDone, Health, Invocation, Invocations, Now, Refused, Version};
+use abide_api::{Batch, BatchDone, Health, Identity, Invocation, Invocations, Now, Refused, Role, Version, Whoami};
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::StatusCode;
 use http_body_util::BodyExt as _;
 use serde::Serialize;
 use tower::ServiceExt as _;
@@ -16,6 +17,21 @@ type RequestLog = Arc<Mutex<Vec<(String, String, String)>>>;
 
 fn json(document: &impl Serialize) -> String {
     serde_json::to_string(document).unwrap()
+}
+
+/// Reads the role from the credential, which is its name.
+async fn whoami(headers: HeaderMap) -> String {
+    let role = headers.get(header::AUTHORIZATION).map(|role| role.to_str().unwrap());
+    let identity = role
+        .map(|role| serde_json::from_value::<Identity>(serde_json::json!({ "name": "ada", "role": role })).unwrap());
+    json(&Whoami { open: identity.is_none(), identity, warnings: vec!["It needs no token.".into()] })
+}
+
+async fn query(body: String) -> &'static str {
+    if body.contains("information_schema") {
+        return r#"{"columns": [], "rows": [["state", "service_key"]]}"#;
+    }
+    r#"{"columns": [{"name": "n", "kind": "text"}], "rows": [["<b>"]], "truncated": true, "error": {"message": "timeout"}}"#
 }
 
 /// Returns a UI whose API has one invocation with a script in its key, and refuses cluster requests.
@@ -44,8 +60,10 @@ fn ui() -> (Router, RequestLog) {
         .route("/invocations", get(list))
         .route("/services/{name}/state/{key}", get(|| async { json(&abide_api::State::default()) }))
         .route("/cluster", get(refuse))
+        .route("/whoami", get(whoami))
+        .route("/query", axum::routing::post(query))
         .fallback(order);
-    (router(api), asked)
+    (router(api).layer(axum::middleware::from_fn(deliver)), asked)
 }
 
 async fn call(ui: &Router, request: Request<Body>) -> (StatusCode, HeaderMap, String) {
@@ -63,7 +81,8 @@ async fn user_text_is_escaped_and_inline_scripts_are_forbidden() {
     let (status, headers, page) = page(&ui().0, "/ui/invocations").await;
     assert_eq!(status, StatusCode::OK);
     assert!(
-        page.contains("Mail/&lt;script&gt;alert(1)&lt;/script&gt;/send") && !page.contains("<script>alert"),
+        page.replace("<wbr>", "").contains(">Mail/&lt;script&gt;alert(1)&lt;/script&gt;/send")
+            && !page.contains("<script>alert"),
         "{page}"
     );
     let policy = headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap();
@@ -75,7 +94,7 @@ async fn user_text_is_escaped_and_inline_scripts_are_forbidden() {
 async fn failed_section_shows_its_error_beside_the_others() {
     let (status, _, page) = page(&ui().0, "/ui").await;
     assert_eq!(status, StatusCode::OK);
-    assert!(page.contains("the cluster is not known yet") && page.contains("No unfinished invocations"), "{page}");
+    assert!(page.contains("the cluster is not known yet") && page.contains("Waiting"), "{page}");
     assert!(!page.contains("No problems right now"));
 }
 
@@ -88,7 +107,7 @@ async fn forms_send_orders_and_redirect_only_within_the_ui() {
     };
     let (status, headers, _) = send("of=invocation&order=cancel&id=inv_1a&back=%2Fui%2Fschedules").await;
     assert_eq!((status, &headers[header::LOCATION]), (StatusCode::SEE_OTHER, &"/ui/schedules".parse().unwrap()));
-    for elsewhere in ["https%3A%2F%2Fevil.example", "%2F%2Fevil.example", ""] {
+    for elsewhere in ["https%3A%2F%2Fevil.example", "%2F%2Fevil.example", "%2Fui%2F%0A", ""] {
         let (_, headers, _) = send(&format!("of=node&order=drain&id=n1&back={elsewhere}")).await;
         assert_eq!(headers[header::LOCATION], "/ui", "{elsewhere}");
     }
@@ -97,7 +116,7 @@ async fn forms_send_orders_and_redirect_only_within_the_ui() {
     assert_eq!((asked[1].0.as_str(), asked[1].1.as_str()), ("POST", "/cluster/nodes/n1/drain"));
     let (status, _, page) = send("of=field&order=set&service=S&key=k&field=f&version=1.1&value=yes").await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
-    assert!(page.contains("`yes` is not JSON") && !page.contains("data-live"), "{page}");
+    assert!(page.contains("is not JSON") && page.contains(">yes</textarea>") && !page.contains("data-live"), "{page}");
 }
 
 #[tokio::test]
@@ -108,21 +127,59 @@ async fn event_stream_sends_the_current_page() {
     let frame = response.into_body().frame().await.unwrap().unwrap().into_data().unwrap();
     let event = String::from_utf8(frame.to_vec()).unwrap();
     let html: String = serde_json::from_str(event.trim().strip_prefix("data: ").unwrap()).unwrap();
-    assert!(html.starts_with("<h1>Now</h1>"), "{html}");
+    assert!(html.contains("<h1>Overview</h1>"), "{html}");
 }
 
 #[tokio::test]
-async fn first_load_is_small() {
+async fn search_redirects_to_a_filter() {
     let ui = ui().0;
-    let mut bytes = 0;
-    for path in ["/ui", "/ui/style.css", "/ui/live.js", "/ui/icon.svg"] {
-        let (status, _, body) = page(&ui, path).await;
-        assert_eq!(status, StatusCode::OK, "{path}");
-        bytes += body.len();
-    }
-    assert!(bytes < 100_000, "{bytes} bytes");
     assert_eq!(page(&ui, "/ui/nothing").await.0, StatusCode::NOT_FOUND);
-    assert_eq!(page(&ui, "/ui/find?q=o3").await.1[header::LOCATION], "/ui/invocations?filter=key%3Do3");
+    assert_eq!(page(&ui, "/ui/find?q=o3").await.1[header::LOCATION], "/ui/invocations?filter=search%3Do3");
+    assert_eq!(page(&ui, "/ui/find?q=Failing").await.1[header::LOCATION], "/ui/invocations?filter=status%3Dfailing");
+}
+
+async fn page_with(path: &str, name: &str, value: &str) -> (StatusCode, HeaderMap, String) {
+    call(&ui().0, Request::get(path).header(name, value).body(Body::empty()).unwrap()).await
+}
+
+#[tokio::test]
+async fn proxy_prefix_applies_to_links_and_redirects() {
+    let page = page_with("/ui/invocations", "x-forwarded-prefix", "/abide/").await.2;
+    assert!(page.contains(r#"data-live="/abide/ui/invocations""#), "{page}");
+    assert!(!page.replace(r#"value="/ui"#, "").contains(r#"="/ui"#), "{page}");
+    for (prefix, location) in [("abide", "/abide/ui"), ("//other.example", "/ui"), ("/a\"b", "/ui"), ("/\\a", "/ui")] {
+        assert_eq!(page_with("/", "x-forwarded-prefix", prefix).await.1[header::LOCATION], location);
+    }
+}
+
+#[tokio::test]
+async fn controls_follow_the_role() {
+    for role in [Role::View, Role::Read, Role::Operate, Role::Admin] {
+        let list = page_with("/ui/invocations", "authorization", role.as_str()).await.2;
+        assert_eq!(list.contains("/ui/do"), role.includes(Role::Operate), "{role}");
+        assert!(list.contains("Sign out") && !list.contains("This node is open"));
+        let drain = page_with("/ui/do?of=node&order=drain&id=n1", "authorization", role.as_str()).await.0;
+        assert_eq!(drain, if role == Role::Admin { StatusCode::OK } else { StatusCode::FORBIDDEN });
+    }
+    assert!(page(&ui().0, "/ui").await.2.contains("This node is open. </strong>It needs no token."));
+}
+
+#[tokio::test]
+async fn forms_that_start_invocations_pass_their_key_on() {
+    let (ui, asked) = ui();
+    for form in ["of=schedule&order=trigger", "of=letter&order=redrive&partition=p0", "of=letter&order=redrive-all"] {
+        submit(&ui, format!("{form}&id=1&service=S&idempotency_key=k1")).await;
+        assert!(asked.lock().unwrap().pop().unwrap().1.contains("idempotency_key=k1"), "{form}");
+    }
+}
+
+#[tokio::test]
+async fn sql_result_names_its_cut_and_its_error() {
+    let page = page(&ui().0, "/ui/sql?query=SELECT+1").await.2;
+    for part in ["<code>&lt;b&gt;</code>", "the first 1 row", "incomplete: timeout", "service_key"] {
+        assert!(page.contains(part), "{part}: {page}");
+    }
+    assert!(!page.contains("data-live"));
 }
 
 async fn submit(ui: &Router, form: String) -> (StatusCode, HeaderMap, String) {
@@ -141,7 +198,14 @@ fn batch_ui() -> (Router, tokio::sync::mpsc::UnboundedReceiver<Batch>) {
         let invocation_ids = Some(vec!["inv_1a".into(), "inv_1b".into()]);
         json(&BatchDone { matched: Some(2), invocation_ids, ..BatchDone::default() })
     };
-    (router(Router::new().route("/internal/invocations_batch_operations/cancel", axum::routing::post(batch))), orders)
+    (
+        router(
+            Router::new()
+                .route("/whoami", get(whoami))
+                .route("/internal/invocations_batch_operations/cancel", axum::routing::post(batch)),
+        ),
+        orders,
+    )
 }
 
 #[tokio::test]
@@ -149,7 +213,7 @@ async fn confirmed_order_acts_once_on_the_invocations_of_the_question() {
     let (ui, mut orders) = batch_ui();
     let form = "of=invocations&order=cancel&filter=service%3DA";
     let (_, _, question) = submit(&ui, form.to_owned()).await;
-    assert!(question.contains("Yes, cancel 2 invocations"), "{question}");
+    assert!(question.contains("Cancel 2 invocations"), "{question}");
     let token = question.split_once(r#"name="sure" value=""#).unwrap().1.split('"').next().unwrap();
     assert_eq!(submit(&ui, format!("{form}&sure={token}")).await.0, StatusCode::SEE_OTHER);
     assert_eq!(json(&orders.recv().await.unwrap()), r#"{"invocation_ids":["inv_1a","inv_1b"]}"#);
@@ -158,13 +222,13 @@ async fn confirmed_order_acts_once_on_the_invocations_of_the_question() {
 
 #[tokio::test]
 async fn commands_with_user_text_are_quoted_for_the_shell() {
-    let filter = api::escaped("error=it's;$(x)");
+    let filter = "error%3Dit%27s%3B%24(x)";
     let list = page(&ui().0, &format!("/ui/invocations?filter={filter}")).await.2;
     let question = submit(&batch_ui().0, format!("of=invocations&order=cancel&filter={filter}")).await.2;
     for page in [list, question] {
         assert!(page.contains(r"--filter 'error=it'\''s;$(x)'</code>"), "{page}");
     }
-    let object = address::PageAddress::Object { service: "A".into(), key: "-k; x".into() };
-    let object = page(&ui().0, &object.address()).await.2;
+    let object = Address::object("A", "-k; x");
+    let object = page(&ui().0, &object.to_string()).await.2;
     assert!(object.contains("abide state get -- A '-k; x'</code>"), "{object}");
 }

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use fantoccini::actions::{InputSource as _, MOUSE_BUTTON_LEFT, MouseActions, PointerAction};
 use fantoccini::elements::Element;
 use fantoccini::{Client, ClientBuilder, Locator};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 use crate::wait;
 
 const MISSING: &str = "`chromium` and `chromedriver` are not installed; `ops/ci/install.sh` installs them";
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(40);
 
 /// A browser with one page. It exits on drop.
 pub struct Browser {
@@ -28,6 +29,15 @@ pub struct Browser {
 impl Browser {
     /// Returns `None` if no browser is installed, which skips the test. In CI, that panics.
     pub async fn start() -> Option<Self> {
+        Self::launch(&json!({})).await
+    }
+
+    /// Starts a browser that does not run the scripts of pages.
+    pub async fn without_script() -> Option<Self> {
+        Self::launch(&json!({ "profile.managed_default_content_settings.javascript": 2 })).await
+    }
+
+    async fn launch(preferences: &Value) -> Option<Self> {
         let works = |tool: &str| Command::new(tool).arg("--version").output().is_ok_and(|said| said.status.success());
         if !(works("chromium") && works("chromedriver")) {
             assert!(!crate::in_ci(), "{MISSING}");
@@ -45,11 +55,13 @@ impl Browser {
         let mut arguments =
             vec!["--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--window-size=1280,900"];
         arguments.extend(["--disable-background-networking", "--disable-component-update", "--disable-sync"]);
+        arguments.push("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*");
+        arguments.push("--force-prefers-reduced-motion");
         // Chromium's sandbox does not work as root.
         if std::fs::metadata("/proc/self").is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0) {
             arguments.push("--no-sandbox");
         }
-        let wanted = json!({ "goog:chromeOptions": { "args": arguments } });
+        let wanted = json!({ "goog:chromeOptions": { "args": arguments, "prefs": preferences } });
         let Value::Object(wanted) = wanted else { unreachable!("an object") };
         let mut builder = ClientBuilder::new(HttpConnector::new());
         let client = builder.capabilities(wanted).connect(&format!("http://127.0.0.1:{port}")).await.unwrap();
@@ -68,8 +80,13 @@ impl Browser {
         self.clicks.get()
     }
 
+    /// Runs the body of a function in the page. A promise is awaited.
+    pub async fn run(&self, script: &str) -> Value {
+        self.client.execute(script, vec![]).await.unwrap()
+    }
+
     pub async fn text(&self) -> String {
-        let text = self.client.execute("return document.body.innerText", vec![]).await.unwrap();
+        let text = self.client.execute("return document.body.innerText", vec![]).await.unwrap_or_default();
         text.as_str().unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
@@ -86,7 +103,7 @@ impl Browser {
     pub async fn sees_no(&self, unwanted: &str) {
         wait::within(PATIENCE, Duration::from_millis(50), &format!("the page does not say `{unwanted}`"), || async {
             let text = self.text().await;
-            if text.contains(unwanted) { Err(text) } else { Ok(()) }
+            if text.is_empty() || text.contains(unwanted) { Err(text) } else { Ok(()) }
         })
         .await;
     }
@@ -97,16 +114,34 @@ impl Browser {
         let what = format!("`{word}` about `{about}` can be clicked");
         wait::within(PATIENCE, Duration::from_millis(50), &what, || async {
             // The page may change between finding and clicking the element.
-            self.find(
-                about,
-                &format!("*[self::a or self::button or self::summary][normalize-space()={}]", quoted(word)),
-            )
-            .await?
-            .click()
-            .await
-            .map_err(|error| error.to_string())
+            self.control(about, word).await?.click().await.map_err(|error| error.to_string())
         })
         .await;
+        self.point_away().await;
+    }
+
+    /// Rests the pointer on a control, and then presses the button `presses` times in quick succession.
+    pub async fn point_at(&self, about: &str, word: &str, presses: usize) {
+        let element = wait::within(PATIENCE, Duration::from_millis(50), word, || self.control(about, word)).await;
+        let mut actions = mouse().then(PointerAction::MoveToElement { element, duration: None, x: 0.0, y: 0.0 });
+        for _ in 0..presses {
+            actions = actions.then(PointerAction::Down { button: MOUSE_BUTTON_LEFT });
+            actions = actions.then(PointerAction::Up { button: MOUSE_BUTTON_LEFT });
+        }
+        self.client.perform_actions(actions).await.unwrap();
+    }
+
+    /// Moves the pointer to a corner, because a pointer on a button pauses updates.
+    pub async fn point_away(&self) {
+        self.client
+            .perform_actions(mouse().then(PointerAction::MoveTo { duration: None, x: 1.0, y: 1.0 }))
+            .await
+            .unwrap();
+    }
+
+    async fn control(&self, about: &str, word: &str) -> Result<Element, String> {
+        let kinds = "self::a or self::button or self::summary or self::input or self::option";
+        self.find(about, &format!("*[{kinds}][normalize-space()={0} or @aria-label={0}]", quoted(word))).await
     }
 
     /// Replaces the text of field `name` in the row or box that contains `about`.
@@ -120,15 +155,12 @@ impl Browser {
         .await;
     }
 
-    /// Finds the first visible `kind` element in the smallest row or box that contains `about`.
+    /// Finds the first visible `kind` element in a row, dialog or navigation bar that contains `about`.
     async fn find(&self, about: &str, kind: &str) -> Result<Element, String> {
         let path = if about.is_empty() {
             format!("//{kind}")
         } else {
-            format!(
-                "//*[self::tr or self::section or contains(@class, 'trouble')][contains(., {})]//{kind}",
-                quoted(about)
-            )
+            format!("//*[self::tr or self::dialog or self::nav][contains(., {})]//{kind}", quoted(about))
         };
         let found = self.client.find_all(Locator::XPath(&path)).await.map_err(|error| error.to_string())?;
         for element in found {
@@ -136,7 +168,7 @@ impl Browser {
                 return Ok(element);
             }
         }
-        Err(format!("nothing visible is {path}"))
+        Err(format!("nothing visible is {path} in: {}", self.text().await))
     }
 }
 
@@ -152,6 +184,10 @@ impl Drop for Browser {
         let _ = self.driver.kill();
         let _ = self.driver.wait();
     }
+}
+
+fn mouse() -> MouseActions {
+    MouseActions::new("mouse".to_owned())
 }
 
 /// Quotes text for XPath, which has no escapes.

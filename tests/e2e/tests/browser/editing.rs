@@ -1,0 +1,47 @@
+//! Forms that repeat calls and change schedules.
+
+use serde_json::Value;
+
+use super::{idle, invocation, ui};
+
+#[tokio::test]
+async fn forms_rerun_calls_edit_schedules_and_resend_letters() {
+    let Some((_program, process, browser)) = idle().await else { return };
+    process.ingress.json("/Report/export", 3).expect().await;
+    browser.open(&ui(&process, &invocation(&process, "handler=export").await)).await;
+    browser.click("", "Run again").await;
+    browser.click("", "write row 3 (entry 5)").await;
+    browser.write("", "value", "4").await;
+    browser.click("", "Start invocation").await;
+    browser.sees("needs the stored journal and the same input").await;
+    browser.write("", "value", "3").await;
+    browser.click("", "Start invocation").await;
+    browser.sees("Restarted from").await;
+    browser.click("", "Run again").await;
+    browser.write("", "value", "5").await;
+    browser.click("", "Start invocation").await;
+    browser.sees("Result 5").await;
+
+    browser.click("", "Schedules").await;
+    browser.click("monthly-report", "Edit").await;
+    browser.write("", "when", "often").await;
+    browser.write("", "value", "1").await;
+    browser.click("", "Save").await;
+    browser.sees("Couldn't save monthly-report").await;
+    browser.write("", "when", "0 7 2 * *").await;
+    browser.click("", "Save").await;
+    browser.sees("0 7 2 * * UTC").await;
+    assert_eq!(process.admin.get("/schedules/monthly-report").ok::<Value>().await["input"], 1);
+    browser.click("monthly-report", "More actions").await;
+    browser.click("monthly-report", "Run now").await;
+    browser.click("", "Start run").await;
+    browser.sees("1 run").await;
+
+    process.ingress.json("/Checkout/refund/send", 7).expect().await;
+    browser.click("", "Dead letters").await;
+    browser.click("refund of 7", "Send again").await;
+    browser.click("", "Send letter").await;
+    browser.sees("Sent the letter again").await;
+    browser.open(&ui(&process, "/invocations?filter=refund+of+7")).await;
+    browser.sees("2 match").await;
+}
