@@ -47,7 +47,9 @@ type SignInFailure = (StatusCode, String);
 /// Adds the sign-in routes to `ui`, and requires a session for its pages while the cluster requires tokens.
 pub(crate) fn protect(ui: Router, authenticator: Authenticator, has_tls: bool) -> Router {
     let sessions = Arc::new(UiSessions { authenticator, has_tls, ended: Mutex::default() });
-    ui.route_layer(middleware::from_fn_with_state(Arc::clone(&sessions), gate)).merge(sign_in::router(sessions))
+    ui.route_layer(middleware::from_fn_with_state(Arc::clone(&sessions), gate))
+        .merge(sign_in::router(sessions))
+        .layer(middleware::from_fn(abide_ui::deliver))
 }
 
 impl UiSessions {

@@ -45,10 +45,10 @@ fn ui(process: &Process, path: &str) -> String {
 }
 
 /// Waits for a match of `filter`, and returns its path in the API and in the UI.
-async fn invocation(process: &Process, filter: &str) -> String {
+async fn invocation(admin: &e2e::Http, filter: &str) -> String {
     let path = format!("/invocations?sort=newest&filter={}", filter.replace('=', "%3D").replace(' ', "+"));
     wait::until(filter, || async {
-        let found: Value = process.admin.get(&path).ok().await;
+        let found: Value = admin.get(&path).ok().await;
         found["invocations"][0]["id"].as_str().map(|id| format!("/invocations/{id}")).ok_or(found.to_string())
     })
     .await

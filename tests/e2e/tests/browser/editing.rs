@@ -8,7 +8,7 @@ use super::{idle, invocation, ui};
 async fn forms_rerun_calls_edit_schedules_and_resend_letters() {
     let Some((_program, process, browser)) = idle().await else { return };
     process.ingress.json("/Report/export", 3).expect().await;
-    browser.open(&ui(&process, &invocation(&process, "handler=export").await)).await;
+    browser.open(&ui(&process, &invocation(&process.admin, "handler=export").await)).await;
     browser.click("", "Run again").await;
     browser.click("", "write row 3 (entry 5)").await;
     browser.write("", "value", "4").await;

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 use super::{TROUBLE, idle, invocation, ui};
 
-const AXE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/axe/node_modules/axe-core/axe.min.js");
+const AXE: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../samples/services/typescript/node_modules/axe-core/axe.min.js");
 const FIRST_LOAD_BYTES_MAX: u64 = 60_000;
 
 /// Starts the sample's scenarios. Returns each page with a text that it must show.
@@ -22,8 +23,8 @@ async fn pages(process: &Process) -> Vec<(String, &'static str)> {
     });
     let mut pages = vec![
         (letter.await, "declined"),
-        (invocation(process, "status=paused").await, "4 failures since"),
-        (invocation(process, "key=draft").await, "Timeline"),
+        (invocation(&process.admin, "status=paused").await, "4 failures since"),
+        (invocation(&process.admin, "key=draft").await, "Timeline"),
     ];
     let fixed = [
         ("", "Activity"),
@@ -114,7 +115,7 @@ async fn pages_and_forms_work_without_the_script() {
 #[tokio::test]
 async fn viewer_gets_no_buttons_or_payloads_and_is_signed_out_by_revocation() {
     let Some(browser) = Browser::start().await else { return };
-    let program = Program::new(TROUBLE).env("ABIDE_AUTH_REQUIRED", "true");
+    let program = Program::new(TROUBLE).env("ABIDE_AUTH__REQUIRED", "true");
     let process = program.start();
     let admin =
         wait::until("the first token exists", || async { std::fs::read_to_string(program.data().join("admin-token")) })

@@ -44,7 +44,7 @@ async fn unblock_key(process: &Process, browser: &Browser) {
 }
 
 async fn retry(process: &Process, browser: &Browser) {
-    let path = invocation(process, "handler=send").await;
+    let path = invocation(&process.admin, "handler=send").await;
     let failures = async || process.admin.get(&path).ok::<InvocationDetails>().await.attempts_failed;
     browser.click("connection refused", "Mail/send").await;
     browser.sees("failures since").await;
@@ -57,7 +57,7 @@ async fn retry(process: &Process, browser: &Browser) {
 }
 
 async fn find_slowest_step(process: &Process, browser: &Browser) {
-    let path = invocation(process, "service=Checkout status=completed").await;
+    let path = invocation(&process.admin, "service=Checkout status=completed").await;
     search(browser, "Checkout/pay").await;
     browser.click("Succeeded", "Checkout/pay").await;
     let found: InvocationDetails = process.admin.get(&path).ok().await;
@@ -84,7 +84,7 @@ async fn answer_chain(process: &Process, browser: &Browser) {
 }
 
 async fn reschedule(process: &Process, browser: &Browser) {
-    let path = invocation(process, "key=o4").await;
+    let path = invocation(&process.admin, "key=o4").await;
     browser.click("", "Schedules").await;
     browser.click("\"lamp\"", "Reschedule").await;
     browser.write("", "delay", "1m").await;
@@ -141,10 +141,11 @@ async fn dead_node_is_named_and_its_page_links_to_the_others() {
     let mut cluster = Cluster::start(TROUBLE, 3).await;
     cluster.node(0).ingress.post("/Trouble/make").expect().await;
     for place in 0..cluster.len() {
-        browser.open(&ui(cluster.node(place), &invocation(cluster.node(place), "key=draft").await)).await;
+        let admin = &cluster.node(place).admin;
+        browser.open(&format!("{}/ui{}", admin.base(), invocation(admin, "key=draft").await)).await;
         browser.sees("Contract/owner/sign waits for an awakeable").await;
     }
-    let overview = ui(cluster.node(0), "");
+    let overview = format!("{}/ui", cluster.node(0).admin.base());
     let survivor = cluster.node(1).admin.get("/cluster").ok::<Value>().await["asked"].as_str().unwrap().to_owned();
     let steps = async {
         browser.sees("3 of 3 nodes up").await;

@@ -122,7 +122,7 @@ async fn cut_queue_and_journal_state_their_size_and_link_to_the_rest() {
     browser.sees("1–50 of 121").await;
 
     process.ingress.json("/Report/export/send", 160).expect().await;
-    browser.open(&ui(&process, &invocation(&process, "handler=export status=completed").await)).await;
+    browser.open(&ui(&process, &invocation(&process.admin, "handler=export status=completed").await)).await;
     for part in ["write row 1 ", "122 of 322 entries are hidden", "write row 160 "] {
         browser.sees(part).await;
     }
