@@ -11,7 +11,8 @@ git -C "$repository" ls-files -z | tar -C "$repository" --null -T - -c | tar -x 
 cd "$work/abide"
 eval "$(sed -n '/^ops\/package\/crates.sh/,/^cargo run/p' README.md | sed '$d')"
 
-cargo build --quiet
+# CI runs other tests at the same time.
+chrt --idle 0 cargo build --quiet
 for package in vendor/*; do
     ls "$package"/{README.md,LICENSE-MIT,LICENSE-APACHE} >/dev/null
 done

@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# Lints Python and JavaScript, and checks the types of all but the tests. Installs its tools in target/lint.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+tools=$PWD/target/lint
+
+[ -x "$tools/bin/pip" ] || python3 -m venv "$tools"
+"$tools/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
+npm install --prefix "$tools" --silent --no-audit --no-fund --no-package-lock \
+    eslint@9.39.1 @eslint/js@9.39.1 globals@17.15.1 typescript@5.9.3
+export PATH=$tools/bin:$tools/node_modules/.bin:$PATH NODE_PATH=$tools/node_modules
+
+# The excluded files predate these checks.
+files() {
+    git ls-files -z -- "$@" ':!ops/ui/src/live.js' ':!samples/services/python/service.py' \
+        ':!samples/services/typescript/service.js' ':!tests/e2e/services/client.py' ':!tests/e2e/services/probe.py'
+}
+files '*.py' | xargs -0 ruff check --no-cache
+files '*.py' ':!tests' | xargs -0 mypy --strict --cache-dir "$tools/mypy"
+files '*.js' '*.mjs' '*.cjs' | xargs -0 eslint --config ops/ci/eslint.config.cjs --max-warnings 0
+files '*.js' '*.mjs' ':!tests' | xargs -0 tsc --noEmit --allowJs --checkJs --strict --skipLibCheck --target es2023 --module es2022
+shellcheck .ci/run ops/ci/*.sh
