@@ -1,5 +1,7 @@
 //! Reads and edits object state. Edits queue like exclusive invocations.
 
+mod content_version;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,6 +25,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use tokio::time::timeout;
 
+use self::content_version::ContentVersion;
 use super::answer::{self, AdminError};
 use super::request::{self, Parameters};
 use abide_engine::request::{EngineError, Pending};
@@ -86,8 +89,13 @@ async fn replace(
         object_key = Scope::new(&name).map_err(|error| AdminError::invalid(error.to_string()))?.qualify(&object_key);
     }
     let changes = new_state.into_iter().map(|(field, value)| change_of(field, Some(value.into())));
-    let edit = StateEdit { expected: expected(version.as_deref())?, replace: true, changes: changes.collect() };
-    apply(&engine, object(&engine, service, object_key)?, edit, StatusCode::ACCEPTED).await
+    let object = object(&engine, service, object_key)?;
+    let expected = match version.as_deref().and_then(ContentVersion::parse) {
+        Some(contents) => Some(contents.resolve(&engine, &object).await?),
+        None => expected(version.as_deref())?,
+    };
+    let edit = StateEdit { expected, replace: true, changes: changes.collect() };
+    apply(&engine, object, edit, StatusCode::ACCEPTED).await
 }
 
 /// Sets or clears some fields.
