@@ -7,10 +7,10 @@ use crate::{
     AnswerBody, Audit, Batch, BatchDone, Cluster, CreatedToken, Deployment, DeploymentBody, DeploymentChange,
     Deployments, Edited, Handler, Handlers, Hashes, Health, History, InvocationDetails, InvocationOrder, Invocations,
     InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, NodeBody, NodeDetails, Nodes, Now, Partition,
-    PartitionMoved, Partitions, Recording, Redriven, Renewed, RestartBody, ScheduleBody, ScheduleDetails, Schedules,
-    SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots,
-    SnapshotsMade, State, StateChange, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers, Verified,
-    VerifyBody, Version, Whoami,
+    PartitionMoved, Partitions, QueryBody, Recording, Redriven, Renewed, RestartBody, ScheduleBody, ScheduleDetails,
+    Schedules, SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody,
+    Snapshots, SnapshotsMade, State, StateChange, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers,
+    Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -114,7 +114,12 @@ pub const ROUTES: &[Route] = &[
     delete("/deployments/{id}", Admin, "Remove a deployment")
         .statuses(&[(202, "Removed")])
         .query(&[("force", "`true` removes it even if invocations need it")]),
-    post("/query", View, "Count a deployment's unfinished invocations for Restate's CLI; other SQL is refused"),
+    post("/query", View, "Run a read-only SQL statement; payload columns need the role `read`")
+        .query(&[
+            ("format", "`arrow`, `json` or `table`; overrides `Accept`"),
+            ("read", "`linear` (default), `bounded=500ms` or `stale`"),
+        ])
+        .takes(of::<QueryBody>),
     get("/subscriptions", View, "An empty list for Restate's tools: Abide has no Kafka subscriptions"),
     get("/kafka-clusters", View, "An empty list for Restate's tools: Abide connects to no Kafka cluster"),
     // Invocations.

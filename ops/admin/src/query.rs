@@ -1,10 +1,10 @@
-//! `POST /query` for one statement: the number of unfinished invocations of a deployment.
+//! `POST /query` without the feature `sql`. It answers one statement: the number of unfinished invocations of a deployment.
 //!
 //! `restate services describe` sends it for each older deployment of a service. All other SQL is refused.
 
 mod arrow;
 
-use abide_api::NATIVE_DEPLOYMENT;
+use abide_api::{NATIVE_DEPLOYMENT, QueryBody};
 use abide_engine::engine::Engine;
 use abide_model::error::UNSUPPORTED;
 use axum::Router;
@@ -13,7 +13,6 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use bytes::Bytes;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::answer::{self, AdminError};
@@ -25,19 +24,15 @@ const STATEMENT: &str =
 /// Invocation ids that are read at a time.
 const PAGE_IDS: usize = 1_000;
 
-#[derive(Deserialize)]
-struct QueryBody {
-    query: String,
-}
-
 pub(super) fn routes() -> Router<Engine> {
     Router::new().route("/query", post(query))
 }
 
 async fn query(State(engine): State<Engine>, headers: HeaderMap, body: Bytes) -> Result<Response, AdminError> {
-    let QueryBody { query } = request::json(&body)?;
+    let QueryBody { query, .. } = request::json(&body)?;
     let Some((column, deployment)) = parse(&query) else {
-        let text = format!("SQL is not supported, except `{STATEMENT}`; use the `abide` command instead");
+        let text =
+            "this node was built without the feature `sql`; enable it on the crate `abide`, or query another node";
         return Err(AdminError::new(StatusCode::UNPROCESSABLE_ENTITY, UNSUPPORTED, text));
     };
     let count = count_unfinished(&engine, deployment).await?;

@@ -19,6 +19,7 @@ mod restore;
 mod schedules;
 mod services;
 mod snapshots;
+mod sql;
 mod state;
 mod status;
 mod store;
@@ -109,6 +110,8 @@ enum CliCommand {
     /// Read and edit the state of objects.
     #[command(subcommand)]
     State(state::StateCommand),
+    /// Run a read-only SQL query over invocations, state and the cluster.
+    Sql(sql::SqlCommand),
     /// Manage one-way invocations that failed permanently.
     #[command(subcommand, visible_alias = "dl")]
     Deadletters(deadletters::LettersCommand),
@@ -187,6 +190,7 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::Deployments(command) => deployments::run(&context, command),
         CliCommand::Invocations(command) => invocations::run(&context, command),
         CliCommand::Schedules(command) => schedules::run(&context, command),
+        CliCommand::Sql(command) => sql::run(&context, command),
         CliCommand::State(command) => state::run(&context, command),
         CliCommand::Deadletters(command) => deadletters::run(&context, command),
         CliCommand::Tokens(command) => tokens::run(&context, command),

@@ -49,6 +49,8 @@ mod service_protocol;
 mod shutdown;
 mod slow_disk;
 mod snapshot_restore;
+#[cfg(feature = "sql")]
+mod sql;
 mod supervision;
 mod timers;
 mod version;

@@ -1,33 +1,59 @@
 //! Restate's own command line against a node that also has native services.
 
+#[cfg(feature = "sql")]
+mod queries;
+
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use abide_api::NATIVE_DEPLOYMENT;
-use e2e::{Program, wait};
+use e2e::{Process, Program, wait};
 use serde_json::{Value, json};
 
 use super::{MODES, Sdk, installed, probe};
 
-#[tokio::test]
-async fn restate_command_registers_lists_describes_and_configures() {
-    let Some((folder, launcher)) = installed("typescript", "node_modules/.bin/restate") else { return };
-    let Some((name, service)) = probe(Sdk::TypeScript, &MODES[0], "") else { return };
-    let program = Program::new(env!("CARGO_BIN_EXE_e2e-bank"));
-    let process = program.start();
-    let restate = |arguments: &str, expected: &[&str]| {
-        let mut command = Command::new(folder.join("node_modules/.bin/node"));
-        command.arg(&launcher).arg("--yes").args(arguments.split(' ')).stdin(Stdio::null());
+struct RestateCommand<'a> {
+    launcher: PathBuf,
+    program: &'a Program,
+    process: &'a Process,
+}
+
+impl<'a> RestateCommand<'a> {
+    fn new(program: &'a Program, process: &'a Process) -> Option<Self> {
+        installed("typescript", "node_modules/.bin/restate").map(|(_, launcher)| Self { launcher, program, process })
+    }
+
+    /// Splits `arguments` at spaces.
+    fn command(&self, arguments: &str) -> Command {
+        let Self { launcher, program, process } = self;
+        let mut command = Command::new(launcher.with_file_name("node"));
+        command.arg(launcher).arg("--yes").args(arguments.split(' ')).stdin(Stdio::null());
         // The developer's own profile, tokens and proxies must not apply.
         command.env_clear().current_dir(program.path("")).env("RESTATE_CLI_CONFIG_HOME", program.path("restate"));
         command.env("RESTATE_ADMIN_URL", process.admin.base()).env("RESTATE_INGRESS_URL", process.ingress.base());
-        let output = command.env("DO_NOT_TRACK", "1").env("NO_COLOR", "1").output().unwrap();
+        command.env("DO_NOT_TRACK", "1").env("NO_COLOR", "1").env("EDITOR", program.path("editor"));
+        command
+    }
+
+    /// Asserts that the command succeeds and prints every `expected` text. Returns its output.
+    fn ok(&self, arguments: &str, expected: &[&str]) -> String {
+        let output = self.command(arguments).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success(), "restate {arguments}: {text}");
         for part in expected {
             assert!(text.contains(part), "restate {arguments} does not print `{part}`: {text}");
         }
         text
-    };
+    }
+}
+
+#[tokio::test]
+async fn restate_command_registers_lists_describes_and_configures() {
+    let Some((name, service)) = probe(Sdk::TypeScript, &MODES[0], "") else { return };
+    let program = Program::new(env!("CARGO_BIN_EXE_e2e-bank"));
+    let process = program.start();
+    let Some(command) = RestateCommand::new(&program, &process) else { return };
+    let restate = |arguments: &str, expected: &[&str]| command.ok(arguments, expected);
     wait::until("the service listens", || async {
         let answer = process.admin.json("/deployments", json!({ "uri": service.uri, "dry_run": true })).expect().await;
         if answer.status < 300 { Ok(()) } else { Err(answer.text()) }
@@ -69,7 +95,10 @@ async fn restate_command_registers_lists_describes_and_configures() {
         if rows == json!([{ "n": 7 }]) { Ok(()) } else { Err(rows.to_string()) }
     })
     .await;
-    assert_eq!(query(&format!("{count} and 1 = 0")).expect().await.status, 422);
+    let other = query(&format!("{count} and 1 = 0")).expect().await;
+    // Another crate in the build may have enabled the feature.
+    let expected = if other.status == 422 { "feature `sql`" } else { r#"{"n":0}"# };
+    assert!(other.text().contains(expected), "{}", other.text());
     let (_, newer) = probe(Sdk::TypeScript, &MODES[0], "").unwrap();
     super::register(&process.admin, &newer).await;
     for arguments in [&format!("services describe {name}"), "deployments list --extra"] {
