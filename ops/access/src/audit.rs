@@ -5,6 +5,7 @@ mod page;
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use abide_api::Identity;
 use abide_engine::clock;
@@ -13,6 +14,7 @@ use abide_model::access::{AUDIT_BATCH_MAX, AccessAction, AuditBatch, AuditClass,
 
 use crate::{Authenticator, secret};
 
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of entries of one class that wait for a quorum.
 const QUEUED_MAX: usize = 4_096;
 /// Time within which equal reads and refusals share an entry, in ms.
@@ -133,8 +135,13 @@ impl Authenticator {
         self.0.audit.classes()[event.class as usize].add(row, clock::wall().0);
     }
 
+    /// Waits up to a second until the queued entries are stored. They stay queued after a failure.
+    pub async fn flush_audit(&self) {
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.store_audit()).await;
+    }
+
     /// Stores the queued entries. Cancelling the future loses none.
-    pub async fn flush_audit(&self) -> Result<(), EngineError> {
+    pub(crate) async fn store_audit(&self) -> Result<(), EngineError> {
         let mut unsent = self.0.audit.unsent.lock().await;
         let mut has_more = true;
         loop {

@@ -66,15 +66,17 @@ impl Authenticator {
             () = stop.requested() => {}
         }
         self.0.audit.close_windows(u64::MAX);
-        let _ = timeout(STOP_TIMEOUT, self.flush_audit()).await;
+        let _ = timeout(STOP_TIMEOUT, self.store_audit()).await;
     }
 
     /// Returns whether a majority of the nodes has reported whether it requires tokens.
     fn knows_majority(&self) -> bool {
         let cluster = self.0.engine.cluster();
-        let members = cluster.wanted().nodes.values().filter(|row| row.state() != NodeState::Removed).count();
+        let wanted = cluster.wanted();
+        let members = wanted.nodes.values().filter(|row| row.state() != NodeState::Removed).count();
         let others = cluster.statuses().keys().filter(|node| **node != cluster.node()).count();
-        if members == 0 { others > 0 } else { others >= members / 2 }
+        // The tables of a new node are incomplete until they list the node itself.
+        if wanted.nodes.contains_key(&cluster.node()) { others >= members / 2 } else { others > 0 }
     }
 
     async fn store_periodically(&self) {
@@ -85,7 +87,7 @@ impl Authenticator {
                 continue;
             }
             self.0.audit.close_windows(clock::wall().0);
-            let mut results = vec![self.register().await, self.flush_audit().await, self.store_uses().await];
+            let mut results = vec![self.register().await, self.store_audit().await, self.store_uses().await];
             if expired.elapsed() >= EXPIRY_INTERVAL {
                 expired = Instant::now();
                 results.push(self.expire_audit().await);

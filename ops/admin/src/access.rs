@@ -5,7 +5,6 @@ mod redact;
 mod rule;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use abide_access::{Authenticator, Denial, bearer};
 use abide_api::{Identity, Role};
@@ -17,9 +16,6 @@ use axum::response::{IntoResponse, Response};
 use self::record::RequestRecord;
 use self::rule::AccessRule;
 use super::{AdminError, BODY_BYTES_MAX};
-
-/// Time that the response to a change waits for its audit entry. The entry stays queued afterwards.
-const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The middleware around every route of the API. It adds the caller's `Arc<Identity>` to the request if tokens are required.
 pub(super) async fn check(State(access): State<Authenticator>, request: Request, next: Next) -> Response {
@@ -38,9 +34,9 @@ pub(super) async fn check(State(access): State<Authenticator>, request: Request,
     head.extensions.remove::<Arc<Identity>>();
     if let Some(identity) = &identity {
         record.identify(identity);
-        if !identity.role.includes(role) && !rule.allows_any_role() {
-            let Identity { name, role: has, .. } = &**identity;
-            let message = format!("this request needs the role `{role}`, but `{name}` has the role `{has}`");
+        if !rule.allows_any_role()
+            && let Err(message) = authorize(identity, role)
+        {
             return refuse(record, Denial::not_permitted(message));
         }
         head.extensions.insert(Arc::clone(identity));
@@ -55,7 +51,7 @@ pub(super) async fn check(State(access): State<Authenticator>, request: Request,
     record.finish(response.status());
     match identity {
         Some(_) if rule.is_change() => {
-            let _ = tokio::time::timeout(AUDIT_TIMEOUT, access.flush_audit()).await;
+            access.flush_audit().await;
             response
         }
         Some(identity) if !identity.role.includes(Role::Read) && rule.needs_redaction() => {
@@ -63,6 +59,17 @@ pub(super) async fn check(State(access): State<Authenticator>, request: Request,
         }
         _ => response,
     }
+}
+
+fn authorize(Identity { name, role, services, key_prefixes, .. }: &Identity, needed: Role) -> Result<(), String> {
+    if !role.includes(needed) {
+        return Err(format!("this request needs the role `{needed}`, but `{name}` has the role `{role}`"));
+    }
+    // A JWT can combine these limits with any role, and admin routes do not apply them.
+    if !services.is_empty() || !key_prefixes.is_empty() {
+        return Err(format!("`{name}` is limited to services or key prefixes, so it may use only the ingress"));
+    }
+    Ok(())
 }
 
 fn refuse(record: RequestRecord<'_>, denial: Denial) -> Response {

@@ -53,5 +53,6 @@ mod snapshot_restore;
 mod sql;
 mod supervision;
 mod timers;
+mod tokens;
 mod version;
 mod workflow;

@@ -1,7 +1,7 @@
 //! Tracks whether this node must require tokens.
 //!
-//! The meta tables decide, but the replica of a new or returning node lags. Status reports close that gap: they arrive before
-//! the node learns any leader.
+//! The meta tables decide, but the replica of a new or returning node lags. Status reports close that gap, and a
+//! starting node waits for them before it serves.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -24,7 +24,7 @@ impl Authenticator {
         if !self.0.engine.has_access_tables() {
             return Ok(page);
         }
-        self.flush_audit().await?;
+        self.flush_audit().await;
         let oldest = clock::wall().0.saturating_sub(AUDIT_RETENTION_MS);
         let has_name = |row: &AuditRow, name: &str| row.name.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name));
         loop {

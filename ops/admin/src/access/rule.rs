@@ -11,7 +11,6 @@ const DIAGNOSES: &[&str] = &[
     "/version",
     "/whoami",
     "/now",
-    "/problems",
     "/cluster",
     "/cluster/nodes",
     "/cluster/nodes/{id}",

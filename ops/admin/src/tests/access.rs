@@ -8,8 +8,9 @@ use abide_model::id::PartitionId;
 
 use super::*;
 
-/// JWTs with the role `admin`, signed by the key of `issuer.pem`. They differ only in their audience.
+/// JWTs with the role `admin`, signed by the key of `issuer.pem`.
 const ADMIN_JWT: &str = include_str!("access/audience-abide.jwt").trim_ascii();
+const LIMITED_JWT: &str = include_str!("access/limited.jwt").trim_ascii();
 const FOREIGN_JWT: &str = include_str!("access/audience-other.jwt").trim_ascii();
 
 /// Each role, with the roles of the admin routes that it may use.
@@ -117,6 +118,7 @@ async fn every_route_with_every_credential_gets_documented_status() {
         ("unknown", format!("abd_{}", "0".repeat(48)), None),
         ("expired", api.token("expired", "admin", "1ms").await, None),
         ("revoked", api.token("revoked", "admin", "never").await, None),
+        ("limited to a service", LIMITED_JWT.to_owned(), Some(&[][..])),
         ("wrong audience", FOREIGN_JWT.to_owned(), None),
     ];
     api.admin("DELETE /tokens/revoked", Value::Null).await;
@@ -175,10 +177,11 @@ async fn route_missing_from_table_needs_admin() {
     assert_eq!(api.send(&operate, "GET /nothing", &Value::Null).await.0, 404);
 
     let access = Authenticator::new(&api.0.engine, &Config::default()).unwrap();
-    let unlisted = Router::new().route("/invocations/dump", axum::routing::get(|| async {}));
+    let path = "/invocations/dump";
+    let unlisted = Router::new().route(path, axum::routing::get(|| async {}));
     api.0.router = unlisted.layer(middleware::from_fn_with_state(access, crate::access::check));
     for (token, status) in [("", 401), (&operate, 403), (&admin, 200)] {
-        assert_eq!(api.send(token, "GET /invocations/dump", &Value::Null).await.0, status);
+        assert_eq!(api.send(token, &format!("GET {path}"), &Value::Null).await.0, status);
     }
 }
 

@@ -1,0 +1,163 @@
+//! Tokens on real nodes: the first token, lockouts, restores, and revocation in a cluster.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::Instant;
+
+use e2e::cluster::{Plan, Status};
+use e2e::{Cli, Cluster, Http, Process, Program, Sent, files, report, wait};
+use futures_util::future::join_all;
+use hyper::Method;
+use serde_json::{Value, json};
+
+const ACTORS: &str = env!("CARGO_BIN_EXE_e2e-actors");
+const REQUIRED: &str = "ABIDE_AUTH__REQUIRED";
+
+fn node_token(data: &Path) -> String {
+    fs::read_to_string(data.join("admin-token")).unwrap().trim().to_owned()
+}
+
+fn cli(process: &Process, token: &str) -> Cli {
+    Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), process).env("ABIDE_TOKEN", token)
+}
+
+fn with(token: &str, request: Sent) -> Sent {
+    request.header("authorization", format!("Bearer {token}"))
+}
+
+async fn status(http: &Http, path: &str, token: &str) -> u16 {
+    with(token, http.get(path)).expect().await.status
+}
+
+/// Returns the statuses of a read on the admin port and on the ingress.
+async fn statuses(cluster: &Cluster, place: usize, token: &str) -> (u16, u16) {
+    let node = cluster.node(place);
+    tokio::join!(status(&node.admin, "/services", token), status(&node.ingress, "/Counter/c/get", token))
+}
+
+async fn create(admin: &Http, root: &str, name: &str) -> String {
+    let created = with(root, admin.json("/tokens", json!({ "name": name, "role": "operate" }))).expect().await;
+    created.field("token").as_str().unwrap_or_else(|| panic!("{created:?}")).to_owned()
+}
+
+#[tokio::test]
+async fn admin_token_file_gives_first_access_and_ends_a_lockout() {
+    let mut program = Program::new(ACTORS).env(REQUIRED, "true").env("RUST_LOG", "debug");
+    let (process, file) = (program.start(), program.data().join("admin-token"));
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    let first = node_token(&program.data());
+    let abide = cli(&process, &first);
+    let ci = abide.ok("tokens create --name ci --role operate --expires 90d")["token"].as_str().unwrap().to_owned();
+    assert!(abide.ok("tokens list")["tokens"][1]["last_used_at"].is_null());
+    assert_eq!(status(&process.admin, "/services", &ci).await, 200);
+    assert!(abide.ok("tokens list")["tokens"][1]["last_used_at"].is_string());
+    assert!(abide.run("tokens stop-requiring -y").stderr.contains("restart n1"));
+    abide.ok("tokens revoke admin-n1 -y");
+    assert!(!process.said().contains(&ci) && !process.said().contains(&first));
+    process.kill();
+    for (path, bytes) in files::snapshot(&program.data()) {
+        assert!(!String::from_utf8_lossy(&bytes.unwrap_or_default()).contains(&ci), "{}", path.display());
+    }
+
+    // Neither a restart nor a forgotten setting opens the node.
+    program.set_env(REQUIRED, "false");
+    let process = program.start();
+    for (token, expected) in [("", 401), (&first, 401), (&ci, 200)] {
+        assert_eq!(status(&process.admin, "/services", token).await, expected);
+    }
+    process.stop();
+
+    fs::write(&file, "password").unwrap();
+    assert!(program.run().stderr.contains("delete the file"));
+    fs::remove_file(&file).unwrap();
+    let process = program.start();
+    let abide = cli(&process, &node_token(&program.data()));
+    let revocation = &abide.ok("audit --name admin-n1")["entries"][0];
+    assert_eq!((&revocation["path"], &revocation["address"]), (&json!("/tokens/admin-n1"), &json!("127.0.0.1")));
+    abide.ok("tokens stop-requiring -y");
+    assert_eq!(status(&process.admin, "/services", "").await, 200);
+    process.stop();
+}
+
+#[tokio::test]
+async fn restored_cluster_keeps_its_tokens_and_stays_closed() {
+    let mut program = Program::new(ACTORS).env(REQUIRED, "true").env("ABIDE_PARTITIONS", "1");
+    let store = program.path("snapshots").display().to_string();
+    program.set_env("ABIDE_SNAPSHOT__TO", &store);
+    let process = program.start();
+    let root = node_token(&program.data());
+    let (ci, abide) = (create(&process.admin, &root, "ci").await, cli(&process, &root));
+    abide.ok("snapshot create");
+    process.stop();
+    fs::remove_dir_all(program.data()).unwrap();
+    abide.ok(&format!("cluster restore --from {store} --data {}", program.data().display()));
+    program.set_env(REQUIRED, "false");
+    let process = program.start();
+    for (token, expected) in [("", 401), (&ci, 200), (&node_token(&program.data()), 200)] {
+        assert_eq!(status(&process.admin, "/services", token).await, expected);
+    }
+    assert!(cli(&process, &ci).ok("audit --name admin-n1").to_string().contains("/tokens"));
+    process.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revoked_token_is_refused_during_failover_and_without_quorum() {
+    let mut cluster = Plan::new(ACTORS).env("ABIDE_PARTITIONS", "1").start(3).await;
+    cluster.stop(0);
+    cluster.set_env(0, REQUIRED, "true");
+    cluster.restart(0);
+    let root = node_token(&cluster.node(0).data());
+    for place in 0..3 {
+        wait::until("one node's setting closes all nodes", || async {
+            let seen = (statuses(&cluster, place, "").await, statuses(&cluster, place, &root).await);
+            if seen == ((401, 401), (200, 200)) { Ok(()) } else { Err(seen) }
+        })
+        .await;
+    }
+    let token = create(&cluster.node(1).admin, &root, "first").await;
+    assert_eq!(statuses(&cluster, 2, &token).await, (200, 200), "a new token works at once");
+
+    let leader = wait::until("meta has a leader", || async {
+        let view: Status = with(&root, cluster.node(0).admin.get("/cluster")).ok().await;
+        let meta = view.partitions.iter().find(|partition| partition.id == "meta").unwrap();
+        meta.leader.as_ref().and_then(|id| cluster.place(&view, id)).ok_or("none")
+    })
+    .await;
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    let admin = cluster.node(others[0]).admin.clone();
+    let revoke = |name: &str| with(&root, admin.request(Method::DELETE, &format!("/tokens/{name}"))).ok::<Value>();
+    cluster.kill(leader);
+    let begun = Instant::now();
+    let refused = join_all(others.map(async |place| {
+        wait::until("the token is refused", || async {
+            let admin = &cluster.node(place).admin;
+            assert_eq!(status(admin, "/services", &root).await, 200, "a failover fails no valid request");
+            if status(admin, "/services", &token).await == 401 { Ok(begun.elapsed()) } else { Err(place) }
+        })
+        .await
+    }));
+    let revoked = async {
+        revoke("first").await;
+        for place in others {
+            assert_eq!(statuses(&cluster, place, &token).await, (401, 401));
+        }
+    };
+    let (times, ()) = tokio::join!(refused, revoked);
+    report(&format!("a token that was revoked as the meta leader died was refused after {times:?}"));
+    cluster.restart(leader);
+    assert_eq!(statuses(&cluster, leader, &token).await, (401, 401));
+
+    // This node misses the revocation, and then reaches no other node.
+    let token = create(&admin, &root, "second").await;
+    assert_eq!(statuses(&cluster, leader, &token).await, (200, 200));
+    cluster.stop(leader);
+    revoke("second").await;
+    others.into_iter().for_each(|place| cluster.kill(place));
+    cluster.restart(leader);
+    assert_eq!(statuses(&cluster, leader, &token).await, (503, 503));
+    for path in ["/metrics", "/cluster"] {
+        let admin = &cluster.node(leader).admin;
+        assert_eq!((status(admin, path, &root).await, status(admin, path, "").await), (200, 401));
+    }
+}
