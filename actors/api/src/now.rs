@@ -126,10 +126,10 @@ pub struct Activity {
     pub ended: Vec<u32>,
     /// How many of them failed.
     pub failed: Vec<u32>,
-    /// The median latency of external requests.
+    /// The median time from acceptance to completion.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answered_p50_ms: Option<f64>,
-    /// The 99th percentile latency of external requests.
+    /// The 99th percentile of that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answered_p99_ms: Option<f64>,
 }

@@ -3,24 +3,39 @@
 //! Conditions are separated by spaces, and all must match. A value with spaces is quoted (`key="a b"`) and may contain the escapes
 //! `\"` and `\\`.
 
+mod search;
+
 use std::time::Duration;
 
-use abide_api::input::duration;
-use abide_api::{Column, Invocation, Status};
+use abide_api::input::{duration, time_or_utc};
+use abide_api::{CONDITIONS, Column, Finish, Invocation, Status, status_named};
 use abide_model::id::{InvocationId, Millis};
 
-/// Built-in condition names. Any other name refers to a [`Column`].
-const NAMES: [&str; 5] = ["status", "id", "error", "older", "newer"];
+use crate::sorted::{Condition, Summary};
+use search::{IdPrefix, SearchText};
+
+/// Maximum ids in the condition `id`.
+const IDS_MAX: usize = 100;
+const SEARCH_BYTES_MAX: usize = 2_048;
 
 /// Conditions that must all match. An absent condition matches every invocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// The accepted statuses. An empty list accepts all.
     pub statuses: Vec<Status>,
+    /// The result that completed invocations must have, from the status `failed` or `succeeded`.
+    finish: Option<Finish>,
     /// Required values of columns.
     facts: Vec<(&'static Column, String)>,
-    /// Prefix of the printed id.
-    id: Option<String>,
+    /// The only invocations that can match, in order. An empty list accepts all.
+    pub(crate) ids: Vec<InvocationId>,
+    id_prefix: Option<IdPrefix>,
+    key_prefix: Option<String>,
+    search: Option<SearchText>,
+    /// The earliest time of acceptance.
+    since: Option<Millis>,
+    /// The time before which the invocation was accepted.
+    until: Option<Millis>,
     /// Substring of the last failure.
     error: Option<String>,
     /// Minimum time since acceptance.
@@ -72,24 +87,48 @@ impl Filter {
             return Err(format!("the value is missing; write `{name}=…`"));
         }
         match name {
-            "status" => {
-                if !self.statuses.is_empty() {
-                    return Err(twice(name));
-                }
-                for part in value.split(',') {
-                    let known = Status::ALL.into_iter().find(|known| known.word() == part);
-                    let all = || Status::ALL.map(Status::word).join(", ");
-                    self.statuses.push(known.ok_or_else(|| format!("`{part}` is not a status; there are {}", all()))?);
-                }
-                Ok(())
-            }
+            "status" if !self.statuses.is_empty() => Err(twice(name)),
+            "status" => self.add_statuses(&value),
+            "id" if !self.ids.is_empty() || self.id_prefix.is_some() => Err(twice(name)),
             "id" if !value.starts_with("inv_1") => Err("ids begin with `inv_1`".to_owned()),
-            "id" => put(&mut self.id, name, value),
+            "id" => self.add_ids(&value),
+            "key-prefix" => put(&mut self.key_prefix, name, value),
+            "search" if value.len() > SEARCH_BYTES_MAX => Err(format!("the text exceeds {SEARCH_BYTES_MAX} bytes")),
+            "search" => put(&mut self.search, name, SearchText::new(&value)),
+            "since" => put(&mut self.since, name, time_or_utc(&value)?),
+            "until" => put(&mut self.until, name, time_or_utc(&value)?),
             "error" => put(&mut self.error, name, value),
             "older" => put(&mut self.older, name, duration(&value)?),
             "newer" => put(&mut self.newer, name, duration(&value)?),
             _ => self.add_fact(name, value),
         }
+    }
+
+    fn add_statuses(&mut self, names: &str) -> Result<(), String> {
+        for name in names.split(',') {
+            let (status, finish) = status_named(name).ok_or_else(|| {
+                let all = Status::ALL.map(Status::word).join(", ");
+                format!("`{name}` is not a status; there are {all}, failing, failed, succeeded")
+            })?;
+            let is_new = !self.statuses.contains(&status);
+            if status == Status::Completed {
+                self.finish = finish.filter(|_| is_new || self.finish == finish);
+            }
+            self.statuses.extend(is_new.then_some(status));
+        }
+        Ok(())
+    }
+
+    fn add_ids(&mut self, text: &str) -> Result<(), String> {
+        match text.split(',').map(str::parse).collect::<Result<Vec<InvocationId>, _>>() {
+            Ok(ids) if ids.len() > IDS_MAX => return Err(format!("`id` takes at most {IDS_MAX} ids")),
+            Ok(ids) => self.ids = ids,
+            Err(error) if text.contains(',') => return Err(error.to_string()),
+            Err(_) => self.id_prefix = Some(IdPrefix::new(text)),
+        }
+        self.ids.sort_unstable();
+        self.ids.dedup();
+        Ok(())
     }
 
     fn add_fact(&mut self, name: &str, value: String) -> Result<(), String> {
@@ -122,23 +161,67 @@ impl Filter {
         self
     }
 
-    /// Returns the only invocation that can match.
-    pub(super) fn only(&self) -> Option<InvocationId> {
-        self.id.as_ref().and_then(|id| id.parse().ok())
+    /// Returns whether all completed matches have failed.
+    pub(crate) fn excludes_successes(&self) -> bool {
+        self.finish == Some(Finish::Failure) || self.value("result") == Some("failure")
     }
 
     /// Returns whether an invocation matches at time `now`.
-    pub(super) fn matches(&self, invocation: &Invocation, now: Millis) -> bool {
-        let age = Duration::from_millis(now.0.saturating_sub(invocation.created_at.0.0));
-        (self.statuses.is_empty() || self.statuses.contains(&invocation.status))
-            && self.facts.iter().all(|(column, wanted)| column.of(invocation).is_some_and(|fact| fact.is(wanted)))
-            && self.error.as_ref().is_none_or(|part| {
-                let last = invocation.last_failure.as_ref().map(|failure| failure.message.as_str());
-                invocation.completion_failure.as_deref().or(last).is_some_and(|message| message.contains(part))
-            })
-            && self.older.is_none_or(|older| age > older)
-            && self.newer.is_none_or(|newer| age < newer)
-            && self.id.as_ref().is_none_or(|id| invocation.id.starts_with(id))
+    pub(crate) fn matches(&self, id: InvocationId, it: &Invocation, now: Millis) -> bool {
+        let last = it.last_failure.as_ref().map(|failure| failure.message.as_str());
+        let error = it.completion_failure.as_deref().or(last).unwrap_or_default();
+        let [key, schedule, idempotency_key] =
+            [&it.target_service_key, &it.schedule, &it.idempotency_key].map(|text| text.as_deref().unwrap_or_default());
+        let texts = [it.target.as_str(), error, schedule, idempotency_key];
+        self.has_status(it.status, it.completion_result)
+            && self.has_time(it.created_at.0, now)
+            && self.has_id(id)
+            && self.has_facts(it)
+            && self.key_prefix.as_ref().is_none_or(|prefix| key.starts_with(prefix))
+            && self.error.as_ref().is_none_or(|part| error.contains(part))
+            && self
+                .search
+                .as_ref()
+                .is_none_or(|search| search.matches(id, &it.target_service_name, &it.target_handler_name, texts))
+    }
+
+    /// Like [`Filter::matches`], without the conditions on columns.
+    pub(crate) fn admits(&self, it: &Summary, now: Millis) -> bool {
+        self.has_status(it.status, it.finish)
+            && self.has_time(Millis(it.created_at), now)
+            && self.has_id(it.id())
+            && self.key_prefix.as_ref().is_none_or(|prefix| it.key().starts_with(prefix))
+            && self.error.as_ref().is_none_or(|part| it.error().contains(part))
+            && self
+                .search
+                .as_ref()
+                .is_none_or(|search| search.matches(it.id(), it.service(), it.handler(), it.searched()))
+    }
+
+    /// Returns the conditions on columns, or `None` if summaries lack one of the columns.
+    pub(crate) fn conditions(&self) -> Option<Vec<Condition>> {
+        self.facts.iter().map(|(column, wanted)| Condition::new(column.name, wanted)).collect()
+    }
+
+    pub(crate) fn has_facts(&self, invocation: &Invocation) -> bool {
+        self.facts.iter().all(|(column, wanted)| column.of(invocation).is_some_and(|fact| fact.is(wanted)))
+    }
+
+    fn has_status(&self, status: Status, finish: Option<Finish>) -> bool {
+        (self.statuses.is_empty() || self.statuses.contains(&status))
+            && (status != Status::Completed || self.finish.is_none() || self.finish == finish)
+    }
+
+    fn has_time(&self, created_at: Millis, now: Millis) -> bool {
+        self.older.is_none_or(|older| now - created_at > older)
+            && self.newer.is_none_or(|newer| now - created_at < newer)
+            && self.since.is_none_or(|since| created_at >= since)
+            && self.until.is_none_or(|until| created_at < until)
+    }
+
+    fn has_id(&self, id: InvocationId) -> bool {
+        (self.ids.is_empty() || self.ids.binary_search(&id).is_ok())
+            && self.id_prefix.as_ref().is_none_or(|prefix| prefix.matches(id))
     }
 }
 
@@ -148,7 +231,7 @@ fn put<T>(field: &mut Option<T>, name: &str, value: T) -> Result<(), String> {
 
 fn names() -> String {
     let columns = Column::ALL.iter().filter(|column| column.filters).map(|column| column.name);
-    NAMES.into_iter().chain(columns).collect::<Vec<_>>().join(", ")
+    CONDITIONS.into_iter().chain(columns).collect::<Vec<_>>().join(", ")
 }
 
 fn twice(name: &str) -> String {
@@ -207,7 +290,7 @@ mod tests {
         assert_eq!((filter.older, filter.newer), (hours(1), hours(26)));
         let rest = "id=inv_1a idempotency-key=a=b result=failure error=\"no route\" attempts=3";
         let filter = Filter::parse(rest).unwrap();
-        assert_eq!((filter.id.as_deref(), filter.error.as_deref()), (Some("inv_1a"), Some("no route")));
+        assert_eq!((&filter.id_prefix, filter.error.as_deref()), (&Some(IdPrefix::new("inv_1a")), Some("no route")));
         assert_eq!((filter.value("idempotency-key"), filter.value("result")), (Some("a=b"), Some("failure")));
         assert!(!filter.is_empty());
         assert!(Filter::parse("  ").unwrap().is_empty());
@@ -228,6 +311,7 @@ mod tests {
             ("key=\"a\"b", 1, "key=\"a\"b", "expected a space"),
             ("key=\"\\n\"", 1, "key=\"\\n\"", "backslash"),
             ("id=sched_1", 1, "id=sched_1", "inv_1"),
+            ("id=inv_1a,inv_1b", 1, "id=inv_1a,inv_1b", "not an invocation id"),
             ("result=maybe", 1, "result=maybe", "success"),
             ("accepted=now", 1, "accepted=now", "not something to filter by"),
         ] {

@@ -24,17 +24,12 @@ macro_rules! common {
             target: target.to_string(),
             created_at: time($row.created_at),
             started_at: moment($row.started_at),
-            invoked_by: match () {
-                () if repeats.is_some() => InvokedBy::RestartAsNew,
-                () if !$row.schedule.is_empty() => InvokedBy::Schedule,
-                () if made_by.is_some() => InvokedBy::Service,
-                () => InvokedBy::Ingress,
-            },
+            invoked_by: source(repeats.is_some(), &$row.schedule, made_by.is_some()),
             invoked_by_id: made_by,
             caller: text(Some($row.caller)),
             attempt: $row.attempt,
             journal_size: $row.journal_len,
-            deployment_id: deployment(version.as_deref()),
+            deployment_id: deployment(version.as_deref()).to_owned(),
             version,
             // The engine generates the idempotency key of a workflow's run, so hide it.
             idempotency_key: $row.idempotency_key.filter(|_| target.run_object().is_none()),
@@ -56,8 +51,17 @@ macro_rules! common {
 }
 
 /// Returns the deployment for a code version. A deployment uses its id as the version.
-fn deployment(version: Option<&str>) -> String {
-    version.filter(|version| version.starts_with("dp_")).unwrap_or(NATIVE_DEPLOYMENT).to_owned()
+pub(crate) fn deployment(version: Option<&str>) -> &str {
+    version.filter(|version| version.starts_with("dp_")).unwrap_or(NATIVE_DEPLOYMENT)
+}
+
+pub(crate) fn source(is_restart: bool, schedule: &str, has_caller: bool) -> InvokedBy {
+    match () {
+        () if is_restart => InvokedBy::RestartAsNew,
+        () if !schedule.is_empty() => InvokedBy::Schedule,
+        () if has_caller => InvokedBy::Service,
+        () => InvokedBy::Ingress,
+    }
 }
 
 #[must_use]
@@ -176,7 +180,8 @@ fn attempt(failed: &FailedAttempt) -> Attempt {
     }
 }
 
-fn outcome(outcome: &Outcome) -> Option<abide_api::Outcome> {
+#[must_use]
+pub fn outcome(outcome: &Outcome) -> Option<abide_api::Outcome> {
     Some(match outcome.kind.as_ref()? {
         OutcomeKind::Success(value) => abide_api::Outcome::Success { bytes: value.len(), value: content(value) },
         OutcomeKind::Failure(failed) => abide_api::Outcome::Failure { failure: failure(failed) },

@@ -14,6 +14,7 @@ use abide_model::table::{Applied, Completions, Group, Invocations, Listings, Sta
 use abide_model::view::{RawView, ReadError, RowKey, View};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
 
 use crate::{BadCursor, Budget, Filter, invocation, key_after, visit, waits};
 
@@ -77,7 +78,7 @@ pub struct ScanPlan {
 impl ScanPlan {
     #[must_use]
     pub fn new(filter: Filter, now: Millis) -> Self {
-        let of_id = filter.only().map(|id| id.partition_key);
+        let of_id = filter.ids.first().filter(|_| filter.ids.len() == 1).map(|id| id.partition_key);
         let partition_key = of_id.or_else(|| filter.value("key").map(PartitionKey::of));
         Self { filter, now, partition_key, by_id: false }
     }
@@ -93,6 +94,15 @@ impl ScanPlan {
     #[must_use]
     pub fn partition(&self, count: u32) -> Option<PartitionId> {
         self.partition_key.map(|key| PartitionId::of(key, count))
+    }
+
+    /// Returns the plan for one of `count` partitions, or `None` if nothing in it can match.
+    #[must_use]
+    pub fn within(mut self, partition: PartitionId, count: u32) -> Option<Self> {
+        let has_ids = !self.filter.ids.is_empty();
+        self.filter.ids.retain(|id| PartitionId::of(id.partition_key, count) == partition);
+        let is_elsewhere = self.partition(count).is_some_and(|only| only != partition);
+        if is_elsewhere || (has_ids && self.filter.ids.is_empty()) { None } else { Some(self) }
     }
 
     /// Returns whether a cursor is valid for this plan and `count` partitions.
@@ -121,7 +131,7 @@ impl ScanPlan {
     fn ranges(&self, listed: bool) -> Vec<Range> {
         let statuses = &self.filter.statuses;
         let (service, handler) = (self.filter.value("service"), self.filter.value("handler"));
-        let in_order = !self.by_id && self.partition_key.is_none();
+        let in_order = !self.by_id && self.partition_key.is_none() && self.filter.ids.is_empty();
         if in_order && listed && self.filter.value("result") == Some("failure") {
             // Only completed invocations have a result.
             let ended = self.wants(|status| status == Status::Completed);
@@ -138,24 +148,40 @@ impl ScanPlan {
                 Range::from(if by_time { Timers::whole() } else { Group::listed(kind, service, handler) })
             }));
         } else if self.wants(|status| status != Status::Completed) {
-            ranges.push(self.bounds::<Invocations>().into());
+            ranges.extend(self.bounds::<Invocations>());
         }
-        if self.wants(|status| status == Status::Completed) {
-            ranges.push(self.bounds::<Completions>().into());
+        if by_status && listed && self.filter.excludes_successes() {
+            ranges.push(Group::listed(StatusKind::Failed, service, handler).into());
+        } else if self.wants(|status| status == Status::Completed) {
+            ranges.extend(self.bounds::<Completions>());
         }
         ranges
     }
 
-    /// Bounds of the ids that can match, in a table whose keys are ids.
-    fn bounds<T: Table<Key = InvocationId>>(&self) -> (RowKey, RowKey) {
-        if let Some(id) = self.filter.only() {
-            let key = T::encode_key(&id);
-            let end = key_after(&key);
-            return (key, end);
+    /// Returns the ranges that remain after `place`.
+    fn remaining(&self, view: &dyn RawView, place: &ListCursor) -> Result<Vec<Range>, ReadError> {
+        let mut ranges = self.ranges(is_listed(view)?);
+        if let ListCursor::Behind(last) = place {
+            // Find the range that contains the cursor. If the index was built meanwhile, none does and the scan restarts.
+            let here = |range: &Range| Some(&range.table()) == last.first() && range.from <= *last;
+            let at = ranges.iter().rposition(here).unwrap_or_default();
+            ranges.drain(..at);
+            if let Some(range) = ranges.first_mut().filter(|range| here(range)) {
+                range.from = key_after(last);
+            }
         }
-        let Some(partition_key) = self.partition_key else { return T::whole() };
-        let id = |unique| T::encode_key(&InvocationId { partition_key, unique });
-        (id(0), key_after(&id(u128::MAX)))
+        Ok(ranges)
+    }
+
+    /// Returns the ranges of the ids that can match, in a table whose keys are ids.
+    fn bounds<T: Table<Key = InvocationId>>(&self) -> Vec<Range> {
+        let range = |first, last| Range { from: T::encode_key(&first), to: key_after(&T::encode_key(&last)) };
+        if !self.filter.ids.is_empty() {
+            return self.filter.ids.iter().map(|id| range(*id, *id)).collect();
+        }
+        let Some(partition_key) = self.partition_key else { return vec![T::whole().into()] };
+        let id = |unique| InvocationId { partition_key, unique };
+        vec![range(id(0), id(u128::MAX))]
     }
 }
 
@@ -261,6 +287,77 @@ pub fn ids(
     Ok(ScanStep { found: matching.into_iter().map(|(id, _)| id).collect(), next, rows: budget.used() })
 }
 
+/// Reads up to `limit` rows after `place`, and returns the rows of [`Invocations`] and [`Completions`] that may match. They stay
+/// encoded, so that another thread than the driver's decodes them.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn rows(
+    view: &dyn RawView,
+    plan: &ScanPlan,
+    place: &ListCursor,
+    limit: usize,
+) -> Result<ScanStep<(RowKey, Bytes)>, ReadError> {
+    let (mut budget, mut found, mut next) = (Budget::default(), Vec::new(), Ok(None));
+    for range in plan.remaining(view, place)?.into_iter().filter(|range| range.from < range.to) {
+        view.scan_raw(&range.from, &range.to, &mut |key, value| {
+            next = named_row(view, key, value).map(|row| {
+                let has_room = budget.take(row.as_ref().map_or(0, |(_, value)| value.len())) && budget.used() < limit;
+                found.extend(row);
+                (!has_room).then(|| ListCursor::Behind(key.into()))
+            });
+            if matches!(next, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        if !matches!(next, Ok(None)) {
+            break;
+        }
+    }
+    Ok(ScanStep { found, next: next?, rows: budget.used() })
+}
+
+/// Returns the invocation's row that a row of a [`Range`] is or refers to.
+fn named_row(view: &dyn RawView, key: &[u8], value: &Bytes) -> Result<Option<(RowKey, Bytes)>, ReadError> {
+    let key = match key.first() {
+        Some(&Timers::TAG) => match Timers::decode_key(key)? {
+            timer if timer.kind == TimerKind::Start => Invocations::encode_key(&timer.invocation),
+            _ => return Ok(None),
+        },
+        Some(&Listings::TAG) => match Listings::decode_key(key)? {
+            listing if listing.group.status == StatusKind::Failed => Completions::encode_key(&listing.invocation),
+            listing => Invocations::encode_key(&listing.invocation),
+        },
+        _ => return Ok(Some((key.into(), value.clone()))),
+    };
+    Ok(view.get_raw(&key)?.map(|value| (key, value)))
+}
+
+/// Returns the documents of the first `ids`, at least one. An invocation that no longer matches has none.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn documents(
+    view: &dyn RawView,
+    plan: &ScanPlan,
+    ids: &[InvocationId],
+) -> Result<Vec<Option<Invocation>>, ReadError> {
+    let (mut budget, mut found) = (Budget::default(), Vec::new());
+    for &id in ids.iter().take(FOUND_MAX) {
+        let (document, bytes) = if let Some(row) = view.get_raw(&Invocations::encode_key(&id))? {
+            let active = invocation::active(id, Invocations::decode_value(&row)?);
+            (Some(Invocation { why: waits::briefly(view, id)?, ..active }), row.len())
+        } else if let Some(row) = view.get_raw(&Completions::encode_key(&id))? {
+            (Some(invocation::completed(id, Completions::decode_value(&row)?)), row.len())
+        } else {
+            (None, 0)
+        };
+        found.push(document.filter(|document| plan.filter.matches(id, document, plan.now)));
+        if !budget.take(bytes) {
+            break;
+        }
+    }
+    Ok(found)
+}
+
 fn walk(
     view: &dyn RawView,
     plan: &ScanPlan,
@@ -269,19 +366,9 @@ fn walk(
     found: &mut Vec<(InvocationId, Invocation)>,
     budget: &mut Budget,
 ) -> Result<Option<ListCursor>, ReadError> {
-    let mut ranges = plan.ranges(is_listed(view)?);
-    if let ListCursor::Behind(last) = place {
-        // Find the range that contains the cursor. If the index was built meanwhile, none does and the scan restarts.
-        let here = |range: &Range| Some(&range.table()) == last.first() && range.from <= *last;
-        let at = ranges.iter().rposition(here).unwrap_or_default();
-        ranges.drain(..at);
-        if let Some(range) = ranges.first_mut().filter(|range| here(range)) {
-            range.from = key_after(last);
-        }
-    }
-    for range in ranges {
+    for range in plan.remaining(view, place)? {
         let last = range.scan_matches(view, budget, |id, invocation| {
-            if plan.filter.matches(&invocation, plan.now) {
+            if plan.filter.matches(id, &invocation, plan.now) {
                 found.push((id, invocation));
             }
             if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -12,6 +12,7 @@ pub(crate) mod listing;
 pub(crate) mod mailbox;
 pub(crate) mod notify;
 pub(crate) mod promise;
+pub(crate) mod receipt;
 pub(crate) mod refusal;
 pub(crate) mod route;
 pub(crate) mod schedule;

@@ -67,7 +67,8 @@ impl World {
                 self.fired.push((due.0, at.0));
                 false
             }
-            Effect::Completed { target, .. } => {
+            Effect::Completed { target, origin, .. } => {
+                *origin = Default::default();
                 self.ended.push(std::mem::take(target));
                 true
             }

@@ -16,7 +16,7 @@ pub use meta::{
     AnnounceNode, Deploy, FoundCluster, JoinNode, MetaAction, MetaOrder, PinLeader, PlaceReplicas, RaiseFeatures,
     SetNodeState, SetSetting, Undeploy,
 };
-pub use order::{Control, LetterOrder, Verb};
+pub use order::{Control, LetterOrder, Receipt, Verb};
 pub use priority::{Priority, UnknownPriority};
 pub use schedule::{
     CatchUp, Overlap, ScheduleAction, ScheduleDefinition, ScheduleEdit, ScheduleFire, ScheduleNext, ScheduleOrder,

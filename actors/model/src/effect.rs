@@ -62,6 +62,8 @@ pub enum Effect {
         outcome: Outcome,
         /// The result's expiry time. Set only if a request was answered from the record.
         expires_at: Option<Millis>,
+        /// Empty if a request was answered from the record.
+        origin: Origin,
     },
     /// The answer to a signal, a control command or a refused invocation.
     Answered {
@@ -89,6 +91,46 @@ pub enum Effect {
     TimerSet { due: Millis },
     /// A span of a sampled invocation ended. A new leader does not repeat it.
     SpanEnded(Box<Span>),
+}
+
+/// The request of an invocation that ended, for the leader's statistics. Times are log times.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    pub created_at: u64,
+    /// The start time of a delayed invocation, or 0.
+    pub execute_at: u64,
+    pub completed_at: u64,
+    pub attempt: u32,
+    pub one_way: bool,
+    /// Whether the tables keep the result.
+    pub retained: bool,
+    /// Whether it was cancelled or killed before it started.
+    pub withdrawn: bool,
+    pub invoked_by: Bytes,
+    pub schedule: String,
+    /// `None` if the input would cost a read.
+    pub input: Option<Bytes>,
+    /// Empty without `input`.
+    pub headers: Vec<Header>,
+}
+
+impl Origin {
+    #[must_use]
+    pub fn of(row: &InvocationRow, now: Millis) -> Self {
+        Self {
+            created_at: row.created_at,
+            execute_at: row.execute_at,
+            completed_at: now.0,
+            attempt: row.attempt,
+            one_way: row.one_way,
+            retained: row.retention_ms > 0 || row.journal_retention_ms > 0,
+            withdrawn: false,
+            invoked_by: row.invoked_by.clone(),
+            schedule: row.schedule.clone(),
+            input: None,
+            headers: Vec::new(),
+        }
+    }
 }
 
 /// An invocation with its input, ready to run.

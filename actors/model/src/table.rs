@@ -36,6 +36,7 @@
 //! | 21 | [`AccessTokens`] | name | a token, with the hash of its secret |
 //! | 22 | [`AuditEntries`] | class u8, seq u64 | an entry of the audit log |
 //! | 23 | [`AuditBounds`] | class u8 | bounds of its entries |
+//! | 28 | [`Receipts`] | hash of an idempotency key | the invocation that an order created |
 
 mod fields;
 pub mod key;
@@ -50,7 +51,7 @@ pub use crate::cluster::{
     ClusterRow, DeploymentRow, Incarnation, NodeRow, NodeState, PlacementRow, ServiceOverrides, SettingRow,
 };
 use crate::codec;
-use crate::command::{OutboxMessage, Priority};
+use crate::command::{OutboxMessage, Priority, Receipt};
 use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
 use crate::raw::{ReadError, RowKey};
 pub use fields::*;
@@ -215,6 +216,7 @@ table! {
             Expiry::Completion(id) => { out.u8(1); out.invocation(*id); }
             Expiry::Journal(id) => { out.u8(2); out.invocation(*id); }
             Expiry::State(object) => { out.u8(3); out.text(&object.service); out.text(&object.key); }
+            Expiry::Receipt(key) => { out.u8(4); out.invocation(*key); }
         }
     },
     |parts| {
@@ -223,6 +225,7 @@ table! {
             1 => Expiry::Completion(parts.invocation()?),
             2 => Expiry::Journal(parts.invocation()?),
             3 => Expiry::State(ObjectId { service: parts.text()?, key: parts.text()? }),
+            4 => Expiry::Receipt(parts.invocation()?),
             _ => return None,
         };
         Some(ExpiryKey { due, what })
@@ -339,6 +342,12 @@ table! {
     |key, out| { out.u8(*key as u8); }, |parts| { AuditClass::try_from(i32::from(parts.u8()?)).ok() }
 }
 
+table! {
+    /// The idempotency keys of the orders of the last day. Since [`codec::LEVEL_11`].
+    Receipts, 0x28, "receipts", InvocationId => Receipt,
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+}
+
 fn write_group(group: &Group, out: &mut key::KeyWriter) {
     out.u8(group.status as u8);
     out.text(&group.service);
@@ -374,6 +383,8 @@ pub enum Expiry {
     Journal(InvocationId),
     /// The state of an object, unless it was changed meanwhile.
     State(ObjectId),
+    /// A row of [`Receipts`].
+    Receipt(InvocationId),
 }
 
 /// A timer's due time, action and invocation.

@@ -1,53 +1,67 @@
-//! Handler statistics for the last few minutes: completions, failures and request latency. They are available without Prometheus.
+//! Handler statistics for the last 6 hours and a record of recent calls. Both are in memory and need no Prometheus.
 //!
-//! Time is divided into slots, and the oldest slot is overwritten. Each node counts the invocations it led and the requests it
-//! received, so the sum over all nodes covers the cluster.
+//! Each node counts the invocations that end where it leads, so the sum over all nodes covers the cluster. The log's times give the
+//! latency, in whole milliseconds. A turn whose client waits may take less or never enter the log, so the ingress measures it.
+
+mod calls;
+mod latency;
+mod slots;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use abide_api::Activity as Document;
-use abide_model::id::Millis;
+use abide_inspect::RecentCall;
+use abide_model::command::{Form, Outcome, OutcomeKind, Target};
+use abide_model::effect::Origin;
+use abide_model::id::{InvocationId, Millis};
 use prost::Message;
+use serde::{Deserialize, Serialize};
 
 use crate::clock;
+use calls::{CallLog, Sampler};
+use latency::Latencies;
+use slots::{FINE_MS, Timeline};
+pub(crate) use slots::{HISTORY, SlotCounts, SlotRange};
 
 /// Bucket bounds of the duration histograms. A single step takes about 100 µs, a request under load a few ms.
 pub const SECONDS_BUCKETS: &[f64] =
     &[50e-6, 100e-6, 200e-6, 500e-6, 1e-3, 2e-3, 5e-3, 10e-3, 20e-3, 50e-3, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
 
-const SLOT: Duration = Duration::from_secs(10);
-const SLOTS: usize = 30;
-/// One latency class per bucket bound, plus one above the last.
-const CLASSES: usize = SECONDS_BUCKETS.len() + 1;
+/// The slots of a [`HandlerActivity`].
+const REPORT_SLOTS: u64 = 30;
+/// The number of handlers from which handlers without code on this node are no longer added.
+const HANDLERS_SOFT_MAX: usize = 4_096;
+const FAILURE_BYTES_MAX: usize = 300;
 
 /// Recent statistics of all handlers of a node. Clones share them.
-#[derive(Clone, Default)]
-pub struct Activity(Arc<Mutex<RecentByHandler>>);
+#[derive(Clone)]
+pub struct Activity {
+    handlers: Arc<Mutex<RecentByHandler>>,
+    calls: Arc<CallLog>,
+    /// The steady time at which counting began.
+    started: Millis,
+}
 
 /// Keyed by service and handler.
 type RecentByHandler = BTreeMap<(String, String), Arc<Recent>>;
 
 /// Recent statistics of one handler.
-#[derive(Default)]
-pub struct Recent(Mutex<SlotRing>);
-
-#[derive(Default)]
-struct SlotRing {
-    slots: [ActivitySlot; SLOTS],
-    /// The slot that was written last, counted from the clock's origin.
-    last: u64,
+pub struct Recent {
+    state: Mutex<RecentState>,
+    calls: Arc<CallLog>,
 }
 
-#[derive(Clone, Copy, Default)]
-struct ActivitySlot {
-    ended: u32,
-    failed: u32,
-    answers: [u32; CLASSES],
+#[derive(Default)]
+struct RecentState {
+    timeline: Timeline,
+    sampler: Sampler,
+    last_failure: String,
+    last_failure_at: u64,
 }
 
-/// The statistics of one handler, as sent between nodes.
+/// The last 5 minutes of one handler, as sent between nodes. Older builds use tag 5 for the latency of HTTP requests.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct HandlerActivity {
     #[prost(string, tag = "1")]
@@ -60,85 +74,138 @@ pub(crate) struct HandlerActivity {
     /// Failed invocations in each slot.
     #[prost(uint32, repeated, tag = "4")]
     pub(crate) failed: Vec<u32>,
-    /// Request counts per bucket of [`SECONDS_BUCKETS`].
-    #[prost(uint32, repeated, tag = "5")]
-    pub(crate) answers: Vec<u32>,
+    /// Invocations per latency class.
+    #[prost(uint32, repeated, tag = "6")]
+    pub(crate) latencies: Vec<u32>,
+    /// The start of the latest failure message.
+    #[prost(string, tag = "7")]
+    pub(crate) last_failure: String,
+    #[prost(uint64, tag = "8")]
+    pub(crate) last_failure_at: u64,
+}
+
+/// A node's share of a [`SlotRange`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct NodeHistory {
+    /// The time of day at which counting began.
+    pub(crate) started: Millis,
+    /// The slots of each active handler, by service and handler.
+    pub(crate) handlers: Vec<((String, String), Vec<SlotCounts>)>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Default for Activity {
+    fn default() -> Self {
+        Self { handlers: Arc::default(), calls: Arc::default(), started: clock::steady() }
+    }
 }
 
 impl Activity {
-    fn all(&self) -> MutexGuard<'_, RecentByHandler> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn of(&self, service: &str, handler: &str) -> Arc<Recent> {
-        Arc::clone(self.all().entry((service.to_owned(), handler.to_owned())).or_default())
+        let new = || Arc::new(Recent { state: Mutex::default(), calls: Arc::clone(&self.calls) });
+        Arc::clone(lock(&self.handlers).entry((service.to_owned(), handler.to_owned())).or_insert_with(new))
     }
 
-    /// Returns the statistics of all handlers with recent activity.
+    /// Like [`Activity::of`], for a handler whose code is on other nodes. User code chooses such names, so they are limited.
+    pub(crate) fn of_unbound(&self, service: &str, handler: &str) -> Option<Arc<Recent>> {
+        let has_room = lock(&self.handlers).len() < HANDLERS_SOFT_MAX;
+        has_room.then(|| self.of(service, handler))
+    }
+
+    /// Sets the memory for recent calls. 0 records none.
+    pub fn set_call_bytes(&self, bytes: usize) {
+        self.calls.set_bytes_max(bytes);
+    }
+
+    pub(crate) fn calls(&self) -> Vec<Arc<RecentCall>> {
+        self.calls.all()
+    }
+
+    /// Returns the statistics of all handlers with activity in the last 5 minutes.
     pub(crate) fn report(&self) -> Vec<HandlerActivity> {
-        let now = clock::steady();
-        let all = self.all();
-        let report = all.iter().filter_map(|((service, handler), recent)| {
-            let report = recent.report(now)?;
-            Some(HandlerActivity { service: service.clone(), handler: handler.clone(), ..report })
+        let first = (clock::steady().0 / FINE_MS + 1).saturating_sub(REPORT_SLOTS);
+        let range = SlotRange { from: first * FINE_MS, slot_ms: FINE_MS, slots: REPORT_SLOTS };
+        let handlers = lock(&self.handlers).clone();
+        let reports = handlers.into_iter().filter_map(|((service, handler), recent)| {
+            let mut state = lock(&recent.state);
+            let slots = state.timeline.read(range, 0)?;
+            let narrow = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
+            Some(HandlerActivity {
+                service,
+                handler,
+                ended: slots.iter().map(|slot| narrow(slot.ended)).collect(),
+                failed: slots.iter().map(|slot| narrow(slot.failed)).collect(),
+                latencies: SlotCounts::sum(&slots).latencies.by_class(),
+                last_failure: state.last_failure.clone(),
+                last_failure_at: state.last_failure_at,
+            })
         });
-        report.collect()
+        reports.collect()
+    }
+
+    /// Returns the slots of a range in the time of day, optionally for one service or handler.
+    pub(crate) fn history(&self, range: SlotRange, service: Option<&str>, handler: Option<&str>) -> NodeHistory {
+        let offset = clock::ahead_of_steady(clock::wall());
+        let mut handlers = lock(&self.handlers).clone();
+        handlers.retain(|name, _| service.is_none_or(|it| it == name.0) && handler.is_none_or(|it| it == name.1));
+        let handlers = handlers
+            .into_iter()
+            .filter_map(|(name, recent)| Some((name, lock(&recent.state).timeline.read(range, offset)?)));
+        NodeHistory { started: Millis(self.started.0.saturating_add_signed(offset)), handlers: handlers.collect() }
     }
 }
 
 impl Recent {
-    pub(crate) fn ended(&self, success: bool) {
-        let mut window = self.at(clock::steady());
-        let slot = window.current();
+    /// Counts an invocation that ended in the log.
+    pub(crate) fn ended(&self, id: InvocationId, target: &Target, outcome: &Outcome, origin: &Origin) {
+        let is_turn = target.form() == Form::Turn;
+        let has_client = !origin.one_way && origin.invoked_by.is_empty() && origin.schedule.is_empty();
+        let is_measured = !(origin.withdrawn || (is_turn && has_client));
+        let ms = origin.completed_at.saturating_sub(origin.created_at.max(origin.execute_at));
+        // Equal times mean less than a millisecond.
+        let latency = is_measured.then(|| Duration::from_millis(ms).max(Duration::from_micros(500)));
+        if self.count(outcome, latency, is_turn && !origin.withdrawn) {
+            self.calls.add(target, outcome.is_failure(), RecentCall::new(id, target, outcome, origin));
+        }
+    }
+
+    /// Counts a turn that needed no log entry. `origin` is called only if the turn is recorded.
+    pub(crate) fn ended_unlogged(
+        &self,
+        id: InvocationId,
+        target: &Target,
+        outcome: &Outcome,
+        origin: impl FnOnce() -> Origin,
+    ) {
+        if self.count(outcome, None, true) {
+            self.calls.add(target, outcome.is_failure(), RecentCall::new(id, target, outcome, &origin()));
+        }
+    }
+
+    /// Records the time that a client waited for a turn.
+    pub fn answered(&self, took: Duration) {
+        lock(&self.state).timeline.slot(clock::steady()).latencies.record(took);
+    }
+
+    /// Returns whether to record the call.
+    fn count(&self, outcome: &Outcome, latency: Option<Duration>, is_recordable: bool) -> bool {
+        let now = clock::steady();
+        let state = &mut *lock(&self.state);
+        let slot = state.timeline.slot(now);
         slot.ended += 1;
-        slot.failed += u32::from(!success);
-    }
-
-    pub(crate) fn answered(&self, took: Duration) {
-        let seconds = took.as_secs_f64();
-        let class = SECONDS_BUCKETS.iter().position(|bound| seconds <= *bound).unwrap_or(CLASSES - 1);
-        self.at(clock::steady()).current().answers[class] += 1;
-    }
-
-    /// Locks the window and clears its expired slots.
-    fn at(&self, now: Millis) -> MutexGuard<'_, SlotRing> {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = now.0 / Millis::of(SLOT);
-        let passed = number.saturating_sub(window.last).min(SLOTS as u64);
-        for slot in 0..passed {
-            window.slots[slot_index(number - slot)] = ActivitySlot::default();
+        if let Some(latency) = latency {
+            slot.latencies.record(latency);
         }
-        window.last = window.last.max(number);
-        window
-    }
-
-    fn report(&self, now: Millis) -> Option<HandlerActivity> {
-        let window = self.at(now);
-        let slots: Vec<_> =
-            (0..SLOTS as u64).rev().map(|age| window.slots[slot_index(window.last + SLOTS as u64 - age)]).collect();
-        drop(window);
-        let mut answers = vec![0; CLASSES];
-        for slot in &slots {
-            answers.iter_mut().zip(slot.answers).for_each(|(all, some)| *all += some);
+        if let Some(OutcomeKind::Failure(failure)) = &outcome.kind {
+            slot.failed += 1;
+            failure.message[..failure.message.floor_char_boundary(FAILURE_BYTES_MAX)]
+                .clone_into(&mut state.last_failure);
+            state.last_failure_at = clock::wall().0;
         }
-        let report = HandlerActivity {
-            ended: slots.iter().map(|slot| slot.ended).collect(),
-            failed: slots.iter().map(|slot| slot.failed).collect(),
-            answers,
-            ..HandlerActivity::default()
-        };
-        let is_active = report.ended.iter().chain(&report.answers).any(|count| *count > 0);
-        is_active.then_some(report)
-    }
-}
-
-fn slot_index(number: u64) -> usize {
-    usize::try_from(number % SLOTS as u64).unwrap_or_default()
-}
-
-impl SlotRing {
-    fn current(&mut self) -> &mut ActivitySlot {
-        &mut self.slots[slot_index(self.last)]
+        is_recordable && self.calls.is_on() && state.sampler.admits(outcome.is_failure(), now)
     }
 }
 
@@ -151,65 +218,59 @@ impl HandlerActivity {
         };
         sum(&mut self.ended, &other.ended);
         sum(&mut self.failed, &other.failed);
-        sum(&mut self.answers, &other.answers);
+        sum(&mut self.latencies, &other.latencies);
+        if other.last_failure_at > self.last_failure_at {
+            self.last_failure.clone_from(&other.last_failure);
+            self.last_failure_at = other.last_failure_at;
+        }
     }
 
     pub(crate) fn document(self) -> Document {
+        let latencies = Latencies::from_classes(self.latencies);
         Document {
-            slot_ms: Millis::of(SLOT),
-            answered_p50_ms: quantile(&self.answers, 0.5),
-            answered_p99_ms: quantile(&self.answers, 0.99),
+            slot_ms: FINE_MS,
+            answered_p50_ms: latencies.quantile_ms(0.5),
+            answered_p99_ms: latencies.quantile_ms(0.99),
             ended: self.ended,
             failed: self.failed,
         }
     }
 }
 
-/// Estimates a latency quantile in ms by linear interpolation. Returns `None` if there were no requests.
-fn quantile(answers: &[u32], part: f64) -> Option<f64> {
-    let wanted = part * f64::from(answers.iter().sum::<u32>());
-    let (mut below, mut from) = (0.0, 0.0);
-    for (class, count) in answers.iter().enumerate().filter(|(_, count)| **count > 0) {
-        let count = f64::from(*count);
-        from = class.checked_sub(1).map_or(0.0, |before| SECONDS_BUCKETS[before.min(CLASSES - 2)]);
-        // The last class has no upper bound, so use its lower bound.
-        let to = SECONDS_BUCKETS.get(class).copied().unwrap_or(from);
-        if below + count >= wanted {
-            return Some(1_000.0 * (from + (to - from) * (wanted - below) / count));
-        }
-        below += count;
-    }
-    (below > 0.0).then_some(1_000.0 * from)
-}
-
 #[cfg(test)]
 mod tests {
+    use abide_model::id::PartitionKey;
+    use abide_model::protocol::Failure;
+
     use super::*;
 
-    #[test]
-    fn expired_slots_are_cleared() {
-        let recent = Recent::default();
-        let slot = |number: u64| Millis(number * 10_000 + 5);
-        for number in [100, 101, 101, 129] {
-            recent.at(slot(number)).current().ended += 1;
-        }
-        let ended = |number| recent.report(slot(number)).map(|report| report.ended);
-        let mut expected = vec![0; SLOTS];
-        (expected[0], expected[1], expected[29]) = (1, 2, 1);
-        assert_eq!(ended(129), Some(expected));
-        assert_eq!(ended(131).unwrap()[..27], [0; 27]);
-        assert_eq!(ended(131).unwrap()[27..], [1, 0, 0]);
-        assert_eq!(ended(500), None);
+    fn end(activity: &Activity, handler: &str, outcome: &Outcome, origin: &Origin) {
+        let target = Target { service: "S".into(), handler: handler.into(), ..Target::default() };
+        let id = InvocationId { partition_key: PartitionKey::of(handler), unique: 1 };
+        activity.of("S", handler).ended(id, &target, outcome, origin);
     }
 
     #[test]
-    fn quantile_falls_in_matching_bucket() {
-        let mut answers = vec![0; CLASSES];
-        assert_eq!(quantile(&answers, 0.5), None);
-        // 99 within 1 ms, and one that took a minute.
-        (answers[4], answers[CLASSES - 1]) = (99, 1);
-        let ms = |part| quantile(&answers, part).unwrap();
-        assert!((0.5..=1.0).contains(&ms(0.5)) && (0.9..=1.0).contains(&ms(0.99)), "{} {}", ms(0.5), ms(0.99));
-        assert!((ms(1.0) - 10_000.0).abs() < 1e-6);
+    fn latency_of_a_delayed_message_starts_at_its_due_time() {
+        let activity = Activity::default();
+        let origin = Origin { execute_at: 60_000, completed_at: 62_000, one_way: true, ..Origin::default() };
+        end(&activity, "h", &Outcome::failure(Failure::new(500, "no")), &origin);
+        let report = activity.report().remove(0);
+        assert_eq!((report.failed.iter().sum::<u32>(), report.last_failure.as_str()), (1, "no"));
+        assert!((1_750.0..2_250.0).contains(&report.document().answered_p50_ms.unwrap()));
+    }
+
+    #[test]
+    fn busy_handler_stays_in_the_budget_and_evicts_no_rare_failure() {
+        let (activity, failure) = (Activity::default(), Outcome::failure(Failure::new(500, "no")));
+        activity.set_call_bytes(0);
+        end(&activity, "rare", &failure, &Origin::default());
+        assert!(activity.calls().is_empty());
+        activity.set_call_bytes(20_000);
+        end(&activity, "rare", &failure, &Origin::default());
+        (0..1_000).for_each(|_| end(&activity, "busy", &failure, &Origin::default()));
+        let calls = activity.calls();
+        assert!((18_000..=20_000).contains(&calls.iter().map(|call| call.bytes()).sum::<usize>()));
+        assert!(calls.iter().any(|call| call.id.partition_key == PartitionKey::of("rare")));
     }
 }

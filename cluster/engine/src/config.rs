@@ -227,8 +227,13 @@ pub struct Limits {
     pub outstanding: u32,
     /// Maximum number of flows with a running attempt. Further flows wait in the log.
     pub flows: u32,
+    /// Memory for sorting and counting invocations, about 200 bytes each. It is used only while operators list them. Without
+    /// enough of it, such lists read the tables and are slow.
+    pub list_index: ByteSize,
 }
 
+pub(crate) const LIST_INDEX: ByteSize = ByteSize::mib(256);
+pub(crate) const RECENT_CALLS: ByteSize = ByteSize::mib(4);
 pub const HANDLER_THREADS_MAX: u32 = 256;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -281,6 +286,9 @@ pub struct Retention {
     /// Memory for inspecting recently completed flows whose journals are not stored, across all partitions. Flows with
     /// failures stay longer. 0 turns this off.
     pub recent: ByteSize,
+    /// Memory for the latest failures and a sample of the successes of `fn` handlers, with the first KiB of their inputs and
+    /// results. 0 turns this off.
+    pub recent_calls: ByteSize,
     /// Time to keep the result, state and promises of a workflow after its run completes.
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
@@ -469,7 +477,7 @@ impl Default for ClusterConfig {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { outstanding: 4096, flows: 10_000 }
+        Self { outstanding: 4096, flows: 10_000, list_index: LIST_INDEX }
     }
 }
 
@@ -498,7 +506,13 @@ impl Default for Storage {
 impl Default for Retention {
     fn default() -> Self {
         let default = Duration::from_millis(limits::RETENTION_DEFAULT_MS);
-        Self { completed: default, journal: Duration::ZERO, recent: ByteSize::mib(16), workflow: default }
+        Self {
+            completed: default,
+            journal: Duration::ZERO,
+            recent: ByteSize::mib(16),
+            recent_calls: RECENT_CALLS,
+            workflow: default,
+        }
     }
 }
 

@@ -295,6 +295,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             Event::HostRequest(request) => requests.on_host_request(*request, replicas, attempts, host)?,
             Event::Query(query) => requests.on_query(*query, replicas, host)?,
             Event::Loan(event) => attempts.on_loan_event(*event, replicas, host)?,
+            Event::Feed(id, request, responder) => drop(responder.send(replicas.feed(id, request))),
             Event::Retire(done) => {
                 attempts.stop_borrowing();
                 self.peers.begin_retirement(done);
@@ -460,8 +461,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 requests.on_accepted(request, invocation, known, execute_at);
             }
             Effect::Answered { request, answer } => requests.on_answered(request, answer),
-            Effect::Completed { invocation, target, outcome, expires_at } => {
-                requests.on_completed(&Completion { invocation, outcome, expires_at }, &target, replicas);
+            Effect::Completed { invocation, target, outcome, expires_at, origin } => {
+                requests.on_completed(&Completion { invocation, outcome, expires_at }, &target, &origin, replicas);
                 attempts.end(invocation);
             }
             Effect::ScheduleDue { schedule, .. } => due.add_schedule(schedule),

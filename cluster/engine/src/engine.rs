@@ -5,10 +5,14 @@
 
 mod access;
 mod deployments;
+mod find;
+mod gather;
 mod inspection;
+mod keys;
 mod limiter;
 mod loans;
 mod now;
+mod once;
 mod order;
 pub(crate) mod replay;
 mod route;
@@ -27,7 +31,7 @@ use abide_host::admission::{HandlerRequest, admit, check_lengths};
 use abide_host::trace::Tracer;
 use abide_host::{Completion, HostHandle, Refusal};
 use abide_inspect::LetterAddress;
-use abide_model::command::{Access, Body, Form, Invoke, LetterOrder, Signal, StateEdit, Target};
+use abide_model::command::{Access, Body, Control, Form, Invoke, LetterOrder, Signal, StateEdit, Target};
 use abide_model::effect::Answer;
 use abide_model::error::UNSUPPORTED;
 use abide_model::id::{AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
@@ -39,7 +43,9 @@ use prost::Message as _;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
+use self::find::Indexes;
 use self::limiter::Limiter;
+pub use self::once::OrderKey;
 pub use self::order::{Deployment, Order};
 use self::serve::Serving;
 use crate::archive::Archive;
@@ -72,6 +78,7 @@ struct EngineInner {
     others: Option<PeerAccess>,
     /// Forwarded invocations in flight on this node.
     serving: Serving,
+    indexes: Indexes,
     archive: OnceLock<Archive>,
     deployments: OnceLock<Deployments>,
     /// Selects the rules that a simulation breaks.
@@ -122,6 +129,7 @@ impl Engine {
             cluster,
             others,
             serving,
+            indexes: Indexes::default(),
             archive,
             deployments: OnceLock::new(),
             #[cfg(feature = "testing")]
@@ -194,7 +202,13 @@ impl Engine {
     /// # Errors
     /// After [`EngineError::Unknown`], the invocation may or may not have been accepted.
     pub async fn send(&self, request: InvokeRequest) -> Result<Accepted, EngineError> {
-        let Prepared { id: invocation, partition, invoke, .. } = self.prepare(request, true)?;
+        self.send_retained(request, Duration::ZERO).await
+    }
+
+    /// Like [`Engine::send`], but keeps the result for at least `retention`.
+    pub async fn send_retained(&self, request: InvokeRequest, retention: Duration) -> Result<Accepted, EngineError> {
+        let Prepared { id: invocation, partition, mut invoke, .. } = self.prepare(request, true)?;
+        invoke.retention_ms = invoke.retention_ms.max(Millis::of(retention));
         self.route_send(partition, invoke).await.map_err(|refusal| match refusal {
             Refusal::OutcomeUnknown | Refusal::Interrupted => EngineError::Unknown { invocation },
             refusal => refusal.into(),
@@ -255,6 +269,16 @@ impl Engine {
 
     /// Applies an operator's order. Fails with [`EngineError::Invalid`] if it names a version that is not bound.
     pub async fn control(&self, target: InvocationId, order: Order) -> Result<Answer, EngineError> {
+        self.control_once(target, order, None).await
+    }
+
+    /// Like [`Engine::control`]. Restarts with the same key create one invocation, and other orders ignore the key.
+    pub async fn control_once(
+        &self,
+        target: InvocationId,
+        order: Order,
+        key: Option<OrderKey>,
+    ) -> Result<Answer, EngineError> {
         if let Some(version) = order.named_version() {
             let known = self.target(target).await?;
             if let Some(service) = known.map(|target| target.service)
@@ -267,7 +291,9 @@ impl Engine {
             }
         }
         let fresh = self.fresh(target.partition_key);
-        self.control_with(target.partition_key, Body::Control(order.into_command(target, fresh))).await
+        let receipt = key.filter(|_| matches!(order, Order::Restart { .. })).map(|key| key.receipt(fresh));
+        self.control_with(target.partition_key, Body::Control(Control { receipt, ..order.into_command(target, fresh) }))
+            .await
     }
 
     /// Queues a state edit after the object's earlier exclusive invocations. Returns like [`Engine::call`].
@@ -307,31 +333,35 @@ impl Engine {
 
     /// Invokes a dead letter again under a new id and drops the letter. Refuses a workflow run, whose id is fixed.
     pub async fn redrive(&self, at: &LetterAddress) -> Result<Answer, EngineError> {
-        let Some(letter) = self.letter(at).await? else { return Ok(Answer::NotFound) };
+        self.redrive_once(at, None).await
+    }
+
+    /// Like [`Engine::redrive`], but a repeated key returns the first answer.
+    pub async fn redrive_once(&self, at: &LetterAddress, key: Option<OrderKey>) -> Result<Answer, EngineError> {
+        let Some(letter) = self.letter(at).await? else {
+            return Ok(self.created_with(key, at.partition).await?.map_or(Answer::NotFound, Answer::Created));
+        };
         if letter.row.target.is_some_and(|target| target.access() == Access::Workflow) {
             let reason = "a workflow runs once per key: purge its run, and start it again";
             return Ok(Answer::Refused(Failure::new(u32::from(UNSUPPORTED.0), reason)));
         }
         let Some(failed) = InvocationId::from_bytes(&letter.row.invocation) else { return Ok(Answer::NotFound) };
-        let redrive_as = Bytes::copy_from_slice(&self.fresh(failed.partition_key).to_bytes());
-        self.letter_order(at, redrive_as, random::awakeable_token()).await
+        let fresh = self.fresh(failed.partition_key);
+        let order = LetterOrder {
+            service: at.service.clone(),
+            seq: at.seq,
+            redrive_as: Bytes::copy_from_slice(&fresh.to_bytes()),
+            awakeable_token: random::awakeable_token(),
+            receipt: key.map(|key| key.receipt(fresh)),
+        };
+        self.order_in(at.partition, Body::Letter(order)).await
     }
 
     pub async fn drop_letter(&self, at: &LetterAddress) -> Result<Answer, EngineError> {
         if at.partition.0 >= self.0.partitions {
             return Ok(Answer::NotFound);
         }
-        self.letter_order(at, Bytes::new(), Bytes::new()).await
-    }
-
-    async fn letter_order(
-        &self,
-        at: &LetterAddress,
-        redrive_as: Bytes,
-        awakeable_token: Bytes,
-    ) -> Result<Answer, EngineError> {
-        let service = at.service.clone();
-        let body = Body::Letter(LetterOrder { service, seq: at.seq, redrive_as, awakeable_token });
+        let body = Body::Letter(LetterOrder { service: at.service.clone(), seq: at.seq, ..LetterOrder::default() });
         self.order_in(at.partition, body).await
     }
 

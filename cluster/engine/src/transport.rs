@@ -89,6 +89,7 @@ fn class_of(ask: &PeerRequest) -> RequestClass {
         | PeerRequest::Rows(_)
         | PeerRequest::Save(_)
         | PeerRequest::Activity(_)
+        | PeerRequest::Share(_)
         | PeerRequest::AttemptEvent(_)
         | PeerRequest::AttemptCommands(_)
         | PeerRequest::Meet(_)

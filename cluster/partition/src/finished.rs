@@ -12,16 +12,20 @@
 //! burst may therefore fill the cache at once, but after that it turns over at most every ten seconds. Excess flows are not
 //! cached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use abide_machine::Transition;
 use abide_model::command::{Form, Outcome, OutcomeKind};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
-use abide_model::table::{CompletionRow, Completions, Failures, Invocations, Journals, Table};
-use abide_model::view::{RawView, ReadError, View, WriteOp};
+use abide_model::table::{
+    CompletionRow, Completions, Empty, Failures, Invocations, Journals, Listing, Listings, Table,
+};
+use abide_model::view::{RawView, ReadError, RowKey, View, WriteOp};
 use bytes::Bytes;
+
+use crate::feed::ChangeFeed;
 
 /// Estimated memory per row in addition to its bytes.
 const ROW_OVERHEAD_BYTES: usize = 64;
@@ -41,6 +45,10 @@ pub(crate) struct FinishedFlows {
     credit: [Credit; 2],
     bytes_max: usize,
     count: u64,
+    /// The keys that failed flows would have in [`Listings`].
+    listings: BTreeSet<RowKey>,
+    /// It ends with the cache when a snapshot replaces the tables.
+    pub(crate) feed: ChangeFeed,
 }
 
 /// A token bucket of bytes. The last flow may overdraw it.
@@ -69,6 +77,9 @@ struct CachedFlow {
     class: usize,
     completion: Bytes,
     journal: Vec<Bytes>,
+    /// Whether the tables keep its result.
+    is_stored: bool,
+    listing: Option<RowKey>,
 }
 
 impl CachedFlow {
@@ -84,7 +95,16 @@ impl FinishedFlows {
         let (order, flows) = ([BTreeMap::new(), BTreeMap::new()], BTreeMap::new());
         let bytes_max = bytes / 2;
         let credit = [Credit { bytes: bytes_max, since: Millis(0) }; 2];
-        Self { flows, order, bytes: [0; 2], credit, bytes_max, count: 0 }
+        Self {
+            flows,
+            order,
+            bytes: [0; 2],
+            credit,
+            bytes_max,
+            count: 0,
+            listings: BTreeSet::new(),
+            feed: ChangeFeed::default(),
+        }
     }
 
     /// Caches the flows that `transition` ends. Call this before applying its writes.
@@ -157,9 +177,11 @@ impl FinishedFlows {
             Some(WriteOp::Delete) | None => row.completion(row.target.clone(), outcome.clone(), now),
         };
         let journal_len = u32::try_from(journal.len()).unwrap_or(u32::MAX);
+        let is_stored = record.expires_at > 0;
+        let listing = Listing::of_completion(id, &record).as_ref().map(Listings::encode_key);
         let completion = Completions::encode_value(&CompletionRow { journal_len, remembered: true, ..record });
         self.count += 1;
-        self.add(id, CachedFlow { number: self.count, class, completion, journal });
+        self.add(id, CachedFlow { number: self.count, class, completion, journal, is_stored, listing });
         Ok(())
     }
 
@@ -171,6 +193,10 @@ impl FinishedFlows {
         self.credit[class].bytes = self.credit[class].bytes.saturating_sub(bytes);
         self.bytes[class] += bytes;
         self.order[class].insert(flow.number, id);
+        self.listings.extend(flow.listing.clone());
+        if !flow.is_stored {
+            self.feed.push(|| (Completions::encode_key(&id), Some(flow.completion.clone())));
+        }
         self.flows.insert(id, flow);
         while self.bytes[class] > self.bytes_max {
             let Some((_, oldest)) = self.order[class].pop_first() else { break };
@@ -182,6 +208,12 @@ impl FinishedFlows {
         if let Some(flow) = self.flows.remove(&id) {
             self.bytes[flow.class] -= flow.bytes();
             self.order[flow.class].remove(&flow.number);
+            if let Some(listing) = &flow.listing {
+                self.listings.remove(listing);
+            }
+            if !flow.is_stored {
+                self.feed.push(|| (Completions::encode_key(&id), None));
+            }
         }
     }
 
@@ -217,11 +249,18 @@ impl RawView for InspectionView<'_> {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
-        if from.first() != Some(&Completions::TAG) {
-            return self.tables.scan_raw(from, to, visit);
-        }
-        let flows = self.finished.flows.iter().map(|(id, flow)| (Completions::encode_key(id), &flow.completion));
-        let mut remembered = flows.filter(|(key, _)| **key >= *from && **key < *to).peekable();
+        let empty;
+        let cached: &mut dyn Iterator<Item = (RowKey, &Bytes)> = match from.first() {
+            Some(&Completions::TAG) => {
+                &mut self.finished.flows.iter().map(|(id, flow)| (Completions::encode_key(id), &flow.completion))
+            }
+            Some(&Listings::TAG) => {
+                empty = Listings::encode_value(&Empty {});
+                &mut self.finished.listings.range(RowKey::from(from)..).map(|key| (key.clone(), &empty))
+            }
+            _ => return self.tables.scan_raw(from, to, visit),
+        };
+        let mut remembered = cached.skip_while(|(key, _)| **key < *from).take_while(|(key, _)| **key < *to).peekable();
         let mut flow = ControlFlow::Continue(());
         self.tables.scan_raw(from, to, &mut |key, value| {
             while flow.is_continue()
@@ -275,7 +314,8 @@ mod tests {
         }
         let writes = tables.0.keys().map(|key| Write { key: key.clone(), op: WriteOp::Delete }).collect();
         let target = Target::default();
-        let effects = vec![Effect::Completed { invocation: own, target, outcome, expires_at: None }];
+        let effects =
+            vec![Effect::Completed { invocation: own, target, outcome, expires_at: None, origin: Default::default() }];
         let last = Journals::encode_value(&JournalRow::new(
             RawMessage { code: Code::OUTPUT, payload: Bytes::new() },
             Millis(1),
@@ -284,6 +324,27 @@ mod tests {
         let tables = CountingView::new(tables);
         finished.take(&tables, &Transition { writes, effects, fleeting }, Millis(at)).unwrap();
         tables.take_visited()
+    }
+
+    #[test]
+    fn feed_and_listings_follow_cached_failures() {
+        let (mut finished, tables) = (FinishedFlows::new(64 << 10), MemoryView::default());
+        finished.feed.serve(crate::FeedRequest::Start);
+        for number in 0..100_u64 {
+            end(&mut finished, id(number.into()), Outcome::failure(Failure::new(500, "no")), 500, number * TURNOVER_MS);
+        }
+        let mut fed = BTreeMap::new();
+        fed.extend(finished.feed.serve(crate::FeedRequest::Collect).unwrap());
+        let fed = fed.iter().filter(|(_, row)| row.is_some()).map(|(key, _)| Completions::decode_key(key).unwrap());
+        let (mut listed, (from, to)) = (Vec::new(), Listings::whole());
+        let view = InspectionView { tables: &tables, finished: &finished };
+        let scanned = view.scan_bytes::<Listings>(&from, &to, &mut |listing, _| {
+            listed.push(listing.invocation);
+            ControlFlow::Continue(())
+        });
+        scanned.unwrap();
+        assert!((1..100).contains(&listed.len()) && finished.flows.keys().eq(&listed));
+        assert_eq!(fed.collect::<Vec<_>>(), listed);
     }
 
     fn success() -> Outcome {

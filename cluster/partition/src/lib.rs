@@ -15,8 +15,10 @@
 
 mod conf_change;
 mod failure;
+mod feed;
 mod finished;
 mod guard;
+mod inputs;
 mod io;
 mod partition;
 mod raft_log;
@@ -27,6 +29,7 @@ mod shipping;
 mod wire;
 
 pub use failure::PartitionError;
+pub use feed::{ChangedRows, FeedRequest};
 pub use guard::Dropped;
 pub use io::{FollowerProgress, Input, Output, Stats};
 pub use partition::{Exported, Partition};

@@ -160,7 +160,13 @@ mod tests {
     }
 
     fn ended(n: u128, outcome: Outcome) -> Effect {
-        Effect::Completed { invocation: id(n), target: Default::default(), outcome, expires_at: None }
+        Effect::Completed {
+            invocation: id(n),
+            target: Default::default(),
+            outcome,
+            expires_at: None,
+            origin: Default::default(),
+        }
     }
 
     fn done(bytes: usize) -> RecentRequest {

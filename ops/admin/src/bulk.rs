@@ -14,6 +14,7 @@ use axum::routing::post;
 use futures_util::StreamExt;
 
 use super::answer::{self, AdminError};
+use super::idempotency::IdempotencyKey;
 use super::orders::{self, Details, OrderEffect};
 use super::request;
 use abide_engine::engine::{Engine, Order};
@@ -31,7 +32,12 @@ pub(super) fn routes() -> Router<Engine> {
     Router::new().route("/internal/invocations_batch_operations/{order}", post(run))
 }
 
-async fn run(State(engine): State<Engine>, Path(name): Path<String>, body: Bytes) -> Result<Response, AdminError> {
+async fn run(
+    State(engine): State<Engine>,
+    Path(name): Path<String>,
+    key: IdempotencyKey,
+    body: Bytes,
+) -> Result<Response, AdminError> {
     let batch: Batch = request::json(&body)?;
     let details = Details {
         deployment: batch.deployment.as_deref().map(Cow::Borrowed),
@@ -50,7 +56,7 @@ async fn run(State(engine): State<Engine>, Path(name): Path<String>, body: Bytes
             if batch.dry_run {
                 return Err(AdminError::invalid("`dry_run` needs a `filter` instead of `invocation_ids`"));
             }
-            let (succeeded, failed) = apply_all(&engine, ids, &order).await;
+            let (succeeded, failed) = apply_all(&engine, ids, &order, &key).await;
             Ok(answer::json(&BatchDone { succeeded, failed, ..BatchDone::default() }))
         }
         (None, Some(text)) => {
@@ -69,9 +75,13 @@ async fn run(State(engine): State<Engine>, Path(name): Path<String>, body: Bytes
             if batch.dry_run {
                 return Ok(answer::json(&dry_run(&engine, &filter, limit, after).await?));
             }
-            let (ids, next) = find(&engine, &filter, limit, after).await?;
+            let (mut ids, next) = find(&engine, &filter, limit, after).await?;
+            let subject = format!("{} {text}", batch.after.unwrap_or_default());
+            if kind == InvocationOrder::Restart && key.is_used(&engine, "restart-all", &subject).await? {
+                ids.clear();
+            }
             let (matched, more) = (Some(ids.len()), Some(next.is_some()));
-            let (succeeded, failed) = apply_all(&engine, ids, &order).await;
+            let (succeeded, failed) = apply_all(&engine, ids, &order, &key).await;
             let next = next.map(|next| next.to_string());
             Ok(answer::json(&BatchDone {
                 matched,
@@ -142,8 +152,13 @@ async fn dry_run(
 }
 
 /// Sends the order to each invocation. Returns the successes, and the failures with their reasons.
-async fn apply_all(engine: &Engine, ids: Vec<InvocationId>, order: &Order) -> (Vec<Succeeded>, Vec<Failed>) {
-    let orders = ids.into_iter().map(|id| async move { (id, orders::apply(engine, id, order.clone()).await) });
+async fn apply_all(
+    engine: &Engine,
+    ids: Vec<InvocationId>,
+    order: &Order,
+    key: &IdempotencyKey,
+) -> (Vec<Succeeded>, Vec<Failed>) {
+    let orders = ids.into_iter().map(|id| async move { (id, orders::apply(engine, id, order.clone(), key).await) });
     let mut answers = futures_util::stream::iter(orders).buffered(CONCURRENT);
     let (mut succeeded, mut failed) = (Vec::new(), Vec::new());
     while let Some((id, effect)) = answers.next().await {

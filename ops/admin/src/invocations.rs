@@ -1,7 +1,8 @@
 //! Lists and describes invocations.
 
-use abide_api::{Invocation, Invocations, Time};
+use abide_api::{Invocation, Invocations, Journal, Sort, Time};
 use abide_engine::engine::Engine;
+use abide_inspect::{Cursor, SortCursor};
 use axum::Router;
 use axum::extract::{Path, RawQuery, State};
 use axum::response::Response;
@@ -20,21 +21,29 @@ pub(super) fn routes() -> Router<Engine> {
 
 async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
     let parameters = Parameters(query);
-    let filter = request::filter(parameters.get("filter").as_deref().unwrap_or_default())?;
-    let after = parameters.get("after").map(|text| request::cursor(&text)).transpose()?;
-    let mut page = engine.list(filter, parameters.limit()?, after).await?;
-    page.items.iter_mut().for_each(Invocation::fill_aliases);
-    Ok(answer::json(&Invocations {
-        invocations: page.items,
-        next: page.next.map(|next| next.to_string()),
-        ..Invocations::default()
-    }))
+    let (filter, after) = (parameters.get("filter").unwrap_or_default(), parameters.get("after"));
+    let (after, limit) = (after.as_deref(), parameters.limit()?);
+    // A cursor continues its own kind of list.
+    let sort = parameters.parse("sort", str::parse::<Sort>)?.or_else(|| Some(after?.parse::<SortCursor>().ok()?.sort));
+    let mut page = match sort.filter(|_| after.is_none_or(|after| after.parse::<Cursor>().is_err())) {
+        Some(sort) => engine.find(&filter, sort, limit, after).await?,
+        None => {
+            let page = engine.list(request::filter(&filter)?, limit, after.map(request::cursor).transpose()?).await?;
+            Invocations {
+                invocations: page.items,
+                next: page.next.map(|next| next.to_string()),
+                ..Invocations::default()
+            }
+        }
+    };
+    page.invocations.iter_mut().for_each(Invocation::fill_aliases);
+    Ok(answer::json(&page))
 }
 
 /// Describes an invocation, with its reason for waiting and its time breakdown.
 async fn describe(State(engine): State<Engine>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let id = request::id(&id)?;
-    let mut found = engine.describe(id).await?.ok_or_else(|| AdminError::unknown_invocation(id))?;
+    let mut found = engine.describe_with_recent(id).await?.ok_or_else(|| AdminError::unknown_invocation(id))?;
     found.summary.fill_aliases();
     found.summary.why = engine.why(id).await;
     found.spent = abide_inspect::spent(&found, Time(engine.clock()));
@@ -48,9 +57,19 @@ async fn journal(
 ) -> Result<Response, AdminError> {
     let id = request::id(&id)?;
     let parameters = Parameters(query);
-    let (from, limit) = (parameters.number("from")?.unwrap_or(0), parameters.limit()?);
-    let page = engine.journal(id, from, limit).await?.ok_or_else(|| AdminError::unknown_invocation(id))?;
-    Ok(answer::json(&page))
+    let (from, last, limit) = (parameters.number("from")?, parameters.number("last")?, parameters.limit()?);
+    let from = match (from, last) {
+        (from, None) => from.unwrap_or(0),
+        (None, Some(last)) => engine.journal(id, 0, 0).await?.map_or(0, |page| page.journal_size.saturating_sub(last)),
+        (Some(_), Some(_)) => return Err(AdminError::invalid("pass either `from` or `last`, not both")),
+    };
+    if let Some(page) = engine.journal(id, from, limit).await?.filter(|page| page.journal_size > 0) {
+        return Ok(answer::json(&page));
+    }
+    let mut call = engine.describe_with_recent(id).await?.ok_or_else(|| AdminError::unknown_invocation(id))?;
+    call.journal.retain(|entry| entry.index >= from);
+    let (journal_size, next) = (call.journal_size, call.journal_next);
+    Ok(answer::json(&Journal { id: call.summary.id, journal_size, journal: call.journal, next }))
 }
 
 async fn record(State(engine): State<Engine>, Path(id): Path<String>) -> Result<Response, AdminError> {

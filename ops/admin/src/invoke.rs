@@ -1,15 +1,18 @@
 //! Lets operators invoke handlers, complete awakeables and send signals. Restate's admin API has no such routes.
 
-use abide_api::{AnswerBody, InvokeBody, Invoked};
+use std::time::Duration;
+
+use abide_api::{AnswerBody, InvokeBody, Invoked, input, span};
 use abide_engine::engine::Engine;
+use abide_model::command::Access;
 use abide_model::effect::Answer;
 use abide_model::error::TOO_LARGE;
-use abide_model::id::AwakeableId;
+use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::limits;
 use abide_model::protocol::{Failure, SignalId, SignalResult, Value, Void};
 use axum::Router;
 use axum::body::Bytes as Body;
-use axum::extract::{Path, State};
+use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
@@ -17,8 +20,13 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use super::answer::{self, AdminError};
-use super::request;
+use super::idempotency::IdempotencyKey;
+use super::request::{self, Parameters};
 use abide_engine::request::InvokeRequest;
+
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The shortest retention of a result that an idempotency key or a waiting operator depends on.
+const RETENTION_MIN: Duration = Duration::from_secs(10 * 60);
 
 pub(super) fn routes() -> Router<Engine> {
     Router::new()
@@ -27,23 +35,57 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/invocations/{id}/signals/{name}", post(send))
 }
 
-/// Invokes a public or private handler, and responds once the invocation is accepted.
+/// Invokes a public or private handler. Responds once the invocation is accepted, or with `wait` once it has ended.
 async fn invoke(
     State(engine): State<Engine>,
     Path((service, handler)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
+    IdempotencyKey(idempotency_key): IdempotencyKey,
     body: Body,
 ) -> Result<Response, AdminError> {
+    let wait = Parameters(query).parse("wait", input::duration)?;
+    if wait > Some(WAIT_MAX) {
+        return Err(AdminError::invalid(format!("`wait` must be at most {}", span(WAIT_MAX))));
+    }
     let InvokeBody { key, input, delay } = request::json(&body)?;
     let now = engine.clock();
     let execute_at = delay.map(|delay| request::time(None, Some(&delay), now)).transpose()?;
     let input = input.map_or_else(Bytes::new, bytes);
-    if input.len() > limits::BODY_BYTES_MAX {
+    let request =
+        InvokeRequest { service, handler, key, input, execute_at, idempotency_key, ..InvokeRequest::default() };
+    let id = start(&engine, request, wait.is_some()).await?;
+    let ended = match wait {
+        // The invocation exists now, so a failure to wait for it must not look like a refusal.
+        Some(wait) => tokio::time::timeout(wait, engine.attach(id)).await.ok().and_then(Result::ok),
+        None => None,
+    };
+    let outcome = ended.and_then(|completion| abide_inspect::outcome(&completion.outcome));
+    Ok(answer::json(&Invoked { invocation_id: id.to_string(), outcome }))
+}
+
+/// Sends an operator's invocation.
+pub(super) async fn start(
+    engine: &Engine,
+    mut request: InvokeRequest,
+    is_awaited: bool,
+) -> Result<InvocationId, AdminError> {
+    if request.input.len() > limits::BODY_BYTES_MAX {
         let text = format!("the input is larger than {} bytes", limits::BODY_BYTES_MAX);
         return Err(AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, TOO_LARGE, text));
     }
-    let request = InvokeRequest { service, handler, key, input, execute_at, ..InvokeRequest::default() };
-    let accepted = engine.send(engine.traced(request)).await?;
-    Ok(answer::json(&Invoked { invocation_id: accepted.invocation.to_string(), outcome: None }))
+    let mut retention = Duration::ZERO;
+    if is_workflow_run(engine, &request.service, &request.handler) {
+        // A workflow runs once per key anyway.
+        request.idempotency_key = None;
+    } else if is_awaited || request.idempotency_key.is_some() {
+        retention = RETENTION_MIN;
+    }
+    Ok(engine.send_retained(request, retention).await?.invocation)
+}
+
+pub(super) fn is_workflow_run(engine: &Engine, service: &str, handler: &str) -> bool {
+    let found = engine.registry().handler(service, handler);
+    found.is_ok_and(|(code, number)| code.descriptor().handlers[number].access == Access::Workflow)
 }
 
 /// Completes an awakeable of an invocation, by its number.
@@ -86,6 +128,6 @@ async fn signal(State(engine): State<Engine>, id: &str, signal: SignalId, body: 
     }
 }
 
-fn bytes(json: Box<RawValue>) -> Bytes {
+pub(super) fn bytes(json: Box<RawValue>) -> Bytes {
     Bytes::from(Box::<str>::from(json).into_string())
 }

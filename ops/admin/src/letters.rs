@@ -1,7 +1,7 @@
 //! Dead letters: one-way invocations that failed. Restate's admin API has no such routes.
 
 use abide_api::{Letters, Redriven, RedrivenLetter, RefusedLetter, Renewed};
-use abide_engine::engine::Engine;
+use abide_engine::engine::{Engine, OrderKey};
 use abide_inspect::{Letter, LetterAddress};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId};
@@ -13,6 +13,7 @@ use axum::routing::{get, post};
 use futures_util::StreamExt;
 
 use super::answer::{self, AdminError};
+use super::idempotency::IdempotencyKey;
 use super::request::Parameters;
 
 /// The maximum number of redrives in flight.
@@ -46,8 +47,10 @@ async fn describe(
 async fn redrive(
     State(engine): State<Engine>,
     Path(path): Path<(String, String, String)>,
+    key: IdempotencyKey,
 ) -> Result<Response, AdminError> {
-    match redrive_one(&engine, &address(path)?).await? {
+    let at = address(path)?;
+    match redrive_one(&engine, &at, key.of("redrive", &format!("{}/{}", at.service, at.seq))).await? {
         Some(id) => Ok(answer::json(&Renewed { new_invocation_id: id.to_string() })),
         None => Ok(StatusCode::OK.into_response()),
     }
@@ -66,13 +69,18 @@ async fn drop(
 async fn redrive_all(
     State(engine): State<Engine>,
     Path(service): Path<String>,
+    key: IdempotencyKey,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
     let limit = Parameters(query).limit()?;
     let page = engine.letters(Some(&service), limit, None).await?;
+    if key.is_used(&engine, "redrive-all", &service).await? {
+        return Ok(answer::json(&Redriven::default()));
+    }
     let engine = &engine;
     let matched = page.items.len();
-    let orders = page.items.into_iter().map(|letter| async move { (redrive_one(engine, &letter.at).await, letter) });
+    let orders =
+        page.items.into_iter().map(|letter| async move { (redrive_one(engine, &letter.at, None).await, letter) });
     let mut answers = futures_util::stream::iter(orders).buffered(CONCURRENT);
     let (mut succeeded, mut failed) = (Vec::new(), Vec::new());
     while let Some((answer, letter)) = answers.next().await {
@@ -89,8 +97,12 @@ async fn redrive_all(
 }
 
 /// Redrives a dead letter and returns the new invocation id, if the engine reports one.
-async fn redrive_one(engine: &Engine, at: &LetterAddress) -> Result<Option<InvocationId>, AdminError> {
-    settled(at, engine.redrive(at).await?)
+async fn redrive_one(
+    engine: &Engine,
+    at: &LetterAddress,
+    key: Option<OrderKey>,
+) -> Result<Option<InvocationId>, AdminError> {
+    settled(at, engine.redrive_once(at, key).await?)
 }
 
 fn settled(at: &LetterAddress, answer: Answer) -> Result<Option<InvocationId>, AdminError> {

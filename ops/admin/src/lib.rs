@@ -13,6 +13,8 @@ mod answer;
 mod bulk;
 mod cluster;
 mod deployments;
+mod history;
+mod idempotency;
 mod invocations;
 mod invoke;
 mod letters;
@@ -22,6 +24,7 @@ mod orders;
 mod query;
 mod request;
 mod schedules;
+mod search;
 mod services;
 mod session;
 pub mod snapshot_report;
@@ -61,12 +64,14 @@ pub fn router(
     let ingress_url = format!("{}://{ingress}/", if config.ingress.has_tls() { "https" } else { "http" });
     let api = Router::new()
         .merge(bulk::routes())
+        .merge(history::routes())
         .merge(invocations::routes())
         .merge(invoke::routes())
         .merge(letters::routes())
         .merge(orders::routes())
         .merge(query::routes())
         .merge(schedules::routes())
+        .merge(search::routes())
         .merge(snapshots::routes())
         .merge(state::routes())
         .with_state(engine.clone())

@@ -2,16 +2,24 @@
 
 use std::borrow::Cow;
 
-use abide_api::{InvocationOrder, NATIVE_DEPLOYMENT, Renewed};
+use abide_api::{InvocationOrder, NATIVE_DEPLOYMENT, Renewed, RestartBody};
+use abide_engine::request::InvokeRequest;
+use abide_model::command::Form;
 use abide_model::effect::Answer;
+use abide_model::error::UNSUPPORTED;
 use abide_model::id::{InvocationId, Millis};
+use abide_model::protocol::Failure;
+use abide_model::protocol::scope::Scope;
 use axum::Router;
+use axum::body::Bytes;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, patch};
 
 use super::answer::{self, AdminError};
+use super::idempotency::IdempotencyKey;
+use super::invoke;
 use super::request::{self, Parameters};
 use abide_engine::engine::{Deployment, Engine, Order};
 
@@ -62,13 +70,60 @@ async fn control(
     State(engine): State<Engine>,
     Path((id, name)): Path<(String, String)>,
     RawQuery(query): RawQuery,
+    key: IdempotencyKey,
+    body: Bytes,
 ) -> Result<Response, AdminError> {
     let order = parse(&name, &Parameters(query), engine.clock())?;
-    match apply(&engine, request::id(&id)?, order).await? {
+    let id = request::id(&id)?;
+    // Generated clients send an empty document in place of no body.
+    let has_input = !matches!(body.trim_ascii(), b"" | b"{}" | b"null");
+    let effect = match order {
+        Order::Restart { from: 0, deployment: Deployment::Latest } if has_input => {
+            OrderEffect::Created(run_again(&engine, id, request::json(&body)?, key).await?)
+        }
+        Order::Restart { .. } if has_input => {
+            return Err(AdminError::invalid(
+                "a changed `input` runs from the start on the latest code; omit `from` and `deployment`",
+            ));
+        }
+        order => apply(&engine, id, order, &key).await?,
+    };
+    match effect {
         OrderEffect::Applied => Ok(StatusCode::OK.into_response()),
         OrderEffect::Deferred => Ok(StatusCode::ACCEPTED.into_response()),
         OrderEffect::Created(id) => Ok(answer::json(&Renewed { new_invocation_id: id.to_string() })),
     }
+}
+
+/// Invokes the target of an invocation or a recent call with another input.
+async fn run_again(
+    engine: &Engine,
+    id: InvocationId,
+    body: RestartBody,
+    key: IdempotencyKey,
+) -> Result<InvocationId, AdminError> {
+    let old = engine.describe_with_recent(id).await?.ok_or_else(|| AdminError::unknown_invocation(id))?.summary;
+    let is_edit = engine.target(id).await?.is_some_and(|target| target.form() == Form::Edit);
+    if is_edit || invoke::is_workflow_run(engine, &old.target_service_name, &old.target_handler_name) {
+        let reason = if is_edit {
+            "a state edit cannot run again; submit a new edit"
+        } else {
+            "a workflow runs once per key; start another key"
+        };
+        return Err(AdminError::refused(&Failure::new(u32::from(UNSUPPORTED.0), reason)));
+    }
+    let scope = old.target_service_key.as_deref().or(old.idempotency_key.as_deref()).and_then(Scope::split);
+    let request = InvokeRequest {
+        headers: scope.map(|(scope, _)| scope.header()).into_iter().collect(),
+        service: old.target_service_name,
+        handler: old.target_handler_name,
+        key: old.target_service_key,
+        input: invoke::bytes(body.input),
+        // The prefix keeps the key apart from that of the original call.
+        idempotency_key: key.0.map(|key| format!("{id}/{key}")),
+        ..InvokeRequest::default()
+    };
+    invoke::start(engine, request, false).await
 }
 
 pub(super) fn parse(name: &str, parameters: &Parameters, now: Millis) -> Result<Order, AdminError> {
@@ -117,8 +172,13 @@ pub(super) enum OrderEffect {
     Created(InvocationId),
 }
 
-pub(super) async fn apply(engine: &Engine, id: InvocationId, order: Order) -> Result<OrderEffect, AdminError> {
-    match engine.control(id, order).await? {
+pub(super) async fn apply(
+    engine: &Engine,
+    id: InvocationId,
+    order: Order,
+    key: &IdempotencyKey,
+) -> Result<OrderEffect, AdminError> {
+    match engine.control_once(id, order, key.of("restart", &id.to_string())).await? {
         Answer::Done | Answer::Node(_) => Ok(OrderEffect::Applied),
         Answer::Appended => Ok(OrderEffect::Deferred),
         Answer::Created(new) => Ok(OrderEffect::Created(new)),

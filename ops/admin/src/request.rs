@@ -34,6 +34,15 @@ impl Parameters {
         })
     }
 
+    pub(super) fn parse<T>(
+        &self,
+        name: &str,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, AdminError> {
+        let parsed = self.get(name).map(|text| parse(&text)).transpose();
+        parsed.map_err(|reason| AdminError::invalid(format!("`{name}`: {reason}")))
+    }
+
     pub(super) fn number(&self, name: &str) -> Result<Option<u32>, AdminError> {
         let parse =
             |text: Cow<'_, str>| text.parse().map_err(|_| AdminError::invalid(format!("`{name}` must be a number")));

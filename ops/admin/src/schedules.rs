@@ -17,6 +17,7 @@ use axum::routing::{get, patch};
 use bytes::Bytes;
 
 use super::answer::{self, AdminError};
+use super::idempotency::IdempotencyKey;
 use super::request::Parameters;
 use abide_engine::clock;
 use abide_engine::engine::{Engine, SCHEDULES_PER_PAGE_MAX};
@@ -110,12 +111,13 @@ async fn reschedule(
 async fn order(
     State(engine): State<Engine>,
     Path((name, verb)): Path<(String, String)>,
+    key: IdempotencyKey,
 ) -> Result<Response, AdminError> {
     match verb.as_str() {
         "pause" => engine.schedules_pause(&name).await?,
         "resume" => engine.schedules_resume(&name).await?,
         "trigger" => {
-            let id = engine.schedules_trigger(&name).await?;
+            let id = engine.schedules_trigger_once(&name, key.of("trigger", &name)).await?;
             return Ok(answer::json(&Invoked { invocation_id: id.to_string(), outcome: None }));
         }
         _ => {

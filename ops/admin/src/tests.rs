@@ -3,12 +3,14 @@
 mod access;
 mod bulk;
 mod fixtures;
+mod idempotency;
 mod invocations;
 mod invoke;
 mod letters;
 mod node;
 mod orders;
 mod services;
+mod sorted;
 mod state;
 
 use std::time::Duration;

@@ -8,7 +8,7 @@ mod results;
 
 use std::time::Duration;
 
-use abide_api::{InvocationDetails, InvocationOrder, Invocations, Recording, Status};
+use abide_api::{InvocationDetails, InvocationOrder, Invocations, Recording, Sort, Status, search_filter};
 use clap::Subcommand;
 
 use self::filter::{FilterArgs, with_default_statuses};
@@ -21,8 +21,16 @@ use crate::paging::PageArgs;
 
 #[derive(Subcommand)]
 pub(crate) enum InvocationsCommand {
-    /// List matching invocations, oldest first within each partition.
+    /// List matching invocations, newest first.
     List {
+        /// Search for this text in targets, errors, schedules, idempotency keys and ids. A status name selects that status.
+        text: Option<String>,
+        /// The order: newest, oldest, changed, target, due, attempts, slowest or queue.
+        #[arg(long, value_name = "ORDER")]
+        sort: Option<Sort>,
+        /// Print only the number of matches.
+        #[arg(long, conflicts_with_all = ["sort", "columns", "after"])]
+        count: bool,
         #[command(flatten)]
         selection: FilterArgs,
         /// Show these columns beside id and status: target, service, handler, key, accepted, started, changed, ended, due, result,
@@ -112,7 +120,14 @@ pub(crate) struct StartTimeArgs {
 
 pub(crate) fn run(context: &CliContext, command: InvocationsCommand) -> Result<(), CliError> {
     match command {
-        InvocationsCommand::List { selection, columns, page } => list(context, &selection, &columns, &page),
+        InvocationsCommand::List { text, sort, count, selection, columns, page } => {
+            let filter = selection.compose().into_iter().chain(text.as_deref().map(search_filter));
+            let filter = filter.reduce(|conditions, search| format!("{conditions} {search}"));
+            // A cursor names its own order.
+            let sort = sort.or(page.is_first().then_some(Sort::Newest));
+            let path = page.of(Path::of(["invocations"]).with("filter", filter)).with("sort", sort);
+            list(context, &path, &columns, count, &page)
+        }
         InvocationsCommand::Describe { id } => {
             let invocation = context.admin.get::<InvocationDetails>(&Path::of(["invocations", &id]))?;
             context.output.result(&invocation, |style| describe::render(&invocation, style))
@@ -171,12 +186,30 @@ fn record(context: &CliContext, selection: &FilterArgs, limit: u32) -> Result<()
 
 fn list(
     context: &CliContext,
-    selection: &FilterArgs,
+    path: &Path,
     columns: &[&'static abide_api::Column],
+    only_count: bool,
     page: &PageArgs,
 ) -> Result<(), CliError> {
-    let filter = selection.compose();
-    let path = || page.of(Path::of(["invocations"]).with("filter", filter.as_deref()));
-    let fetch = || context.admin.get::<Invocations>(&path());
-    context.output.watch(page.watch.watch, fetch, |page, style| list::render(page, columns, style))
+    let is_partial = std::cell::Cell::new(false);
+    let fetch = || {
+        let found = context.admin.get::<Invocations>(path)?;
+        if only_count && found.matches.is_none() {
+            return Err(CliError::Local("the node cannot count invocations; upgrade it".into()));
+        }
+        // A missing node takes only its recent calls with it.
+        is_partial.set(found.matches.iter().flat_map(|matches| &matches.missing).any(|name| name.starts_with('p')));
+        Ok(found)
+    };
+    context.output.watch(page.watch.watch, fetch, |page, style| match &page.matches {
+        Some(matches) if only_count => list::total(matches) + "\n",
+        _ => list::render(page, columns, style),
+    })?;
+    if is_partial.get() {
+        return Err(CliError::Shown {
+            message: "the list is incomplete, because partitions did not respond".into(),
+            exit: Exit::Failed,
+        });
+    }
+    Ok(())
 }

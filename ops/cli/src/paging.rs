@@ -20,6 +20,10 @@ pub(crate) struct PageArgs {
 }
 
 impl PageArgs {
+    pub(crate) fn is_first(&self) -> bool {
+        self.after.is_none()
+    }
+
     pub(crate) fn of(&self, path: api::Path) -> api::Path {
         path.with("limit", Some(self.limit)).with("after", self.after.as_deref())
     }

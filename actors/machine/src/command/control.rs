@@ -1,14 +1,18 @@
 //! Applies an operator's order. See [`crate::rule::control`].
 
+use abide_model::codec::LEVEL_11;
 use abide_model::command::Control;
-use abide_model::effect::Effect;
+use abide_model::effect::{Answer, Effect};
 use abide_model::view::{ReadError, View};
 
 use crate::rule;
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, control: &Control) -> Result<(), ReadError> {
-    let answer = rule::control::carry_out(txn, control)?;
+    let only_reserves = control.target.is_empty() && control.receipt.is_some() && txn.has_level(LEVEL_11);
+    let answer = rule::receipt::once(txn, control.receipt.as_deref(), |txn| {
+        if only_reserves { Ok(Answer::Done) } else { rule::control::carry_out(txn, control) }
+    })?;
     txn.emit(Effect::Answered { request, answer });
     Ok(())
 }

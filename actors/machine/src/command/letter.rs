@@ -8,7 +8,7 @@ use crate::rule;
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, order: &LetterOrder) -> Result<(), ReadError> {
-    let answer = rule::letter::carry_out(txn, order)?;
+    let answer = rule::receipt::once(txn, order.receipt.as_deref(), |txn| rule::letter::carry_out(txn, order))?;
     txn.emit(Effect::Answered { request, answer });
     Ok(())
 }

@@ -7,8 +7,9 @@ use abide_model::view::{ReadError, View};
 use crate::rule;
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, order: ScheduleOrder) -> Result<(), ReadError> {
-    let answer = rule::schedule::carry_out(txn, order)?;
+pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, mut order: ScheduleOrder) -> Result<(), ReadError> {
+    let receipt = order.receipt.take();
+    let answer = rule::receipt::once(txn, receipt.as_deref(), |txn| rule::schedule::carry_out(txn, order))?;
     txn.emit(Effect::Answered { request, answer });
     Ok(())
 }

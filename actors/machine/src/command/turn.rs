@@ -96,10 +96,10 @@ fn with_request<V: View>(
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: None });
     if let Some(failure) = state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)? {
         reject(txn, object, &turn);
-        return complete::complete_at_once(txn, id, &invoke, target, complete::failed(failure));
+        return complete::complete_at_once(txn, id, invoke, target, complete::failed(failure));
     }
     commit(txn, id, object.as_ref().zip(state), &turn, invoke.state_ttl_ms, caller::of(txn, &invoke))?;
-    complete::complete_at_once(txn, id, &invoke, target, turn.outcome.unwrap_or_default())
+    complete::complete_at_once(txn, id, invoke, target, turn.outcome.unwrap_or_default())
 }
 
 fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> Result<(), ReadError> {

@@ -205,7 +205,7 @@ pub(crate) fn answer_if_known<V: View>(
         }
         let expires_at = Some(Millis(row.expires_at));
         let target = row.target.unwrap_or_default();
-        txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at });
+        txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at, origin: Default::default() });
         return Ok(true);
     }
     if let Some(mut row) = txn.get::<Invocations>(&id)? {

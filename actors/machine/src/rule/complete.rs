@@ -1,7 +1,7 @@
 //! Completes an invocation: sends the result to all waiters, retains or drops the record, and frees the key.
 
 use abide_model::command::{Invoke, Outcome, Target};
-use abide_model::effect::Effect;
+use abide_model::effect::{Effect, Origin};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::protocol::credentials::is_credential;
 use abide_model::protocol::{Code, Failure, Input, RawMessage};
@@ -82,7 +82,8 @@ pub(crate) fn end<V: View>(
     for sink in &row.sinks {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
-    txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None });
+    let origin = Origin { withdrawn: !keep, ..Origin::of(row, txn.now()) };
+    txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None, origin });
     if by != By::Turn {
         txn.emit(Effect::Abort { invocation: id, object: voided(row, by) });
     }
@@ -115,24 +116,25 @@ fn voided(row: &InvocationRow, by: By) -> Option<ObjectId> {
 pub(crate) fn complete_at_once<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
-    invoke: &Invoke,
+    invoke: Invoke,
     target: Target,
     outcome: Outcome,
 ) -> Result<(), ReadError> {
-    let mut row = InvocationRow::accepted(invoke, txn.now());
+    let mut row = InvocationRow::accepted(&invoke, txn.now());
     if row.retention_ms > 0 || row.journal_retention_ms > 0 {
-        super::caller::of(txn, invoke).clone_into(&mut row.caller);
+        super::caller::of(txn, &invoke).clone_into(&mut row.caller);
     }
-    row.trace = trace::begin(txn, invoke);
+    row.trace = trace::begin(txn, &invoke);
     if row.trace.is_some() {
-        trace::end_at_once(txn, invoke, (&outcome).into());
+        trace::end_at_once(txn, &invoke, (&outcome).into());
     }
-    letter::leave_at_once(txn, id, &row, invoke, &outcome)?;
+    letter::leave_at_once(txn, id, &row, &invoke, &outcome)?;
     retain(txn, id, &target, &row, &outcome, 0);
     if let Some(sink) = &invoke.sink {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
-    txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None });
+    let origin = Origin { input: Some(invoke.input), headers: invoke.headers, ..Origin::of(&row, txn.now()) };
+    txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None, origin });
     Ok(())
 }
 

@@ -12,7 +12,9 @@ use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::{EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, EXPIRIES_PER_COMMAND_MAX};
 use abide_model::table::key::KeyWriter;
-use abide_model::table::{CompletionRow, Completions, Empty, Expiries, Expiry, ExpiryKey, Journals, Objects, Table};
+use abide_model::table::{
+    CompletionRow, Completions, Empty, Expiries, Expiry, ExpiryKey, Journals, Objects, Receipts, Table,
+};
 use abide_model::view::{ReadError, View};
 
 use super::{promise, state};
@@ -80,6 +82,10 @@ fn forget<V: View>(txn: &mut Txn<'_, V>, key: &ExpiryKey) -> Result<usize, ReadE
             _ => Ok(0),
         },
         Expiry::State(object) => state::expire(txn, object, key.due),
+        Expiry::Receipt(key) => {
+            txn.delete::<Receipts>(key);
+            Ok(1)
+        }
     }
 }
 

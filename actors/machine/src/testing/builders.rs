@@ -315,13 +315,13 @@ pub(crate) fn attempt_stopped(invocation: InvocationId) -> Effect {
 }
 
 pub(crate) fn completed(invocation: InvocationId, outcome: Outcome) -> Effect {
-    Effect::Completed { invocation, target: Target::default(), outcome, expires_at: None }
+    Effect::Completed { invocation, target: Target::default(), outcome, expires_at: None, origin: Default::default() }
 }
 
 /// A result from the record of an earlier invocation.
 pub(crate) fn kept(invocation: InvocationId, outcome: Outcome, expires_at: u64) -> Effect {
     let expires_at = Some(Millis(expires_at));
-    Effect::Completed { invocation, target: Target::default(), outcome, expires_at }
+    Effect::Completed { invocation, target: Target::default(), outcome, expires_at, origin: Default::default() }
 }
 
 pub(crate) fn abort(invocation: InvocationId, key: Option<&str>) -> Effect {

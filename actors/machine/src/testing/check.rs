@@ -9,8 +9,8 @@ use abide_model::protocol::{Code, Input};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
     Completions, Counts, CrowdedMailboxes, Direction, Expiries, Expiry, Failures, Group, Invocations, Journals, Lanes,
-    LetterBounds, Letters, Listing, Listings, MailboxPosition, Mailboxes, Objects, Outbox, Promises, Ready, Schedules,
-    Sequences, States, Status, TimerKind, Timers,
+    LetterBounds, Letters, Listing, Listings, MailboxPosition, Mailboxes, Objects, Outbox, Promises, Ready, Receipts,
+    Schedules, Sequences, States, Status, TimerKind, Timers,
 };
 
 use super::MemoryView;
@@ -159,15 +159,17 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         }
     }
     assert_eq!(schedules, waiting, "schedules and their timers");
-    let (mut journals, mut states) = (BTreeMap::new(), BTreeMap::new());
+    let (mut journals, mut states, mut receipts) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for (key, _) in rows.all::<Expiries>() {
         let twice = match key.what {
             Expiry::Completion(id) => expiries.insert(id, key.due.0),
             Expiry::Journal(id) => journals.insert(id, key.due.0),
             Expiry::State(object) => states.insert(object, key.due.0),
+            Expiry::Receipt(id) => receipts.insert(id, key.due.0),
         };
         assert_eq!(twice, None, "two expiries of one thing");
     }
+    assert!(receipts.into_keys().eq(rows.all::<Receipts>().into_iter().map(|(key, _)| key)));
     let of = |pick: fn(&Status) -> Option<u64>| -> BTreeMap<_, _> {
         let due = invocations.iter().filter_map(|(id, row)| row.status.as_ref().and_then(pick).map(|due| (*id, due)));
         due.collect()

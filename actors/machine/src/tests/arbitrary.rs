@@ -260,7 +260,7 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
         .prop_map(|(due, runs, next, skipped, fault)| ScheduleFire { due, runs, next, skipped, fault });
     let puts = (put, option::weighted(0.05, ids())).prop_map(|(definition, id)| {
         let id = id.unwrap_or_else(|| Bytes::copy_from_slice(&ScheduleId::of(&definition.name).to_bytes()));
-        ScheduleOrder { id, action: Some(ScheduleAction::Put(definition)), edit: None }
+        ScheduleOrder { id, action: Some(ScheduleAction::Put(definition)), edit: None, receipt: None }
     });
     let others = prop_oneof![
         1 => Just(ScheduleAction::Pause(true)),
@@ -269,8 +269,12 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
         1 => Just(ScheduleAction::Delete(true)),
         4 => fire.prop_map(ScheduleAction::Fire),
     ];
-    let others =
-        (schedule_ids(), others).prop_map(|(id, action)| ScheduleOrder { id, action: Some(action), edit: None });
+    let others = (schedule_ids(), others).prop_map(|(id, action)| ScheduleOrder {
+        id,
+        action: Some(action),
+        edit: None,
+        receipt: None,
+    });
     prop_oneof![3 => puts, 4 => others]
 }
 
@@ -280,6 +284,7 @@ fn letter_orders() -> impl Strategy<Value = LetterOrder> {
         seq,
         redrive_as: redrive_as.unwrap_or_default(),
         awakeable_token,
+        receipt: None,
     })
 }
 
@@ -385,7 +390,15 @@ fn controls() -> impl Strategy<Value = Control> {
     // Favours restarts, because most of them are refused.
     let verbs = prop_oneof![3 => 0..8i32, 1 => Just(Verb::Restart as i32)];
     (ids(), verbs, new_ids(), 0..8u32, option::of("v?"), times).prop_map(
-        |(target, verb, new_id, keep, version, execute_at)| Control { target, verb, new_id, keep, version, execute_at },
+        |(target, verb, new_id, keep, version, execute_at)| Control {
+            target,
+            verb,
+            new_id,
+            keep,
+            version,
+            execute_at,
+            receipt: None,
+        },
     )
 }
 

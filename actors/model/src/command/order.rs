@@ -25,6 +25,9 @@ pub struct Control {
     /// [`Verb::Reschedule`]: the new time, in ms since the Unix epoch.
     #[prost(uint64, tag = "6")]
     pub execute_at: u64,
+    /// Makes a restart idempotent. An order without a target only stores its receipt, which reserves the key for a batch.
+    #[prost(message, optional, boxed, tag = "20")]
+    pub receipt: Option<Box<Receipt>>,
 }
 
 impl Control {
@@ -70,4 +73,30 @@ pub struct LetterOrder {
     /// The [`crate::command::Invoke::awakeable_token`] of the new invocation.
     #[prost(bytes = "bytes", tag = "4")]
     pub awakeable_token: Bytes,
+    /// Makes a redrive idempotent.
+    #[prost(message, optional, boxed, tag = "20")]
+    pub receipt: Option<Box<Receipt>>,
+}
+
+/// The idempotency key of an order and the invocation that the order creates. Ignored before [`crate::codec::LEVEL_11`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Receipt {
+    /// A hash of the key and the order's subject, in the form of a binary id.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    invocation: Bytes,
+}
+
+impl Receipt {
+    #[must_use]
+    pub fn new(key: InvocationId, invocation: InvocationId) -> Self {
+        let [key, invocation] = [key, invocation].map(|id| Bytes::copy_from_slice(&id.to_bytes()));
+        Self { key, invocation }
+    }
+
+    #[must_use]
+    pub fn invocation(&self) -> Option<InvocationId> {
+        InvocationId::from_bytes(&self.invocation)
+    }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::Invoke;
+use super::{Invoke, Receipt};
 use crate::protocol::Header;
 
 /// An order about a schedule, in the partition of its id.
@@ -17,6 +17,9 @@ pub struct ScheduleOrder {
     /// Makes a put conditional. Ignored before [`crate::codec::LEVEL_9`].
     #[prost(message, optional, tag = "8")]
     pub edit: Option<ScheduleEdit>,
+    /// Makes a trigger idempotent.
+    #[prost(message, optional, boxed, tag = "20")]
+    pub receipt: Option<Box<Receipt>>,
 }
 
 /// The condition and options of a put that was derived from the stored schedule.

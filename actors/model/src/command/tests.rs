@@ -46,6 +46,7 @@ fn golden_bytes_of_orders() {
         keep: 2,
         version: Some(String::new()),
         execute_at: 3,
+        receipt: None,
     };
     assert_eq!(control.encode_to_vec(), [0x0a, 1, 9, 16, 6, 0x1a, 1, 8, 32, 2, 0x2a, 0, 48, 3]);
     let letter = LetterOrder {
@@ -53,6 +54,7 @@ fn golden_bytes_of_orders() {
         seq: 1,
         redrive_as: Bytes::from_static(&[9]),
         awakeable_token: Bytes::from_static(&[6]),
+        receipt: None,
     };
     assert_eq!(letter.encode_to_vec(), [0x0a, 1, b'S', 16, 1, 0x1a, 1, 9, 0x22, 1, 6]);
     let definition = ScheduleDefinition {
@@ -81,7 +83,7 @@ fn golden_bytes_of_orders() {
         (ScheduleAction::Delete(true), vec![48, 1]),
         (ScheduleAction::Fire(fire), vec![0x3a, 14, 8, 1, 0x12, 3, 0x0a, 1, 7, 24, 2, 32, 3, 0x2a, 1, b'f']),
     ] {
-        let order = ScheduleOrder { id: Bytes::from_static(&[9]), action: Some(action), edit: None };
+        let order = ScheduleOrder { id: Bytes::from_static(&[9]), action: Some(action), edit: None, receipt: None };
         assert_eq!(order.encode_to_vec(), [&[0x0a, 1, 9], &expected[..]].concat());
         assert_eq!(ScheduleOrder::decode(order.encode_to_vec().as_slice()), Ok(order));
     }

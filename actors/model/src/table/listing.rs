@@ -263,7 +263,7 @@ pub struct CountRow {
 ///
 /// The result is persisted, so changing this algorithm requires a new log entry version.
 #[must_use]
-fn fixed_part(message: &str) -> &str {
+pub fn fixed_part(message: &str) -> &str {
     let message = &message[..message.floor_char_boundary(SEARCHED_MAX)];
     let differs = |char: char| char.is_ascii_digit() || char.is_control() || matches!(char, '"' | '`' | '\\');
     let parts = message.split(differs).map(|part| part.trim_matches(|char: char| !char.is_alphanumeric()));

@@ -211,7 +211,7 @@ pub struct HashPoint {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Request {
-    #[prost(oneof = "PeerRequest", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17")]
+    #[prost(oneof = "PeerRequest", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25")]
     pub(crate) ask: Option<PeerRequest>,
 }
 
@@ -259,6 +259,9 @@ pub(crate) enum PeerRequest {
     /// Queries recent handler statistics.
     #[prost(bool, tag = "17")]
     Activity(bool),
+    /// Queries data in the node's memory. Since level 11.
+    #[prost(bytes = "bytes", tag = "25")]
+    Share(Bytes),
 }
 
 /// A request to join the cluster.
@@ -363,7 +366,7 @@ pub struct SavedPartition {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Reply {
-    #[prost(oneof = "PeerResponse", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16")]
+    #[prost(oneof = "PeerResponse", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25")]
     pub(crate) response: Option<PeerResponse>,
 }
 
@@ -402,6 +405,9 @@ pub(crate) enum PeerResponse {
     /// Recent handler statistics.
     #[prost(message, tag = "16")]
     Activity(Activities),
+    /// The response to [`PeerRequest::Share`].
+    #[prost(bytes = "bytes", tag = "25")]
+    Share(Bytes),
 }
 
 /// Recent statistics of a node's handlers.

@@ -1,6 +1,8 @@
 //! The driver's input queues.
 
 use abide_host::{HostRequest, Port, Refusal, Refused};
+use abide_model::id::PartitionId;
+use abide_partition::{ChangedRows, FeedRequest};
 use crossbeam_channel::{Receiver, Sender, TrySendError};
 use tokio::sync::oneshot;
 
@@ -15,6 +17,8 @@ pub(crate) enum Event {
     Query(Box<Query>),
     /// Concerns an attempt that runs on another node than its leader.
     Loan(Box<LoanEvent>),
+    /// Reads the change feed of a local replica.
+    Feed(PartitionId, FeedRequest, oneshot::Sender<Option<ChangedRows>>),
     /// Hands over every leadership that another node can take, then notifies the sender.
     Retire(oneshot::Sender<()>),
     /// Writes a final checkpoint and ends the loop.
@@ -68,6 +72,16 @@ impl DriverHandle {
         self.try_send(Event::Loan(Box::new(event)))
     }
 
+    /// The response is `None` if the feed is stopped or this node has no replica.
+    pub(crate) fn feed(
+        &self,
+        partition: PartitionId,
+        request: FeedRequest,
+    ) -> Result<oneshot::Receiver<Option<ChangedRows>>, Refusal> {
+        let (responder, rows) = oneshot::channel();
+        self.try_send(Event::Feed(partition, request, responder)).map(|()| rows)
+    }
+
     fn try_send(&self, event: Event) -> Result<(), Refusal> {
         self.events.try_send(event).map_err(|error| match error {
             TrySendError::Full(_) => Refusal::Overloaded,
@@ -99,7 +113,7 @@ impl Port for DriverHandle {
             };
             match event {
                 Event::HostRequest(order) => Box::new(Refused { order: *order, refusal }),
-                Event::Query(_) | Event::Loan(_) | Event::Retire(_) | Event::Stop => {
+                Event::Query(_) | Event::Loan(_) | Event::Feed(..) | Event::Retire(_) | Event::Stop => {
                     unreachable!("the queue returns the event that was sent")
                 }
             }

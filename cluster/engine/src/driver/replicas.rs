@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use abide_model::command::Command;
 use abide_model::id::{NodeId, PartitionId, PartitionKey};
-use abide_partition::{Input, Output, Partition, PartitionError};
+use abide_partition::{ChangedRows, FeedRequest, Input, Output, Partition, PartitionError};
 use abide_storage::{LogStore, Overlay, StateStore};
 use tokio::time::Instant;
 
@@ -179,6 +179,10 @@ impl<S: StateStore> Replicas<S> {
     pub(super) fn handle(&mut self, id: PartitionId, input: Input) -> Result<(), Fatal> {
         let Some(local) = self.open.get_mut(&id) else { return Ok(()) };
         local.handle(input)
+    }
+
+    pub(super) fn feed(&mut self, id: PartitionId, request: FeedRequest) -> Option<ChangedRows> {
+        self.open.get_mut(&id)?.partition.feed(request)
     }
 
     pub(super) fn broadcast(&mut self, input: impl Fn() -> Input) -> Result<(), Fatal> {

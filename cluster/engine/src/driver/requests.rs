@@ -7,7 +7,7 @@ mod waiters;
 
 use abide_host::{Completion, DirectCall, HostEvent, HostRequest, Job, Refusal, Responder};
 use abide_model::command::{Command, Form, Invoke, Outcome, OutcomeKind, Target};
-use abide_model::effect::Answer;
+use abide_model::effect::{Answer, Origin};
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::table::{Completions, Invocations, Table as _};
 use abide_model::view::{RawView as _, View as _};
@@ -18,6 +18,8 @@ use super::fatal::{Fatal, check_read};
 use super::host::HostQueue;
 use super::load;
 use super::replicas::Replicas;
+use crate::activity::Recent;
+use crate::clock;
 use crate::metrics::{self, FlowTimes};
 use crate::request::Freshness;
 use copies::CallCopy;
@@ -215,7 +217,13 @@ impl Requests {
             tracer.end_unlogged(&call.invoke, &outcome);
         }
         if let Some(target) = &call.invoke.target {
-            self.count_completion(target, &outcome);
+            let origin = || {
+                let (now, input, headers) = (clock::now().0, call.invoke.input.clone(), call.invoke.headers.clone());
+                Origin { created_at: now, completed_at: now, input: Some(input), headers, ..Origin::default() }
+            };
+            self.count_completion(target, &outcome, |recent| {
+                recent.ended_unlogged(invocation, target, &outcome, origin)
+            });
         }
         let _ = call.responder.send(Ok(Completion { invocation, outcome, expires_at: None }));
     }
@@ -263,19 +271,25 @@ impl Requests {
         &mut self,
         completion: &Completion,
         target: &Target,
+        origin: &Origin,
         replicas: &Replicas<impl StateStore>,
     ) {
         // An answer from a stored result is not another execution.
         if completion.expires_at.is_none() {
-            self.count_completion(target, &completion.outcome);
+            self.count_completion(target, &completion.outcome, |recent| {
+                // An edit runs no handler.
+                if target.form() != Form::Edit {
+                    recent.ended(completion.invocation, target, &completion.outcome, origin);
+                }
+            });
             self.sample_flow(completion.invocation, target, replicas);
         }
         self.waiters.completed(completion);
     }
 
-    fn count_completion(&mut self, target: &Target, outcome: &Outcome) {
+    fn count_completion(&mut self, target: &Target, outcome: &Outcome, record: impl FnOnce(&Recent)) {
         let success = matches!(outcome.kind, Some(OutcomeKind::Success(_)));
-        self.completions.count(&target.service, &target.handler, success);
+        self.completions.count(&target.service, &target.handler, success, record);
     }
 
     /// Records how a finished flow spent its time, if its journal is still in memory.

@@ -75,7 +75,7 @@ impl Engine {
     }
 
     /// Adds the events that running flows await, which the tables do not record.
-    async fn add_awaited_events(&self, found: &mut [Invocation]) {
+    pub(super) async fn add_awaited_events(&self, found: &mut [Invocation]) {
         let runs = |found: &&mut Invocation| {
             let first = found.why.as_ref().and_then(|why| why.links.first());
             matches!(first.map(|link| &link.cause), Some(Cause::Code { .. }))

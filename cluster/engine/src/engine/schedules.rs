@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use abide_host::Refusal;
-use abide_model::command::{Body, ScheduleAction, ScheduleEdit, ScheduleNext, ScheduleOrder};
+use abide_model::command::{Body, Receipt, ScheduleAction, ScheduleEdit, ScheduleNext, ScheduleOrder};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId, ScheduleId};
 use abide_model::table::{ScheduleRow, Schedules, Table as _};
@@ -12,7 +12,7 @@ use abide_model::view::{RawView, ReadError, View as _};
 use abide_schedule::Spec;
 use bytes::Bytes;
 
-use super::Engine;
+use super::{Engine, OrderKey};
 use crate::clock;
 use crate::request::EngineError;
 use crate::schedule::{Runner, Schedule, ScheduleChange, ScheduleDetails, ScheduleWrite, check_name};
@@ -67,8 +67,8 @@ impl Engine {
             let Some(definition) = write.plan(name, version, stored.as_ref(), now)? else { return Ok(()) };
             self.runner().run(&definition, now, now)?;
             let edit = ScheduleEdit { expected: stored.as_ref().map(ScheduleRow::version), paused };
-            match self.order_schedule_if(name, ScheduleAction::Put(definition), Some(edit)).await {
-                Ok(()) => break,
+            match self.order_schedule_if(name, ScheduleAction::Put(definition), Some(edit), None).await {
+                Ok(_) => break,
                 Err(EngineError::Refused(Refusal::Invalid(failure))) if failure.code == 409 && tries < EDIT_TRIES => {}
                 Err(error) => return Err(error),
             }
@@ -172,10 +172,16 @@ impl Engine {
 
     /// Starts an extra run now, even if the schedule is paused, and returns its id.
     pub async fn schedules_trigger(&self, name: &str) -> Result<InvocationId, EngineError> {
+        self.schedules_trigger_once(name, None).await
+    }
+
+    /// Like [`Engine::schedules_trigger`], but a repeated key returns the id of the first run.
+    pub async fn schedules_trigger_once(&self, name: &str, key: Option<OrderKey>) -> Result<InvocationId, EngineError> {
         let known = self.schedules_describe(name).await?.definition();
         let now = clock::wall();
         let (id, invoke) = self.runner().run(&known.into(), now, now)?;
-        self.order_schedule(name, ScheduleAction::Trigger(invoke)).await?;
+        let receipt = key.map(|key| key.receipt(id));
+        let id = self.order_schedule_if(name, ScheduleAction::Trigger(invoke), None, receipt).await?.unwrap_or(id);
         self.until_known(id).await?;
         Ok(id)
     }
@@ -205,23 +211,26 @@ impl Engine {
     }
 
     async fn order_schedule(&self, name: &str, action: ScheduleAction) -> Result<(), EngineError> {
-        self.order_schedule_if(name, action, None).await
+        self.order_schedule_if(name, action, None, None).await.map(drop)
     }
 
+    /// Returns the invocation that the stored receipt names, if the order has one.
     async fn order_schedule_if(
         &self,
         name: &str,
         action: ScheduleAction,
         edit: Option<ScheduleEdit>,
-    ) -> Result<(), EngineError> {
+        receipt: Option<Box<Receipt>>,
+    ) -> Result<Option<InvocationId>, EngineError> {
         check_name(name)?;
         let id = ScheduleId::of(name);
-        let order = ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), action: Some(action), edit };
+        let order = ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), action: Some(action), edit, receipt };
         let partition = PartitionId::of(id.partition_key(), self.0.partitions);
         match self.order_in(partition, Body::Schedule(Box::new(order))).await? {
             Answer::NotFound => Err(EngineError::UnknownSchedule { name: name.to_owned() }),
             Answer::Refused(failure) => Err(Refusal::Invalid(failure).into()),
-            Answer::Done | Answer::Appended | Answer::AlreadyCompleted | Answer::Created(_) | Answer::Node(_) => Ok(()),
+            Answer::Done | Answer::Appended | Answer::AlreadyCompleted | Answer::Node(_) => Ok(None),
+            Answer::Created(run) => Ok(Some(run)),
         }
     }
 }

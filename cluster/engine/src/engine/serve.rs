@@ -124,6 +124,8 @@ impl Engine {
             PeerRequest::Activity(_) => {
                 Ok(PeerResponse::Activity(Activities { handlers: self.0.driver.activity().report() }))
             }
+            // Boxed, so that the future of every other request stays small.
+            PeerRequest::Share(request) => Box::pin(self.serve_share(&request)).await.map(PeerResponse::Share),
             PeerRequest::Run(attempt) => self.serve_run(attempt).await,
             PeerRequest::AttemptEvent(events) => self.serve_attempt_events(events).await,
             PeerRequest::AttemptCommands(commands) => self.serve_attempt_commands(commands).await,

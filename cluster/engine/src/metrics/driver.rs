@@ -257,7 +257,7 @@ pub struct Completions {
 }
 
 impl Completions {
-    /// Registers counters for every bound handler. Completions are also recorded in `activity`.
+    /// Registers counters for every bound handler. Their statistics come from `activity`.
     #[must_use]
     pub(crate) fn new(registry: &Registry, activity: &Activity) -> Self {
         let mut completions = Self {
@@ -287,15 +287,18 @@ impl Completions {
         self.services = services.collect();
     }
 
-    pub fn count(&mut self, service: &str, handler: &str, success: bool) {
+    /// Counts a completion, and passes the handler's statistics to `record`.
+    pub fn count(&mut self, service: &str, handler: &str, success: bool, record: impl FnOnce(&Recent)) {
         if self.registry.revision() != self.revision {
             self.renew();
         }
         let known = self.services.get(service).and_then(|handlers| handlers.get(handler));
-        let counters = known.map_or(&self.unknown, |(counters, recent)| {
-            recent.ended(success);
-            counters
-        });
+        if let Some((_, recent)) = known {
+            record(recent);
+        } else if let Some(recent) = self.activity.of_unbound(service, handler) {
+            record(&recent);
+        }
+        let counters = known.map_or(&self.unknown, |(counters, _)| counters);
         counters[usize::from(!success)].increment(1);
     }
 }

@@ -105,7 +105,7 @@ impl Runner {
 
 pub(crate) fn order(id: ScheduleId, action: ScheduleAction) -> Command {
     let id = Bytes::copy_from_slice(&id.to_bytes());
-    Command::new(Body::Schedule(Box::new(ScheduleOrder { id, action: Some(action), edit: None })))
+    Command::new(Body::Schedule(Box::new(ScheduleOrder { id, action: Some(action), edit: None, receipt: None })))
 }
 
 /// All runs of one firing travel in one raft message, with room to spare.

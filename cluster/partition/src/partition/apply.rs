@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::Partition;
 use crate::recent::token_of;
 use crate::shipping::ResendWindow;
-use crate::{Output, PartitionError};
+use crate::{ChangedRows, FeedRequest, Output, PartitionError, inputs};
 
 /// Entries between recorded state hashes.
 const HASH_EVERY: u64 = 64;
@@ -34,6 +34,11 @@ impl<S: StateStore> Partition<S> {
         let applied = self.applied.index;
         self.raft.mut_store().evict(applied, keep);
         Ok(())
+    }
+
+    /// Serves the reader of changes to the invocations of [`Partition::inspection_view`]. Returns `None` if it missed any.
+    pub fn feed(&mut self, request: FeedRequest) -> Option<ChangedRows> {
+        self.finished.feed.serve(request)
     }
 
     pub(super) fn tick_shipping(&mut self) -> Result<(), PartitionError> {
@@ -95,7 +100,7 @@ impl<S: StateStore> Partition<S> {
                 _ => {}
             }
             let token = token_of(&command);
-            let transition = self
+            let mut transition = self
                 .machine
                 .apply(&self.overlay, command)
                 .map_err(|source| PartitionError::State { partition, source })?;
@@ -107,6 +112,11 @@ impl<S: StateStore> Partition<S> {
             self.finished
                 .take(&self.overlay, &transition, self.machine.log_time())
                 .map_err(|source| PartitionError::State { partition, source })?;
+            self.finished.feed.record(&transition.writes);
+            if leads {
+                inputs::attach(&self.overlay, &mut transition, commands)
+                    .map_err(|source| PartitionError::State { partition, source })?;
+            }
             self.overlay.apply(transition.writes);
             if let Some(recent) = &mut self.recent {
                 recent.observe(raft_entry.index, token, &transition.effects);

@@ -1,17 +1,17 @@
 //! Builds the server's invocation filter from command-line flags.
 
-use abide_api::Status;
+use abide_api::{Status, filter_value};
 use abide_inspect::Filter;
 use clap::Args;
 
 /// Conditions that must all match.
 #[derive(Args, Clone, Default)]
 pub(crate) struct FilterArgs {
-    /// A filter, such as `status=paused,backing-off service=Account key=alice older=1h`. Names: status, id, error, older, newer, and any
-    /// column that is not a time, such as service, handler, key, schedule, version or result.
+    /// A filter, such as `status=paused,backing-off service=Account key=alice older=1h`. Names: status, id, error, search, key-prefix,
+    /// older, newer, since, until, and any column that is not a time, such as service, handler, key, schedule, version or result.
     #[arg(short, long, value_name = "FILTER")]
     filter: Option<String>,
-    /// Short for `status=…`: scheduled, pending, running, backing-off, suspended, paused, completed.
+    /// Short for `status=…`: scheduled, pending, running, backing-off, suspended, paused, completed, failing, failed, succeeded.
     #[arg(long, value_name = "STATUS,…")]
     status: Option<String>,
     /// Short for `service=…`.
@@ -32,7 +32,7 @@ impl FilterArgs {
         for (name, value) in
             [("status", &self.status), ("service", &self.service), ("key", &self.key), ("handler", &self.handler)]
         {
-            words.extend(value.as_ref().map(|value| format!("{name}={}", quote(value))));
+            words.extend(value.as_ref().map(|value| format!("{name}={}", filter_value(value))));
         }
         (!words.is_empty()).then(|| words.join(" "))
     }
@@ -45,15 +45,6 @@ pub(super) fn with_default_statuses(filter: &str, statuses: impl IntoIterator<It
     }
     let words: Vec<_> = statuses.into_iter().map(Status::word).collect();
     format!("{filter} status={}", words.join(","))
-}
-
-/// Quotes a filter value if needed.
-fn quote(value: &str) -> String {
-    if value.is_empty() || value.contains(|char: char| char.is_whitespace() || char == '"') {
-        format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
-    } else {
-        value.to_owned()
-    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Invocations as a table.
 
-use abide_api::{Cause, Column as Kind, Fact, Finish, Invocation, Invocations, Status};
+use abide_api::{Cause, Column as Kind, Fact, Finish, Invocation, Invocations, Matches, Status};
 
 use crate::paging::rest;
 use crate::table::{self, TableCell, TableColumn};
@@ -25,7 +25,7 @@ pub(super) fn column(name: &str) -> Result<&'static Kind, String> {
 
 /// Renders a page of invocations. Uses the default columns if `chosen` is empty.
 pub(super) fn render(page: &Invocations, chosen: &[&'static Kind], style: &Style) -> String {
-    let rest = rest(page.next.as_deref(), style);
+    let rest = position(page, style) + &rest(page.next.as_deref(), style);
     if page.invocations.is_empty() {
         return format!("No invocations match.\n{rest}");
     }
@@ -42,6 +42,24 @@ pub(super) fn render(page: &Invocations, chosen: &[&'static Kind], style: &Style
         [clean(&invocation.id).into(), TableCell::toned(status, tone)].into_iter().chain(facts).collect()
     });
     table::render(&columns, &rows.collect::<Vec<_>>(), style) + &rest
+}
+
+pub(super) fn total(matches: &Matches) -> String {
+    if matches.missing.is_empty() {
+        return matches.total.to_string();
+    }
+    format!("at least {} (no response from {})", matches.total, clean(&matches.missing.join(", ")))
+}
+
+/// Returns the place of the page in the list, unless it is the whole list.
+fn position(page: &Invocations, style: &Style) -> String {
+    let is_part = |matches: &&Matches| page.next.is_some() || page.previous.is_some() || !matches.missing.is_empty();
+    let place = page.matches.as_ref().filter(is_part).map(|matches| match page.invocations.len() as u64 {
+        0 => format!("0 of {}", total(matches)),
+        shown => format!("{} to {} of {}", matches.offset + 1, matches.offset + shown, total(matches)),
+    });
+    let previous = page.previous.as_deref().map(|cursor| format!("Previous page: --after {}", clean(cursor)));
+    place.into_iter().chain(previous).map(|line| style.paint(Tone::Faint, &line) + "\n").collect()
 }
 
 pub(super) fn fact(fact: &Fact<'_>, style: &Style) -> String {

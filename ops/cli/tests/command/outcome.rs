@@ -126,9 +126,18 @@ fn list_prints_a_table_or_the_raw_document() {
         fake.lines(),
         [
             "GET /invocations?filter=status%3Dpaused%20key%3D%22a%20b%22&limit=100&after=p0.x",
-            "GET /invocations?limit=7"
+            "GET /invocations?limit=7&sort=newest"
         ]
     );
+}
+
+#[test]
+fn list_without_a_partition_prints_a_lower_bound_and_fails() {
+    let page = r#"{"invocations":[],"matches":{"total":7,"offset":0,"statuses":{},"failed":0,"purgeable":0,"restartable":0,"missing":["p3"]}}"#;
+    let fake = FakeServer::start(&[("GET /invocations?", 200, page)]);
+    let ran = fake.run(&["inv", "list", "Failing", "--count"]);
+    assert_eq!((ran.out.as_str(), ran.code), ("at least 7 (no response from p3)\n", 1));
+    assert_eq!(fake.lines(), ["GET /invocations?filter=status%3Dfailing&limit=100&sort=newest"]);
 }
 
 #[test]

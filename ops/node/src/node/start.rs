@@ -71,6 +71,7 @@ pub(super) fn start(config: &Config, registry: &Registry, version: &'static str)
     metrics::recorder();
     metrics::set_version(version);
     let (driver, events) = DriverHandle::new(config.limits.outstanding as usize);
+    driver.activity().set_call_bytes(config.retention.recent_calls.bytes());
     let (runtimes, health) = (Runtimes::new()?, Health::default());
     let carrier = runtimes.listeners.handle().clone();
     let caller = CallerSettings { reach: config.reach(), identity: identity(&config.deployments.identity)? };
@@ -306,6 +307,7 @@ fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNo
         cluster.clone(),
         Some(others),
     );
+    engine.set_index_bytes(config.limits.list_index.bytes());
     engine.set_deployments(start.deployments.clone());
     member.service.open(engine.clone());
     if member.node == FOUNDER {

@@ -33,6 +33,7 @@ fn definition() -> ScheduleDefinition {
 
 fn to(action: ScheduleAction) -> Body {
     Body::Schedule(Box::new(ScheduleOrder {
+        receipt: None,
         id: Bytes::copy_from_slice(&schedule().to_bytes()),
         action: Some(action),
         edit: None,
@@ -427,11 +428,18 @@ fn invalid_schedule_is_refused() {
     let id = Bytes::copy_from_slice(&ScheduleId::of(&name).to_bytes());
     let action = Some(ScheduleAction::Put(ScheduleDefinition { name, ..definition() }));
     assert_eq!(
-        refusal(&world.changes_nothing(5, Body::Schedule(Box::new(ScheduleOrder { id, action, edit: None })))),
+        refusal(
+            &world
+                .changes_nothing(5, Body::Schedule(Box::new(ScheduleOrder { receipt: None, id, action, edit: None })))
+        ),
         Some(400)
     );
-    let malformed =
-        ScheduleOrder { id: Bytes::from_static(b"x"), action: Some(ScheduleAction::Delete(true)), edit: None };
+    let malformed = ScheduleOrder {
+        receipt: None,
+        id: Bytes::from_static(b"x"),
+        action: Some(ScheduleAction::Delete(true)),
+        edit: None,
+    };
     assert_eq!(refusal(&world.changes_nothing(5, Body::Schedule(Box::new(malformed)))), Some(400));
 }
 
@@ -440,6 +448,7 @@ fn invalid_schedule_is_refused() {
 fn unknown_action_stops_the_replica() {
     let newer = [
         Body::Schedule(Box::new(ScheduleOrder {
+            receipt: None,
             id: Bytes::copy_from_slice(&schedule().to_bytes()),
             action: None,
             edit: None,
@@ -481,6 +490,7 @@ fn run_is_not_a_call() {
 fn edited(handler: &str, expected: Option<u64>, paused: Option<bool>) -> Body {
     let definition = ScheduleDefinition { handler: handler.into(), first_due: 3000, ..definition() };
     Body::Schedule(Box::new(ScheduleOrder {
+        receipt: None,
         id: Bytes::copy_from_slice(&schedule().to_bytes()),
         action: Some(ScheduleAction::Put(definition)),
         edit: Some(ScheduleEdit { expected, paused }),

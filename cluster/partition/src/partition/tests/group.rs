@@ -309,6 +309,7 @@ fn new_leader_knows_recent_results() {
         target: Target::default(),
         outcome: Outcome::default(),
         expires_at: None,
+        origin: Default::default(),
     };
     let Effect::Completed { invocation, .. } = found else { unreachable!() };
     assert!(

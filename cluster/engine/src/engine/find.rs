@@ -1,0 +1,206 @@
+//! Lists invocations in one order across all partitions, with exact counts.
+//!
+//! Each partition is selected on a node that hosts it. A few rows are read directly, and more come from an [`index`]. If the index
+//! does not fit in memory or lacks a column, all rows are read. The driver only copies rows, and other threads decode them.
+
+mod index;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use abide_api::{Invocation, Invocations, Sort};
+use abide_host::Refusal;
+use abide_inspect::{
+    self as inspect, Filter, ListCursor, ScanPlan, ScanStep, Selection, Selector, SortCursor, SortedPage, SortedQuery,
+};
+use abide_model::id::{InvocationId, Millis, PartitionId};
+use abide_model::view::RowKey;
+use bytes::Bytes;
+use futures_util::future::{join, join_all, try_join_all};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::Engine;
+use super::gather::ShareRequest;
+use crate::cluster::Route;
+use crate::request::EngineError;
+use crate::tasks::blocking;
+pub(super) use index::Indexes;
+
+/// Rows of all partitions that a query reads before it builds indexes.
+const DIRECT_ROWS: usize = 4_000;
+/// Rows that the driver copies at a time.
+const STEP_ROWS: usize = 1_000;
+/// Time after which a partition without a quorum counts as missing.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time after which a partition that is still being read counts as missing.
+const SELECT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A [`SortedQuery`] as nodes exchange it.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct ListRequest {
+    filter: String,
+    now: Millis,
+    sort: String,
+    cursor: Option<String>,
+    limit: usize,
+}
+
+impl ListRequest {
+    pub(super) fn query(&self) -> Result<Arc<SortedQuery>, String> {
+        let filter = Filter::parse(&self.filter).map_err(|error| error.to_string())?;
+        let sort = self.sort.parse()?;
+        let cursor =
+            self.cursor.as_deref().map(str::parse::<SortCursor>).transpose().map_err(|error| error.to_string())?;
+        if cursor.as_ref().is_some_and(|cursor| cursor.sort != sort) {
+            return Err("the cursor belongs to another sort order; start again without `after`".to_owned());
+        }
+        Ok(Arc::new(SortedQuery::new(filter, self.now, sort, cursor, self.limit)))
+    }
+}
+
+impl Engine {
+    /// Returns a page of the invocations and recent calls that match `filter`, and the counts of all matches.
+    ///
+    /// # Errors
+    /// Returns [`EngineError::Invalid`] for an invalid filter or cursor, and [`EngineError::Refused`] if no partition responds.
+    pub async fn find(
+        &self,
+        filter: &str,
+        sort: Sort,
+        limit: usize,
+        cursor: Option<&str>,
+    ) -> Result<Invocations, EngineError> {
+        let (filter, sort, cursor) = (filter.to_owned(), sort.to_string(), cursor.map(str::to_owned));
+        let list = ListRequest { filter, now: self.clock(), sort, cursor, limit };
+        let query = list.query().map_err(EngineError::invalid)?;
+        let partitions = (0..self.partitions()).map(PartitionId);
+        let partitions: Vec<_> =
+            partitions.filter(|it| query.plan().within(*it, self.partitions()).is_some()).collect();
+        let stored = join_all(partitions.iter().map(|partition| self.select(&list, &query, *partition)));
+        let (stored, mut all) = join(stored, self.select_all_calls(&list, &query)).await;
+        if !stored.is_empty() && stored.iter().all(Option::is_none) {
+            return Err(Refusal::NotLeader.into());
+        }
+        for (partition, selection) in partitions.into_iter().zip(stored) {
+            all.merge(selection.unwrap_or_else(|| Selection::missing(partition.to_string())), &query);
+        }
+        let SortedPage { candidates, matches, previous, next } = all.into_page(&query);
+
+        let mut ids = BTreeMap::<_, Vec<_>>::new();
+        for candidate in candidates.iter().filter(|candidate| candidate.document.is_none()) {
+            ids.entry(self.partition(candidate.id())).or_default().push(candidate.id());
+        }
+        let documents =
+            try_join_all(ids.into_iter().map(|(partition, ids)| self.documents(&query, partition, ids))).await?;
+        let mut documents: BTreeMap<_, _> = documents.into_iter().flatten().collect();
+        let mut invocations = Vec::new();
+        for candidate in candidates {
+            let id = candidate.id();
+            invocations.extend(candidate.document.map(|it| *it).or_else(|| documents.remove(&id).flatten()));
+        }
+        self.add_awaited_events(&mut invocations).await;
+        let [previous, next] = [previous, next].map(|cursor| cursor.map(|cursor| cursor.to_string()));
+        Ok(Invocations { invocations, next, previous, matches: Some(matches) })
+    }
+
+    async fn documents(
+        &self,
+        query: &SortedQuery,
+        partition: PartitionId,
+        ids: Vec<InvocationId>,
+    ) -> Result<Vec<(InvocationId, Option<Invocation>)>, EngineError> {
+        let mut found = Vec::new();
+        while found.len() < ids.len() {
+            let (plan, rest) = (query.plan(), ids[found.len()..].to_vec());
+            found.extend(self.inspect(partition, move |view| inspect::documents(view, &plan, &rest)).await?);
+        }
+        Ok(ids.into_iter().zip(found).collect())
+    }
+
+    async fn select(&self, list: &ListRequest, query: &Arc<SortedQuery>, partition: PartitionId) -> Option<Selection> {
+        match self.0.cluster.route(partition) {
+            Route::There(node) if !self.reads_locally(partition) && self.has_shares(node) => {
+                let request = ShareRequest::Partition { list: list.clone(), partition: partition.0 };
+                self.share(node, &request, SELECT_TIMEOUT + QUORUM_TIMEOUT).await
+            }
+            _ => self.select_here(query, partition.0).await,
+        }
+    }
+
+    /// Returns `None` if the partition cannot be read.
+    pub(super) async fn select_here(&self, query: &Arc<SortedQuery>, partition: u32) -> Option<Selection> {
+        let partition = PartitionId(partition);
+        let plan = query.plan().within(partition, self.partitions())?;
+        let suits_index = query.suits_index() && self.reads_locally(partition);
+        let is_indexed = suits_index && self.0.indexes.exists(partition);
+        let rows = if is_indexed { 1 } else { (DIRECT_ROWS / self.partitions() as usize).min(STEP_ROWS) };
+        // This read also makes the replica apply all acknowledged writes before its index is used.
+        let first = timeout(QUORUM_TIMEOUT, self.rows(partition, &plan, ListCursor::Start, rows)).await.ok()??;
+        let selection = async {
+            if first.next.is_some()
+                && suits_index
+                && let Some(selection) = self.select_indexed(partition, query).await
+            {
+                return Some(selection);
+            }
+            self.scan(partition, &plan, Selector::new(Arc::clone(query)), first).await
+        };
+        timeout(SELECT_TIMEOUT, selection).await.unwrap_or_else(|_| Some(Selection::missing(partition.to_string())))
+    }
+
+    async fn scan(
+        &self,
+        partition: PartitionId,
+        plan: &ScanPlan,
+        mut selector: Selector,
+        mut step: ScanStep<(RowKey, Bytes)>,
+    ) -> Option<Selection> {
+        let mut permit = None;
+        loop {
+            let ScanStep { found, next, .. } = step;
+            if !found.is_empty() {
+                let add = move || found.iter().try_for_each(|(key, row)| selector.add_row(key, row)).map(|()| selector);
+                selector = blocking(add).await?.ok()?;
+            }
+            let Some(place) = next else { return Some(selector.finish()) };
+            drop(permit);
+            permit = Some(self.0.indexes.steps.acquire().await.ok()?);
+            step = self.rows(partition, plan, place, STEP_ROWS).await?;
+        }
+    }
+
+    async fn rows(
+        &self,
+        partition: PartitionId,
+        plan: &ScanPlan,
+        place: ListCursor,
+        limit: usize,
+    ) -> Option<ScanStep<(RowKey, Bytes)>> {
+        let plan = plan.clone();
+        self.inspect(partition, move |view| inspect::rows(view, &plan, &place, limit)).await.ok()
+    }
+
+    async fn select_all_calls(&self, list: &ListRequest, query: &Arc<SortedQuery>) -> Selection {
+        let mut all = Selection::default();
+        if query.includes_completed() {
+            let request = ShareRequest::Calls { list: list.clone() };
+            let (mut shares, own) = join(self.gather(&request), self.select_calls(query)).await;
+            shares.insert(self.cluster().node(), own);
+            for (node, share) in shares {
+                all.merge(share.unwrap_or_else(|| Selection::missing(node.to_string())), query);
+            }
+        }
+        all
+    }
+
+    pub(super) async fn select_calls(&self, query: &Arc<SortedQuery>) -> Option<Selection> {
+        let (mut selector, calls) = (Selector::new(Arc::clone(query)), self.driver().activity().calls());
+        blocking(move || {
+            calls.iter().rev().for_each(|call| selector.add_call(call));
+            selector.finish()
+        })
+        .await
+    }
+}

@@ -1,0 +1,87 @@
+//! Lists and counts the keys of a service in one order across all partitions.
+
+use std::time::Duration;
+
+use abide_inspect::{self as inspect, Page};
+use abide_model::id::PartitionId;
+use futures_util::future::try_join_all;
+use tokio::time::Instant;
+
+use super::Engine;
+use crate::request::EngineError;
+
+/// Marks the cursors of this list. Those of [`Engine::keys`] start with a partition.
+const CURSOR: &str = "k.";
+/// Time after which a partition stops skipping objects without state.
+const SKIP_TIME: Duration = Duration::from_secs(2);
+/// Counting stops above this number of keys, because it reads every key.
+const COUNT_MAX: usize = 10_000;
+
+impl Engine {
+    /// Returns up to `limit` keys that have state and start with `prefix`, in byte order.
+    pub async fn sorted_keys(
+        &self,
+        service: &str,
+        prefix: &str,
+        limit: usize,
+        cursor: Option<&str>,
+    ) -> Result<Page<String, String>, EngineError> {
+        let after = cursor.and_then(|cursor| cursor.strip_prefix(CURSOR));
+        if cursor.is_some() && after.is_none() {
+            return self.keys(service, prefix, limit, cursor).await;
+        }
+        let limit = limit.max(1);
+        let read = |partition| self.keys_of(partition, service, prefix, after.map(str::to_owned), limit + 1);
+        let pages = try_join_all((0..self.partitions()).map(read)).await?;
+        // The order is known only up to the first key at which a partition stopped.
+        let mut end = pages.iter().filter_map(|page| page.next.clone()).min();
+        let mut items: Vec<_> = pages.into_iter().flat_map(|page| page.items).collect();
+        items.retain(|key| end.as_ref().is_none_or(|end| key <= end));
+        items.sort_unstable();
+        if items.len() > limit {
+            items.truncate(limit);
+            end = items.last().cloned();
+        }
+        Ok(Page { items, next: end.map(|key| format!("{CURSOR}{key}")) })
+    }
+
+    /// Returns the number of keys that [`Engine::sorted_keys`] lists, and whether it is only a lower bound.
+    pub async fn count_keys(&self, service: &str, prefix: &str) -> Result<(u64, bool), EngineError> {
+        let mut open: Vec<_> = (0..self.partitions()).map(|partition| (partition, None)).collect();
+        let (mut count, begun) = (0, Instant::now());
+        while !open.is_empty() && count <= COUNT_MAX && begun.elapsed() < SKIP_TIME {
+            let limit = (COUNT_MAX - count) / open.len() + 1;
+            let reads = open.into_iter().map(|(partition, after)| async move {
+                self.keys_of(partition, service, prefix, after, limit).await.map(|page| (partition, page))
+            });
+            let pages = try_join_all(reads).await?;
+            count += pages.iter().map(|(_, page)| page.items.len()).sum::<usize>();
+            open =
+                pages.into_iter().filter(|(_, page)| page.next.is_some()).map(|(at, page)| (at, page.next)).collect();
+        }
+        Ok(if open.is_empty() { (count as u64, false) } else { (count.min(COUNT_MAX) as u64, true) })
+    }
+
+    async fn keys_of(
+        &self,
+        partition: u32,
+        service: &str,
+        prefix: &str,
+        mut after: Option<String>,
+        limit: usize,
+    ) -> Result<Page<String, String>, EngineError> {
+        let (mut items, begun) = (Vec::new(), Instant::now());
+        loop {
+            let (service, prefix, left) = (service.to_owned(), prefix.to_owned(), limit - items.len());
+            let read = self.inspect(PartitionId(partition), move |view| {
+                inspect::keys(view, &service, &prefix, after.as_deref(), left)
+            });
+            let (found, next) = read.await?;
+            items.extend(found);
+            if next.is_none() || items.len() >= limit || begun.elapsed() >= SKIP_TIME {
+                return Ok(Page { items, next });
+            }
+            after = next;
+        }
+    }
+}

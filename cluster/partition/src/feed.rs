@@ -1,0 +1,80 @@
+//! Collects the changed rows of invocations while a reader keeps an index of them. Without a reader it does nothing.
+
+use abide_model::table::{Completions, Invocations, Table};
+use abide_model::view::{RowKey, Write, WriteOp};
+use bytes::Bytes;
+
+/// Uncollected bytes at which the feed stops. Its reader then has to start over.
+const FEED_BYTES_MAX: usize = 16 << 20;
+
+/// Rows of [`Invocations`] and [`Completions`] in the order of their changes. A removed row has no value.
+pub type ChangedRows = Vec<(RowKey, Option<Bytes>)>;
+
+/// A request of the feed's only reader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FeedRequest {
+    Start,
+    /// Takes the changes since the previous request.
+    Collect,
+    Stop,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ChangeFeed {
+    /// `None` while stopped.
+    rows: Option<ChangedRows>,
+    bytes: usize,
+}
+
+impl ChangeFeed {
+    /// Returns `None` if the feed is stopped, so changes may be missing.
+    pub(crate) fn serve(&mut self, request: FeedRequest) -> Option<ChangedRows> {
+        self.bytes = 0;
+        match request {
+            FeedRequest::Start => self.rows = Some(Vec::new()),
+            FeedRequest::Collect => {}
+            FeedRequest::Stop => self.rows = None,
+        }
+        self.rows.as_mut().map(std::mem::take)
+    }
+
+    pub(crate) fn record(&mut self, writes: &[Write]) {
+        if self.rows.is_none() {
+            return;
+        }
+        for write in writes.iter().filter(|it| matches!(it.key.first(), Some(&(Invocations::TAG | Completions::TAG)))) {
+            self.push(|| match &write.op {
+                WriteOp::Put(value) | WriteOp::Insert(value) => (write.key.clone(), Some(value.clone())),
+                WriteOp::Delete => (write.key.clone(), None),
+            });
+        }
+    }
+
+    pub(crate) fn push(&mut self, change: impl FnOnce() -> (RowKey, Option<Bytes>)) {
+        let Some(rows) = &mut self.rows else { return };
+        let change = change();
+        self.bytes += size_of_val(&change) + change.1.as_ref().map_or(0, Bytes::len);
+        rows.push(change);
+        if self.bytes > FEED_BYTES_MAX {
+            self.rows = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn feed_reports_a_gap_before_its_start_and_after_an_overflow() {
+        let put = |tag: u8, bytes| Write { key: RowKey::from(&[tag][..]), op: WriteOp::Put(vec![0; bytes].into()) };
+        let mut feed = ChangeFeed::default();
+        feed.record(&[put(Completions::TAG, 1)]);
+        assert_eq!(feed.serve(FeedRequest::Collect), None);
+        feed.serve(FeedRequest::Start);
+        feed.record(&[put(Completions::TAG, 1), put(0x04, 1), put(Invocations::TAG, 1)]);
+        assert_eq!(feed.serve(FeedRequest::Collect).unwrap().len(), 2);
+        feed.record(&[put(Completions::TAG, FEED_BYTES_MAX), put(Completions::TAG, 1)]);
+        assert_eq!(feed.serve(FeedRequest::Collect), None);
+    }
+}
