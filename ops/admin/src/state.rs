@@ -74,8 +74,15 @@ async fn keys(
     let (prefix, after) = (parameters.get("prefix"), parameters.get("after"));
     let limit = parameters.limit()?;
     let prefix = prefix.as_deref().unwrap_or_default();
-    let page = engine.keys(&object.service, prefix, limit, after.as_deref()).await?;
-    Ok(answer::json(&Keys { keys: page.items, next: page.next, ..Keys::default() }))
+    let is_true =
+        |text: &str| text.to_ascii_lowercase().parse::<bool>().map_err(|_| "expected true or false".to_owned());
+    let count = match parameters.parse("count", is_true)? {
+        Some(true) => Some(engine.count_keys(&object.service, prefix).await?),
+        Some(false) | None => None,
+    };
+    let (total, total_cut) = (count.map(|(total, _)| total), count.is_some_and(|(_, is_cut)| is_cut));
+    let page = engine.sorted_keys(&object.service, prefix, limit, after.as_deref()).await?;
+    Ok(answer::json(&Keys { keys: page.items, next: page.next, total, total_cut }))
 }
 
 /// Replaces the whole state.

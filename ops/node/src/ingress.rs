@@ -379,9 +379,16 @@ impl IngressState {
     }
 
     async fn call(&self, invoke: InvokeRequest, handler: &PublicHandler) -> Result<BufferedResponse, IngressError> {
+        let begun = Instant::now();
         let (invocation, result) = self.engine.call(invoke)?;
         match result.await.unwrap_or(Err(Refusal::OutcomeUnknown)) {
-            Ok(completion) => Ok(answer::completion(completion, handler.output_type.as_ref())),
+            Ok(completion) => {
+                // An answer from a stored result is not another execution.
+                if let Some(recent) = handler.recent.as_ref().filter(|_| completion.expires_at.is_none()) {
+                    recent.answered(begun.elapsed());
+                }
+                Ok(answer::completion(completion, handler.output_type.as_ref()))
+            }
             // Report a repeated run as the invocation's own failure, because clients retry errors of the ingress.
             Err(Refusal::Invalid(failure)) if handler.run && failure.code == ALREADY_INVOKED => {
                 let outcome = Outcome::failure(failure);

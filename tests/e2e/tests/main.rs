@@ -10,6 +10,7 @@ mod cluster_code;
 mod cluster_command;
 mod cluster_divergence;
 mod cluster_faults;
+mod cluster_finding;
 mod cluster_grow;
 mod cluster_join;
 mod cluster_large;

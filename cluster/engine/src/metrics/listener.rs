@@ -1,11 +1,9 @@
 //! Metrics of the listeners: requests, refusals and connections.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-use crate::activity::Recent;
 
 /// The label of services and handlers that are not bound.
 pub const UNKNOWN: &str = "unknown";
@@ -139,7 +137,6 @@ impl Drop for InFlight {
 pub struct HandlerMetrics {
     classes: [Counter; 4],
     seconds: Histogram,
-    recent: Option<Arc<Recent>>,
 }
 
 impl HandlerMetrics {
@@ -154,14 +151,7 @@ impl HandlerMetrics {
             classes: [class("2xx"), class("4xx"), class("5xx"), class("other")],
             seconds: histogram!("abide_ingress_request_seconds",
                 "service" => service.to_owned(), "handler" => handler.to_owned()),
-            recent: None,
         }
-    }
-
-    /// Also records request durations in `recent`.
-    #[must_use]
-    pub fn with_recent(self, recent: Arc<Recent>) -> Self {
-        Self { recent: Some(recent), ..self }
     }
 
     /// Counts a request that was answered with `status` after `elapsed`.
@@ -174,8 +164,5 @@ impl HandlerMetrics {
         };
         self.classes[class].increment(1);
         self.seconds.record(elapsed.as_secs_f64());
-        if let Some(recent) = &self.recent {
-            recent.answered(elapsed);
-        }
     }
 }

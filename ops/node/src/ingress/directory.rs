@@ -16,7 +16,7 @@ use bytes::Bytes;
 use http::HeaderValue;
 use serde_json::json;
 
-use abide_engine::activity::Activity;
+use abide_engine::activity::{Activity, Recent};
 use abide_engine::metrics::{HandlerMetrics, UNKNOWN};
 
 pub(super) struct HandlerDirectory {
@@ -94,6 +94,8 @@ pub(super) struct PublicHandler {
     /// Whether this is a workflow's `run` handler.
     pub(super) run: bool,
     pub(super) metrics: HandlerMetrics,
+    /// The statistics of a turn, whose latency the ingress measures.
+    pub(super) recent: Option<Arc<Recent>>,
 }
 
 /// The content type of a handler's responses.
@@ -169,8 +171,8 @@ impl ServiceEntry {
                 priority_warning: Once::new(),
                 credentials: options.credentials.unwrap_or(&PASSED_BY_DEFAULT),
                 run: handler.access == Access::Workflow,
-                metrics: HandlerMetrics::new(&descriptor.name, &handler.name)
-                    .with_recent(activity.of(&descriptor.name, &handler.name)),
+                metrics: HandlerMetrics::new(&descriptor.name, &handler.name),
+                recent: (handler.form == Form::Turn).then(|| activity.of(&descriptor.name, &handler.name)),
             };
             (handler.name.clone(), entry)
         });
