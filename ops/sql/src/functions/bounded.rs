@@ -1,0 +1,157 @@
+//! Checks the size of a function's result against the memory limit before the function runs.
+
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, AsArray as _};
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::compute::kernels::length::length;
+use datafusion::arrow::datatypes::{DataType, FieldRef, Int64Type};
+use datafusion::common::Result;
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+};
+
+use crate::BATCH_ROWS;
+use crate::budget::QueryBudget;
+
+const CHARACTER_BYTES_MAX: usize = 4;
+/// Most bytes that one byte of a date format produces.
+const FORMAT_GROWTH_MAX: usize = 20;
+
+/// Wraps `function`. Without one, the result counts its only argument and returns it.
+pub(super) fn bounded(function: Option<Arc<ScalarUDF>>, budget: &Arc<QueryBudget>) -> ScalarUDF {
+    let function =
+        function.unwrap_or_else(|| Arc::new(IdentityFunction(Signature::any(1, Volatility::Immutable)).into()));
+    BoundedFunction { function, budget: Arc::clone(budget) }.into()
+}
+
+#[derive(Debug)]
+struct BoundedFunction {
+    function: Arc<ScalarUDF>,
+    budget: Arc<QueryBudget>,
+}
+
+impl BoundedFunction {
+    fn reserve(&self, arguments: &[ColumnarValue], rows: usize) -> Result<()> {
+        let sizes = arguments.iter().map(ArgumentSizes::of).collect::<Result<Vec<_>>>()?;
+        let size = |argument: usize, row| sizes.get(argument).map_or(0, |sizes| sizes.at(row));
+        // A constant result is later copied into every row of a batch.
+        let is_constant = arguments.iter().all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
+        let (rows, copies) = if is_constant { (1, BATCH_ROWS) } else { (rows, 1) };
+        let mut total = 0_usize;
+        for row in 0..rows {
+            let texts: usize = sizes.iter().filter(|sizes| sizes.is_text).map(|sizes| sizes.at(row)).sum();
+            let (count, each) = match self.name() {
+                "repeat" => (size(1, row), size(0, row)),
+                "lpad" | "rpad" => (size(1, row), CHARACTER_BYTES_MAX),
+                "replace" => (size(0, row) / size(1, row).max(1) + 1, size(2, row)),
+                "concat_ws" => (sizes.len(), size(0, row)),
+                "to_char" => (size(1, row), FORMAT_GROWTH_MAX),
+                _ => (0, 0),
+            };
+            let bytes = count.saturating_mul(each).saturating_add(texts);
+            self.budget.check_row(bytes)?;
+            total = total.saturating_add(bytes);
+        }
+        Ok(self.budget.compute(total.saturating_mul(copies))?)
+    }
+}
+
+/// The byte lengths of texts, or the values of integers. A constant has one entry.
+struct ArgumentSizes {
+    sizes: Vec<usize>,
+    is_text: bool,
+}
+
+impl ArgumentSizes {
+    fn of(argument: &ColumnarValue) -> Result<Self> {
+        let array: ArrayRef = argument.to_array(1)?;
+        let is_text = !array.data_type().is_integer();
+        let Ok(numbers) = (if is_text { length(&array) } else { Ok(array) }) else {
+            return Ok(Self { sizes: Vec::new(), is_text });
+        };
+        let numbers = cast(&numbers, &DataType::Int64)?;
+        let sizes =
+            numbers.as_primitive::<Int64Type>().iter().map(|size| usize::try_from(size.unwrap_or(0)).unwrap_or(0));
+        Ok(Self { sizes: sizes.collect(), is_text })
+    }
+
+    fn at(&self, row: usize) -> usize {
+        self.sizes.get(row).or(self.sizes.first()).copied().unwrap_or(0)
+    }
+}
+
+impl ScalarUDFImpl for BoundedFunction {
+    fn name(&self) -> &str {
+        self.function.name()
+    }
+
+    fn aliases(&self) -> &[String] {
+        self.function.aliases()
+    }
+
+    fn schema_name(&self, arguments: &[Expr]) -> Result<String> {
+        self.function.schema_name(arguments)
+    }
+
+    fn signature(&self) -> &Signature {
+        self.function.signature()
+    }
+
+    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
+        self.function.coerce_types(types)
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        self.function.return_type(types)
+    }
+
+    fn return_field_from_args(&self, arguments: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        self.function.return_field_from_args(arguments)
+    }
+
+    fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        self.reserve(&call.args, call.number_rows)?;
+        self.function.invoke_with_args(call)
+    }
+}
+
+impl PartialEq for BoundedFunction {
+    fn eq(&self, other: &Self) -> bool {
+        self.function == other.function
+    }
+}
+
+impl Eq for BoundedFunction {}
+
+impl Hash for BoundedFunction {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.function.hash(hasher);
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct IdentityFunction(Signature);
+
+impl ScalarUDFImpl for IdentityFunction {
+    fn name(&self) -> &str {
+        "bounded"
+    }
+
+    fn schema_name(&self, arguments: &[Expr]) -> Result<String> {
+        Ok(arguments[0].schema_name().to_string())
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.0
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        Ok(types[0].clone())
+    }
+
+    fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        Ok(call.args.swap_remove(0))
+    }
+}
