@@ -21,6 +21,7 @@ mod letters;
 mod metadata;
 mod node;
 mod orders;
+#[cfg(not(feature = "sql"))]
 mod query;
 mod request;
 mod schedules;
@@ -29,8 +30,11 @@ mod services;
 mod session;
 pub mod snapshot_report;
 mod snapshots;
+#[cfg(feature = "sql")]
+mod sql;
 mod state;
 mod tokens;
+mod unsupported;
 
 use std::net::SocketAddr;
 
@@ -42,6 +46,7 @@ use abide_engine::transport::Transport;
 use abide_model::limits;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
+use axum::http::Uri;
 use axum::middleware;
 use metrics_exporter_prometheus::PrometheusHandle;
 
@@ -69,7 +74,6 @@ pub fn router(
         .merge(invoke::routes())
         .merge(letters::routes())
         .merge(orders::routes())
-        .merge(query::routes())
         .merge(schedules::routes())
         .merge(search::routes())
         .merge(snapshots::routes())
@@ -79,7 +83,12 @@ pub fn router(
         .merge(tokens::router(access.clone()))
         .merge(deployments::router(engine.clone(), config.into()))
         .merge(services::router(engine.clone(), config.into(), ingress_url.clone()))
-        .merge(node::router(engine.clone(), ingress_url, metrics, health))
+        .merge(node::router(engine.clone(), ingress_url, metrics, health));
+    #[cfg(feature = "sql")]
+    let api = sql::extend(api, engine, config);
+    #[cfg(not(feature = "sql"))]
+    let api = api.merge(query::routes().with_state(engine.clone()));
+    let api = api
         .layer(middleware::map_request(|request: Request| async { request::check_spelling(request) }))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
     // The UI sends its requests through the API, so this layer checks and records them too.
@@ -97,8 +106,10 @@ fn versioned(api: Router) -> Router {
         .nest("/v4", api.clone())
         .nest("/v5", api)
         .route("/v1/{*rest}", axum::routing::any(removed))
-        .fallback(|| async { AdminError::not_found("there is no such route; `GET /openapi` lists them") })
-        .method_not_allowed_fallback(|| async { AdminError::method() })
+        .fallback(async |uri: Uri| {
+            unsupported::explain(&uri, AdminError::not_found("there is no such route; `GET /openapi` lists them"))
+        })
+        .method_not_allowed_fallback(async |uri: Uri| unsupported::explain(&uri, AdminError::method()))
 }
 
 #[cfg(test)]

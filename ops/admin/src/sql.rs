@@ -1,0 +1,158 @@
+//! `POST /query` with the feature `sql`. The submodules define the tables, and `ops/sql.md` describes them.
+
+mod documents;
+mod invocations;
+mod journal;
+mod queues;
+mod source;
+mod state;
+
+use std::sync::{Arc, OnceLock};
+
+use abide_api::{Identity, QueryBody, QueryTable, Refused};
+use abide_engine::config::Config;
+use abide_engine::engine::Engine;
+use abide_engine::request::Freshness;
+use abide_model::error;
+use abide_model::protocol::Header;
+use abide_sql::{QueryOutput, QueryRunner, ResultFormat, SqlError, SqlErrorKind, SqlLimits, SqlQuery, Table};
+use axum::body::Body;
+use axum::extract::{RawQuery, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use axum::{Extension, Router};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use tokio::runtime::Handle;
+
+use self::source::TableSource;
+use crate::answer::AdminError;
+use crate::request::{self, Parameters};
+
+/// Largest request body, in bytes: the longest statement with JSON escapes.
+const BODY_BYTES_MAX: usize = 2 << 20;
+/// Each format with its value of the parameter `format` and its media type. The first is the default.
+const FORMATS: [(ResultFormat, &str, &str); 3] = [
+    (ResultFormat::Arrow, "arrow", "application/vnd.apache.arrow.stream"),
+    (ResultFormat::Objects, "json", "application/json"),
+    (ResultFormat::Table, "table", QueryTable::MEDIA_TYPE),
+];
+
+struct SqlState {
+    engine: Engine,
+    api: Router,
+    runner: QueryRunner,
+    /// Filled by the first query, on its thread, because it runs user code.
+    object_types: OnceLock<Vec<Arc<state::ObjectType>>>,
+}
+
+/// Adds `/query` to `api`, whose lists are the source of the small tables.
+pub(super) fn extend(api: Router, engine: &Engine, config: &Config) -> Router {
+    let settings = config.sql();
+    let runner = QueryRunner::new(SqlLimits {
+        timeout: settings.timeout,
+        memory_bytes: settings.memory_bytes.bytes(),
+        scanned_rows: settings.scanned_rows,
+        queries: settings.queries,
+        busy_cpu_percent: settings.busy_cpu_percent,
+    });
+    let state = SqlState { engine: engine.clone(), api: api.clone(), runner, object_types: OnceLock::new() };
+    api.route("/query", post(query).with_state(Arc::new(state)))
+}
+
+async fn query(
+    State(state): State<Arc<SqlState>>,
+    identity: Option<Extension<Arc<Identity>>>,
+    RawQuery(parameters): RawQuery,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, AdminError> {
+    let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await.map_err(|_| {
+        let message = format!("the body is incomplete or has more than {BODY_BYTES_MAX} bytes");
+        AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, error::TOO_LARGE, message)
+    })?;
+    let QueryBody { query: text, max_rows } = request::json(&body)?;
+    let parameters = Parameters(parameters);
+    let (format, media_type) = format(&parameters, &headers)?;
+    let source = Arc::new(TableSource {
+        engine: state.engine.clone(),
+        api: state.api.clone(),
+        runtime: Handle::current(),
+        freshness: freshness(&parameters, &headers)?,
+        identity: identity.map(|identity| identity.0),
+    });
+    let shared = Arc::clone(&state);
+    let tables = Box::new(move || tables(&shared, &source));
+    let mut output = state.runner.start(SqlQuery { text, format, max_rows }, tables).await?;
+    let first = output.next().await.transpose()?.unwrap_or_default();
+    let body = if output.is_complete() { first.into() } else { streamed(first, output, format) };
+    Ok(([(header::CONTENT_TYPE, media_type)], body).into_response())
+}
+
+fn tables(shared: &SqlState, source: &Arc<TableSource>) -> Vec<Table> {
+    let mut tables = invocations::tables(source);
+    tables.push(journal::table(source));
+    tables.extend(state::tables(source));
+    tables.extend(queues::tables(source));
+    tables.extend(documents::tables(source));
+    let types = shared.object_types.get_or_init(|| state::ObjectType::all(shared.engine.registry()));
+    tables.extend(types.iter().map(|kind| kind.table(source)));
+    tables
+}
+
+/// Only the table format has a place for a late error. The others abort the body, so no client takes a part for the whole.
+fn streamed(first: Bytes, output: QueryOutput, format: ResultFormat) -> Body {
+    let rest = stream::unfold(output, |mut output| async { Some((output.next().await?, output)) });
+    let rest = rest.map(move |chunk| match chunk {
+        Err(error) if format == ResultFormat::Table => {
+            let AdminError { message, code, .. } = error.into();
+            let refused = Refused { message, restate_code: None, abide_code: Some(code.to_string()) };
+            Ok(format!(r#"],"error":{}}}"#, serde_json::json!(refused)).into())
+        }
+        Err(error) => {
+            // Other messages may quote stored values.
+            let limit = (error.kind == SqlErrorKind::Limit).then_some(error.message.as_str());
+            tracing::warn!(kind = ?error.kind, limit, "a query failed after its response began");
+            Err(error)
+        }
+        Ok(chunk) => Ok(chunk),
+    });
+    Body::from_stream(stream::iter([Ok(first)]).chain(rest))
+}
+
+fn format(parameters: &Parameters, headers: &HeaderMap) -> Result<(ResultFormat, &'static str), AdminError> {
+    let (format, _, media_type) = if let Some(wanted) = parameters.get("format") {
+        let named = FORMATS.into_iter().find(|(_, name, _)| name.eq_ignore_ascii_case(&wanted));
+        named.ok_or_else(|| AdminError::invalid("`format` must be `arrow`, `json` or `table`"))?
+    } else {
+        let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+        let mut accepted = accepted.flat_map(|value| value.split([',', ';'])).map(str::trim);
+        let known = |wanted| FORMATS.into_iter().find(|(_, _, media_type)| media_type.eq_ignore_ascii_case(wanted));
+        accepted.find_map(known).unwrap_or(FORMATS[0])
+    };
+    Ok((format, media_type))
+}
+
+fn freshness(parameters: &Parameters, headers: &HeaderMap) -> Result<Freshness, AdminError> {
+    let header = headers.get(Freshness::HEADER).map(|value| String::from_utf8_lossy(value.as_bytes()));
+    let mode =
+        parameters.get("read").or(header).map(|value| Header { key: Freshness::HEADER.into(), value: value.into() });
+    let parsed = Freshness::of_headers(mode.as_slice()).map_err(|error| AdminError::invalid(error.to_string()))?;
+    Ok(parsed.unwrap_or(Freshness::Linear))
+}
+
+impl From<SqlError> for AdminError {
+    fn from(failure: SqlError) -> Self {
+        let (status, code) = match failure.kind {
+            SqlErrorKind::Invalid => (StatusCode::BAD_REQUEST, error::INVALID_REQUEST),
+            SqlErrorKind::Forbidden => (StatusCode::FORBIDDEN, error::NOT_PERMITTED),
+            SqlErrorKind::Limit => (StatusCode::UNPROCESSABLE_ENTITY, error::TOO_LARGE),
+            SqlErrorKind::Busy => (StatusCode::TOO_MANY_REQUESTS, error::OVERLOADED),
+            SqlErrorKind::Unavailable | SqlErrorKind::Cancelled => (StatusCode::SERVICE_UNAVAILABLE, error::NO_LEADER),
+            // Restate answers 500 for an unknown column.
+            SqlErrorKind::Failed => (StatusCode::INTERNAL_SERVER_ERROR, error::INVALID_REQUEST),
+        };
+        Self::new(status, code, failure.message)
+    }
+}

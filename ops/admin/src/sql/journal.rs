@@ -1,0 +1,113 @@
+//! The table `sys_journal`.
+
+mod json;
+
+use std::sync::Arc;
+
+use abide_api::JournalEntry;
+use abide_model::codec::CodecError;
+use abide_model::id::InvocationId;
+use abide_model::protocol::credentials::{MASK, is_credential};
+use abide_model::protocol::{Call, Code, CompleteAwakeable, Header, Input, OneWayCall, RawMessage};
+use abide_model::table::{Journals, Table as _};
+use abide_model::view::RawView;
+use abide_sql::ColumnType::{Binary, Bool, Text, Time, U32, U64};
+use abide_sql::{Cell, Scan, Table};
+use bytes::Bytes;
+
+use self::json::EntryJson;
+use super::source::{self, ColumnSpec, ScanResult, TableSource, get, unavailable};
+
+/// The journal format in which commands and notifications are separate entries.
+const JOURNAL_VERSION: u32 = 2;
+/// Bytes that one byte of a payload takes at most in `entry_json`.
+const JSON_GROWTH: usize = 4;
+const PAYLOADS: &[&str] = &["raw", "entry_json", "entry_lite_json"];
+
+struct JournalRecord {
+    id: InvocationId,
+    entry: JournalEntry,
+    message: RawMessage,
+    callee: Option<String>,
+    json: Option<EntryJson>,
+}
+
+const COLUMNS: &[ColumnSpec<JournalRecord>] = &[
+    ("partition_key", U64, |it| it.id.partition_key.0.into()),
+    ("id", Text, |it| it.id.to_string().into()),
+    ("index", U32, |it| it.entry.index.into()),
+    ("entry_type", Text, |it| {
+        let class = if it.message.code.is_notification() { "Notification" } else { "Command" };
+        format!("{class}: {}", json::kind(it.message.code)).into()
+    }),
+    ("name", Text, |it| it.message.code.is_command().then(|| it.entry.name.as_deref().unwrap_or_default()).into()),
+    // Only journals of version 1 complete their commands in place.
+    ("completed", Bool, |_| Cell::Null),
+    ("invoked_id", Text, |it| it.callee.as_ref().into()),
+    ("invoked_target", Text, |it| it.entry.target.as_ref().into()),
+    ("sleep_wakeup_at", Time, |it| it.entry.wake_up_at.map(|at| at.0.0).into()),
+    ("promise_name", Text, |it| it.entry.promise.as_ref().into()),
+    ("raw", Binary, |it| it.message.payload[..].into()),
+    ("raw_length", U64, |it| it.entry.bytes.into()),
+    ("version", U32, |_| JOURNAL_VERSION.into()),
+    ("entry_json", Text, |it| it.json.as_ref().map(EntryJson::full).into()),
+    ("entry_lite_json", Text, |it| it.json.as_ref().map(EntryJson::lite).into()),
+    ("appended_at", Time, |it| it.entry.appended_at.0.0.into()),
+];
+
+pub(super) fn table(source: &Arc<TableSource>) -> Table {
+    source.table("sys_journal", COLUMNS, PAYLOADS, read)
+}
+
+fn read(source: &TableSource, scan: &mut Scan) -> ScanResult {
+    let ranges =
+        source.invocation_ranges(scan, Journals::TAG).unwrap_or_else(|| source.everywhere(&[Journals::whole()]));
+    let (appended_at, needs_json) = (scan.domain("appended_at"), scan.uses(&["entry_json", "entry_lite_json"]));
+    let needs_callee = needs_json || scan.uses(&["invoked_id"]);
+    source.read::<Journals>(scan, &[Journals::TAG], ranges, |scan, view, (id, index), row| {
+        if !appended_at.allows_time(row.appended_at) {
+            return Ok(());
+        }
+        let entry = abide_inspect::entry(index, &row);
+        let callee = if needs_callee { callee(view, id, &entry)? } else { None };
+        let message =
+            if scan.uses(PAYLOADS) { without_secrets(row.message()).map_err(unavailable)? } else { row.message() };
+        if scan.uses(&["entry_json"]) {
+            scan.check_size(message.payload.len() * JSON_GROWTH)?;
+        }
+        let json = needs_json.then(|| EntryJson::new(&message, &entry, callee.as_deref(), source.engine.registry()));
+        source::push(scan, COLUMNS, &JournalRecord { id, entry, message, callee, json: json.flatten() })
+    })
+}
+
+/// Returns the id of the invocation that a call started. The machine appends it right after the call.
+fn callee(view: &dyn RawView, id: InvocationId, call: &JournalEntry) -> ScanResult<Option<String>> {
+    let (Some(completion), index) = (call.invocation_id_completion_id, call.index + 1) else { return Ok(None) };
+    let next = get::<Journals>(view, &(id, index))?.map(|row| abide_inspect::entry(index, &row));
+    Ok(next.filter(|next| next.completion_id == Some(completion)).and_then(|next| next.invocation_id))
+}
+
+/// Masks credentials and removes awakeable tokens.
+fn without_secrets(message: RawMessage) -> Result<RawMessage, CodecError> {
+    let mask = |mut headers: Vec<Header>| {
+        headers.iter_mut().filter(|header| is_credential(&header.key)).for_each(|header| header.value = MASK.into());
+        headers
+    };
+    let (code, awakeable_token) = (message.code, Bytes::new());
+    Ok(match code {
+        Code::INPUT => {
+            let input: Input = message.decode()?;
+            RawMessage::new(code, &Input { headers: mask(input.headers), awakeable_token, ..input })
+        }
+        Code::CALL => {
+            let call: Call = message.decode()?;
+            RawMessage::new(code, &Call { headers: mask(call.headers), ..call })
+        }
+        Code::ONE_WAY_CALL => {
+            let call: OneWayCall = message.decode()?;
+            RawMessage::new(code, &OneWayCall { headers: mask(call.headers), ..call })
+        }
+        Code::COMPLETE_AWAKEABLE => RawMessage::new(code, &CompleteAwakeable { awakeable_token, ..message.decode()? }),
+        _ => message,
+    })
+}

@@ -1,0 +1,110 @@
+//! The tables `state_<Service>`, with a row per object and a column per field.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use abide_api::Role;
+use abide_model::table::{Fields, Objects, Table as _};
+use abide_sdk::Registry;
+use abide_sdk::service::Executable;
+use abide_sql::{Cell, ColumnType, Scan, SqlColumn, Table};
+use serde_json::Value;
+
+use super::{STATE_TAGS, fields};
+use crate::sql::source::{ScanResult, TableSource};
+
+const KEY_COLUMN: &str = "service_key";
+
+/// The fields of a native object or workflow.
+pub(crate) struct ObjectType {
+    service: String,
+    fields: Vec<(String, ColumnType)>,
+    /// The values that a handler sees for fields that are not stored.
+    defaults: Fields,
+}
+
+impl ObjectType {
+    pub(crate) fn all(registry: &Registry) -> Vec<Arc<Self>> {
+        let keyed = registry.bound().filter(|code| code.descriptor().kind.is_keyed());
+        keyed.map(|code| Arc::new(Self::of(code.as_ref()))).collect()
+    }
+
+    fn of(code: &dyn Executable) -> Self {
+        let defaults = catch_unwind(AssertUnwindSafe(|| code.instantiate(&Fields::new())?.fields()));
+        let defaults = defaults.ok().and_then(Result::ok).unwrap_or_default();
+        let mut fields: BTreeMap<_, _> =
+            defaults.iter().map(|(name, json)| (name.clone(), type_of_value(json))).collect();
+        let schema = code.state_schema();
+        let described = schema.schema().and_then(|schema| schema["properties"].as_object()).into_iter().flatten();
+        fields.extend(described.map(|(name, schema)| (name.clone(), type_of_schema(schema))));
+        Self { service: code.descriptor().name.clone(), fields: fields.into_iter().collect(), defaults }
+    }
+
+    pub(in crate::sql) fn table(self: &Arc<Self>, source: &Arc<TableSource>) -> Table {
+        let mut columns = vec![SqlColumn::new(KEY_COLUMN, ColumnType::Text)];
+        columns.extend(self.fields.iter().map(|(name, kind)| SqlColumn {
+            name: if name == KEY_COLUMN { format!("{name}:1") } else { name.clone() },
+            kind: *kind,
+            missing_role: source.missing(Role::Read),
+        }));
+        let (kind, source) = (Arc::clone(self), Arc::clone(source));
+        Table::new(format!("state_{}", self.service), columns, move |scan| kind.read(&source, scan))
+    }
+
+    fn read(&self, source: &TableSource, scan: &mut Scan) -> ScanResult {
+        let ranges = source.object_ranges(scan, Objects::TAG, Some(vec![self.service.clone()]));
+        source.read::<Objects>(scan, STATE_TAGS, ranges, |scan, view, object, row| {
+            let (mut stored, mut has_state) = (Fields::new(), false);
+            fields(scan, view, &object, &row, |scan, name, value| {
+                has_state = true;
+                if name == KEY_COLUMN || scan.uses(&[&name]) {
+                    stored.insert(name, value);
+                }
+                Ok(())
+            })?;
+            if !has_state {
+                return Ok(());
+            }
+            scan.push(&|index| match index.checked_sub(1).map(|field| &self.fields[field]) {
+                None => (&object.key).into(),
+                Some((name, kind)) => {
+                    stored.get(name).or(self.defaults.get(name)).and_then(|json| cell(json, *kind)).into()
+                }
+            })
+        })
+    }
+}
+
+fn type_of_schema(schema: &Value) -> ColumnType {
+    let types = schema["type"].as_array().map_or(std::slice::from_ref(&schema["type"]), Vec::as_slice);
+    let types: Vec<_> = types.iter().filter_map(Value::as_str).filter(|name| *name != "null").collect();
+    match (types.as_slice(), schema["format"].as_str()) {
+        (["integer"], Some("int128" | "uint128")) => ColumnType::Text,
+        (["integer"], Some("uint64" | "uint")) => ColumnType::U64,
+        (["integer"], _) => ColumnType::I64,
+        (["number"], _) => ColumnType::F64,
+        (["boolean"], _) => ColumnType::Bool,
+        _ => ColumnType::Text,
+    }
+}
+
+fn type_of_value(json: &[u8]) -> ColumnType {
+    match serde_json::from_slice(json) {
+        Ok(Value::Number(number)) if number.is_f64() => ColumnType::F64,
+        Ok(Value::Number(_)) => ColumnType::I64,
+        Ok(Value::Bool(_)) => ColumnType::Bool,
+        _ => ColumnType::Text,
+    }
+}
+
+/// Converts a stored value. In a text column, strings lose their quotes and other values stay JSON.
+fn cell(json: &[u8], kind: ColumnType) -> Option<Cell<'_>> {
+    let json = std::str::from_utf8(json).ok()?.trim();
+    Some(match kind {
+        ColumnType::Bool => Cell::Bool(json.parse().ok()?),
+        ColumnType::I64 | ColumnType::U64 => Cell::Integer(json.parse().ok()?),
+        ColumnType::F64 => Cell::Float(json.parse().ok()?),
+        _ => serde_json::from_str::<Option<String>>(json).map_or(json.into(), Cell::from),
+    })
+}
