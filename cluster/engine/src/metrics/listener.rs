@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-
 /// The label of services and handlers that are not bound.
 pub const UNKNOWN: &str = "unknown";
 

@@ -66,12 +66,17 @@ pub(super) fn rates(reports: &[(NodeId, HandlerActivity)], now: Time) -> Vec<Pro
             nodes.iter().filter_map(|(node, report)| Some((FailureRate::if_high(report)?, format!(" on {node}"))));
         let everywhere = FailureRate::if_high(&total).map(|rate| (rate, String::new()));
         let (rate, place) = everywhere.or_else(|| on_nodes.max_by_key(|(rate, _)| rate.failed))?;
+        // Older builds report no message.
+        let latest = match total.last_failure.as_str() {
+            "" => String::new(),
+            message => format!(", the latest with “{}”", shortened(message)),
+        };
         let filter = format!("result=failure service={service} handler={handler}");
         Some(ProblemRow {
             kind: ProblemKind::FailureRate,
             severity: if rate.reaches(BAD_PERCENT) { Severity::Bad } else { Severity::Warning },
             name: format!("{service}/{handler}"),
-            cause: format!("{} of the last {} calls{place} failed", rate.failed, rate.ended),
+            cause: format!("{} of the last {} calls{place} failed{latest}", rate.failed, rate.ended),
             count: rate.failed,
             since: Some(Time(Millis(now.0.0.saturating_sub(rate.age_ms)))),
             action: Some(command("list", &filter)),
