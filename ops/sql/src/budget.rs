@@ -14,6 +14,9 @@ use crate::{BATCH_ROWS, SqlError, SqlErrorKind};
 /// Time that a paced thread sleeps before it checks the budget again.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// The multiple of the memory limit that a batch may take if every column copies its largest one.
+const COPIES_ALLOWANCE: usize = 4;
+
 /// The settings of the section `sql`.
 #[derive(Clone, Copy, Debug)]
 pub struct SqlLimits {
@@ -35,6 +38,8 @@ pub(crate) struct QueryBudget {
     computed_bytes: AtomicUsize,
     /// Whether the plan can copy one value into every row of a batch.
     repeats_values: AtomicBool,
+    /// The most columns that one step of the plan computes.
+    columns: AtomicUsize,
     /// Every thread of the query holds the budget, so the query keeps its slot until the last one ends.
     _slot: OwnedSemaphorePermit,
 }
@@ -49,6 +54,7 @@ impl QueryBudget {
             scanned_rows: 0.into(),
             computed_bytes: 0.into(),
             repeats_values: false.into(),
+            columns: 1.into(),
             _slot: slot,
         }
     }
@@ -87,6 +93,7 @@ impl QueryBudget {
 
     /// Reserves `bytes` for the result of a function, until the next batch.
     pub(crate) fn compute(&self, bytes: usize) -> Result<(), SqlError> {
+        self.check_column(bytes)?;
         let total = self.computed_bytes.load(Relaxed).saturating_add(bytes);
         if total > self.limits.memory_bytes {
             return Err(SqlError::out_of_memory());
@@ -99,10 +106,21 @@ impl QueryBudget {
         self.repeats_values.store(true, Relaxed);
     }
 
+    pub(crate) fn expect_columns(&self, count: usize) {
+        self.columns.fetch_max(count, Relaxed);
+    }
+
+    /// Checks the size of one column of a batch. Casts and `CASE` can copy it without calling a function.
+    pub(crate) fn check_column(&self, bytes: usize) -> Result<(), SqlError> {
+        let copied = bytes.saturating_mul(self.columns.load(Relaxed));
+        if copied / COPIES_ALLOWANCE > self.limits.memory_bytes { Err(SqlError::out_of_memory()) } else { Ok(()) }
+    }
+
     /// Checks the size of one row or value.
     pub(crate) fn check_row(&self, bytes: usize) -> Result<(), SqlError> {
         let copies = if self.repeats_values.load(Relaxed) { BATCH_ROWS } else { 1 };
-        if bytes.saturating_mul(copies) > self.limits.memory_bytes { Err(SqlError::out_of_memory()) } else { Ok(()) }
+        let bytes = bytes.saturating_mul(copies);
+        if bytes > self.limits.memory_bytes { Err(SqlError::out_of_memory()) } else { self.check_column(bytes) }
     }
 }
 

@@ -108,8 +108,18 @@ impl PlanCheck<'_> {
         if repeated {
             self.budget.expect_repeated_values();
         }
-        let mut uses = 1;
-        for expr in plan.expressions() {
+        let (expressions, mut uses) = (plan.expressions(), 1);
+        if !matches!(plan, LogicalPlan::Values(_)) {
+            self.budget.expect_columns(expressions.len());
+        }
+        for expr in expressions {
+            // A filter compares with its literals, while other steps copy them into every row.
+            if !matches!(plan, LogicalPlan::Filter(_)) {
+                expr.apply(|part| {
+                    self.budget.check_column(part.as_literal().map_or(0, |value| value.size()) * BATCH_ROWS)?;
+                    Ok(TreeNodeRecursion::Continue)
+                })?;
+            }
             if repeated && expr.exists(|expr| Ok(collects_rows(expr)))? {
                 return refuse("string_agg and array_agg cannot feed a join, a window or a subquery".to_owned());
             }
