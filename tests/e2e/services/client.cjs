@@ -6,7 +6,7 @@ const [, , url, key] = process.argv;
 const ACCOUNT = { name: "Account" };
 
 async function main() {
-  const ingress = connect({ url });
+  const ingress = connect({ url, headers: { Authorization: `Bearer ${process.env.TOKEN}` } });
   const account = ingress.objectClient(ACCOUNT, key);
   // A call that is repeated is the same one.
   for (let time = 0; time < 2; time++) {

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import sys
 from datetime import timedelta
 
@@ -10,7 +11,7 @@ from service import add, arrived, items, run
 
 
 async def main(url: str, key: str) -> None:
-    async with restate.create_client(url) as client:
+    async with restate.create_client(url, headers={"Authorization": f"Bearer {os.environ['TOKEN']}"}) as client:
         # A call that is repeated is the same one.
         for _ in range(2):
             assert await client.object_call(add, key=key, arg="lamp", idempotency_key="first") == 1

@@ -175,9 +175,17 @@ async fn rust_python_and_typescript_call_each_other() {
 #[tokio::test]
 async fn clients_in_other_languages_call_the_node() {
     let Some(basket) = python(free_port()) else { return };
-    let program = Program::new(env!("CARGO_BIN_EXE_e2e-bank"));
+    let program = crate::credentials::with_tokens_and_tls();
     let process = program.start();
-    register(&process.admin, &basket).await;
+    let ca = program.path("certs/ca.pem");
+    let cli = e2e::Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process)
+        .env("ABIDE_TOKEN", crate::credentials::admin_token(&program));
+    wait::until("the service is registered", || async {
+        let told = cli.run(&format!("deployments register {} -y", basket.uri));
+        if told.code == 0 { Ok(()) } else { Err(told) }
+    })
+    .await;
+    let created = cli.ok("tokens create --name app --role invoke");
     let clients = Path::new(env!("CARGO_MANIFEST_DIR")).join("services");
     let url = process.ingress.base().to_owned();
     for (sample, program, client) in
@@ -188,6 +196,8 @@ async fn clients_in_other_languages_call_the_node() {
         command.args([clients.join(client).as_os_str(), url.as_ref(), sample.as_ref()]);
         command
             .env("NODE_PATH", folder.join("node_modules"))
+            .env("TOKEN", created["token"].as_str().unwrap())
+            .envs([("NODE_EXTRA_CA_CERTS", &ca), ("SSL_CERT_FILE", &ca)])
             .env("PYTHONPATH", &folder)
             .env("PYTHONDONTWRITEBYTECODE", "1");
         let ended = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();

@@ -28,6 +28,7 @@ mod cluster_wipe;
 mod cluster_workflow;
 mod cluster_year;
 mod control;
+mod credentials;
 mod deployments;
 mod flow_resume;
 mod full_disk;
