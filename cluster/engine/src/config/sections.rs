@@ -24,6 +24,8 @@ macro_rules! sections {
         }
 
         impl Sections {
+            pub(super) const NAMES: &[&str] = &[$(stringify!($name),)*];
+
             pub(super) fn check(&self, check: Check<'_>) {
                 $(self.$name.check(check);)*
             }

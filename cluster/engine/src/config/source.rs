@@ -48,7 +48,9 @@ pub(super) fn parse(
     let environment = read_environment(env.iter().cloned(), &mut faults);
     let known = known();
     let mut merged = BTreeMap::new();
-    let is_setting = |setting: &Assignment| known.contains_key(&setting.key) || is_section(&setting.key, &known);
+    // A program may have a variable such as `ABIDE_LOG` from before that section existed, and must still start.
+    let is_released_section = |key: &str| is_section(key, &known) && !super::sections::Sections::NAMES.contains(&key);
+    let is_setting = |setting: &Assignment| known.contains_key(&setting.key) || is_released_section(&setting.key);
     let (named, others): (Vec<_>, Vec<_>) = environment.settings.into_iter().partition(is_setting);
     if let Some(file) = flags.file.as_ref().or(environment.file.as_ref()) {
         for setting in read_file(file, home, &mut faults) {

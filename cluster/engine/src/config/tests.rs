@@ -150,6 +150,13 @@ fn kubernetes_service_links_are_ignored() {
 }
 
 #[test]
+fn variable_named_like_an_added_section_is_reported_and_ignored() {
+    let read = config(&[], &[("ABIDE_LOG", "debug"), ("ABIDE_TRACING", "1")]);
+    assert_eq!(read.ignored.len(), 2);
+    assert!(read.ignored[0].to_string().contains("`log.format`"));
+}
+
+#[test]
 fn unknown_variables_are_reported_and_ignored() {
     let read = config(&[], &[("ABIDE_VERSION", "1.2"), ("ABIDE_PARTITION", "3"), ("ABIDE_PARTITIONS", "4")]);
     let warnings: Vec<_> = read.ignored.iter().map(ToString::to_string).collect();
