@@ -7,10 +7,10 @@ use crate::{
     AnswerBody, Audit, Batch, BatchDone, Cluster, CreatedToken, Deployment, DeploymentBody, DeploymentChange,
     Deployments, Edited, Handler, Handlers, Hashes, Health, History, InvocationDetails, InvocationOrder, Invocations,
     InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, NodeBody, NodeDetails, Nodes, Now, Partition,
-    PartitionMoved, Partitions, QueryBody, Recording, Redriven, Renewed, RestartBody, ScheduleBody, ScheduleDetails,
-    Schedules, SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody,
-    Snapshots, SnapshotsMade, State, StateChange, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers,
-    Verified, VerifyBody, Version, Whoami,
+    PartitionMoved, Partitions, QueryBody, Quota, QuotaBody, Quotas, Recording, Redriven, Renewed, RestartBody,
+    ScheduleBody, ScheduleDetails, Schedules, SearchResults, Service, ServiceChange, Services, Setting, SettingBody,
+    Settings, SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StateReplacement, TokenBody, TokenDetails,
+    Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +88,11 @@ pub const ROUTES: &[Route] = &[
     get("/search", View, "Find services, objects and schedules, and the filter for invocations")
         .query(&[("text", "The text of a search box")])
         .answers(of::<SearchResults>),
+    // Quotas.
+    get("/quotas", View, "List quotas with their usage").answers(of::<Quotas>),
+    get("/quotas/{kind}/{name}", View, "Get the quota of a `token` or `service`").answers(of::<Quota>),
+    put("/quotas/{kind}/{name}", Admin, "Create or replace a quota").takes(of::<QuotaBody>).answers(of::<Quota>),
+    delete("/quotas/{kind}/{name}", Admin, "Remove a quota").answers(of::<Quota>),
     // Services.
     get("/services", View, "List services").answers(of::<Services>),
     get("/services/{name}", View, "Get a service").answers(of::<Service>),

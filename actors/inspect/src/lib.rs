@@ -18,6 +18,7 @@ mod sorted;
 mod spent;
 mod state;
 mod tally;
+mod usage;
 mod value;
 mod waits;
 mod walk;
@@ -40,6 +41,7 @@ pub use sorted::{Candidate, Selection, Selector, SortCursor, SortedPage, SortedQ
 pub use spent::spent;
 pub use state::{KeyCursor, ObjectState, keys, object_state};
 pub use tally::{Affected, Cause, Tally};
+pub use usage::UsageScan;
 pub use value::{content, failure};
 pub use waits::{Wait, holder, waits};
 pub use walk::Walk;

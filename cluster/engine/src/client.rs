@@ -4,6 +4,7 @@ use abide_host::{Completion, Refusal};
 use abide_model::command::OutcomeKind;
 use abide_model::effect::Answer;
 use abide_model::id::{AwakeableId, InvocationId};
+use abide_model::protocol::caller;
 use abide_sdk::client::{
     Accepted, AcceptedStatus, BoxFuture, OutgoingRequest, SignalResult, Start, Stop, Transport, TransportError,
 };
@@ -15,15 +16,22 @@ use crate::request::{EngineError, InvokeRequest};
 #[derive(Clone)]
 pub struct LocalTransport {
     engine: Engine,
+    /// The name that handlers see as their caller. Only test worlds set it.
+    pub(crate) caller: Option<String>,
 }
 
 impl LocalTransport {
     #[must_use]
     pub fn new(engine: Engine) -> Self {
-        Self { engine }
+        Self { engine, caller: None }
     }
 
-    fn request(&self, request: OutgoingRequest) -> InvokeRequest {
+    fn request(&self, mut request: OutgoingRequest) -> InvokeRequest {
+        // A web application may forward the headers of its own clients.
+        caller::remove(&mut request.headers);
+        if let Some(name) = &self.caller {
+            caller::add(&mut request.headers, name, None);
+        }
         let execute_at = match request.start {
             Start::Now => None,
             Start::After(delay) => {

@@ -6,6 +6,7 @@
 mod access;
 mod addresses;
 mod gauges;
+mod quotas;
 mod ready;
 mod space;
 pub mod wire;
@@ -29,6 +30,7 @@ use crate::health::{Health, Phase};
 use crate::shutdown::Stop;
 use addresses::AddressBook;
 pub use gauges::observe_cluster;
+pub use quotas::{QuotaExceeded, QuotaMeters};
 pub use ready::Availability;
 pub use space::DiskSpace;
 use wire::{BackupStatus, FullStatus, NodeAddress, NodeStatus, SavedStatus};
@@ -107,6 +109,7 @@ struct ClusterInner {
     claim: Mutex<Option<Claim>>,
     /// The last replica of each group that was permanently removed from this node.
     removed_replicas: Mutex<BTreeMap<PartitionId, u64>>,
+    quotas: QuotaMeters,
     space: space::SpaceState,
     leader_reports: ready::LeaderReports,
     /// The expiry of each listener's certificate, in ms since the Unix epoch.
@@ -222,6 +225,7 @@ impl Cluster {
             unreached: Mutex::default(),
             claim: Mutex::default(),
             removed_replicas: Mutex::default(),
+            quotas: QuotaMeters::default(),
             space: space::SpaceState::default(),
             leader_reports: ready::LeaderReports::default(),
             certificates: Mutex::default(),
@@ -455,6 +459,7 @@ impl Cluster {
     }
 
     pub fn set_wanted(&self, wanted: Wanted) {
+        self.0.quotas.configure(&wanted.settings);
         self.0.access.note_row(&wanted.access);
         *self.0.wanted.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(wanted);
         self.changed();

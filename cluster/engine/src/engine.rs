@@ -22,6 +22,7 @@ mod schedules;
 mod serve;
 mod snapshots;
 mod tables;
+mod usage;
 mod validate;
 
 use std::sync::{Arc, OnceLock};

@@ -1,6 +1,7 @@
 //! Requests to the engine, with their results and errors.
 
 mod freshness;
+pub mod permission;
 
 use abide_host::{Completion, Refusal};
 use abide_model::error::{self, ErrorCode};

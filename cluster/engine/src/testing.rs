@@ -40,6 +40,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use abide_api::{Identity, Role};
 use abide_host::Refusal;
 use abide_model::effect::Answer;
 use abide_model::id::{AwakeableId, InvocationId, Millis, ObjectId, ScheduleId};
@@ -276,8 +277,26 @@ impl World {
     /// Returns a client whose requests survive crashes. It adds idempotency keys and retries when an answer is lost.
     #[must_use]
     pub fn client(&self) -> Client {
+        self.client_of(None)
+    }
+
+    /// Like [`World::client`], but handlers see `name` as their caller. `grants` lists the caller's claims, and its role if that
+    /// is not `invoke`. Calls and sends fail with 403 if the handler requires something else.
+    #[must_use]
+    pub fn client_as(&self, name: &str, grants: &[&str]) -> Client {
+        self.client_of(Some(Identity {
+            name: name.to_owned(),
+            role: grants.iter().find_map(|grant| grant.parse().ok()).unwrap_or(Role::Invoke),
+            issuer: None,
+            claims: grants.iter().map(|&grant| grant.to_owned()).collect(),
+            services: Vec::new(),
+            key_prefixes: Vec::new(),
+        }))
+    }
+
+    fn client_of(&self, caller: Option<Identity>) -> Client {
         let (shared, registry) = (Arc::clone(&self.inner.shared), self.inner.registry.clone());
-        Client::new(Arc::new(WorldTransport { shared, registry }))
+        Client::new(Arc::new(WorldTransport { shared, registry, caller }))
     }
 
     /// Advances virtual time by `span` and runs all work that becomes due, in order. The resolution is 1 ms.

@@ -10,6 +10,7 @@ mod leaders;
 mod nodes;
 mod orders;
 pub(super) mod problems;
+mod quotas;
 mod remove;
 mod render;
 mod settings;
@@ -35,6 +36,7 @@ pub(super) fn router<H: ClusterControl>(control: H) -> Router {
         .merge(remove::routes())
         .merge(leaders::routes())
         .merge(settings::routes())
+        .merge(quotas::routes())
         .merge(hashes::routes())
         .with_state(control)
 }

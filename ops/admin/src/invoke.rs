@@ -1,18 +1,19 @@
 //! Lets operators invoke handlers, complete awakeables and send signals. Restate's admin API has no such routes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use abide_api::{AnswerBody, InvokeBody, Invoked, input, span};
+use abide_api::{AnswerBody, Identity, InvokeBody, Invoked, input, span};
 use abide_engine::engine::Engine;
 use abide_model::command::Access;
 use abide_model::effect::Answer;
-use abide_model::error::TOO_LARGE;
+use abide_model::error::{NOT_PERMITTED, TOO_LARGE};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::limits;
-use abide_model::protocol::{Failure, SignalId, SignalResult, Value, Void};
+use abide_model::protocol::{Failure, SignalId, SignalResult, Value, Void, caller};
 use axum::Router;
 use axum::body::Bytes as Body;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Extension, Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
@@ -22,11 +23,14 @@ use serde_json::value::RawValue;
 use super::answer::{self, AdminError};
 use super::idempotency::IdempotencyKey;
 use super::request::{self, Parameters};
-use abide_engine::request::InvokeRequest;
+use abide_engine::request::{InvokeRequest, permission};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The shortest retention of a result that an idempotency key or a waiting operator depends on.
 const RETENTION_MIN: Duration = Duration::from_secs(10 * 60);
+
+/// The verified sender of a request, or `None` if the node requires no token.
+pub(super) type Operator = Option<Extension<Arc<Identity>>>;
 
 pub(super) fn routes() -> Router<Engine> {
     Router::new()
@@ -35,10 +39,23 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/invocations/{id}/signals/{name}", post(send))
 }
 
+/// Refuses an operator that lacks the role or claim which a handler requires.
+pub(super) fn check_requirement(
+    engine: &Engine,
+    operator: &Operator,
+    service: &str,
+    handler: &str,
+) -> Result<(), AdminError> {
+    let Some(Extension(identity)) = operator else { return Ok(()) };
+    permission::check_handler(identity, engine.registry(), service, handler)
+        .map_err(|refusal| AdminError::new(StatusCode::FORBIDDEN, NOT_PERMITTED, refusal.0))
+}
+
 /// Invokes a public or private handler. Responds once the invocation is accepted, or with `wait` once it has ended.
 async fn invoke(
     State(engine): State<Engine>,
     Path((service, handler)): Path<(String, String)>,
+    operator: Operator,
     RawQuery(query): RawQuery,
     IdempotencyKey(idempotency_key): IdempotencyKey,
     body: Body,
@@ -53,7 +70,7 @@ async fn invoke(
     let input = input.map_or_else(Bytes::new, bytes);
     let request =
         InvokeRequest { service, handler, key, input, execute_at, idempotency_key, ..InvokeRequest::default() };
-    let id = start(&engine, request, wait.is_some()).await?;
+    let id = start(&engine, &operator, request, wait.is_some()).await?;
     let ended = match wait {
         // The invocation exists now, so a failure to wait for it must not look like a refusal.
         Some(wait) => tokio::time::timeout(wait, engine.attach(id)).await.ok().and_then(Result::ok),
@@ -66,9 +83,14 @@ async fn invoke(
 /// Sends an operator's invocation.
 pub(super) async fn start(
     engine: &Engine,
+    operator: &Operator,
     mut request: InvokeRequest,
     is_awaited: bool,
 ) -> Result<InvocationId, AdminError> {
+    check_requirement(engine, operator, &request.service, &request.handler)?;
+    if let Some(Extension(identity)) = operator {
+        caller::add(&mut request.headers, &identity.name, identity.issuer.as_deref());
+    }
     if request.input.len() > limits::BODY_BYTES_MAX {
         let text = format!("the input is larger than {} bytes", limits::BODY_BYTES_MAX);
         return Err(AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, TOO_LARGE, text));

@@ -70,6 +70,7 @@ async fn control(
     State(engine): State<Engine>,
     Path((id, name)): Path<(String, String)>,
     RawQuery(query): RawQuery,
+    operator: invoke::Operator,
     key: IdempotencyKey,
     body: Bytes,
 ) -> Result<Response, AdminError> {
@@ -79,7 +80,7 @@ async fn control(
     let has_input = !matches!(body.trim_ascii(), b"" | b"{}" | b"null");
     let effect = match order {
         Order::Restart { from: 0, deployment: Deployment::Latest } if has_input => {
-            OrderEffect::Created(run_again(&engine, id, request::json(&body)?, key).await?)
+            OrderEffect::Created(run_again(&engine, &operator, id, request::json(&body)?, key).await?)
         }
         Order::Restart { .. } if has_input => {
             return Err(AdminError::invalid(
@@ -98,6 +99,7 @@ async fn control(
 /// Invokes the target of an invocation or a recent call with another input.
 async fn run_again(
     engine: &Engine,
+    operator: &invoke::Operator,
     id: InvocationId,
     body: RestartBody,
     key: IdempotencyKey,
@@ -123,7 +125,7 @@ async fn run_again(
         idempotency_key: key.0.map(|key| format!("{id}/{key}")),
         ..InvokeRequest::default()
     };
-    invoke::start(engine, request, false).await
+    invoke::start(engine, operator, request, false).await
 }
 
 pub(super) fn parse(name: &str, parameters: &Parameters, now: Millis) -> Result<Order, AdminError> {

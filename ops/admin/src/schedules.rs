@@ -18,11 +18,12 @@ use bytes::Bytes;
 
 use super::answer::{self, AdminError};
 use super::idempotency::IdempotencyKey;
+use super::invoke::{Operator, check_requirement};
 use super::request::Parameters;
 use abide_engine::clock;
 use abide_engine::engine::{Engine, SCHEDULES_PER_PAGE_MAX};
 use abide_engine::request::EngineError;
-use abide_engine::schedule::ScheduleWrite;
+use abide_engine::schedule::{ScheduleChange, ScheduleWrite};
 
 const PER_PAGE_DEFAULT: usize = 100;
 /// Largest body: the input, headers, and room for the rest with its escapes.
@@ -62,6 +63,7 @@ async fn put(
     State(engine): State<Engine>,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
+    operator: Operator,
     body: Body,
 ) -> Result<Response, AdminError> {
     let create_only = match Parameters(query).get("create_only").as_deref() {
@@ -72,6 +74,7 @@ async fn put(
     let mut body = body::read(&read(body).await?)?;
     let (paused, version) = (body.paused, body.version.take());
     let mut schedule = body::schedule(body, name.clone())?;
+    check_requirement(&engine, &operator, &schedule.service, &schedule.handler)?;
     unmask(&engine, &name, &mut schedule.headers).await?;
     engine.schedules_write(&name, ScheduleWrite::Put { schedule, create_only, paused }, version.as_deref()).await?;
     described(&engine, &name).await
@@ -98,11 +101,13 @@ async fn unmask(engine: &Engine, name: &str, headers: &mut [Header]) -> Result<(
 async fn reschedule(
     State(engine): State<Engine>,
     Path(name): Path<String>,
+    operator: Operator,
     body: Body,
 ) -> Result<Response, AdminError> {
     let mut body = body::read(&read(body).await?)?;
     let version = body.version.take();
     let mut change = body::change(body)?;
+    check_target(&engine, &operator, &name, &change).await?;
     unmask(&engine, &name, change.headers.as_deref_mut().unwrap_or_default()).await?;
     engine.schedules_write(&name, ScheduleWrite::Change(change), version.as_deref()).await?;
     described(&engine, &name).await
@@ -111,8 +116,12 @@ async fn reschedule(
 async fn order(
     State(engine): State<Engine>,
     Path((name, verb)): Path<(String, String)>,
+    operator: Operator,
     key: IdempotencyKey,
 ) -> Result<Response, AdminError> {
+    if matches!(verb.as_str(), "resume" | "trigger") {
+        check_target(&engine, &operator, &name, &ScheduleChange::default()).await?;
+    }
     match verb.as_str() {
         "pause" => engine.schedules_pause(&name).await?,
         "resume" => engine.schedules_resume(&name).await?,
@@ -127,6 +136,21 @@ async fn order(
         }
     }
     described(&engine, &name).await
+}
+
+/// Checks the requirement of the handler that a schedule invokes after `change`.
+async fn check_target(
+    engine: &Engine,
+    operator: &Operator,
+    name: &str,
+    change: &ScheduleChange,
+) -> Result<(), AdminError> {
+    if operator.is_none() {
+        return Ok(());
+    }
+    let stored = engine.schedules_describe(name).await?.definition();
+    let service = change.service.as_ref().unwrap_or(&stored.service);
+    check_requirement(engine, operator, service, change.handler.as_ref().unwrap_or(&stored.handler))
 }
 
 async fn delete(State(engine): State<Engine>, Path(name): Path<String>) -> Result<StatusCode, AdminError> {

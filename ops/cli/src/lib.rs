@@ -15,6 +15,7 @@ mod error;
 mod invocations;
 mod output;
 mod paging;
+mod quotas;
 mod restore;
 mod schedules;
 mod services;
@@ -120,6 +121,9 @@ enum CliCommand {
     Tokens(tokens::TokensCommand),
     /// Show the audit log: changes, reads of payloads and refusals, newest first.
     Audit(audit::AuditArgs),
+    /// Limit the requests and stored bytes of tokens and services.
+    #[command(subcommand)]
+    Quotas(quotas::QuotasCommand),
     /// Create, list, verify and restore snapshots, with or without a running node.
     #[command(subcommand)]
     Snapshot(snapshots::SnapshotCommand),
@@ -195,6 +199,7 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::Deadletters(command) => deadletters::run(&context, command),
         CliCommand::Tokens(command) => tokens::run(&context, command),
         CliCommand::Audit(args) => audit::run(&context, args),
+        CliCommand::Quotas(command) => quotas::run(&context, command),
         CliCommand::Snapshot(command) => snapshots::run(&context, command),
         CliCommand::Login => login::login(&context),
         CliCommand::Logout { all } => login::logout(&context, all),

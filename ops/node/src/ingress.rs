@@ -1,11 +1,14 @@
 //! The listener for client requests. It serves the paths of service protocol §4 over HTTP/1.1 and h2c on one port.
 //!
-//! Browser requests from foreign origins are refused first. The other checks run cheapest first: head size, path, method, content type.
+//! Browser requests from foreign origins are refused first. The other checks run cheapest first: head size, credential, path,
+//! method, permissions and quotas ([`access`]), content type.
+//!
 //! Only then does the ingress read the body and call the engine. [`path`], [`request`] and [`headers`] parse the request; [`answer`] and
 //! [`error`] build the response.
 //!
 //! Clients can call only public handlers ([`directory`]) and see only their invocations.
 
+mod access;
 mod answer;
 mod directory;
 mod error;
@@ -22,6 +25,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use abide_access::Authenticator;
 use abide_api::Time;
 use abide_host::port::{Completion, Refusal};
 use abide_model::command::Outcome;
@@ -39,10 +43,11 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use tower_service::Service;
 
+use self::access::IngressCaller;
 use self::answer::BufferedResponse;
 use self::directory::{DirectoryCache, HandlerDirectory, PublicHandler};
 use self::error::IngressError;
-use self::path::{IngressRoute, ResultMode, ResultTarget};
+use self::path::{IngressRoute, PathError, ResultMode, ResultTarget};
 use self::trace::RequestSpan;
 use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::open_files::ConnectionLimit;
@@ -67,6 +72,7 @@ pub(crate) struct IngressSettings {
     /// Whether handlers may receive credential headers.
     credentials: bool,
     origins: OriginPolicy,
+    is_loopback: bool,
 }
 
 impl IngressSettings {
@@ -79,6 +85,7 @@ impl IngressSettings {
             idle_timeout: config.idle_timeout,
             credentials: config.credentials,
             origins: OriginPolicy::ingress(config, addr),
+            is_loopback: addr.ip().to_canonical().is_loopback(),
         }
     }
 }
@@ -86,15 +93,26 @@ impl IngressSettings {
 /// The ingress of a running node. Clones share their limits and metrics.
 ///
 /// This `tower::Service` serves the same paths as the node's own port, so a web application can mount it behind its middleware. Limits per
-/// client use axum's `ConnectInfo`. Requests without it count as one client.
+/// client use axum's `ConnectInfo`. Requests without it count as one client. With `auth.required`, it checks tokens as the
+/// node's own port does.
 #[derive(Clone)]
 pub struct Ingress(Arc<IngressState>);
 
 impl Ingress {
     /// Creates the ingress and registers its counters, so that a ready node always exports them. Install the metrics recorder
     /// ([`abide_engine::metrics::recorder`]) first.
-    pub(crate) fn new(engine: Engine, settings: &IngressSettings, health: Health) -> Self {
-        Self(Arc::new(IngressState::new(engine, settings, health)))
+    pub(crate) fn new(
+        engine: Engine,
+        authenticator: Authenticator,
+        settings: &IngressSettings,
+        health: Health,
+    ) -> Self {
+        let state = IngressState::new(engine, authenticator, settings, health);
+        if state.directories.now().has_requirements && !state.authenticator.is_required() {
+            let effect = if state.is_loopback { "accept" } else { "refuse" };
+            tracing::warn!("handlers with `require` {effect} all requests until `auth.required` is set");
+        }
+        Self(Arc::new(state))
     }
 
     /// Serves requests until `stop` is requested. Requests in flight then get up to `drain` to finish.
@@ -139,10 +157,12 @@ const _: () = assert!(BODIES_BYTES_MAX >= 2 * limits::BODY_BYTES_MAX);
 
 struct IngressState {
     engine: Engine,
+    authenticator: Authenticator,
     directories: DirectoryCache,
     uploads: Uploads,
     request_slots: Arc<Shares>,
     origins: OriginPolicy,
+    is_loopback: bool,
     /// Whether handlers may receive credential headers.
     credentials: bool,
     metrics: ListenerMetrics,
@@ -151,13 +171,15 @@ struct IngressState {
 }
 
 impl IngressState {
-    fn new(engine: Engine, settings: &IngressSettings, health: Health) -> Self {
+    fn new(engine: Engine, authenticator: Authenticator, settings: &IngressSettings, health: Health) -> Self {
         Self {
             directories: DirectoryCache::new(engine.registry().clone(), engine.driver().activity().clone()),
             engine,
             uploads: Uploads::new(settings.body_bytes_max, BODIES_BYTES_MAX, settings.pace),
             request_slots: Shares::new(settings.requests_max as usize),
             origins: settings.origins.clone(),
+            is_loopback: settings.is_loopback,
+            authenticator,
             credentials: settings.credentials,
             metrics: ListenerMetrics::new("ingress"),
             rejections: Arc::new(Rejections::new("ingress")),
@@ -248,12 +270,24 @@ impl IngressState {
         if head.method == Method::OPTIONS {
             return Ok(answer::preflight(head.headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS)));
         }
-        let route = path::parse(head.uri.path(), |service| directory.kind(service))?;
+        let route = path::parse(head.uri.path(), |service| directory.kind(service));
+        // Authenticate before reporting a bad path, because that error reveals which services exist.
+        let caller = match route {
+            Ok(IngressRoute::Health | IngressRoute::Ready) => IngressCaller::Anonymous,
+            _ => self.authenticate(head).await?,
+        };
+        self.count_request(&caller)?;
+        if let Err(PathError::UnknownService(service)) = &route {
+            caller.check_service(service)?;
+        }
+        let route = route?;
         if self.health.phase() == Phase::Removed {
             return Err(IngressError::NotReady(Phase::Removed));
         }
         match route {
             IngressRoute::Invoke { scope, service, key, handler, send } => {
+                let scoped_key = scope.zip(key.as_deref()).map(|(scope, key)| scope.qualify(key));
+                caller.check_target(&service, scoped_key.as_deref().or(key.as_deref()))?;
                 let found = directory.get(&service).and_then(|service| service.handler(&handler));
                 let Some(found) = found else {
                     let (service, handler) = (service.into_owned(), handler.into_owned());
@@ -263,17 +297,20 @@ impl IngressState {
                     return Err(IngressError::UnknownHandler { service, handler });
                 };
                 *counted = &found.metrics;
+                caller.check_requirement(found.requirement.as_ref())?;
                 allow_invocation(head, found, send)?;
                 request::check_key(key.as_deref())?;
+                let idempotency_key = request::idempotency_key(&head.headers)?;
+                self.check_quotas(&caller, &service, send || idempotency_key.is_some() || !found.is_shared)?;
                 headers::warn_of_ignored_priority(head, found, &service, &handler);
                 // The body is read last, so that an invalid head is refused first.
                 let mut invoke = InvokeRequest {
                     service: service.into_owned(),
                     handler: handler.into_owned(),
                     key: key.map(|key| key.into_owned()),
-                    idempotency_key: request::idempotency_key(&head.headers)?,
+                    idempotency_key,
                     execute_at: self.start(head.uri.query().unwrap_or_default(), send)?,
-                    headers: headers::for_handler(head, found, self.credentials),
+                    headers: headers::for_handler(head, found, self.credentials, caller.identity()),
                     input: self.input(found, head, body).await?,
                 };
                 if let Some(scope) = scope {
@@ -286,39 +323,62 @@ impl IngressState {
             IngressRoute::Result { of, wait } => {
                 *counted = &directory.results;
                 allow(head, &[Method::GET], "GET")?;
-                self.result(directory, &of, wait).await
+                self.result(directory, &caller, &of, wait).await
             }
             IngressRoute::ResultByBody { wait } => {
                 *counted = &directory.results;
                 allow(head, &[Method::POST], "POST")?;
-                self.result(directory, &target::read(&request::json(self.read(head, body).await?)?)?, wait).await
+                self.result(directory, &caller, &target::read(&request::json(self.read(head, body).await?)?)?, wait)
+                    .await
             }
             IngressRoute::Lookup => {
                 *counted = &directory.lookups;
                 allow(head, &[Method::POST], "POST")?;
                 let (id, _) =
-                    target::resolve(&target::read(&request::json(self.read(head, body).await?)?)?, directory)?;
+                    caller.resolve(&target::read(&request::json(self.read(head, body).await?)?)?, directory)?;
                 Ok(answer::json(StatusCode::OK, json!({ "invocationId": id.to_string() }).to_string()))
             }
             IngressRoute::Awakeable { id, resolve } => {
                 *counted = &directory.awakeables;
                 allow(head, &[Method::POST], "POST")?;
-                self.awakeable(&id, resolve, head, body).await
+                self.awakeable(directory, &caller, &id, resolve, head, body).await
             }
             IngressRoute::Signal { id, name } => {
                 *counted = &directory.signals;
                 allow(head, &[Method::POST], "POST")?;
-                self.signal(directory, &id, name.into_owned(), head, body).await
+                self.signal(directory, &caller, &id, name.into_owned(), head, body).await
             }
             IngressRoute::Health => {
                 *counted = &directory.health_checks;
                 allow(head, &[Method::GET, Method::HEAD], "GET, HEAD")?;
                 match self.health.phase() {
-                    Phase::Ready => Ok(answer::json(StatusCode::OK, directory.health.clone())),
+                    Phase::Ready => Ok(self.list_services(directory, head).await),
+                    phase => Err(IngressError::NotReady(phase)),
+                }
+            }
+            IngressRoute::Ready => {
+                *counted = &directory.health_checks;
+                allow(head, &[Method::GET, Method::HEAD], "GET, HEAD")?;
+                match self.health.phase() {
+                    Phase::Ready => {
+                        self.engine
+                            .cluster()
+                            .check_ready(self.engine.partitions())
+                            .map_err(IngressError::Unavailable)?;
+                        Ok(answer::empty(StatusCode::OK))
+                    }
                     phase => Err(IngressError::NotReady(phase)),
                 }
             }
         }
+    }
+
+    /// Answers a health check. It needs no token, but lists only the services that the sender may call.
+    async fn list_services(&self, directory: &HandlerDirectory, head: &Parts) -> BufferedResponse {
+        let caller = self.authenticate(head).await.ok();
+        let is_visible = |name: &&String| caller.as_ref().is_some_and(|caller| caller.check_service(name).is_ok());
+        let names: Vec<_> = directory.public_services.iter().filter(is_visible).collect();
+        answer::json(StatusCode::OK, json!({ "services": names }).to_string())
     }
 
     /// Reads the body and checks it against the handler's input type.
@@ -410,25 +470,17 @@ impl IngressState {
         Ok(answer::with_id(answer::json(StatusCode::ACCEPTED, body.to_string()), accepted.invocation))
     }
 
-    /// Returns the handler of an invocation if it is public. Ids are not secret: a workflow's id is derived from its key.
-    async fn public_handler<'a>(
-        &self,
-        directory: &'a HandlerDirectory,
-        id: InvocationId,
-    ) -> Result<Option<&'a PublicHandler>, IngressError> {
-        Ok(self.engine.target(id).await?.and_then(|target| directory.handler(&target)))
-    }
-
     async fn result(
         &self,
         directory: &HandlerDirectory,
+        caller: &IngressCaller,
         of: &ResultTarget<'_>,
         wait: ResultMode,
     ) -> Result<BufferedResponse, IngressError> {
         use abide_engine::request::EngineError::NotFound;
-        let (id, named) = target::resolve(of, directory)?;
+        let (id, named) = caller.resolve(of, directory)?;
         // A handler given by name is public, or its name would not have resolved to an id.
-        let handler = if named.is_some() { named } else { self.public_handler(directory, id).await? };
+        let handler = if named.is_some() { named } else { self.public_handler(directory, caller, id).await? };
         let Some(handler) = handler else {
             return match wait {
                 ResultMode::Attach => Ok(answer::with_id(answer::error(&IngressError::AttachNotFound), id)),
@@ -454,6 +506,8 @@ impl IngressState {
     /// Completes an awakeable, even one of a private handler. As in Restate, an unknown or finished awakeable is not an error.
     async fn awakeable<B>(
         &self,
+        directory: &HandlerDirectory,
+        caller: &IngressCaller,
         id: &str,
         resolve: bool,
         head: &Parts,
@@ -468,6 +522,7 @@ impl IngressState {
             // Lower numbers are built-in signals: 1 would cancel the invocation.
             return Err(IngressError::AwakeableId(format!("signal {} is reserved", id.signal)));
         }
+        let may_exist = self.authorize_awakeable(directory, caller, id.invocation).await?;
         let content = self.read(head, body).await?;
         let result = if resolve {
             SignalResult::Value(Value { content })
@@ -475,6 +530,9 @@ impl IngressState {
             let reason = std::str::from_utf8(&content).map_err(|_| IngressError::ReasonEncoding)?;
             SignalResult::Failure(Failure::new(500, reason))
         };
+        if !may_exist {
+            return Ok(answer::empty(StatusCode::ACCEPTED));
+        }
         match self.engine.complete_awakeable(id, result).await? {
             Verdict::Done
             | Verdict::Appended
@@ -493,6 +551,7 @@ impl IngressState {
     async fn signal<B>(
         &self,
         directory: &HandlerDirectory,
+        caller: &IngressCaller,
         id: &str,
         name: String,
         head: &Parts,
@@ -506,6 +565,7 @@ impl IngressState {
         if name.len() > limits::NAME_BYTES_MAX {
             return Err(IngressError::SignalName);
         }
+        let handler = self.public_handler(directory, caller, id).await?;
         let content = self.read_json(head, body).await?;
         let result = if content.is_empty() {
             SignalResult::Void(Void {})
@@ -514,7 +574,7 @@ impl IngressState {
                 .map_err(|error| IngressError::SignalBody(error.to_string()))?;
             SignalResult::Value(Value { content })
         };
-        if self.public_handler(directory, id).await?.is_none() {
+        if handler.is_none() {
             return Err(IngressError::InvocationNotFound);
         }
         match self.engine.signal(id, name, result).await? {

@@ -88,7 +88,9 @@ pub struct Options {
     pub abort: Option<Duration>,
     /// Whether attempts fetch state on demand instead of receiving it at the start. Deployments only.
     pub lazy_state: Option<bool>,
-    /// The author's annotations for tools. Deployments only; handlers do not inherit them from their service.
+    /// The author's annotations for tools. Handlers do not inherit them from their service.
+    ///
+    /// The key `abide.require` holds the option `require`. On a service, it applies to all handlers without their own.
     pub metadata: BTreeMap<String, String>,
 }
 

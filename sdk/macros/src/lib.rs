@@ -45,6 +45,7 @@ use proc_macro::TokenStream;
 /// | `priority = "high"` | a busy object runs `"high"` exclusive handlers first, then `"normal"`, then `"low"` |
 /// | `request_priority = true` | requests from outside may choose their priority; without it only other handlers may |
 /// | `credentials = ["authorization", "cookie"]` | the credential headers that handlers receive, by default these two; they are stored with the request, and `[]` removes them |
+/// | `require = "billing"` | the role or claim that a caller's token must have; other callers get 403 |
 /// | `concurrency = 10` | maximum concurrent attempts of flows per node |
 /// | `rate = "100/s"`, `key_rate = "5/s"` | maximum request rate per node, in total and per key |
 ///

@@ -1,8 +1,8 @@
-//! Mailboxes, state and journals at their configured limits.
+//! Mailboxes, state, journals and services at their configured limits.
 
 use e2e::look::counted;
 use e2e::wait::until;
-use e2e::{Process, Program};
+use e2e::{Cli, Cluster, Http, Process, Program};
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -137,4 +137,42 @@ async fn idle_large_flows_suspend_when_others_wait_for_memory() {
     })
     .await;
     process.stop();
+}
+
+#[tokio::test]
+async fn service_quota_holds_on_all_nodes_until_state_is_cleared() {
+    let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-large"), 3).await;
+    let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &cluster.node(1).admin, &cluster.node(1).ingress);
+    let nodes = cluster.doors();
+    let all_answer = async |nodes: &[Http], status: u16| {
+        for node in nodes {
+            until(&format!("the node answers {status}"), || async {
+                let answer = node.json("/Hoard/probe/fill", 0).expect().await;
+                let is_named = status == 200 || answer.text().contains("`service/Hoard`");
+                (answer.status == status && is_named).then_some(()).ok_or(answer)
+            })
+            .await;
+        }
+    };
+    for key in 0..12 {
+        nodes[0].json(&format!("/Hoard/{key}/fill"), 1_000).key("once").ok::<usize>().await;
+    }
+    // Each object stores 9 KB, so only the sum over all leaders reaches the limit.
+    cli.ok("quotas set service/Hoard --stored-bytes 107KB");
+    all_answer(&nodes, 507).await;
+    let used = cli.ok("quotas list")["quotas"][0]["used_bytes"].as_u64().unwrap();
+    assert!((107_000..115_000).contains(&used), "{used}");
+    assert_eq!(nodes[2].post("/Hoard/0/size").ok::<usize>().await, 2_000);
+
+    cluster.stop(0);
+    all_answer(&nodes[1..], 507).await;
+    cli.ok("state clear Hoard 0 --all -y");
+    all_answer(&nodes[1..], 200).await;
+
+    assert_eq!(cli.ok("quotas set service/Hoard --requests-per-second 1")["stored_bytes"], 107_000);
+    all_answer(&nodes[1..], 429).await;
+    assert!(counted(&cluster.node(1).admin, "abide_quota_rejections_total").await.values().sum::<f64>() >= 3.0);
+    cli.ok("quotas remove service/Hoard");
+    assert_eq!(cli.run("quotas remove service/Hoard").code, 3);
+    cluster.end();
 }

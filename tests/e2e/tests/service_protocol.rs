@@ -1,5 +1,6 @@
 //! Tests the service protocol with a mock deployment. `deployments.rs` covers the real SDKs.
 
+mod callers;
 mod calls;
 mod credentials;
 mod registration;

@@ -13,10 +13,12 @@ use prost::Message;
 mod backup;
 mod full;
 mod loan;
+mod quota;
 
 pub use backup::BackupStatus;
 pub use full::FullStatus;
 pub(crate) use loan::{AttemptCommands, AttemptEvents, CodeStatus, WireAttempt, WireAttemptEvent};
+pub use quota::QuotaStatus;
 
 use crate::activity::HandlerActivity;
 use crate::request::Accepted;
@@ -116,6 +118,9 @@ pub struct NodeStatus {
     /// The state of its backups; `None` for builds up to level 8.
     #[prost(message, optional, tag = "21")]
     pub backup: Option<BackupStatus>,
+    /// Its usage of quotas; `None` while the cluster has none.
+    #[prost(message, optional, tag = "30")]
+    pub quotas: Option<QuotaStatus>,
     /// Free bytes on the file system of its data folder.
     #[prost(uint64, tag = "22")]
     pub disk_free: u64,

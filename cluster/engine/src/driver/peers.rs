@@ -137,6 +137,7 @@ impl Peers {
             tokens_required_version: self.cluster.tokens_required_version(),
             tokens_configured: self.cluster.has_tokens_configured(),
             cut: self.cluster.cut(),
+            quotas: self.cluster.exchange_quota_usage(),
             full: self.outgoing.full(),
             disk_low: self.cluster.space().is_low(),
             disk_free: self.cluster.space().free,

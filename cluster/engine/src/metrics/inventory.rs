@@ -64,9 +64,11 @@ pub const INVENTORY: &[MetricDoc] = &[
 
     doc("abide_door_connections", Gauge, LISTENER, "connections", "Open connections. The label names the listener: ingress or admin."),
     doc("abide_door_requests_in_flight", Gauge, LISTENER, "requests", "Requests that await a response."),
-    doc("abide_door_rejections_total", Counter, &["door", "reason"], "requests", "Requests and connections that a listener rejected. Reasons: url, headers, body, body_time, body_budget, key, idempotency_key, connections, requests, head_time, malformed, host, origin, evicted."),
+    doc("abide_door_rejections_total", Counter, &["door", "reason"], "requests", "Requests and connections that a listener rejected. Reasons: url, headers, body, body_time, body_budget, key, idempotency_key, connections, requests, head_time, malformed, host, origin, evicted, handshake, token, permission."),
     doc("abide_ingress_requests_total", Counter, &["service", "handler", "class"], "requests", "Completed ingress requests by status class (2xx, 4xx, 5xx, other). Operations other than invocations have the service `restate`, and unbound services are `unknown`."),
     doc("abide_ingress_request_seconds", Histogram, HANDLER, "seconds", "Time from the complete request head to the response. For calls, it includes the wait for the result."),
+    doc("abide_quota_rejections_total", Counter, &["quota", "limit"], "requests", "Requests that a quota refused on this node. Limits: requests_per_second, stored_bytes."),
+    doc("abide_quota_used_ratio", Gauge, &["quota", "limit"], "ratio", "Usage of a quota in the whole cluster, divided by its limit. The rate includes refused requests."),
     doc("abide_requests_rate_limited_total", Counter, HANDLER, "requests", "Client requests refused by the rate limit of their service, handler or key."),
 
     doc("abide_commands_proposed_total", Counter, &[], "commands", "Commands proposed to the logs."),

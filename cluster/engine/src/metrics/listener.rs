@@ -40,11 +40,15 @@ pub enum Rejection {
     Evicted,
     /// The TLS handshake failed or took too long.
     Handshake,
+    /// An ingress request had no valid token.
+    Token,
+    /// The caller may not use the ingress or the target.
+    Permission,
 }
 
 impl Rejection {
     /// All reasons, in the order of the enum.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 17] = [
         Self::Url,
         Self::Headers,
         Self::Body,
@@ -60,6 +64,8 @@ impl Rejection {
         Self::Origin,
         Self::Evicted,
         Self::Handshake,
+        Self::Token,
+        Self::Permission,
     ];
 
     #[must_use]
@@ -80,6 +86,8 @@ impl Rejection {
             Self::Origin => "origin",
             Self::Evicted => "evicted",
             Self::Handshake => "handshake",
+            Self::Token => "token",
+            Self::Permission => "permission",
         }
     }
 }

@@ -77,6 +77,10 @@ fn handles_and_inventory_agree() {
     Rejections::new("ingress").count(Rejection::Body);
     HandlerMetrics::new("S", "h").answered(404, Duration::from_millis(2));
 
+    let settings = [("quota/token/ci".to_owned(), "1 1".to_owned())].into();
+    let wanted = abide_placement::Wanted { settings, ..Default::default() };
+    crate::cluster::Cluster::new(abide_model::id::NodeId(1)).set_wanted(wanted);
+
     let archive = ArchiveMetrics::new(2);
     archive.failed();
     archive.removed(1);

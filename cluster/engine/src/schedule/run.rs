@@ -56,6 +56,7 @@ impl Runner {
             ));
         }
         let mut headers = definition.headers.clone();
+        abide_model::protocol::caller::remove(&mut headers);
         for (key, value) in PLATFORM_HEADERS.into_iter().zip([name.clone(), Time(at).to_string()]) {
             headers.push(Header { key: key.into(), value });
         }

@@ -1,9 +1,10 @@
 //! The client of a world. It retries requests after a crash, under an idempotency key or under a workflow's id.
 
-use std::future::poll_fn;
+use std::future::{poll_fn, ready};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use abide_api::Identity;
 use abide_model::command::{Access, Form};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_sdk::Registry;
@@ -14,13 +15,23 @@ use bytes::Bytes;
 
 use super::shared::Shared;
 use crate::client::LocalTransport;
+use crate::request::permission;
 
 pub(super) struct WorldTransport {
     pub(super) shared: Arc<Shared>,
     pub(super) registry: Registry,
+    pub(super) caller: Option<Identity>,
 }
 
 impl WorldTransport {
+    /// Refuses a request that the ingress would refuse for this caller.
+    fn authorize(&self, request: &OutgoingRequest) -> Result<(), TransportError> {
+        let Some(caller) = &self.caller else { return Ok(()) };
+        permission::check_role(caller)
+            .and_then(|()| permission::check_handler(caller, &self.registry, &request.service, &request.handler))
+            .map_err(|refusal| TransportError::Rejected { code: 403, message: refusal.0 })
+    }
+
     /// Adds an idempotency key, unless the request has one, only reads, or runs a workflow. Returns whether it added one.
     fn make_repeatable(&self, request: &mut OutgoingRequest) -> bool {
         if request.idempotency_key.is_some() || self.is_read(request) || self.workflow(request).is_some() {
@@ -77,9 +88,10 @@ impl WorldTransport {
         let mut repeated = false;
         loop {
             let incarnation = self.shared.incarnation();
-            let Some(transport) = self.shared.transport() else {
+            let Some(mut transport) = self.shared.transport() else {
                 return Err(TransportError::Overloaded { message: "the world has ended".into(), retry_after: None });
             };
+            transport.caller = self.caller.as_ref().map(|caller| caller.name.clone());
             let mut answer = ask(&transport);
             let answer = poll_fn(|cx| {
                 let polled = answer.as_mut().poll(cx);
@@ -102,6 +114,9 @@ impl WorldTransport {
 
 impl Transport for WorldTransport {
     fn call(&self, mut request: OutgoingRequest) -> BoxFuture<'_, Result<Bytes, TransportError>> {
+        if let Err(refusal) = self.authorize(&request) {
+            return Box::pin(ready(Err(refusal)));
+        }
         if let Some(run) = self.workflow(&request) {
             return Box::pin(self.run(request, run));
         }
@@ -110,6 +125,9 @@ impl Transport for WorldTransport {
     }
 
     fn send(&self, mut request: OutgoingRequest) -> BoxFuture<'_, Result<Accepted, TransportError>> {
+        if let Err(refusal) = self.authorize(&request) {
+            return Box::pin(ready(Err(refusal)));
+        }
         let own = self.make_repeatable(&mut request);
         let run = self.workflow(&request);
         Box::pin(async move {

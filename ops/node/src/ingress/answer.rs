@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use abide_api::Time;
+use abide_engine::cluster::QuotaExceeded;
 use abide_host::port::Completion;
 use abide_model::command::OutcomeKind;
 use abide_model::error::{self, ErrorCode};
@@ -117,7 +118,14 @@ pub(super) fn error(error: &IngressError) -> BufferedResponse {
     let message = error.to_string();
     let source =
         if matches!(error, IngressError::AttachNotFound) { ErrorSource::Invocation } else { ErrorSource::Ingress };
-    let mut answer = error_json(class.status, &body(class.status, class.code, &message, source));
+    let mut body = body(class.status, class.code, &message, source);
+    if let IngressError::Quota(QuotaExceeded::Rate { quota, .. } | QuotaExceeded::Bytes { quota, .. }) = error {
+        body.metadata.insert("quota", quota);
+    }
+    let mut answer = error_json(class.status, &body);
+    if class.status == StatusCode::UNAUTHORIZED {
+        answer.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"abide\""));
+    }
     if let Some(seconds) = error.retry_after() {
         answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
     }

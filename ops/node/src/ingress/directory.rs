@@ -12,17 +12,18 @@ use abide_sdk::Registry;
 #[cfg(doc)]
 use abide_sdk::service::Options;
 use abide_sdk::service::{Kind, Media, Payload, ServiceDescriptor};
-use bytes::Bytes;
 use http::HeaderValue;
-use serde_json::json;
 
 use abide_engine::activity::{Activity, Recent};
 use abide_engine::metrics::{HandlerMetrics, UNKNOWN};
+use abide_engine::request::permission::Requirement;
 
 pub(super) struct HandlerDirectory {
     services: HashMap<String, ServiceEntry>,
-    /// The body of `/restate/health`.
-    pub(super) health: Bytes,
+    /// The sorted names of the services that have a public handler.
+    pub(super) public_services: Vec<String>,
+    /// Whether any handler, even a private one, requires a role or claim.
+    pub(super) has_requirements: bool,
     /// Requests that reach no public handler.
     pub(super) unknown: HandlerMetrics,
     pub(super) results: HandlerMetrics,
@@ -73,12 +74,16 @@ pub(super) struct ServiceEntry {
     /// Public handlers only.
     handlers: HashMap<String, PublicHandler>,
     private: HashSet<String>,
+    has_requirements: bool,
 }
 
 /// A public handler.
 pub(super) struct PublicHandler {
     /// Whether the handler only reads state, without writes or messages.
     pub(super) reads: bool,
+    /// Whether this is a shared handler of an object or workflow, which cannot change its state.
+    pub(super) is_shared: bool,
+    pub(super) requirement: Option<Requirement>,
     /// Whether the handler runs in a deployment, for which the service protocol also allows GET.
     pub(super) is_deployed: bool,
     /// Whether requests may choose their priority.
@@ -122,12 +127,12 @@ impl HandlerDirectory {
         let services: HashMap<_, _> =
             services.map(|descriptor| (descriptor.name.clone(), ServiceEntry::new(descriptor, activity))).collect();
         let public = services.iter().filter(|(_, service)| !service.handlers.is_empty());
-        let mut names: Vec<_> = public.map(|(name, _)| name).collect();
-        names.sort();
-        let health = Bytes::from(json!({ "services": names }).to_string());
+        let mut public_services: Vec<_> = public.map(|(name, _)| name.clone()).collect();
+        public_services.sort();
         Self {
+            has_requirements: services.values().any(|service| service.has_requirements),
             services,
-            health,
+            public_services,
             unknown: HandlerMetrics::new(UNKNOWN, UNKNOWN),
             results: HandlerMetrics::new(PLATFORM, "result"),
             lookups: HandlerMetrics::new(PLATFORM, "lookup"),
@@ -164,6 +169,8 @@ impl ServiceEntry {
             let options = descriptor.options_of(number);
             let entry = PublicHandler {
                 reads: descriptor.kind.is_keyed() && handler.access == Access::Shared && handler.form == Form::Turn,
+                is_shared: descriptor.kind.is_keyed() && handler.access == Access::Shared,
+                requirement: Requirement::of(descriptor, number),
                 is_deployed: media(&handler.input).is_some(),
                 takes: media(&handler.input).cloned(),
                 output_type: OutputType::of(&handler.output),
@@ -178,7 +185,14 @@ impl ServiceEntry {
         });
         let handlers = handlers.collect();
         let private = descriptor.handlers.iter().filter(|handler| !handler.public);
-        Self { kind: descriptor.kind, handlers, private: private.map(|handler| handler.name.clone()).collect() }
+        let has_requirements =
+            (0..descriptor.handlers.len()).any(|number| Requirement::of(descriptor, number).is_some());
+        Self {
+            kind: descriptor.kind,
+            handlers,
+            has_requirements,
+            private: private.map(|handler| handler.name.clone()).collect(),
+        }
     }
 
     /// Returns the workflow's `run` handler if it is public.

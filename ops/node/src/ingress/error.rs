@@ -1,5 +1,6 @@
 //! The errors of the ingress, and the only place that maps them to status codes.
 
+use abide_access::Denial;
 use abide_host::port::Refusal;
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::InvocationId;
@@ -9,10 +10,12 @@ use http::StatusCode;
 use super::path::PathError;
 use crate::origin::OriginError;
 use crate::upload::UploadError;
+use abide_engine::cluster::QuotaExceeded;
 use abide_engine::delay::whole_seconds;
 use abide_engine::health::Phase;
 use abide_engine::metrics::Rejection;
 use abide_engine::request::EngineError;
+use abide_engine::request::permission::NotPermitted;
 
 /// An error made by the ingress, as opposed to the failure of an invocation.
 #[derive(Debug, thiserror::Error)]
@@ -89,6 +92,14 @@ pub(super) enum IngressError {
     AttachNotFound,
     #[error("the node is {}", .0.word())]
     NotReady(Phase),
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{}", .0.message)]
+    Denied(Denial),
+    #[error(transparent)]
+    NotPermitted(#[from] NotPermitted),
+    #[error(transparent)]
+    Quota(#[from] QuotaExceeded),
     #[error("{0}")]
     Engine(EngineError),
     #[error("{refusal}{}", advice(.refusal, .invocation))]
@@ -172,6 +183,20 @@ impl IngressError {
             }
             Self::NotReady(Phase::Removed) => ErrorClass { retryable: true, ..class(503, error::NODE_REMOVED) },
             Self::NotReady(_) => ErrorClass { retryable: true, ..class(503, error::SHUTTING_DOWN) },
+            Self::Unavailable(_) => ErrorClass { retryable: true, ..class(503, error::NO_LEADER) },
+            Self::Denied(Denial { status, code, .. }) => ErrorClass {
+                status: *status,
+                code: *code,
+                retryable: status.is_server_error(),
+                rejection: status.is_client_error().then_some(Rejection::Token),
+            },
+            Self::NotPermitted(_) => {
+                ErrorClass { rejection: Some(Rejection::Permission), ..class(403, error::NOT_PERMITTED) }
+            }
+            Self::Quota(QuotaExceeded::Rate { .. }) => {
+                ErrorClass { retryable: true, ..class(429, error::QUOTA_EXCEEDED) }
+            }
+            Self::Quota(QuotaExceeded::Bytes { .. }) => class(507, error::QUOTA_EXCEEDED),
             Self::Engine(engine) => match engine {
                 EngineError::Refused(refusal) => of_refusal(refusal),
                 EngineError::UnknownService { .. } | EngineError::UnknownHandler { .. } | EngineError::NotFound(_) => {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | connection and idempotency headers | do not get it |
 //! | `authorization`, `proxy-authorization`, `cookie` | get those in [`Options::credentials`], unless `ingress.credentials` is off |
+//! | `authorization` and the web UI's cookies, from a verified caller | get the caller's name instead |
 //! | `x-abide-read` | get it: the caller chooses how stale a read may be |
 //! | `x-abide-priority` | get it when they let requests choose ([`Options::request_priority`]); for others it is dropped, with a warning |
 //! | `x-abide-…`, `x-restate-…` | get those that the platform sets |
@@ -12,9 +13,10 @@
 //! Reserved headers from clients are dropped rather than refused, because some programs, including handlers, forward every header they
 //! receive.
 
+use abide_api::Identity;
 use abide_model::command::Priority;
-use abide_model::protocol::Header;
 use abide_model::protocol::credentials::is_credential;
+use abide_model::protocol::{Header, caller};
 use abide_sdk::service::CREDENTIALS;
 #[cfg(doc)]
 use abide_sdk::service::Options;
@@ -31,17 +33,42 @@ const INGRESS_PATH: &str = "x-restate-ingress-path";
 const PLATFORM: [&str; 2] = ["x-abide-", "x-restate-"];
 
 /// Returns the raw path, followed by the headers that `handler` receives, in request order. Invalid UTF-8 is replaced.
-pub(super) fn for_handler(head: &Parts, handler: &PublicHandler, credentials: bool) -> Vec<Header> {
+pub(super) fn for_handler(
+    head: &Parts,
+    handler: &PublicHandler,
+    credentials: bool,
+    identity: Option<&Identity>,
+) -> Vec<Header> {
     let mut headers = Vec::with_capacity(head.headers.len() + 1);
     let path = head.uri.path_and_query().map_or("", |path| path.as_str());
     headers.push(Header { key: INGRESS_PATH.to_owned(), value: path.to_owned() });
+    let has_token = || abide_access::bearer(&head.headers).is_some_and(abide_access::is_token);
     for (name, value) in &head.headers {
         if is_for(name, handler) && (credentials || !is_credential(name.as_str())) {
-            let value = String::from_utf8_lossy(value.as_bytes()).into_owned();
-            headers.push(Header { key: name.as_str().to_owned(), value });
+            let text = || String::from_utf8_lossy(value.as_bytes());
+            let value = match identity {
+                // Clients get their tokens before a cluster begins to require them.
+                _ if name == header::AUTHORIZATION && (identity.is_some() || has_token()) => None,
+                Some(_) if name == header::COOKIE => without_session(&text()),
+                _ => Some(text().into_owned()),
+            };
+            headers.extend(value.map(|value| Header { key: name.as_str().to_owned(), value }));
         }
     }
+    if let Some(identity) = identity {
+        caller::add(&mut headers, &identity.name, identity.issuer.as_deref());
+    }
     headers
+}
+
+/// Removes the web UI's cookies. Browsers send them to every port of the host.
+fn without_session(cookies: &str) -> Option<String> {
+    let is_foreign = |cookie: &&str| {
+        let name = cookie.trim_start_matches("__Host-").trim_start_matches("__Secure-");
+        !name.starts_with("abide_") && !name.starts_with("abide-")
+    };
+    let kept: Vec<_> = cookies.split(';').map(str::trim).filter(is_foreign).collect();
+    (!kept.is_empty()).then(|| kept.join("; "))
 }
 
 pub(super) fn warn_of_ignored_priority(head: &Parts, found: &PublicHandler, service: &str, handler: &str) {
@@ -88,6 +115,8 @@ mod tests {
         let (reads, is_deployed) = (false, false);
         let handler = PublicHandler {
             reads,
+            is_shared: false,
+            requirement: None,
             is_deployed,
             takes,
             output_type,
@@ -95,9 +124,13 @@ mod tests {
             priority_warning: std::sync::Once::new(),
             credentials,
             run: false,
+            recent: abide_engine::activity::Activity::default().of("Counter", "add"),
             metrics,
         };
-        for_handler(&head, &handler, true).iter().map(|header| format!("{}: {}", header.key, header.value)).collect()
+        for_handler(&head, &handler, true, None)
+            .iter()
+            .map(|header| format!("{}: {}", header.key, header.value))
+            .collect()
     }
 
     const PATH: &str = "x-restate-ingress-path: /Counter/k/add?a=b";

@@ -36,6 +36,8 @@ pub(super) enum IngressRoute<'a> {
     Signal { id: Cow<'a, str>, name: Cow<'a, str> },
     /// `/restate/health`.
     Health,
+    /// `/restate/ready`, which Restate does not have.
+    Ready,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +70,7 @@ const SHAPES: &str = "expected /{service}/{handler}[/send], /{object}/{key}/{han
 const KEYED: &str = "the service is an object: expected /{object}/{key}/{handler}[/send]";
 const UNKEYED: &str = "the service has no keys: expected /{service}/{handler}[/send]";
 const RESERVED: &str =
-    "expected /restate/{call,send,scope,invocation,workflow,attach,output,lookup,awakeables,a,health}/…";
+    "expected /restate/{call,send,scope,invocation,workflow,attach,output,lookup,awakeables,a,health,ready}/…";
 
 /// Exceeds the number of segments of every route.
 const SEGMENTS_MAX: usize = 8;
@@ -132,6 +134,7 @@ fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Re
             return invoke(rest, Some(verb == "send"), Some(scope), kind);
         }
         ["health"] => Some(IngressRoute::Health),
+        ["ready"] => Some(IngressRoute::Ready),
         ["lookup"] => Some(IngressRoute::Lookup),
         [verb] => wait(verb).map(|wait| IngressRoute::ResultByBody { wait }),
         [verb, id] if wait(verb).is_some() => {

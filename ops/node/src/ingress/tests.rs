@@ -1,5 +1,6 @@
 //! Tests of the ingress over a real socket, with an in-memory engine.
 
+mod access;
 mod client;
 mod limits;
 mod private;
@@ -35,6 +36,7 @@ fn limit(open: usize) -> ConnectionLimit {
 struct TestIngress {
     addr: SocketAddr,
     node: Headless,
+    service: Ingress,
     log: Arc<Mutex<CallLog>>,
     health: Health,
     stop: Stop,
@@ -47,13 +49,25 @@ impl TestIngress {
     }
 
     fn open_with(settings: IngressSettings, drain: Duration) -> Self {
-        let listener = Listener::bind(([127, 0, 0, 1], 0).into(), "ingress").unwrap();
-        let (addr, log, health, stop) = (listener.addr(), Arc::default(), Health::default(), Stop::default());
+        let log = Arc::default();
         let node = Headless::with(services::registry(Arc::clone(&log)));
+        Self::serve(node, log, &config::Config::default(), settings, drain)
+    }
+
+    fn serve(
+        node: Headless,
+        log: Arc<Mutex<CallLog>>,
+        config: &config::Config,
+        settings: IngressSettings,
+        drain: Duration,
+    ) -> Self {
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into(), "ingress").unwrap();
+        let (addr, health, stop) = (listener.addr(), Health::default(), Stop::default());
+        let authenticator = Authenticator::new(&node.engine, config).unwrap();
         health.enter(Phase::Ready);
-        let ingress = Ingress::new(node.engine.clone(), &settings, health.clone());
+        let ingress = Ingress::new(node.engine.clone(), authenticator, &settings, health.clone());
         let served = tokio::spawn(ingress.serve(listener, settings, stop.clone(), drain));
-        Self { addr, node, log, health, stop, served }
+        Self { addr, node, service: ingress, log, health, stop, served }
     }
 
     /// Returns the number of calls to `Greeter/echo` and `Greeter/prioritized`.

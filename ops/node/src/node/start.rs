@@ -348,6 +348,7 @@ fn serve(
         )),
         peer_runtime.spawn(controller::run(engine.clone(), Arc::new(transport.clone()), stop.clone())),
         runtime.spawn(metrics::upkeep(stop.clone())),
+        runtime.spawn(engine.clone().measure_quotas(stop.clone())),
         runtime.spawn(DataDisk::new(config).watch(cluster.clone(), stop.clone())),
         runtime.spawn(archive::export_ages(cluster.clone(), identity.partitions, stop.clone())),
     ];
@@ -388,7 +389,7 @@ fn serve(
         let _entered = runtime.enter();
         at_ingress.listen()?.with_tls(certificates.ingress.clone())
     };
-    let ingress = Ingress::new(engine.clone(), &settings, health.clone());
+    let ingress = Ingress::new(engine.clone(), access, &settings, health.clone());
     let serving = ingress.serve(at_ingress, settings, stop.clone(), DRAIN_TIME);
     tasks.push(runtime.spawn(async move {
         let drained = serving.await;

@@ -116,6 +116,28 @@ impl Payroll {
     }
 }
 
+#[workflow(require = "billing")]
+struct Invoice {}
+
+#[handlers]
+impl Invoice {
+    async fn run(&mut self, cx: &mut Flow) -> Option<String> {
+        cx.caller().map(str::to_owned)
+    }
+
+    #[handler(require = "operate")]
+    fn audit(&self, _cx: &Read) {}
+}
+
+/// Adds a workflow that has requirements.
+pub(super) fn restricted_registry(log: Arc<Mutex<CallLog>>) -> Registry {
+    registry(log)
+        .services()
+        .fold(Registry::builder(), |builder, service| builder.with(service))
+        .bind::<Invoice>()
+        .build()
+}
+
 pub(super) fn registry(log: Arc<Mutex<CallLog>>) -> Registry {
     let builder = Registry::builder().bind_with(move || Greeter { log: Arc::clone(&log) });
     builder.bind::<Counter>().bind::<Signup>().bind::<Vaults>().bind::<Payroll>().build()

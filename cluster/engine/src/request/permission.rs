@@ -1,0 +1,77 @@
+//! Decides which handlers and keys an identity may call.
+
+use abide_api::{Identity, Role};
+use abide_model::protocol::caller::REQUIRE_METADATA;
+use abide_sdk::Registry;
+use abide_sdk::service::ServiceDescriptor;
+
+/// The reason why an identity may not call a target.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct NotPermitted(pub String);
+
+/// The role or claim that a handler requires of its callers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Requirement {
+    Role(Role),
+    Claim(String),
+}
+
+impl Requirement {
+    /// Returns the requirement of the handler at index `handler`, or else that of its service.
+    #[must_use]
+    pub fn of(service: &ServiceDescriptor, handler: usize) -> Option<Self> {
+        let own = service.handlers[handler].options.metadata.get(REQUIRE_METADATA);
+        let word = own.or_else(|| service.options.metadata.get(REQUIRE_METADATA))?.trim();
+        Some(word.parse().map_or_else(|_| Self::Claim(word.to_owned()), Self::Role))
+    }
+
+    pub fn check(&self, identity: &Identity) -> Result<(), NotPermitted> {
+        let (is_met, kind, word) = match self {
+            Self::Role(role) => (identity.role.includes(*role), "role", role.as_str()),
+            Self::Claim(claim) => (identity.claims.contains(claim), "claim", claim.as_str()),
+        };
+        permit(is_met, || format!("the handler requires the {kind} `{word}`, which `{}` lacks", identity.name))
+    }
+}
+
+/// Checks the requirement of a handler. A handler that is missing from `registry` has none.
+pub fn check_handler(
+    identity: &Identity,
+    registry: &Registry,
+    service: &str,
+    handler: &str,
+) -> Result<(), NotPermitted> {
+    let found = registry.handler(service, handler).ok();
+    let requirement = found.and_then(|(service, number)| Requirement::of(service.descriptor(), number));
+    requirement.map_or(Ok(()), |requirement| requirement.check(identity))
+}
+
+pub fn check_role(identity: &Identity) -> Result<(), NotPermitted> {
+    let Identity { name, role, .. } = identity;
+    permit(role.includes(Role::Invoke), || format!("the ingress requires the role `invoke`, but `{name}` has `{role}`"))
+}
+
+pub fn check_service(identity: &Identity, service: &str) -> Result<(), NotPermitted> {
+    let Identity { name, services, .. } = identity;
+    let is_allowed = services.is_empty() || services.iter().any(|allowed| allowed == service);
+    permit(is_allowed, || format!("`{name}` may call only the services {services:?}"))
+}
+
+/// Checks the services and key prefixes of an identity. `key` includes its scope. The error never names the target, because a
+/// request by id must not reveal it.
+pub fn check_target(identity: &Identity, service: &str, key: Option<&str>) -> Result<(), NotPermitted> {
+    check_service(identity, service)?;
+    let Identity { name, services, key_prefixes, .. } = identity;
+    let is_allowed = match key {
+        _ if key_prefixes.is_empty() => true,
+        Some(key) => key_prefixes.iter().any(|prefix| key.starts_with(prefix.as_str())),
+        // A service without keys can reach any object, so the identity must name it.
+        None => !services.is_empty(),
+    };
+    permit(is_allowed, || format!("`{name}` may call only keys that start with one of {key_prefixes:?}"))
+}
+
+fn permit(is_allowed: bool, reason: impl FnOnce() -> String) -> Result<(), NotPermitted> {
+    if is_allowed { Ok(()) } else { Err(NotPermitted(reason())) }
+}

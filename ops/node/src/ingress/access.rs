@@ -1,0 +1,143 @@
+//! Authenticates requests, and checks their targets against the caller's permissions and the quotas.
+
+use std::sync::Arc;
+
+use abide_api::Identity;
+use abide_engine::request::permission::{self, NotPermitted, Requirement};
+use abide_model::id::InvocationId;
+use abide_model::quota::QuotaSubject;
+use http::request::Parts;
+
+use super::IngressState;
+use super::directory::{HandlerDirectory, PublicHandler};
+use super::error::IngressError;
+use super::path::ResultTarget;
+use super::target;
+
+/// The sender of a request that may use the ingress.
+pub(super) enum IngressCaller {
+    Verified(Arc<Identity>),
+    /// The node requires no token and listens on loopback, as during development.
+    Local,
+    /// The node requires no token and listens beyond loopback.
+    Anonymous,
+}
+
+impl IngressCaller {
+    pub(super) fn identity(&self) -> Option<&Identity> {
+        match self {
+            Self::Verified(identity) => Some(identity),
+            Self::Local | Self::Anonymous => None,
+        }
+    }
+
+    pub(super) fn check_service(&self, service: &str) -> Result<(), NotPermitted> {
+        self.identity().map_or(Ok(()), |identity| permission::check_service(identity, service))
+    }
+
+    /// `key` includes its scope.
+    pub(super) fn check_target(&self, service: &str, key: Option<&str>) -> Result<(), NotPermitted> {
+        self.identity().map_or(Ok(()), |identity| permission::check_target(identity, service, key))
+    }
+
+    pub(super) fn check_requirement(&self, requirement: Option<&Requirement>) -> Result<(), NotPermitted> {
+        match (self, requirement) {
+            (Self::Local, _) | (_, None) => Ok(()),
+            (Self::Verified(identity), Some(requirement)) => requirement.check(identity),
+            (Self::Anonymous, Some(_)) => Err(NotPermitted(
+                "the handler requires a role or claim, but this node verifies no tokens; set `auth.required`"
+                    .to_owned(),
+            )),
+        }
+    }
+
+    /// As [`target::resolve`], but refuses a named target that the caller may not call.
+    pub(super) fn resolve<'a>(
+        &self,
+        of: &ResultTarget<'_>,
+        directory: &'a HandlerDirectory,
+    ) -> Result<(InvocationId, Option<&'a PublicHandler>), IngressError> {
+        match of {
+            ResultTarget::Id(_) => {}
+            ResultTarget::Idempotent { service, key, .. } => self.check_target(service, key.as_deref())?,
+            ResultTarget::Workflow { name, key } => self.check_target(name, Some(key))?,
+        }
+        let (id, handler) = target::resolve(of, directory)?;
+        self.check_requirement(handler.and_then(|handler| handler.requirement.as_ref()))?;
+        Ok((id, handler))
+    }
+
+    /// Returns whether the caller may call every handler with every key.
+    fn is_unrestricted(&self, directory: &HandlerDirectory) -> bool {
+        let has_all_targets = self.identity().is_none_or(|it| it.services.is_empty() && it.key_prefixes.is_empty());
+        has_all_targets && (matches!(self, Self::Local) || !directory.has_requirements)
+    }
+}
+
+impl IngressState {
+    /// Verifies the credential and the role.
+    pub(super) async fn authenticate(&self, head: &Parts) -> Result<IngressCaller, IngressError> {
+        if self.authenticator.is_required() {
+            let verified = self.authenticator.authenticate(abide_access::bearer(&head.headers)).await;
+            if let Some(identity) = verified.map_err(IngressError::Denied)? {
+                permission::check_role(&identity)?;
+                return Ok(IngressCaller::Verified(identity));
+            }
+        }
+        Ok(if self.is_loopback { IngressCaller::Local } else { IngressCaller::Anonymous })
+    }
+
+    /// Counts a request towards the rate of the caller's token.
+    pub(super) fn count_request(&self, caller: &IngressCaller) -> Result<(), IngressError> {
+        let Some(identity) = caller.identity() else { return Ok(()) };
+        Ok(self.engine.cluster().quotas().count_request(QuotaSubject::Token(&identity.name))?)
+    }
+
+    /// Checks the quotas for a call or send. Limits on stored bytes apply only if it `stores`.
+    pub(super) fn check_quotas(&self, caller: &IngressCaller, service: &str, stores: bool) -> Result<(), IngressError> {
+        let (quotas, service) = (self.engine.cluster().quotas(), QuotaSubject::Service(service));
+        if stores {
+            if let Some(identity) = caller.identity() {
+                quotas.check_bytes(QuotaSubject::Token(&identity.name))?;
+            }
+            quotas.check_bytes(service)?;
+        }
+        Ok(quotas.count_request(service)?)
+    }
+
+    /// Returns the handler of an invocation if it is public, and refuses a caller that may not call it. Ids are not secret: a
+    /// workflow's id is derived from its key.
+    pub(super) async fn public_handler<'a>(
+        &self,
+        directory: &'a HandlerDirectory,
+        caller: &IngressCaller,
+        id: InvocationId,
+    ) -> Result<Option<&'a PublicHandler>, IngressError> {
+        let Some(target) = self.engine.target(id).await? else { return Ok(None) };
+        let Some(handler) = directory.handler(&target) else { return Ok(None) };
+        caller.check_target(&target.service, target.key.as_deref())?;
+        caller.check_requirement(handler.requirement.as_ref())?;
+        Ok(Some(handler))
+    }
+
+    /// Refuses a caller that may not complete the awakeables of an invocation. Returns `false` if the check found no invocation.
+    pub(super) async fn authorize_awakeable(
+        &self,
+        directory: &HandlerDirectory,
+        caller: &IngressCaller,
+        id: InvocationId,
+    ) -> Result<bool, IngressError> {
+        if caller.is_unrestricted(directory) {
+            return Ok(true);
+        }
+        let Some(target) = self.engine.target(id).await? else { return Ok(false) };
+        caller.check_target(&target.service, target.key.as_deref())?;
+        // The id of a native awakeable contains a secret, which grants access. The ids of a deployment can be guessed.
+        if let Ok((service, handler)) = self.engine.registry().handler(&target.service, &target.handler)
+            && service.remote().is_some()
+        {
+            caller.check_requirement(Requirement::of(service.descriptor(), handler).as_ref())?;
+        }
+        Ok(true)
+    }
+}
