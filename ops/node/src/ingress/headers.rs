@@ -124,7 +124,7 @@ mod tests {
             priority_warning: std::sync::Once::new(),
             credentials,
             run: false,
-            recent: abide_engine::activity::Activity::default().of("Counter", "add"),
+            recent: None,
             metrics,
         };
         for_handler(&head, &handler, true, None)
