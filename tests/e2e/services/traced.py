@@ -7,7 +7,9 @@ from datetime import timedelta
 from http.client import HTTPConnection
 
 import restate
-from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
+    ExportTraceServiceRequest,
+)
 
 tour = restate.Service("Tour", inactivity_timeout=timedelta(milliseconds=1))
 

@@ -19,7 +19,7 @@ async fn lines_of_turns_and_steps_carry_their_ids() {
         for path in ["/Diary/note", "/Diary/ponder"] {
             let request =
                 node.ingress.json(path, TEXT).header("traceparent", format!("00-{TRACE}-00000000000000c1-00"));
-            let (id, log) = (request.expect().await.invocation(), node.said());
+            let (id, log) = (request.expect().await.header("x-restate-id").to_owned(), node.said());
             let line = log.lines().rfind(|line| line.contains("noted")).unwrap();
             if format == "text" {
                 assert!(line.contains(&format!(" invocation_id={id} trace_id={TRACE} ")), "{line}");

@@ -132,7 +132,8 @@ async fn trace_through_three_nodes_python_and_a_failover_has_every_parent() {
         let tour: Value = cluster.node(0).admin.get(&format!("/invocations/{}", sent.invocation())).ok().await;
         assert_eq!(tour["trace_id"], TRACE);
         let spans = received(&collector, "POST /Tour/go/send").await;
-        let is_exported = tour["attempt"] == named(&spans, "attempt Tour/go").len();
+        let is_exported = tour["attempt"] == named(&spans, "attempt Tour/go").len()
+            && named(&spans, "invocation Ring/pass").len() == 4;
         if is_exported { Ok(()) } else { Err(tour) }
     })
     .await;
@@ -214,7 +215,7 @@ async fn node_with_standard_variables_exports_all_spans_when_it_stops() {
             .map(|name| named(&spans, name)[0]);
     assert_eq!(noted.header("traceresponse"), format!("00-{}-{}-01", request.trace, request.id));
     assert_eq!(noted.json::<String>(), format!("00-{}-{}-01", note.trace, note.id));
-    assert_eq!(request.attributes["abide.invocation.id"], noted.invocation());
+    assert_eq!(request.attributes["abide.invocation.id"], noted.header("x-restate-id"));
     assert_eq!([&note.attributes["service.name"], &note.attributes["team"]], ["shop", "a"]);
     assert_eq!((ponder.error.as_deref(), &step.error), (Some("failed with code 500"), &None));
     assert_eq!(named(&spans, "invocation Poison/add")[1].attributes["abide.outcome"], "duplicate");
