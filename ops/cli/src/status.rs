@@ -158,10 +158,12 @@ fn render_problem(row: &ProblemRow, now: &Now, style: &Style) -> String {
         None => format!("{name}: {}", clean(&row.cause)),
     };
     let only = row.why.as_ref().and_then(|why| why.links.first()).filter(|_| row.count == 1);
+    // The causes of cluster problems state their own durations.
+    let since = row.since.filter(|_| row.kind != ProblemKind::Cluster);
     let details = [
         only.map(|link| link.invocation_id.clone()).or_else(|| row.kind.unit().map(|unit| count(row.count, unit))),
         (row.waiting > 0).then(|| format!("{} waiting", count(row.waiting, "call"))),
-        row.since.map(|since| format!("for {}", span(Duration::from_millis(now.at.0.0.saturating_sub(since.0.0))))),
+        since.map(|since| format!("for {}", span(Duration::from_millis(now.at.0.0.saturating_sub(since.0.0))))),
         row.action.clone(),
     ];
     let details = clean(&details.into_iter().flatten().collect::<Vec<_>>().join("; "));

@@ -16,7 +16,7 @@ async fn until_probes_return(cluster: &Cluster, ready: u16) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_without_quorum_is_live_but_not_ready() {
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-actors"), 3).await;
     let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &cluster.node(0).admin, &cluster.node(0).ingress);

@@ -96,10 +96,18 @@ fn unreached(view: &ClusterView, node: NodeId) -> Option<String> {
         )),
         Some(Refusal::WrongNode) => Some(format!("another node answers at {address}")),
         _ if view.silent(node).is_some_and(|silent| silent < SILENCE_MAX) => {
-            Some(format!("{node} sends reports, but cannot be reached at {address}: {reason}"))
+            Some(format!("{node} reported recently, but cannot be reached at {address}: {reason}"))
         }
         _ => None,
     }
+}
+
+/// Returns whether a partition on `node` has no leader, and no majority on live nodes.
+fn is_needed_for_quorum(view: &ClusterView, node: NodeId) -> bool {
+    view.wanted.placements.iter().any(|(partition, row)| {
+        let alive = row.wanted().filter(|replica| view.is_alive(replica.node)).count();
+        row.on(node).is_some() && view.group(*partition).is_none() && alive <= row.wanted().count() / 2
+    })
 }
 
 fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
@@ -112,6 +120,9 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
         let since = view.silent(node).map_or_else(String::new, |silent| format!(" for {}", span(silent)));
         let next = match state {
             NodeState::Draining if view.is_empty(node) => "it is empty: remove it".to_owned(),
+            _ if is_needed_for_quorum(view, node) => {
+                "restart or reconnect it, because its replicas cannot be rebuilt without a quorum".to_owned()
+            }
             NodeState::Draining => view.stuck(node).unwrap_or_else(|| {
                 format!("its replicas are moving to other nodes: {} left", named(&view.left_on(node)))
             }),

@@ -56,7 +56,7 @@ async fn load(ingresses: Vec<Http>) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dashboards_and_rules_on_three_busy_nodes_have_data() {
     if !is_installed() {
         return;

@@ -77,7 +77,7 @@ async fn problems_are_described_by_severity() {
     assert_eq!((&all["nodes"][0]["alive"], &all["nodes"][2]["alive"]), (&json!(true), &json!(false)));
     assert_eq!(all["nodes"][2]["silent_ms"], 12_000);
     let text = texts(&all);
-    assert!(text.iter().any(|text| text.starts_with("bad: n3 has been unreachable for 12s")), "{text:?}");
+    assert!(text.iter().any(|text| text.starts_with("bad: n3 has been unreachable for 12s; restart")), "{text:?}");
     assert!(text.contains(&"bad: p1, p2: no leader; unreachable: n2, n3".to_owned()), "{text:?}");
 
     let fake = three();
@@ -128,7 +128,10 @@ async fn problems_are_described_by_severity() {
 async fn unreachable_node_is_reported_with_the_cause() {
     let unreached = |refusal| Unreached { refusal, reason: "connection refused".to_owned() };
     for (refusal, expected) in [
-        (None, "bad: n3 sends reports, but cannot be reached at 10.0.0.3:5122: connection refused; its replicas are"),
+        (
+            None,
+            "bad: n3 reported recently, but cannot be reached at 10.0.0.3:5122: connection refused; its replicas are",
+        ),
         (
             Some(Refusal::OtherCluster),
             "bad: a node of another cluster answers at 10.0.0.3:5122: if the folder of n3 was",
