@@ -1,7 +1,8 @@
 //! Every node shows the same lists, recent calls and history, and honours the idempotency keys that another node received.
 
 use abide_api::{History, InvocationDetails, Invocations, Invoked};
-use e2e::{Cluster, until};
+use e2e::Cluster;
+use e2e::wait::until;
 use hyper::Method;
 use serde_json::{Value, json};
 
