@@ -224,7 +224,7 @@ mod tests {
             "name=\"value.item\"",
             "What is ordered",
             "<select name=\"value.size\"><option value=\"small\">",
-            "optional",
+            "Optional",
             "<textarea",
         ] {
             assert!(form.contains(part), "{part}: {form}");
