@@ -44,7 +44,7 @@ impl AdminError {
         Self { status, code, message: message.into(), restate_code: None, retry_after: again.then_some(1) }
     }
 
-    pub(super) fn invalid(message: impl Into<String>) -> Self {
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, error::INVALID_REQUEST, message)
     }
 

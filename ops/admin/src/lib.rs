@@ -21,7 +21,6 @@ mod letters;
 mod metadata;
 mod node;
 mod orders;
-#[cfg(not(feature = "sql"))]
 mod query;
 mod request;
 mod schedules;
@@ -30,8 +29,6 @@ mod services;
 mod session;
 pub mod snapshot_report;
 mod snapshots;
-#[cfg(feature = "sql")]
-mod sql;
 mod state;
 mod tokens;
 mod unsupported;
@@ -52,6 +49,8 @@ use metrics_exporter_prometheus::PrometheusHandle;
 
 pub use self::answer::AdminError;
 pub use self::cluster::problems::serious;
+pub use self::query::install_sql;
+pub use self::request::json as parse_json;
 
 /// Largest request body, in bytes: the largest input or state field with the JSON around it.
 pub const BODY_BYTES_MAX: usize = limits::BODY_BYTES_MAX + (1 << 20);
@@ -84,11 +83,7 @@ pub fn router(
         .merge(deployments::router(engine.clone(), config.into()))
         .merge(services::router(engine.clone(), config.into(), ingress_url.clone()))
         .merge(node::router(engine.clone(), ingress_url, metrics, health));
-    #[cfg(feature = "sql")]
-    let api = sql::extend(api, engine, config);
-    #[cfg(not(feature = "sql"))]
-    let api = api.merge(query::routes().with_state(engine.clone()));
-    let api = api
+    let api = query::extend(api, engine, config)
         .layer(middleware::map_request(|request: Request| async { request::check_spelling(request) }))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
     // The UI sends its requests through the API, so this layer checks and records them too.

@@ -1,10 +1,13 @@
-//! `POST /query` without the feature `sql`. It answers one statement: the number of unfinished invocations of a deployment.
+//! `POST /query`. Unless SQL is installed, it answers one statement: the number of unfinished invocations of a deployment.
 //!
 //! `restate services describe` sends it for each older deployment of a service. All other SQL is refused.
 
 mod arrow;
 
+use std::sync::OnceLock;
+
 use abide_api::{NATIVE_DEPLOYMENT, QueryBody};
+use abide_engine::config::Config;
 use abide_engine::engine::Engine;
 use abide_model::error::UNSUPPORTED;
 use axum::Router;
@@ -24,8 +27,23 @@ const STATEMENT: &str =
 /// Invocation ids that are read at a time.
 const PAGE_IDS: usize = 1_000;
 
-pub(super) fn routes() -> Router<Engine> {
-    Router::new().route("/query", post(query))
+/// Adds `/query` to the other routes of the API.
+type SqlRoute = fn(Router, &Engine, &Config) -> Router;
+
+static SQL: OnceLock<SqlRoute> = OnceLock::new();
+
+/// Sets the route of SQL for the nodes that this process starts from now on.
+///
+/// Cargo unifies features, so a feature of this crate would link DataFusion into every program of a workspace.
+pub fn install_sql(route: SqlRoute) {
+    SQL.get_or_init(|| route);
+}
+
+pub(super) fn extend(api: Router, engine: &Engine, config: &Config) -> Router {
+    match SQL.get() {
+        Some(route) => route(api, engine, config),
+        None => api.route("/query", post(query).with_state(engine.clone())),
+    }
 }
 
 async fn query(State(engine): State<Engine>, headers: HeaderMap, body: Bytes) -> Result<Response, AdminError> {

@@ -88,7 +88,11 @@ pub(super) fn cursor(text: &str) -> Result<Cursor, AdminError> {
     text.parse().map_err(|error| AdminError::invalid(format!("{error}")))
 }
 
-pub(super) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
+/// Parses a request body.
+///
+/// # Errors
+/// 400 unless the body is JSON, and 422 unless it is a `T`.
+pub fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     serde_json::from_slice(input::json_body(body).map_err(AdminError::invalid)?).map_err(|fault| {
         let status = match fault.classify() {
             Category::Data => StatusCode::UNPROCESSABLE_ENTITY,

@@ -236,6 +236,8 @@ impl Running {
         if let Some(conflict) = registry.conflict() {
             return Err(StartError::System { what: "the node", source: std::io::Error::other(conflict) });
         }
+        #[cfg(feature = "sql")]
+        abide_tables::install();
         let node = Node::start(config, registry, crate::VERSION)?;
         for schedule in schedules {
             let name = schedule.name.clone();

@@ -51,7 +51,6 @@ mod service_protocol;
 mod shutdown;
 mod slow_disk;
 mod snapshot_restore;
-#[cfg(feature = "sql")]
 mod sql;
 mod supervision;
 mod timers;

@@ -5,7 +5,7 @@ use e2e::cluster::Plan;
 use e2e::{Cli, Http, Program, Sent, wait};
 use serde_json::{Value, json};
 
-const BANK: &str = env!("CARGO_BIN_EXE_e2e-bank");
+const BANK: &str = env!("CARGO_BIN_EXE_e2e-sql");
 
 fn query(admin: &Http, text: &str) -> Sent {
     admin.json("/query", json!({ "query": text })).header("accept", QueryTable::MEDIA_TYPE)

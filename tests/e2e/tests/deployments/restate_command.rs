@@ -1,6 +1,5 @@
 //! Restate's own command line against a node that also has native services.
 
-#[cfg(feature = "sql")]
 mod queries;
 
 use std::path::PathBuf;
@@ -96,9 +95,7 @@ async fn restate_command_registers_lists_describes_and_configures() {
     })
     .await;
     let other = query(&format!("{count} and 1 = 0")).expect().await;
-    // Another crate in the build may have enabled the feature.
-    let expected = if other.status == 422 { "feature `sql`" } else { r#"{"n":0}"# };
-    assert!(other.text().contains(expected), "{}", other.text());
+    assert!(other.status == 422 && other.text().contains("feature `sql`"), "{}", other.text());
     let (_, newer) = probe(Sdk::TypeScript, &MODES[0], "").unwrap();
     super::register(&process.admin, &newer).await;
     for arguments in [&format!("services describe {name}"), "deployments list --extra"] {

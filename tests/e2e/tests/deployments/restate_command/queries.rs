@@ -12,7 +12,7 @@ use crate::sql::{rows, until_rows};
 #[tokio::test]
 async fn restate_command_lists_describes_and_orders_invocations() {
     let Some((name, service)) = probe(Sdk::TypeScript, &MODES[2], "") else { return };
-    let program = Program::new(env!("CARGO_BIN_EXE_e2e-bank"));
+    let program = Program::new(env!("CARGO_BIN_EXE_e2e-sql"));
     let process = program.start();
     let Some(restate) = RestateCommand::new(&program, &process) else { return };
     let (admin, ingress) = (&process.admin, &process.ingress);
@@ -78,7 +78,7 @@ async fn restate_command_lists_describes_and_orders_invocations() {
 
 #[tokio::test]
 async fn restate_command_edits_state_unless_it_changed() {
-    let program = Program::new(env!("CARGO_BIN_EXE_e2e-bank"));
+    let program = Program::new(env!("CARGO_BIN_EXE_e2e-sql"));
     let process = program.start();
     let Some(restate) = RestateCommand::new(&program, &process) else { return };
     let deposit = async |key: &str| process.ingress.json(&format!("/Account/{key}/deposit"), 100).ok::<i64>().await;

@@ -9,7 +9,7 @@ use abide_sql::Cell;
 use abide_sql::ColumnType::{Duration, Text, Time, U32, U32List, U64};
 
 use super::COMPLETED;
-use crate::sql::source::{ColumnSpec, failure_cell, id_cell, scope_cell};
+use crate::source::{ColumnSpec, failure_cell, id_cell, scope_cell};
 
 pub(super) struct InvocationTable {
     pub(super) name: &'static str,

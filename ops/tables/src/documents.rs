@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use abide_api::Role;
+use abide_api::{ROUTES, Role};
 use abide_sql::ColumnType::{self, Bool, I64, Text, TextList, Time, U32, U64};
 use abide_sql::{Cell, Scan, SqlColumn, Table};
 use axum::body::{Body, to_bytes};
-use axum::http::{Method, Request, StatusCode};
+use axum::http::{Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tower::ServiceExt as _;
 
 use super::source::{ScanResult, TableSource, unavailable};
-use crate::request;
 
 /// Largest page of a list, in bytes.
 const PAGE_BYTES_MAX: usize = 64 << 20;
@@ -111,7 +110,8 @@ pub(super) fn tables(source: &Arc<TableSource>) -> impl Iterator<Item = Table> {
         let columns = list.columns().map(|(name, _, kind)| SqlColumn::new(name, kind)).collect();
         let shared = Arc::clone(source);
         let mut table = Table::new(list.name, columns, move |scan| list.read(&shared, scan));
-        let role = request::routes(&Method::GET, list.path).find_map(|route| route.role);
+        let role =
+            ROUTES.iter().find(|route| (route.method, route.path) == ("get", list.path)).and_then(|route| route.role);
         table.missing_role = source.missing(role.unwrap_or(Role::Admin));
         table
     })

@@ -12,7 +12,7 @@ use abide_sql::{Cell, ColumnType, Scan, SqlColumn, Table};
 use serde_json::Value;
 
 use super::{STATE_TAGS, fields};
-use crate::sql::source::{ScanResult, TableSource};
+use crate::source::{ScanResult, TableSource};
 
 const KEY_COLUMN: &str = "service_key";
 
@@ -41,7 +41,7 @@ impl ObjectType {
         Self { service: code.descriptor().name.clone(), fields: fields.into_iter().collect(), defaults }
     }
 
-    pub(in crate::sql) fn table(self: &Arc<Self>, source: &Arc<TableSource>) -> Table {
+    pub(crate) fn table(self: &Arc<Self>, source: &Arc<TableSource>) -> Table {
         let mut columns = vec![SqlColumn::new(KEY_COLUMN, ColumnType::Text)];
         columns.extend(self.fields.iter().map(|(name, kind)| SqlColumn {
             name: if name == KEY_COLUMN { format!("{name}:1") } else { name.clone() },

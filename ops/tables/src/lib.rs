@@ -1,4 +1,4 @@
-//! `POST /query` with the feature `sql`. The submodules define the tables, and `ops/sql.md` describes them.
+//! The SQL tables of a node, and `POST /query`. `ops/sql.md` describes them.
 
 mod documents;
 mod invocations;
@@ -9,8 +9,10 @@ mod state;
 
 use std::sync::{Arc, OnceLock};
 
+use abide_admin::{AdminError, parse_json};
 use abide_api::{Identity, QueryBody, QueryTable, Refused};
 use abide_engine::config::Config;
+use abide_engine::delay::parameter;
 use abide_engine::engine::Engine;
 use abide_engine::request::Freshness;
 use abide_model::error;
@@ -27,8 +29,6 @@ use futures_util::{StreamExt as _, stream};
 use tokio::runtime::Handle;
 
 use self::source::TableSource;
-use crate::answer::AdminError;
-use crate::request::{self, Parameters};
 
 /// Largest request body, in bytes: the longest statement with JSON escapes.
 const BODY_BYTES_MAX: usize = 2 << 20;
@@ -47,8 +47,13 @@ struct SqlState {
     object_types: OnceLock<Vec<Arc<state::ObjectType>>>,
 }
 
+/// Enables SQL on the nodes that this process starts from now on.
+pub fn install() {
+    abide_admin::install_sql(extend);
+}
+
 /// Adds `/query` to `api`, whose lists are the source of the small tables.
-pub(super) fn extend(api: Router, engine: &Engine, config: &Config) -> Router {
+fn extend(api: Router, engine: &Engine, config: &Config) -> Router {
     let settings = config.sql();
     let runner = QueryRunner::new(SqlLimits {
         timeout: settings.timeout,
@@ -72,8 +77,8 @@ async fn query(
         let message = format!("the body is incomplete or has more than {BODY_BYTES_MAX} bytes");
         AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, error::TOO_LARGE, message)
     })?;
-    let QueryBody { query: text, max_rows } = request::json(&body)?;
-    let parameters = Parameters(parameters);
+    let QueryBody { query: text, max_rows } = parse_json(&body)?;
+    let parameters = parameters.unwrap_or_default();
     let (format, media_type) = format(&parameters, &headers)?;
     let source = Arc::new(TableSource {
         engine: state.engine.clone(),
@@ -84,8 +89,8 @@ async fn query(
     });
     let shared = Arc::clone(&state);
     let tables = Box::new(move || tables(&shared, &source));
-    let mut output = state.runner.start(SqlQuery { text, format, max_rows }, tables).await?;
-    let first = output.next().await.transpose()?.unwrap_or_default();
+    let mut output = state.runner.start(SqlQuery { text, format, max_rows }, tables).await.map_err(refusal)?;
+    let first = output.next().await.transpose().map_err(refusal)?.unwrap_or_default();
     let body = if output.is_complete() { first.into() } else { streamed(first, output, format) };
     Ok(([(header::CONTENT_TYPE, media_type)], body).into_response())
 }
@@ -106,8 +111,8 @@ fn streamed(first: Bytes, output: QueryOutput, format: ResultFormat) -> Body {
     let rest = stream::unfold(output, |mut output| async { Some((output.next().await?, output)) });
     let rest = rest.map(move |chunk| match chunk {
         Err(error) if format == ResultFormat::Table => {
-            let AdminError { message, code, .. } = error.into();
-            let refused = Refused { message, restate_code: None, abide_code: Some(code.to_string()) };
+            let (_, code) = status(error.kind);
+            let refused = Refused { message: error.message, restate_code: None, abide_code: Some(code.to_string()) };
             Ok(format!(r#"],"error":{}}}"#, serde_json::json!(refused)).into())
         }
         Err(error) => {
@@ -121,8 +126,8 @@ fn streamed(first: Bytes, output: QueryOutput, format: ResultFormat) -> Body {
     Body::from_stream(stream::iter([Ok(first)]).chain(rest))
 }
 
-fn format(parameters: &Parameters, headers: &HeaderMap) -> Result<(ResultFormat, &'static str), AdminError> {
-    let (format, _, media_type) = if let Some(wanted) = parameters.get("format") {
+fn format(parameters: &str, headers: &HeaderMap) -> Result<(ResultFormat, &'static str), AdminError> {
+    let (format, _, media_type) = if let Some(wanted) = parameter(parameters, "format") {
         let named = FORMATS.into_iter().find(|(_, name, _)| name.eq_ignore_ascii_case(&wanted));
         named.ok_or_else(|| AdminError::invalid("`format` must be `arrow`, `json` or `table`"))?
     } else {
@@ -134,25 +139,28 @@ fn format(parameters: &Parameters, headers: &HeaderMap) -> Result<(ResultFormat,
     Ok((format, media_type))
 }
 
-fn freshness(parameters: &Parameters, headers: &HeaderMap) -> Result<Freshness, AdminError> {
+fn freshness(parameters: &str, headers: &HeaderMap) -> Result<Freshness, AdminError> {
     let header = headers.get(Freshness::HEADER).map(|value| String::from_utf8_lossy(value.as_bytes()));
-    let mode =
-        parameters.get("read").or(header).map(|value| Header { key: Freshness::HEADER.into(), value: value.into() });
+    let mode = parameter(parameters, "read")
+        .or(header)
+        .map(|value| Header { key: Freshness::HEADER.into(), value: value.into() });
     let parsed = Freshness::of_headers(mode.as_slice()).map_err(|error| AdminError::invalid(error.to_string()))?;
     Ok(parsed.unwrap_or(Freshness::Linear))
 }
 
-impl From<SqlError> for AdminError {
-    fn from(failure: SqlError) -> Self {
-        let (status, code) = match failure.kind {
-            SqlErrorKind::Invalid => (StatusCode::BAD_REQUEST, error::INVALID_REQUEST),
-            SqlErrorKind::Forbidden => (StatusCode::FORBIDDEN, error::NOT_PERMITTED),
-            SqlErrorKind::Limit => (StatusCode::UNPROCESSABLE_ENTITY, error::TOO_LARGE),
-            SqlErrorKind::Busy => (StatusCode::TOO_MANY_REQUESTS, error::OVERLOADED),
-            SqlErrorKind::Unavailable | SqlErrorKind::Cancelled => (StatusCode::SERVICE_UNAVAILABLE, error::NO_LEADER),
-            // Restate answers 500 for an unknown column.
-            SqlErrorKind::Failed => (StatusCode::INTERNAL_SERVER_ERROR, error::INVALID_REQUEST),
-        };
-        Self::new(status, code, failure.message)
+fn refusal(failure: SqlError) -> AdminError {
+    let (status, code) = status(failure.kind);
+    AdminError::new(status, code, failure.message)
+}
+
+fn status(kind: SqlErrorKind) -> (StatusCode, error::ErrorCode) {
+    match kind {
+        SqlErrorKind::Invalid => (StatusCode::BAD_REQUEST, error::INVALID_REQUEST),
+        SqlErrorKind::Forbidden => (StatusCode::FORBIDDEN, error::NOT_PERMITTED),
+        SqlErrorKind::Limit => (StatusCode::UNPROCESSABLE_ENTITY, error::TOO_LARGE),
+        SqlErrorKind::Busy => (StatusCode::TOO_MANY_REQUESTS, error::OVERLOADED),
+        SqlErrorKind::Unavailable | SqlErrorKind::Cancelled => (StatusCode::SERVICE_UNAVAILABLE, error::NO_LEADER),
+        // Restate answers 500 for an unknown column.
+        SqlErrorKind::Failed => (StatusCode::INTERNAL_SERVER_ERROR, error::INVALID_REQUEST),
     }
 }
