@@ -51,6 +51,9 @@ async fn tables_show_stored_data() {
     let (admin, cli) = (&process.admin, Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process));
     fill(&process.ingress, admin).await;
     process.ingress.json("/restate/scope/eu/call/Account/k1/deposit", 5).ok::<i64>().await;
+    // State of this size has one stored row per field.
+    let note = "n".repeat(600);
+    assert_eq!(process.ingress.json("/Meter/m/fill", &note).expect().await.status, 200);
     cli.ok("schedules create daily Account/k1/balance --every 1d");
     admin.post("/cluster/snapshots").ok::<Value>().await;
     for (text, expected) in [
@@ -58,6 +61,7 @@ async fn tables_show_stored_data() {
             "SELECT key, value_utf8, value FROM state WHERE service_name = 'Account' AND service_key = 'k1'",
             json!([["balance", "1", "31"]]),
         ),
+        ("SELECT * FROM state_Meter", json!([["m", true, 0.5, note, "[1]", u64::MAX]])),
         ("SELECT service_key FROM state WHERE scope = 'eu'", json!([["⟦eu⟧k1"]])),
         ("SELECT sum(balance) FROM state_account WHERE service_key LIKE 'k1%'", json!([[34]])),
         (&format!("SELECT 1 FROM state WHERE service_name = '{}'", "x".repeat(70_000)), json!([])),
@@ -72,7 +76,7 @@ async fn tables_show_stored_data() {
         ("SELECT name, handler_name, next_at > now() FROM schedules", json!([["daily", "balance", true]])),
         ("SELECT DISTINCT n.id, alive FROM nodes n JOIN partitions p ON p.leader = n.id", json!([["n1", true]])),
         ("SELECT count(*) > 0 FROM snapshots WHERE partition_id = 'p0' AND bytes > 0", json!([[true]])),
-        ("SELECT ty, services FROM sys_deployment", json!([["http", ["Account"]]])),
+        ("SELECT ty, services FROM sys_deployment", json!([["http", ["Account", "Meter"]]])),
     ] {
         assert_eq!(rows(admin, text).await, expected, "{text:.200}");
     }

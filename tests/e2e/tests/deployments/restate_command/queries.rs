@@ -22,7 +22,10 @@ async fn restate_command_lists_describes_and_orders_invocations() {
         until_rows(admin, &format!("SELECT status FROM sys_invocation WHERE id = '{id}'"), json!([[status]])).await;
     };
 
-    ingress.json(&format!("/{name}Gate/g/open"), "w").ok::<Value>().await;
+    ingress.json(&format!("/{name}Gate/g/open"), "w").header("cookie", "secret").ok::<Value>().await;
+    let masked = "SELECT entry_json || encode(raw, 'hex') FROM sys_journal WHERE index = 0";
+    let input = rows(admin, masked).await.to_string();
+    assert!(input.contains("cookie") && !input.contains("secret") && !input.contains("736563726574"), "{input}");
     for (path, expected) in [
         ("/a/state", &["SetState key a", "Notification: GetLazyStateKeys"][..]),
         ("/a/refuse", &["[418] no"]),
@@ -72,7 +75,7 @@ async fn restate_command_lists_describes_and_orders_invocations() {
     restate.ok(&format!("invocations purge {name}"), &[&holder]);
     until_rows(admin, &format!("SELECT id FROM sys_invocation WHERE target LIKE '{name}/%'"), json!([])).await;
     restate.ok(&format!("deployments remove --force {deployment}"), &[]);
-    until_rows(admin, "SELECT name, ty FROM sys_service", json!([["Account", "virtual_object"]])).await;
+    until_rows(admin, "SELECT ty, count(*) FROM sys_service GROUP BY 1", json!([["virtual_object", 2]])).await;
     process.stop();
 }
 
