@@ -57,6 +57,7 @@ fn session(tables: Vec<Table>, budget: &Arc<QueryBudget>) -> Result<SessionState
         .with_information_schema(true)
         .with_default_catalog_and_schema(CATALOG, SCHEMA)
         .with_create_default_catalog_and_schema(false)
+        .set_str("datafusion.execution.time_zone", "+00:00")
         .with_target_partitions(1)
         .with_batch_size(BATCH_ROWS);
     let options = config.options_mut();

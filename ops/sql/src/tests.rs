@@ -79,6 +79,7 @@ async fn statements_return_rows() {
         ("\u{feff}select\r\ncount(*) from FEW where n == 3;\r\n", json!([[1]])),
         ("SELECT count(1) FROM (SELECT * FROM endless LIMIT 700) WHERE name != 'k1'", json!([[699]])),
         ("SELECT n FROM endless WHERE name = 'k700' LIMIT 1", json!([[700]])),
+        ("SELECT right(now()::text, 1)", json!([["Z"]])),
         ("SELECT n FROM endless LIMIT 1 OFFSET 600", json!([[600]])),
         ("SELECT name, count(*) FROM copies GROUP BY 1", json!([["same", 1_500]])),
         ("SELECT n FROM few WHERE n = (SELECT max(n) FROM few)", json!([[11]])),

@@ -17,15 +17,14 @@ async fn restate_command_lists_describes_and_orders_invocations() {
     let Some(restate) = RestateCommand::new(&program, &process) else { return };
     let (admin, ingress) = (&process.admin, &process.ingress);
     let deployment = register(admin, &service).await["id"].as_str().unwrap().to_owned();
-    let send = async |path: &str| ingress.post(&format!("/{name}{path}/send")).expect().await.invocation();
+    let send = async |path: &str| {
+        ingress.post(&format!("/{name}{path}/send")).header("cookie", "secret").expect().await.invocation()
+    };
     let reaches = async |id: &str, status: &str| {
         until_rows(admin, &format!("SELECT status FROM sys_invocation WHERE id = '{id}'"), json!([[status]])).await;
     };
 
-    ingress.json(&format!("/{name}Gate/g/open"), "w").header("cookie", "secret").ok::<Value>().await;
-    let masked = "SELECT entry_json || encode(raw, 'hex') FROM sys_journal WHERE index = 0";
-    let input = rows(admin, masked).await.to_string();
-    assert!(input.contains("cookie") && !input.contains("secret") && !input.contains("736563726574"), "{input}");
+    ingress.json(&format!("/{name}Gate/g/open"), "w").ok::<Value>().await;
     for (path, expected) in [
         ("/a/state", &["SetState key a", "Notification: GetLazyStateKeys"][..]),
         ("/a/refuse", &["[418] no"]),
@@ -48,6 +47,9 @@ async fn restate_command_lists_describes_and_orders_invocations() {
     let (holder, queued) = (send("/k/cancelled").await, send("/k/signal").await);
     until_rows(admin, "SELECT journal_size FROM sys_invocation WHERE status = 'running'", json!([[2]])).await;
     assert_eq!(rows(admin, "SELECT id FROM sys_inbox WHERE service_key = 'k'").await, json!([[queued]]));
+    let masked = "SELECT entry_json || encode(raw, 'hex') FROM sys_journal WHERE index = 0";
+    let input = rows(admin, masked).await.to_string();
+    assert!(input.contains("cookie") && !input.contains("secret") && !input.contains("736563726574"), "{input}");
     for options in ["", " --key k", " --virtual-objects-only", " --status running,pending --oldest-first"] {
         restate.ok(&format!("invocations list{options}"), &[&holder, &queued, "Showing 2/2"]);
     }
