@@ -61,7 +61,11 @@ pub(crate) fn run(context: &CliContext) -> Result<(), CliError> {
         now: None,
     };
     if health.is_ok() {
-        report.services = Some(context.admin.get::<CountedPage>(&Path::of(["services"]))?.items.len());
+        report.services = match context.admin.get::<CountedPage>(&Path::of(["services"])) {
+            // A node without a quorum accepts tokens only for health reports.
+            Err(CliError::Answered { status: 503, .. }) => None,
+            services => Some(services?.items.len()),
+        };
         match context.admin.get::<Now>(&Path::of(["now"])) {
             Ok(now) => (report.invocations, report.now) = (Some(now.counts()), Some(now)),
             Err(CliError::Answered { status: 404, .. }) => report.invocations = Some(count_by_listing(context)?),

@@ -155,7 +155,12 @@ async fn revoked_token_is_refused_during_failover_and_without_quorum() {
     revoke("second").await;
     others.into_iter().for_each(|place| cluster.kill(place));
     cluster.restart(leader);
+    let node = cluster.node(leader);
+    let abide = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress).env("ABIDE_TOKEN", &root);
+    let diagnosis = tokio::task::spawn_blocking(move || abide.run("status"));
     assert_eq!(statuses(&cluster, leader, &token).await, (503, 503));
+    let diagnosis = diagnosis.await.unwrap();
+    assert!(diagnosis.document["now"]["not_ready"].is_string(), "{diagnosis:?}");
     for path in ["/metrics", "/cluster"] {
         let admin = &cluster.node(leader).admin;
         assert_eq!((status(admin, path, &root).await, status(admin, path, "").await), (200, 401));

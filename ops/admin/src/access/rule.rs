@@ -11,6 +11,7 @@ const DIAGNOSES: &[&str] = &[
     "/version",
     "/whoami",
     "/now",
+    "/history",
     "/cluster",
     "/cluster/nodes",
     "/cluster/nodes/{id}",
