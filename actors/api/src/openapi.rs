@@ -121,6 +121,9 @@ pub fn service(service: &Service, ingress: &str) -> Value {
     let version = service.version.clone().unwrap_or_else(|| service.revision.to_string());
     let about = service.documentation.as_deref().unwrap_or_default();
     let mut document = document(&service.name, about, &version, paths, schemas);
+    // The empty alternative applies to nodes that require no token.
+    document["security"] = json!([{ "token": [] }, {}]);
+    document["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
     document["servers"] = json!([{ "url": ingress.trim_end_matches('/') }]);
     document
 }
