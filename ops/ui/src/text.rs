@@ -105,6 +105,15 @@ pub(crate) fn prose(text: &str) -> Markup {
     html! { @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
+/// Renders a message of the node with a capital first letter, unless it starts with a name such as `n2`.
+pub(crate) fn sentence(text: &str) -> Markup {
+    let is_word = text
+        .split(' ')
+        .next()
+        .is_some_and(|word| word != "meta" && !word.contains(|char: char| !char.is_alphabetic() && char != '-'));
+    html! { div.sentence[is_word] { (prose(text)) } }
+}
+
 /// Quotes the operands of a command for the shell. Adds `--` if one of them would be read as an option.
 pub(crate) fn operands(words: &[&str]) -> String {
     let separator = words.iter().any(|word| word.starts_with('-')).then_some(&"--");

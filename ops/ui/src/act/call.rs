@@ -100,11 +100,11 @@ pub(crate) async fn curl(
     }
     let mut line = format!("curl -X POST {}", quote(&url.join(&handler.name).to_string()));
     if visit.user.identity.is_some() {
-        line += " -H \"authorization: Bearer $ABIDE_TOKEN\"";
+        line += " \\\n  -H \"authorization: Bearer $ABIDE_TOKEN\"";
     }
     let example = handler.input_json_schema.as_ref().map(|schema| form::example(schema).to_string());
     if let Some(input) = input.or(example.as_deref()) {
-        line += " -H 'content-type: application/json' -d ";
+        line += " \\\n  -H 'content-type: application/json' -d ";
         line += &quote(input);
     }
     line

@@ -39,8 +39,8 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
     };
     let body = html! {
         (widget::heading("Cluster", now::cluster_line(&cluster), actions))
-        div class="notices" { @for problem in &cluster.problems { (widget::notice(tone(problem.severity), text::prose(&problem.text))) } }
-        (widget::card("Nodes", "", widget::table(&NODE_COLUMNS, cluster.nodes.iter().map(|one| node(visit, one, one.id == cluster.asked)))))
+        div class="notices" { @for problem in &cluster.problems { (widget::notice(tone(problem.severity), text::sentence(&problem.text))) } }
+        (widget::card("Nodes", "", widget::table(&NODE_COLUMNS, cluster.nodes.iter().map(|one| node(visit, &cluster, one)))))
         (widget::card("Partitions", "", widget::table(&PARTITION_COLUMNS, cluster.partitions.iter().map(|one| partition(visit, one)))))
         (widget::command("abide cluster status"))
     };
@@ -55,14 +55,22 @@ pub(super) fn tone(severity: Severity) -> &'static str {
     }
 }
 
-fn node(visit: &Visit, node: &Node, is_local: bool) -> Markup {
+fn node(visit: &Visit, cluster: &Cluster, node: &Node) -> Markup {
+    // The node's own counts leave out `meta`, which this page lists.
+    let leads = cluster.partitions.iter().filter(|partition| partition.leader.as_ref() == Some(&node.id)).count();
+    let replicas = cluster
+        .partitions
+        .iter()
+        .flat_map(|partition| &partition.replicas)
+        .filter(|replica| replica.node == node.id)
+        .count();
     let action = |order| Action::new(visit, Subject::Node, order).with("id", &node.id);
     let is_draining = node.state == Some(NodeState::Draining);
     html! {
         tr id=(node.id) {
             td class="title" {
                 (node.id)
-                @if is_local { " " span class="tag" { "this node" } }
+                @if node.id == cluster.asked { " " span class="tag" { "this node" } }
                 @if let Some(zone) = &node.zone { " " span class="tag" { (zone) } }
                 small { (node.address.as_deref().unwrap_or_default()) }
             }
@@ -79,8 +87,8 @@ fn node(visit: &Visit, node: &Node, is_local: bool) -> Markup {
                     small { (text::bytes(free)) " free of " (text::bytes(total)) }
                 }
             }
-            td class="number" data-label="Leads" { (node.leaders) }
-            td class="number" data-label="Replicas" { (node.replicas) }
+            td class="number" data-label="Leads" { (leads) }
+            td class="number" data-label="Replicas" { (replicas) }
             td class="number" data-label="Lag" { @if let Some(lag) = node.lag { (text::number(lag)) } }
             td class="number" data-label="Build" { (node.build.as_deref().unwrap_or_default()) }
             td class="end" { (widget::more(if is_draining { action("activate").submits("Activate") } else { action("drain").opens("Drain") })) }
@@ -99,7 +107,7 @@ fn partition(visit: &Visit, partition: &Partition) -> Markup {
         tr {
             td class="title" { (partition.id) }
             td data-label="Leader" { @if let Some(leader) = &partition.leader { (widget::badge("busy", leader)) } @else { (widget::badge("bad", "No leader")) } }
-            td class="wide" { @for replica in followers() {
+            td class="wide" { @if followers().next().is_none() { span class="hint" { "None" } } @for replica in followers() {
                 @let node = &replica.node;
                 @match replica.lag {
                     _ if !replica.alive => (widget::badge("bad", &format!("{node} unreachable"))),

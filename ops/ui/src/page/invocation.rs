@@ -134,12 +134,14 @@ fn attempts(found: &InvocationDetails) -> Markup {
         }
     };
     let is_whole = found.attempts.len() as u64 >= total;
+    let history = found.why.as_ref().and_then(|why| why.links.first()?.failed);
+    let since = history.map(|failed| failed.since).or(is_whole.then_some(oldest.failed_at));
     let body = html! {
         (widget::table(&[("No.", "w-xxs"), ("Time", "w-m"), ("Error", ""), ("Then", "w-m")], (0..).zip(found.attempts.iter().rev()).map(row)))
         @if !is_whole { footer { "The last " (found.attempts.len()) " of " (text::number(total)) ". Earlier failures are not kept." } }
     };
     widget::card(
-        html! { (text::count(total, "failure")) @if is_whole { " since " (text::moment(oldest.failed_at)) } },
+        html! { (text::count(total, "failure")) @if let Some(since) = since { " since " (text::moment(since)) } },
         "",
         body,
     )

@@ -5,7 +5,7 @@ mod related;
 mod toolbar;
 
 use abide_api::input::quote;
-use abide_api::{Invocation, Invocations, Sort, search_filter};
+use abide_api::{Invocation, Invocations, Services, Sort, search_filter};
 use maud::{Markup, html};
 
 use super::{PER_PAGE, PageContent};
@@ -38,6 +38,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
         async { if any_status == filter { None } else { Some(fetch(visit, &any_status, "", "", 1).await) } },
         related::search_hits(visit, &filter),
     );
+    let services = visit.api.get::<Services>("/services").await.map(|found| found.services).unwrap_or_default();
     let matches = found.as_ref().ok().and_then(|found| found.matches.as_ref());
     let counts = wider.as_ref().unwrap_or(&found).as_ref().ok().and_then(|found| found.matches.as_ref());
     let about = html! {
@@ -49,7 +50,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     let command = if filter.is_empty() { String::new() } else { format!(" --filter {}", quote(&filter)) };
     let body = html! {
         (widget::heading("Invocations", about, html! { @if let Some(matches) = matches { (orders::for_matches(visit, &filter, matches)) } }))
-        (toolbar::controls(here, &filter))
+        (toolbar::controls(here, &filter, &services))
         (hits)
         section class="card" id="matches" {
             (toolbar::status_tabs(here, &filter, counts))
@@ -70,7 +71,7 @@ fn list(visit: &Visit, found: &Invocations) -> Markup {
             @let title = if total(found) == 0 { "No invocation matches." } else { "This page is empty now." };
             (widget::empty(icon::SEARCH, title, html! { a class="button" href="/ui/invocations" { "Show all invocations" } }))
         } @else {
-            (table(&found.invocations, visit.may(Subject::Batch.route())))
+            (table(&found.invocations, &visit.here, visit.may(Subject::Batch.route())))
             footer {
                 span {
                     (text::number(offset + 1)) "–" (text::number(offset + found.invocations.len() as u64)) " of " (text::number(total(found)))
@@ -106,7 +107,7 @@ pub(super) fn excerpt(found: Result<Invocations, ApiError>, all: &Address) -> Ma
         html! {
             (gaps(&found))
             @if found.invocations.is_empty() { (widget::empty(icon::LIST, "No recorded calls.", "New calls appear here.")) }
-            @else { (table(&found.invocations, false)) (excerpt_footer(&found, all)) }
+            @else { (table(&found.invocations, all, false)) (excerpt_footer(&found, all)) }
         }
     })
 }
@@ -115,20 +116,31 @@ pub(super) fn excerpt_footer(found: &Invocations, all: &Address) -> Markup {
     html! {
         footer {
             span { (found.invocations.len()) " of " (text::number(total(found))) (sample_note(found)) }
-            a class="button" href=(all) { "Show all" }
+            @if total(found) > found.invocations.len() as u64 { a class="button" href=(all) { "Show all" } }
         }
     }
 }
 
-fn table(invocations: &[Invocation], is_selectable: bool) -> Markup {
+fn table(invocations: &[Invocation], list: &Address, is_selectable: bool) -> Markup {
+    let current: Sort = list.get("sort").parse().unwrap_or_default();
+    let column = |title: &str, class: &str, sorts: &[Sort]| {
+        let direction = if matches!(current, Sort::Oldest | Sort::Target) { "ascending" } else { "descending" };
+        let next = sorts.iter().find(|sort| **sort != current).unwrap_or(&current);
+        html! {
+            th class=(class) aria-sort=[sorts.contains(&current).then_some(direction)] {
+                a href=(list.with("after", "").with("sort", next)) { (title) }
+            }
+        }
+    };
     html! {
         table class="list" {
             thead { tr {
                 @if is_selectable {
                     th class="pick" { label { span class="unseen" { "Select all on this page" } input type="checkbox" id="pick-all" form="selection" class="scripted"; } }
                 }
-                th class="w-target" { "Target" } th class="w-m" { "Status" } th { "Details" }
-                th class="w-xs number" { "Duration" } th class="w-m number" { "Accepted" }
+                (column("Target", "w-target", &[Sort::Target])) th class="w-m" { "Status" } th { "Details" }
+                (column("Duration", "w-s number", &[Sort::Slowest]))
+                (column("Accepted", "w-m number", &[Sort::Newest, Sort::Oldest]))
             } }
             tbody { @for invocation in invocations { (row(invocation, is_selectable)) } }
         }
@@ -136,16 +148,19 @@ fn table(invocations: &[Invocation], is_selectable: bool) -> Markup {
 }
 
 fn row(invocation: &Invocation, is_selectable: bool) -> Markup {
+    // A turn is accepted and completed by one log entry, so its duration is unknown.
+    let end = invocation.completed_at.filter(|end| *end > invocation.created_at);
     html! {
         tr id=(invocation.id) {
             @if is_selectable { td class="pick" { (orders::checkbox(invocation)) } }
-            td class="title" { (widget::row_link(&Address::invocation(&invocation.id), &invocation.target)) small class="id" { (invocation.id) } }
+            td class="title" { (widget::row_link(&Address::invocation(&invocation.id), &invocation.target)) }
             td { (widget::status(invocation)) }
             td class="wide" {
                 @if let Some(why) = &invocation.why { (cause::summary(why)) }
-                @if let Some(failure) = &invocation.completion_failure { (value::message(failure)) }
+                @else if let Some(failure) = &invocation.completion_failure { (value::message(failure)) }
+                @else { small class="id" { (invocation.id) } }
             }
-            td class="number" data-label="Took" { @if let Some(end) = invocation.completed_at { (text::span(text::ms_between(invocation.created_at, end))) } }
+            td class="number" data-label="Took" { @if let Some(end) = end { (text::span(text::ms_between(invocation.created_at, end))) } }
             td class="number hint" { (text::ago(invocation.created_at)) }
         }
     }

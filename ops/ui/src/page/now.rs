@@ -19,7 +19,7 @@ const WAITING: &[Status] = &[Status::Pending, Status::Suspended, Status::Schedul
 pub(super) async fn page(visit: &Visit) -> PageContent {
     let (now, cluster, history) =
         tokio::join!(visit.now(), visit.api.get::<Cluster>("/cluster"), chart::history(visit, ""));
-    let is_idle = cluster.is_ok() && now.as_ref().is_ok_and(|now| now.problems.is_empty() && now.handlers.is_empty());
+    let is_idle = cluster.is_ok() && now.as_ref().is_ok_and(|now| now.silent.is_empty() && now.handlers.is_empty());
     if is_idle && let Some(page) = welcome::page(visit).await {
         return page;
     }
@@ -48,6 +48,14 @@ pub(super) fn cluster_line(cluster: &Cluster) -> Markup {
     }
 }
 
+/// Returns the completed calls and the length in ms of the slots that all nodes have recorded.
+fn covered(history: &History) -> (u64, u64) {
+    let since = Some(history.complete_since).filter(|since| *since < history.until).unwrap_or(history.from);
+    let skipped = text::ms_between(history.from, since) / history.slot_ms.max(1);
+    let ended = history.all.slots.iter().skip(skipped as usize).map(|slot| slot.ended).sum();
+    (ended, text::ms_between(history.from, history.until).saturating_sub(skipped * history.slot_ms).max(1))
+}
+
 fn numbers(now: &Now, history: Option<&History>) -> Markup {
     let counts = now.counts();
     let tile = |label: &str, tone: &str, statuses: &[Status], about: &str| {
@@ -68,9 +76,10 @@ fn numbers(now: &Now, history: Option<&History>) -> Markup {
             a href=(Address::list("status=completed")) {
                 span { "Rate" }
                 @if let Some(history) = history {
-                    @let ms = text::ms_between(history.from, history.until).max(1);
-                    strong { (text::decimal(history.all.total.ended as f64 * 1e3 / ms as f64)) span { "/s" } }
-                    small { "Average of the time range" }
+                    @let (ended, ms) = covered(history);
+                    strong { (text::decimal(ended as f64 * 1e3 / ms as f64)) span { "/s" } }
+                    small { "Average over " (text::span(ms)) }
+                    (chart::sparkline(&history.all))
                 } @else { strong { "?" } }
             }
         }

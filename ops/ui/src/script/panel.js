@@ -76,6 +76,18 @@
   };
 
   /**
+   * @param {HTMLElement} form
+   * @param {string} text
+   */
+  const complain = (form, text) => {
+    if (form.matches("dialog[open] form")) unsent.set(opened, form);
+    for (const outdated of all(".notice.bad, #answer", form)) outdated.remove();
+    const fields = form.checkVisibility() && form.querySelector(".fields");
+    if (fields) fields.prepend(create("p", { className: "notice bad", role: "alert", textContent: text }));
+    else toast(text);
+  };
+
+  /**
    * Sends a form. Returns whether the browser is leaving the page.
    * @param {HTMLElement} form
    * @param {URLSearchParams} values
@@ -84,8 +96,16 @@
     const address = dialog.contains(form) ? opened : "";
     const response = await request(`${ROOT}/do`, values);
     if (!response.ok || !response.headers.get("content-type")?.includes("json")) {
-      show(await panelOf(response));
-      unsent.delete(address);
+      const panel = await panelOf(response);
+      // The node could not render the form again, so this one keeps the input and the idempotency key.
+      const error = address && panel.matches(".message") && panel.querySelector(".notice")?.textContent;
+      if (error) {
+        complain(form, error);
+        return false;
+      }
+      show(panel);
+      if (response.ok) unsent.delete(address);
+      else if (address) unsent.set(address, panel);
       opened = address;
       return false;
     }
@@ -134,11 +154,7 @@
     try {
       if (await submit(form, valuesOf(form, event.submitter))) return;
     } catch {
-      if (form.matches("dialog[open] form")) unsent.set(opened, form);
-      form.querySelector(".unanswered")?.remove();
-      const fields = form.checkVisibility() && form.querySelector(".fields");
-      if (fields) fields.prepend(create("p", { className: "notice bad unanswered", role: "alert", textContent: NO_ANSWER }));
-      else toast(NO_ANSWER);
+      complain(form, NO_ANSWER);
     }
     form.ariaBusy = null;
   });
@@ -149,8 +165,10 @@
     if (form.querySelector("#curl")) previewTimer = window.setTimeout(() => updateCurl(form), PREVIEW_DELAY_MS);
   });
 
-  on("click", "dialog [data-close]", (_, event) => {
+  on("click", "dialog [data-close]", (link, event) => {
     event.preventDefault();
+    // The button in the footer discards the input. Escape, the cross and a click outside keep it.
+    if (link.closest("footer")) unsent.delete(opened);
     dialog.close();
   });
   on("mousedown", "dialog", (_, event) => {

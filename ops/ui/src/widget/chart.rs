@@ -41,7 +41,8 @@ pub(crate) fn range_picker(here: &Address) -> Markup {
 pub(crate) fn charts(history: &History, series: &Series) -> Markup {
     let Series { total, slots } = series;
     let rates = |count: fn(&Throughput) -> u64| {
-        let rates: Vec<_> = slots.iter().map(|slot| count(slot) as f64 * 1e3 / history.slot_ms.max(1) as f64).collect();
+        let rates: Vec<_> =
+            (0..).zip(slots).map(|(index, slot)| count(slot) as f64 / seconds(history, index)).collect();
         let top = ceiling(rates.iter().copied());
         let label = |rate| format!("{}/s", text::decimal(rate));
         let readings =
@@ -83,6 +84,12 @@ pub(crate) fn charts(history: &History, series: &Series) -> Markup {
             p class="caption" { "History before " (text::moment(history.complete_since)) " is incomplete, because a node started then." }
         }
     }
+}
+
+/// Returns the elapsed time of a slot. The lower limit keeps a slot that has just begun from showing a spike.
+fn seconds(history: &History, index: u64) -> f64 {
+    let rest = text::ms_between(history.from, history.until).saturating_sub(index * history.slot_ms);
+    rest.clamp(history.slot_ms / 4, history.slot_ms).max(1) as f64 / 1e3
 }
 
 /// Renders the axes around `marks`. The script shows one of `readings` for the slot under the pointer.

@@ -37,7 +37,7 @@ async fn failing_handler_is_a_problem_that_leads_to_its_calls() {
     let Some((_program, process, browser)) = idle().await else { return };
     repeat(200, 502, |amount| process.ingress.json("/Checkout/refund", amount)).await;
     browser.open(&ui(&process, "")).await;
-    browser.sees("200 failures").await;
+    browser.sees("calls failed").await;
     browser.sees_no("No problems").await;
     browser.click("Error rate", "Inspect").await;
     browser.sees("1–50 of 200").await;
@@ -52,7 +52,7 @@ async fn double_click_or_resent_form_calls_once() {
     browser.click("add", "Call").await;
     browser.write("", "key", "a").await;
     browser.write("", "value", "lamp").await;
-    browser.sees("/Order/a/add -H 'content-type: application/json' -d '\"lamp\"'").await;
+    browser.sees("/Order/a/add \\ -H 'content-type: application/json' -d '\"lamp\"'").await;
     let form =
         browser.run("return new URLSearchParams(new FormData(document.querySelector('.panel'))).toString()").await;
     browser.point_at("", "Call add", 2).await;

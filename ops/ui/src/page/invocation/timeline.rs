@@ -25,6 +25,11 @@ impl Axis {
 }
 
 pub(super) fn card(found: &InvocationDetails, lines: &[Line]) -> Markup {
+    if found.completed_at == Some(found.created_at) && found.journal_size <= 1 {
+        let empty =
+            widget::empty(widget::icon::LIST, "No steps.", "The call was accepted and completed in one commit.");
+        return widget::card("Timeline", "", empty);
+    }
     if lines.is_empty() {
         let advice = text::prose("Set `journal_retention` on the handler to keep its steps.");
         return widget::card("Timeline", "", widget::empty(widget::icon::LIST, "No journal is kept.", advice));
@@ -37,7 +42,7 @@ pub(super) fn card(found: &InvocationDetails, lines: &[Line]) -> Markup {
         div class="timeline" {
             div class="step axis" aria-hidden="true" {
                 span { "Step" } span class="number" { "Duration" }
-                div { span { "0" } span { (text::span(total / 2)) } span { (text::span(total)) } }
+                div { span { "0" } @for quarter in 1..=4 { span { (text::latency((total * quarter) as f64 / 4.0)) } } }
             }
             ol { @for line in lines {
                 @match line {

@@ -19,6 +19,7 @@ pub(super) fn for_matches(visit: &Visit, filter: &str, matches: &Matches) -> Mar
         html! { @if count > 0 { (action.submits(&format!("{} {}", batch::verb(order), text::number(count)))) } }
     };
     html! {
+        @if filter.is_empty() && visit.may(Subject::Handler.route()) { a class="button primary" href="/ui/services" { "Call a handler" } }
         @if !filter.is_empty() { (button(Resume)) (widget::more(html! { @for order in &ORDERS[1..] { (button(*order)) } })) }
     }
 }

@@ -1,6 +1,6 @@
 //! The controls that change the filter and the order of the list.
 
-use abide_api::{Finish, Matches, Sort, status_named};
+use abide_api::{Finish, Matches, Service, Sort, status_named};
 use maud::{Markup, html};
 
 use crate::act::panel::hidden;
@@ -16,7 +16,7 @@ fn filtered(here: &Address, filter: &str) -> Address {
     here.with("after", "").with("filter", filter)
 }
 
-pub(super) fn controls(here: &Address, filter: &str) -> Markup {
+pub(super) fn controls(here: &Address, filter: &str, services: &[Service]) -> Markup {
     let current: Sort = here.get("sort").parse().unwrap_or_default();
     let sorts = html! {
         @for sort in Sort::ALL { (widget::choice(&here.with("after", "").with("sort", sort), sort == current, sort_label(sort))) }
@@ -26,9 +26,10 @@ pub(super) fn controls(here: &Address, filter: &str) -> Markup {
             form class="filter" action="/ui/invocations" {
                 (icon::SEARCH)
                 input name="filter" value=(here.get("filter")) aria-label="Filter" autocomplete="off" spellcheck="false"
-                    placeholder="Filter by text, or service=Mail older=1h";
+                    placeholder="Text, or key=o3 older=1h";
                 @if current != Sort::default() { (hidden("sort", current.word())) }
             }
+            (service(here, filter, services))
             (period(here, filter))
             (widget::dropdown(sort_label(current), sorts))
             div class="scripted" id="saved" { (widget::dropdown("Saved", html! {})) }
@@ -49,6 +50,16 @@ fn sort_label(sort: Sort) -> &'static str {
     }
 }
 
+fn service(here: &Address, filter: &str, services: &[Service]) -> Markup {
+    const ANY: &str = "Any service";
+    let (current, rest) = (filter::get(filter, "service"), filter::without(filter, &["handler"]));
+    let item = |name: &str, label: &str| {
+        widget::choice(&filtered(here, &filter::with(&rest, "service", name)), name == current, label)
+    };
+    let items = html! { (item("", ANY)) @for service in services { (item(&service.name, &service.name)) } };
+    widget::dropdown(if current.is_empty() { ANY } else { current }, items)
+}
+
 fn period(here: &Address, filter: &str) -> Markup {
     let any_time = filter::without(filter, &["newer", "older", "since", "until"]);
     let is_preset = filter::without(filter, &["newer"]) == any_time;
@@ -63,14 +74,19 @@ fn period(here: &Address, filter: &str) -> Markup {
             button { "Apply range" }
         }
     };
-    widget::dropdown(html! { (icon::CLOCK) (current) }, items)
+    widget::dropdown(current, items)
 }
 
 /// Renders one tab per status. `counts` are the matches of the filter without its status.
 pub(super) fn status_tabs(here: &Address, filter: &str, counts: Option<&Matches>) -> Markup {
     let any_status = filter::without(filter, &["status", "result"]);
     let tab = |label: &str, status: &str, is_current: bool, count: Option<u64>| {
-        let label = html! { (label) @if let Some(count) = count { " " span class="count" { (text::number(count)) } } };
+        let tone = match (status, count) {
+            ("failing", Some(1..)) => "count warn",
+            ("paused" | "failed", Some(1..)) => "count bad",
+            _ => "count",
+        };
+        let label = html! { (label) @if let Some(count) = count { " " span class=(tone) { (text::number(count)) } } };
         widget::choice(&filtered(here, &filter::with(&any_status, "status", status)), is_current, label)
     };
     let count = |name| {

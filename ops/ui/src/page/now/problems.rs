@@ -8,10 +8,10 @@ use crate::address::Address;
 use crate::page::cluster::tone;
 use crate::text;
 use crate::visit::Visit;
-use crate::widget::{self, cause, icon, value};
+use crate::widget::{self, cause, icon};
 
 const COLUMNS: [(&str, &str); 6] =
-    [("Name", "w-name"), ("Status", "w-m"), ("Cause", ""), ("Count", "w-m"), ("Since", "w-s"), ("", "w-l")];
+    [("Name", "w-short"), ("Status", "w-m"), ("Cause", ""), ("Count", "w-m"), ("Since", "w-s"), ("", "w-l")];
 
 pub(super) fn card(visit: &Visit, now: &Now) -> Markup {
     if now.problems.is_empty() {
@@ -49,7 +49,7 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
     };
     html! {
         tr {
-            td class="title" { (widget::row_link(&destination(problem), &problem.name)) }
+            td class="title" { (name(problem)) }
             td { (widget::badge(tone(problem.severity), kind)) }
             td class="wide" { (explanation(problem)) }
             td {
@@ -57,9 +57,20 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
                 @if problem.waiting > 0 { small { (text::count(problem.waiting, "call")) " waiting" } }
             }
             td class="hint" { @if let Some(since) = problem.since { (text::ago(since)) } }
-            td class="end" { div class="actions" { (actions(visit, problem)) } }
+            td class="end" { div class="actions even" { (actions(visit, problem)) } }
         }
     }
+}
+
+/// A single blocked key leads to its object, because the cause already links to the holder.
+fn name(problem: &ProblemRow) -> Markup {
+    if (problem.kind, problem.count) == (ProblemKind::Held, 1)
+        && let Some((object, _)) = problem.name.rsplit_once('/')
+        && let Some((service, key)) = object.split_once('/')
+    {
+        return widget::row_link(&Address::object(service, key), object);
+    }
+    widget::row_link(&destination(problem), &problem.name)
 }
 
 fn explanation(problem: &ProblemRow) -> Markup {
@@ -70,10 +81,10 @@ fn explanation(problem: &ProblemRow) -> Markup {
         },
         (Some(why), Some(_)) if problem.kind != ProblemKind::Mailbox => cause::summary(why),
         _ if problem.kind == ProblemKind::Cluster => html! {
-            (text::prose(&problem.cause))
+            (text::sentence(&problem.cause))
             @if let Some(advice) = problem.action.as_ref().filter(|_| problem.severity < Severity::Note) { small { (text::prose(advice)) } }
         },
-        _ => value::message(&problem.cause),
+        _ => text::sentence(&problem.cause),
     }
 }
 

@@ -15,6 +15,7 @@ pub(super) async fn page(visit: &Visit) -> Option<PageContent> {
     {
         return None;
     }
+    let now = visit.now().await.ok()?;
     let services = visit.api.get::<Services>("/services").await.ok()?.services;
     let handlers = services.iter().flat_map(|service| service.handlers.iter().map(move |handler| (service, handler)));
     // Prefer a call that works as it is copied.
@@ -30,7 +31,8 @@ pub(super) async fn page(visit: &Visit) -> Option<PageContent> {
         None => html! { p class="hint" { "The command appears here once a service has a public handler." } },
     };
     let body = html! {
-        (widget::heading("Abide is running", "No problems right now, and no recorded calls.", ""))
+        (widget::heading("Abide is running", "No calls are on record yet.", ""))
+        @if !now.problems.is_empty() { (super::problems::card(visit, now)) }
         ol class="card steps" {
             li.done[!services.is_empty()] {
                 h2 { "Add a service" }
