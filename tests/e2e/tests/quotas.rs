@@ -139,7 +139,7 @@ async fn idle_large_flows_suspend_when_others_wait_for_memory() {
     process.stop();
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn service_quota_holds_on_all_nodes_until_state_is_cleared() {
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-large"), 3).await;
     let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &cluster.node(1).admin, &cluster.node(1).ingress);
