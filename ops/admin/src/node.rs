@@ -17,7 +17,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use metrics_exporter_prometheus::PrometheusHandle;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::answer::{self, AdminError};
@@ -34,7 +34,7 @@ struct LocalNode {
     metrics: PrometheusHandle,
     health: Health,
     /// The cached `/now` response and its time.
-    now: Mutex<Option<(Instant, Now)>>,
+    now: Arc<Mutex<Option<(Instant, Now)>>>,
 }
 
 impl LocalNode {
@@ -56,7 +56,7 @@ pub(super) fn router(engine: Engine, ingress_url: String, metrics: PrometheusHan
         .route("/version", get(version))
         .route("/openapi", get(openapi))
         .route("/now", get(now))
-        .with_state(Arc::new(LocalNode { engine, ingress_url, metrics, health, now: Mutex::default() }))
+        .with_state(Arc::new(LocalNode { engine, ingress_url, metrics, health, now: Arc::default() }))
 }
 
 async fn health(State(node): State<Arc<LocalNode>>) -> Response {
@@ -96,13 +96,18 @@ async fn openapi() -> Response {
 
 /// Returns counts that are less than a second old. Concurrent requests share one computation.
 async fn now(State(node): State<Arc<LocalNode>>) -> Response {
-    let mut last = node.now.lock().await;
+    let last = Arc::clone(&node.now).lock_owned().await;
     if let Some((counted, now)) = &*last
         && counted.elapsed() < NOW_TIME
         && now.not_ready == node.not_ready()
     {
         return answer::json(now);
     }
+    // The task fills the cache even if this client stops waiting, so that its next request need not start again.
+    tokio::spawn(refresh(node, last)).await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
+}
+
+async fn refresh(node: Arc<LocalNode>, mut last: OwnedMutexGuard<Option<(Instant, Now)>>) -> Response {
     let mut now = node.engine.now().await;
     now.not_ready = node.not_ready();
     now.problems.splice(..0, problems::rows(node.engine.cluster()));
