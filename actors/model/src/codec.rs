@@ -8,7 +8,8 @@
 //! | 1 | `3afbe5d` | – |
 //! | 8 | `5a508b6` | awakeable tokens, start times, step durations, the invocation index, prompt cancellation, deployments, inline state |
 //! | 9 | `de7fa5a` | quotas, larger size limits, conditional schedule edits, form changes, queued cyclic calls, removal of credentials |
-//! | 10 | | awakeable ids with base64 padding |
+//! | 10 | `fc3c317` | awakeable ids with base64 padding |
+//! | 11 | | tokens, the audit log, callers, quotas of tokens and services, traces, receipts of orders, times of first failures |
 //!
 //! No release wrote levels 2 to 7.
 
