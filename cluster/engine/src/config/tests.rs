@@ -98,7 +98,7 @@ fn all_faults_are_listed_together() {
         "--no-such-thing: `no_such_thing` is unknown; the nearest setting is",
         "stray: is not a flag",
         "ABIDE_LIMITS__FLOWS: `limits.flows` must be at least 1",
-        "ABIDE_LIMITS: `limits` is a section, not a setting; it has `limits.flows`, `limits.outstanding`",
+        "ABIDE_LIMITS: `limits` is a section, not a setting; it has `limits.flows`, `limits.list_index`, `limits.outstanding`",
         "--admin: `admin.addr` is not a loopback address",
     ] {
         assert!(text.contains(part), "{part}\nis missing in\n{text}");
