@@ -83,7 +83,7 @@ fn usage_errors_exit_with_2() {
         &["state", "clear", "A", "k"],
         &["dl", "drop", "Mail/p1"],
         &["dl", "redrive"],
-        &["status", "--admin", "https://example.test"],
+        &["status", "--admin", "ftp://127.0.0.1:1"],
         &["inv", "list", "--limit", "0"],
     ] {
         let ran = CommandOutput::of(&mut bare(args));
