@@ -15,8 +15,8 @@ use crate::{asset, text};
 /// The content security policy. It forbids inline scripts and styles, other hosts and framing.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
-/// The longest time for which the number of problems may delay a page.
-const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The longest time for which the number of problems may delay a page. The first live update supplies a late number.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(20);
 /// The label, path segment and icon of each navigation entry.
 const SECTIONS: [(&str, &str, icon::Icon); 9] = [
     ("Overview", "", icon::PULSE),
@@ -41,20 +41,24 @@ pub(crate) fn response(status: StatusCode, html: Markup) -> Response {
     (status, headers, html.into_string()).into_response()
 }
 
-/// Returns the text of the problem badge. It is empty without problems, and `?` if their number is unknown.
-pub(crate) async fn problem_count(visit: &Visit) -> String {
-    let Ok(Ok(now)) = tokio::time::timeout(COUNT_TIMEOUT, visit.now()).await else { return "?".to_owned() };
-    match now.problems.iter().filter(|problem| problem.severity < Severity::Note).count() {
+/// Returns the text of the problem badge. It is empty without problems.
+pub(crate) async fn problem_count(visit: &Visit, timeout: Duration) -> Option<String> {
+    let now = tokio::time::timeout(timeout, visit.now()).await.ok()?.ok()?;
+    Some(match now.problems.iter().filter(|problem| problem.severity < Severity::Note).count() {
         0 => String::new(),
         count if now.problems_omitted > 0 => format!("{count}+"),
         count => count.to_string(),
-    }
+    })
 }
 
 /// Responds with a page and the navigation around it.
 pub(crate) async fn whole(visit: &Visit, page: PageContent) -> Response {
-    let (version, cluster, problems) =
-        tokio::join!(visit.api.get::<Version>("/version"), visit.api.get::<Cluster>("/cluster"), problem_count(visit));
+    let (version, cluster, problems) = tokio::join!(
+        visit.api.get::<Version>("/version"),
+        visit.api.get::<Cluster>("/cluster"),
+        problem_count(visit, COUNT_TIMEOUT)
+    );
+    let problems = problems.unwrap_or_default();
     let (version, cluster) = (version.unwrap_or_default().version, cluster.unwrap_or_default());
     let title = if problems.is_empty() { page.title } else { format!("({problems}) {}", page.title) };
     let body = html! {

@@ -33,8 +33,10 @@ function write(time, now) {
   }
 }
 
+let skew = 0;
+
 function tick() {
-  const now = Date.now();
+  const now = Date.now() + skew;
   for (const time of document.querySelectorAll("time[data-as]")) {
     const text = write(time, now);
     if (time.textContent !== text) time.textContent = text;
@@ -61,14 +63,14 @@ function renew(old, fresh) {
   for (const { name, value } of [...fresh.attributes]) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
-  const known = new Map([...old.children].filter((child) => child.id).map((child) => [child.id, child]));
+  const known = new Map([...old.children].filter((child) => child.getAttribute?.("id")).map((child) => [child.getAttribute?.("id"), child]));
   let place = old.firstChild;
   for (const child of [...fresh.childNodes]) {
-    const same = child.id && known.get(child.id);
+    const same = child.getAttribute?.("id") && known.get(child.getAttribute?.("id"));
     if (same) {
       if (same === place) place = place.nextSibling; else old.insertBefore(same, place);
       renew(same, child);
-    } else if (place && !place.id && !child.id) {
+    } else if (place && !place.getAttribute?.("id") && !child.getAttribute?.("id")) {
       const next = place.nextSibling;
       renew(place, child);
       place = next;
@@ -122,6 +124,7 @@ function say(text, detail) {
 document.addEventListener("visibilitychange", listen);
 document.addEventListener("pointerout", () => setTimeout(settle, 50));
 document.addEventListener("live:times", tick);
+document.addEventListener("live:checked", ({ detail }) => { skew = new Date(detail.now) - Date.now(); });
 document.addEventListener("live:restart", () => {
   if (source) source.close();
   source = null;

@@ -55,7 +55,7 @@ impl PageWatch {
         if !page.is_live {
             return None;
         }
-        let problems = frame::problem_count(&self.visit).await;
+        let problems = frame::problem_count(&self.visit, PAUSE_MIN).await.unwrap_or_else(|| "?".to_owned());
         let content = delivery::relocate(page.body.into_string(), &self.prefix);
         let mut events = Vec::new();
         if content != self.sent {
@@ -66,7 +66,7 @@ impl PageWatch {
         self.costs[0] = begun.elapsed();
         let pause = pause(self.costs.into_iter().min().unwrap_or_default());
         self.due = Instant::now() + pause;
-        let checked = json!({ "pause": pause.as_millis(), "problems": problems });
+        let checked = json!({ "pause": pause.as_millis(), "problems": problems, "now": abide_api::Time::now() });
         events.push(Event::default().event("checked").data(checked.to_string()));
         Some(events)
     }

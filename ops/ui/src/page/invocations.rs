@@ -5,7 +5,7 @@ mod related;
 mod toolbar;
 
 use abide_api::input::quote;
-use abide_api::{Invocation, Invocations, Services, Sort, search_filter};
+use abide_api::{Invocation, Invocations, Services, Sort, Status, search_filter};
 use maud::{Markup, html};
 
 use super::{PER_PAGE, PageContent};
@@ -15,6 +15,8 @@ use crate::api::ApiError;
 use crate::visit::Visit;
 use crate::widget::{self, cause, icon, value};
 use crate::{filter, text};
+
+const SAMPLE_NOTE: &str = " · Calls without a stored result are a recent sample";
 
 /// Fetches a page of a sorted list. An empty `sort` means newest first.
 pub(super) async fn fetch(
@@ -45,6 +47,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
         @if let Some(matches) = matches {
             @if !matches.missing.is_empty() { "At least " }
             (text::number(matches.total)) (if matches.total == 1 { " matches" } else { " match" })
+            @if matches.statuses.get(&Status::Completed).is_some_and(|completed| *completed > matches.purgeable) { (SAMPLE_NOTE) }
         }
     };
     let command = if filter.is_empty() { String::new() } else { format!(" --filter {}", quote(&filter)) };
@@ -75,7 +78,6 @@ fn list(visit: &Visit, found: &Invocations) -> Markup {
             footer {
                 span {
                     (text::number(offset + 1)) "–" (text::number(offset + found.invocations.len() as u64)) " of " (text::number(total(found)))
-                    (sample_note(found))
                 }
                 @for (label, cursor) in [("Previous", &found.previous), ("Next", &found.next)] {
                     @if let Some(cursor) = cursor { a class="button" href=(visit.here.with("after", cursor)) { (label) } }
@@ -92,7 +94,7 @@ fn total(found: &Invocations) -> u64 {
 fn sample_note(found: &Invocations) -> &'static str {
     let is_sampled =
         found.invocations.iter().any(|invocation| invocation.remembered && invocation.expires_at.is_none());
-    if is_sampled { " · Calls without a stored result are a recent sample" } else { "" }
+    if is_sampled { SAMPLE_NOTE } else { "" }
 }
 
 /// Warns if partitions or nodes are missing from a list.

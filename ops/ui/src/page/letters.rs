@@ -74,19 +74,20 @@ fn row(visit: &Visit, letter: &Letter) -> Markup {
             }
             td class="wide" { @if let Some(failure) = &letter.failure { (value::message(&failure.message)) } }
             td class="hint" { (text::ago(letter.failed_at)) }
-            td class="end" { div class="actions" { (actions(visit, letter)) } }
+            td class="end" { div class="actions" { (actions(visit, letter, false)) } }
         }
     }
 }
 
-fn actions(visit: &Visit, Letter { place, .. }: &Letter) -> Markup {
+fn actions(visit: &Visit, Letter { place, .. }: &Letter, is_primary: bool) -> Markup {
     let action = |order| {
         Action::new(visit, Subject::Letter, order)
             .with("service", &place.service)
             .with("partition", &place.partition)
             .with("id", place.seq)
     };
-    html! { (action("redrive").opens("Send again")) (widget::more(action("delete").opens("Delete"))) }
+    let send = if is_primary { action("redrive").primary() } else { action("redrive") };
+    html! { (send.opens("Send again")) (widget::more(action("delete").opens("Delete"))) }
 }
 
 pub(super) async fn one(visit: &Visit, service: &str, partition: &str, seq: &str) -> Result<PageContent, ApiError> {
@@ -104,10 +105,11 @@ pub(super) async fn one(visit: &Visit, service: &str, partition: &str, seq: &str
     };
     let letter = &found.letter;
     let target = letter.target.as_deref().unwrap_or(service);
+    let id = html! { @if let Some(id) = &letter.invocation_id { code { (id) } (widget::copy("id")) } };
     let input = Content { value: found.input, value_base64: found.input_base64, value_cut: found.input_cut };
     let body = html! {
         (parent)
-        (widget::heading(html! { span { (text::name(target)) } " " (widget::badge("bad", "Dead letter")) }, "", actions(visit, letter)))
+        (widget::heading(html! { span { (text::name(target)) } " " (widget::badge("bad", "Dead letter")) }, id, actions(visit, letter, true)))
         div class="columns" {
             section class="card padded" {
                 @if let Some(failure) = &letter.failure { h2 { "Error" } (value::failure(failure)) }
@@ -119,8 +121,8 @@ pub(super) async fn one(visit: &Visit, service: &str, partition: &str, seq: &str
                 dl {
                     dt { "Accepted" } dd { (text::moment(letter.created_at)) }
                     dt { "Failed" } dd { (text::moment(letter.failed_at)) }
-                    @for (title, id) in [("Invocation", &letter.invocation_id), ("Called by", &letter.invoked_by_id)] {
-                        @if let Some(id) = id { dt { (title) } dd { a href=(Address::invocation(id)) { (id) } } }
+                    @for (title, id) in [("Invocation", &letter.invocation_id), ("Caller", &letter.invoked_by_id)] {
+                        @if let Some(id) = id { dt { (title) } dd { a href=(Address::invocation(id)) { "Open" } } }
                     }
                 }
             }

@@ -19,7 +19,8 @@ const WAITING: &[Status] = &[Status::Pending, Status::Suspended, Status::Schedul
 pub(super) async fn page(visit: &Visit) -> PageContent {
     let (now, cluster, history) =
         tokio::join!(visit.now(), visit.api.get::<Cluster>("/cluster"), chart::history(visit, ""));
-    let is_idle = cluster.is_ok() && now.as_ref().is_ok_and(|now| now.silent.is_empty() && now.handlers.is_empty());
+    let is_idle = cluster.is_ok()
+        && now.as_ref().is_ok_and(|now| now.not_ready.is_none() && now.silent.is_empty() && now.handlers.is_empty());
     if is_idle && let Some(page) = welcome::page(visit).await {
         return page;
     }
@@ -28,7 +29,8 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
         @if let Err(error) = &cluster { (widget::error(error)) }
         (widget::or_error(now.clone(), |now| html! {
             (numbers(now, history.as_ref().ok()))
-            @if cluster.is_ok() || !now.problems.is_empty() { (problems::card(visit, now)) }
+            @if let Some(reason) = &now.not_ready { (widget::notice("bad", format!("This node cannot serve requests: {reason}"))) }
+            @if (cluster.is_ok() && now.not_ready.is_none()) || !now.problems.is_empty() { (problems::card(visit, now)) }
         }))
         (widget::or_error(history, |history| html! {
             (widget::card("Activity", "", chart::charts(&history, &history.all)))

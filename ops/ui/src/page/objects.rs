@@ -1,11 +1,11 @@
 //! The list of keys, and the page of one object with its state and its queue.
 
-use abide_api::{Keys, Services, Sort, State};
+use abide_api::{Keys, Service, Services, Sort, State};
 use maud::{Markup, html};
 
 use super::{PER_PAGE, PageContent, invocations};
 use crate::act::panel::hidden;
-use crate::act::{Action, Subject};
+use crate::act::{Action, Subject, call};
 use crate::address::Address;
 use crate::api::ApiError;
 use crate::visit::Visit;
@@ -73,9 +73,15 @@ pub(super) async fn one(visit: &Visit, service: &str, key: &str) -> PageContent 
     let calls = invocations::fetch(visit, &filter, Sort::Queue.word(), "", PER_PAGE).await;
     let calls = invocations::excerpt(calls, &Address::list(&filter).with("sort", Sort::Queue));
     let name = format!("{service}/{key}");
+    let handlers = visit.api.get::<Service>(Address::new("/services").join(service)).await.map(|found| found.handlers);
+    let forms = html! { @for handler in handlers.iter().flatten() { (call::action(visit, service, &handler.name).with("key", key).opens(&handler.name)) } };
+    let actions = html! {
+        a class="button" href=(Address::service(service)) { "Show service" }
+        @if !forms.0.is_empty() { (widget::dropdown("Call a handler", forms)) }
+    };
     let body = html! {
         (widget::parent("Objects", &Address::objects(service)))
-        (widget::heading(&name, "", html! { a class="button" href=(Address::service(service)) { "Show handlers" } }))
+        (widget::heading(&name, "", actions))
         (widget::card("State", "", state))
         (widget::card("Calls", html! { span class="hint" { "The holder of the key, its queue, then other calls" } }, calls))
         (widget::command(&format!("abide state get {}", text::operands(&[service, key]))))
@@ -101,6 +107,6 @@ fn fields(visit: &Visit, state: &State) -> Markup {
     });
     html! {
         (widget::table(&[("Field", "w-target"), ("Value", ""), ("", "w-l")], rows))
-        footer { span { "Version " (state.version) @if let Some(at) = state.expires_at { " · Expires " (text::due(at)) " unless it changes" } } }
+        @if let Some(at) = state.expires_at { footer { span { "Unless it changes, the state expires " (text::due(at)) } } }
     }
 }

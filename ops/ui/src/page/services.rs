@@ -1,6 +1,6 @@
 //! The list of services and deployments.
 
-use abide_api::{Deployment, Deployments, NATIVE_DEPLOYMENT, Service, Services};
+use abide_api::{Deployment, Deployments, NATIVE_DEPLOYMENT, Now, Service, Services};
 use maud::{Markup, html};
 
 use super::PageContent;
@@ -30,15 +30,16 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
                 deployments.iter().map(deployment),
             )
         });
+    let now = visit.now().await.ok();
     let may_call = visit.may(Subject::Handler.route());
     let row = |service: &Service| {
         html! {
             tr {
                 td class="title" {
-                    (widget::row_link(&Address::service(&service.name), &service.name))
+                    (widget::row_link(&Address::service(&service.name), &service.name)) " " span class="tag" { (service.kind.word()) }
                     @if let Some(about) = &service.documentation { small { (text::prose(about.lines().next().unwrap_or_default())) } }
                 }
-                td { span class="tag" { (service.kind.word()) } }
+                (health(&service.name, now))
                 td class="wide" { div class="actions handlers" { @for handler in &service.handlers {
                     @if may_call { (call::action(visit, &service.name, &handler.name).opens(&handler.name)) } @else { code class="tag" { (handler.name) } }
                 } } }
@@ -49,11 +50,29 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
         (widget::heading("Services", text::count(services.len() as u64, "service"), ""))
         section class="card" {
             @if services.is_empty() { (widget::empty(icon::CODE, "No services yet.", "Bind one in your program, or register a deployment.")) }
-            @else { (widget::table(&[("Service", ""), ("Kind", "w-m"), (if may_call { "Call a handler" } else { "Handlers" }, "")], services.iter().map(row))) }
+            @else { (widget::table(&[("Service", ""), ("Problems", "w-m"), ("Unfinished", "w-m"), (if may_call { "Call a handler" } else { "Handlers" }, "")], services.iter().map(row))) }
         }
         (widget::card("Deployments", "", deployments))
     };
     Ok(PageContent::new("Services", body))
+}
+
+/// Renders the cells with a service's problems and unfinished invocations.
+fn health(service: &str, now: Option<&Now>) -> Markup {
+    let Some(now) = now.filter(|now| now.silent.is_empty() && now.problems_omitted == 0) else {
+        return html! { td class="hint" colspan="2" { "Unknown" } };
+    };
+    let problems: Vec<_> = now.problems.iter().filter(|problem| problem.service.as_deref() == Some(service)).collect();
+    let unfinished =
+        now.handlers.iter().filter(|handler| handler.service == service).map(|handler| handler.total()).sum();
+    html! {
+        td {
+            @if let Some(worst) = problems.first() {
+                a href="/ui" { (widget::badge(super::cluster::tone(worst.severity), &text::count(problems.len() as u64, "problem"))) }
+            }
+        }
+        td data-label="Unfinished" { (text::number(unfinished)) }
+    }
 }
 
 fn deployment(deployment: &Deployment) -> Markup {

@@ -71,6 +71,8 @@
     const [form] = all("form:has(#curl)", dialog);
     const last = new URLSearchParams(form && recall("sessionStorage", inputName(valuesOf(form))));
     if (!last.size) return;
+    // The page of an object supplies its own key.
+    if (valuesOf(form).get("key")) last.delete("key");
     for (const control of controls()) control.value = last.get(control.name) ?? control.value;
     void updateCurl(form);
   };

@@ -111,7 +111,7 @@
         draw();
       });
     }
-    document.addEventListener("visibilitychange", draw);
+    for (const type of ["visibilitychange", "focusin", "input"]) document.addEventListener(type, draw);
     document.addEventListener("keydown", () => (aimedAt = Date.now()));
     document.addEventListener("pointermove", (event) => {
       if (event.pointerType !== "touch") aimedAt = Date.now();

@@ -49,16 +49,16 @@ pub(crate) fn charts(history: &History, series: &Series) -> Markup {
             slots.iter().zip(&rates).map(|(slot, rate)| format!("{} · {}", text::number(count(slot)), label(*rate)));
         plot(
             history,
-            [top, top / 2.0].map(label),
+            [top, top / 2.0, 0.0].map(label),
             readings.collect(),
             &html! { path class="bars" d=(bars(&rates, top)) {} },
         )
     };
     let latency = |ms: Option<f64>| ms.map_or_else(|| "–".to_owned(), text::latency);
-    let top = ceiling(slots.iter().filter_map(|slot| slot.p99_ms));
+    let axis = LatencyAxis::new(slots);
     let lines = html! {
-        path class="line p99" d=(line(slots.iter().map(|slot| slot.p99_ms), top)) {}
-        path class="line p50" d=(line(slots.iter().map(|slot| slot.p50_ms), top)) {}
+        path class="line p99" d=(line(slots.iter().map(|slot| slot.p99_ms.map(|ms| axis.share(ms))))) {}
+        path class="line p50" d=(line(slots.iter().map(|slot| slot.p50_ms.map(|ms| axis.share(ms))))) {}
     };
     let readings = slots.iter().map(|slot| format!("p50 {} · p99 {}", latency(slot.p50_ms), latency(slot.p99_ms)));
     html! {
@@ -72,17 +72,45 @@ pub(crate) fn charts(history: &History, series: &Series) -> Markup {
                 (rates(|slot| slot.failed))
             }
             figure {
-                figcaption { "Latency" p {
+                figcaption { "Latency" @if axis.decades.is_some() { ", logarithmic" } p {
                     strong { (latency(total.p50_ms)) } span class="key p50" { "p50" }
                     strong { (latency(total.p99_ms)) } span class="key p99" { "p99" }
                 } }
-                (plot(history, [top, top / 2.0].map(text::latency), readings.collect(), &lines))
+                (plot(history, axis.ticks().map(text::latency), readings.collect(), &lines))
             }
         }
         @if !history.missing.is_empty() { (super::notice("warn", format!("The charts lack the share of {}.", history.missing.join(", ")))) }
         @if history.complete_since > history.from {
             p class="caption" { "History before " (text::moment(history.complete_since)) " is incomplete, because a node started then." }
         }
+    }
+}
+
+/// The vertical axis of the latency chart. It is logarithmic if slow flows would otherwise flatten the median.
+struct LatencyAxis {
+    top_ms: f64,
+    /// The powers of ten that a logarithmic axis spans.
+    decades: Option<f64>,
+}
+
+impl LatencyAxis {
+    fn new(slots: &[Throughput]) -> Self {
+        let most = slots.iter().filter_map(|slot| slot.p99_ms).fold(0.0, f64::max);
+        let unit_ms = [3_600_000.0, 60_000.0].into_iter().find(|unit| most > *unit).unwrap_or(1.0);
+        let top_ms = ceiling([most / unit_ms].into_iter()) * unit_ms;
+        let least = slots.iter().filter_map(|slot| slot.p50_ms).fold(top_ms, f64::min).max(0.1);
+        let spread = (top_ms / least).log10();
+        Self { top_ms, decades: (spread > 1.5).then(|| (spread / 2.0).ceil() * 2.0) }
+    }
+
+    /// Returns the height of a latency, from 0 to 1.
+    fn share(&self, ms: f64) -> f64 {
+        self.decades.map_or(ms / self.top_ms, |decades| (1.0 + (ms / self.top_ms).log10() / decades).max(0.0))
+    }
+
+    fn ticks(&self) -> [f64; 3] {
+        [1.0, 0.5, 0.0]
+            .map(|share| self.top_ms * self.decades.map_or(share, |decades| 10_f64.powf((share - 1.0) * decades)))
     }
 }
 
@@ -93,12 +121,12 @@ fn seconds(history: &History, index: u64) -> f64 {
 }
 
 /// Renders the axes around `marks`. The script shows one of `readings` for the slot under the pointer.
-fn plot(history: &History, labels: [String; 2], readings: Vec<String>, marks: &Markup) -> Markup {
+fn plot(history: &History, labels: [String; 3], readings: Vec<String>, marks: &Markup) -> Markup {
     let width = readings.len().max(1) * SLOT;
     let end = Time(Millis(history.from.0.0 + history.slot_ms * history.all.slots.len() as u64));
     html! {
         div class="chart" aria-hidden="true" {
-            div class="y" { @for label in labels { span { (label) } } span { "0" } }
+            div class="y" { @for label in labels { span { (label) } } }
             div class="plot" data-from=(history.from.0.0) data-slot=(history.slot_ms) data-readings=(readings.join("|")) {
                 svg viewBox={ "0 0 " (width) " " (HEIGHT) } preserveAspectRatio="none" { (marks) }
             }
@@ -138,12 +166,12 @@ fn bars(values: &[f64], top: f64) -> String {
     path
 }
 
-/// Connects adjacent values. A slot without a value leaves a gap.
-fn line(values: impl Iterator<Item = Option<f64>>, top: f64) -> String {
+/// Connects adjacent heights, which run from 0 to 1. A slot without a value leaves a gap.
+fn line(values: impl Iterator<Item = Option<f64>>) -> String {
     let (mut path, mut connected) = (String::new(), false);
     for (index, value) in values.enumerate() {
         if let Some(value) = value {
-            let (x, y) = (index * SLOT + SLOT / 2, HEIGHT - value / top * HEIGHT);
+            let (x, y) = (index * SLOT + SLOT / 2, HEIGHT - value * HEIGHT);
             let _ = if connected { write!(path, "L{x} {y:.0}") } else { write!(path, "M{} {y:.0}h3", x - 3) };
         }
         connected = value.is_some();
@@ -156,9 +184,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn latency_axis_with_a_wide_spread_is_logarithmic() {
+        let axis = |p50, p99| {
+            LatencyAxis::new(&[Throughput { p50_ms: Some(p50), p99_ms: Some(p99), ..Throughput::default() }])
+        };
+        assert_eq!(axis(20.0, 70.0).ticks(), [80.0, 40.0, 0.0]);
+        assert_eq!(axis(50.0, 330_000.0).ticks().map(text::latency), ["6m", "3.6s", "36ms"]);
+        assert!((axis(50.0, 330_000.0).share(3_600.0) - 0.5).abs() < 1e-9);
+    }
+
+    #[test]
     fn idle_slots_leave_gaps() {
         assert_eq!(bars(&[4.0, 0.0, 0.001], 8.0), "M1 100v-50h7V100M21 100v-2h7V100");
-        assert_eq!(line([Some(1.0), Some(2.0), None, Some(1.0)].into_iter(), 2.0), "M2 50h3L15 0M32 50h3");
+        assert_eq!(line([Some(0.5), Some(1.0), None, Some(0.5)].into_iter()), "M2 50h3L15 0M32 50h3");
         assert_eq!([0.0, 37.0, 810.0].map(|most| ceiling([most].into_iter())), [1.0, 40.0, 1_000.0]);
     }
 }

@@ -124,7 +124,7 @@ async fn viewer_gets_no_buttons_or_payloads_and_is_signed_out_by_revocation() {
     let created = with(&admin, process.admin.json("/tokens", json!({ "name": "ada", "role": "view" }))).expect().await;
     let token = created.field("token").as_str().unwrap().to_owned();
     with(&admin, process.ingress.post("/Trouble/make")).expect().await;
-    let id = with(&admin, process.ingress.json("/Order/a/add", "lamp").key("k")).expect().await.invocation();
+    let id = with(&admin, process.ingress.json("/Order/a/add/send", "lamp").key("k")).expect().await.invocation();
     for form in [&format!("of=invocation&order=purge&id={id}"), "of=invocations&order=kill&sure=1"] {
         let request = process.admin.post("/ui/do").header("content-type", "application/x-www-form-urlencoded");
         assert_eq!(with(&token, request.body(form.to_owned())).expect().await.status, 403, "{form}");

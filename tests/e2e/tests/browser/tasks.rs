@@ -75,6 +75,9 @@ async fn answer_chain(process: &Process, browser: &Browser) {
     browser.click("", "Contract/draft/sign").await;
     browser.sees("Contract/owner/sign waits for an awakeable").await;
     browser.sees("Call Contract/owner/sign").await;
+    let focus_survives_update = "const field = document.querySelector('#reply [name=value]'); field.focus();
+        return new Promise(done => document.addEventListener('live:update', () => setTimeout(() => done(document.activeElement === field))))";
+    assert_eq!(browser.run(focus_survives_update).await, true);
     browser.write("", "value", "\"Ada\"").await;
     browser.click("", "Answer").await;
     browser.sees("Result [ \"Ada\" ]").await;
