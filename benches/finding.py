@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-FILTERS = ["status=scheduled", "status=failed", "handler=add", "key-prefix=1", "search=Counter/1", "search=nowhere"]
+FILTERS = ["status=scheduled", "status=failed", "handler=add", "key-prefix=k1", "search=Counter/k1", "search=nowhere"]
 PAGES = [
     "/invocations",
     "",
@@ -54,12 +54,12 @@ class Node:
         report = json.loads(subprocess.check_output([str(self.program), *options.split(), *node.split(), *flags]))
         return report["ops_per_second"], report["node_cpu_us_per_op"]["total"]
 
-    def fill(self, target: str, count: float) -> None:
-        seconds = 0.2
-        while count > 0:
-            rate, _ = self.load(target, seconds, *(["--rate", "4000"] if target == "later" else []))
-            count -= rate * seconds
-            seconds = min(5, max(0.1, count / max(rate, 1)))
+    def fill(self, finished: int, scheduled: int) -> None:
+        """Counts without sorted lists, so that the first page still has to build the index."""
+        rate = 100_000.0
+        while (left := finished - json.loads(self.get("/history"))["all"]["total"]["ended"]) > 0:
+            rate = self.load("send", min(5, max(0.2, left / rate)))[0] or rate
+        self.load("later", scheduled / 4000, "--rate", "4000")
 
     def cpu_seconds(self) -> float:
         fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
@@ -103,8 +103,7 @@ def start(programs: Path, **settings: str) -> Iterator[Node]:
 def pages(programs: Path, finished: int, seconds: float) -> None:
     for size in [finished, 10 * finished]:
         with start(programs) as node:
-            node.fill("send", size)
-            node.fill("later", size / 50)
+            node.fill(size, size // 50)
             print("| page | first ms | median ms | worst ms |\n|---|---|---|---|")
             for page in PAGES:
                 first, *times = (node.page_ms(page) for _ in range(8))

@@ -228,8 +228,9 @@ async fn poison_message_blocks_only_its_key() {
     }
     assert_eq!(http.get("/Poison/p/get").ok::<u64>().await, 0);
     // The command names the blocking invocation and the reason.
-    let list = cli.ok("invocations list --service Poison --key p");
-    assert_eq!(list["invocations"].as_array().unwrap().len(), 2, "{list}");
+    let list = cli.ok("invocations list --service Poison --key p --sort queue");
+    let handlers = list["invocations"].as_array().unwrap().iter().map(|it| it["target_handler_name"].as_str().unwrap());
+    assert_eq!(handlers.collect::<Vec<_>>(), ["swallow", "add", "get"], "{list}");
     assert_eq!(cli.ok(&format!("invocations describe {behind}"))["status"], "pending");
     let known = cli.ok(&format!("invocations describe {poison}"));
     assert!(known["last_failure"]["message"].as_str().unwrap().contains("poison"), "{known}");

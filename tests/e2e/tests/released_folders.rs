@@ -46,6 +46,8 @@ async fn check_content(process: &Process) {
     let delayed = only("/invocations?filter=status%3Dscheduled", "invocations").await;
     assert_eq!(delayed["target"], "Account/k4/deposit");
     assert!(delayed["scheduled_start_at"].as_str().unwrap().starts_with("2036-12-21"), "{delayed}");
+    let sorted = only("/invocations?sort=newest&filter=search%3Daccount/k4+status%3Dscheduled", "invocations").await;
+    assert_eq!(sorted["id"], delayed["id"]);
     // Scripts written for `3afbe5d` read these fields.
     assert_eq!(delayed["scheduled_at"], delayed["scheduled_start_at"]);
     assert!(delayed["failures"] == 0 && delayed.get("version").is_some(), "{delayed}");
