@@ -34,8 +34,8 @@ pub(crate) enum InvocationsCommand {
         #[command(flatten)]
         selection: FilterArgs,
         /// Show these columns beside id and status: target, service, handler, key, accepted, started, changed, ended, due, result,
-        /// attempts, invoked-by, caller, schedule, repeats, version, deployment, idempotency-key, trace, priority, journal, expires,
-        /// journal-expires.
+        /// attempts, invoked-by, caller, caller-name, schedule, repeats, version, deployment, idempotency-key, trace, priority, journal,
+        /// expires, journal-expires.
         #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = list::column)]
         columns: Vec<&'static abide_api::Column>,
         #[command(flatten)]

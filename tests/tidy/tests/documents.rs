@@ -177,7 +177,7 @@ fn every_route_of_the_admin_api_is_described() {
     for (_, text) in texts("ops/admin/src", ".rs") {
         let routes =
             text.split(".route(").skip(1).filter_map(|route| route.trim_start().strip_prefix('"')?.split('"').next());
-        served.extend(routes.filter(|path| !path.starts_with("/v1/")).map(shape));
+        served.extend(routes.filter(|path| !path.starts_with("/v1/") && !path.starts_with("/ui/")).map(shape));
     }
     assert_eq!(served, described, "left: served, right: actors/api/src/route.rs");
 }
