@@ -14,7 +14,7 @@ use crate::audit::AuditQueue;
 use crate::exposure::Exposure;
 use crate::index::TokenIndex;
 use crate::jwt::{JwtError, JwtVerifier};
-use crate::lease::{LEASE, Lease};
+use crate::lease::Lease;
 use crate::secret::{self, SecretHash};
 
 /// Time that a request waits for the lease. It spans several elections.
@@ -130,9 +130,7 @@ impl Authenticator {
         let lease = &self.0.lease;
         let brief = QUORUM_TIMEOUT.saturating_sub(lease.overdue()).max(QUORUM_WAIT_MIN);
         let patience = if is_known && needs_quorum { LEASE_TIMEOUT } else { brief };
-        // Another node may have created an unknown token a moment ago.
-        let age = if is_known { LEASE } else { Duration::ZERO };
-        let is_confirmed = self.is_alone() || lease.wait(age, patience).await;
+        let is_confirmed = self.is_alone() || lease.wait(is_known, patience).await;
         match self.look_up(&hash) {
             Some(Err(denial)) => Err(denial),
             Some(identity) if is_confirmed || !needs_quorum => identity,

@@ -14,8 +14,10 @@ pub(crate) const LEASE: Duration = Duration::from_millis(700);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(150);
 /// Minimum time between two reads, so that unknown tokens cannot keep the driver busy.
 const READ_PAUSE: Duration = Duration::from_millis(10);
-/// Maximum number of requests that wait for a confirmation.
-const WAITING_MAX: usize = 65_536;
+/// Maximum number of requests with a known token that wait for a confirmation.
+const KNOWN_WAITING_MAX: usize = 65_536;
+/// The same for unknown tokens. The limits are separate, so that anonymous clients cannot displace valid requests.
+const UNKNOWN_WAITING_MAX: usize = 4_096;
 
 #[derive(Clone, Copy, Default)]
 struct Renewals {
@@ -28,12 +30,18 @@ struct Renewals {
 pub(crate) struct Lease {
     renewals: watch::Sender<Renewals>,
     demand: Notify,
-    waiting: Semaphore,
+    known: Semaphore,
+    unknown: Semaphore,
 }
 
 impl Lease {
     pub(crate) fn new() -> Self {
-        Self { renewals: watch::Sender::default(), demand: Notify::new(), waiting: Semaphore::new(WAITING_MAX) }
+        Self {
+            renewals: watch::Sender::default(),
+            demand: Notify::new(),
+            known: Semaphore::new(KNOWN_WAITING_MAX),
+            unknown: Semaphore::new(UNKNOWN_WAITING_MAX),
+        }
     }
 
     pub(crate) fn is_valid(&self) -> bool {
@@ -45,9 +53,11 @@ impl Lease {
         self.renewals.borrow().pending.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Waits up to `patience` until the copy has all changes from `age` before this call. Returns whether it has them.
-    pub(crate) async fn wait(&self, age: Duration, patience: Duration) -> bool {
-        let Ok(_permit) = self.waiting.try_acquire() else { return false };
+    /// Waits up to `patience` until the copy is recent enough to judge a token. Returns whether it is.
+    pub(crate) async fn wait(&self, is_known: bool, patience: Duration) -> bool {
+        // Another node may have created an unknown token a moment ago.
+        let (age, waiting) = if is_known { (LEASE, &self.known) } else { (Duration::ZERO, &self.unknown) };
+        let Ok(_permit) = waiting.try_acquire() else { return false };
         let (arrival, mut renewals) = (Instant::now(), self.renewals.subscribe());
         self.demand.notify_one();
         let covered = renewals.wait_for(|renewals| renewals.confirmed.is_some_and(|since| since + age >= arrival));
@@ -72,5 +82,22 @@ impl Lease {
             }
             let _ = timeout(RENEWAL_INTERVAL, self.demand.notified()).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn flood_of_unknown_tokens_leaves_room_for_known_ones() {
+        let lease = Lease::new();
+        let _flood = lease.unknown.try_acquire_many(UNKNOWN_WAITING_MAX as u32).unwrap();
+        let renew = async {
+            lease.renewals.send_replace(Renewals { confirmed: Some(Instant::now()), pending: None });
+        };
+        let patience = Duration::from_secs(60);
+        let (unknown, known, ()) = tokio::join!(lease.wait(false, patience), lease.wait(true, patience), renew);
+        assert_eq!((unknown, known), (false, true));
     }
 }
