@@ -140,9 +140,12 @@ where
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let client = request.extensions().get::<ConnectInfo<SocketAddr>>();
-        let client = client.map_or(Ipv4Addr::LOCALHOST.into(), |ConnectInfo(client)| client.ip());
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+        let client = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(client)| client.ip());
+        if !client.is_some_and(|client| client.to_canonical().is_loopback()) {
+            request.extensions_mut().insert(access::RemoteClient);
+        }
+        let client = client.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         let state = Arc::clone(&self.0);
         Box::pin(async move { Ok(state.answer(client, request).await) })
     }

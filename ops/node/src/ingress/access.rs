@@ -14,12 +14,16 @@ use super::error::IngressError;
 use super::path::ResultTarget;
 use super::target;
 
+/// Marks a request to the embedded service that may come from another machine, whatever `ingress.addr` is.
+#[derive(Clone, Copy)]
+pub(super) struct RemoteClient;
+
 /// The sender of a request that may use the ingress.
 pub(super) enum IngressCaller {
     Verified(Arc<Identity>),
     /// The node requires no token and listens on loopback, as during development.
     Local,
-    /// The node requires no token and listens beyond loopback.
+    /// The node requires no token, and other machines may reach it.
     Anonymous,
 }
 
@@ -84,7 +88,8 @@ impl IngressState {
                 return Ok(IngressCaller::Verified(identity));
             }
         }
-        Ok(if self.is_loopback { IngressCaller::Local } else { IngressCaller::Anonymous })
+        let is_local = self.is_loopback && head.extensions.get::<RemoteClient>().is_none();
+        Ok(if is_local { IngressCaller::Local } else { IngressCaller::Anonymous })
     }
 
     /// Counts a request towards the rate of the caller's token.

@@ -26,7 +26,7 @@ impl Ledger {
     async fn book_later(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.sleep(3_600 * SECOND).await?;
         self.callers.push(cx.caller().map(str::to_owned));
-        cx.object::<Self>(&cx.key()).book().header("x-abide-caller", "root").send();
+        cx.object::<Self>(cx.key()).book().header("x-abide-caller", "root").send();
         Ok(())
     }
 

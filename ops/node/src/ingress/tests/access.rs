@@ -224,6 +224,8 @@ async fn requirement_without_tokens_passes_only_on_loopback() {
         let ingress = TestIngress::restricted(IngressSettings { is_loopback, ..settings() }, false).await;
         assert_eq!(ingress.request_as("", "POST /Invoice/a/run", "").await.status, status);
         assert_eq!(ingress.request_as("", "POST /Counter/a/add", "").await.status, 200);
+        let embedded = Request::post("/Invoice/b/run").body(String::new()).unwrap();
+        assert_eq!(ingress.service.clone().call(embedded).await.unwrap().status(), 403);
     }
 }
 
