@@ -7,7 +7,7 @@ tools=$PWD/target/lint
 [ -x "$tools/bin/pip" ] || python3 -m venv "$tools"
 "$tools/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
 npm install --prefix "$tools" --silent --no-audit --no-fund --no-package-lock \
-    eslint@9.39.1 @eslint/js@9.39.1 globals@17.15.1 typescript@5.9.3
+    eslint@9.39.1 @eslint/js@9.39.1 globals@17.15.1 typescript@5.9.3 @types/node@26.6.12 playwright-core@1.64.1
 export PATH=$tools/bin:$tools/node_modules/.bin:$PATH NODE_PATH=$tools/node_modules
 
 # The excluded files predate these checks.
@@ -18,5 +18,6 @@ files() {
 files '*.py' | xargs -0 ruff check --no-cache
 files '*.py' ':!tests' | xargs -0 mypy --strict --cache-dir "$tools/mypy"
 files '*.js' '*.mjs' '*.cjs' | xargs -0 eslint --config ops/ci/eslint.config.cjs --max-warnings 0
-files '*.js' '*.mjs' ':!tests' | xargs -0 tsc --noEmit --allowJs --checkJs --strict --skipLibCheck --target es2023 --module es2022
+files '*.js' '*.mjs' ':!tests' | xargs -0 tsc --noEmit --allowJs --checkJs --strict --skipLibCheck --target es2023 --module es2022 \
+    --moduleResolution bundler --baseUrl "$tools/node_modules" --typeRoots "$tools/node_modules/@types" --types node
 shellcheck .ci/run ops/ci/*.sh

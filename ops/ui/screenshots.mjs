@@ -1,5 +1,4 @@
 // Takes the pictures of `screenshots.sh`. It opens forms and questions, but submits none.
-/* global console */
 import process from "node:process";
 import { chromium } from "playwright-core";
 

@@ -12,6 +12,8 @@ use crate::visit::Visit;
 use crate::widget::{self, value};
 use crate::{json, text};
 
+const STALE_VERSION: &str = "AB0419";
+
 fn path(draft: &Draft) -> Address {
     Address::new("/services").join(draft.get("service")).join("state").join(draft.get("key"))
 }
@@ -50,6 +52,14 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
     Ok(if is_conflict { panel.destructive("Keep theirs") } else { panel })
 }
 
+/// Replaces the API's comparison of versions, which the UI does not show.
+fn explain(error: ApiError) -> ApiError {
+    if error.code.as_deref() == Some(STALE_VERSION) {
+        return ApiError::new(error.status, "The object has changed since you opened this form.");
+    }
+    error.at("value")
+}
+
 pub(super) async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiError> {
     let field = draft.get("field");
     let mut change = StateChange { version: Some(draft.get("version").to_owned()), ..StateChange::default() };
@@ -61,8 +71,7 @@ pub(super) async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiEr
         change.set.insert(field.to_owned(), value);
         "Saved"
     };
-    let edited: Edited =
-        parse(&visit.api.send(Method::PATCH, path(draft), &change).await.map_err(|error| error.at("value"))?)?;
+    let edited: Edited = parse(&visit.api.send(Method::PATCH, path(draft), &change).await.map_err(explain)?)?;
     // A queued edit can still fail, and its page shows that.
     Ok(if edited.applied {
         Reply::Done(format!("{done} {field}"))
