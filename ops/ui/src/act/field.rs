@@ -12,8 +12,6 @@ use crate::visit::Visit;
 use crate::widget::{self, value};
 use crate::{json, text};
 
-const STALE_VERSION: &str = "AB0419";
-
 fn path(draft: &Draft) -> Address {
     Address::new("/services").join(draft.get("service")).join("state").join(draft.get("key"))
 }
@@ -54,7 +52,7 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
 
 /// Replaces the API's comparison of versions, which the UI does not show.
 fn explain(error: ApiError) -> ApiError {
-    if error.code.as_deref() == Some(STALE_VERSION) {
+    if error.status == StatusCode::CONFLICT && error.message.contains("expected version") {
         return ApiError::new(error.status, "The object has changed since you opened this form.");
     }
     error.at("value")

@@ -107,7 +107,7 @@ fn partition(visit: &Visit, partition: &Partition) -> Markup {
         tr {
             td class="title" { (partition.id) }
             td data-label="Leader" { @if let Some(leader) = &partition.leader { (widget::badge("busy", leader)) } @else { (widget::badge("bad", "No leader")) } }
-            td class="wide" { @if followers().next().is_none() { span class="hint" { "None" } } @for replica in followers() {
+            td data-label="Followers" { @if followers().next().is_none() { span class="hint" { "None" } } @for replica in followers() {
                 @let node = &replica.node;
                 @match replica.lag {
                     _ if !replica.alive => (widget::badge("bad", &format!("{node} unreachable"))),

@@ -108,7 +108,7 @@ async fn edit_field(process: &Process, browser: &Browser) {
     browser.write("", "value", "[\"chair\"]").await;
     assert_eq!(add("rug").await, 2);
     browser.click("", "Save").await;
-    browser.sees("Couldn't save items").await;
+    browser.sees("Couldn't save items The object has changed").await;
     browser.sees("Theirs, stored now [ \"lamp\", \"rug\" ]").await;
     browser.sees("- \"rug\" + \"chair\"").await;
     browser.click("", "Overwrite theirs").await;
