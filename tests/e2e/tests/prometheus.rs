@@ -29,10 +29,17 @@ fn is_installed() -> bool {
     installed
 }
 
+/// Creates a quota, because its series exist only from then on.
+async fn add_quota(process: &Process) {
+    let request = process.admin.request(hyper::Method::PUT, "/quotas/token/ci");
+    request.header("content-type", "application/json").body(r#"{"requests_per_second":1}"#).ok::<Value>().await;
+}
+
 /// Starts a node and exercises each kind of operation.
 async fn busy() -> (Program, Process) {
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-actors")).env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "200ms");
     let process = program.start();
+    add_quota(&process).await;
     let http = &process.ingress;
     for number in 0..100 {
         http.json(&format!("/Counter/c{}/add", number % 7), 1).ok::<i64>().await;
@@ -196,6 +203,7 @@ async fn counters_are_exported_before_first_event() {
     let place = format!("file://{}", program.path("snapshots").display());
     let program = program.env("ABIDE_SNAPSHOT__TO", place);
     let process = program.start();
+    add_quota(&process).await;
     let page = process.admin.get("/metrics").expect().await.text();
     let is_there =
         |name: &str| page.lines().any(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])));
