@@ -130,7 +130,7 @@ async fn view_role_reads_no_payloads() {
     process.stop();
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_answers_and_stale_read_needs_no_quorum() {
     // One of the four nodes has no replica of the partition.
     let mut cluster = Plan::new(BANK).env("ABIDE_PARTITIONS", "1").start(4).await;

@@ -108,7 +108,7 @@ async fn restate_command_edits_state_unless_it_changed() {
     deposit("a").await;
     std::fs::remove_file(program.path("opened")).unwrap();
     let output = edit.join().unwrap();
-    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("has changed"), "{output:?}");
+    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("Conflict"), "{output:?}");
     assert_eq!(deposit("a").await, 307);
 
     restate.ok("state clear Account/a", &[]);
