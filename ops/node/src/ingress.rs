@@ -378,7 +378,7 @@ impl IngressState {
 
     /// Answers a health check. It needs no token, but lists only the services that the sender may call.
     async fn list_services(&self, directory: &HandlerDirectory, head: &Parts) -> BufferedResponse {
-        let caller = self.authenticate(head).await.ok();
+        let caller = self.authenticate_health_check(head).await;
         let is_visible = |name: &&String| caller.as_ref().is_some_and(|caller| caller.check_service(name).is_ok());
         let names: Vec<_> = directory.public_services.iter().filter(is_visible).collect();
         answer::json(StatusCode::OK, json!({ "services": names }).to_string())

@@ -161,6 +161,8 @@ async fn revoked_token_is_refused_during_failover_and_without_quorum() {
     assert_eq!(statuses(&cluster, leader, &token).await, (503, 503));
     let diagnosis = diagnosis.await.unwrap();
     assert!(diagnosis.document["now"]["not_ready"].is_string(), "{diagnosis:?}");
+    let health = with(&root, cluster.node(leader).ingress.get("/restate/health")).expect().await;
+    assert!(health.text().contains("Counter"), "{health:?}");
     for path in ["/metrics", "/cluster"] {
         let admin = &cluster.node(leader).admin;
         assert_eq!((status(admin, path, &root).await, status(admin, path, "").await), (200, 401));

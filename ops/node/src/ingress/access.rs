@@ -92,6 +92,14 @@ impl IngressState {
         Ok(if is_local { IngressCaller::Local } else { IngressCaller::Anonymous })
     }
 
+    /// Returns the sender of a health check if it may use the ingress. It needs no quorum, so that probes do not time out.
+    pub(super) async fn authenticate_health_check(&self, head: &Parts) -> Option<IngressCaller> {
+        let verified = self.authenticator.authenticate_for_diagnosis(abide_access::bearer(&head.headers)).await;
+        let Some(identity) = verified.ok()? else { return Some(IngressCaller::Anonymous) };
+        permission::check_role(&identity).ok()?;
+        Some(IngressCaller::Verified(identity))
+    }
+
     /// Counts a request towards the rate of the caller's token.
     pub(super) fn count_request(&self, caller: &IngressCaller) -> Result<(), IngressError> {
         let Some(identity) = caller.identity() else { return Ok(()) };
