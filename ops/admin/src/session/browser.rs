@@ -1,8 +1,10 @@
 //! The cookies of a request, and the address under which the browser sees the UI.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use abide_api::ClientAddr;
 use abide_engine::clock;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -32,6 +34,7 @@ pub(super) const LOGIN: CookieKind = CookieKind { name: "abide_login", lifetime_
 pub(super) struct Browser {
     /// The request is a navigation, as opposed to a request by a script.
     pub(super) wants_page: bool,
+    pub(super) address: Option<IpAddr>,
     /// Absent until the cluster has stored its key.
     key: Option<CookieKey>,
     cookies: String,
@@ -55,6 +58,7 @@ impl FromRequestParts<Arc<UiSessions>> for Browser {
         let cookies = request.headers.get_all(header::COOKIE);
         Ok(Self {
             wants_page: text("accept").is_some_and(|accept| accept.contains("text/html")),
+            address: request.extensions.get::<ClientAddr>().map(|client| client.0),
             key: sessions.authenticator.session_key().map(CookieKey),
             cookies: cookies
                 .iter()

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use abide_access::AuditEvent;
 use abide_access::jwt::{JwtError, JwtVerifier, PendingLogin};
 use abide_api::input::unquote;
+use abide_model::access::AuditClass;
 use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{RawQuery, Request, State};
@@ -102,10 +104,24 @@ async fn start(
     from_provider: bool,
     next: &str,
 ) -> Result<Response, SignInFailure> {
-    let Some(identity) = sessions.admit(Some(token)).await? else { return Ok(redirect(next)) };
-    tracing::info!(user = identity.name, role = %identity.role, "a user signed in to the UI");
-    let session = UiSession { id: u64::from_le_bytes(seal::random()), token: token.to_owned(), from_provider };
-    browser.store(&SESSION, &session, redirect(next))
+    let (identity, result) = match sessions.admit(Some(token)).await {
+        Ok(None) => return Ok(redirect(next)),
+        Ok(Some(identity)) => {
+            tracing::info!(user = identity.name, role = %identity.role, "a user signed in to the UI");
+            let session = UiSession { id: u64::from_le_bytes(seal::random()), token: token.to_owned(), from_provider };
+            (Some(identity), browser.store(&SESSION, &session, redirect(next)))
+        }
+        Err(failure) => (None, Err(failure)),
+    };
+    let (status, detail) = match &result {
+        Ok(response) => (response.status().as_u16(), None),
+        Err((status, message)) => (status.as_u16(), Some(message.as_str())),
+    };
+    let (method, path) = if from_provider { ("GET", CALLBACK) } else { ("POST", "/ui/sign-in") };
+    let class = if identity.is_some() { AuditClass::Access } else { AuditClass::Anonymous };
+    let (identity, address) = (identity.as_deref(), browser.address);
+    sessions.authenticator.record(&AuditEvent { class, identity, address, method, path, detail, status });
+    result
 }
 
 fn verifier(sessions: &UiSessions) -> Result<&JwtVerifier, SignInFailure> {

@@ -53,6 +53,9 @@ async fn token_session_ends_with_sign_out_or_revocation() {
     cli.ok("tokens revoke view -y");
     assert_eq!(status("/ui", &second).await, 401);
     assert!(!process.said().contains(&token));
+    let (own, all) = (cli.ok("audit --name view").to_string(), cli.ok("audit").to_string());
+    assert!(own.contains("/ui/sign-in"), "{own}");
+    assert!(all.contains("has no access to the UI") && !all.contains(&token), "{all}");
 }
 
 #[tokio::test]
