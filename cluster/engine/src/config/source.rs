@@ -50,7 +50,11 @@ pub(super) fn parse(
     let mut merged = BTreeMap::new();
     // A program may have a variable such as `ABIDE_LOG` from before that section existed, and must still start.
     let is_released_section = |key: &str| is_section(key, &known) && !super::sections::Sections::NAMES.contains(&key);
-    let is_setting = |setting: &Assignment| known.contains_key(&setting.key) || is_released_section(&setting.key);
+    // Ignoring a misspelled `auth.required` would leave the node open.
+    let is_auth_switch = |key: &str| strsim::levenshtein(key, "auth.required") <= 2;
+    let is_setting = |Assignment { key, .. }: &Assignment| {
+        known.contains_key(key) || is_released_section(key) || is_auth_switch(key)
+    };
     let (named, others): (Vec<_>, Vec<_>) = environment.settings.into_iter().partition(is_setting);
     if let Some(file) = flags.file.as_ref().or(environment.file.as_ref()) {
         for setting in read_file(file, home, &mut faults) {

@@ -157,6 +157,14 @@ fn variable_named_like_an_added_section_is_reported_and_ignored() {
 }
 
 #[test]
+fn misspelled_auth_switch_is_refused() {
+    for name in ["ABIDE_AUTH_REQUIRED", "ABIDE_AUTH__REQUIRE"] {
+        assert!(faults(&[], &[(name, "true")])[0].contains("`auth.required`"), "{name}");
+    }
+    assert_eq!(config(&[], &[("ABIDE_AUTH_TOKEN", "x")]).ignored.len(), 1);
+}
+
+#[test]
 fn unknown_variables_are_reported_and_ignored() {
     let read = config(&[], &[("ABIDE_VERSION", "1.2"), ("ABIDE_PARTITION", "3"), ("ABIDE_PARTITIONS", "4")]);
     let warnings: Vec<_> = read.ignored.iter().map(ToString::to_string).collect();
