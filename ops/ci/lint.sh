@@ -13,7 +13,7 @@ export PATH=$tools/bin:$tools/node_modules/.bin:$PATH NODE_PATH=$tools/node_modu
 # The excluded files predate these checks.
 files() {
     git ls-files -z -- "$@" ':!ops/ui/src/live.js' ':!samples/services/python/service.py' \
-        ':!samples/services/typescript/service.js' ':!tests/e2e/services/client.py' ':!tests/e2e/services/probe.py'
+        ':!samples/services/typescript/service.js' ':!tests/e2e/services/client.*' ':!tests/e2e/services/probe.*'
 }
 files '*.py' | xargs -0 ruff check --no-cache
 files '*.py' ':!tests' | xargs -0 mypy --strict --cache-dir "$tools/mypy"

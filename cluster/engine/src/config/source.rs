@@ -51,7 +51,7 @@ pub(super) fn parse(
     // A program may have a variable such as `ABIDE_LOG` from before that section existed, and must still start.
     let is_released_section = |key: &str| is_section(key, &known) && !super::sections::Sections::NAMES.contains(&key);
     // Ignoring a misspelled `auth.required` would leave the node open.
-    let is_auth_switch = |key: &str| strsim::levenshtein(key, "auth.required") <= 2;
+    let is_auth_switch = |key: &str| levenshtein(key, "auth.required") <= 2;
     let is_setting = |Assignment { key, .. }: &Assignment| {
         known.contains_key(key) || is_released_section(key) || is_auth_switch(key)
     };
