@@ -68,7 +68,7 @@ impl World {
                 false
             }
             Effect::Completed { target, origin, .. } => {
-                *origin = Default::default();
+                **origin = Default::default();
                 self.ended.push(std::mem::take(target));
                 true
             }

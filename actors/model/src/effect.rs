@@ -63,7 +63,7 @@ pub enum Effect {
         /// The result's expiry time. Set only if a request was answered from the record.
         expires_at: Option<Millis>,
         /// Empty if a request was answered from the record.
-        origin: Origin,
+        origin: Box<Origin>,
     },
     /// The answer to a signal, a control command or a refused invocation.
     Answered {

@@ -82,7 +82,7 @@ pub(crate) fn end<V: View>(
     for sink in &row.sinks {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
-    let origin = Origin { withdrawn: !keep, ..Origin::of(row, txn.now()) };
+    let origin = Box::new(Origin { withdrawn: !keep, ..Origin::of(row, txn.now()) });
     txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None, origin });
     if by != By::Turn {
         txn.emit(Effect::Abort { invocation: id, object: voided(row, by) });
@@ -133,7 +133,7 @@ pub(crate) fn complete_at_once<V: View>(
     if let Some(sink) = &invoke.sink {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
-    let origin = Origin { input: Some(invoke.input), headers: invoke.headers, ..Origin::of(&row, txn.now()) };
+    let origin = Box::new(Origin { input: Some(invoke.input), headers: invoke.headers, ..Origin::of(&row, txn.now()) });
     txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None, origin });
     Ok(())
 }
