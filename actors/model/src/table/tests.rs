@@ -206,12 +206,15 @@ fn golden_promises_and_expiries() {
     assert_eq!(key(Expiry::Completion(id(7))).as_ref(), [&due[..], &[1], &invocation].concat());
     assert_eq!(key(Expiry::Journal(id(7))).as_ref(), [&due[..], &[2], &invocation].concat());
     assert_eq!(key(Expiry::State(object("A", "k"))).as_ref(), [&due[..], &[3, b'A', 0, 0, b'k', 0, 0]].concat());
-    for what in [Expiry::Completion(id(7)), Expiry::Journal(id(7)), Expiry::State(object("A", "k"))] {
+    assert_eq!(key(Expiry::Receipt(id(7))).as_ref(), [&due[..], &[4], &invocation].concat());
+    for what in
+        [Expiry::Completion(id(7)), Expiry::Journal(id(7)), Expiry::State(object("A", "k")), Expiry::Receipt(id(7))]
+    {
         let bytes = key(what.clone());
         assert_eq!(Expiries::decode_key(&bytes).unwrap(), ExpiryKey { due: Millis(3), what });
     }
     let mut unknown = key(Expiry::Completion(id(7))).to_vec();
-    unknown[9] = 4;
+    unknown[9] = 5;
     assert!(Expiries::decode_key(&unknown).is_err());
 
     let value = PromiseResult::Value(Value { content: Bytes::from_static(b"5") });

@@ -134,8 +134,9 @@ fn answer(mut stream: TcpStream, answers: &Answers, remembered: &Mutex<Vec<Recei
     let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).unwrap() };
     remembered.lock().unwrap().push(ReceivedRequest { line, body, raw, token });
     let length = text.len();
-    write!(stream, "HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{text}").unwrap();
+    // A probe leaves without reading the body, so both calls may fail.
+    let _ = write!(stream, "HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{text}");
     // A connection that is closed with bytes unread is reset, and the answer may be lost with it.
-    stream.shutdown(Shutdown::Write).unwrap();
+    let _ = stream.shutdown(Shutdown::Write);
     let _ = std::io::copy(&mut reader, &mut std::io::sink());
 }
