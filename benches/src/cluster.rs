@@ -7,22 +7,18 @@
 use std::fs;
 use std::io::Write as _;
 use std::path::PathBuf;
-use std::process::Stdio;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use clap::Parser;
 use serde_json::{Value, json};
 
 use crate::facts::{self, Machine};
 use crate::load::report::Report;
-use crate::node::{self, NodeProcess};
+use crate::nodes::Nodes;
 use crate::process::Reading;
-use crate::role::{self, Role};
+use crate::role;
 use crate::scrape::Page;
 
-/// Timeout for balancing leaders.
-const PATIENCE: Duration = Duration::from_secs(90);
 const PARTITIONS: u32 = 8;
 
 /// Compares a cluster of three nodes with one node.
@@ -115,14 +111,8 @@ fn line(row: &Row, nodes: usize, found: &Found) -> String {
 }
 
 fn run(row: &Row, count: usize, seconds: f64) -> anyhow::Result<Found> {
-    let data = tempfile::Builder::new().prefix("bench-cluster-").tempdir_in(role::scratch()?)?;
-    let mut nodes: Vec<NodeProcess> = Vec::new();
-    for number in 0..count {
-        let join = nodes.first().map(|first| ["--join".to_owned(), first.peer.to_string()]);
-        let more: Vec<String> = join.into_iter().flatten().collect();
-        nodes.push(NodeProcess::start(&node::flags(&data.path().join(format!("n{number}")), PARTITIONS, &more))?);
-    }
-    wait_until_spread(&nodes)?;
+    let program = std::env::current_exe().context("finding this program")?;
+    let nodes = Nodes::start(&program, count, PARTITIONS, &[])?;
     // Warm up.
     load(row, &nodes, 2.0)?;
     let before = look(&nodes)?;
@@ -139,42 +129,12 @@ fn run(row: &Row, count: usize, seconds: f64) -> anyhow::Result<Found> {
     Ok(Found { report, cpu_us, fsyncs })
 }
 
-fn look(nodes: &[NodeProcess]) -> anyhow::Result<Vec<(Reading, Page)>> {
-    nodes.iter().map(|node| Ok((Reading::of(node.pid()), Page::fetch(node.admin)?))).collect()
+fn look(nodes: &Nodes) -> anyhow::Result<Vec<(Reading, Page)>> {
+    nodes.processes.iter().map(|node| Ok((Reading::of(node.pid()), Page::fetch(node.admin)?))).collect()
 }
 
-/// Waits until every partition has a leader and no node exceeds its share by more than one.
-fn wait_until_spread(nodes: &[NodeProcess]) -> anyhow::Result<()> {
-    let (until, groups) = (Instant::now() + PATIENCE, f64::from(PARTITIONS + 1));
-    let share = (groups / nodes.len() as f64).ceil() + 1.0;
-    loop {
-        let mut leads = Vec::new();
-        for node in nodes {
-            leads.push(Page::fetch(node.admin)?.value("abide_partition_leader"));
-        }
-        if (leads.iter().sum::<f64>() - groups).abs() < 0.5 && leads.iter().all(|count| *count <= share) {
-            return Ok(());
-        }
-        if Instant::now() > until {
-            bail!("leaders are not spread: {leads:?}");
-        }
-        std::thread::sleep(Duration::from_millis(250));
-    }
-}
-
-fn load(row: &Row, nodes: &[NodeProcess], seconds: f64) -> anyhow::Result<Report> {
-    let first = nodes.first().context("a cluster has a node")?;
-    let mut command = Role::Load.command()?;
-    command.args(["--target", row.target, "--outstanding", &row.outstanding.to_string(), "--warmup", "0"]);
-    command.args(["--keys", &row.keys.to_string(), "--seconds", &seconds.to_string()]);
-    command.args(["--to", &first.ingress.to_string(), "--admin", &first.admin.to_string()]);
-    command.args(["--pid", &first.pid().to_string()]);
-    for other in &nodes[1..] {
-        command.args(["--also", &other.ingress.to_string()]);
-    }
-    let output = command.stderr(Stdio::inherit()).output().context("running the load generator")?;
-    if !output.status.success() {
-        bail!("the load generator ended with {}", output.status);
-    }
-    Ok(serde_json::from_slice(&output.stdout)?)
+fn load(row: &Row, nodes: &Nodes, seconds: f64) -> anyhow::Result<Report> {
+    let Row { target, outstanding, keys, .. } = row;
+    let flags = format!("--target={target} --outstanding={outstanding} --keys={keys} --warmup=0 --seconds={seconds}");
+    nodes.load(&flags.split(' ').map(str::to_owned).collect::<Vec<_>>())
 }

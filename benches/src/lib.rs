@@ -2,15 +2,17 @@
 //!
 //! Several programs share this library, and each can run as any other (see [`role`]). [`node`] serves the handlers in
 //! [`app`], and [`load`] calls them. [`suite`] compares a matrix of loads with the budgets. [`cluster`], [`growth`] and
-//! [`queues`] measure the cost of replication, large state and long queues.
+//! [`queues`] measure the cost of replication, large state and long queues. [`cost`] compares two builds.
 
 pub mod app;
 pub mod cluster;
+pub mod cost;
 pub mod expiry;
 pub mod facts;
 pub mod growth;
 pub mod load;
 pub mod node;
+mod nodes;
 pub mod process;
 pub mod queues;
 pub mod role;

@@ -52,9 +52,14 @@ pub struct NodeProcess {
 impl NodeProcess {
     /// Starts a node and waits until it is ready.
     pub fn start(flags: &[String]) -> anyhow::Result<Self> {
+        Self::start_program(&std::env::current_exe().context("finding this program")?, flags)
+    }
+
+    /// Like [`NodeProcess::start`], with a benchmark program of any build.
+    pub fn start_program(program: &Path, flags: &[String]) -> anyhow::Result<Self> {
         let started = Instant::now();
         let mut child = Role::Node
-            .command()?
+            .command_of(program)
             .args(flags)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -41,6 +41,19 @@ impl Reading {
         Self { user_us, system_us, write_bytes, waits, threads }
     }
 
+    /// Adds the counters of another process.
+    #[must_use]
+    pub fn plus(mut self, other: Self) -> Self {
+        self.user_us += other.user_us;
+        self.system_us += other.system_us;
+        self.write_bytes += other.write_bytes;
+        self.waits += other.waits;
+        for (name, ns) in other.threads {
+            *self.threads.entry(name).or_default() += ns;
+        }
+        self
+    }
+
     #[must_use]
     pub fn cpu_us(&self) -> u64 {
         self.user_us + self.system_us

@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
-use crate::{cluster, growth, load, node, queues, suite};
+use crate::{cluster, cost, growth, load, node, queues, suite};
 
 pub const VARIABLE: &str = "BENCH_ROLE";
 
@@ -18,6 +18,7 @@ pub enum Role {
     Load,
     Suite,
     Cluster,
+    Cost,
     Growth,
     Queues,
 }
@@ -29,6 +30,7 @@ impl Role {
             Self::Load => "load",
             Self::Suite => "suite",
             Self::Cluster => "cluster",
+            Self::Cost => "cost",
             Self::Growth => "growth",
             Self::Queues => "queues",
         }
@@ -36,9 +38,15 @@ impl Role {
 
     /// Returns a command that runs this executable in this role.
     pub fn command(self) -> anyhow::Result<Command> {
-        let mut command = Command::new(std::env::current_exe().context("where this program is")?);
+        Ok(self.command_of(&std::env::current_exe().context("finding this program")?))
+    }
+
+    /// Returns a command that runs a benchmark program of any build in this role.
+    #[must_use]
+    pub fn command_of(self, program: &Path) -> Command {
+        let mut command = Command::new(program);
         command.env(VARIABLE, self.word());
-        Ok(command)
+        command
     }
 }
 
@@ -46,7 +54,7 @@ impl Role {
 #[must_use]
 pub fn main(own: Role) -> ExitCode {
     let named = std::env::var(VARIABLE).ok();
-    let roles = [Role::Node, Role::Load, Role::Suite, Role::Cluster, Role::Growth, Role::Queues];
+    let roles = [Role::Node, Role::Load, Role::Suite, Role::Cluster, Role::Cost, Role::Growth, Role::Queues];
     let role = named.as_deref().and_then(|named| roles.into_iter().find(|role| role.word() == named));
     let result = match role.unwrap_or(own) {
         // A spawned node exits with its parent.
@@ -54,6 +62,7 @@ pub fn main(own: Role) -> ExitCode {
         Role::Load => load::main(),
         Role::Suite => suite::main(),
         Role::Cluster => cluster::main(),
+        Role::Cost => cost::main(),
         Role::Growth => growth::main(),
         Role::Queues => queues::main(),
     };
@@ -68,6 +77,6 @@ pub fn main(own: Role) -> ExitCode {
 
 /// Returns the default parent of data folders. It is next to the executable because `/tmp` is often not a real disk.
 pub fn scratch() -> anyhow::Result<std::path::PathBuf> {
-    let program = std::env::current_exe().context("where this program is")?;
+    let program = std::env::current_exe().context("finding this program")?;
     Ok(program.parent().map_or_else(|| Path::new(".").to_owned(), Path::to_owned))
 }

@@ -87,6 +87,10 @@ pub struct Args {
     /// Process id of the running node, for CPU, memory and disk figures.
     #[arg(long, requires = "to")]
     pub pid: Option<u32>,
+    /// Process id of another node of the same cluster, whose counters are added. May be repeated.
+    #[arg(long, requires = "pid")]
+    #[serde(default)]
+    pub also_pid: Vec<u32>,
     /// File with a token for both ports. It is read after the node has started.
     #[arg(long)]
     pub token_file: Option<PathBuf>,

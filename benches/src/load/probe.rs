@@ -19,6 +19,8 @@ pub(super) struct Sources {
     pub(super) access: NodeAccess,
     /// The node's process id, if it is local.
     pub(super) node: Option<u32>,
+    /// The process ids of the cluster's other nodes.
+    pub(super) others: Vec<u32>,
     pub(super) device: Option<Device>,
 }
 
@@ -39,7 +41,9 @@ impl Sources {
         Ok(Snapshot {
             at: Instant::now(),
             done: self.done.load(Ordering::Relaxed),
-            node: self.node.map(Reading::of),
+            node: self
+                .node
+                .map(|pid| self.others.iter().map(|other| Reading::of(*other)).fold(Reading::of(pid), Reading::plus)),
             generator: Reading::of(std::process::id()),
             device_bytes: self.device.as_ref().and_then(Device::written),
             page,

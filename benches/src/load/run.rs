@@ -221,6 +221,7 @@ async fn load(args: &Args, connections: usize, node: &Node, device: Option<Devic
         admin: node.admin(),
         access: NodeAccess::read(args)?,
         node: node.pid(),
+        others: args.also_pid.clone(),
         device,
     };
     let watch = sources.watch(from, to);

@@ -1,0 +1,76 @@
+//! A cluster of node processes under load.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use tempfile::TempDir;
+
+use crate::load::report::Report;
+use crate::node::{self, NodeProcess};
+use crate::role::{self, Role};
+use crate::scrape::Page;
+
+/// Timeout for balancing leaders.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// Nodes with fresh data folders. Dropping them kills the processes and deletes the folders.
+pub(crate) struct Nodes {
+    pub(crate) processes: Vec<NodeProcess>,
+    _data: TempDir,
+}
+
+impl Nodes {
+    /// Starts `count` nodes of a benchmark `program`, and waits until their leaderships are spread.
+    pub(crate) fn start(program: &Path, count: usize, partitions: u32, settings: &[String]) -> anyhow::Result<Self> {
+        let data = tempfile::Builder::new().prefix("bench-nodes-").tempdir_in(role::scratch()?)?;
+        let mut processes: Vec<NodeProcess> = Vec::new();
+        for number in 0..count {
+            let join = processes.first().map(|first| format!("--join={}", first.peer));
+            let more: Vec<String> = settings.iter().cloned().chain(join).collect();
+            let flags = node::flags(&data.path().join(format!("n{number}")), partitions, &more);
+            processes.push(NodeProcess::start_program(program, &flags)?);
+        }
+        let nodes = Self { processes, _data: data };
+        nodes.wait_until_spread(partitions)?;
+        Ok(nodes)
+    }
+
+    pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
+        self.processes.iter().map(NodeProcess::pid)
+    }
+
+    /// Waits until every group has a leader and no node exceeds its share by more than one.
+    fn wait_until_spread(&self, partitions: u32) -> anyhow::Result<()> {
+        let (until, groups) = (Instant::now() + PATIENCE, f64::from(partitions + 1));
+        let share = (groups / self.processes.len() as f64).ceil() + 1.0;
+        loop {
+            let count = |node: &NodeProcess| Ok(Page::fetch(node.admin)?.value("abide_partition_leader"));
+            let leads = self.processes.iter().map(count).collect::<anyhow::Result<Vec<f64>>>()?;
+            if (leads.iter().sum::<f64>() - groups).abs() < 0.5 && leads.iter().all(|count| *count <= share) {
+                return Ok(());
+            }
+            if Instant::now() > until {
+                bail!("leaders are not spread: {leads:?}");
+            }
+            std::thread::sleep(Duration::from_millis(250));
+        }
+    }
+
+    /// Runs the load generator with `flags` against all nodes. The report's CPU times are sums over the nodes.
+    pub(crate) fn load(&self, flags: &[String]) -> anyhow::Result<Report> {
+        let (first, others) = self.processes.split_first().context("a cluster needs a node")?;
+        let mut command = Role::Load.command()?;
+        command.args(flags).args([format!("--to={}", first.ingress), format!("--admin={}", first.admin)]);
+        command.arg(format!("--pid={}", first.pid()));
+        for other in others {
+            command.args([format!("--also={}", other.ingress), format!("--also-pid={}", other.pid())]);
+        }
+        let output = command.stderr(Stdio::inherit()).output().context("running the load generator")?;
+        if !output.status.success() {
+            bail!("the load generator ended with {}", output.status);
+        }
+        Ok(serde_json::from_slice(&output.stdout)?)
+    }
+}
