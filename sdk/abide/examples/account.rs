@@ -30,6 +30,10 @@ impl Account {
     }
 }
 
+// Optional: a node is faster with this allocator than with the system's.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> std::process::ExitCode {
     abide::Server::builder().bind::<Account>().serve()
 }
