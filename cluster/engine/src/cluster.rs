@@ -1,7 +1,7 @@
 //! This node's view of the cluster: members, partition leaders and replica progress.
 //!
 //! Membership and the wanted placement come from the meta tables, which every node replicates. The actual state comes from status
-//! reports, which nodes exchange several times a second. The driver updates the view, and all other components read it.
+//! reports, which nodes exchange several times a second. The drivers update the view, and all other components read it.
 
 mod access;
 mod addresses;
@@ -95,6 +95,7 @@ struct ClusterInner {
     /// Highest index of each partition that is known to be applied somewhere.
     applied: Mutex<BTreeMap<PartitionId, u64>>,
     wanted: RwLock<Arc<Wanted>>,
+    wanted_revision: AtomicU64,
     saved: Mutex<BTreeMap<PartitionId, Saved>>,
     backup: Mutex<BackupStatus>,
     /// The latest known cut.
@@ -214,6 +215,7 @@ impl Cluster {
             leaders: RwLock::default(),
             applied: Mutex::default(),
             wanted: RwLock::default(),
+            wanted_revision: AtomicU64::new(0),
             saved: Mutex::default(),
             backup: Mutex::default(),
             cut: AtomicU64::new(0),
@@ -461,8 +463,17 @@ impl Cluster {
     pub fn set_wanted(&self, wanted: Wanted) {
         self.0.quotas.configure(&wanted.settings);
         self.0.access.note_row(&wanted.access);
-        *self.0.wanted.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(wanted);
+        let mut current = self.0.wanted.write().unwrap_or_else(PoisonError::into_inner);
+        *current = Arc::new(wanted);
+        // The lock is still held, so no thread sees the new tables with the old revision.
+        self.0.wanted_revision.fetch_add(1, Ordering::Release);
+        drop(current);
         self.changed();
+    }
+
+    /// Returns a number that grows with each [`Cluster::set_wanted`].
+    pub(crate) fn wanted_revision(&self) -> u64 {
+        self.0.wanted_revision.load(Ordering::Acquire)
     }
 
     pub fn record_status(&self, node: NodeId, status: NodeStatus) {

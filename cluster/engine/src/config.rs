@@ -6,6 +6,7 @@
 //! The first paragraph of a setting's doc comment becomes its text in `--help` and `ops/abide.toml`.
 
 mod auth;
+mod drivers;
 mod fault;
 mod jwt;
 mod log;
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::tracing::*;
 pub use auth::Auth;
+pub use drivers::Drivers;
 pub use fault::{ConfigError, Fault};
 pub use jwt::*;
 pub use log::*;
@@ -50,10 +52,10 @@ pub struct Config {
     /// Folder for the node's databases. The node creates it if necessary.
     pub data: PathBuf,
     /// Number of partitions, 1 to 1023. It cannot change once the data folder exists. If it is not set, an existing
-    /// folder keeps its number.
+    /// folder keeps its number, and a new cluster gets 8, or 32 on a machine with at least 8 processors.
     ///
-    /// Fewer partitions are faster on one node, and more spread better over a cluster. The default allows eight leaders and costs
-    /// about a tenth of the flow throughput of a single partition. Idle partitions cost almost nothing.
+    /// Fewer partitions are faster on one driver, and more spread better over drivers and nodes. Eight cost about a tenth of the
+    /// flow throughput of a single partition. Idle partitions cost almost nothing.
     pub partitions: u32,
     /// The listener for client requests.
     pub ingress: Ingress,
@@ -223,7 +225,7 @@ pub struct Snapshot {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Maximum number of requests queued for the log, and likewise for a handler thread. Further requests get 429.
+    /// Maximum number of requests queued for a driver, and likewise for a handler thread. Further requests get 429.
     pub outstanding: u32,
     /// Maximum number of flows with a running attempt. Further flows wait in the log.
     pub flows: u32,
@@ -375,7 +377,7 @@ impl Config {
     /// Returns the number of partitions that an existing data folder must have, or `None` if any number is accepted.
     #[must_use]
     pub fn required_partitions(&self) -> Option<u32> {
-        (self.cluster.partitions_given || self.partitions != PARTITIONS_DEFAULT).then_some(self.partitions)
+        (self.cluster.partitions_given || self.partitions != drivers::default_partitions()).then_some(self.partitions)
     }
 
     /// Returns the address ranges in which deployments are allowed.
@@ -403,7 +405,7 @@ impl Default for Config {
         Self {
             ignored: Vec::new(),
             data: PathBuf::from("abide-data"),
-            partitions: PARTITIONS_DEFAULT,
+            partitions: drivers::default_partitions(),
             ingress: Ingress::default(),
             admin: Admin::default(),
             peer: Peer::default(),
@@ -720,8 +722,6 @@ impl Config {
         faults
     }
 }
-
-const PARTITIONS_DEFAULT: u32 = 8;
 
 pub(crate) const LEADER_PATIENCE: Duration = Duration::from_secs(30);
 

@@ -1,4 +1,5 @@
-//! The driver: one thread that runs the log and the tables of all partitions of a node.
+//! A driver: one thread that runs the logs and the tables of its share of a node's partitions. [`shared`] lists everything that
+//! the drivers of a node have in common.
 //!
 //! Each pass of its loop receives events, turns them into entries and writes all entries with one fsync. It then applies
 //! committed entries and dispatches effects and answers. Events that arrive during the fsync form the next batch, so batches grow
@@ -21,6 +22,7 @@ mod event;
 mod fatal;
 mod gauges;
 mod host;
+mod index;
 #[cfg(feature = "testing")]
 pub(crate) mod inspect;
 mod load;
@@ -31,6 +33,7 @@ mod requests;
 #[cfg(feature = "testing")]
 mod rule;
 mod settings;
+mod shared;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +42,6 @@ use abide_host::{Completion, HostEvent, HostHandle};
 use abide_model::command::Body;
 use abide_model::effect::Effect;
 use abide_model::id::{PartitionId, ReplicaId};
-use abide_model::quota::FLOW_MEMORY;
 use abide_partition::{Dropped, Input, Message, Output};
 use abide_sdk::Registry;
 use abide_storage::{LogStore, StateStore};
@@ -50,18 +52,19 @@ use crate::cluster::{Cluster, FrameSender};
 use crate::deployments::Deployments;
 use crate::metrics::{Completions, DriverMetrics};
 use crate::schedule::Runner;
-use attempts::Attempts;
+use attempts::{AttemptBudgets, Attempts};
 pub(crate) use attempts::{AttemptEvent, Lender, Loan, LoanEvent, attempt_of};
-use disk::{Disk, LogFetch};
+use disk::{Disk, LogFetch, LogWriter};
 use due::Due;
 pub(crate) use event::Event;
 pub use event::{DriverHandle, Events};
 pub use fatal::Fatal;
 use gauges::Gauges;
 use host::HostQueue;
-use peers::Peers;
+use index::DriverIndex;
 pub use peers::Unsaved;
 pub(crate) use peers::{PeerInput, decode_frame};
+use peers::{Peers, StatusBoard};
 pub(crate) use replicas::{FinishedExport, Load, Loaded, Sending, SnapshotSender};
 use replicas::{Presence, Replicas, Review};
 use requests::Requests;
@@ -69,13 +72,14 @@ pub(crate) use requests::{Query, SendCopy};
 #[cfg(feature = "testing")]
 pub use rule::Rule;
 pub use settings::{DriverSettings, FOUNDER, Writers};
+use shared::Shared;
 
 /// Events that one pass takes from each queue, so that a flood cannot delay the fsync.
 const EVENTS_PER_PASS_MAX: usize = 4096;
 /// Time the driver waits for a batch before it continues without it. Peers do not notice a pause of less than one tick.
 const WRITE_TIMEOUT: Duration = due::TICK;
 
-/// The components that the driver communicates with.
+/// The components that the drivers communicate with.
 pub struct Surroundings {
     pub events: Events,
     pub host: HostHandle,
@@ -114,47 +118,69 @@ struct DriverInputs {
 }
 
 impl<L: LogStore, S: StateStore> Driver<L, S> {
-    /// Opens all replicas that `log` and `state` hold. The founding node starts with a replica of every group.
-    pub fn open(
+    /// Opens one driver for each queue of [`Surroundings::events`], with the replicas that `log` and `state` hold. The founding
+    /// node starts with a replica of every group.
+    pub fn open_all(
         log: L,
         state: &Arc<S>,
         settings: DriverSettings,
         surroundings: Surroundings,
         registry: &Registry,
-    ) -> Result<Self, Fatal> {
+    ) -> Result<Vec<Self>, Fatal> {
         let Surroundings { events, host, cluster, post, snapshots, lender, unsaved, deployments } = surroundings;
-        let Events { events, mail, activity } = events;
-        let now = Instant::now();
+        let Events { events, mail, siblings, activity } = events;
+        let (count, now) = (siblings.drivers(), Instant::now());
         let metrics = Arc::new(DriverMetrics::new(settings.partitions));
-        let runner = Runner::new(registry.clone(), settings.retention).with_tracer(host.tracer());
-        let mut driver = Self {
-            inputs: DriverInputs { events, peers: mail, ended: false },
-            host: HostQueue::new(host),
-            disk: Disk::new(log, settings.writers, &cluster, &metrics, now),
-            requests: Requests::new(Completions::new(registry, &activity)),
-            attempts: Attempts::new(settings.attempts, registry, lender, &cluster, &metrics),
-            peers: Peers::new(&settings, post, unsaved, &cluster, &metrics, now),
-            due: Due::new(runner, &cluster, &metrics, now),
-            gauges: Gauges::new(settings.partitions, &cluster, &metrics, now),
-            replicas: Replicas::new(settings, state, snapshots, deployments, &cluster, &metrics, now),
-            #[cfg(feature = "testing")]
-            canary: None,
-        };
-        driver.replicas.open_all(&mut driver.disk)?;
-        driver.publish_meta()?;
-        Ok(driver)
+        let logs = LogWriter::start(log, count, settings.writers, &metrics);
+        let queues = siblings.clone();
+        let budgets = AttemptBudgets::shared(&settings, registry, count, move |driver| queues.wake(driver));
+        let shared = Shared { settings, cluster, metrics, siblings, board: StatusBoard::new(count), budgets };
+        let Shared { settings, cluster, metrics, .. } = &shared;
+        let mut drivers = Vec::with_capacity(count);
+        for (number, ((events, peers), log)) in events.into_iter().zip(mail).zip(logs).enumerate() {
+            let index = DriverIndex { number, count };
+            let runner = Runner::new(registry.clone(), settings.retention).with_tracer(host.tracer());
+            let mut driver = Self {
+                inputs: DriverInputs { events, peers, ended: false },
+                host: HostQueue::new(host.clone()),
+                disk: Disk::new(log, index, cluster, metrics),
+                requests: Requests::new(Completions::new(registry, &activity)),
+                attempts: Attempts::new(&shared, index, registry, lender.clone()),
+                peers: Peers::new(&shared, index, post.clone(), unsaved.clone(), now),
+                due: Due::new(runner, cluster, metrics, now),
+                gauges: Gauges::new(cluster, metrics, now),
+                replicas: Replicas::new(&shared, index, state, snapshots.clone(), deployments.clone(), now),
+                #[cfg(feature = "testing")]
+                canary: None,
+            };
+            driver.replicas.open_all(&mut driver.disk)?;
+            driver.replicas.publish_meta(&driver.host)?;
+            driver.replicas.follow_node()?;
+            drivers.push(driver);
+        }
+        Ok(drivers)
     }
 
     /// Starts a restored node at the `level` of its data directory, so that its outboxes are delivered under the rules that
     /// accepted them. Call this before [`Driver::run`].
     ///
     /// Does nothing on a member of a cluster, where the directory's level is only an upper bound.
-    pub fn adopt_restored_level(&mut self, level: u32) -> Result<(), Fatal> {
-        self.replicas.adopt_restored_level(level, &self.host)
+    pub fn adopt_restored_level(drivers: &mut [Self], cluster: &Cluster, level: u32) -> Result<(), Fatal> {
+        let has_replicas = drivers.iter().any(|driver| driver.replicas.iter().next().is_some());
+        let is_alone = has_replicas && drivers.iter().all(|driver| driver.replicas.are_all_alone());
+        if is_alone && cluster.wanted().nodes.is_empty() {
+            for driver in drivers {
+                driver.replicas.raise_features(level)?;
+                driver.host.handle().format().set_features(level);
+            }
+        }
+        Ok(())
     }
 
-    /// Runs until [`DriverHandle::stop`], then writes a final checkpoint. Calls `ready` once every partition without other voters
-    /// leads.
+    /// Runs until [`DriverHandle::stop`], then writes a final checkpoint.
+    ///
+    /// Calls `ready` once each of its partitions without other voters leads. `ready` must wait for the node's other drivers,
+    /// because attempts need the deployments that the first driver replays.
     ///
     /// After an error, keep the driver until the process ends, because closing a failed database can block.
     pub fn run(&mut self, ready: impl FnOnce()) -> Result<(), Fatal> {
@@ -162,35 +188,35 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     }
 
     fn run_until_stopped(&mut self, ready: impl FnOnce()) -> Result<(), Fatal> {
-        self.lead()?;
+        self.replay()?;
         ready();
         while !self.inputs.ended {
             self.wait()?;
             self.step()?;
         }
         // Finish only the write in flight. Unwritten batches were never acknowledged, so they may be dropped.
-        self.disk.store()?;
+        self.disk.finish()?;
         self.finish_write(Duration::ZERO)?;
         self.host.flush();
         self.replicas.close()
     }
 
     /// Elects every replica that is the only voter of its group, and replays its log.
-    pub(crate) fn lead(&mut self) -> Result<(), Fatal> {
+    fn replay(&mut self) -> Result<(), Fatal> {
         self.replicas.campaign_where_alone()?;
         // Reads must wait, because the tables are complete only after the whole log is committed again.
         while self.replicas.any_dirty() || self.disk.is_writing() {
             self.pump()?;
             self.finish_write(WRITE_TIMEOUT)?;
         }
-        self.publish_meta()?;
-        self.attempts.start_due(&self.replicas, &mut self.host)?;
+        self.replicas.publish_meta(&self.host)?;
         self.host.flush();
         Ok(())
     }
 
     /// Runs one pass without waiting for events.
     pub(crate) fn step(&mut self) -> Result<(), Fatal> {
+        self.replicas.follow_node()?;
         self.take_events()?;
         if self.due.take_tick() {
             self.tick()?;
@@ -205,7 +231,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.host.flush();
         self.replicas.take_exports()?;
         self.replicas.begin_checkpoints()?;
-        self.publish_meta()?;
+        self.replicas.publish_meta(&self.host)?;
         self.peers.report_status(self.inputs.ended, &self.disk, &mut self.replicas, &self.attempts)?;
         self.review_replicas()?;
         self.peers.flush();
@@ -238,6 +264,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         let alone = self.peers.is_alone();
         self.disk.set_inline(alone);
         self.replicas.tick(alone)?;
+        self.replicas.retry_fetches(&mut self.disk)?;
         self.requests.drop_abandoned();
         self.replicas.check_disk(&mut self.disk)?;
         self.replicas.poll_snapshots()?;
@@ -253,10 +280,10 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         }
         let events = if self.accepts_events() { self.inputs.events.clone() } else { crossbeam_channel::never() };
         let (peers, checkpoints, writes) =
-            (self.inputs.peers.clone(), self.replicas.checkpoint_reports(), self.disk.reports());
+            (self.inputs.peers.clone(), self.replicas.checkpoint_reports().clone(), self.disk.reports().clone());
         crossbeam_channel::select! {
             recv(events) -> event => self.on_event(event.unwrap_or(Event::Stop)),
-            // Both queues disconnect together, so the arm above stops the loop.
+            // The drivers keep this queue connected.
             recv(peers) -> input => input.map_or(Ok(()), |input| self.on_peer_input(input)),
             recv(checkpoints) -> report => self.replicas.on_checkpoint(report.map_err(|_| Fatal::CheckpointThread)?),
             recv(writes) -> report => self.disk.on_report(report.map_err(|_| Fatal::LogThread)?),
@@ -326,6 +353,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 Ok(())
             }
             PeerInput::Cut { number } => peers.join_cut(number, replicas),
+            PeerInput::Wake => Ok(()),
         }
     }
 
@@ -410,8 +438,12 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             Output::Deliver { to, delivery } => peers.propose(to, Body::Deliver(delivery), replicas)?,
             Output::Acknowledge { to, ack } => due.add_ack(to, ack),
             Output::Applied { index, commands } => replicas.on_applied(id, index, commands),
-            Output::Leading { term } => replicas.lead(id, term, host)?,
+            Output::Leading { term } => {
+                peers.on_leader_change();
+                replicas.lead(id, term, host)?;
+            }
             Output::Following { term, leader } => {
+                peers.on_leader_change();
                 let was_leading = replicas.follow(id, term, leader);
                 if was_leading {
                     self.abandon(id);
@@ -478,13 +510,6 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         }
     }
 
-    fn publish_meta(&mut self) -> Result<(), Fatal> {
-        if let Some(wanted) = self.replicas.publish_meta(&self.host)? {
-            self.attempts.set_flow_memory(wanted.number(&FLOW_MEMORY));
-        }
-        Ok(())
-    }
-
     /// Returns whether `replica` exists on this node. Creates it when its group addresses it for the first time.
     fn ensure_replica(&mut self, id: PartitionId, replica: ReplicaId) -> Result<bool, Fatal> {
         match self.replicas.presence(id, replica) {
@@ -523,6 +548,17 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.requests.abandon(id, &self.replicas, &mut self.host);
         self.attempts.abandon(id, &self.replicas);
         self.host.broadcast(|| HostEvent::Lost { partition: id });
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl<L: LogStore, S: StateStore> Driver<L, S> {
+    /// Prepares a driver whose caller runs the passes.
+    pub(crate) fn lead(&mut self) -> Result<(), Fatal> {
+        self.replay()?;
+        self.attempts.start_due(&self.replicas, &mut self.host)?;
+        self.host.flush();
+        Ok(())
     }
 }
 

@@ -42,7 +42,6 @@ use abide_sdk::service::Kind;
 use bytes::Bytes;
 use prost::Message as _;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 
 use self::find::Indexes;
 use self::limiter::Limiter;
@@ -298,11 +297,7 @@ impl Engine {
     }
 
     /// Queues a state edit after the object's earlier exclusive invocations. Returns like [`Engine::call`].
-    pub fn edit(
-        &self,
-        object: ObjectId,
-        edit: &StateEdit,
-    ) -> Result<(InvocationId, oneshot::Receiver<Result<Completion, Refusal>>), EngineError> {
+    pub fn edit(&self, object: ObjectId, edit: &StateEdit) -> Result<(InvocationId, Pending), EngineError> {
         let service = self.0.registry.get(&object.service);
         let service = service.ok_or_else(|| EngineError::UnknownService { service: object.service.clone() })?;
         let descriptor = service.descriptor();

@@ -163,7 +163,7 @@ pub(crate) fn open_alone<L: LogStore>(
         unsaved: None,
         deployments: None,
     };
-    let driver = Driver::open(log, state, settings, surroundings, &registry)?;
+    let driver = Driver::open_all(log, state, settings, surroundings, &registry)?.remove(0);
     Ok((driver, Engine::new(registry, handle, host.handle(), partitions, retention, cluster, None)))
 }
 
@@ -306,7 +306,7 @@ impl Headless {
     #[must_use]
     pub fn call(&self, key: &str, handler: &str, input: &str) -> Option<Result<String, String>> {
         let (_, receiver) = self.engine.call(Self::request(key, handler, input, None)).unwrap();
-        Some(match receiver.blocking_recv().ok()? {
+        Some(match receiver.into_receiver().blocking_recv().ok()? {
             Ok(completion) => match completion.outcome.kind.unwrap() {
                 OutcomeKind::Success(value) => Ok(String::from_utf8(value.to_vec()).unwrap()),
                 OutcomeKind::Failure(failure) => Err(failure.message),

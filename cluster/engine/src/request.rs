@@ -1,21 +1,20 @@
 //! Requests to the engine, with their results and errors.
 
 mod freshness;
+mod pending;
 pub mod permission;
 
-use abide_host::{Completion, Refusal};
+use abide_host::Refusal;
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::Header;
 use bytes::Bytes;
-use tokio::sync::oneshot;
 
 use crate::config;
 pub use abide_host::Retention;
 pub use freshness::{Freshness, UnknownFreshness};
-
-/// Receives the result of a call. A dropped sender means that the outcome is unknown.
-pub type Pending = oneshot::Receiver<Result<Completion, Refusal>>;
+pub use pending::Pending;
+pub(crate) use pending::ResultReceiver;
 
 /// A request to invoke a handler.
 #[derive(Clone, Debug, Default, PartialEq)]

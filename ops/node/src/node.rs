@@ -5,6 +5,7 @@
 
 mod certificates;
 mod disk;
+mod drivers;
 mod ports;
 mod runtimes;
 mod second_cluster;
@@ -15,7 +16,6 @@ mod without_otlp;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use abide_engine::client::LocalTransport;
@@ -171,7 +171,7 @@ pub struct Node {
     peers: Peers,
     host: Host,
     driver: DriverHandle,
-    driver_thread: JoinHandle<()>,
+    driver_threads: drivers::DriverThreads,
     exporter: Option<ExportThread>,
 }
 
@@ -283,9 +283,7 @@ impl Node {
         if self.runtimes.peers.handle().block_on(async { timeout(ABANDON_TIME, self.peers.stop()).await }).is_err() {
             tracing::warn!("abandoning connections to other nodes that did not close in time");
         }
-        if self.driver_thread.join().is_err() {
-            tracing::error!("the driver panicked; the next start replays the log");
-        }
+        self.driver_threads.join();
         if let Some(exporter) = self.exporter {
             let left = (RETIRE_TIME.max(delay) + DRAIN_TIME).saturating_sub(begun.elapsed());
             exporter.flush(left.clamp(ABANDON_TIME, FLUSH_TIME));

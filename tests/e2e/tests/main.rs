@@ -30,6 +30,7 @@ mod cluster_year;
 mod control;
 mod credentials;
 mod deployments;
+mod drivers;
 mod flow_resume;
 mod full_disk;
 mod history;

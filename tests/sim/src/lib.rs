@@ -37,5 +37,5 @@ mod workload;
 
 pub use canary::Canary;
 pub use counts::EventCounts;
-pub use run::{SeedReport, aim, run};
+pub use run::{SeedReport, aim, run, run_with_drivers};
 pub use violation::{Invariant, Violation};

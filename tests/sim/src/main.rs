@@ -31,6 +31,9 @@ struct SimArguments {
     /// Run a canary's scenario without the bug
     #[arg(long, value_name = "CANARY", conflicts_with = "canary")]
     keep: Option<Canary>,
+    /// Drivers per node, instead of a random number
+    #[arg(long, conflicts_with_all = ["canary", "keep"], value_parser = clap::value_parser!(u8).range(1..=8))]
+    drivers: Option<u8>,
     /// Print the nodes' logs; with RUST_LOG=debug also every committed entry
     #[arg(long)]
     verbose: bool,
@@ -79,7 +82,10 @@ fn run_seed(arguments: &SimArguments, seed: u64) -> SeedReport {
     let (report, flag) = match (arguments.canary, arguments.keep) {
         (Some(canary), _) => (sim::aim(seed, canary, true), format!(" --canary {}", canary.name())),
         (None, Some(canary)) => (sim::aim(seed, canary, false), format!(" --keep {}", canary.name())),
-        (None, None) => (sim::run(seed), String::new()),
+        (None, None) => match arguments.drivers {
+            Some(drivers) => (sim::run_with_drivers(seed, drivers), format!(" --drivers {drivers}")),
+            None => (sim::run(seed), String::new()),
+        },
     };
     if arguments.seeds == 1 {
         println!("{}\ntrace {:016x}", report.scenario, report.trace_hash);

@@ -40,6 +40,15 @@ pub fn run(seed: u64) -> SeedReport {
     play(Scenario::draw(seed))
 }
 
+/// Like [`run`], with `drivers` on each node and at least as many partitions.
+#[must_use]
+pub fn run_with_drivers(seed: u64, drivers: u8) -> SeedReport {
+    let mut scenario = Scenario::draw(seed);
+    scenario.driver_count = drivers.into();
+    scenario.partition_count = scenario.partition_count.max(drivers.into());
+    play(scenario)
+}
+
 /// Runs the scenario that exposes `canary`. It must pass unless the canary `is_active`.
 #[must_use]
 pub fn aim(seed: u64, canary: Canary, is_active: bool) -> SeedReport {

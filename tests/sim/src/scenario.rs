@@ -25,6 +25,7 @@ pub(crate) struct Scenario {
 
     pub(crate) node_count: usize,
     pub(crate) partition_count: u32,
+    pub(crate) driver_count: usize,
     pub(crate) join_gap_ms: u64,
     /// Whether each join, and the storm, waits until the earlier nodes have their replicas.
     pub(crate) settles: bool,
@@ -140,6 +141,7 @@ impl Scenario {
             calm_ms: 10_000,
             node_count: 3,
             partition_count: 2,
+            driver_count: 1,
             join_gap_ms: 200,
             settles: true,
             overlay_bytes: 64 << 10,
@@ -174,6 +176,7 @@ impl Scenario {
             calm_ms: 120_000,
             node_count: rng.pick(&[1, 1, 2, 3, 3, 3, 3, 4, 5]),
             partition_count: rng.pick(&[1, 2, 2, 3]),
+            driver_count: Rng::stream(seed, "drivers").pick(&[1, 2, 3]),
             join_gap_ms: rng.pick(&[200, 200, 4_000]),
             settles: rng.chance(5_000),
             overlay_bytes: rng.pick(&[16 << 10, 64 << 10, 1 << 20]),
@@ -342,6 +345,7 @@ impl Scenario {
 
     pub(crate) fn configure(&self, plan: &mut ClusterPlan) {
         plan.partitions = self.partition_count;
+        plan.drivers = self.driver_count;
         plan.overlay_bytes = self.overlay_bytes;
         plan.tail_bytes = self.tail_bytes;
         plan.checkpoint_interval = Duration::from_millis(self.checkpoint_ms);

@@ -1,4 +1,4 @@
-//! Top-level sections that are not fields of [`Config`].
+//! Top-level settings and sections that are not fields of [`Config`].
 //!
 //! `Config` cannot gain fields, because released programs destructure it. It holds these sections inside
 //! [`ClusterConfig`], whose type programs cannot name. Files, flags and variables still have them at the top level.
@@ -9,8 +9,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Admin, Auth, ClusterConfig, Config, Deployments, Handlers, Ingress, Limits, Log, Peer, Retention, Retry, Snapshot,
-    Sql, Storage, Tracing,
+    Admin, Auth, ClusterConfig, Config, Deployments, Drivers, Handlers, Ingress, Limits, Log, Peer, Retention, Retry,
+    Snapshot, Sql, Storage, Tracing,
 };
 
 /// Records a fault for the key, with the message, unless the condition holds.
@@ -33,13 +33,13 @@ macro_rules! sections {
 
         impl Config {
             $(
-                #[doc = concat!("Returns the settings of the section `", stringify!($name), "`.")]
+                #[doc = concat!("Returns the settings under `", stringify!($name), "`.")]
                 #[must_use]
                 pub fn $name(&self) -> &$Section {
                     &self.cluster.sections.$name
                 }
 
-                #[doc = concat!("Returns the settings of the section `", stringify!($name), "` for changing.")]
+                #[doc = concat!("Returns the settings under `", stringify!($name), "` for changing.")]
                 pub fn $name_mut(&mut self) -> &mut $Section {
                     &mut self.cluster.sections.$name
                 }
@@ -87,6 +87,7 @@ sections! {
         deployments: Deployments,
     }
     added {
+        drivers, drivers_mut: Drivers,
         auth, auth_mut: Auth,
         log, log_mut: Log,
         tracing, tracing_mut: Tracing,

@@ -12,7 +12,10 @@ pub(super) fn descriptions() -> Vec<(String, String)> {
     let settings = SchemaSettings::default().for_serialize().with(|settings| settings.inline_subschemas = true);
     let mut generator = settings.into_generator();
     let schemas = [generator.root_schema_for::<Config>(), generator.root_schema_for::<Sections>()];
-    schemas.iter().flat_map(|schema| describe_section("", schema.as_value())).collect()
+    let mut all: Vec<_> = schemas.iter().flat_map(|schema| describe_section("", schema.as_value())).collect();
+    // TOML needs the top-level keys before the first section.
+    all.sort_by_key(|(key, _)| key.contains('.'));
+    all
 }
 
 fn describe_section(prefix: &str, section: &Value) -> Vec<(String, String)> {
@@ -33,7 +36,9 @@ fn describe_section(prefix: &str, section: &Value) -> Vec<(String, String)> {
 /// Returns the default configuration as commented TOML. `ops/abide.toml` is a copy.
 #[must_use]
 pub fn annotated_defaults() -> String {
-    let known = known();
+    let mut known = known();
+    // The file must be the same on every machine.
+    known.insert("partitions".to_owned(), super::drivers::PARTITIONS_SMALL.into());
     let mut out = String::from(
         "# The settings of an Abide node with their defaults. Later sources win: this file (--config FILE or\n\
          # ABIDE_CONFIG), the environment (ABIDE_SECTION__KEY), flags (--section.key VALUE).\n",

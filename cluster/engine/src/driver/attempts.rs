@@ -1,7 +1,8 @@
 //! Starts the attempts of flows and retried turns, on this node or on one that has their code.
 //!
-//! An attempt needs a slot under its concurrency [`limits`] and then room in a [`memory`] budget.
+//! An attempt needs a slot under its concurrency [`limits`] and then room in a [`memory`] budget. Both hold for the whole node.
 
+mod budgets;
 mod limits;
 mod loans;
 mod memory;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use abide_host::HostEvent;
 use abide_model::id::{InvocationId, PartitionId};
+use abide_model::quota::FLOW_MEMORY;
 use abide_model::table::Invocations;
 use abide_model::view::View as _;
 use abide_sdk::Registry;
@@ -19,23 +21,30 @@ use abide_storage::StateStore;
 
 use super::fatal::{Fatal, check_read};
 use super::host::HostQueue;
+use super::index::DriverIndex;
 use super::load;
 use super::replicas::Replicas;
+use super::shared::Shared;
 use crate::cluster::Cluster;
 use crate::cluster::wire::CodeStatus;
 use crate::metrics::DriverMetrics;
-use limits::ConcurrencyLimits;
+pub(super) use budgets::{AttemptBudgets, SharedBudgets};
 use loans::Loans;
 pub(crate) use loans::{AttemptEvent, Lender, Loan, LoanEvent, attempt_of};
-use memory::AttemptMemory;
 
 /// Attempts whose journals one pass reads, so that a restart with many flows does not delay other requests.
 const STARTS_PER_PASS_MAX: usize = 256;
 
 pub(super) struct Attempts {
     due: VecDeque<InvocationId>,
-    limits: ConcurrencyLimits,
-    memory: AttemptMemory,
+    driver: DriverIndex,
+    budgets: SharedBudgets,
+    /// See [`limits::ConcurrencyLimits::needs_targets`].
+    needs_targets: bool,
+    /// Whether an attempt of any driver waited for memory when this one last checked.
+    lacks_memory: bool,
+    /// The revision of the cluster's settings that set the memory of flows.
+    meta_revision: u64,
     loans: Loans,
     /// Cleared when the node begins to stop.
     may_borrow: bool,
@@ -44,18 +53,16 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
-    pub(super) fn new(
-        max: usize,
-        registry: &Registry,
-        lender: Option<Lender>,
-        cluster: &Cluster,
-        metrics: &Arc<DriverMetrics>,
-    ) -> Self {
+    pub(super) fn new(shared: &Shared, driver: DriverIndex, registry: &Registry, lender: Option<Lender>) -> Self {
+        let Shared { budgets, cluster, metrics, .. } = shared;
         Self {
             due: VecDeque::new(),
-            limits: ConcurrencyLimits::new(max, registry),
-            memory: AttemptMemory::new(registry),
-            loans: Loans::new(registry, lender),
+            driver,
+            budgets: Arc::clone(budgets),
+            needs_targets: budgets.lock().limits.needs_targets(),
+            lacks_memory: false,
+            meta_revision: 0,
+            loans: Loans::new(registry, lender, driver.count),
             may_borrow: true,
             cluster: cluster.clone(),
             metrics: Arc::clone(metrics),
@@ -72,7 +79,7 @@ impl Attempts {
 
     /// Returns the time until the next check for free memory, if an attempt waits for it.
     pub(super) fn time_to_poll(&self) -> Option<Duration> {
-        self.memory.has_waiters().then_some(memory::POLL_INTERVAL)
+        self.lacks_memory.then_some(memory::POLL_INTERVAL)
     }
 
     /// Starts the due attempts. Call it after a whole batch is applied, so that each attempt has its complete journal and those
@@ -82,24 +89,38 @@ impl Attempts {
         replicas: &Replicas<impl StateStore>,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
-        while let Some(invocation) = self.memory.next() {
+        while let Some(invocation) = self.poll_budgets(replicas) {
             self.start(invocation, replicas, host)?;
         }
         for _ in 0..STARTS_PER_PASS_MAX {
             let Some(invocation) = self.due.pop_front() else { break };
             let partition = replicas.partition_of(invocation.partition_key);
-            let target = if self.limits.needs_targets() && replicas.leads(partition) {
+            let target = if self.needs_targets && replicas.leads(partition) {
                 check_read(partition, replicas.view(partition).get::<Invocations>(&invocation))?
                     .and_then(|row| row.target)
             } else {
                 None
             };
             let target = target.as_ref().map(|target| (target.service.as_str(), target.handler.as_str()));
-            if self.limits.start(invocation, target) {
+            let has_slot = self.budgets.lock().limits.start(invocation, target);
+            if has_slot {
                 self.start(invocation, replicas, host)?;
             }
         }
         Ok(())
+    }
+
+    /// Collects the slots that other drivers have freed. Returns an attempt that waited for memory and may start now.
+    fn poll_budgets(&mut self, replicas: &Replicas<impl StateStore>) -> Option<InvocationId> {
+        let mut budgets = self.budgets.lock();
+        let revision = self.cluster.wanted_revision();
+        if std::mem::replace(&mut self.meta_revision, revision) != revision {
+            budgets.memory.set_flow_memory(self.cluster.wanted().number(&FLOW_MEMORY));
+        }
+        self.due.extend(budgets.granted[self.driver.number].drain(..));
+        let next = budgets.memory.next(|waiting| self.driver.owns(replicas.partition_of(waiting.partition_key)));
+        self.lacks_memory = budgets.memory.has_waiters();
+        next
     }
 
     fn start(
@@ -114,7 +135,9 @@ impl Attempts {
                 check_read(partition, load::attempt(replicas.view(partition), partition, invocation, term))?
         {
             // An attempt that waits for memory keeps its slot.
-            if self.memory.admit(&mut attempt) {
+            let has_memory = self.budgets.lock().memory.admit(&mut attempt);
+            self.lacks_memory |= !has_memory;
+            if has_memory {
                 self.run_or_lend(attempt, host);
             }
         } else {
@@ -133,8 +156,10 @@ impl Attempts {
     /// Releases an attempt's resources. Attempts that waited for its slot become due.
     pub(super) fn end(&mut self, invocation: InvocationId) {
         self.loans.end(invocation);
-        self.memory.forget(|waiting| waiting == invocation);
-        self.due.extend(self.limits.end(invocation));
+        let mut budgets = self.budgets.lock();
+        budgets.memory.forget(|waiting| waiting == invocation);
+        let started = budgets.limits.end(invocation);
+        self.due.extend(budgets.distribute(started, self.driver));
     }
 
     /// Drops the attempts of a partition that this node no longer leads.
@@ -142,8 +167,11 @@ impl Attempts {
         let is_lost = |invocation: InvocationId| replicas.partition_of(invocation.partition_key) == id;
         self.due.retain(|invocation| !is_lost(*invocation));
         self.loans.abandon(is_lost);
-        self.memory.forget(is_lost);
-        self.due.extend(self.limits.abandon(is_lost));
+        let mut budgets = self.budgets.lock();
+        budgets.memory.forget(is_lost);
+        budgets.granted[self.driver.number].retain(|invocation| !is_lost(*invocation));
+        let started = budgets.limits.abandon(is_lost);
+        self.due.extend(budgets.distribute(started, self.driver));
     }
 
     /// Refuses further loans from other nodes. The next tick ends the current ones.
@@ -156,12 +184,10 @@ impl Attempts {
         self.loans.code()
     }
 
-    pub(super) fn set_flow_memory(&mut self, bytes: u64) {
-        self.memory.set_flow_memory(bytes);
-    }
-
     pub(super) fn set_gauges(&self) {
-        self.memory.set_gauges();
-        self.metrics.set_attempts_borrowed(self.loans.borrowed());
+        let mut budgets = self.budgets.lock();
+        budgets.memory.set_gauges();
+        budgets.borrowed[self.driver.number] = self.loans.borrowed();
+        self.metrics.set_attempts_borrowed(budgets.borrowed.iter().sum());
     }
 }

@@ -1,7 +1,8 @@
-//! The log of all partitions: the next batch, the batch in flight and the health of the disk.
+//! One driver's use of the log: the next batch, the batch in flight and the health of the disk.
 
 mod health;
 mod log;
+mod monitor;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,18 +10,19 @@ use std::time::Duration;
 use abide_model::id::{Millis, PartitionId};
 use abide_storage::{LogBatch, LogEntry, LogStore, LogWrite, StorageError};
 use crossbeam_channel::Receiver;
+use parking_lot::MutexGuard;
 use tokio::time::Instant;
 
 use super::fatal::Fatal;
-use super::settings::Writers;
+use super::index::DriverIndex;
 use crate::cluster::Cluster;
 use crate::metrics::DriverMetrics;
-use health::{DiskHealth, DiskState};
-pub(super) use log::WrittenBatch;
-use log::{LogWriter, WriteReport};
+use health::DiskState;
+use log::WriteReport;
+pub(super) use log::{LogWriter, WrittenBatch};
 
-/// Idle time after which an unhealthy disk gets a test write.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time that a read waits for another driver's sync before it is deferred.
+const FETCH_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// A range of entries that a replica needs from its log.
 #[derive(Clone, Copy)]
@@ -35,13 +37,10 @@ pub(super) struct Disk<L> {
     log: LogWriter<L>,
     /// The next batch, with at most one write per partition.
     unwritten: LogBatch,
-    /// Reads that wait for the batch in flight.
+    /// Reads that wait for a write of this driver or another.
     deferred: Vec<LogFetch>,
     inline: bool,
-    health: DiskHealth,
-    opened: Instant,
-    /// The end of the last sync, or the start of the last probe.
-    last_sync: Instant,
+    driver: DriverIndex,
     /// The last value that [`Disk::take_health_change`] returned.
     was_healthy: bool,
     cluster: Cluster,
@@ -49,21 +48,13 @@ pub(super) struct Disk<L> {
 }
 
 impl<L: LogStore> Disk<L> {
-    pub(super) fn new(
-        store: L,
-        writers: Writers,
-        cluster: &Cluster,
-        metrics: &Arc<DriverMetrics>,
-        now: Instant,
-    ) -> Self {
+    pub(super) fn new(log: LogWriter<L>, driver: DriverIndex, cluster: &Cluster, metrics: &Arc<DriverMetrics>) -> Self {
         Self {
-            log: LogWriter::start(store, writers),
+            log,
             unwritten: LogBatch::default(),
             deferred: Vec::new(),
             inline: false,
-            health: DiskHealth::new(),
-            opened: now,
-            last_sync: now,
+            driver,
             was_healthy: true,
             cluster: cluster.clone(),
             metrics: Arc::clone(metrics),
@@ -95,20 +86,25 @@ impl<L: LogStore> Disk<L> {
 
     /// Waits up to `timeout` for the batch in flight, and returns it if it is written.
     pub(super) fn wait(&mut self, timeout: Duration) -> Result<Option<WrittenBatch>, Fatal> {
-        Ok(self.log.wait(timeout)?.inspect(|written| self.metrics.synced(written.commands, written.took)))
+        self.log.wait(timeout)
     }
 
     /// Returns the channel of the log thread. Pass its messages to [`Disk::on_report`].
-    pub(super) fn reports(&self) -> Receiver<WriteReport<L>> {
+    pub(super) fn reports(&self) -> &Receiver<WriteReport> {
         self.log.done()
     }
 
-    pub(super) fn on_report(&mut self, report: WriteReport<L>) -> Result<(), Fatal> {
+    pub(super) fn on_report(&mut self, report: WriteReport) -> Result<(), Fatal> {
         self.log.take(report)
     }
 
-    /// Waits for the batch in flight and returns the log store.
-    pub(super) fn store(&mut self) -> Result<&mut L, Fatal> {
+    /// Waits for the batch in flight, however long it takes.
+    pub(super) fn finish(&mut self) -> Result<(), Fatal> {
+        self.log.finish()
+    }
+
+    /// Waits for the writes in flight and locks the log store.
+    pub(super) fn store(&mut self) -> Result<MutexGuard<'_, L>, Fatal> {
         self.log.store()
     }
 
@@ -120,11 +116,13 @@ impl<L: LogStore> Disk<L> {
 
     /// Reads entries, of which a trimmed range has none. Defers the read and returns `None` while a batch is in flight.
     pub(super) fn fetch(&mut self, fetch: LogFetch) -> Result<Option<Vec<LogEntry>>, Fatal> {
-        if self.log.is_writing() {
+        // After one timeout, further reads would only wait for the same sync.
+        let timeout = if self.deferred.is_empty() { FETCH_TIMEOUT } else { Duration::ZERO };
+        let Some(store) = self.log.try_store(timeout) else {
             self.deferred.push(fetch);
             return Ok(None);
-        }
-        match self.log.store()?.entries(fetch.partition.0, fetch.low, fetch.high, fetch.max_bytes) {
+        };
+        match store.entries(fetch.partition.0, fetch.low, fetch.high, fetch.max_bytes) {
             Err(StorageError::NotInLog { .. }) => Ok(Some(Vec::new())),
             entries => Ok(Some(entries?)),
         }
@@ -134,42 +132,33 @@ impl<L: LogStore> Disk<L> {
         std::mem::take(&mut self.deferred)
     }
 
-    /// Updates the health with a written batch. Returns whether its sync was long.
-    pub(super) fn record_sync(&mut self, written: &WrittenBatch) -> bool {
-        if !written.sync {
-            return false;
-        }
-        self.last_sync = Instant::now();
-        self.health.synced(written.delay, self.opened.elapsed());
-        written.took >= health::LONG
-    }
-
     /// Updates the health with the age of the sync in flight.
-    pub(super) fn record_wait(&mut self) {
-        if let Some(age) = self.log.syncing_for() {
-            self.health.waits(age, self.opened.elapsed());
-        }
+    pub(super) fn record_wait(&self) {
+        self.log.monitor().record_wait(Instant::now());
     }
 
     /// Returns whether this node may receive leaderships.
     pub(super) fn is_healthy(&self) -> bool {
-        self.health.state() == DiskState::Healthy
+        self.log.monitor().health().state() == DiskState::Healthy
     }
 
     /// Returns whether this node should give its leaderships up. A recovering disk is neither healthy nor slow.
     pub(super) fn is_slow(&self) -> bool {
-        self.health.is_slow()
+        self.log.monitor().health().is_slow()
     }
 
     pub(super) fn delay(&self) -> Duration {
-        self.health.delay()
+        self.log.monitor().health().delay()
     }
 
-    /// Logs and returns [`Disk::is_healthy`] if it changed since the last call.
+    /// Returns [`Disk::is_healthy`] if it changed since the last call. The first driver logs the change.
     pub(super) fn take_health_change(&mut self) -> Option<bool> {
         let healthy = self.is_healthy();
         if std::mem::replace(&mut self.was_healthy, healthy) == healthy {
             return None;
+        }
+        if !self.driver.is_first() {
+            return Some(healthy);
         }
         let sync_ms = Millis::of(self.delay());
         if healthy {
@@ -187,11 +176,7 @@ impl<L: LogStore> Disk<L> {
     }
 
     /// Returns whether an unhealthy disk has been idle long enough for a test write. If so, restarts the interval.
-    pub(super) fn take_probe(&mut self) -> bool {
-        let due = !self.is_healthy() && self.last_sync.elapsed() >= PROBE_INTERVAL && !self.log.is_writing();
-        if due {
-            self.last_sync = Instant::now();
-        }
-        due
+    pub(super) fn take_probe(&self) -> bool {
+        !self.log.is_writing() && self.log.monitor().take_probe(Instant::now())
     }
 }

@@ -1,4 +1,6 @@
-//! The driver's input queues.
+//! The input queues of the drivers, and the routing of inputs to them.
+
+use std::sync::Arc;
 
 use abide_host::{HostRequest, Port, Refusal, Refused};
 use abide_model::id::PartitionId;
@@ -7,7 +9,8 @@ use crossbeam_channel::{Receiver, Sender, TrySendError};
 use tokio::sync::oneshot;
 
 use super::attempts::LoanEvent;
-use super::peers::PeerInput;
+use super::index::owner_of;
+use super::peers::{PeerInput, PeerQueues};
 use super::requests::Query;
 use crate::activity::Activity;
 
@@ -25,32 +28,36 @@ pub(crate) enum Event {
     Stop,
 }
 
-/// Capacity of the queue of peer inputs. Further inputs are dropped, and raft resends them.
-const PEER_INPUTS_MAX: usize = 16_384;
-
-/// The receiving ends of the driver's queues.
+/// The receiving ends of the drivers' queues.
 pub struct Events {
-    pub(crate) events: Receiver<Event>,
-    pub(super) mail: Receiver<PeerInput>,
+    /// By driver.
+    pub(crate) events: Vec<Receiver<Event>>,
+    /// By driver.
+    pub(super) mail: Vec<Receiver<PeerInput>>,
+    pub(super) siblings: PeerQueues,
     pub(super) activity: Activity,
 }
 
-/// The sending ends of the driver's bounded queues.
+/// The sending ends of the drivers' bounded queues.
 #[derive(Clone)]
 pub struct DriverHandle {
-    events: Sender<Event>,
-    mail: Sender<PeerInput>,
+    events: Arc<[Sender<Event>]>,
+    mail: PeerQueues,
     activity: Activity,
 }
 
 impl DriverHandle {
-    /// Creates the queues, with room for `capacity` events.
+    /// Creates the queues of one driver, with room for `capacity` events.
     pub fn new(capacity: usize) -> (Self, Events) {
-        let (events, receiver) = crossbeam_channel::bounded(capacity);
-        let (mail, peer_inputs) = crossbeam_channel::bounded(PEER_INPUTS_MAX);
-        let activity = Activity::default();
-        let events = Self { events, mail, activity: activity.clone() };
-        (events, Events { events: receiver, mail: peer_inputs, activity })
+        Self::for_drivers(1, capacity)
+    }
+
+    /// Creates the queues of at least one driver, each with room for `capacity` events.
+    pub fn for_drivers(drivers: usize, capacity: usize) -> (Self, Events) {
+        let (senders, events): (Vec<_>, _) = (0..drivers.max(1)).map(|_| crossbeam_channel::bounded(capacity)).unzip();
+        let ((siblings, mail), activity) = (PeerQueues::new(senders.len()), Activity::default());
+        let handle = Self { events: senders.into(), mail: siblings.clone(), activity: activity.clone() };
+        (handle, Events { events, mail, siblings, activity })
     }
 
     /// Returns the recent statistics of this node's handlers.
@@ -60,16 +67,16 @@ impl DriverHandle {
 
     /// Queues an input from another node. Returns `false` if it was dropped.
     pub(crate) fn mail(&self, input: PeerInput) -> bool {
-        self.mail.try_send(input).is_ok()
+        self.mail.send(input)
     }
 
     /// Queues a query, unless the queue is full or the driver has stopped.
     pub(crate) fn query(&self, query: Query) -> Result<(), Refusal> {
-        self.try_send(Event::Query(Box::new(query)))
+        self.try_send(query.partition(), Event::Query(Box::new(query)))
     }
 
-    pub(crate) fn loan(&self, event: LoanEvent) -> Result<(), Refusal> {
-        self.try_send(Event::Loan(Box::new(event)))
+    pub(crate) fn loan(&self, partition: PartitionId, event: LoanEvent) -> Result<(), Refusal> {
+        self.try_send(partition, Event::Loan(Box::new(event)))
     }
 
     /// The response is `None` if the feed is stopped or this node has no replica.
@@ -79,34 +86,48 @@ impl DriverHandle {
         request: FeedRequest,
     ) -> Result<oneshot::Receiver<Option<ChangedRows>>, Refusal> {
         let (responder, rows) = oneshot::channel();
-        self.try_send(Event::Feed(partition, request, responder)).map(|()| rows)
+        self.try_send(partition, Event::Feed(partition, request, responder)).map(|()| rows)
     }
 
-    fn try_send(&self, event: Event) -> Result<(), Refusal> {
-        self.events.try_send(event).map_err(|error| match error {
+    fn queue(&self, partition: PartitionId) -> &Sender<Event> {
+        &self.events[owner_of(partition, self.events.len())]
+    }
+
+    fn try_send(&self, partition: PartitionId, event: Event) -> Result<(), Refusal> {
+        self.queue(partition).try_send(event).map_err(|error| match error {
             TrySendError::Full(_) => Refusal::Overloaded,
             TrySendError::Disconnected(_) => Refusal::ShuttingDown,
         })
     }
 
-    /// Makes the driver hand over its leaderships. The receiver completes when it is done.
-    pub fn retire(&self) -> oneshot::Receiver<()> {
-        let (done, retired) = oneshot::channel();
-        // A driver that has ended leads nothing.
-        let _ = self.events.send(Event::Retire(done));
-        retired
+    /// Makes the drivers hand over their leaderships. The future completes when all are done.
+    pub fn retire(&self) -> impl Future<Output = ()> + use<> {
+        let begin = |queue: &Sender<Event>| {
+            let (done, retired) = oneshot::channel();
+            // A driver that has ended leads nothing.
+            let _ = queue.send(Event::Retire(done));
+            retired
+        };
+        let all: Vec<_> = self.events.iter().map(begin).collect();
+        async {
+            for retired in all {
+                let _ = retired.await;
+            }
+        }
     }
 
-    /// Makes the driver write a final checkpoint and stop. Blocks while the queue is full.
+    /// Makes the drivers write a final checkpoint and stop. Blocks while a queue is full.
     pub fn stop(&self) {
-        // An error means that the driver has stopped already.
-        let _ = self.events.send(Event::Stop);
+        for queue in self.events.iter() {
+            // An error means that the driver has stopped already.
+            let _ = queue.send(Event::Stop);
+        }
     }
 }
 
 impl Port for DriverHandle {
     fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
-        self.events.try_send(Event::HostRequest(Box::new(order))).map_err(|error| {
+        self.queue(order.partition).try_send(Event::HostRequest(Box::new(order))).map_err(|error| {
             let (event, refusal) = match error {
                 TrySendError::Full(event) => (event, Refusal::Overloaded),
                 TrySendError::Disconnected(event) => (event, Refusal::ShuttingDown),

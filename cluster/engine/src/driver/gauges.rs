@@ -33,7 +33,6 @@ const TIMERS_COUNTED_MAX: u64 = 1_000;
 
 pub(super) struct Gauges {
     refresh: Periodic,
-    partitions: u32,
     invocations: BTreeMap<PartitionId, (InvocationCounts, OldestPending)>,
     /// The time of the last warning, by partition and by whether the mailbox was full.
     mailbox_warnings: BTreeMap<(PartitionId, bool), Instant>,
@@ -42,10 +41,9 @@ pub(super) struct Gauges {
 }
 
 impl Gauges {
-    pub(super) fn new(partitions: u32, cluster: &Cluster, metrics: &Arc<DriverMetrics>, now: Instant) -> Self {
+    pub(super) fn new(cluster: &Cluster, metrics: &Arc<DriverMetrics>, now: Instant) -> Self {
         Self {
             refresh: Periodic::new(REFRESH_INTERVAL, now),
-            partitions,
             invocations: BTreeMap::new(),
             mailbox_warnings: BTreeMap::new(),
             cluster: cluster.clone(),
@@ -99,7 +97,7 @@ impl Gauges {
     /// Counts the crowded mailboxes of each partition that this node leads, and warns of the longest.
     fn report_mailboxes(&mut self, replicas: &Replicas<impl StateStore>) {
         let limit = replicas.quotas().mailbox;
-        for id in (0..self.partitions).map(PartitionId) {
+        for id in replicas.assigned() {
             let found = replicas.leads(id).then(|| abide_inspect::crowded_mailboxes(replicas.view(id), limit));
             let crowded = found.and_then(Result::ok).unwrap_or_default();
             let full = crowded.iter().filter(|mailbox| mailbox.is_full()).count();

@@ -1,7 +1,9 @@
-//! Communicates with other nodes: frames, status reports, cuts and the handover before a shutdown.
+//! Communicates with other nodes and drivers: frames, status reports, cuts and the handover before a shutdown.
 
+mod board;
 mod cuts;
 mod frames;
+mod queues;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,23 +18,32 @@ use tokio::time::Instant;
 use super::attempts::Attempts;
 use super::disk::Disk;
 use super::fatal::Fatal;
+use super::index::DriverIndex;
 use super::periodic::Periodic;
 use super::replicas::Replicas;
-use super::settings::DriverSettings;
+use super::shared::Shared;
 use crate::clock;
 use crate::cluster::wire::NodeStatus;
-use crate::cluster::{Cluster, FrameSender};
+use crate::cluster::{Cluster, FrameSender, Route};
 use crate::metrics::DriverMetrics;
+pub(super) use board::StatusBoard;
+use board::StatusPart;
 pub use cuts::Unsaved;
 use frames::OutgoingFrames;
 pub(crate) use frames::{PeerInput, decode_frame};
+pub(super) use queues::PeerQueues;
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
+/// The other drivers post their parts more often than the first one sends, so that the parts are recent.
+const POST_INTERVAL: Duration = Duration::from_millis(40);
 
 pub(super) struct Peers {
     node: NodeId,
-    /// See [`DriverSettings::start`].
+    /// See [`super::DriverSettings::start`].
     start: u64,
+    driver: DriverIndex,
+    siblings: PeerQueues,
+    board: StatusBoard,
     outgoing: OutgoingFrames,
     /// `None` on a node that cannot have peers.
     status: Option<Periodic>,
@@ -45,18 +56,22 @@ pub(super) struct Peers {
 
 impl Peers {
     pub(super) fn new(
-        settings: &DriverSettings,
+        shared: &Shared,
+        driver: DriverIndex,
         sender: Option<Arc<dyn FrameSender>>,
         unsaved: Option<Unsaved>,
-        cluster: &Cluster,
-        metrics: &Arc<DriverMetrics>,
         now: Instant,
     ) -> Self {
+        let Shared { settings, cluster, metrics, siblings, board, .. } = shared;
+        let interval = if driver.is_first() { STATUS_INTERVAL } else { POST_INTERVAL };
         Self {
             node: settings.node,
             start: settings.start,
+            driver,
+            siblings: siblings.clone(),
+            board: board.clone(),
             outgoing: OutgoingFrames::new(sender, settings.bounds.window),
-            status: settings.meta.then(|| Periodic::new(STATUS_INTERVAL, now)),
+            status: settings.meta.then(|| Periodic::new(interval, now)),
             unsaved,
             retiring: None,
             cluster: cluster.clone(),
@@ -83,7 +98,11 @@ impl Peers {
         if replicas.leads(partition) {
             return replicas.propose(partition, Command::new(body));
         }
-        self.outgoing.propose(&self.cluster, partition, body);
+        if !self.driver.owns(partition) && self.cluster.route(partition) == Route::Here {
+            self.siblings.send(PeerInput::Propose { partition, command: Box::new(Command::new(body)) });
+        } else {
+            self.outgoing.propose(&self.cluster, partition, body);
+        }
         Ok(())
     }
 
@@ -112,7 +131,14 @@ impl Peers {
         }
     }
 
-    /// Sends this node's status to all nodes if a report is due.
+    /// Keeps the first driver from reporting a leadership of this driver that has changed.
+    pub(super) fn on_leader_change(&mut self) {
+        if !self.driver.is_first() {
+            self.make_status_due();
+        }
+    }
+
+    /// Sends this node's status to all nodes if a report is due. Drivers other than the first only post their part.
     pub(super) fn report_status(
         &mut self,
         stopping: bool,
@@ -120,14 +146,25 @@ impl Peers {
         replicas: &mut Replicas<impl StateStore>,
         attempts: &Attempts,
     ) -> Result<(), Fatal> {
-        if !self.status.as_mut().is_some_and(|status| status.take(Instant::now())) {
+        let now = Instant::now();
+        if !self.status.as_mut().is_some_and(|status| status.take(now)) {
             return Ok(());
         }
         replicas.expire_exports()?;
-        clock::follow(&self.cluster.clocks(), replicas.leads_any());
+        let own = StatusPart { replicas: replicas.statuses(), leads_any: replicas.leads_any() };
+        if !self.driver.is_first() {
+            self.board.post(self.driver, own, now);
+            return Ok(());
+        }
+        let Some(all) = self.board.complete(own, now) else {
+            // Retry in the next pass, which is at most a tick away.
+            self.make_status_due();
+            return Ok(());
+        };
+        clock::follow(&self.cluster.clocks(), all.leads_any);
         let status = NodeStatus {
             boot: self.start,
-            replicas: replicas.statuses(),
+            replicas: all.replicas,
             stopping: stopping || self.retiring.is_some(),
             code: attempts.code(),
             disk_delay_ms: Millis::of(disk.delay()),

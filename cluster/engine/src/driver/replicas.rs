@@ -1,4 +1,4 @@
-//! The local replicas: their inputs and outputs, leadership, checkpoints and snapshots.
+//! The replicas of one driver: their inputs and outputs, leadership, checkpoints and snapshots.
 //!
 //! Other components read a [`Partition`] directly, but change it only through [`Replicas`], which tracks pending outputs.
 
@@ -25,8 +25,10 @@ use tokio::time::Instant;
 
 use super::disk::{Disk, LogFetch, WrittenBatch};
 use super::fatal::Fatal;
+use super::index::DriverIndex;
 use super::periodic::Periodic;
 use super::settings::DriverSettings;
+use super::shared::Shared;
 use crate::clock;
 use crate::cluster::{Cluster, node_of};
 use crate::deployments::Deployments;
@@ -44,6 +46,8 @@ pub(super) use sweeper::tests::GatedState;
 pub(super) struct Replicas<S> {
     open: BTreeMap<PartitionId, LocalReplica<S>>,
     state: Arc<S>,
+    driver: DriverIndex,
+    /// The node's settings, with this driver's share of [`DriverSettings::overlay_bytes`].
     settings: DriverSettings,
     checkpoints: Checkpoints,
     sweeper: Sweeper,
@@ -55,6 +59,10 @@ pub(super) struct Replicas<S> {
     proposed: usize,
     /// Whether the meta tables changed since they were last published.
     meta_changed: bool,
+    /// The revision of the cluster's settings that the replicas have received.
+    meta_revision: u64,
+    /// The latest cut that the replicas have received.
+    cut: u64,
     /// The active feature level.
     features: u32,
     deployments: Option<Deployments>,
@@ -102,17 +110,20 @@ impl<S: StateStore> LocalReplica<S> {
 
 impl<S: StateStore> Replicas<S> {
     pub(super) fn new(
-        settings: DriverSettings,
+        shared: &Shared,
+        driver: DriverIndex,
         state: &Arc<S>,
         snapshot_sender: Option<SnapshotSender>,
         deployments: Option<Deployments>,
-        cluster: &Cluster,
-        metrics: &Arc<DriverMetrics>,
         now: Instant,
     ) -> Self {
+        let Shared { settings, cluster, metrics, .. } = shared;
+        let busy_drivers = driver.count.min(settings.partitions.max(1) as usize);
+        let settings = DriverSettings { overlay_bytes: settings.overlay_bytes / busy_drivers, ..settings.clone() };
         Self {
             open: BTreeMap::new(),
             state: Arc::clone(state),
+            driver,
             checkpoints: Checkpoints::start(Arc::clone(state), settings.writers),
             sweeper: Sweeper::start(Arc::clone(state) as Arc<dyn StateStore>, settings.writers),
             snapshot_sender,
@@ -121,6 +132,8 @@ impl<S: StateStore> Replicas<S> {
             review: Periodic::new(review::INTERVAL, now),
             proposed: 0,
             meta_changed: true,
+            meta_revision: 0,
+            cut: 0,
             // Without a meta group no other build shares the log.
             features: if settings.meta { 0 } else { abide_model::codec::features() },
             settings,
@@ -132,6 +145,12 @@ impl<S: StateStore> Replicas<S> {
 
     pub(super) fn partition_of(&self, key: PartitionKey) -> PartitionId {
         PartitionId::of(key, self.settings.partitions)
+    }
+
+    /// Returns the partitions that this driver runs if the node has them, without meta.
+    pub(super) fn assigned(&self) -> impl Iterator<Item = PartitionId> + use<S> {
+        let driver = self.driver;
+        (0..self.settings.partitions).map(PartitionId).filter(move |id| driver.owns(*id))
     }
 
     /// Returns the number of partitions in the cluster.
@@ -191,12 +210,24 @@ impl<S: StateStore> Replicas<S> {
 
     /// Proposes a command if this node leads the partition, and drops it otherwise.
     pub(super) fn propose(&mut self, id: PartitionId, command: Command) -> Result<(), Fatal> {
+        self.follow_node()?;
         let Some(local) = self.open.get_mut(&id).filter(|local| local.partition.leading().is_some()) else {
             return Ok(());
         };
         local.proposed_at.get_or_insert_with(Instant::now);
         self.proposed += 1;
         local.handle(Input::Propose(command))
+    }
+
+    /// Passes a new cut and new settings of the cluster to the replicas. Another driver may have received them, and a command may
+    /// already depend on them, so this runs before every proposal.
+    pub(super) fn follow_node(&mut self) -> Result<(), Fatal> {
+        let number = self.cluster.cut();
+        if number > self.cut {
+            self.cut = number;
+            self.broadcast(|| Input::Cut { number })?;
+        }
+        if self.cluster.wanted_revision() == self.meta_revision { Ok(()) } else { self.follow_meta() }
     }
 
     /// Returns the number of commands proposed since the last call.
@@ -236,15 +267,16 @@ impl<S: StateStore> Replicas<S> {
         self.handle(fetch.partition, Input::Fetched { low: fetch.low, entries })
     }
 
+    pub(super) fn retry_fetches(&mut self, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
+        disk.take_deferred().into_iter().try_for_each(|fetch| self.fetch(fetch, disk))
+    }
+
     pub(super) fn on_written(&mut self, written: &WrittenBatch, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
-        for fetch in disk.take_deferred() {
-            self.fetch(fetch, disk)?;
-        }
+        self.retry_fetches(disk)?;
         for id in &written.partitions {
             self.handle(*id, Input::Persisted)?;
         }
-        let was_long = disk.record_sync(written);
-        if was_long {
+        if written.was_long {
             // Hand over before further proposals wait for this disk.
             self.check_disk(disk)?;
         }

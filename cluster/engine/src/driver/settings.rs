@@ -1,4 +1,4 @@
-//! The driver's configuration.
+//! The configuration of the drivers.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub enum Writers {
     InPlace,
 }
 
-/// The node's identity and the driver's limits.
+/// The node's identity and the limits of all its drivers together.
 #[derive(Clone, Debug)]
 pub struct DriverSettings {
     pub partitions: u32,
@@ -29,7 +29,7 @@ pub struct DriverSettings {
     pub start: u64,
     /// Whether the node runs the meta group, which it needs to have peers.
     pub meta: bool,
-    /// Total overlay bytes at which checkpoints begin. Proposals stop at twice this size.
+    /// Total overlay bytes at which checkpoints begin. Proposals stop at twice this size. Each driver has an equal share.
     pub overlay_bytes: usize,
     /// Longest time between two checkpoints of a partition with changes.
     pub checkpoint_interval: Duration,

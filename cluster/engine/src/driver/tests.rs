@@ -20,6 +20,7 @@ mod copies;
 mod forms;
 mod group;
 mod schedules;
+mod siblings;
 mod snapshots;
 
 /// Opens a driver whose loop does not run, and starts its handler threads.
@@ -43,7 +44,8 @@ fn open_driver<S: StateStore>(
         unsaved: None,
         deployments: None,
     };
-    let mut driver = Driver::open(MemLog::new(), &Arc::new(state), settings, surroundings, &registry).unwrap();
+    let mut driver =
+        Driver::open_all(MemLog::new(), &Arc::new(state), settings, surroundings, &registry).unwrap().remove(0);
     driver.lead().unwrap();
     (driver, host, handle)
 }
@@ -92,7 +94,7 @@ fn concurrent_turns_share_writes_and_keep_their_order() {
     let receivers: Vec<_> =
         (0..200).map(|_| world.engine.call(Headless::request("hot", "add", "1", None)).unwrap().1).collect();
     for (n, receiver) in (1..).zip(receivers) {
-        let outcome = receiver.blocking_recv().unwrap().unwrap().outcome;
+        let outcome = receiver.into_receiver().blocking_recv().unwrap().unwrap().outcome;
         assert_eq!(outcome.kind, Some(OutcomeKind::Success(n.to_string().into())));
     }
     assert!(world.log.commits() - before < 150, "{} writes for 200 turns", world.log.commits() - before);
@@ -179,7 +181,7 @@ fn concurrent_idempotent_requests_share_one_invocation() {
     let id = receivers[0].0;
     for (other, receiver) in receivers {
         assert_eq!(other, id);
-        let outcome = receiver.blocking_recv().unwrap().unwrap().outcome;
+        let outcome = receiver.into_receiver().blocking_recv().unwrap().unwrap().outcome;
         assert_eq!(outcome.kind, Some(OutcomeKind::Success("3".into())));
     }
     assert_eq!(world.value("a"), 3);
@@ -248,8 +250,8 @@ fn read_after_cancelling_a_queued_invocation_is_answered() {
     let answer = runtime.block_on(world.engine.control(queued.invocation, Order::Cancel)).unwrap();
     assert_eq!(answer, abide_model::effect::Answer::Done);
     let (_, read) = world.engine.call(Headless::request("a", "get", "", None)).unwrap();
-    assert!(read.blocking_recv().unwrap().is_ok());
-    flow.blocking_recv().unwrap().unwrap();
+    assert!(read.into_receiver().blocking_recv().unwrap().is_ok());
+    flow.into_receiver().blocking_recv().unwrap().unwrap();
     assert_eq!(world.value("a"), 7);
     world.stop().unwrap();
 }

@@ -20,7 +20,7 @@ impl Engine {
         let others = self.0.others.as_ref().ok_or(Refusal::NotLeader)?;
         let (id, partition, number) = (start.work.id, start.partition, start.attempt);
         let (sender, commands) = mpsc::channel(COMMANDS_MAX);
-        self.0.driver.loan(LoanEvent::Borrow { start: Box::new(start), commands: sender })?;
+        self.0.driver.loan(partition, LoanEvent::Borrow { start: Box::new(start), commands: sender })?;
         loan::forward_commands(&*others.requester, lender, partition, id, number, commands).await;
         Ok(PeerResponse::Noted(true))
     }
@@ -33,7 +33,8 @@ impl Engine {
         };
         let events = batch.events.into_iter().map(read).collect();
         let (responder, noted) = oneshot::channel();
-        self.0.driver.loan(LoanEvent::AttemptEvent { id, attempt: batch.attempt, events, responder })?;
+        let event = LoanEvent::AttemptEvent { id, attempt: batch.attempt, events, responder };
+        self.0.driver.loan(self.partition(id), event)?;
         noted.await.unwrap_or(Err(Refusal::NotFound))?;
         Ok(PeerResponse::Noted(true))
     }
@@ -48,7 +49,8 @@ impl Engine {
             bodies.push(body);
         }
         let (responder, noted) = oneshot::channel();
-        self.0.driver.loan(LoanEvent::AttemptCommands { id, attempt: batch.attempt, bodies, responder })?;
+        let event = LoanEvent::AttemptCommands { id, attempt: batch.attempt, bodies, responder };
+        self.0.driver.loan(self.partition(id), event)?;
         noted.await.unwrap_or(Err(Refusal::NotFound))?;
         Ok(PeerResponse::Noted(true))
     }

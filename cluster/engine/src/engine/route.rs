@@ -23,7 +23,7 @@ use crate::cluster::{RequestFailure, Route};
 use crate::config;
 use crate::driver::{Query, SendCopy};
 use crate::random;
-use crate::request::{Accepted, Freshness};
+use crate::request::{Accepted, Freshness, Pending, ResultReceiver};
 
 /// Effectively unlimited, because a call takes as long as its handler.
 const CALL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -50,13 +50,16 @@ const BUSY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// to answer.
 const HELD: Duration = Duration::from_millis(100);
 
+/// A first copy that this node submitted as the leader, and then refused.
+struct RefusedCopy {
+    /// An index that was applied before the copy was submitted.
+    since: u64,
+    begun: Instant,
+    refusal: Refusal,
+}
+
 impl Engine {
-    pub(super) fn invoke(
-        &self,
-        partition: PartitionId,
-        form: Form,
-        invoke: Invoke,
-    ) -> Result<oneshot::Receiver<Result<Completion, Refusal>>, Refusal> {
+    pub(super) fn invoke(&self, partition: PartitionId, form: Form, invoke: Invoke) -> Result<Pending, Refusal> {
         let (responder, receiver) = oneshot::channel();
         let is_large = invoke.input.len() >= LARGE_BYTES_MIN;
         // All calls of a workflow run share one id, and only `route_call` distinguishes retries from other calls.
@@ -67,16 +70,46 @@ impl Engine {
             }
             // On a lone node, a turn ends before leadership can move to a new member. A flow may last longer.
             Some(others) if form != Form::Turn || !self.0.cluster.is_alone() => {
-                let invoke = match is_large {
+                let invoke = self.with_token(match is_large {
                     // Copy the input, so that the waiting call releases its share of the ingress's body budget.
                     true => Invoke { input: Bytes::copy_from_slice(&invoke.input), ..invoke },
                     false => invoke,
-                };
-                others.runtime.spawn(self.clone().route_call(partition, form, invoke, responder));
+                });
+                if self.0.cluster.route(partition) == Route::Here
+                    && let since @ 1.. = self.0.cluster.applied(partition)
+                {
+                    return Ok(self.call_as_leader(partition, form, invoke, since, (responder, receiver)));
+                }
+                others.runtime.spawn(self.clone().route_call(partition, form, invoke, None, responder));
             }
             _ => self.call_here(partition, form, invoke, None, responder)?,
         }
-        Ok(receiver)
+        Ok(receiver.into())
+    }
+
+    /// Submits a call to the local leader without a task, which would cost two wakeups.
+    fn call_as_leader(
+        &self,
+        partition: PartitionId,
+        form: Form,
+        invoke: Invoke,
+        since: u64,
+        (responder, mut receiver): (Responder, ResultReceiver),
+    ) -> Pending {
+        let (engine, begun) = (self.clone(), Instant::now());
+        if let Err(refusal) = self.call_here(partition, form, invoke.clone(), None, responder) {
+            let responder;
+            (responder, receiver) = oneshot::channel();
+            let _ = responder.send(Err(refusal));
+        }
+        Pending::with_retry(receiver, move |refusal| {
+            let (responder, receiver) = oneshot::channel();
+            if let Some(others) = &engine.0.others {
+                let first = Some(RefusedCopy { since, begun, refusal });
+                others.runtime.spawn(engine.clone().route_call(partition, form, invoke, first, responder));
+            }
+            receiver
+        })
     }
 
     /// Like [`Engine::invoke`], but answers a read from the local replica. Other requests, and reads that this node cannot
@@ -87,7 +120,7 @@ impl Engine {
         form: Form,
         invoke: Invoke,
         freshness: Freshness,
-    ) -> Result<oneshot::Receiver<Result<Completion, Refusal>>, Refusal> {
+    ) -> Result<Pending, Refusal> {
         let Some(others) = &self.0.others else { return self.invoke(partition, form, invoke) };
         if !is_read(&invoke) || !self.0.cluster.hosts(partition) {
             return self.invoke(partition, form, invoke);
@@ -103,10 +136,10 @@ impl Engine {
             };
             match asked {
                 Ok(Ok(result)) if result != Err(Refusal::NotLeader) => drop(responder.send(result)),
-                _ => engine.route_call(partition, form, invoke, responder).await,
+                _ => engine.route_call(partition, form, invoke, None, responder).await,
             }
         });
-        Ok(receiver)
+        Ok(receiver.into())
     }
 
     /// Submits an invocation to this node's handlers or log. See [`DirectCall::leadership`].
@@ -152,12 +185,19 @@ impl Engine {
     }
 
     /// Runs an invocation and sends its result, unless the caller has stopped waiting.
-    async fn route_call(self, partition: PartitionId, form: Form, invoke: Invoke, mut responder: Responder) {
+    async fn route_call(
+        self,
+        partition: PartitionId,
+        form: Form,
+        invoke: Invoke,
+        first: Option<RefusedCopy>,
+        mut responder: Responder,
+    ) {
         let result = tokio::select! {
             biased;
             // Stop when the caller leaves, because a forwarded request occupies a slot on both nodes.
             () = responder.closed() => return,
-            result = self.routed_result(partition, form, invoke) => result,
+            result = self.routed_result(partition, form, invoke, first) => result,
         };
         let _ = responder.send(result);
     }
@@ -180,16 +220,30 @@ impl Engine {
         let _ = responder.send(result);
     }
 
-    async fn routed_result(&self, partition: PartitionId, form: Form, invoke: Invoke) -> Result<Completion, Refusal> {
-        let invoke = self.with_token(invoke);
+    async fn routed_result(
+        &self,
+        partition: PartitionId,
+        form: Form,
+        invoke: Invoke,
+        first: Option<RefusedCopy>,
+    ) -> Result<Completion, Refusal> {
         let repeats_freely = is_read(&invoke);
-        let mut since = if repeats_freely { 0 } else { self.index_before(partition).await };
+        let mut since = match &first {
+            _ if repeats_freely => 0,
+            Some(first) => first.since,
+            None => self.index_before(partition).await,
+        };
         // The first copy cannot be a duplicate.
         let mut repeated = None;
         let mut search = LeaderSearch::new(self, partition, true);
+        let mut refused = first.map(|first| {
+            (search.lost, search.asked) = (first.begun, first.begun);
+            first.refusal
+        });
         loop {
-            let route = search.next().await;
+            let route = if refused.is_some() { Route::Here } else { search.next().await };
             let asked = match route {
+                _ if let Some(refusal) = refused.take() => Err(refusal),
                 Route::NoLeader => return Err(self.after(repeated.is_some(), Refusal::NotLeader)),
                 Route::Here => match repeated {
                     Some(since) => self.result_again(partition, invoke.clone(), since).await,

@@ -17,42 +17,63 @@ use crate::cluster::wire::{
     WireRefusal,
 };
 use crate::driver::{Query, SendCopy};
+use crate::request::ResultReceiver;
 
 const ROWS_MAX: u32 = 2_000;
 /// A response ends after the row that reaches this size.
 const ROW_BYTES_SOFT_MAX: usize = 4 << 20;
 
-type CallWaiters = Vec<oneshot::Sender<Result<Served, Refusal>>>;
+type CallWaiters = Vec<oneshot::Sender<Result<PeerResponse, Refusal>>>;
 
-/// The state of a call that another node forwarded.
-enum Served {
-    PeerResponse(PeerResponse),
-    /// The driver has accepted the call. A retry finds it there for as long as it is remembered.
-    SubmittedCall(SubmittedCall),
-}
-
+/// A forwarded call that the driver or a handler thread has accepted.
 struct SubmittedCall {
-    result: oneshot::Receiver<Result<Completion, Refusal>>,
+    result: ResultReceiver,
     /// Receives the index to start over from, if the driver rejects the call because a retry may have overtaken it.
     forgotten: Option<oneshot::Receiver<u64>>,
 }
 
-impl Served {
-    async fn response(self) -> Result<PeerResponse, Refusal> {
-        match self {
-            Self::PeerResponse(response) => Ok(response),
-            Self::SubmittedCall(SubmittedCall { result, forgotten }) => match result.await {
-                Ok(completion) => Ok(PeerResponse::Completed((&completion?).into())),
-                Err(_) => {
-                    let now = forgotten.and_then(|mut forgotten| forgotten.try_recv().ok());
-                    now.map(PeerResponse::Overtaken).ok_or(Refusal::Interrupted)
-                }
-            },
+impl SubmittedCall {
+    async fn response(&mut self) -> Result<PeerResponse, Refusal> {
+        match (&mut self.result).await {
+            Ok(completion) => Ok(PeerResponse::Completed((&completion?).into())),
+            Err(_) => {
+                let now = self.forgotten.as_mut().and_then(|forgotten| forgotten.try_recv().ok());
+                now.map(PeerResponse::Overtaken).ok_or(Refusal::Interrupted)
+            }
         }
     }
 }
 
-/// Forwarded requests in flight on this node. A retry after a broken connection joins the first copy here, because no other
+/// The first copy of a forwarded turn. If its connection breaks, a task takes over the wait, so that a retry can still join it.
+struct ServedTurn<'a> {
+    engine: &'a Engine,
+    /// `None` once the turn has ended.
+    waiting: Option<(RequestName, SubmittedCall)>,
+}
+
+impl ServedTurn<'_> {
+    async fn response(mut self) -> Result<PeerResponse, Refusal> {
+        let Some((name, call)) = &mut self.waiting else { return Err(Refusal::Interrupted) };
+        let response = call.response().await;
+        self.engine.0.serving.end(name, &response);
+        self.waiting = None;
+        response
+    }
+}
+
+impl Drop for ServedTurn<'_> {
+    fn drop(&mut self) {
+        if let (Some((name, mut call)), Some(others)) = (self.waiting.take(), &self.engine.0.others) {
+            let engine = self.engine.clone();
+            others.runtime.spawn(async move {
+                let response = call.response().await;
+                engine.0.serving.end(&name, &response);
+            });
+        }
+    }
+}
+
+/// Forwarded turns in flight on this node. A retry after a broken connection joins the first copy here, because no other
 /// component can recognize a turn before it has run.
 #[derive(Default)]
 pub(super) struct Serving(Mutex<HashMap<RequestName, CallWaiters>>);
@@ -67,34 +88,27 @@ impl Serving {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a waiter and returns whether it is the first.
-    fn join(&self, name: RequestName, sender: oneshot::Sender<Result<Served, Refusal>>) -> bool {
+    /// Returns the receiver of an earlier copy's response. Otherwise registers the caller's copy, which must call [`Serving::end`].
+    fn join(&self, name: RequestName) -> Option<oneshot::Receiver<Result<PeerResponse, Refusal>>> {
         match self.all().entry(name) {
             Entry::Occupied(mut waiting) => {
+                let (sender, receiver) = oneshot::channel();
                 waiting.get_mut().push(sender);
-                false
+                Some(receiver)
             }
             Entry::Vacant(vacant) => {
-                vacant.insert(vec![sender]);
-                true
+                vacant.insert(Vec::new());
+                None
             }
         }
     }
 
-    /// Passes a call's outcome to all waiters. A sole waiter awaits the result itself, so no state remains here if it leaves.
-    async fn end(&self, name: &RequestName, result: Result<Served, Refusal>) {
-        let mut waiting = self.all().remove(name).unwrap_or_default();
-        let response = match result {
-            Ok(Served::SubmittedCall(submitted)) if waiting.len() == 1 => {
-                let _ = waiting.remove(0).send(Ok(Served::SubmittedCall(submitted)));
-                return;
-            }
-            Ok(served) => served.response().await,
-            Err(refusal) => Err(refusal),
-        };
-        for sender in waiting {
+    /// Passes a turn's response to the copies that joined it.
+    fn end(&self, name: &RequestName, response: &Result<PeerResponse, Refusal>) {
+        let waiting = self.all().remove(name);
+        for sender in waiting.into_iter().flatten() {
             // The caller may have stopped waiting.
-            let _ = sender.send(response.clone().map(Served::PeerResponse));
+            let _ = sender.send(response.clone());
         }
     }
 }
@@ -139,28 +153,33 @@ impl Engine {
         let Forwarded { partition, invoke, repeated, since } = forwarded;
         let invoke = invoke.ok_or(Refusal::NotFound)?;
         let id = invoke.id().ok_or(Refusal::NotFound)?;
-        let others = self.0.others.as_ref().ok_or(Refusal::NotLeader)?;
-        let (sender, receiver) = oneshot::channel();
-        let name = RequestName(id, invoke.idempotency_key.clone(), invoke.request_token);
-        if self.0.serving.join(name.clone(), sender) {
-            let engine = self.clone();
-            // The task outlives a broken connection, so that a retry can join it.
-            others.runtime.spawn(async move {
-                let result = engine.submit(PartitionId(partition), invoke, repeated, since).await;
-                engine.0.serving.end(&name, result).await;
-            });
+        let (partition, form) = (PartitionId(partition), invoke.target.as_ref().map_or(Form::Turn, Target::form));
+        // The driver recognizes the copies of other forms, and a read may run twice.
+        if form != Form::Turn || is_read(&invoke) {
+            return self.submit(partition, form, invoke, repeated, since)?.response().await;
         }
-        receiver.await.unwrap_or(Err(Refusal::Interrupted))?.response().await
+        let name = RequestName(id, invoke.idempotency_key.clone(), invoke.request_token);
+        if let Some(earlier) = self.0.serving.join(name.clone()) {
+            return earlier.await.unwrap_or(Err(Refusal::Interrupted));
+        }
+        match self.submit(partition, form, invoke, repeated, since) {
+            Ok(call) => ServedTurn { engine: self, waiting: Some((name, call)) }.response().await,
+            Err(refusal) => {
+                let response = Err(refusal);
+                self.0.serving.end(&name, &response);
+                response
+            }
+        }
     }
 
-    async fn submit(
+    fn submit(
         &self,
         partition: PartitionId,
+        form: Form,
         invoke: Invoke,
         repeated: bool,
         since: u64,
-    ) -> Result<Served, Refusal> {
-        let form = invoke.target.as_ref().map_or(Form::Turn, Target::form);
+    ) -> Result<SubmittedCall, Refusal> {
         let (responder, result) = oneshot::channel();
         let mut submitted = SubmittedCall { result, forgotten: None };
         if is_read(&invoke) {
@@ -172,10 +191,7 @@ impl Engine {
             submitted.forgotten = Some(response);
             self.0.driver.query(Query::PassedOn { partition, invoke, since, forgotten, responder })?;
         }
-        let submitted = Served::SubmittedCall(submitted);
-        // Wait for a turn here, because only this table knows it until it has run. Other forms leave no state here once their
-        // callers leave.
-        if form == Form::Turn { submitted.response().await.map(Served::PeerResponse) } else { Ok(submitted) }
+        Ok(submitted)
     }
 
     /// `retained` is as in [`SendCopy::Retry`].

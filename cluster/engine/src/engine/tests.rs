@@ -108,7 +108,7 @@ impl EngineFixture {
         for partition in (0..4).map(PartitionId) {
             engine.cluster().leads(partition, 1, Some(NodeId(1)));
         }
-        Self { engine, events: events.events, _host: host }
+        Self { engine, events: events.events[0].clone(), _host: host }
     }
 
     /// Submits `request` as a call and returns the command that the driver receives.

@@ -299,7 +299,7 @@ mod tests {
         cluster.leads(PartitionId::META, 1, Some(NodeId(1)));
         let engine = Engine::new(registry, driver, host.handle(), 1, retention, cluster, None);
         assert_eq!(admit_node(&engine, Join::default()).await.unwrap_err(), Refusal::NotLeader);
-        assert!(events.events.try_recv().is_err(), "the request must not reach the driver");
+        assert!(events.events[0].try_recv().is_err(), "the request must not reach the driver");
     }
 
     /// A founder may be killed between founding the cluster and storing the setting.
@@ -326,7 +326,7 @@ mod tests {
             let mut orders = Vec::new();
             while !founding.is_finished() {
                 tokio::task::yield_now().await;
-                let Ok(Event::Query(query)) = events.events.try_recv() else { continue };
+                let Ok(Event::Query(query)) = events.events[0].try_recv() else { continue };
                 let Query::Control { body: Body::Meta(order), responder, .. } = *query else { panic!("no order") };
                 orders.extend(order.action);
                 responder.send(Ok(Answer::Done)).unwrap();

@@ -2,7 +2,7 @@
 //!
 //! All code between a node's listeners and its disks is real: drivers, engines, handlers, controllers and frames. The transport
 //! ([`Pace`] and cut links), the disks, the clocks and process lifetimes are simulated. The disks lose unsynced data in a crash.
-//! The driver writes inline, so a slow disk stalls it.
+//! A driver writes inline, so a slow disk stalls it, while the node's other drivers continue.
 //!
 //! | file | contents |
 //! |---|---|
@@ -103,6 +103,9 @@ pub struct ClusterPlan {
     /// Time after which an idle object leaves memory.
     #[doc(hidden)]
     pub idle: Duration,
+    /// Drivers per node.
+    #[doc(hidden)]
+    pub drivers: usize,
     #[doc(hidden)]
     pub hooks: Arc<dyn ClusterHooks>,
 }
@@ -126,6 +129,7 @@ impl ClusterPlan {
             broken: None,
             retention: Retention::from(&crate::config::Retention::default()),
             idle: abide_host::HostSettings::default().idle,
+            drivers: 1,
             hooks: Arc::new(NoHooks),
         }
     }

@@ -11,9 +11,10 @@ pub(super) struct Runtimes {
 }
 
 impl Runtimes {
-    pub(super) fn new() -> Result<Self, StartError> {
-        let listeners = background("abide-doors", "the runtime of the listeners")?;
-        Ok(Self { listeners, peers: background("abide-peers", "the runtime of the peers")? })
+    /// Gives each runtime `workers` threads.
+    pub(super) fn new(workers: usize) -> Result<Self, StartError> {
+        let listeners = background("abide-doors", "the runtime of the listeners", workers)?;
+        Ok(Self { listeners, peers: background("abide-peers", "the runtime of the peers", workers)? })
     }
 }
 
@@ -34,9 +35,13 @@ impl Drop for BackgroundRuntime {
     }
 }
 
-pub(super) fn background(name: &'static str, what: &'static str) -> Result<BackgroundRuntime, StartError> {
+pub(super) fn background(
+    name: &'static str,
+    what: &'static str,
+    workers: usize,
+) -> Result<BackgroundRuntime, StartError> {
     tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
+        .worker_threads(workers)
         .thread_name(name)
         .enable_all()
         .build()

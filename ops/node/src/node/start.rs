@@ -4,15 +4,13 @@
 //! |---|---|
 //! | [`bind`] | the ports, and an admin listener that reports the start |
 //! | [`identify`] | a data folder, a node id and the transport to other nodes |
-//! | [`open`] | the databases, handler threads and driver; partitions with a single replica have a leader |
+//! | [`open`] | the databases, handler threads and drivers; partitions with a single replica have a leader |
 //! | [`lead`] | the engine, registered with its cluster |
 //! | [`serve`] | the admin API, the ingress and the background tasks |
 
 use std::net::TcpListener;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use abide_access::Authenticator;
@@ -22,9 +20,7 @@ use abide_engine::cluster::Cluster;
 use abide_engine::cluster::wire::{Join, Joined};
 use abide_engine::config::{Config, HANDLER_THREADS_MAX, Tls};
 use abide_engine::deployments::Deployments;
-use abide_engine::driver::{
-    Driver, DriverHandle, DriverSettings, Events, FOUNDER, Fatal, Surroundings, Unsaved, Writers,
-};
+use abide_engine::driver::{Driver, DriverHandle, DriverSettings, Events, FOUNDER, Surroundings, Unsaved, Writers};
 use abide_engine::engine::{Engine, PeerAccess};
 use abide_engine::health::{Health, Phase};
 use abide_engine::membership::PeerService;
@@ -41,7 +37,7 @@ use abide_host::{Host, HostSettings};
 use abide_model::codec;
 use abide_model::command::NodeInfo;
 use abide_model::id::NodeId;
-use abide_partition::{Bounds, PartitionError};
+use abide_partition::Bounds;
 use abide_peer::{PeerSettings, Peers, ProtocolRange, TlsFiles, TlsMode, TlsSettings};
 use abide_remote::{CallerSettings, SigningIdentity};
 use abide_sdk::Registry;
@@ -50,9 +46,10 @@ use abide_storage::{
 };
 
 use super::disk::DataDisk;
+use super::drivers::{DriverThreads, exit_fatally};
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::{Runtimes, background};
-use super::{ABANDON_TIME, DRAIN_TIME, EXIT_FATAL, ExportThread, Exporter, Node, StartError, second_cluster};
+use super::{ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, second_cluster};
 use crate::ingress::{self, Ingress};
 use crate::open_files::FileBudget;
 
@@ -60,6 +57,8 @@ use crate::open_files::FileBudget;
 const PROTOCOL: ProtocolRange = ProtocolRange { min: 1, max: 1 };
 /// The folder in the data directory that holds diagnostics of a faulty replica.
 const EVIDENCE: &str = "evidence";
+/// The most by which the tables of a new log exceed the default size.
+const LOG_TABLE_FACTOR_MAX: usize = 4;
 
 pub(super) fn start(config: &Config, registry: &Registry, version: &'static str) -> Result<Node, StartError> {
     config.validate()?;
@@ -70,9 +69,9 @@ pub(super) fn start(config: &Config, registry: &Registry, version: &'static str)
     let files = FileBudget::claim(config.ingress.connections_max as usize);
     metrics::recorder();
     metrics::set_version(version);
-    let (driver, events) = DriverHandle::new(config.limits.outstanding as usize);
+    let (driver, events) = DriverHandle::for_drivers(config.drivers().count(), config.limits.outstanding as usize);
     driver.activity().set_call_bytes(config.retention.recent_calls.bytes());
-    let (runtimes, health) = (Runtimes::new()?, Health::default());
+    let (runtimes, health) = (Runtimes::new(config.drivers().workers())?, Health::default());
     let carrier = runtimes.listeners.handle().clone();
     let caller = CallerSettings { reach: config.reach(), identity: identity(&config.deployments.identity)? };
     let deployments = Deployments::new(registry.clone(), carrier, caller, config.deployment_defaults());
@@ -198,7 +197,7 @@ fn identify(
 struct OpenedNode {
     cluster: Cluster,
     host: Host,
-    driver_thread: JoinHandle<()>,
+    driver_threads: DriverThreads,
     /// The snapshot destination and its upload queue, if configured.
     archive: Option<(SnapshotLocation, Unsaved)>,
     exporter: Option<ExportThread>,
@@ -216,7 +215,7 @@ fn open(
     let mut begun = Instant::now();
     let mut step = |name| metrics::started(name, std::mem::replace(&mut begun, Instant::now()).elapsed());
     // Open the log first, so that a refused log leaves the tables untouched.
-    let log = FjallLog::open(&data.log_dir(), FjallLogSettings::default())?;
+    let log = FjallLog::open(&data.log_dir(), log_settings(config))?;
     let state = Arc::new(FjallState::open(&data.state_dir(), FjallStateSettings::default())?);
     step("databases");
     let partitions = identity.partitions;
@@ -258,36 +257,15 @@ fn open(
         unsaved: archive.as_ref().map(|(_, unsaved)| unsaved.clone()),
         deployments: Some(deployments.clone()),
     };
-    let mut opened = Driver::open(log, &state, settings, surroundings, registry)?;
+    let mut drivers = Driver::open_all(log, &state, settings, surroundings, registry)?;
     check_features(&cluster)?;
     if *node == FOUNDER && identity.format >= u32::from(codec::LEVEL_9) {
-        opened.adopt_restored_level(identity.format)?;
+        Driver::adopt_restored_level(&mut drivers, &cluster, identity.format)?;
     }
     step("logs");
-    let (ready, is_ready) = std::sync::mpsc::channel();
-    let driver_thread = spawn("abide-driver", move || {
-        let report_ready = || {
-            disk.clear_suspect();
-            // The receiver is gone if startup was abandoned.
-            let _ = ready.send(());
-        };
-        let run = AssertUnwindSafe(|| opened.run(report_ready));
-        // The databases are still open here: closing them could wait for the disk that just failed.
-        match catch_unwind(run) {
-            Ok(Ok(())) => {}
-            Ok(Err(fatal @ (Fatal::Storage(_) | Fatal::Partition(PartitionError::State { .. })))) => {
-                exit_fatally(&disk.record_failure(&fatal.to_string()))
-            }
-            Ok(Err(fatal)) => exit_fatally(&fatal.to_string()),
-            Err(_) => exit_fatally("the driver panicked"),
-        }
-        // Unlock the directory only after the databases are closed.
-        drop(opened);
-        drop(data);
-    })?;
-    is_ready.recv().map_err(|_| StartError::DriverGone)?;
+    let driver_threads = DriverThreads::start(drivers, data, disk)?;
     step("replay");
-    Ok(OpenedNode { cluster, host, driver_thread, archive, exporter })
+    Ok(OpenedNode { cluster, host, driver_threads, archive, exporter })
 }
 
 fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNode) -> Result<Engine, StartError> {
@@ -333,7 +311,7 @@ fn serve(
 ) -> Result<Node, StartError> {
     let StartContext { config, runtimes, health, driver, .. } = start;
     let NodeMembership { node, info, joined, peers, transport, identity, founded_here, .. } = member;
-    let OpenedNode { cluster, host, driver_thread, archive, exporter } = opened;
+    let OpenedNode { cluster, host, driver_threads, archive, exporter } = opened;
     let (runtime, peer_runtime) = (runtimes.listeners.handle(), runtimes.peers.handle());
     let Ports { addresses, certificates, ingress: at_ingress, admin_api, admin_task, stop } = ports;
     let mut tasks = vec![
@@ -359,7 +337,7 @@ fn serve(
     }
     let archive_runtime = match archive {
         Some((location, unsaved)) => {
-            let archive_runtime = background("abide-archive", "the runtime of the archive")?;
+            let archive_runtime = background("abide-archive", "the runtime of the archive", 1)?;
             let (archive, orders) = Archive::new(location, cluster.clone(), driver.clone(), unsaved);
             engine.set_archive(archive.clone());
             tasks.push(archive_runtime.handle().spawn(archive.keep(orders, stop.clone())));
@@ -410,7 +388,7 @@ fn serve(
         peers,
         host,
         driver,
-        driver_thread,
+        driver_threads,
         exporter,
     })
 }
@@ -525,15 +503,9 @@ fn host_settings(config: &Config, partitions: u32) -> HostSettings {
     }
 }
 
-fn spawn(name: &'static str, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StartError> {
-    std::thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(run)
-        .map_err(|source| StartError::System { what: name, source })
-}
-
-/// Ends the process at once, because the outcome of writes in flight is unknown and nothing may be acknowledged after them.
-fn exit_fatally(reason: &str) -> ! {
-    tracing::error!(reason, "exiting after a fatal error; a restart recovers everything that was acknowledged");
-    std::process::exit(EXIT_FATAL)
+/// Gives a busy log larger tables. With small ones, fjall delays writes while it flushes, which looks like a slow disk.
+fn log_settings(config: &Config) -> FjallLogSettings {
+    let settings = FjallLogSettings::default();
+    let factor = config.drivers().workers().min(LOG_TABLE_FACTOR_MAX) as u64;
+    FjallLogSettings { memtable_bytes: settings.memtable_bytes * factor, ..settings }
 }

@@ -97,18 +97,20 @@ struct Borrowed {
     commands: Option<mpsc::Sender<Body>>,
 }
 
-/// All loans of this node, in both directions.
+/// All loans of one driver, in both directions.
 pub(super) struct Loans {
     registry: Registry,
     /// The code versions that this node advertises.
     code: Vec<CodeStatus>,
     lender: Option<Lender>,
+    /// This driver's share of [`LENT_MAX`].
+    lent_max: usize,
     lent: BTreeMap<InvocationId, Lent>,
     borrowed: BTreeMap<InvocationId, Borrowed>,
 }
 
 impl Loans {
-    pub(super) fn new(registry: &Registry, lender: Option<Lender>) -> Self {
+    pub(super) fn new(registry: &Registry, lender: Option<Lender>, drivers: usize) -> Self {
         let status = |descriptor: &abide_sdk::service::ServiceDescriptor, current| CodeStatus {
             service: descriptor.name.clone(),
             version: descriptor.version.clone(),
@@ -117,7 +119,8 @@ impl Loans {
         let current = registry.bound().map(|service| status(service.descriptor(), true));
         let kept = registry.bound_kept().map(|service| status(service.descriptor(), false));
         let code = current.chain(kept).collect();
-        Self { registry: registry.clone(), code, lender, lent: BTreeMap::new(), borrowed: BTreeMap::new() }
+        let lent_max = LENT_MAX / drivers;
+        Self { registry: registry.clone(), code, lender, lent_max, lent: BTreeMap::new(), borrowed: BTreeMap::new() }
     }
 
     pub(super) fn code(&self) -> Vec<CodeStatus> {
@@ -150,7 +153,7 @@ impl Loans {
                 .iter()
                 .any(|code| code.service == *service && version.map_or(code.current, |version| code.version == version))
         };
-        let has_room = |node: NodeId| self.lent.values().filter(|lent| lent.to == node).count() < LENT_MAX;
+        let has_room = |node: NodeId| self.lent.values().filter(|lent| lent.to == node).count() < self.lent_max;
         let (reports, now) = (cluster.statuses(), Instant::now());
         let able: Vec<NodeId> = reports
             .iter()

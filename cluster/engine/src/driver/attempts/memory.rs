@@ -126,9 +126,12 @@ impl AttemptMemory {
         }
     }
 
-    /// Dequeues an invocation whose budget has room. Its size is unknown until it is loaded.
-    pub(super) fn next(&mut self) -> Option<InvocationId> {
-        let next = self.all().find_map(|budget| budget.is_free().then(|| budget.waiting.pop_front()).flatten());
+    /// Dequeues an invocation that matches `of` and whose budget has room. Its size is unknown until it is loaded.
+    pub(super) fn next(&mut self, of: impl Fn(InvocationId) -> bool) -> Option<InvocationId> {
+        let next = self.all().filter(|budget| budget.is_free()).find_map(|budget| {
+            let place = budget.waiting.iter().position(|waiting| of(*waiting))?;
+            budget.waiting.remove(place)
+        });
         self.all().for_each(|budget| budget.publish_contention());
         if next.is_none() {
             self.deployments.retain(|_, budget| !budget.waiting.is_empty() || budget.bytes.load(Ordering::Relaxed) > 0);

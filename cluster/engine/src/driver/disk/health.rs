@@ -29,7 +29,7 @@ pub(super) const QUICK_MIN: u32 = 3;
 /// The number of syncs that determine the reported delay.
 const RECENT_SYNCS: usize = 4;
 
-/// Times count from the start of the driver.
+/// Times count from the opening of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DiskState {
     Healthy,

@@ -1,108 +1,118 @@
-//! The log and its writer thread.
+//! The log that all drivers of a node share, and its writer thread.
 //!
-//! The driver submits a batch and waits for the write. Events that arrive meanwhile form the next batch. If the write exceeds
-//! one tick, the driver resumes ticking, receiving messages and transferring leaderships. Replicas with a write in flight
-//! stay paused. Ownership of the log moves with the batch. A node without peers writes inline.
+//! A driver submits a batch and waits for the write. Batches that arrive during a sync are merged into the next one, so more
+//! drivers need no more syncs, and the store never has two unsynced batches. If the write exceeds one tick, the driver resumes
+//! ticking, receiving messages and transferring leaderships. Replicas with a write in flight stay paused.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::id::PartitionId;
-use abide_model::limits::WRITE_BYTES_SOFT_MAX;
 use abide_storage::{LogBatch, LogStore, LogWrite, StorageError};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
+use super::health;
+use super::monitor::SyncMonitor;
 use crate::driver::fatal::Fatal;
 use crate::driver::settings::Writers;
+use crate::metrics::DriverMetrics;
 
-/// Time that a healthy disk may take for each MiB above the usual size of a batch.
-const TIME_PER_EXTRA_MIB: Duration = Duration::from_millis(100);
-
-pub(super) struct LogWriter<L> {
-    /// `None` while the thread owns it.
-    store: Option<Box<L>>,
-    /// The thread's queue. Dropping it ends the thread.
-    jobs: Option<Sender<(Box<L>, LogBatch)>>,
-    writing: Option<PendingBatch>,
-    /// A written batch that the driver has not taken yet.
-    written: Option<WrittenBatch>,
-    done: Receiver<WriteReport<L>>,
+struct GroupLog<L> {
+    /// Held during a sync.
+    store: Mutex<L>,
+    monitor: Mutex<SyncMonitor>,
+    metrics: Arc<DriverMetrics>,
 }
 
-struct PendingBatch {
-    partitions: Vec<PartitionId>,
-    sync: bool,
+/// One driver's access to the log. The store closes with the last writer, and so does the thread.
+pub(crate) struct LogWriter<L> {
+    driver: usize,
+    log: Arc<GroupLog<L>>,
+    /// `None` if there is no thread.
+    jobs: Option<Sender<WriteJob<L>>>,
+    /// The partitions of the batch in flight.
+    writing: Option<Vec<PartitionId>>,
+    /// A written batch that the driver has not taken yet.
+    written: Option<WrittenBatch>,
+    done: Receiver<WriteReport>,
+}
+
+struct WriteJob<L> {
+    driver: usize,
+    /// The thread keeps no reference of its own, because the store must be closed before the data folder is unlocked.
+    log: Arc<GroupLog<L>>,
+    batch: LogBatch,
+    /// The number of newly proposed commands.
     commands: usize,
-    since: Instant,
-    allowance: Duration,
 }
 
 pub(crate) struct WrittenBatch {
     pub(crate) partitions: Vec<PartitionId>,
-    pub(super) sync: bool,
-    /// The number of newly proposed commands.
-    pub(super) commands: usize,
-    pub(super) took: Duration,
-    /// The part of `took` that the size of the batch does not explain.
-    pub(super) delay: Duration,
+    /// Whether the sync took long enough to question the disk.
+    pub(crate) was_long: bool,
 }
 
-/// Returns the store to the driver, with the result of a write.
-pub(crate) struct WriteReport<L> {
-    store: Box<L>,
-    result: Result<(), StorageError>,
-    took: Duration,
+/// The result of a write: whether it was long.
+pub(crate) struct WriteReport(Result<bool, StorageError>);
+
+impl<L: LogStore> GroupLog<L> {
+    fn commit(&self, store: &mut L, batch: &LogBatch, commands: usize) -> WriteReport {
+        let started = Instant::now();
+        self.monitor.lock().begin(batch, started);
+        let result = store.commit(batch);
+        let ended = Instant::now();
+        self.monitor.lock().end(ended);
+        self.metrics.synced(commands, ended - started);
+        WriteReport(result.map(|()| batch.sync && ended - started >= health::LONG))
+    }
 }
 
 impl<L: LogStore> LogWriter<L> {
-    pub(super) fn start(store: L, writers: Writers) -> Self {
-        // One batch at a time.
-        let (report, done) = crossbeam_channel::bounded(1);
-        let jobs = match writers {
-            Writers::InPlace => None,
-            Writers::Threads => {
-                let (jobs, queue) = crossbeam_channel::bounded(1);
-                std::thread::Builder::new()
-                    .name("abide-log".into())
-                    .spawn(move || run_worker(&queue, &report))
-                    .expect("the system can start a thread");
-                Some(jobs)
-            }
-        };
-        Self { store: Some(Box::new(store)), jobs, writing: None, written: None, done }
-    }
-
-    /// Starts writing a batch. No other batch may be in flight. With `inline`, writes on the calling thread and avoids a wakeup.
-    pub(super) fn begin(&mut self, batch: LogBatch, commands: usize, inline: bool) -> Result<(), Fatal> {
-        let writing = PendingBatch {
-            partitions: batch.writes.iter().map(|write| PartitionId(write.partition)).collect(),
-            sync: batch.sync,
-            commands,
-            since: Instant::now(),
-            allowance: allowance(&batch),
-        };
-        let store = self.store.take().ok_or(Fatal::LogThread)?;
-        self.writing = Some(writing);
-        match self.jobs.as_ref().filter(|_| !inline) {
-            Some(jobs) => jobs.send((store, batch)).map_err(|_| Fatal::LogThread),
-            None => {
-                let done = write(store, &batch);
-                self.take(done)
-            }
-        }
-    }
-
-    /// Takes the store and the result of a write back from the log thread.
-    pub(super) fn take(&mut self, done: WriteReport<L>) -> Result<(), Fatal> {
-        self.store = Some(done.store);
-        done.result?;
-        self.written = self.writing.take().map(|writing| WrittenBatch {
-            partitions: writing.partitions,
-            sync: writing.sync,
-            commands: writing.commands,
-            took: done.took,
-            delay: done.took.saturating_sub(writing.allowance),
+    /// Returns a writer for each of `drivers`.
+    pub(crate) fn start(store: L, drivers: usize, writers: Writers, metrics: &Arc<DriverMetrics>) -> Vec<Self> {
+        let monitor = Mutex::new(SyncMonitor::new(Instant::now()));
+        let log = Arc::new(GroupLog { store: Mutex::new(store), monitor, metrics: Arc::clone(metrics) });
+        // Each driver has at most one batch in flight.
+        let (reports, done): (Vec<_>, Vec<_>) = (0..drivers).map(|_| crossbeam_channel::bounded(1)).unzip();
+        let jobs = (writers == Writers::Threads).then(|| {
+            let (jobs, queue) = crossbeam_channel::bounded(drivers);
+            std::thread::Builder::new()
+                .name("abide-log".into())
+                .spawn(move || run_worker(&queue, &reports))
+                .expect("the system can start a thread");
+            jobs
         });
+        let writer = |(driver, done)| {
+            let (log, jobs) = (Arc::clone(&log), jobs.clone());
+            Self { driver, log, jobs, writing: None, written: None, done }
+        };
+        done.into_iter().enumerate().map(writer).collect()
+    }
+
+    /// Starts writing a batch. This driver must have no other in flight. With `inline`, the calling thread writes unless the log is
+    /// busy, which avoids a wakeup.
+    pub(super) fn begin(&mut self, batch: LogBatch, commands: usize, inline: bool) -> Result<(), Fatal> {
+        self.writing = Some(batch.writes.iter().map(|write| PartitionId(write.partition)).collect());
+        let report = match &self.jobs {
+            None => self.log.commit(&mut self.log.store.lock(), &batch, commands),
+            // Queued batches go first, or a busy driver could keep the thread from the lock.
+            Some(jobs) => match (inline && jobs.is_empty()).then(|| self.log.store.try_lock()).flatten() {
+                Some(mut store) => self.log.commit(&mut store, &batch, commands),
+                None => {
+                    let job = WriteJob { driver: self.driver, log: Arc::clone(&self.log), batch, commands };
+                    return jobs.send(job).map_err(|_| Fatal::LogThread);
+                }
+            },
+        };
+        self.take(report)
+    }
+
+    /// Ends the batch in flight with the report of the log thread.
+    pub(super) fn take(&mut self, report: WriteReport) -> Result<(), Fatal> {
+        let was_long = report.0?;
+        self.written = self.writing.take().map(|partitions| WrittenBatch { partitions, was_long });
         Ok(())
     }
 
@@ -118,30 +128,37 @@ impl<L: LogStore> LogWriter<L> {
         Ok(self.written.take())
     }
 
-    pub(super) fn done(&self) -> Receiver<WriteReport<L>> {
-        self.done.clone()
+    pub(super) fn done(&self) -> &Receiver<WriteReport> {
+        &self.done
     }
 
-    /// Returns whether a batch is in flight.
+    /// Returns whether this driver has a batch in flight.
     pub(super) fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
 
-    /// Returns the age of the sync in flight, less the time that the size of its batch explains.
-    pub(super) fn syncing_for(&self) -> Option<Duration> {
-        self.writing
-            .as_ref()
-            .filter(|writing| writing.sync)
-            .map(|writing| writing.since.elapsed().saturating_sub(writing.allowance))
+    pub(super) fn monitor(&self) -> MutexGuard<'_, SyncMonitor> {
+        self.log.monitor.lock()
     }
 
-    /// Waits for the batch in flight and returns the log store.
-    pub(super) fn store(&mut self) -> Result<&mut L, Fatal> {
+    /// Waits for this driver's batch in flight.
+    pub(super) fn finish(&mut self) -> Result<(), Fatal> {
         if self.writing.is_some() {
             let done = self.done.recv().map_err(|_| Fatal::LogThread)?;
             self.take(done)?;
         }
-        self.store.as_deref_mut().ok_or(Fatal::LogThread)
+        Ok(())
+    }
+
+    /// Waits for the writes in flight and locks the log store.
+    pub(super) fn store(&mut self) -> Result<MutexGuard<'_, L>, Fatal> {
+        self.finish()?;
+        Ok(self.log.store.lock())
+    }
+
+    /// Locks the log store, unless this driver has a batch in flight or another driver's takes longer than `timeout`.
+    pub(super) fn try_store(&self, timeout: Duration) -> Option<MutexGuard<'_, L>> {
+        if self.is_writing() { None } else { self.log.store.try_lock_for(timeout) }
     }
 
     /// Writes to one partition's log synchronously, after the batch in flight.
@@ -150,26 +167,27 @@ impl<L: LogStore> LogWriter<L> {
     }
 }
 
-/// Returns the extra time for a batch with large entries. Without it, each leader would judge its disk slow and hand over before the
-/// entry commits, and the next leader would repeat the step.
-fn allowance(batch: &LogBatch) -> Duration {
-    let bytes: usize = batch.writes.iter().flat_map(|write| &write.entries).map(|entry| entry.data.len()).sum();
-    let extra_mib = bytes.saturating_sub(WRITE_BYTES_SOFT_MAX) >> 20;
-    TIME_PER_EXTRA_MIB * u32::try_from(extra_mib).unwrap_or(u32::MAX)
-}
-
-fn run_worker<L: LogStore>(queue: &Receiver<(Box<L>, LogBatch)>, report: &Sender<WriteReport<L>>) {
-    while let Ok((store, batch)) = queue.recv() {
-        if report.send(write(store, &batch)).is_err() {
-            return;
+fn run_worker<L: LogStore>(queue: &Receiver<WriteJob<L>>, reports: &[Sender<WriteReport>]) {
+    let mut others = Vec::new();
+    while let Ok(WriteJob { driver, log, mut batch, mut commands }) = queue.recv() {
+        let mut store = log.store.lock();
+        // The writes are distinct, because each partition has one driver.
+        for mut job in queue.try_iter() {
+            batch.writes.append(&mut job.batch.writes);
+            batch.sync |= job.batch.sync;
+            commands += job.commands;
+            others.push(job.driver);
         }
+        let report = log.commit(&mut store, &batch, commands);
+        drop(store);
+        drop(log);
+        // A driver that has ended needs no report.
+        for other in others.drain(..) {
+            let result = report.0.as_ref().copied().map_err(|_| StorageError::Poisoned { store: "log" });
+            let _ = reports[other].send(WriteReport(result));
+        }
+        let _ = reports[driver].send(report);
     }
-}
-
-fn write<L: LogStore>(mut store: Box<L>, batch: &LogBatch) -> WriteReport<L> {
-    let started = Instant::now();
-    let result = store.commit(batch);
-    WriteReport { store, result, took: started.elapsed() }
 }
 
 #[cfg(test)]
@@ -177,23 +195,12 @@ mod tests {
     use super::*;
     use abide_storage::{HardState, LogEntry, MemLog, RecoveredLog};
 
-    #[tokio::test(start_paused = true)]
-    async fn large_batch_does_not_count_as_a_slow_sync() {
-        let second = Duration::from_secs(1);
-        for (bytes, counted) in [(WRITE_BYTES_SOFT_MAX, second), (32 << 20, Duration::ZERO)] {
-            let entry =
-                LogEntry { index: 1, term: 1, kind: abide_storage::EntryKind::Normal, data: vec![0; bytes].into() };
-            let writes = vec![LogWrite { entries: vec![entry], ..LogWrite::default() }];
-            let mut log = LogWriter::start(MemLog::new(), Writers::Threads);
-            log.begin(LogBatch { writes, sync: true }, 1, false).unwrap();
-            tokio::time::advance(second).await;
-            assert_eq!(log.syncing_for(), Some(counted));
-        }
-    }
+    const LONG_ENOUGH: Duration = Duration::from_secs(60);
 
-    /// A log whose commits block until the test releases them.
+    /// A log that announces the partitions of each commit, and then blocks until the test releases it.
     struct Hanging {
         log: MemLog,
+        begun: Sender<Vec<u32>>,
         go: Receiver<()>,
     }
 
@@ -207,40 +214,72 @@ mod tests {
         }
 
         fn commit(&mut self, batch: &LogBatch) -> Result<(), StorageError> {
+            let _ = self.begun.send(batch.writes.iter().map(|write| write.partition).collect());
             let _ = self.go.recv();
             self.log.commit(batch)
         }
     }
 
-    fn vote(term: u64) -> LogWrite {
-        LogWrite { partition: 3, hard_state: Some(HardState { term, ..HardState::default() }), ..LogWrite::default() }
+    fn hanging<const N: usize>() -> ([LogWriter<Hanging>; N], Receiver<Vec<u32>>, Sender<()>) {
+        let ((begun, commits), (release, go)) = (crossbeam_channel::unbounded(), crossbeam_channel::unbounded());
+        let store = Hanging { log: MemLog::new(), begun, go };
+        let writers = LogWriter::start(store, N, Writers::Threads, &Arc::new(DriverMetrics::new(1)));
+        (writers.try_into().ok().unwrap(), commits, release)
+    }
+
+    fn vote(partition: u32, term: u64) -> LogBatch {
+        let hard_state = Some(HardState { term, ..HardState::default() });
+        LogBatch { writes: vec![LogWrite { partition, hard_state, ..LogWrite::default() }], sync: true }
     }
 
     #[test]
     fn hanging_batch_times_out_and_is_reported_once() {
-        let (release, go) = crossbeam_channel::unbounded();
-        let mut log = LogWriter::start(Hanging { log: MemLog::new(), go }, Writers::Threads);
+        let ([mut log], _, release) = hanging();
         assert!(log.wait(Duration::ZERO).unwrap().is_none());
-        log.begin(LogBatch { writes: vec![vote(1)], sync: true }, 5, false).unwrap();
-        assert!(log.wait(Duration::from_millis(10)).unwrap().is_none());
-        assert!(log.is_writing() && log.syncing_for().unwrap() >= Duration::from_millis(10));
+        log.begin(vote(3, 1), 5, false).unwrap();
+        assert!(log.wait(Duration::from_millis(10)).unwrap().is_none() && log.is_writing());
         release.send(()).unwrap();
-        let written = log.wait(Duration::from_secs(60)).unwrap().unwrap();
-        assert_eq!((written.partitions, written.sync, written.commands), (vec![PartitionId(3)], true, 5));
-        assert!(written.took >= Duration::from_millis(10) && !log.is_writing() && log.syncing_for().is_none());
-        assert!(log.wait(Duration::ZERO).unwrap().is_none());
+        assert_eq!(log.wait(LONG_ENOUGH).unwrap().unwrap().partitions, [PartitionId(3)]);
+        assert!(!log.is_writing() && log.wait(Duration::ZERO).unwrap().is_none());
         assert_eq!(log.store().unwrap().recover(3).unwrap().hard_state.term, 1);
     }
 
     #[test]
+    fn batches_during_a_sync_share_the_next_one_and_are_reported_after_it() {
+        let ([mut first, mut second, mut third], commits, release) = hanging();
+        first.begin(vote(0, 1), 1, false).unwrap();
+        assert_eq!(commits.recv().unwrap(), [0]);
+        second.begin(vote(1, 1), 1, true).unwrap();
+        assert!(third.try_store(Duration::from_millis(1)).is_none(), "a read must not wait for a hanging disk");
+        third.begin(vote(2, 1), 1, true).unwrap();
+        release.send(()).unwrap();
+        assert_eq!(commits.recv().unwrap(), [1, 2]);
+        assert_eq!(first.wait(LONG_ENOUGH).unwrap().unwrap().partitions, [PartitionId(0)]);
+        assert!(second.wait(Duration::ZERO).unwrap().is_none() && third.wait(Duration::ZERO).unwrap().is_none());
+        release.send(()).unwrap();
+        assert_eq!(second.wait(LONG_ENOUGH).unwrap().unwrap().partitions, [PartitionId(1)]);
+        assert_eq!(third.wait(LONG_ENOUGH).unwrap().unwrap().partitions, [PartitionId(2)]);
+    }
+
+    #[test]
+    fn failed_commit_stops_every_driver_in_it() {
+        let ([mut first, mut second, mut third], commits, release) = hanging();
+        first.begin(vote(0, 1), 1, false).unwrap();
+        commits.recv().unwrap();
+        second.begin(vote(u32::MAX, 1), 1, false).unwrap();
+        third.begin(vote(2, 1), 1, false).unwrap();
+        drop(release);
+        assert!(first.wait(LONG_ENOUGH).is_ok());
+        assert!(matches!(second.wait(LONG_ENOUGH), Err(Fatal::Storage(_))));
+        assert!(matches!(third.wait(LONG_ENOUGH), Err(Fatal::Storage(StorageError::Poisoned { .. }))));
+    }
+
+    #[test]
     fn commit_waits_for_the_batch_in_flight_and_keeps_its_report() {
-        let (release, go) = crossbeam_channel::unbounded();
-        let mut log = LogWriter::start(Hanging { log: MemLog::new(), go }, Writers::Threads);
-        log.begin(LogBatch { writes: vec![vote(1)], sync: false }, 0, false).unwrap();
-        assert!(log.syncing_for().is_none(), "nothing is synced");
-        release.send(()).unwrap();
-        release.send(()).unwrap();
-        log.commit(vote(2)).unwrap();
+        let ([mut log], _, release) = hanging();
+        log.begin(LogBatch { sync: false, ..vote(3, 1) }, 0, false).unwrap();
+        drop(release);
+        log.commit(vote(3, 2).writes.remove(0)).unwrap();
         assert_eq!(log.store().unwrap().recover(3).unwrap().hard_state.term, 2, "the commit follows the batch");
         assert!(!log.is_writing());
         assert_eq!(log.wait(Duration::ZERO).unwrap().unwrap().partitions, [PartitionId(3)]);
@@ -248,18 +287,8 @@ mod tests {
 
     #[test]
     fn inline_write_completes_immediately() {
-        let mut log = LogWriter::start(MemLog::new(), Writers::Threads);
-        log.begin(LogBatch { writes: vec![vote(1)], sync: true }, 1, true).unwrap();
-        assert!(!log.is_writing());
-        assert_eq!(log.wait(Duration::ZERO).unwrap().unwrap().commands, 1);
-    }
-
-    #[test]
-    fn failed_write_is_reported_and_keeps_the_store() {
-        let mut log = LogWriter::start(MemLog::new(), Writers::Threads);
-        let wrong = LogWrite { partition: u32::MAX, ..LogWrite::default() };
-        log.begin(LogBatch { writes: vec![wrong], sync: true }, 0, false).unwrap();
-        assert!(matches!(log.wait(Duration::from_secs(60)), Err(Fatal::Storage(_))));
-        assert!(log.store.is_some(), "closing a failed database can block");
+        let ([mut log], _, _) = hanging();
+        log.begin(vote(3, 1), 1, true).unwrap();
+        assert!(!log.is_writing() && log.wait(Duration::ZERO).unwrap().is_some());
     }
 }

@@ -1,13 +1,12 @@
 //! Captures cuts for the archive: consistent states of all partitions. `abide_partition` describes the protocol.
 //!
 //! The node that begins a cut assigns the next number. The number spreads through status reports and messages between partitions.
-//! It reaches all partitions of a node at once.
+//! It reaches all partitions of a node at once, because each driver reads the node's number before every proposal.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use abide_model::id::PartitionId;
-use abide_partition::Input;
 use abide_storage::StateStore;
 use tokio::sync::Notify;
 
@@ -78,6 +77,6 @@ impl Peers {
         }
         self.cluster.note_cut(number);
         self.make_status_due();
-        replicas.broadcast(|| Input::Cut { number })
+        replicas.follow_node()
     }
 }

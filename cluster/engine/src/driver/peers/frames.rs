@@ -24,7 +24,7 @@ const HEAD_BYTES: usize = 64;
 const _: () =
     assert!(COMMAND_BYTES_MAX + ENTRY_BYTES_SOFT_MAX + Bounds::REAL.window + (2 << 20) <= abide_peer::FRAME_BYTES_MAX);
 
-/// Input from or about other nodes. A full queue drops it, so senders must retry.
+/// Input from or about other nodes and drivers. A full queue drops it, so senders must retry.
 pub(crate) enum PeerInput {
     /// A message for a replica of this node.
     RaftMessage { partition: PartitionId, message: Box<Message> },
@@ -40,6 +40,8 @@ pub(crate) enum PeerInput {
     BeginRestore { partition: PartitionId, replica: ReplicaId, ready: oneshot::Sender<Option<Load>> },
     /// Begins a cut, unless it has begun already.
     Cut { number: u64 },
+    /// Causes a pass, because another driver of this node has left work for this one.
+    Wake,
 }
 
 /// Batches the messages for each node into frames.

@@ -32,8 +32,8 @@ pub(crate) enum Presence {
 
 impl<S: StateStore> Replicas<S> {
     pub(crate) fn open_all(&mut self, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
-        let mut groups: Vec<PartitionId> = (0..self.settings.partitions).map(PartitionId).collect();
-        groups.extend(self.settings.meta.then_some(PartitionId::META));
+        let mut groups: Vec<PartitionId> = self.assigned().collect();
+        groups.extend((self.settings.meta && self.driver.is_first()).then_some(PartitionId::META));
         let mut present = BTreeMap::new();
         for id in groups {
             let recovered = self.recover(id, disk)?;

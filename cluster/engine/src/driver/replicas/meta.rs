@@ -1,7 +1,5 @@
 //! Applies the meta group's tables to this node: placements, deployments, quotas and the feature level.
 
-use std::sync::Arc;
-
 use abide_model::id::PartitionId;
 use abide_model::quota::Quotas;
 use abide_partition::Input;
@@ -18,42 +16,48 @@ impl<S: StateStore> Replicas<S> {
         Quotas::from_settings(|setting| wanted.number(setting))
     }
 
-    /// Publishes and returns the meta tables if they changed.
-    pub(crate) fn publish_meta(&mut self, host: &HostQueue) -> Result<Option<Arc<Wanted>>, Fatal> {
+    /// Publishes the meta tables to the node if they changed. Only the first driver has them.
+    pub(crate) fn publish_meta(&mut self, host: &HostQueue) -> Result<(), Fatal> {
         if !std::mem::take(&mut self.meta_changed) {
-            return Ok(None);
+            return Ok(());
         }
         if !self.settings.meta {
             // A node without a cluster, as in `abide::testing`, has no older peers.
             host.handle().format().set_features(self.features);
-            return Ok(None);
+            return Ok(());
         }
-        let Some(meta) = self.get(PartitionId::META) else { return Ok(None) };
-        let Some(wanted) = check_read(PartitionId::META, Wanted::read(meta.view()))? else { return Ok(None) };
-        let level = wanted.cluster.features;
+        let Some(meta) = self.get(PartitionId::META) else { return Ok(()) };
+        let Some(wanted) = check_read(PartitionId::META, Wanted::read(meta.view()))? else { return Ok(()) };
         // Publish the services first, so that readers of the tables find every service named there.
         if let Some(deployments) = &self.deployments {
             deployments.publish(&wanted);
         }
         self.cluster.set_wanted(wanted);
+        self.follow_meta()?;
+        // The handler threads come last, because every driver must know a level before its commands arrive.
+        host.handle().format().set_features(self.features);
+        Ok(())
+    }
+
+    /// Passes the published quotas and feature level to the replicas.
+    pub(super) fn follow_meta(&mut self) -> Result<(), Fatal> {
+        self.meta_revision = self.cluster.wanted_revision();
         let quotas = self.quotas();
         self.open.values_mut().for_each(|local| local.partition.set_quotas(quotas));
-        self.set_features(level, host)?;
-        Ok(Some(self.cluster.wanted()))
+        self.raise_features(self.cluster.wanted().cluster.features)
     }
 
-    /// Raises the feature level, unless this node belongs to a founded cluster.
-    pub(crate) fn adopt_restored_level(&mut self, level: u32, host: &HostQueue) -> Result<(), Fatal> {
-        let is_alone = !self.open.is_empty() && self.open.values().all(|local| local.partition.is_alone());
-        if is_alone && self.cluster.wanted().nodes.is_empty() { self.set_features(level, host) } else { Ok(()) }
+    /// Returns whether no replica of this driver has other members.
+    pub(crate) fn are_all_alone(&self) -> bool {
+        self.open.values().all(|local| local.partition.is_alone())
     }
 
-    /// Passes a higher feature level to the partitions and the handler threads.
-    fn set_features(&mut self, level: u32, host: &HostQueue) -> Result<(), Fatal> {
+    pub(crate) fn raise_features(&mut self, level: u32) -> Result<(), Fatal> {
         if level > self.features {
             self.features = level;
-            tracing::info!(level, "feature level raised");
-            host.handle().format().set_features(level);
+            if self.driver.is_first() {
+                tracing::info!(level, "feature level raised");
+            }
             self.broadcast(|| Input::Features(level))?;
         }
         Ok(())

@@ -101,7 +101,7 @@ impl Group {
     }
 
     /// Starts a linearizable read. It has no target, so the driver answers it without a handler.
-    fn read(&mut self, index: usize) -> crate::request::Pending {
+    fn read(&mut self, index: usize) -> crate::request::ResultReceiver {
         let (responder, answer) = oneshot::channel();
         let invoke = abide_model::command::Invoke::default();
         let read = Query::Read { partition: P0, invoke, freshness: Freshness::Linear, responder };

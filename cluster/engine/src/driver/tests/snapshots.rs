@@ -120,8 +120,9 @@ fn startup_removes_unused_generations() {
 #[test]
 fn restored_level_cluster_not_founded_is_adopted_and_kept() {
     let (mut driver, host) = driver(MemState::new(), Writers::InPlace);
-    driver.adopt_restored_level(9).unwrap();
-    driver.adopt_restored_level(8).unwrap();
+    for level in [9, 8] {
+        Driver::adopt_restored_level(std::slice::from_mut(&mut driver), &Cluster::new(FOUNDER), level).unwrap();
+    }
     driver.lead().unwrap();
     assert_eq!(driver.replicas.features(), 9);
     host.stop();

@@ -48,7 +48,7 @@ impl ServeFixture {
         let others = PeerAccess { requester: Arc::new(NoPeers), runtime, leader_patience: Duration::from_secs(30) };
         let retention = Retention { completed_ms: 0, journal_ms: 0, workflow_ms: 0 };
         let engine = Engine::new(registry, driver, host.handle(), 1, retention, Cluster::new(NodeId(1)), Some(others));
-        Self { engine, events: events.events, _host: host }
+        Self { engine, events: events.events[0].clone(), _host: host }
     }
 
     fn serve(&self, invoke: &Invoke) -> tokio::task::JoinHandle<PeerResponse> {
@@ -85,10 +85,31 @@ fn run(caller: &str) -> Invoke {
     Invoke { id, target: Some(target), idempotency_key: Some(caller.into()), ..Invoke::default() }
 }
 
+fn turn(caller: &str) -> Invoke {
+    let mut invoke = run(caller);
+    invoke.target.as_mut().unwrap().form = Form::Turn.into();
+    invoke
+}
+
 #[tokio::test]
-async fn workflow_call_retries_merge_only_per_caller() {
+async fn retry_after_a_broken_connection_joins_the_running_turn() {
     let fixture = ServeFixture::new();
-    let served = [fixture.serve(&run("one")), fixture.serve(&run("one")), fixture.serve(&run("two"))];
+    let first = fixture.serve(&turn("one"));
+    let Some(Query::PassedOn { invoke, responder, .. }) = fixture.queries().await.pop() else { panic!("no call") };
+    first.abort();
+    assert!(first.await.is_err());
+    let retry = fixture.serve(&turn("one"));
+    assert!(fixture.queries().await.is_empty(), "the turn must not run twice");
+    let outcome = Outcome::success("done".into());
+    responder.send(Ok(Completion { invocation: invoke.id().unwrap(), outcome, expires_at: None })).unwrap();
+    assert!(matches!(retry.await.unwrap(), PeerResponse::Completed(_)));
+    assert!(fixture.engine.0.serving.all().is_empty());
+}
+
+#[tokio::test]
+async fn copies_of_a_turn_merge_only_per_caller() {
+    let fixture = ServeFixture::new();
+    let served = [fixture.serve(&turn("one")), fixture.serve(&turn("one")), fixture.serve(&turn("two"))];
     let calls = fixture.queries().await;
     assert_eq!(calls.len(), 2, "one for each caller");
     for call in calls {

@@ -13,7 +13,7 @@ use abide_model::command::NodeInfo;
 use abide_model::id::{NodeId, ReplicaId};
 use abide_partition::ELECTION_TICKS;
 use abide_storage::{MemLog, MemState};
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, select, select_all};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -142,7 +142,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         seed: Some(seed.wrapping_add(boot)),
         ..HostSettings::default()
     };
-    let (handle, events) = DriverHandle::new(host_settings.mailbox);
+    let (handle, events) = DriverHandle::for_drivers(world.plan.drivers, host_settings.mailbox);
     let handlers = LocalSet::new();
     let host = {
         let _entered = handlers.enter();
@@ -172,20 +172,22 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         unsaved: Some(unsaved.clone()),
         deployments: None,
     };
-    let mut driver = match Driver::open(HookedLog(log.clone(), hooks.clone()), &state, settings, surroundings, registry)
-    {
-        Ok(driver) => driver,
+    let opened = Driver::open_all(HookedLog(log.clone(), hooks.clone()), &state, settings, surroundings, registry);
+    let mut drivers = match opened {
+        Ok(drivers) => drivers,
         Err(fatal) => return fatal,
     };
-    driver.watch(Arc::new(FaultProbe { machine: Some(hooks.clone()), ..world.probe.clone() }));
     let report = |driver: &SimulatedDriver| {
         hooks.hooks.after_pass(place, &log, &driver.inspect().partitions().collect::<Vec<_>>());
         hooks.report_cuts(node, &unsaved);
     };
-    let started = driver.lead();
-    report(&driver);
-    if let Err(fatal) = started {
-        return fatal;
+    for driver in &mut drivers {
+        driver.watch(Arc::new(FaultProbe { machine: Some(hooks.clone()), ..world.probe.clone() }));
+        let started = driver.lead();
+        report(driver);
+        if let Err(fatal) = started {
+            return fatal;
+        }
     }
     let leader_patience = world.plan.leader_patience;
     let others = PeerAccess { requester: peers.clone(), runtime: Tasks::Simulated(tasks.clone()), leader_patience };
@@ -204,10 +206,11 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     tasks.spawn(controller::run(engine.clone(), peers, Stop::default()));
     let (blocks, blocked) = watch::channel(Instant::now());
     world.machines.borrow_mut()[place].process = Some(NodeProcess { engine, tasks, clocks, blocks });
-    let steps = pin!(drive(driver, &world, place, report));
+    let loops = drivers.into_iter().map(|driver| Box::pin(drive(driver, &world, place, &report)));
+    let steps = pin!(async { select_all(loops).await.0 });
     match select(steps, pin!(run_handlers(handlers, &world, place, blocked))).await {
         Either::Left((fatal, _)) => fatal,
-        // The host has stopped, but the driver continues.
+        // The host has stopped, but the drivers continue.
         Either::Right(((), steps)) => steps.await,
     }
 }
@@ -249,8 +252,8 @@ async fn run_handlers(mut handlers: LocalSet, world: &Inner, place: usize, mut b
 async fn drive(mut driver: SimulatedDriver, world: &Inner, place: usize, report: impl Fn(&SimulatedDriver)) -> Fatal {
     let log = world.machines.borrow()[place].log.clone();
     loop {
-        let paused_until = world.machines.borrow_mut()[place].paused_until.take();
-        if let Some(until) = paused_until {
+        let paused_until = world.machines.borrow()[place].paused_until;
+        if let Some(until) = paused_until.filter(|until| *until > Instant::now()) {
             sleep_until(until).await;
         }
         if driver.time_to_turn().is_zero() {

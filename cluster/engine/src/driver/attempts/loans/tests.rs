@@ -86,7 +86,7 @@ fn loans() -> (Loans, SentLoans) {
     let lent = Arc::new(Mutex::new(Vec::new()));
     let into = Arc::clone(&lent);
     let lender: Lender = Arc::new(move |node, loan| into.lock().unwrap().push((node, loan)));
-    (Loans::new(&registry(), Some(lender)), lent)
+    (Loans::new(&registry(), Some(lender), 1), lent)
 }
 
 fn report(cluster: &Cluster, node: NodeId, version: &str, current: bool, stopping: bool) {
@@ -127,7 +127,7 @@ async fn attempt_is_lent_only_if_its_code_is_missing_here() {
 async fn unpinned_attempt_needs_the_borrowers_current_version() {
     let cluster = Cluster::new(NodeId(1));
     let lender: Lender = Arc::new(|_, _| ());
-    let loans = Loans::new(&Registry::builder().build(), Some(lender));
+    let loans = Loans::new(&Registry::builder().build(), Some(lender), 1);
     report(&cluster, OTHER, "1", false, false);
     assert_eq!(
         loans.choose_borrower(&cluster, &start(0, None, Form::Flow)),
@@ -136,7 +136,7 @@ async fn unpinned_attempt_needs_the_borrowers_current_version() {
     );
     report(&cluster, OTHER, "1", true, false);
     assert_eq!(loans.choose_borrower(&cluster, &start(0, None, Form::Flow)), Some(OTHER));
-    let alone = Loans::new(&Registry::builder().build(), None);
+    let alone = Loans::new(&Registry::builder().build(), None, 1);
     assert_eq!(alone.choose_borrower(&cluster, &start(0, None, Form::Flow)), None);
 }
 
