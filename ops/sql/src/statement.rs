@@ -5,6 +5,9 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::parser::{DFParser, Statement};
 use datafusion::sql::sqlparser::ast::{self, Expr, ObjectName, Query, Select, Visit as _, Visitor};
+use datafusion::sql::sqlparser::dialect::GenericDialect;
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use crate::{SqlError, SqlErrorKind};
 
@@ -26,7 +29,11 @@ pub(crate) fn check_size(text: &str) -> Result<(), SqlError> {
 }
 
 pub(crate) fn parse(text: &str) -> Result<Statement, SqlError> {
-    let mut statements = DFParser::parse_sql(text.trim_start_matches('\u{feff}'))?;
+    let text = text.trim_start_matches('\u{feff}');
+    if let ControlFlow::Break(error) = check_tokens(text) {
+        return Err(error);
+    }
+    let mut statements = DFParser::parse_sql(text)?;
     let statement = statements.pop_front().filter(|_| statements.is_empty());
     let statement = statement.ok_or_else(|| SqlErrorKind::Invalid.because("send exactly one SQL statement"))?;
     let explained = match &statement {
@@ -38,6 +45,30 @@ pub(crate) fn parse(text: &str) -> Result<Statement, SqlError> {
         ControlFlow::Continue(()) => Ok(statement),
         ControlFlow::Break(error) => Err(error),
     }
+}
+
+/// Bounds the constructs that the parser or the planner follow to any depth, because a stack overflow aborts the process.
+fn check_tokens(text: &str) -> ControlFlow<SqlError> {
+    let (mut parentheses, mut brackets, mut explains, mut lists) = (0_usize, 0, 0, 0);
+    // The parser reports a text that has invalid tokens.
+    for token in Tokenizer::new(&GenericDialect {}, text).tokenize().unwrap_or_default() {
+        match token {
+            Token::LParen => parentheses += 1,
+            Token::RParen => parentheses = parentheses.saturating_sub(1),
+            Token::LBracket => brackets += 1,
+            Token::Word(word) if word.keyword == Keyword::EXPLAIN => explains += 1,
+            Token::Word(word) if word.keyword == Keyword::VALUES => lists += 1,
+            Token::Word(word) if word.keyword == Keyword::MATCH_RECOGNIZE => {
+                return ControlFlow::Break(SqlErrorKind::Invalid.because("MATCH_RECOGNIZE is not available"));
+            }
+            _ => {}
+        }
+        limit(parentheses, DEPTH_MAX, "levels of parentheses")?;
+        limit(brackets, DEPTH_MAX, "pairs of square brackets")?;
+        limit(explains, DEPTH_MAX, "uses of EXPLAIN")?;
+        limit(lists, SOURCES_MAX, "uses of VALUES")?;
+    }
+    ControlFlow::Continue(())
 }
 
 pub(crate) fn read_only() -> SqlError {

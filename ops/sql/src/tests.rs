@@ -216,6 +216,23 @@ async fn oversized_query_names_its_limit() {
 }
 
 #[tokio::test]
+async fn deep_statement_is_refused_without_stack_overflow() {
+    let pattern = "*".repeat(250_000);
+    let columns = "NESTED '' COLUMNS(".repeat(14_000);
+    for (text, kind, part) in [
+        (format!("SELECT null::int{}", "[]".repeat(130_000)), Limit, "square brackets"),
+        (format!("{}SELECT 1", "EXPLAIN ".repeat(32_000)), Limit, "EXPLAIN"),
+        (format!("SELECT 1 FROM json_table(1, '' COLUMNS({columns}"), Limit, "parentheses"),
+        (format!("VALUES (1){}", " UNION VALUES (1)".repeat(15_000)), Limit, "VALUES"),
+        (format!("SELECT 1 FROM few MATCH_RECOGNIZE(PATTERN(a{pattern}) DEFINE a AS true)"), Invalid, "MATCH_"),
+    ] {
+        assert_refused(LIMITS, &text, kind, part).await;
+    }
+    let quoted = format!("SELECT length('{}')", "([".repeat(200));
+    assert_eq!(document(query(&quoted)).await["rows"], json!([[400]]));
+}
+
+#[tokio::test]
 async fn abandoned_query_frees_its_slot() {
     let runner = QueryRunner::new(LIMITS);
     for text in [
