@@ -5,7 +5,7 @@ use clap::{ArgGroup, Subcommand};
 use serde_json::Value;
 use ureq::http::Method;
 
-use crate::api::Path;
+use crate::api::{HttpResponse, Path};
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::table::{self, TableCell, TableColumn};
@@ -85,8 +85,8 @@ pub(crate) fn run(context: &CliContext, command: QuotasCommand) -> Result<(), Cl
                 context.admin.request_with::<Quota>(&Method::PUT, &Path::of(["quotas", &kind, &name]), &body)?;
             // The name may belong to a JWT or a later deployment, so an unknown one is no error.
             let subject = context.admin.send(&Method::GET, &Path::of([format!("{kind}s").as_str(), &name]));
-            if subject.is_ok_and(|response| response.status == 404) {
-                context.output.note(&clean(&format!("There is no {kind} `{name}` yet; check the spelling.")));
+            if let Some(note) = subject.ok().and_then(|response| misspelling(&kind, &name, &response)) {
+                context.output.note(&clean(&note));
             }
             context.output.result(&quota, |style| list(std::slice::from_ref(&quota), style))
         }
@@ -95,6 +95,16 @@ pub(crate) fn run(context: &CliContext, command: QuotasCommand) -> Result<(), Cl
             context.output.result(&quota, |_| format!("Removed the quota {}\n", clean(&quota.name)))
         }
     }
+}
+
+/// Returns a warning unless the subject has exactly this name. Tokens are found in any letter case, but quotas are not.
+fn misspelling(kind: &str, name: &str, subject: &HttpResponse) -> Option<String> {
+    if subject.status == 404 {
+        return Some(format!("There is no {kind} `{name}` yet; check the spelling."));
+    }
+    let document: Value = serde_json::from_str(&subject.body).ok()?;
+    let exact = document["name"].as_str().filter(|exact| *exact != name)?;
+    Some(format!("This quota does not apply to the {kind} `{exact}`, because the letter case differs."))
 }
 
 const COLUMNS: &[TableColumn] = &[
@@ -119,4 +129,18 @@ fn list(quotas: &[Quota], style: &Style) -> String {
         ]
     };
     table::render(COLUMNS, &quotas.iter().map(row).collect::<Vec<_>>(), style)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quota_for_token_in_other_case_gets_a_warning() {
+        let found = HttpResponse { status: 200, body: r#"{"name":"app","role":"invoke"}"#.to_owned() };
+        assert_eq!(misspelling("token", "app", &found), None);
+        assert!(misspelling("token", "APP", &found).unwrap().contains("`app`"));
+        let missing = HttpResponse { status: 404, body: String::new() };
+        assert!(misspelling("token", "other", &missing).unwrap().contains("no token `other`"));
+    }
 }
