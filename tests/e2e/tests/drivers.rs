@@ -6,7 +6,7 @@ use serde_json::json;
 const ACCOUNTS: i64 = 16;
 
 fn driver_threads(process: &Process) -> usize {
-    let threads = std::fs::read_dir(format!("/proc/{}/task", process.pid())).unwrap();
+    let threads = std::fs::read_dir(format!("/proc/{}/task", process.id())).unwrap();
     let names = threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("comm")).ok());
     names.filter(|name| name.starts_with("abide-driver-")).count()
 }
