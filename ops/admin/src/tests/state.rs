@@ -56,11 +56,11 @@ async fn patch_merges_and_post_replaces() {
 #[tokio::test(start_paused = true)]
 async fn queued_edit_is_202_and_lost_edit_is_504() {
     let (_sender, queued) = oneshot::channel();
-    let response = parse(wait_for_edit(UNKNOWN, queued, StatusCode::OK).await).await;
+    let response = parse(wait_for_edit(UNKNOWN, queued.into(), StatusCode::OK).await).await;
     assert_eq!(response, (202, json!({ "invocation_id": UNKNOWN.to_string(), "applied": false })));
 
     let (_, lost) = oneshot::channel();
-    let (status, error) = parse(wait_for_edit(UNKNOWN, lost, StatusCode::OK).await).await;
+    let (status, error) = parse(wait_for_edit(UNKNOWN, lost.into(), StatusCode::OK).await).await;
     assert_eq!((status, &error["abide_code"]), (504, &json!("AB0504")));
 }
 
