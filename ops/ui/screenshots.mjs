@@ -12,6 +12,7 @@ const FIRST_ROW = "main a.row:visible";
 const PAGES = {
   now: [""],
   question: ["", "main a:text-is('Cancel'):visible"],
+  menu: ["", "[popovertarget]:visible"],
   invocations: ["/invocations"],
   selection: ["/invocations?filter=Order", "[name=pick]:enabled"],
   failing: ["/invocations?filter=Mail/send", FIRST_ROW],
@@ -52,7 +53,7 @@ for (const [name, [path, click]] of Object.entries(PAGES)) {
   await page.goto(`${admin}/ui${path}`);
   if (click) {
     if (!(await page.locator(click).count())) {
-      console.log(`${name}: skipped, because the node has no such item`);
+      console.log(`${name}: skipped, because the page has no such item`);
       continue;
     }
     await page.locator(click).first().click();

@@ -140,11 +140,14 @@ fn navigation(visit: &Visit, problems: &str) -> Markup {
     html! {
         nav aria-label="Pages" {
             a class="brand" href="/ui" { (logo()) "Abide" }
-            @for (label, section, icon) in SECTIONS {
-                @if section != "audit" || visit.may(("get", "/audit")) {
-                    a href=(format!("/ui/{section}").trim_end_matches('/')) aria-current=[(section == current).then_some("page")] {
-                        (icon) (label)
-                        @if section.is_empty() { span id="problems" title="Problems with failures" { (problems) } }
+            button popovertarget="pages" { (icon::MENU) "Menu" }
+            div id="pages" popover {
+                @for (label, section, icon) in SECTIONS {
+                    @if section != "audit" || visit.may(("get", "/audit")) {
+                        a href=(format!("/ui/{section}").trim_end_matches('/')) aria-current=[(section == current).then_some("page")] {
+                            (icon) (label)
+                            @if section.is_empty() { span id="problems" title="Problems with failures" { (problems) } }
+                        }
                     }
                 }
             }

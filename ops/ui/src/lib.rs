@@ -12,7 +12,7 @@
 //! | `act`, `form` | questions and forms, and their execution |
 //! | `selection`, `job` | batch orders |
 //! | `live` | updates for open pages |
-//! | `frame`, `widget`, `text`, `json` | layout, components and formatting |
+//! | `frame`, `widget`, `text`, `json`, `cron` | layout, components and formatting |
 //! | `asset`, `delivery` | the style sheet and scripts; compression and proxy paths |
 //!
 //! Names, keys and values come from users, and `maud` escapes all of them. The content security policy allows only resources that this node
@@ -22,6 +22,7 @@ mod act;
 mod address;
 mod api;
 mod asset;
+mod cron;
 mod delivery;
 mod filter;
 mod form;

@@ -18,7 +18,7 @@ use maud::{Markup, html};
 
 use crate::api::ApiError;
 use crate::visit::Visit;
-use crate::widget;
+use crate::widget::{self, icon};
 
 /// The number of rows of a paged list.
 const PER_PAGE: usize = 50;
@@ -68,7 +68,13 @@ pub(crate) fn refused(error: &ApiError) -> PageContent {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => "No access",
         _ => "Couldn't load this page",
     };
-    let body =
-        html! { h1 { (title) } (widget::error(error)) p { a class="button" href="/ui" { "Go to the overview" } } };
+    let body = html! {
+        div class="card empty" {
+            (if error.status == StatusCode::NOT_FOUND { icon::SEARCH } else { icon::WARNING })
+            h1 { (title) }
+            div role="alert" { (widget::reason(error)) }
+            a class="button" href="/ui" { "Go to the overview" }
+        }
+    };
     PageContent { status: error.status, ..PageContent::new(title, body) }
 }

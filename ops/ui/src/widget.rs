@@ -47,7 +47,11 @@ pub(crate) fn notice(tone: &str, text: impl Render) -> Markup {
 }
 
 pub(crate) fn error(error: &ApiError) -> Markup {
-    html! { p class="notice bad" role="alert" { (text::prose(&error.message)) @if let Some(code) = &error.code { " (" (code) ")" } } }
+    html! { p class="notice bad" role="alert" { (reason(error)) } }
+}
+
+pub(crate) fn reason(error: &ApiError) -> Markup {
+    html! { (text::prose(&error.message)) @if let Some(code) = &error.code { " (" (code) ")" } }
 }
 
 /// Renders a section of a page, or its error.

@@ -117,11 +117,16 @@ fn attempts(found: &InvocationDetails) -> Markup {
     let Some(oldest) = found.attempts.first() else { return html! {} };
     let total = u64::from(found.attempts_failed);
     let row = |(age, attempt): (u64, &Attempt)| {
+        let newer = found.attempts.get(found.attempts.len() - age as usize).and_then(|newer| newer.failure.as_ref());
         html! {
             tr {
                 td class="hint" data-label="Failure" { (total.saturating_sub(age)) }
                 td { (text::moment(attempt.failed_at)) }
-                td class="wide" { @if let Some(failure) = &attempt.failure { span { (text::prose(&failure.message)) } } }
+                @match &attempt.failure {
+                    Some(failure) if newer.is_some_and(|newer| newer.message == failure.message) => { td class="hint" { "Same error" } }
+                    Some(failure) => { td class="wide" { (text::prose(&failure.message)) } }
+                    None => { td {} }
+                }
                 td class="hint" {
                     @match attempt.next {
                         Some(Next::RetryAfterMs(ms)) => { "Wait " (text::span(ms)) }
@@ -137,7 +142,7 @@ fn attempts(found: &InvocationDetails) -> Markup {
     let history = found.why.as_ref().and_then(|why| why.links.first()?.failed);
     let since = history.map(|failed| failed.since).or(is_whole.then_some(oldest.failed_at));
     let body = html! {
-        (widget::table(&[("No.", "w-xxs"), ("Time", "w-m"), ("Error", ""), ("Then", "w-m")], (0..).zip(found.attempts.iter().rev()).map(row)))
+        (widget::table(&[("No.", "w-xxs"), ("Time", "w-m"), ("Error", ""), ("Then", "w-s")], (0..).zip(found.attempts.iter().rev()).map(row)))
         @if !is_whole { footer { "The last " (found.attempts.len()) " of " (text::number(total)) ". Earlier failures are not kept." } }
     };
     widget::card(

@@ -46,7 +46,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     let about = html! {
         @if let Some(matches) = matches {
             @if !matches.missing.is_empty() { "At least " }
-            (text::number(matches.total)) (if matches.total == 1 { " matches" } else { " match" })
+            (text::number(matches.total)) (if matches.total == 1 { " match" } else { " matches" })
             @if matches.statuses.get(&Status::Completed).is_some_and(|completed| *completed > matches.purgeable) { (SAMPLE_NOTE) }
         }
     };

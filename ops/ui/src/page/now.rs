@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use super::PageContent;
 use crate::address::Address;
 use crate::visit::Visit;
-use crate::widget::{self, chart};
+use crate::widget::{self, chart, icon};
 use crate::{filter, text};
 
 /// The statuses that the overview counts as waiting.
@@ -60,11 +60,11 @@ fn covered(history: &History) -> (u64, u64) {
 
 fn numbers(now: &Now, history: Option<&History>) -> Markup {
     let counts = now.counts();
-    let tile = |label: &str, tone: &str, statuses: &[Status], about: &str| {
+    let tile = |icon: icon::Icon, label: &str, tone: &str, statuses: &[Status], about: &str| {
         let count: u64 = statuses.iter().filter_map(|status| counts.get(status)).sum();
         html! {
             a class=[(count > 0).then_some(tone)] href=(Address::list(&filter::with_statuses("", statuses))) {
-                span { (label) }
+                span { (icon) (label) }
                 strong { @if !now.silent.is_empty() { "≥ " } (text::number(count)) }
                 small { (about) }
             }
@@ -72,11 +72,11 @@ fn numbers(now: &Now, history: Option<&History>) -> Markup {
     };
     html! {
         div class="numbers" {
-            (tile("Failing", "warn", &[Status::BackingOff], "Retried automatically"))
-            (tile("Paused", "bad", &[Status::Paused], "Until you resume them"))
-            (tile("Waiting", "", WAITING, "For a key, a time or an event"))
+            (tile(icon::RETRY, "Failing", "warn", &[Status::BackingOff], "Retried automatically"))
+            (tile(icon::PAUSE, "Paused", "bad", &[Status::Paused], "Until you resume them"))
+            (tile(icon::CLOCK, "Waiting", "", WAITING, "For a key, a time or an event"))
             a href=(Address::list("status=completed")) {
-                span { "Rate" }
+                span { (icon::PULSE) "Rate" }
                 @if let Some(history) = history {
                     @let (ended, ms) = covered(history);
                     strong { (text::decimal(ended as f64 * 1e3 / ms as f64)) span { "/s" } }

@@ -34,7 +34,7 @@ pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
                 @let title = format!("No key of {service}{} has state.", if prefix.is_empty() { "" } else { " with this prefix" });
                 (widget::empty(icon::CUBE, &title, html! { a class="button" href=(Address::service(service)) { "Show its handlers" } }))
             } @else {
-                ul class="keys" { @for key in &found.keys { li { a href=(Address::object(service, key)) { (key) } } } }
+                ul class="keys" { @for key in &found.keys { li { a href=(Address::object(service, key)) { (icon::CUBE) (key) } } } }
                 (widget::pager(here, html! {
                     (found.keys.len())
                     @if let Some(total) = found.total { " of " @if found.total_cut { "at least " } (text::count(total, "key")) }

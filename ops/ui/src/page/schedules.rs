@@ -12,7 +12,7 @@ use crate::address::Address;
 use crate::api::ApiError;
 use crate::visit::Visit;
 use crate::widget::{self, icon, value};
-use crate::{filter, text};
+use crate::{cron, filter, text};
 
 const DELAYED: &str = "status=scheduled";
 /// The most delayed calls shown. Each one costs a request for its input.
@@ -26,7 +26,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     };
     let body = html! {
         (widget::heading("Schedules", "Recurring and delayed calls", other))
-        section class="card" { (widget::or_error(rules, |rules| rules)) }
+        (widget::card("Rules", "", widget::or_error(rules, |rules| rules)))
         (widget::card("Delayed calls", "", widget::or_error(delayed, |delayed| delayed)))
         (widget::command("abide schedules list"))
     };
@@ -56,7 +56,7 @@ async fn rules(visit: &Visit) -> Result<Markup, ApiError> {
         (schedules, footer)
     };
     schedules.sort_by_key(|schedule| (schedule.next_at.is_none(), schedule.next_at));
-    let columns = [("Schedule", "w-name"), ("Next run", "w-xl"), ("Rule", ""), ("Runs", ""), ("", "w-l")];
+    let columns = [("Schedule", "w-name"), ("Next run", "w-xl"), ("Rule", "w-target"), ("Runs", ""), ("", "w-l")];
     Ok(html! { (widget::table(&columns, schedules.iter().map(|schedule| rule(visit, schedule)))) (footer) })
 }
 
@@ -69,13 +69,16 @@ fn rule(visit: &Visit, schedule: &Schedule) -> Markup {
                 (widget::row_link(&Address::list(&filter::with("", "schedule", &schedule.name)), &schedule.name))
                 small { (schedule.service) "/" @if let Some(key) = &schedule.key { (key) "/" } (schedule.handler) }
             }
-            td class="wide" {
+            td class="wide" data-label="Next run" {
                 @if is_paused { (widget::badge("", "Paused")) }
                 @else if let Some(at) = schedule.next_at { (text::until(at)) }
                 @else { (widget::badge("", "Finished")) }
             }
             td class="wide" {
-                @if let Some(cron) = &schedule.cron { code { (cron) } " " span class="hint" { (schedule.zone.as_deref().unwrap_or("UTC")) } }
+                @if let Some(cron) = &schedule.cron {
+                    @let rule = html! { code { (cron) } " " (schedule.zone.as_deref().unwrap_or("UTC")) };
+                    @if let Some(phrase) = cron::describe(cron) { (phrase) small { (rule) } } @else { (rule) }
+                }
                 @if let Some(every) = &schedule.every { "Every " (every) }
                 @if let Some(at) = schedule.at { "Once, " (text::moment(at)) }
                 @if let Some(fault) = &schedule.spec_fault { small class="invalid" { (fault) } }
@@ -125,8 +128,8 @@ async fn delayed_call(visit: &Visit, call: &Invocation) -> Markup {
     html! {
         tr id=(call.id) {
             td class="title" { (widget::row_link(&Address::invocation(&call.id), &call.target)) }
-            td class="wide" { @if let Some(at) = call.scheduled_start_at { (text::until(at)) } }
-            td { (input.unwrap_or_else(|reason| html! { span class="hint" { (reason) } })) }
+            td class="wide" data-label="Starts" { @if let Some(at) = call.scheduled_start_at { (text::until(at)) } }
+            td data-label="Input" { (input.unwrap_or_else(|reason| html! { span class="hint" { (reason) } })) }
             td class="end" { div class="actions" {
                 (invocation::action(visit, InvocationOrder::Reschedule, &call.id).opens("Reschedule"))
                 (widget::more(html! {

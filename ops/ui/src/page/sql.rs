@@ -9,8 +9,10 @@ use super::PageContent;
 use crate::address::Address;
 use crate::text;
 use crate::visit::Visit;
-use crate::widget::{self, value};
+use crate::widget::{self, icon, value};
 
+/// The error code of a node that was built without SQL.
+const NO_SQL: &str = "AB0422";
 const ROWS_MAX: usize = 500;
 const SCHEMA_ROWS_MAX: usize = 5_000;
 const SCHEMA: &str =
@@ -37,10 +39,18 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     let result = if sql.is_empty() { None } else { Some(visit.api.query(&sql, ROWS_MAX).await) };
     let took = text::latency(begun.elapsed().as_secs_f64() * 1e3);
     let schema = visit.api.query(SCHEMA, SCHEMA_ROWS_MAX).await;
+    let about = "Read-only queries over invocations, state and the cluster";
+    if let Err(error) = &schema
+        && error.code.as_deref() == Some(NO_SQL)
+    {
+        let empty = widget::empty(icon::TABLE, "SQL is not available.", widget::reason(error));
+        let body = html! { (widget::heading("SQL", about, "")) div class="card" { (empty) } };
+        return PageContent { is_live: false, ..PageContent::new("SQL", body) };
+    }
     let examples =
         widget::dropdown("Examples", html! { @for (label, sql) in EXAMPLES { a href=(address(sql)) { (label) } } });
     let body = html! {
-        (widget::heading("SQL", "Read-only queries over invocations, state and the cluster", examples))
+        (widget::heading("SQL", about, examples))
         div class="columns" {
             div {
                 form class="card editor" action="/ui/sql" {

@@ -43,5 +43,5 @@ async fn forms_rerun_calls_edit_schedules_and_resend_letters() {
     browser.click("", "Send letter").await;
     browser.sees("Sent the letter again").await;
     browser.open(&ui(&process, "/invocations?filter=refund+of+7")).await;
-    browser.sees("2 match").await;
+    browser.sees("2 matches").await;
 }

@@ -36,7 +36,7 @@ async fn pages(process: &Process) -> Vec<(String, &'static str)> {
         ("/objects?service=Order", "1 of 1 key"),
         ("/objects/Order/a", "[\"lamp\"]"),
         ("/cluster", "Partitions"),
-        ("/sql?query=SELECT+1", "Run query"),
+        ("/sql", "SQL is not available"),
         ("/audit", "newest first"),
         ("/nothing", "Not found"),
     ];
@@ -92,6 +92,18 @@ async fn every_page_is_accessible_small_and_local() {
     audit(&browser).await;
     browser.click("", "Kill 1 invocation").await;
     browser.sees("1 of 1 accepted").await;
+    audit(&browser).await;
+}
+
+#[tokio::test]
+async fn sql_editor_shows_an_accessible_result() {
+    let Some(browser) = Browser::start().await else { return };
+    let program = Program::new(env!("CARGO_BIN_EXE_e2e-sql"));
+    let process = program.start();
+    browser.open(&ui(&process, "/sql")).await;
+    browser.write("", "query", "SELECT 6 * 7 AS answer").await;
+    browser.click("", "Run query").await;
+    browser.sees("answer 42").await;
     audit(&browser).await;
 }
 

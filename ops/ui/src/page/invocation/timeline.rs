@@ -4,17 +4,22 @@ use abide_api::{InvocationDetails, SpentOn, Time};
 use maud::{Markup, html};
 
 use super::steps::{Line, Step, StepEnd};
-use crate::{text, widget};
+use crate::text;
+use crate::widget::{self, icon};
 
 /// The narrowest bar, in percent of the axis.
 const BAR_MIN: f64 = 0.8;
 /// The deepest indentation, in levels.
 const INDENT_MAX: usize = 6;
+/// The most intervals between the ticks of the axis.
+const INTERVALS_MAX: u64 = 5;
 
 struct Axis {
     begin: Time,
     end: Time,
     now: Time,
+    /// The offset in ms and the position of each tick after zero.
+    ticks: Vec<(u64, String)>,
 }
 
 impl Axis {
@@ -24,25 +29,41 @@ impl Axis {
     }
 }
 
+/// Returns round offsets in ms. The last tenth of the axis has none, because a label would not fit there.
+fn ticks(total_ms: u64) -> impl Iterator<Item = u64> {
+    let units: [(u64, &[u64]); 5] = [
+        (1, &[1, 2, 5, 10, 20, 50, 100, 200, 500]),
+        (1_000, &[1, 2, 5, 10, 15, 30]),
+        (60_000, &[1, 2, 5, 10, 15, 30]),
+        (3_600_000, &[1, 2, 3, 6, 12]),
+        (86_400_000, &[1, 2, 5, 10, 20, 50, 100, 200, 365]),
+    ];
+    let least = total_ms.div_ceil(INTERVALS_MAX);
+    let mut intervals = units.into_iter().flat_map(|(unit, counts)| counts.iter().map(move |count| count * unit));
+    let interval = intervals.find(|interval| *interval >= least).unwrap_or(least);
+    (1..INTERVALS_MAX).map(move |index| index * interval).filter(move |ms| ms * 10 <= total_ms * 9)
+}
+
 pub(super) fn card(found: &InvocationDetails, lines: &[Line]) -> Markup {
     if found.completed_at == Some(found.created_at) && found.journal_size <= 1 {
-        let empty =
-            widget::empty(widget::icon::LIST, "No steps.", "The call was accepted and completed in one commit.");
+        let empty = widget::empty(icon::LIST, "No steps.", "The call was accepted and completed in one commit.");
         return widget::card("Timeline", "", empty);
     }
     if lines.is_empty() {
         let advice = text::prose("Set `journal_retention` on the handler to keep its steps.");
-        return widget::card("Timeline", "", widget::empty(widget::icon::LIST, "No journal is kept.", advice));
+        return widget::card("Timeline", "", widget::empty(icon::LIST, "No journal is kept.", advice));
     }
     let now = Time::now();
-    let axis = Axis { begin: found.created_at, end: found.completed_at.unwrap_or(now), now };
-    let total = text::ms_between(axis.begin, axis.end);
+    let (begin, end) = (found.created_at, found.completed_at.unwrap_or(now));
+    let total = text::ms_between(begin, end);
+    let ticks = ticks(total).map(|ms| (ms, percent(ms as f64 * 100.0 / total as f64))).collect();
+    let axis = Axis { begin, end, now, ticks };
     let body = html! {
         (breakdown(found, lines))
         div class="timeline" {
             div class="step axis" aria-hidden="true" {
                 span { "Step" } span class="number" { "Duration" }
-                div { span { "0" } @for quarter in 1..=4 { span { (text::latency((total * quarter) as f64 / 4.0)) } } }
+                svg { text y="13" { "0" } @for (ms, x) in &axis.ticks { text x=(x) y="13" { (text::latency(*ms as f64)) } } }
             }
             ol { @for line in lines {
                 @match line {
@@ -96,12 +117,13 @@ fn row(step: &Step, axis: &Axis) -> Markup {
     };
     let from = axis.percent(step.begin).min(100.0 - BAR_MIN);
     let width = (axis.percent(end.unwrap_or(step.begin)) - from).max(BAR_MIN);
-    let bar =
-        |class: &str| html! { rect class=(class) x=(percent(from)) width=(percent(width)) height="100%" rx="3" {} };
+    let bar = |class: &str| html! { rect class=(class) x=(percent(from)) y="50%" width=(percent(width)) height="14" rx="3" {} };
+    let colour = class(if step.is_failing { SpentOn::Retries } else { step.kind });
     html! {
         li class="step" {
-            div class="label" {
+            div class={ "label " (colour) } {
                 @for _ in 0..step.depth.min(INDENT_MAX) { i {} }
+                (symbol(step.kind))
                 div { (step.label) " " div class="detail" { (step.detail) } }
             }
             span class="number" title={ "Began at " (step.begin) } {
@@ -109,7 +131,8 @@ fn row(step: &Step, axis: &Axis) -> Markup {
                 @if step.end == StepEnd::Open { span class="unseen" { " so far" } }
             }
             div class="track" { svg aria-hidden="true" {
-                (bar(class(if step.is_failing { SpentOn::Retries } else { step.kind })))
+                @for (_, x) in &axis.ticks { line x1=(x) x2=(x) y2="100%" {} }
+                (bar(colour))
                 @if step.end == StepEnd::Open { (bar("open")) }
             } }
         }
@@ -118,6 +141,18 @@ fn row(step: &Step, axis: &Axis) -> Markup {
 
 fn percent(value: f64) -> String {
     format!("{value:.1}%")
+}
+
+fn symbol(on: SpentOn) -> icon::Icon {
+    match on {
+        SpentOn::Start | SpentOn::Sleep => icon::CLOCK,
+        SpentOn::Code => icon::CODE,
+        SpentOn::Steps => icon::BOLT,
+        SpentOn::Calls => icon::ARROW,
+        SpentOn::Signals => icon::FLAG,
+        SpentOn::Retries => icon::RETRY,
+        SpentOn::Paused | SpentOn::Unknown => icon::PAUSE,
+    }
 }
 
 fn class(on: SpentOn) -> &'static str {
@@ -130,5 +165,18 @@ fn class(on: SpentOn) -> &'static str {
         SpentOn::Signals => "s-signals",
         SpentOn::Retries => "s-retries",
         SpentOn::Paused | SpentOn::Unknown => "s-paused",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticks_are_round_and_leave_room_for_their_labels() {
+        let ticks = |total_ms| ticks(total_ms).collect::<Vec<_>>();
+        assert_eq!(ticks(603), [200, 400]);
+        assert_eq!(ticks(145_000), [30_000, 60_000, 90_000, 120_000]);
+        assert!(ticks(0).is_empty());
     }
 }
