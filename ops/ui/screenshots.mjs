@@ -12,6 +12,7 @@ const FIRST_ROW = "main a.row:visible";
 const PAGES = {
   now: [""],
   question: ["", "main a:text-is('Cancel'):visible"],
+  // Only the phone layout has a menu.
   menu: ["", "[popovertarget]:visible"],
   invocations: ["/invocations"],
   selection: ["/invocations?filter=Order", "[name=pick]:enabled"],
@@ -47,7 +48,7 @@ page.on("pageerror", (error) => fail(`${page.url()}: ${error.message}`));
 for (const [name, [path, click]] of Object.entries(PAGES)) {
   const variants = [360, 1280, 1600]
     .flatMap((width) => /** @type {const} */ (["light", "dark"]).map((theme) => ({ width, theme, file: `${name}-${theme}-${width}` })))
-    .filter(({ file }) => only.test(file));
+    .filter(({ file, width }) => only.test(file) && (name !== "menu" || width === 360));
   if (!variants.length) continue;
   await page.setViewportSize({ width: variants[0].width, height: 800 });
   await page.goto(`${admin}/ui${path}`);

@@ -7,12 +7,13 @@ use maud::html;
 use crate::address::Address;
 use crate::frame;
 use crate::page::PageContent;
+use crate::widget::icon;
 
 /// Renders the sign-in page. `next` is the page to open afterwards, and `provider` names the identity provider.
 pub fn sign_in_page(status: StatusCode, next: &str, provider: Option<&str>, error: Option<&str>) -> Response {
     let body = html! {
         h1 { "Sign in to Abide" }
-        @if let Some(error) = error { p class="notice bad" role="alert" { (error) } }
+        @if let Some(error) = error { p class="notice bad" role="alert" { (icon::WARNING) (error) } }
         @if let Some(provider) = provider {
             a class="button primary" href=(Address::new("/ui/sign-in/provider").with("next", next)) { "Continue with " (provider) }
         }

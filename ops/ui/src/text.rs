@@ -51,6 +51,16 @@ pub(crate) fn span(ms: u64) -> String {
     if ms == 0 { "<1ms".to_owned() } else { abide_api::span(Duration::from_millis(ms)) }
 }
 
+/// Turns `1d 12h` into `1 day 12 hours`. A part with another unit stays as it is.
+pub(crate) fn duration_in_words(duration: &str) -> String {
+    let part = |part: &str| {
+        let mut units = [('d', "day"), ('h', "hour"), ('m', "minute"), ('s', "second")].into_iter();
+        let words = units.find_map(|(unit, word)| Some(count(part.strip_suffix(unit)?.parse().ok()?, word)));
+        words.unwrap_or_else(|| part.to_owned())
+    };
+    duration.split(' ').map(part).collect::<Vec<_>>().join(" ")
+}
+
 pub(crate) fn latency(ms: f64) -> String {
     match ms {
         ..10.0 => format!("{}ms", decimal(ms)),
@@ -130,6 +140,11 @@ mod tests {
         assert_eq!([0.0, 0.001, 0.256, 2.0, 1234.5].map(decimal), ["0", "<0.01", "0.26", "2", "1,235"]);
         assert_eq!([0.42, 12.3, 1_500.0, 61_000.0].map(latency), ["0.42ms", "12ms", "1.5s", "1m 1s"]);
         assert_eq!([0, 1_536].map(bytes), ["0 B", "1.5 KiB"]);
+    }
+
+    #[test]
+    fn duration_in_words_keeps_unknown_units() {
+        assert_eq!(["1d 12h", "1m 500ms"].map(duration_in_words), ["1 day 12 hours", "1 minute 500ms"]);
     }
 
     #[test]

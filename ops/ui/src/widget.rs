@@ -43,15 +43,17 @@ pub(crate) fn empty(icon: icon::Icon, title: &str, next_step: impl Render) -> Ma
 }
 
 pub(crate) fn notice(tone: &str, text: impl Render) -> Markup {
-    html! { div class={ "notice " (tone) } { (text) } }
+    html! { div class={ "notice " (tone) } { (if tone.is_empty() { icon::INFO } else { icon::WARNING }) div { (text) } } }
 }
 
 pub(crate) fn error(error: &ApiError) -> Markup {
-    html! { p class="notice bad" role="alert" { (reason(error)) } }
+    html! { div class="notice bad" role="alert" { (icon::WARNING) (reason(error)) } }
 }
 
 pub(crate) fn reason(error: &ApiError) -> Markup {
-    html! { (text::prose(&error.message)) @if let Some(code) = &error.code { " (" (code) ")" } }
+    text::sentence(
+        &error.code.as_ref().map_or_else(|| error.message.clone(), |code| format!("{} ({code})", error.message)),
+    )
 }
 
 /// Renders a section of a page, or its error.

@@ -16,7 +16,7 @@ const NODE_COLUMNS: [(&str, &str); 8] = [
     ("Leads", "w-xs number"),
     ("Replicas", "w-xs number"),
     ("Lag", "w-xs number"),
-    ("Build", "w-m number"),
+    ("Build", "w-l number"),
     ("", "w-xxs"),
 ];
 const PARTITION_COLUMNS: [(&str, &str); 6] = [
@@ -106,7 +106,7 @@ fn partition(visit: &Visit, partition: &Partition) -> Markup {
     html! {
         tr {
             td class="title" { (partition.id) }
-            td data-label="Leader" { @if let Some(leader) = &partition.leader { (widget::badge("busy", leader)) } @else { (widget::badge("bad", "No leader")) } }
+            td data-label="Leader" { @if let Some(leader) = &partition.leader { (widget::badge("good", leader)) } @else { (widget::badge("bad", "No leader")) } }
             td data-label="Followers" { @if followers().next().is_none() { span class="hint" { "None" } } @for replica in followers() {
                 @let node = &replica.node;
                 @match replica.lag {

@@ -54,12 +54,17 @@ fn gone(id: &str) -> PageContent {
 /// Renders the reason why the invocation waits or has failed.
 fn situation(visit: &Visit, found: &InvocationDetails) -> Markup {
     if let Some(Outcome::Failure { failure }) = &found.outcome {
-        return html! { section class="card padded" { h2 { "Failed" } (value::failure(failure)) } };
+        return html! { section class="card padded state bad" { h2 { "Failed" } (value::failure(failure)) } };
     }
     let Some((first, rest)) = found.why.as_ref().and_then(|why| why.links.split_first()) else { return html! {} };
     let last = rest.last().unwrap_or(first);
+    let tone = match last.cause {
+        Cause::Retry { .. } => "warn",
+        Cause::Operator { .. } => "bad",
+        _ => "busy",
+    };
     html! {
-        section class="card padded" id="situation" {
+        section class={ "card padded state " (tone) } id="situation" {
             h2 class="sentence" { (cause::clause(first)) }
             @if let Some(at) = found.asked_to_stop() { p { "Cancellation was requested " (text::ago(at)) "." } }
             @if !rest.is_empty() {

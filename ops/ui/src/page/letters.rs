@@ -109,7 +109,7 @@ pub(super) async fn one(visit: &Visit, service: &str, partition: &str, seq: &str
     let input = Content { value: found.input, value_base64: found.input_base64, value_cut: found.input_cut };
     let body = html! {
         (parent)
-        (widget::heading(html! { span { (text::name(target)) } " " (widget::badge("bad", "Dead letter")) }, id, actions(visit, letter, true)))
+        (widget::heading(html! { span { (text::name(target)) } " " (widget::badge("warn", "Dead letter")) }, id, actions(visit, letter, true)))
         div class="columns" {
             section class="card padded" {
                 @if let Some(failure) = &letter.failure { h2 { "Error" } (value::failure(failure)) }

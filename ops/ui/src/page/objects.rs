@@ -98,7 +98,7 @@ fn fields(visit: &Visit, state: &State) -> Markup {
     let rows = json.chain(binary).map(|(field, value, is_json)| {
         let action = |order| Action::new(visit, Subject::Field, order).with("service", &state.service).with("key", &state.key).with("field", field);
         html! {
-            tr {
+            tr class="field" {
                 td class="title" { (field) }
                 td class="wide" { (value::inline(value)) @if !is_json { small { "Binary, shown as base64" } } }
                 td class="end" { div class="actions" { @if is_json { (action("set").opens("Edit")) (widget::more(action("clear").opens("Delete"))) } } }

@@ -72,18 +72,22 @@ fn settings(service: &Service) -> Markup {
         section class="card padded" {
             h2 { "Settings" }
             dl {
-                dt { "Keep results for" } dd { (service.idempotency_retention) }
-                dt { "Keep journals for" } dd { (service.journal_retention) }
+                dt { "Keep results for" } dd { (retention(&service.idempotency_retention)) }
+                dt { "Keep journals for" } dd { (retention(&service.journal_retention)) }
                 dt { "Retries" } dd { (policy(&service.retry_policy)) }
                 @if let Some(version) = &service.version {
                     dt { "Code version" }
                     dd { a href=(Address::list(&filter::with(&filter::handler(&service.name, ""), "version", version))) { (version) } }
                 }
-                @if let Some(ttl) = &service.state_ttl { dt { "State expires after" } dd { (ttl) } }
+                @if let Some(ttl) = &service.state_ttl { dt { "State expires after" } dd { (text::duration_in_words(ttl)) } }
                 @if !limits.is_empty() { dt { "Limits" } dd { (limits.join(", ")) } }
             }
         }
     }
+}
+
+fn retention(duration: &str) -> String {
+    if duration == "0s" { "Not stored".to_owned() } else { text::duration_in_words(duration) }
 }
 
 fn limits(limits: &Limits) -> Vec<String> {

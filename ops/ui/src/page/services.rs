@@ -40,7 +40,7 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
                     @if let Some(about) = &service.documentation { small { (text::prose(about.lines().next().unwrap_or_default())) } }
                 }
                 (health(&service.name, now))
-                td class="wide" { div class="actions handlers" { @for handler in &service.handlers {
+                td class="wide apart" { div class="actions handlers" { @for handler in &service.handlers {
                     @if may_call { (call::action(visit, &service.name, &handler.name).opens(&handler.name)) } @else { code class="tag" { (handler.name) } }
                 } } }
             }
@@ -50,7 +50,7 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
         (widget::heading("Services", text::count(services.len() as u64, "service"), ""))
         section class="card" {
             @if services.is_empty() { (widget::empty(icon::CODE, "No services yet.", "Bind one in your program, or register a deployment.")) }
-            @else { (widget::table(&[("Service", ""), ("Problems", "w-m"), ("Unfinished", "w-m"), (if may_call { "Call a handler" } else { "Handlers" }, "")], services.iter().map(row))) }
+            @else { (widget::table(&[("Service", ""), ("Status", "w-l"), ("Unfinished", "w-s number"), (if may_call { "Call a handler" } else { "Handlers" }, "apart")], services.iter().map(row))) }
         }
         (widget::card("Deployments", "", deployments))
     };
@@ -59,7 +59,8 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
 
 /// Renders the cells with a service's problems and unfinished invocations.
 fn health(service: &str, now: Option<&Now>) -> Markup {
-    let Some(now) = now.filter(|now| now.silent.is_empty() && now.problems_omitted == 0) else {
+    let Some(now) = now.filter(|now| now.not_ready.is_none() && now.silent.is_empty() && now.problems_omitted == 0)
+    else {
         return html! { td class="hint" colspan="2" { "Unknown" } };
     };
     let problems: Vec<_> = now.problems.iter().filter(|problem| problem.service.as_deref() == Some(service)).collect();
@@ -69,9 +70,9 @@ fn health(service: &str, now: Option<&Now>) -> Markup {
         td {
             @if let Some(worst) = problems.first() {
                 a href="/ui" { (widget::badge(super::cluster::tone(worst.severity), &text::count(problems.len() as u64, "problem"))) }
-            }
+            } @else { (widget::badge("good", "No problems")) }
         }
-        td data-label="Unfinished" { (text::number(unfinished)) }
+        td class="number" data-label="Unfinished" { (text::number(unfinished)) }
     }
 }
 

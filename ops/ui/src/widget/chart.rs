@@ -40,7 +40,10 @@ pub(crate) fn range_picker(here: &Address) -> Markup {
 /// Renders the three charts of a series, and names the gaps in its data.
 pub(crate) fn charts(history: &History, series: &Series) -> Markup {
     let Series { total, slots } = series;
-    let rates = |count: fn(&Throughput) -> u64| {
+    let rates = |count: fn(&Throughput) -> u64, none: &str| {
+        if count(total) == 0 {
+            return blank(none);
+        }
         let rates: Vec<_> =
             (0..).zip(slots).map(|(index, slot)| count(slot) as f64 / seconds(history, index)).collect();
         let top = ceiling(rates.iter().copied());
@@ -63,25 +66,26 @@ pub(crate) fn charts(history: &History, series: &Series) -> Markup {
     let readings = slots.iter().map(|slot| format!("p50 {} · p99 {}", latency(slot.p50_ms), latency(slot.p99_ms)));
     html! {
         div class="charts" {
-            figure { figcaption { "Completed" p { strong { (text::number(total.ended)) } } } (rates(|slot| slot.ended)) }
+            figure { figcaption { "Completed" p { strong { (text::number(total.ended)) } } } (rates(|slot| slot.ended, "No calls in this range")) }
             figure class="failures" {
                 figcaption { "Failed" p {
                     strong { (text::number(total.failed)) }
                     @if total.failed > 0 { (text::decimal(total.failed as f64 * 100.0 / total.ended.max(1) as f64)) "%" }
                 } }
-                (rates(|slot| slot.failed))
+                (rates(|slot| slot.failed, "No failures in this range"))
             }
             figure {
                 figcaption { "Latency" @if axis.decades.is_some() { ", logarithmic" } p {
                     strong { (latency(total.p50_ms)) } span class="key p50" { "p50" }
                     strong { (latency(total.p99_ms)) } span class="key p99" { "p99" }
                 } }
-                (plot(history, axis.ticks().map(text::latency), readings.collect(), &lines))
+                @if total.p50_ms.is_none() { (blank("No calls in this range")) }
+                @else { (plot(history, axis.ticks().map(text::latency), readings.collect(), &lines)) }
             }
         }
         @if !history.missing.is_empty() { (super::notice("warn", format!("The charts lack the share of {}.", history.missing.join(", ")))) }
         @if history.complete_since > history.from {
-            p class="caption" { "History before " (text::moment(history.complete_since)) " is incomplete, because a node started then." }
+            p class="caption key incomplete" { "History before " (text::moment(history.complete_since)) " is incomplete, because a node started then." }
         }
     }
 }
@@ -120,15 +124,24 @@ fn seconds(history: &History, index: u64) -> f64 {
     rest.clamp(history.slot_ms / 4, history.slot_ms).max(1) as f64 / 1e3
 }
 
+fn blank(reason: &str) -> Markup {
+    html! { p class="chart blank" { (reason) } }
+}
+
 /// Renders the axes around `marks`. The script shows one of `readings` for the slot under the pointer.
 fn plot(history: &History, labels: [String; 3], readings: Vec<String>, marks: &Markup) -> Markup {
     let width = readings.len().max(1) * SLOT;
     let end = Time(Millis(history.from.0.0 + history.slot_ms * history.all.slots.len() as u64));
+    let incomplete = text::ms_between(history.from, history.complete_since) / history.slot_ms.max(1);
+    let incomplete = (incomplete as usize * SLOT).min(width);
     html! {
         div class="chart" aria-hidden="true" {
             div class="y" { @for label in labels { span { (label) } } }
             div class="plot" data-from=(history.from.0.0) data-slot=(history.slot_ms) data-readings=(readings.join("|")) {
-                svg viewBox={ "0 0 " (width) " " (HEIGHT) } preserveAspectRatio="none" { (marks) }
+                svg viewBox={ "0 0 " (width) " " (HEIGHT) } preserveAspectRatio="none" {
+                    rect class="incomplete" width=(incomplete) height=(HEIGHT) {}
+                    (marks)
+                }
             }
             div class="x" { (text::clock(history.from)) @if end > Time::now() { span { "now" } } @else { (text::clock(end)) } }
         }

@@ -23,6 +23,7 @@ pub(crate) const COPY: Icon = Icon("M6 6h7.5v7.5H6zM3.5 10h-1V2.5H10v1");
 pub(crate) const CUBE: Icon = Icon("m8 1.5 5.5 3.2v6.6L8 14.5l-5.5-3.2V4.7zM2.5 4.7 8 8l5.5-3.3M8 8v6.5");
 pub(crate) const DOWN: Icon = Icon("m5 6.5 3 3 3-3");
 pub(crate) const FLAG: Icon = Icon("M3.5 14V2.5h9l-2 3 2 3h-9");
+pub(crate) const INFO: Icon = Icon("M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2m0 5.5V11m0-5.9v.1");
 pub(crate) const LETTER: Icon = Icon("M2 3.5h12v9H2zm0 1L8 9l6-4.5");
 pub(crate) const LIST: Icon = Icon("M2 4h7M5 8h9M3.5 12h7");
 pub(crate) const MENU: Icon = Icon("M2.5 4h11m-11 4h11m-11 4h11");

@@ -84,6 +84,7 @@ pub(super) fn status_tabs(here: &Address, filter: &str, counts: Option<&Matches>
         let tone = match (status, count) {
             ("failing", Some(1..)) => "count warn",
             ("paused" | "failed", Some(1..)) => "count bad",
+            (_, Some(0)) => "count zero",
             _ => "count",
         };
         let label = html! { (label) @if let Some(count) = count { " " span class=(tone) { (text::number(count)) } } };
