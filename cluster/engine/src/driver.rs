@@ -261,9 +261,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         if let Some(canary) = &self.canary {
             canary.before_tick(&mut self.replicas);
         }
-        let alone = self.peers.is_alone();
-        self.disk.set_inline(alone);
-        self.replicas.tick(alone)?;
+        self.disk.set_inline(self.peers.is_alone());
+        self.replicas.tick()?;
         self.replicas.retry_fetches(&mut self.disk)?;
         self.requests.drop_abandoned();
         self.replicas.check_disk(&mut self.disk)?;

@@ -7,13 +7,14 @@
 //! Ids that derive from a key are reused after a purge, a kill or the retention. Two facts tie a result to a request: the
 //! invocation ended after the request's `since` index, and a command with the request's token created it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use abide_model::command::{Body, Command, Outcome, OutcomeKind};
 use abide_model::effect::Effect;
 use abide_model::id::InvocationId;
 use abide_model::limits::{RECENT_RESULT_BYTES_MAX, RECENT_RESULTS_MAX};
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A replica's memory of one request.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,8 +34,8 @@ struct Milestone {
     /// Token of the request that created the invocation here; 0 for a mere end.
     token: u64,
     outcome: Option<Outcome>,
-    /// Number of the previous milestone of the same id.
-    previous: Option<u64>,
+    /// Number of the previous milestone in the same bucket.
+    previous: u64,
     id: InvocationId,
 }
 
@@ -42,11 +43,12 @@ struct Milestone {
 pub(crate) struct RecentResults {
     /// All milestones after this index are present.
     since: u64,
-    /// Oldest first, numbered from `evicted` on.
+    /// Oldest first, numbered from `first` on.
     order: VecDeque<Milestone>,
-    evicted: u64,
-    /// Number of the latest milestone of each id.
-    latest: BTreeMap<InvocationId, u64>,
+    /// At least 1, so that 0 names no milestone.
+    first: u64,
+    /// Number of the latest milestone in each bucket of ids. An evicted number ends its chain, so eviction needs no lookup.
+    latest: Vec<u64>,
     bytes: usize,
 }
 
@@ -63,7 +65,7 @@ pub(crate) fn token_of(command: &Command) -> u64 {
 
 impl RecentResults {
     pub(crate) fn since(index: u64) -> Self {
-        Self { since: index, order: VecDeque::new(), evicted: 0, latest: BTreeMap::new(), bytes: 0 }
+        Self { since: index, order: VecDeque::new(), first: 1, latest: vec![0; RECENT_RESULTS_MAX], bytes: 0 }
     }
 
     /// Records the effects of one command, whose request has `token`.
@@ -93,17 +95,14 @@ impl RecentResults {
                 last.outcome = outcome
             }
             _ => {
-                let previous = self.latest.insert(id, self.evicted + self.order.len() as u64);
+                let previous = std::mem::replace(&mut self.latest[bucket(id)], self.first + self.order.len() as u64);
                 self.order.push_back(Milestone { index, token, outcome, previous, id });
             }
         }
         // Staying below the limit keeps the next push from doubling the buffer.
         while self.order.len() >= RECENT_RESULTS_MAX || self.bytes > RECENT_RESULT_BYTES_MAX {
             let Some(oldest) = self.order.pop_front() else { break };
-            if let Some(newer) = self.latest.remove(&oldest.id).filter(|number| *number != self.evicted) {
-                self.latest.insert(oldest.id, newer);
-            }
-            self.evicted += 1;
+            self.first += 1;
             self.bytes -= oldest.outcome.as_ref().map_or(0, cost);
             self.since = self.since.max(oldest.index);
         }
@@ -111,10 +110,10 @@ impl RecentResults {
 
     /// Looks up a request that was first sent after index `since` was applied. Without a token, any later end of `id` counts.
     pub(crate) fn find(&self, id: InvocationId, token: u64, since: u64) -> RecentRequest {
-        let at = |number: Option<u64>| self.order.get(usize::try_from(number?.checked_sub(self.evicted)?).ok()?);
-        let newest_first = std::iter::successors(at(self.latest.get(&id).copied()), |milestone| at(milestone.previous));
+        let at = |number: u64| self.order.get(usize::try_from(number.checked_sub(self.first)?).ok()?);
+        let newest_first = std::iter::successors(at(self.latest[bucket(id)]), |milestone| at(milestone.previous));
         let mut next_end = None;
-        for milestone in newest_first.take_while(|milestone| milestone.index > since) {
+        for milestone in newest_first.take_while(|milestone| milestone.index > since).filter(|it| it.id == id) {
             next_end = milestone.outcome.as_ref().or(next_end);
             if milestone.token == token || (token == 0 && next_end.is_some()) {
                 return next_end
@@ -123,6 +122,11 @@ impl RecentResults {
         }
         if next_end.is_none() && since >= self.since { RecentRequest::NotDone } else { RecentRequest::Unknown }
     }
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "any bits of a hash serve")]
+fn bucket(id: InvocationId) -> usize {
+    xxh3_64(&id.to_bytes()) as usize % RECENT_RESULTS_MAX
 }
 
 /// Copies a result, because a decoded one is a slice that keeps its whole entry alive.
@@ -230,6 +234,16 @@ mod tests {
         for n in 0..2 * RECENT_RESULTS_MAX as u64 {
             recent.observe(n, 0, &[ended(n.into(), outcome(1))]);
         }
-        assert_eq!([recent.order.len(), recent.latest.len(), recent.bytes], [RECENT_RESULTS_MAX - 1; 3]);
+        assert_eq!([recent.order.len(), recent.bytes], [RECENT_RESULTS_MAX - 1; 2]);
+    }
+
+    #[test]
+    fn ids_in_one_bucket_keep_their_own_results() {
+        let mut colliding = (0..).filter(|n| bucket(id(*n)) == 0);
+        let [one, two, absent] = std::array::from_fn(|_| colliding.next().unwrap());
+        let mut recent = RecentResults::since(0);
+        recent.observe(1, 0, &[ended(one, outcome(1))]);
+        recent.observe(2, 0, &[ended(two, outcome(2))]);
+        assert_eq!([one, two, absent].map(|n| recent.find(id(n), 0, 0)), [done(1), done(2), RecentRequest::NotDone]);
     }
 }

@@ -65,10 +65,9 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
     if !current {
         return Ok(());
     }
-    let target = row.target.clone().unwrap_or_default();
-    let exclusive = target.writable_object().is_some();
-    let mut attempt =
-        AppendingAttempt { id, row, object: target.object(), exclusive, state_changed: false, seen: append.seen };
+    let exclusive = row.target.as_ref().is_some_and(|target| target.writable_object().is_some());
+    let object = row.target.as_ref().and_then(Target::object);
+    let mut attempt = AppendingAttempt { id, row, object, exclusive, state_changed: false, seen: append.seen };
     if attempt.row.version.is_none() && !append.version.is_empty() {
         attempt.row.version = Some(append.version);
     }

@@ -235,15 +235,16 @@ impl<S: StateStore> Replicas<S> {
         std::mem::take(&mut self.proposed)
     }
 
-    /// Advances raft's time. `alone` means that the cluster has no other node.
-    pub(super) fn tick(&mut self, alone: bool) -> Result<(), Fatal> {
+    /// Advances raft's time.
+    pub(super) fn tick(&mut self) -> Result<(), Fatal> {
+        let has_peers = self.cluster.wanted().nodes.len() > 1;
         for local in self.open.values_mut() {
             // A replica with a write in flight skips ticks, because it would otherwise process them all at once.
             if !local.partition.is_writing() {
                 local.handle(Input::Tick)?;
             }
             // Other nodes forward requests even before they have replicas.
-            if !alone {
+            if has_peers {
                 local.partition.remember();
             }
         }

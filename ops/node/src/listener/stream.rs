@@ -13,6 +13,8 @@ use tokio_rustls::server::TlsStream;
 
 /// Time that a client has to finish the TLS handshake.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Size up to which a response is copied into one buffer, because `send` costs the kernel less than `writev`.
+const JOINED_BYTES_MAX: usize = 512;
 
 pub(super) enum ClientStream {
     Plain(TcpStream),
@@ -79,7 +81,16 @@ impl AsyncWrite for ClientStream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.writer().poll_write_vectored(cx, bufs)
+        let bytes: usize = bufs.iter().map(|buf| buf.len()).sum();
+        if bytes > JOINED_BYTES_MAX || matches!(*self, Self::Tls(_)) {
+            return self.writer().poll_write_vectored(cx, bufs);
+        }
+        let (mut joined, mut end) = ([0; JOINED_BYTES_MAX], 0);
+        for buf in bufs {
+            joined[end..end + buf.len()].copy_from_slice(buf);
+            end += buf.len();
+        }
+        self.writer().poll_write(cx, &joined[..end])
     }
 
     fn is_write_vectored(&self) -> bool {
