@@ -183,6 +183,10 @@ impl Program {
         }
         words.push(self.exe.clone().into());
         let mut command = Command::new(&words[0]);
+        if !self.data().exists() {
+            // The default depends on the number of processors.
+            command.env("ABIDE_PARTITIONS", "8");
+        }
         command
             .args(&words[1..])
             .current_dir(&self.folder)
