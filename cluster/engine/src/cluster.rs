@@ -6,6 +6,7 @@
 mod access;
 mod addresses;
 mod gauges;
+mod lookups;
 mod quotas;
 mod ready;
 mod space;
@@ -91,9 +92,9 @@ pub struct Cluster(Arc<ClusterInner>);
 
 struct ClusterInner {
     node: NodeId,
-    leaders: RwLock<BTreeMap<PartitionId, TermLeader>>,
-    /// Highest index of each partition that is known to be applied somewhere.
-    applied: Mutex<BTreeMap<PartitionId, u64>>,
+    /// Each change is copied to `lookups` while this lock is held.
+    leaders: Mutex<BTreeMap<PartitionId, TermLeader>>,
+    lookups: lookups::PartitionLookups,
     wanted: RwLock<Arc<Wanted>>,
     wanted_revision: AtomicU64,
     saved: Mutex<BTreeMap<PartitionId, Saved>>,
@@ -212,8 +213,8 @@ impl Cluster {
     pub fn new(node: NodeId) -> Self {
         Self(Arc::new(ClusterInner {
             node,
-            leaders: RwLock::default(),
-            applied: Mutex::default(),
+            leaders: Mutex::default(),
+            lookups: lookups::PartitionLookups::new(),
             wanted: RwLock::default(),
             wanted_revision: AtomicU64::new(0),
             saved: Mutex::default(),
@@ -245,8 +246,7 @@ impl Cluster {
     }
 
     pub(crate) fn route(&self, partition: PartitionId) -> Route {
-        let leaders = self.0.leaders.read().unwrap_or_else(PoisonError::into_inner);
-        match leaders.get(&partition).and_then(|leader| leader.node) {
+        match self.0.lookups.leader(partition) {
             Some(node) if node == self.0.node => Route::Here,
             Some(node) => Route::There(node),
             None => Route::NoLeader,
@@ -256,13 +256,14 @@ impl Cluster {
     /// Records the leader of `partition`, unless a later term is already known.
     pub(crate) fn leads(&self, partition: PartitionId, term: u64, node: Option<NodeId>) {
         let changed = {
-            let mut leaders = self.0.leaders.write().unwrap_or_else(PoisonError::into_inner);
+            let mut leaders = self.0.leaders.lock().unwrap_or_else(PoisonError::into_inner);
             let known = leaders.entry(partition).or_default();
             let reported = TermLeader { term, node };
             // A term has at most one leader, so `None` never replaces a known one.
             let better = term > known.term || (term == known.term && node.is_some());
             if better && *known != reported {
                 *known = reported;
+                self.0.lookups.set_leader(partition, node);
                 true
             } else {
                 false
@@ -275,9 +276,10 @@ impl Cluster {
 
     /// Forgets `node` as the leader of `partition`.
     pub(crate) fn forget_leader(&self, partition: PartitionId, node: NodeId) {
-        let mut leaders = self.0.leaders.write().unwrap_or_else(PoisonError::into_inner);
+        let mut leaders = self.0.leaders.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = leaders.get_mut(&partition).filter(|known| known.node == Some(node)) {
             known.node = None;
+            self.0.lookups.set_leader(partition, None);
         }
     }
 
@@ -402,17 +404,11 @@ impl Cluster {
 
     /// Returns a lower bound of the applied index. A request sent now enters the log after it.
     pub(crate) fn applied(&self, partition: PartitionId) -> u64 {
-        self.indexes().get(&partition).copied().unwrap_or(0)
+        self.0.lookups.applied(partition)
     }
 
     pub(crate) fn note_applied(&self, partition: PartitionId, index: u64) {
-        let mut indexes = self.indexes();
-        let known = indexes.entry(partition).or_default();
-        *known = (*known).max(index);
-    }
-
-    fn indexes(&self) -> MutexGuard<'_, BTreeMap<PartitionId, u64>> {
-        self.0.applied.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lookups.raise_applied(partition, index);
     }
 
     /// Returns the number of the latest known cut.
