@@ -11,6 +11,7 @@ folder="$(mktemp -d "$PWD/target/reference-XXXXXX")"
 service='' servers=()
 finish() {
     kill -9 "$service" "${servers[@]}" 2>/dev/null || true
+    wait 2>/dev/null
     rm -rf "$folder"
 }
 trap finish EXIT
