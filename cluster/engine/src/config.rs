@@ -377,7 +377,9 @@ impl Config {
     /// Returns the number of partitions that an existing data folder must have, or `None` if any number is accepted.
     #[must_use]
     pub fn required_partitions(&self) -> Option<u32> {
-        (self.cluster.partitions_given || self.partitions != drivers::default_partitions()).then_some(self.partitions)
+        // Released builds took 8 for the default on every machine.
+        let is_default = [drivers::PARTITIONS_SMALL, drivers::default_partitions()].contains(&self.partitions);
+        (self.cluster.partitions_given || !is_default).then_some(self.partitions)
     }
 
     /// Returns the address ranges in which deployments are allowed.
