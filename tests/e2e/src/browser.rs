@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::wait;
 
 const MISSING: &str = "`chromium` and `chromedriver` are not installed; `ops/ci/install.sh` installs them";
+const DRIVER_STARTS_MAX: usize = 5;
 const PATIENCE: Duration = Duration::from_secs(40);
 
 /// A browser with one page. It exits on drop.
@@ -44,14 +45,7 @@ impl Browser {
             crate::report(&format!("browser: SKIPPED, {MISSING}"));
             return None;
         }
-        let mut driver =
-            Command::new("chromedriver").arg("--port=0").stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let mut said = BufReader::new(driver.stdout.take().unwrap()).lines().map_while(Result::ok);
-        let port =
-            said.find_map(|line| line.split("successfully on port ").nth(1)?.trim_end_matches('.').parse::<u16>().ok());
-        let port = port.expect("the driver says on which port it listens");
-        // Drain the driver's remaining output.
-        std::thread::spawn(move || said.for_each(drop));
+        let (driver, port) = start_driver();
         let mut arguments =
             vec!["--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--window-size=1280,900"];
         arguments.extend(["--disable-background-networking", "--disable-component-update", "--disable-sync"]);
@@ -184,6 +178,27 @@ impl Drop for Browser {
         let _ = self.driver.kill();
         let _ = self.driver.wait();
     }
+}
+
+/// Starts chromedriver and returns its port. It picks a free IPv6 port and exits if another test uses that port on IPv4.
+fn start_driver() -> (Child, u16) {
+    let mut output = Vec::new();
+    for _ in 0..DRIVER_STARTS_MAX {
+        let mut driver =
+            Command::new("chromedriver").arg("--port=0").stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut lines = BufReader::new(driver.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let port = lines.find_map(|line| {
+            output.push(line.clone());
+            line.split("successfully on port ").nth(1)?.trim_end_matches('.').parse().ok()
+        });
+        if let Some(port) = port {
+            // Drain the driver's remaining output.
+            std::thread::spawn(move || lines.for_each(drop));
+            return (driver, port);
+        }
+        driver.wait().unwrap();
+    }
+    panic!("chromedriver did not start: {output:#?}");
 }
 
 fn mouse() -> MouseActions {
