@@ -24,6 +24,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use abide_model::collection::StoredCollections;
 use abide_model::command::StateVersion;
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
@@ -63,6 +64,7 @@ pub(crate) struct LoadedObject {
     pub(crate) activation: ActivationId,
     pub(crate) version: StateVersion,
     pub(crate) fields: Fields,
+    pub(crate) collections: Option<StoredCollections>,
     pub(crate) queue: Vec<Queued>,
     pub(crate) more: bool,
 }
@@ -163,6 +165,11 @@ impl<P: Port> Activation<P> {
         matches!(self.phase, ActivationPhase::Loading { .. })
     }
 
+    /// Returns whether the object holds a view of the store, which keeps overwritten rows on disk. The next tick releases it.
+    pub(crate) fn pins_rows(&self) -> bool {
+        matches!(&self.phase, ActivationPhase::Ready(ready) if ready.pins_rows)
+    }
+
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -251,6 +258,11 @@ impl<P: Port> Activation<P> {
         if self.env.draining.get() {
             self.retry = None;
             return self.refuse_waiting(&Refusal::ShuttingDown);
+        }
+        if let ActivationPhase::Ready(ready) = &mut self.phase
+            && ready.pins_rows
+        {
+            ready.release_entries();
         }
         match &self.phase {
             ActivationPhase::Unloaded if self.retry.is_some() => self.load(now),

@@ -1,5 +1,6 @@
 //! Events from the consensus side to the handler threads. Each shard receives its events in log order.
 
+use abide_model::collection::StoredCollections;
 use abide_model::command::StateVersion;
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
@@ -19,6 +20,8 @@ pub enum HostEvent {
         activation: ActivationId,
         version: StateVersion,
         fields: Fields,
+        /// `None` for an object without maps and logs.
+        collections: Option<StoredCollections>,
         /// The first invocations of the mailbox, in order.
         queue: Vec<Queued>,
         /// Whether the mailbox is longer than `queue`.
@@ -47,7 +50,7 @@ pub enum HostEvent {
     /// an invalid activation.
     Call(Box<DirectCall>),
     /// A read of a replica's applied state, which this node may not lead.
-    Read { call: Box<DirectCall>, fields: Fields },
+    Read { call: Box<DirectCall>, fields: Fields, collections: Option<StoredCollections> },
     /// The node now leads this partition, which invalidates its objects' state in memory. This event precedes all others for the partition
     /// under this leadership.
     Leading {
@@ -91,6 +94,8 @@ pub struct StartAttempt {
     pub stored: Option<StoredJournal>,
     /// The object's state as applied now. Empty for un-keyed services.
     pub fields: Fields,
+    /// The object's maps and logs, if it has any.
+    pub collections: Option<StoredCollections>,
     /// The idempotency key of the request that made the invocation.
     pub idempotency_key: Option<String>,
     /// Counts the attempt's memory until it is sent to its deployment, or until native code ends.

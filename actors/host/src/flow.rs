@@ -228,6 +228,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         journal,
         stored,
         fields,
+        collections,
         version,
         idempotency_key,
         weight,
@@ -245,7 +246,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         let attempt = remote.begin_traced(start, stored.as_ref(), handler, span);
         return attempt.map(Guarded::new).map_err(|reason| AttemptFault::error(Failure::new(500, reason)));
     }
-    match catch(|| Attempt::start_stored(start, stored, &service.executable, handler)) {
+    match catch(|| Attempt::start_stored(start, stored, collections, &service.executable, handler)) {
         Ok(Ok(attempt)) => Ok(Guarded::new(Box::new(attempt.retrying(last_failure.as_ref())))),
         Ok(Err(error)) => {
             let failure = error.failure();

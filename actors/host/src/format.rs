@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use abide_model::codec::{self, LEVEL_9, LEVEL_11};
+use abide_model::codec::{self, LEVEL_9, LEVEL_11, LEVEL_12};
 use abide_model::command::Invoke;
+use abide_model::error::BUILD_TOO_OLD;
 use abide_model::limits::SizeLimits;
-use abide_model::protocol::scope;
+use abide_model::protocol::{Failure, scope};
 
 use crate::admission::{Inadmissible, check_against};
 
@@ -29,6 +30,18 @@ impl LogFormat {
     /// Returns whether every node stores the traces of invocations.
     pub(crate) fn has_traces(&self) -> bool {
         self.0.load(Ordering::Relaxed) >= LEVEL_11
+    }
+
+    /// Checks that every node supports collections and cluster-wide limits.
+    pub(crate) fn check_level_12(&self) -> Result<(), Failure> {
+        if self.0.load(Ordering::Relaxed) >= LEVEL_12 {
+            return Ok(());
+        }
+        Err(Failure::coded(
+            503,
+            BUILD_TOO_OLD,
+            "some nodes run a build without `Map`, `Log` and `Limit`: upgrade them first",
+        ))
     }
 
     /// Checks that every node can run an admitted invocation.

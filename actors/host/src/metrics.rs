@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use ::metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+use abide_model::collection::CollectionChange;
 use abide_sdk::service::ServiceDescriptor;
 
 const ACTIVATIONS: &str = "abide_host_activations";
@@ -22,6 +23,7 @@ const FLOW_ATTEMPTS: &str = "abide_host_flow_attempts_total";
 const FLOW_SUSPENSIONS: &str = "abide_host_flow_suspensions_total";
 const ATTEMPT_FAILURES: &str = "abide_host_attempt_failures_total";
 const SPECULATION_REJECTED: &str = "abide_host_speculation_rejected_total";
+const ENTRY_CHANGES: &str = "abide_host_entry_changes_total";
 const OVERLOADED: &str = "abide_host_overload_rejections_total";
 
 /// The cause of a failed attempt, as labelled in metrics.
@@ -52,6 +54,7 @@ pub(crate) struct ShardMetrics {
     pub(crate) speculation_rejected: Counter,
     pub(crate) overloaded_object: Counter,
     pub(crate) overloaded_log: Counter,
+    entry_changes: Counter,
     failures: [Counter; 4],
 }
 
@@ -76,8 +79,13 @@ impl ShardMetrics {
             speculation_rejected: counter!(SPECULATION_REJECTED),
             overloaded_object: counter!(OVERLOADED, "bound" => "object"),
             overloaded_log: counter!(OVERLOADED, "bound" => "log"),
+            entry_changes: counter!(ENTRY_CHANGES),
             failures: ["panic", "mismatch", "error", "no-code"].map(|kind| counter!(ATTEMPT_FAILURES, "kind" => kind)),
         }
+    }
+
+    pub(crate) fn count_entries(&self, changes: &[CollectionChange]) {
+        self.entry_changes.increment(changes.iter().map(|change| change.entries.len() as u64).sum());
     }
 
     pub(crate) fn attempt_failed(&self, kind: FailureKind) {

@@ -24,6 +24,7 @@ pub(crate) struct ObjectInbox {
     /// The last values that the activation reported.
     is_idle: Cell<bool>,
     is_loading: Cell<bool>,
+    pins_rows: Cell<bool>,
     waiting: Cell<usize>,
     /// The size of this object's state. `memory` is the total of the shard.
     bytes: Cell<usize>,
@@ -41,6 +42,7 @@ impl ObjectInbox {
             used_at: Cell::new(now),
             is_idle: Cell::new(true),
             is_loading: Cell::new(false),
+            pins_rows: Cell::new(false),
             waiting: Cell::new(0),
         }
     }
@@ -67,6 +69,10 @@ impl ObjectInbox {
 
     pub(crate) fn is_loading(&self) -> bool {
         self.is_loading.get()
+    }
+
+    pub(crate) fn pins_rows(&self) -> bool {
+        self.pins_rows.get()
     }
 
     /// Returns the time of last use, if the object may be evicted.
@@ -102,6 +108,7 @@ impl<P: Port> ObjectActor<P> {
     fn settle(&mut self, cx: &mut Context<Self>) {
         self.inbox.is_idle.set(self.activation.is_idle());
         self.inbox.is_loading.set(self.activation.is_loading());
+        self.inbox.pins_rows.set(self.activation.pins_rows());
         self.inbox.waiting.set(self.activation.waiting());
         self.inbox.weigh(self.activation.bytes());
         if self.retry.is_none()

@@ -2,6 +2,7 @@
 
 mod size;
 
+use abide_model::collection::WriteEntries;
 use abide_model::command::{FlowMessage, Invoke};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::REPEATED_ARGUMENT_BYTES_MAX;
@@ -90,6 +91,13 @@ pub(crate) fn message<P: Port>(
                 one_way: true,
             };
             Some(resolve(env, caller, callee, request)?)
+        }
+        code if code.needs_level_12() => {
+            env.settings.format.check_level_12()?;
+            if let Code::WRITE_ENTRIES | Code::STEP_OUTPUT = code {
+                env.metrics.count_entries(&message.decode::<WriteEntries>().map_err(malformed)?.changes);
+            }
+            None
         }
         _ => None,
     };

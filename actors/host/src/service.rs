@@ -2,9 +2,11 @@
 
 use std::rc::Rc;
 
+use abide_model::collection::StoredCollections;
 use abide_model::command::{Access, AttemptFailed, Body, Invoke, Next, Outcome, Turn};
 use abide_model::id::{ActivationId, InvocationId};
 use abide_model::protocol::Failure;
+use abide_sdk::__private::EntrySource;
 use bytes::Bytes;
 
 use crate::env::{BoundService, Env, not_registered};
@@ -20,7 +22,7 @@ pub(crate) fn call<P: Port>(env: &Env<P>, service: &BoundService, id: Invocation
         Ok(handler) => handler,
         Err(refusal) => return unresolved(env, service, call, leadership, refusal),
     };
-    let ended = run(env, service, handler, &Fields::new(), &TurnRequest::of_invoke(id, &call.invoke));
+    let ended = run(env, service, handler, (&Fields::new(), None), &TurnRequest::of_invoke(id, &call.invoke));
     let keyed = call.invoke.idempotency_key.is_some();
     match ended {
         Ok(end) if keyed || !end.messages.is_empty() => {
@@ -44,12 +46,19 @@ pub(crate) fn call<P: Port>(env: &Env<P>, service: &BoundService, id: Invocation
 
 /// Runs a shared turn on a replica's applied state, without a record. A failed attempt goes to the
 /// leader, which records retries.
-pub(crate) fn read<P: Port>(env: &Env<P>, service: &BoundService, id: InvocationId, call: DirectCall, fields: &Fields) {
+pub(crate) fn read<P: Port>(
+    env: &Env<P>,
+    service: &BoundService,
+    id: InvocationId,
+    call: DirectCall,
+    fields: &Fields,
+    collections: Option<StoredCollections>,
+) {
     let handler = match resolve(service, &call.invoke) {
         Ok(handler) => handler,
         Err(refusal) => return call.refuse(refusal),
     };
-    match run(env, service, handler, fields, &TurnRequest::of_invoke(id, &call.invoke)) {
+    match run(env, service, handler, (fields, collections), &TurnRequest::of_invoke(id, &call.invoke)) {
         Ok(ServiceTurnEnd { outcome, messages }) if messages.is_empty() => {
             env.metrics.calls_turn.increment(1);
             if let Some(tracer) = &env.settings.tracer {
@@ -127,14 +136,14 @@ pub(crate) fn fail_call<P: Port>(
 
 /// Runs an attempt of a durable turn that is not exclusive.
 pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
-    let StartAttempt { partition, work, term, attempt, failures, fields, .. } = start;
+    let StartAttempt { partition, work, term, attempt, failures, fields, collections, .. } = start;
     let service = env.service(&work.target.service);
     let resolved = match &service {
         Some(service) => service.resolve(&work.target).map(|handler| (service, handler)),
         None => Err(not_registered(&work.target.service, &work.target.handler)),
     };
     let ended = match &resolved {
-        Ok((service, handler)) => run(env, service, *handler, &fields, &TurnRequest::of_work(&work)),
+        Ok((service, handler)) => run(env, service, *handler, (&fields, collections), &TurnRequest::of_work(&work)),
         Err(failure) => Err(AttemptFault::missing(failure.clone())),
     };
     let body = match ended {
@@ -178,6 +187,7 @@ impl ServiceTurnEnd {
             outcome: Some(self.outcome),
             incarnation,
             cancels: self.messages.cancels,
+            collections: Vec::new(),
         }
     }
 }
@@ -186,14 +196,15 @@ fn run<P: Port>(
     env: &Env<P>,
     service: &BoundService,
     handler: usize,
-    fields: &Fields,
+    (fields, collections): (&Fields, Option<StoredCollections>),
     request: &TurnRequest<'_>,
 ) -> Result<ServiceTurnEnd, AttemptFault> {
-    let mut instance = turn::instantiate(service, fields)?;
+    let mut instance = turn::instantiate(service, fields, collections.map(EntrySource::new).as_ref())?;
     let ended = if service.is_keyed() {
         turn::read(env, service, &instance, handler, request).map(|value| (value, Messages::default()))
     } else {
-        turn::run(env, service, &mut instance, fields, handler, request).map(|done| (done.value, done.messages))
+        turn::run(env, service, &mut instance, (fields, &mut None), handler, request)
+            .map(|done| (done.value, done.messages))
     };
     let failed =
         |failure: Failure| ServiceTurnEnd { outcome: Outcome::failure(failure), messages: Messages::default() };

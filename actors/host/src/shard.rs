@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use abide_model::collection::StoredCollections;
 use abide_model::command::{Access, AttemptFailed, Body, Form, Target};
 use abide_model::effect::Work;
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
@@ -152,8 +153,8 @@ impl<P: Port> Shard<P> {
 
     fn event(&mut self, event: HostEvent) {
         match event {
-            HostEvent::Activated { object, activation, version, fields, queue, more } => {
-                let snapshot = LoadedObject { activation, version, fields, queue, more };
+            HostEvent::Activated { object, activation, version, fields, collections, queue, more } => {
+                let snapshot = LoadedObject { activation, version, fields, collections, queue, more };
                 self.send_active(&object, ActivationInput::Activated(Box::new(snapshot)));
             }
             HostEvent::Enqueued { object, work } => self.enqueued(object, work),
@@ -175,7 +176,7 @@ impl<P: Port> Shard<P> {
             }
             HostEvent::StateChanged { object } => self.send_active(&object, ActivationInput::StateChanged),
             HostEvent::Call(call) => self.call(call),
-            HostEvent::Read { call, fields } => self.read(*call, &fields),
+            HostEvent::Read { call, fields, collections } => self.read(*call, &fields, collections),
             HostEvent::Leading { partition, leadership } => {
                 self.leaderships.insert(partition, leadership);
                 self.send_all(partition, || ActivationInput::Leading(leadership));
@@ -192,10 +193,10 @@ impl<P: Port> Shard<P> {
     }
 
     /// Runs a shared turn on the state that came with it.
-    fn read(&self, call: DirectCall, fields: &Fields) {
+    fn read(&self, call: DirectCall, fields: &Fields, collections: Option<StoredCollections>) {
         let service = call.invoke.target.as_ref().and_then(|target| self.env.service(&target.service));
         match (service, call.invoke.id()) {
-            (Some(service), Some(id)) => service::read(&self.env, &service, id, call, fields),
+            (Some(service), Some(id)) => service::read(&self.env, &service, id, call, fields, collections),
             _ => call.refuse(Refusal::NotFound),
         }
     }
@@ -359,7 +360,7 @@ impl<P: Port> Shard<P> {
         });
     }
 
-    /// Evicts idle objects, and lets loading ones check their timeout.
+    /// Evicts idle objects. Lets loading ones check their timeout, and others release their view of the store.
     fn sweep(&mut self) {
         let now = Instant::now();
         let idle = self.env.settings.idle;
@@ -372,6 +373,9 @@ impl<P: Port> Shard<P> {
                     object.send(ActivationInput::Tick);
                 }
                 let stays = object.inbox.idle_since().is_none_or(|since| now.duration_since(since) < idle);
+                if stays && object.inbox.pins_rows() {
+                    object.send(ActivationInput::Tick);
+                }
                 gone += usize::from(!stays);
                 stays
             });

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use abide_model::collection::{CollectionChange, CollectionId};
 use abide_model::command::{FieldChange, Invoke, Target};
 use abide_model::effect::Work;
 use abide_model::error::TOO_LARGE;
@@ -9,7 +10,7 @@ use abide_model::id::InvocationId;
 use abide_model::limits;
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
-use abide_sdk::__private::fields_after_turn;
+use abide_sdk::__private::{EntrySource, SavedState, state_after_turn};
 use abide_sdk::service::{Fields, Instance};
 use abide_sdk::turn::{Read, Turn, TurnStart};
 use bytes::Bytes;
@@ -54,6 +55,7 @@ pub(crate) struct TurnOutput {
     /// The state after the turn.
     pub(crate) fields: Fields,
     pub(crate) changes: Vec<FieldChange>,
+    pub(crate) collections: Vec<CollectionChange>,
     pub(crate) messages: Messages,
 }
 
@@ -81,8 +83,12 @@ pub(crate) enum TurnError {
 /// An object or service in memory.
 pub(crate) type LoadedInstance = Guarded<Box<dyn Instance>>;
 
-pub(crate) fn instantiate(service: &BoundService, fields: &Fields) -> Result<LoadedInstance, AttemptFault> {
-    match catch(|| service.executable.instantiate(fields)) {
+pub(crate) fn instantiate(
+    service: &BoundService,
+    fields: &Fields,
+    entries: Option<&EntrySource>,
+) -> Result<LoadedInstance, AttemptFault> {
+    match catch(|| EntrySource::attach(entries, || service.executable.instantiate(fields))) {
         Ok(Ok(instance)) => Ok(Guarded::new(instance)),
         Ok(Err(error)) => Err(AttemptFault::state(&error)),
         Err(panic) => Err(AttemptFault::panic(&panic)),
@@ -94,7 +100,7 @@ pub(crate) fn run<P: Port>(
     env: &Env<P>,
     service: &BoundService,
     instance: &mut LoadedInstance,
-    before: &Fields,
+    before: (&Fields, &mut Option<EntrySource>),
     handler: usize,
     request: &TurnRequest<'_>,
 ) -> Result<TurnOutput, TurnError> {
@@ -105,7 +111,7 @@ fn run_turn<P: Port>(
     env: &Env<P>,
     service: &BoundService,
     instance: &mut LoadedInstance,
-    before: &Fields,
+    (before, entries): (&Fields, &mut Option<EntrySource>),
     handler: usize,
     request: &TurnRequest<'_>,
 ) -> Result<TurnOutput, TurnError> {
@@ -116,15 +122,20 @@ fn run_turn<P: Port>(
         let cancels = cx.cancelled();
         let failed = |failure| failed(failure, env.settings.format.sizes().result);
         let value = result.map_err(failed)?;
-        let fields = fields_after_turn(service.executable.as_ref(), instance.as_ref(), before);
-        let fields = fields.map_err(|error| TurnError::Broken(AttemptFault::state(&error)))?.map_err(failed)?;
-        Ok((value, fields, cx.into_sends(), cancels))
+        let create = || CollectionId { created_at: env.now().0, nonce: env.random.u64() };
+        let state = state_after_turn(service.executable.as_ref(), instance.as_ref(), before, entries, create);
+        let state = state.map_err(|error| TurnError::Broken(AttemptFault::state(&error)))?.map_err(failed)?;
+        Ok((value, state, cx.into_sends(), cancels))
     });
     service.metrics.turn(handler, begun.elapsed());
-    let (value, fields, sends, cancels) = match ran {
+    let (value, SavedState { fields, collections }, sends, cancels) = match ran {
         Ok(done) => done?,
         Err(panic) => return Err(TurnError::Broken(AttemptFault::panic(&panic))),
     };
+    if !collections.is_empty() {
+        env.settings.format.check_level_12().map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
+        env.metrics.count_entries(&collections);
+    }
     let count = sends.len() + cancels.len();
     if count > limits::SENDS_PER_TURN_MAX {
         let text = format!("a turn may send and cancel at most {} messages, not {count}", limits::SENDS_PER_TURN_MAX);
@@ -146,7 +157,7 @@ fn run_turn<P: Port>(
         }
     }
     let cancels = cancels.iter().map(|id| Bytes::copy_from_slice(&id.to_bytes())).collect();
-    let done = TurnOutput { value, fields, changes, messages: Messages { sends, cancels } };
+    let done = TurnOutput { value, fields, changes, collections, messages: Messages { sends, cancels } };
     check_whole(request, &done, env.settings.turn_bytes.min(sizes.turn))?;
     Ok(done)
 }
@@ -154,7 +165,8 @@ fn run_turn<P: Port>(
 /// Checks the total size, because a turn is one log command.
 fn check_whole(request: &TurnRequest<'_>, done: &TurnOutput, most: usize) -> Result<(), TurnError> {
     let (input, result) = (request.input.len(), done.value.len());
-    let changes: usize = done.changes.iter().map(FieldChange::encoded_len).sum();
+    let entries: usize = done.collections.iter().map(CollectionChange::encoded_len).sum();
+    let changes = entries + done.changes.iter().map(FieldChange::encoded_len).sum::<usize>();
     let messages: usize = done.messages.sends.iter().map(Invoke::encoded_len).sum();
     let bytes = input + changes + messages + result;
     if bytes <= most {

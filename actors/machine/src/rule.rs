@@ -2,15 +2,18 @@
 
 pub(crate) mod accept;
 pub(crate) mod caller;
+pub(crate) mod collection;
 pub(crate) mod complete;
 pub(crate) mod control;
 pub(crate) mod edit;
 pub(crate) mod expiry;
 pub(crate) mod fresh;
 pub(crate) mod letter;
+pub(crate) mod limit;
 pub(crate) mod listing;
 pub(crate) mod mailbox;
 pub(crate) mod notify;
+pub(crate) mod permit;
 pub(crate) mod promise;
 pub(crate) mod receipt;
 pub(crate) mod refusal;

@@ -67,8 +67,8 @@ fn too_large(bytes: usize, max: usize) -> Failure {
 }
 
 fn without_effects(turn: Turn, failure: Failure) -> Turn {
-    let (changes, sends, cancels) = (Vec::new(), Vec::new(), Vec::new());
-    Turn { changes, sends, cancels, outcome: Some(Outcome::failure(failure)), ..turn }
+    let (changes, sends, cancels, collections) = Default::default();
+    Turn { changes, sends, cancels, collections, outcome: Some(Outcome::failure(failure)), ..turn }
 }
 
 fn failed(append: Append, failure: Failure) -> AttemptFailed {

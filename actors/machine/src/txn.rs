@@ -317,6 +317,18 @@ impl<'v, V: View> Txn<'v, V> {
         Ok(rows)
     }
 
+    /// Visits the rows between two encoded keys, as they were before this command, until `visit` returns `false`.
+    pub(crate) fn visit_before<T: Table>(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        mut visit: impl FnMut(T::Key, T::Value) -> bool,
+    ) -> Result<(), ReadError> {
+        self.view.scan_bytes::<T>(from, to, &mut |key, value| {
+            if visit(key, value) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })
+    }
+
     /// Returns all keys between two encoded keys, including this command's writes.
     pub(crate) fn keys<T: Table>(&self, from: &[u8], to: &[u8]) -> Result<Vec<T::Key>, ReadError> {
         self.first_keys::<T>(from, to, usize::MAX)

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use prost::Message;
 
 pub use crate::cluster::NodeInfo;
+use crate::collection::CollectionChange;
 use crate::id::{ActivationId, AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
+use crate::permit::PermitMessage;
 use crate::protocol::{Code, Failure, Header, RawMessage, SignalId, SignalResult};
 use crate::quota::Quotas;
 pub use meta::{
@@ -362,6 +364,9 @@ pub struct Turn {
     /// Binary ids of the invocations to cancel. Ignored before [`crate::codec::LEVEL_8`].
     #[prost(bytes = "bytes", repeated, tag = "9")]
     pub cancels: Vec<Bytes>,
+    /// Since [`crate::codec::LEVEL_12`].
+    #[prost(message, repeated, tag = "10")]
+    pub collections: Vec<CollectionChange>,
 }
 
 /// An operator's change to an object's state.
@@ -579,7 +584,7 @@ impl Deliver {
 /// A message between two partitions.
 #[derive(Clone, PartialEq, Message)]
 pub struct OutboxMessage {
-    #[prost(oneof = "OutboxBody", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "OutboxBody", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub body: Option<OutboxBody>,
 }
 
@@ -598,6 +603,7 @@ impl OutboxMessage {
             OutboxBody::Signal(signal) => &signal.target,
             OutboxBody::Control(control) => &control.target,
             OutboxBody::Attach(attach) | OutboxBody::Peek(attach) => &attach.target,
+            OutboxBody::Permit(permit) => return permit.partition_key(),
         };
         InvocationId::from_bytes(id).map(|id| id.partition_key)
     }
@@ -621,6 +627,9 @@ pub enum OutboxBody {
     /// Sends the target's result to the sink, or reports that it has none yet.
     #[prost(message, tag = "6")]
     Peek(Attach),
+    /// Since [`crate::codec::LEVEL_12`].
+    #[prost(message, boxed, tag = "7")]
+    Permit(Box<PermitMessage>),
 }
 
 /// A result on its way to the journal that waits for it.

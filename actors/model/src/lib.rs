@@ -4,6 +4,7 @@
 //! - [`protocol`]: messages of the service protocol
 //! - [`command`], [`effect`]: commands of a partition's log and the effects of applying them
 //! - [`table`], [`view`]: persistent tables and read access to them
+//! - [`collection`], [`permit`]: durable maps and logs; limits for the whole cluster
 //! - [`limits`], [`setting`]: limits and cluster settings
 //! - [`error`]: codes of public errors
 //! - [`trace`]: trace context and spans
@@ -13,11 +14,13 @@
 
 pub mod access;
 pub mod codec;
+pub mod collection;
 pub mod command;
 pub mod effect;
 pub mod error;
 pub mod id;
 pub mod limits;
+pub mod permit;
 pub mod protocol;
 pub mod quota;
 pub mod setting;

@@ -14,6 +14,24 @@ pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 4 << 10;
 pub const NAME_BYTES_MAX: usize = 256;
 /// Largest value of one state field, in bytes.
 pub const STATE_VALUE_BYTES_MAX: usize = 32 << 20;
+/// Largest value of one entry of a collection, in bytes of JSON.
+pub const ENTRY_BYTES_MAX: usize = 1 << 20;
+/// Longest encoded key of a map, in bytes.
+pub const ENTRY_KEY_BYTES_MAX: usize = 1 << 10;
+/// Maximum entries that one turn changes, or a flow between two awaits. Converting a stored field does not count.
+pub const ENTRY_CHANGES_MAX: usize = 10_000;
+/// Maximum collections of one object, including those that a running flow has replaced.
+pub const COLLECTIONS_PER_OBJECT_MAX: usize = 256;
+/// Maximum bytes that one execution of a step streams to a log. Its attempt keeps them in memory.
+pub const STEP_OUTPUT_BYTES_MAX: usize = 16 << 20;
+/// Maximum permits of a cluster-wide limit.
+pub const LIMIT_PERMITS_MAX: u32 = 1_000_000;
+/// Maximum permits that one invocation holds or waits for.
+pub const PERMITS_PER_INVOCATION_MAX: usize = 1_024;
+/// Maximum limits of one step.
+pub const LIMITS_PER_STEP_MAX: usize = 4;
+/// Largest result of a watched handler, in bytes. Each watcher may buffer a copy.
+pub const WATCHED_BYTES_MAX: usize = 2 << 20;
 /// Journal entries at which a flow that was accepted before [`crate::codec::LEVEL_9`] is cancelled. Later flows have
 /// [`crate::quota::JOURNAL_BYTES`] instead.
 pub const JOURNAL_ENTRIES_MAX: u32 = 10_000;

@@ -39,6 +39,12 @@ codes! {
     END = 0x0003, "End";
     /// The result of a step, to become its notification.
     PROPOSE_RUN_COMPLETION = 0x0005, "ProposeRunCompletion";
+    /// Appends the output of a running step to a log. Like the next two, it is native and not journaled.
+    STEP_OUTPUT = 0x00F0, "StepOutput";
+    /// Requests a permit for a step.
+    STEP_PERMIT = 0x00F1, "StepPermit";
+    /// Returns the permits of a step.
+    STEP_RELEASE = 0x00F2, "StepRelease";
     /// The request: always entry 0.
     INPUT = 0x0400, "Input";
     OUTPUT = 0x0401, "Output";
@@ -78,6 +84,12 @@ codes! {
     GET_INVOCATION_OUTPUT = 0x0413, "GetInvocationOutput";
     /// Completes an awakeable.
     COMPLETE_AWAKEABLE = 0x0414, "CompleteAwakeable";
+    /// A native flow's read of a collection, with its answer.
+    READ_ENTRIES = 0x7F00, "ReadEntries";
+    /// A native flow's changes of collections.
+    WRITE_ENTRIES = 0x7F01, "WriteEntries";
+    /// Waits for a permit that a native flow holds until it ends.
+    ACQUIRE = 0x7F02, "Acquire";
     /// Answer to GetLazyState.
     GET_LAZY_STATE_DONE = 0x8002, "GetLazyStateCompletion";
     /// Answer to GetLazyStateKeys.
@@ -100,6 +112,10 @@ codes! {
     ATTACH_DONE = 0x8012, "AttachInvocationCompletion";
     /// Answer to GetInvocationOutput.
     OUTPUT_DONE = 0x8013, "GetInvocationOutputCompletion";
+    /// Answer to Acquire.
+    ACQUIRED = 0xFB00, "AcquireCompletion";
+    /// Answer to StepPermit. Never stored in a journal.
+    STEP_PERMITTED = 0xFB01, "StepPermitted";
     /// A signal arrived.
     SIGNAL = 0xFBFF, "Signal";
     /// Notifies a schedule that one of its runs ended. Never stored in a journal.
@@ -111,6 +127,12 @@ impl Code {
     #[must_use]
     pub fn is_command(self) -> bool {
         (0x0400..0x8000).contains(&self.0)
+    }
+
+    /// Returns whether handlers may send this only from [`crate::codec::LEVEL_12`] on.
+    #[must_use]
+    pub fn needs_level_12(self) -> bool {
+        matches!(self.0, 0x00F0..=0x00F2 | 0x7F00..=0x7F02)
     }
 
     /// Returns whether this is a completion or a signal.
@@ -166,6 +188,7 @@ impl RawMessage {
                 vec![call.invocation_id_notification_idx, call.result_completion_id]
             }
             Code::ONE_WAY_CALL => vec![self.decode::<OneWayCall>()?.invocation_id_notification_idx],
+            Code::ACQUIRE => vec![self.decode::<crate::permit::PermitRequest>()?.completion],
             _ => Vec::new(),
         })
     }

@@ -37,6 +37,10 @@
 //! | 22 | [`AuditEntries`] | class u8, seq u64 | an entry of the audit log |
 //! | 23 | [`AuditBounds`] | class u8 | bounds of its entries |
 //! | 28 | [`Receipts`] | hash of an idempotency key | the invocation that an order created |
+//! | 29 | [`Entries`] | service, key, collection, encoded key | an entry of a map or log |
+//! | 2A | [`Limits`] | limit | the counts of a cluster-wide limit |
+//! | 2B | [`LimitQueues`] | limit, position u64 | a claimant that waits |
+//! | 2C | [`Permits`] | limit, waiting u8, invocation, ticket u64 | a holder or waiter |
 
 mod fields;
 pub mod key;
@@ -51,8 +55,10 @@ pub use crate::cluster::{
     ClusterRow, DeploymentRow, Incarnation, NodeRow, NodeState, PlacementRow, ServiceOverrides, SettingRow,
 };
 use crate::codec;
+use crate::collection::{self, CollectionId, EntryRow};
 use crate::command::{OutboxMessage, Priority, Receipt};
 use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
+use crate::permit::{Claimant, LimitId, LimitRow, PermitKey, PermitRow};
 use crate::raw::{ReadError, RowKey};
 pub use fields::*;
 pub use listing::*;
@@ -217,6 +223,13 @@ table! {
             Expiry::Journal(id) => { out.u8(2); out.invocation(*id); }
             Expiry::State(object) => { out.u8(3); out.text(&object.service); out.text(&object.key); }
             Expiry::Receipt(key) => { out.u8(4); out.invocation(*key); }
+            Expiry::Entries(range) => {
+                out.u8(5);
+                collection::write_row_key(out, &range.object, range.id, &[]);
+                out.sized(&range.from);
+                out.sized(&range.to);
+            }
+            Expiry::Permit(limit, number) => { out.u8(6); write_limit(limit, out); out.u64(*number); }
         }
     },
     |parts| {
@@ -226,6 +239,12 @@ table! {
             2 => Expiry::Journal(parts.invocation()?),
             3 => Expiry::State(ObjectId { service: parts.text()?, key: parts.text()? }),
             4 => Expiry::Receipt(parts.invocation()?),
+            5 => {
+                let (object, id) = read_collection(parts)?;
+                let (from, to) = (Bytes::copy_from_slice(parts.sized()?), Bytes::copy_from_slice(parts.sized()?));
+                Expiry::Entries(Box::new(EntryRange { object, id, from, to }))
+            }
+            6 => Expiry::Permit(Box::new(read_limit(parts)?), parts.u64()?),
             _ => return None,
         };
         Some(ExpiryKey { due, what })
@@ -348,6 +367,49 @@ table! {
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
 }
 
+table! {
+    /// The entries of collections. This table and the three after it exist since [`codec::LEVEL_12`].
+    Entries, 0x29, "entries", (ObjectId, CollectionId, Bytes) => EntryRow,
+    |key, out| { collection::write_row_key(out, &key.0, key.1, &key.2); },
+    |parts| { read_collection(parts).map(|(object, id)| (object, id, Bytes::copy_from_slice(parts.rest()))) }
+}
+table! {
+    Limits, 0x2A, "limits", LimitId => LimitRow,
+    |key, out| { write_limit(key, out); }, |parts| { read_limit(parts) }
+}
+table! {
+    LimitQueues, 0x2B, "limit queues", (LimitId, u64) => Claimant,
+    |key, out| { write_limit(&key.0, out); out.u64(key.1); }, |parts| { Some((read_limit(parts)?, parts.u64()?)) }
+}
+table! {
+    Permits, 0x2C, "permits", PermitKey => PermitRow,
+    |key, out| {
+        write_limit(&key.limit, out);
+        out.u8(key.is_waiting.into());
+        out.invocation(key.invocation);
+        out.u64(key.ticket);
+    },
+    |parts| {
+        let (limit, is_waiting) = (read_limit(parts)?, parts.u8()? == 1);
+        Some(PermitKey { limit, is_waiting, invocation: parts.invocation()?, ticket: parts.u64()? })
+    }
+}
+
+fn read_collection(parts: &mut key::KeyReader<'_>) -> Option<(ObjectId, CollectionId)> {
+    let object = ObjectId { service: parts.text()?, key: parts.text()? };
+    Some((object, CollectionId { created_at: parts.u64()?, nonce: parts.u64()? }))
+}
+
+fn write_limit(limit: &LimitId, out: &mut key::KeyWriter) {
+    out.text(&limit.name);
+    out.text(&limit.tenant);
+    out.u8(limit.is_rate.into());
+}
+
+fn read_limit(parts: &mut key::KeyReader<'_>) -> Option<LimitId> {
+    Some(LimitId { name: parts.text()?, tenant: parts.text()?, is_rate: parts.u8()? == 1 })
+}
+
 fn write_group(group: &Group, out: &mut key::KeyWriter) {
     out.u8(group.status as u8);
     out.text(&group.service);
@@ -385,6 +447,19 @@ pub enum Expiry {
     State(ObjectId),
     /// A row of [`Receipts`].
     Receipt(InvocationId),
+    /// Entries that were trimmed, or whose collection was removed.
+    Entries(Box<EntryRange>),
+    /// The use of a rate limit's permit. The number distinguishes uses that end at the same time.
+    Permit(Box<LimitId>, u64),
+}
+
+/// The entries of a collection whose encoded keys are in `from..to`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EntryRange {
+    pub object: ObjectId,
+    pub id: CollectionId,
+    pub from: Bytes,
+    pub to: Bytes,
 }
 
 /// A timer's due time, action and invocation.

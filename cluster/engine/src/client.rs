@@ -1,14 +1,16 @@
 //! The client inside the process: typed clients of the SDK over the engine, without HTTP.
 
-use abide_host::{Completion, Refusal};
-use abide_model::command::OutcomeKind;
+use abide_host::Refusal;
+use abide_model::command::{Outcome, OutcomeKind};
 use abide_model::effect::Answer;
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::protocol::caller;
 use abide_sdk::client::{
-    Accepted, AcceptedStatus, BoxFuture, OutgoingRequest, SignalResult, Start, Stop, Transport, TransportError,
+    Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, SignalResult, Start, Stop, Transport,
+    TransportError,
 };
 use bytes::Bytes;
+use futures_util::stream;
 
 use crate::engine::{Engine, Order};
 use crate::request::{EngineError, InvokeRequest};
@@ -26,7 +28,11 @@ impl LocalTransport {
         Self { engine, caller: None }
     }
 
-    fn request(&self, mut request: OutgoingRequest) -> InvokeRequest {
+    fn request(&self, request: OutgoingRequest) -> InvokeRequest {
+        self.engine.traced(self.untraced(request))
+    }
+
+    fn untraced(&self, mut request: OutgoingRequest) -> InvokeRequest {
         // A web application may forward the headers of its own clients.
         caller::remove(&mut request.headers);
         if let Some(name) = &self.caller {
@@ -40,7 +46,7 @@ impl LocalTransport {
             }
             Start::At(time) => Some(time),
         };
-        self.engine.traced(InvokeRequest {
+        InvokeRequest {
             service: request.service,
             handler: request.handler,
             key: request.key,
@@ -48,7 +54,7 @@ impl LocalTransport {
             headers: request.headers,
             idempotency_key: request.idempotency_key,
             execute_at,
-        })
+        }
     }
 }
 
@@ -58,7 +64,7 @@ impl Transport for LocalTransport {
         Box::pin(async move {
             let (id, receiver) = called.map_err(|error| refused(None, error))?;
             match receiver.await {
-                Ok(Ok(completion)) => result(completion),
+                Ok(Ok(completion)) => result(completion.outcome),
                 Ok(Err(refusal)) => Err(refused(Some(id), refusal.into())),
                 Err(_) => Err(refused(Some(id), Refusal::OutcomeUnknown.into())),
             }
@@ -75,13 +81,13 @@ impl Transport for LocalTransport {
     }
 
     fn attach(&self, id: InvocationId) -> BoxFuture<'_, Result<Bytes, TransportError>> {
-        Box::pin(async move { result(self.engine.attach(id).await.map_err(|error| refused(Some(id), error))?) })
+        Box::pin(async move { result(self.engine.attach(id).await.map_err(|error| refused(Some(id), error))?.outcome) })
     }
 
     fn output(&self, id: InvocationId) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>> {
         Box::pin(async move {
             let completion = self.engine.output(id).await.map_err(|error| refused(Some(id), error))?;
-            completion.map(result).transpose()
+            completion.map(|completion| result(completion.outcome)).transpose()
         })
     }
 
@@ -105,6 +111,20 @@ impl Transport for LocalTransport {
         };
         Box::pin(async move { ordered(target, self.engine.control(target, order).await) })
     }
+
+    fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
+        let subscription = match self.engine.watch(self.untraced(request)) {
+            Ok(subscription) => subscription,
+            Err(error) => return Box::pin(stream::iter([Err(refused(None, error))])),
+        };
+        Box::pin(stream::unfold(Some(subscription), |subscription| async {
+            let mut subscription = subscription?;
+            Some(match subscription.next().await {
+                Ok(outcome) => (result(outcome), Some(subscription)),
+                Err(refusal) => (Err(refused(None, refusal.into())), None),
+            })
+        }))
+    }
 }
 
 /// Converts the engine's answer to an order into the client's result.
@@ -119,8 +139,8 @@ fn ordered(target: InvocationId, answer: Result<Answer, EngineError>) -> Result<
     }
 }
 
-fn result(completion: Completion) -> Result<Bytes, TransportError> {
-    match completion.outcome.kind {
+fn result(outcome: Outcome) -> Result<Bytes, TransportError> {
+    match outcome.kind {
         Some(OutcomeKind::Success(value)) => Ok(value),
         Some(OutcomeKind::Failure(failure)) => Err(TransportError::Failure(failure)),
         None => Ok(Bytes::new()),

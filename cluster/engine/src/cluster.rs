@@ -10,6 +10,7 @@ mod lookups;
 mod quotas;
 mod ready;
 mod space;
+mod watched;
 pub mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,8 @@ use abide_placement::Wanted;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+pub(crate) use self::watched::ObjectSignal;
+use self::watched::WatchedObjects;
 use crate::changes::{Changes, Watcher};
 use crate::clock;
 use crate::health::{Health, Phase};
@@ -112,6 +115,7 @@ struct ClusterInner {
     /// The last replica of each group that was permanently removed from this node.
     removed_replicas: Mutex<BTreeMap<PartitionId, u64>>,
     quotas: QuotaMeters,
+    watched: WatchedObjects,
     space: space::SpaceState,
     leader_reports: ready::LeaderReports,
     /// The expiry of each listener's certificate, in ms since the Unix epoch.
@@ -229,6 +233,7 @@ impl Cluster {
             claim: Mutex::default(),
             removed_replicas: Mutex::default(),
             quotas: QuotaMeters::default(),
+            watched: WatchedObjects::default(),
             space: space::SpaceState::default(),
             leader_reports: ready::LeaderReports::default(),
             certificates: Mutex::default(),
@@ -297,6 +302,7 @@ impl Cluster {
     }
 
     pub(crate) fn set_hosted(&self, partition: PartitionId, hosted: bool) {
+        self.0.watched.reset(partition);
         let mut all = self.0.hosted.write().unwrap_or_else(PoisonError::into_inner);
         if hosted {
             all.insert(partition)

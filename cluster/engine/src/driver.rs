@@ -229,6 +229,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.requests.release_held(&mut self.replicas, &mut self.host)?;
         self.attempts.start_due(&self.replicas, &mut self.host)?;
         self.host.flush();
+        self.replicas.report_changes();
         self.replicas.take_exports()?;
         self.replicas.begin_checkpoints()?;
         self.replicas.publish_meta(&self.host)?;
@@ -379,6 +380,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Writes the pending entries of all partitions in one batch, then advances the partitions. Follow-up work, such as a message
     /// to another partition, shares the next pass's fsync. So does work that arrives during a slow write.
     fn pump(&mut self) -> Result<(), Fatal> {
+        self.replicas.follow_watchers();
         self.finish_write(Duration::ZERO)?;
         for id in self.replicas.ids() {
             if self.replicas.take_dirty(id) {

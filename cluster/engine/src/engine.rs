@@ -24,6 +24,7 @@ mod snapshots;
 mod tables;
 mod usage;
 mod validate;
+mod watch;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -48,6 +49,7 @@ use self::limiter::Limiter;
 pub use self::once::OrderKey;
 pub use self::order::{Deployment, Order};
 use self::serve::Serving;
+use self::watch::Watches;
 use crate::archive::Archive;
 use crate::clock;
 use crate::cluster::{Cluster, PeerRequester};
@@ -61,6 +63,7 @@ use crate::transport::Transport;
 pub use deployments::{DeploymentChange, DeploymentError, NewDeployment, Registered};
 pub use schedules::{Declared, SCHEDULES_PER_PAGE_MAX};
 pub use tables::PartitionTables;
+pub use watch::Subscription;
 
 /// The entry point of a running node. Clones share it.
 #[derive(Clone)]
@@ -79,6 +82,7 @@ struct EngineInner {
     /// Forwarded invocations in flight on this node.
     serving: Serving,
     indexes: Indexes,
+    watches: Watches,
     archive: OnceLock<Archive>,
     deployments: OnceLock<Deployments>,
     /// Selects the rules that a simulation breaks.
@@ -130,6 +134,7 @@ impl Engine {
             others,
             serving,
             indexes: Indexes::default(),
+            watches: Watches::new(),
             archive,
             deployments: OnceLock::new(),
             #[cfg(feature = "testing")]

@@ -45,6 +45,7 @@ use abide_host::Refusal;
 use abide_model::effect::Answer;
 use abide_model::id::{AwakeableId, InvocationId, Millis, ObjectId, ScheduleId};
 use abide_model::protocol::{Failure, SignalResult, Value};
+use abide_sdk::__private::EntrySource;
 use abide_sdk::{Client, Entity, Handlers, Keyed, Registry, RegistryBuilder, Service};
 use serde::Serialize;
 
@@ -340,8 +341,10 @@ impl World {
     pub fn state<T: Entity>(&self, key: &str) -> T {
         let object = ObjectId { service: T::NAME.to_owned(), key: key.to_owned() };
         let machine = self.inner.machine.borrow();
-        let fields = machine.driver().inspect().state(&object).expect("the model disk can be read");
-        T::load(&fields).unwrap_or_else(|error| panic!("the state of {}/{key}: {error}", T::NAME))
+        let (fields, collections) = machine.driver().inspect().state(&object).expect("the model disk can be read");
+        let entries = collections.map(EntrySource::new);
+        EntrySource::attach(entries.as_ref(), || T::load(&fields))
+            .unwrap_or_else(|error| panic!("the state of {}/{key}: {error}", T::NAME))
     }
 
     /// Returns the details of an invocation, or `None` if it is not retained.

@@ -80,7 +80,9 @@ fn class_of(ask: &PeerRequest) -> RequestClass {
         {
             RequestClass::Work
         }
-        PeerRequest::Call(_) | PeerRequest::Attach(_) | PeerRequest::Run(_) => RequestClass::Long,
+        PeerRequest::Call(_) | PeerRequest::Attach(_) | PeerRequest::Changes(_) | PeerRequest::Run(_) => {
+            RequestClass::Long
+        }
         PeerRequest::Join(_)
         | PeerRequest::Send(_)
         | PeerRequest::SendAgain(_)

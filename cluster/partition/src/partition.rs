@@ -1,6 +1,7 @@
 //! The replica.
 
 mod apply;
+mod changes;
 mod cut;
 mod members;
 mod reads;
@@ -31,6 +32,7 @@ use crate::{FollowerProgress, Input, Output, PartitionError, PartitionSettings, 
 use cut::CutTracker;
 use reads::Reads;
 
+pub use changes::object_hash;
 pub use cut::Exported;
 
 /// Delay between early campaigns after a leader is gone. It exceeds the duration of an election.
@@ -86,6 +88,8 @@ pub struct Partition<S> {
     /// Finished flows that the tables no longer hold, for inspection.
     finished: FinishedFlows,
     hashes: VecDeque<(u64, u64)>,
+    /// The [`object_hash`] of each object whose row was written since the last collection. `None` while no client watches.
+    changed: Option<Vec<u64>>,
     /// Ticks until this replica stands for election, because the leader is gone.
     campaign_in: Option<u32>,
     /// The generation of the snapshot that raft-rs is about to install.
@@ -168,6 +172,7 @@ impl<S: StateStore> Partition<S> {
             recent: None,
             finished,
             hashes: VecDeque::new(),
+            changed: None,
             campaign_in: None,
             restoring: None,
             outputs: VecDeque::new(),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use fjall::{Iter, Keyspace, OwnedWriteBatch, PersistMode, Readable as _, Snapshot};
+use fjall::{Guard, Keyspace, OwnedWriteBatch, PersistMode, Readable as _, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -180,9 +180,24 @@ impl StateSnapshot for FjallSnapshot {
         }
         visit_rows(self.snapshot.range(&self.keyspace, from..to), visit).map_err(|error| self.read_error(error))
     }
+
+    fn scan_backward(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        if from >= to {
+            return Ok(());
+        }
+        visit_rows(self.snapshot.range(&self.keyspace, from..to).rev(), visit).map_err(|error| self.read_error(error))
+    }
 }
 
-fn visit_rows(rows: Iter, visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>) -> Result<(), fjall::Error> {
+fn visit_rows(
+    rows: impl Iterator<Item = Guard>,
+    visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+) -> Result<(), fjall::Error> {
     for row in rows {
         let (key, value) = row.into_inner()?;
         if visit(&key, &value.into()).is_break() {

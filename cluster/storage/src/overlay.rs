@@ -7,6 +7,7 @@
 //! Reads check the active map, the map sealed by an export, the frozen map and the store, in this order. The owner bounds
 //! memory: it stops accepting commands when [`Overlay::bytes`] is too high.
 
+mod entries;
 mod export;
 mod generation;
 mod layer;

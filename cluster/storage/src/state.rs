@@ -50,7 +50,7 @@ pub trait StateStore: Send + Sync + 'static {
 }
 
 /// An immutable view of the state.
-pub trait StateSnapshot: Send {
+pub trait StateSnapshot: Send + Sync {
     /// As [`StateStore::get`].
     ///
     /// # Errors
@@ -62,6 +62,17 @@ pub trait StateSnapshot: Send {
     /// # Errors
     /// Any [`StorageError`] is fatal.
     fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StorageError>;
+
+    /// As [`StateSnapshot::scan`], in descending order.
+    ///
+    /// # Errors
+    /// Any [`StorageError`] is fatal.
+    fn scan_backward(
         &self,
         from: &[u8],
         to: &[u8],

@@ -13,10 +13,13 @@ mod answer;
 mod directory;
 mod error;
 mod headers;
+mod live;
 mod path;
 mod request;
+mod stream;
 mod target;
 mod trace;
+mod watch;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -47,8 +50,10 @@ use self::access::IngressCaller;
 use self::answer::BufferedResponse;
 use self::directory::{DirectoryCache, HandlerDirectory, PublicHandler};
 use self::error::IngressError;
+pub use self::live::{LiveBody, LiveIngress};
 use self::path::{IngressRoute, PathError, ResultMode, ResultTarget};
 use self::trace::RequestSpan;
+use self::watch::ResponseMode;
 use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::open_files::ConnectionLimit;
 use crate::origin::{self, OriginPolicy};
@@ -94,7 +99,7 @@ impl IngressSettings {
 ///
 /// This `tower::Service` serves the same paths as the node's own port, so a web application can mount it behind its middleware. Limits per
 /// client use axum's `ConnectInfo`. Requests without it count as one client. With `auth.required`, it checks tokens as the
-/// node's own port does.
+/// node's own port does. Its responses have complete bodies, so mount [`Ingress::live`] to serve watches too.
 #[derive(Clone)]
 pub struct Ingress(Arc<IngressState>);
 
@@ -125,6 +130,20 @@ impl Ingress {
     ) -> impl Future<Output = Drained> + Send + 'static {
         Arc::clone(&self.0).serve(listener, settings, stop, drain)
     }
+
+    /// Answers a request that a web application has passed on.
+    fn answer_mounted<B>(&self, mut request: Request<B>) -> impl Future<Output = BufferedResponse> + Send + use<B>
+    where
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: std::fmt::Display,
+    {
+        let client = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(client)| client.ip());
+        if !client.is_some_and(|client| client.to_canonical().is_loopback()) {
+            request.extensions_mut().insert(access::RemoteClient);
+        }
+        let (client, state) = (client.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), Arc::clone(&self.0));
+        async move { state.answer(client, request).await }
+    }
 }
 
 impl<B> Service<Request<B>> for Ingress
@@ -141,13 +160,9 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let client = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(client)| client.ip());
-        if !client.is_some_and(|client| client.to_canonical().is_loopback()) {
-            request.extensions_mut().insert(access::RemoteClient);
-        }
-        let client = client.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let state = Arc::clone(&self.0);
-        Box::pin(async move { Ok(state.answer(client, request).await) })
+        request.extensions_mut().insert(live::BufferedOnly);
+        let answer = self.answer_mounted(request);
+        Box::pin(async move { Ok(answer.await) })
     }
 }
 
@@ -164,6 +179,9 @@ struct IngressState {
     directories: DirectoryCache,
     uploads: Uploads,
     request_slots: Arc<Shares>,
+    watcher_slots: Arc<Shares>,
+    /// Ends the open responses once the listener closes.
+    stopping: Stop,
     origins: OriginPolicy,
     is_loopback: bool,
     /// Whether handlers may receive credential headers.
@@ -180,6 +198,9 @@ impl IngressState {
             engine,
             uploads: Uploads::new(settings.body_bytes_max, BODIES_BYTES_MAX, settings.pace),
             request_slots: Shares::new(settings.requests_max as usize),
+            // Watchers hold their connections, so calls keep a share of their own.
+            watcher_slots: Shares::new(settings.connections.open - settings.connections.open / 4),
+            stopping: Stop::default(),
             origins: settings.origins.clone(),
             is_loopback: settings.is_loopback,
             authenticator,
@@ -204,14 +225,19 @@ impl IngressState {
             open: self.metrics.connections.clone(),
             rejections: Arc::clone(&self.rejections),
         };
+        let (stopped, stopping) = (stop.clone(), self.stopping.clone());
+        let end_responses = async move {
+            stopped.requested().await;
+            stopping.request();
+        };
         let service = move |client: IpAddr| {
             let state = Arc::clone(&self);
             service_fn(move |request| {
                 let state = Arc::clone(&state);
-                async move { Ok::<_, Infallible>(state.answer(client, request).await) }
+                async move { Ok::<_, Infallible>(live::with_events(state.answer(client, request).await)) }
             })
         };
-        listener.serve(service, connections, stop, drain).await
+        tokio::join!(listener.serve(service, connections, stop, drain), end_responses).0
     }
 
     async fn answer<B>(&self, client: IpAddr, request: Request<B>) -> BufferedResponse
@@ -302,6 +328,7 @@ impl IngressState {
                 *counted = &found.metrics;
                 caller.check_requirement(found.requirement.as_ref())?;
                 allow_invocation(head, found, send)?;
+                let (client, mode) = (body.client, ResponseMode::of(head, found, send));
                 request::check_key(key.as_deref())?;
                 let idempotency_key = request::idempotency_key(&head.headers)?;
                 self.check_quotas(&caller, &service, send || idempotency_key.is_some() || !found.is_shared)?;
@@ -320,8 +347,17 @@ impl IngressState {
                     scope.qualify_request(invoke.key.as_mut(), invoke.idempotency_key.as_mut());
                     invoke.headers.push(scope.header());
                 }
-                span.begin(&self.engine, &head.method, &mut invoke, send);
-                if send { self.send(invoke).await } else { self.call(invoke, found).await }
+                // Boxed, so that the future of every other request stays small.
+                match mode {
+                    ResponseMode::Watch => {
+                        Box::pin(self.watch(self.live_client(client, head, &caller)?, head, invoke)).await
+                    }
+                    ResponseMode::Stream => Box::pin(self.read_stream((client, &caller), head, invoke)).await,
+                    ResponseMode::Single => {
+                        span.begin(&self.engine, &head.method, &mut invoke, send);
+                        if send { self.send(invoke).await } else { self.call(invoke, found).await }
+                    }
+                }
             }
             IngressRoute::Result { of, wait } => {
                 *counted = &directory.results;
@@ -602,7 +638,9 @@ struct UnreadBody<B> {
 }
 
 fn allow_invocation(head: &Parts, handler: &PublicHandler, send: bool) -> Result<(), IngressError> {
-    if handler.reads && !send || handler.is_deployed && !origin::may_be_cross_site(&head.headers) {
+    if handler.is_stream && !send {
+        allow(head, &[Method::GET, Method::HEAD, Method::POST], "GET, HEAD, POST")
+    } else if handler.reads && !send || handler.is_deployed && !origin::may_be_cross_site(&head.headers) {
         allow(head, &[Method::GET, Method::POST], "GET, POST")
     } else {
         // Clients, especially browsers, assume that GET has no side effects.

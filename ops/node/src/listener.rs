@@ -27,6 +27,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::sleep;
 
 use self::connection::HttpServer;
+pub(crate) use self::connection::OpenResponse;
 use self::pool::ConnectionPool;
 pub(crate) use self::tls::ListenerTls;
 use crate::open_files::ConnectionLimit;

@@ -223,11 +223,11 @@
 pub use abide_sdk::{__private, macro_support};
 pub use abide_sdk::{
     AnyError, Awaited, CODE_METADATA, CallError, CallFuture, Client, ERROR_METADATA, Either, Elapsed, Entity, Executor,
-    Exhausted, Flow, HandlerError, Handlers, Header, InvocationHandle, Join, JoinAll, KeptHandlers, Keyed, NoError,
-    Object, Operation, OrDomain, OrTerminal, OutgoingSend, Priority, Promise, Race, Read, Registry, RegistryBuilder,
-    RetryPolicy, SelectAll, Sent, Service, Slept, State, StateError, Step, StepError, Terminal, Timeout, Transport,
-    TransportError, Turn, TurnStart, UnknownTarget, Workflow, attempt, client, decode_fields, encode_fields, handlers,
-    object, prelude, service, turn, workflow,
+    Exhausted, Flow, HandlerError, Handlers, Header, InvocationHandle, Join, JoinAll, KeptHandlers, Keyed, Limit, Log,
+    LogPage, LogWriter, Map, NoError, Object, Operation, OrDomain, OrTerminal, OutgoingSend, Priority, Promise, Race,
+    Read, Registry, RegistryBuilder, RetryPolicy, SelectAll, Sent, Service, Slept, State, StateError, Step, StepError,
+    Terminal, Timeout, Transport, TransportError, Turn, TurnStart, UnknownTarget, Workflow, attempt, client,
+    decode_fields, encode_fields, handlers, object, prelude, service, turn, workflow,
 };
 
 #[cfg(feature = "server")]
@@ -250,7 +250,7 @@ pub use abide_node::schedule::{
 #[cfg(feature = "server")]
 pub use schedules::Schedules;
 #[cfg(feature = "server")]
-pub use server::{Config, Ingress, Removed, Running, Server, ServerBuilder, StartError};
+pub use server::{Config, Ingress, LiveIngress, Removed, Running, Server, ServerBuilder, StartError};
 
 #[cfg(feature = "testing")]
 pub use abide_sdk::__private::test;

@@ -19,7 +19,7 @@ use crate::supervisor::Supervisor;
 
 pub use abide_node::StartError;
 pub use abide_node::config::Config;
-pub use abide_node::ingress::Ingress;
+pub use abide_node::ingress::{Ingress, LiveIngress};
 pub use abide_node::node::Removed;
 
 /// Exit code for a command line or configuration that cannot be used.

@@ -31,6 +31,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use abide_model::collection::StoredCollections;
 use abide_model::command::Next;
 use abide_model::error::{JOURNAL_MISMATCH, STATE_MISMATCH, TOO_LARGE};
 use abide_model::id::{InvocationId, Millis};
@@ -40,6 +41,7 @@ use abide_model::table::{Awaiting, JournalRow};
 use bytes::Bytes;
 
 use crate::Flow;
+use crate::collection::source::EntrySource;
 use crate::service::{Executable, Fields, FlowFuture, HandlerResult, Instance};
 use crate::state::StateError;
 use crate::state::capture::capture;
@@ -184,10 +186,11 @@ impl Attempt {
     /// # Errors
     /// [`AttemptError`] when state or journal cannot be read.
     pub fn start(start: AttemptStart, service: &Arc<dyn Executable>, handler: usize) -> Result<Self, AttemptError> {
-        Self::start_stored(start, None, service, handler)
+        Self::start_stored(start, None, None, service, handler)
     }
 
-    /// Like [`Attempt::start`]. The entries after those in `start` are read from `stored`.
+    /// Like [`Attempt::start`]. The entries after those in `start` are read from `stored`, and the entries of maps and
+    /// logs from `collections`.
     ///
     /// # Errors
     /// [`AttemptError`] when state or journal cannot be read.
@@ -195,11 +198,14 @@ impl Attempt {
     pub fn start_stored(
         start: AttemptStart,
         stored: Option<StoredJournal>,
+        collections: Option<StoredCollections>,
         service: &Arc<dyn Executable>,
         handler: usize,
     ) -> Result<Self, AttemptError> {
         let (mut replay, input) = Replay::new(start, stored, service.descriptor().kind)?;
-        let instance = service.instantiate(replay.initial_state())?;
+        let source = collections.map(EntrySource::new);
+        let instance = EntrySource::attach(source.as_ref(), || service.instantiate(replay.initial_state()))?;
+        replay.set_source(source);
         if replay.is_exclusive() {
             replay.saw_state(instance.as_ref())?;
         }

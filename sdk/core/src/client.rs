@@ -7,13 +7,17 @@ mod http;
 mod outside;
 mod request;
 mod transport;
+mod watch;
 
 pub use abide_model::protocol::{SignalId, SignalResult};
 #[cfg(feature = "http")]
 pub use http::{HttpTransport, InvalidBase, InvalidToken};
 pub use outside::{AwakeableClient, Client, InvocationClient, OutsideCaller};
 pub use request::{Caller, InsideCaller, Request};
-pub use transport::{Accepted, AcceptedStatus, BoxFuture, OutgoingRequest, Start, Stop, Transport, TransportError};
+pub use transport::{
+    Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError,
+};
+pub use watch::Watch;
 
 use crate::entity::Entity;
 pub use crate::flow::FlowCaller;

@@ -2,10 +2,12 @@
 
 mod combine;
 mod invocation;
+mod limit;
 mod operation;
 mod promise;
 mod request;
 mod step;
+mod streaming;
 
 use std::cell::{OnceCell, RefCell};
 use std::future::IntoFuture;
@@ -27,10 +29,12 @@ use crate::{Object, Service, Workflow, wire};
 
 pub use combine::{Either, Elapsed, Join, JoinAll, Race, SelectAll, Timeout};
 pub use invocation::InvocationHandle;
+pub use limit::Limit;
 pub use operation::{Awaited, Operation, Slept};
 pub use promise::Promise;
 pub use request::{CallFuture, FlowCaller, Sent};
 pub use step::Step;
+pub use streaming::LogWriter;
 
 /// Context of a handler `async fn (&mut self, cx: &mut Flow, …)` or `async fn (&self, cx: &mut Flow, …)`.
 ///

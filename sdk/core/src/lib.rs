@@ -42,6 +42,9 @@
 //! A workflow ([`macro@workflow`]) is an object whose `async fn run(&mut self, …)` executes once per key. Its other handlers can run during
 //! and after `run`, read its state, and complete its promises ([`Flow::promise`]).
 //!
+//! A field of type [`Map`] or [`Log`] can grow without bound, because each entry is stored on its own. Clients can follow any read handler
+//! ([`client::Request::watch`]), and a [`Limit`] bounds the calls to an outside system for the whole cluster.
+//!
 //! Attributes set the retention, retries, limits and code version, see [`macro@object`]. Flows finish on the version that they started on,
 //! and [`KeptHandlers`] keeps earlier versions next to the current one. Stored state outlives its struct; [`macro@object`] lists the
 //! compatible changes.
@@ -71,6 +74,7 @@ pub mod observer;
 pub mod service;
 pub mod turn;
 
+mod collection;
 mod entity;
 mod error;
 mod flow;
@@ -87,14 +91,15 @@ pub use abide_model::command::Priority;
 #[doc(inline)]
 pub use abide_model::protocol::Header;
 pub use client::{Client, Transport, TransportError};
+pub use collection::{Log, LogPage, Map};
 pub use entity::{Entity, Executor, Handlers, KeptHandlers, Keyed, Object, Service, Workflow};
 pub use error::{
     AnyError, CODE_METADATA, CallError, ERROR_METADATA, HandlerError, NoError, OrDomain, OrTerminal, StepError,
     Terminal,
 };
 pub use flow::{
-    Awaited, CallFuture, Either, Elapsed, Flow, InvocationHandle, Join, JoinAll, Operation, Promise, Race, SelectAll,
-    Sent, Slept, Step, Timeout,
+    Awaited, CallFuture, Either, Elapsed, Flow, InvocationHandle, Join, JoinAll, Limit, LogWriter, Operation, Promise,
+    Race, SelectAll, Sent, Slept, Step, Timeout,
 };
 pub use registry::{Registry, RegistryBuilder, UnknownTarget};
 pub use retry::{Exhausted, RetryPolicy};
@@ -106,8 +111,11 @@ pub use turn::{OutgoingSend, Read, Turn, TurnStart};
 pub mod __private {
     pub use abide_macros::test;
 
+    pub use crate::collection::key::{decode as decode_entry_key, encode as encode_entry_key};
+    pub use crate::collection::page::STREAM_METADATA;
+    pub use crate::collection::source::EntrySource;
     pub use crate::macro_support;
-    pub use crate::state::capture::fields_after_turn;
+    pub use crate::state::capture::{SavedState, default_fields, state_after_turn};
     pub use crate::state::edit::check_edit;
     pub use crate::wire::encode;
 }

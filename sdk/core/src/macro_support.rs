@@ -12,6 +12,8 @@ use serde::de::DeserializeOwned;
 
 pub use crate::attempt::scope::{after_await, at_await};
 pub use crate::client::{Callable, Caller, InsideCaller, Request};
+pub use crate::collection::LogPage;
+pub use crate::collection::page::{answer_page, as_stream};
 pub use crate::entity::{Entity, Handlers, KeptHandlers, Keyed, Object, Service, Workflow};
 use crate::error::HandlerError;
 pub use crate::error::NoError;

@@ -7,7 +7,7 @@ mod machine;
 
 use std::collections::{BTreeMap, HashSet};
 
-use abide::__private::{check_edit, fields_after_turn};
+use abide::__private::{check_edit, state_after_turn};
 use abide::prelude::*;
 use abide::service::{Executable, Fields};
 use abide::{Executor, TurnStart};
@@ -79,7 +79,7 @@ fn object_that_stored_nan_stays_usable_but_gains_no_more() {
         let mut instance = service.instantiate(&before).unwrap();
         let mut cx = Turn::new(TurnStart { id: machine::id(), key: None, headers: vec![], now: Millis(0), seed: 0 });
         instance.turn(0, &mut cx, json(by)).unwrap();
-        fields_after_turn(&service, instance.as_ref(), &before).unwrap()
+        state_after_turn(&service, instance.as_ref(), &before, &mut None, Default::default).unwrap().map(|it| it.fields)
     };
     let after = divide(2.0).unwrap();
     assert_eq!((&after["average"], &after["samples"]), (&json(2.0), &before["samples"]));

@@ -6,9 +6,9 @@ use syn::ext::IdentExt as _;
 use syn::spanned::Spanned as _;
 use syn::{Error, ImplItemFn, LitStr, Result, parse_quote};
 
-use crate::awaits;
 use crate::options::{self, HandlerArgs, documentation};
 use crate::signature::{self, Argument, Returns, Shape, Signature};
+use crate::{awaits, stream};
 
 /// A method that is a handler.
 pub(crate) struct HandlerMethod {
@@ -18,6 +18,8 @@ pub(crate) struct HandlerMethod {
     pub(crate) docs: String,
     pub(crate) options: HandlerArgs,
     pub(crate) signature: Signature,
+    /// Whether it returns `&Log<T>`.
+    is_stream: bool,
     /// The predicates of its `#[cfg]` attributes.
     pub(crate) conditions: Vec<TokenStream>,
 }
@@ -26,7 +28,8 @@ impl HandlerMethod {
     /// Parses `method` if it is a handler, and rewrites the body of an exclusive flow.
     pub(crate) fn read(entity: &Ident, method: &mut ImplItemFn) -> Result<Option<Self>> {
         let options = HandlerArgs::take(&mut method.attrs)?;
-        let Some(signature) = signature::read(method, options.is_some())? else { return Ok(None) };
+        let Some(mut signature) = signature::read(method, options.is_some())? else { return Ok(None) };
+        let is_stream = stream::rewrite(&mut signature)?;
         if signature.shape == Shape::ExclusiveFlow {
             awaits::rewrite(&mut method.block);
         }
@@ -43,7 +46,7 @@ impl HandlerMethod {
         let name = options.name.clone().unwrap_or_else(|| LitStr::new(&ident.unraw().to_string(), ident.span()));
         let docs = documentation(&method.attrs);
         let conditions = options::conditions(&method.attrs);
-        Ok(Some(Self { entity: entity.clone(), ident, name, docs, options, signature, conditions }))
+        Ok(Some(Self { entity: entity.clone(), ident, name, docs, options, signature, is_stream, conditions }))
     }
 
     /// Returns the names under which the handler is registered. Earlier releases registered `fn r#type` as `r#type`, and stored
@@ -71,6 +74,7 @@ impl HandlerMethod {
         let (conditions, docs) = (&self.conditions, &self.docs);
         let public = if self.options.private { quote!(false) } else { quote!(<#entity as #support::Entity>::PUBLIC) };
         let options = self.options.run.expression();
+        let options = if self.is_stream { quote!(#support::as_stream(#options)) } else { options };
         let (input, output) = self.payloads();
         quote! {
             #(#[cfg(#conditions)])*
@@ -158,6 +162,10 @@ impl HandlerMethod {
     fn arm(&self, pattern: &TokenStream, receiver: &TokenStream) -> TokenStream {
         let support = quote!(::abide::__private::macro_support);
         let Self { entity, ident, name, conditions, .. } = self;
+        if self.is_stream {
+            let answered = stream::answer(name, &self.signature.returns, &quote!(#entity::#ident(&#receiver, cx)));
+            return quote!(#(#[cfg(#conditions)])* #pattern => { #answered });
+        }
         let (read, pass) = match &self.signature.argument {
             Some(argument) => {
                 let ty = &argument.ty;

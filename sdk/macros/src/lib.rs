@@ -19,6 +19,7 @@ mod options;
 mod own_default;
 mod signature;
 mod state_schema;
+mod stream;
 mod test;
 
 use proc_macro::TokenStream;

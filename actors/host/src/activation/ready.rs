@@ -1,11 +1,13 @@
 //! An activation whose state is loaded.
 
+use abide_model::collection::CollectionChange;
 use abide_model::command::{
     Access, AttemptFailed, Body, FieldChange, Form, Invoke, Next, Outcome, StateVersion, Target, Turn,
 };
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId};
 use abide_model::protocol::Failure;
+use abide_sdk::__private::EntrySource;
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -19,6 +21,9 @@ use crate::port::{DirectCall, Job, Port, Refusal, Refused, Waiter};
 use crate::service;
 use crate::turn::{self, LoadedInstance, Messages, TurnError, TurnOutput, TurnRequest};
 
+/// Memory of changed entries at which an activation loads again, in bytes. The load waits until the store has them.
+const WRITTEN_BYTES_SOFT_MAX: usize = 2 << 20;
+
 /// The speculative state of an object.
 pub(super) struct Ready {
     pub(super) activation: ActivationId,
@@ -27,10 +32,14 @@ pub(super) struct Ready {
     /// The version at the load.
     loaded: StateVersion,
     fields: Fields,
+    /// The entries of its collections after all proposed turns.
+    entries: Option<EntrySource>,
+    /// Whether `entries` holds a view of the store.
+    pub(super) pins_rows: bool,
     /// The decoded `fields`. Created on demand, and dropped after a failed or refused turn.
     instance: Option<LoadedInstance>,
     pub(super) queue: MailboxMirror,
-    /// Whether the stored state changed outside this activation.
+    /// Whether the state must be loaded again before its next use, for example because a flow changed it.
     pub(super) stale: bool,
 }
 
@@ -38,6 +47,7 @@ pub(super) struct Ready {
 struct TurnEnd {
     outcome: Outcome,
     changes: Vec<FieldChange>,
+    collections: Vec<CollectionChange>,
     messages: Messages,
     /// The state after the turn. Used only if there are changes.
     fields: Fields,
@@ -45,24 +55,43 @@ struct TurnEnd {
 
 impl TurnEnd {
     fn done(done: TurnOutput) -> Self {
-        let TurnOutput { value, fields, changes, messages } = done;
-        Self { outcome: Outcome::success(value), changes, messages, fields }
+        let TurnOutput { value, fields, changes, collections, messages } = done;
+        Self { outcome: Outcome::success(value), changes, collections, messages, fields }
     }
 
     fn failed(failure: Failure) -> Self {
         let (changes, messages, fields) = (Vec::new(), Messages::default(), Fields::new());
-        Self { outcome: Outcome::failure(failure), changes, messages, fields }
+        Self { outcome: Outcome::failure(failure), changes, collections: Vec::new(), messages, fields }
+    }
+
+    fn changes_state(&self) -> bool {
+        !self.changes.is_empty() || !self.collections.is_empty()
     }
 
     fn has_effects(&self) -> bool {
-        !self.changes.is_empty() || !self.messages.is_empty()
+        self.changes_state() || !self.messages.is_empty()
     }
 }
 
 impl Ready {
-    /// Bytes of names and values of the state.
+    /// Bytes of the fields' names and values, and of the changed entries.
     pub(super) fn bytes(&self) -> usize {
-        self.fields.iter().map(|(field, value)| field.len() + value.len()).sum()
+        let entries = self.entries.as_ref().map_or(0, EntrySource::written_bytes);
+        entries + self.fields.iter().map(|(field, value)| field.len() + value.len()).sum::<usize>()
+    }
+
+    /// Drops the entries. The next use loads the object again.
+    pub(super) fn release_entries(&mut self) {
+        (self.entries, self.instance, self.pins_rows, self.stale) = (None, None, false, true);
+    }
+
+    /// Continues from the entries of a turn that is being proposed.
+    fn keep_entries(&mut self, changes: &[CollectionChange]) {
+        let entries = self.entries.get_or_insert_default();
+        entries.apply(changes);
+        if entries.written_bytes() > WRITTEN_BYTES_SOFT_MAX {
+            self.release_entries();
+        }
     }
 
     pub(super) fn new(snapshot: LoadedObject, mirror: usize) -> Self {
@@ -71,6 +100,8 @@ impl Ready {
             version: snapshot.version,
             loaded: snapshot.version,
             fields: snapshot.fields,
+            pins_rows: snapshot.collections.is_some(),
+            entries: snapshot.collections.map(EntrySource::new),
             instance: None,
             queue: MailboxMirror::new(snapshot.queue, snapshot.more, mirror),
             stale: false,
@@ -86,7 +117,7 @@ impl Ready {
         request: &TurnRequest<'_>,
     ) -> Result<TurnEnd, AttemptFault> {
         let mut instance = self.take_instance(service)?;
-        match turn::run(env, service, &mut instance, &self.fields, handler, request) {
+        match turn::run(env, service, &mut instance, (&self.fields, &mut self.entries), handler, request) {
             Ok(done) => {
                 self.instance = Some(instance);
                 Ok(TurnEnd::done(done))
@@ -116,7 +147,7 @@ impl Ready {
     fn take_instance(&mut self, service: &BoundService) -> Result<LoadedInstance, AttemptFault> {
         match self.instance.take() {
             Some(instance) => Ok(instance),
-            None => turn::instantiate(service, &self.fields),
+            None => turn::instantiate(service, &self.fields, self.entries.as_ref()),
         }
     }
 }
@@ -211,6 +242,7 @@ impl<P: Port> Activation<P> {
                     outcome: Some(outcome),
                     incarnation: 0,
                     cancels: Vec::new(),
+                    collections: Vec::new(),
                 });
                 let waiter = Some(Waiter { id, responder });
                 self.env.submit_or_refuse(self.order(Job::Propose { body, waiter }));
@@ -248,7 +280,10 @@ impl<P: Port> Activation<P> {
         waiter: Option<Waiter>,
     ) -> Result<(), Box<Refused>> {
         let ActivationPhase::Ready(ready) = &mut self.phase else { return Ok(()) };
-        let changed = !end.changes.is_empty();
+        let (changed, changes_entries) = (end.changes_state(), !end.collections.is_empty());
+        if changes_entries {
+            ready.keep_entries(&end.collections);
+        }
         let body = Body::Turn(Turn {
             id,
             accept,
@@ -259,6 +294,7 @@ impl<P: Port> Activation<P> {
             outcome: Some(end.outcome),
             incarnation,
             cancels: end.messages.cancels,
+            collections: end.collections,
         });
         let submitted = self.env.submit(self.order(Job::Propose { body, waiter }));
         let ActivationPhase::Ready(ready) = &mut self.phase else { return submitted };
@@ -268,6 +304,7 @@ impl<P: Port> Activation<P> {
                 ready.fields = end.fields;
             }
             Ok(()) => {}
+            Err(_) if changes_entries => ready.release_entries(),
             Err(_) => ready.instance = None,
         }
         submitted

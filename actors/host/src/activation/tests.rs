@@ -112,8 +112,15 @@ impl Bench {
         let some = !events.is_empty();
         for event in events {
             let input = match event {
-                HostEvent::Activated { activation, version, fields, queue, more, .. } => {
-                    ActivationInput::Activated(Box::new(LoadedObject { activation, version, fields, queue, more }))
+                HostEvent::Activated { activation, version, fields, collections, queue, more, .. } => {
+                    ActivationInput::Activated(Box::new(LoadedObject {
+                        activation,
+                        version,
+                        fields,
+                        collections,
+                        queue,
+                        more,
+                    }))
                 }
                 HostEvent::Enqueued { object, work } if object.key == "a" => ActivationInput::Enqueued(work),
                 HostEvent::Start(start) if start.work.target.form() == abide_model::command::Form::Turn => {

@@ -194,7 +194,10 @@ impl<P: Port> AttemptTask<P> {
                     if code == Code::SET_STATE && !self.is_remote {
                         // The fields that a native flow changes between two awaits are stored together or not at all.
                         let is_write = |message: &mut FlowMessage| {
-                            matches!(message.raw().code, Code::SET_STATE | Code::CLEAR_STATE | Code::GET_EAGER_STATE)
+                            matches!(
+                                message.raw().code,
+                                Code::WRITE_ENTRIES | Code::SET_STATE | Code::CLEAR_STATE | Code::GET_EAGER_STATE
+                            )
                         };
                         while resolved.pop_if(is_write).is_some() {}
                     }

@@ -60,6 +60,7 @@ fn belongs_to_next(code: Code) -> bool {
         code,
         Code::GET_EAGER_STATE
             | Code::GET_EAGER_STATE_KEYS
+            | Code::WRITE_ENTRIES
             | Code::SET_STATE
             | Code::CLEAR_STATE
             | Code::CLEAR_ALL_STATE

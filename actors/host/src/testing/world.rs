@@ -222,6 +222,7 @@ impl World {
             Queued { work: row.work.clone(), held }
         });
         self.events.push(HostEvent::Activated {
+            collections: None,
             activation: object.activation,
             version: object.version,
             fields: object.fields.clone(),
@@ -319,6 +320,7 @@ impl World {
         let object = row.work.target.object();
         let fields = object.as_ref().and_then(|object| self.objects.get(object)).map(|object| object.fields.clone());
         self.events.push(HostEvent::Start(Box::new(StartAttempt {
+            collections: None,
             stored: None,
             partition: PartitionId::of(id.partition_key, PARTITIONS),
             work: row.work.clone(),

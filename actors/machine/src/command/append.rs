@@ -5,13 +5,14 @@
 
 mod call;
 mod interact;
+mod permit;
 mod plain;
 mod promise;
 mod quota;
 mod state;
 mod suspend;
 
-use abide_model::codec::LEVEL_8;
+use abide_model::codec::{LEVEL_8, LEVEL_12};
 use abide_model::command::{Append, FlowMessage, Outcome, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId};
@@ -133,6 +134,7 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, message: 
     }
     match raw.code {
         Code::PROPOSE_RUN_COMPLETION => return plain::run_completion(txn, attempt, &raw),
+        code if code.needs_level_12() && txn.has_level(LEVEL_12) => return native(txn, attempt, raw),
         code if !code.is_command() || code == Code::INPUT => {
             return Ok(Err(Violation::new(format!("a handler may not send {code}"))));
         }
@@ -155,6 +157,23 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, message: 
         Code::OUTPUT if raw.decode::<Output>().is_err() => Ok(Err(Violation::new("an Output does not decode"))),
         Code::RUN if raw.decode::<PlainCommand>().is_err() => Ok(Err(Violation::new("a Run does not decode"))),
         // Output, Run, eager reads and custom entries are only recorded for replay.
+        _ => {
+            attempt.append(txn, raw);
+            Ok(Ok(AppendStep::Continue))
+        }
+    }
+}
+
+/// Applies a message that is not part of the service protocol.
+fn native<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+    // A step that streams or takes a permit and then fails has made no progress.
+    if raw.code.is_command() {
+        attempt.row.failures = 0;
+    }
+    match raw.code {
+        Code::WRITE_ENTRIES | Code::STEP_OUTPUT => state::write_entries(txn, attempt, raw),
+        Code::ACQUIRE | Code::STEP_PERMIT => permit::request(txn, attempt, raw),
+        Code::STEP_RELEASE => permit::release(txn, attempt, &raw),
         _ => {
             attempt.append(txn, raw);
             Ok(Ok(AppendStep::Continue))

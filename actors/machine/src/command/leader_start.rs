@@ -10,7 +10,7 @@ use abide_model::table::{
 };
 use abide_model::view::{ReadError, View};
 
-use crate::rule::{mailbox, start};
+use crate::rule::{mailbox, permit, start};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
@@ -20,6 +20,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
         let mut row = txn
             .get::<Invocations>(&id)?
             .ok_or_else(|| ReadError(format!("invocation {id} is ready but has no row")))?;
+        permit::release_steps(txn, id, &mut row, |claim| claim.granted);
         start::start(txn, id, &mut row);
     }
     let (from, to) = Outbox::whole();

@@ -24,7 +24,7 @@ use bytes::Bytes;
 
 use crate::rule::accept::{self, First};
 use crate::rule::complete::By;
-use crate::rule::{caller, complete, mailbox, route, state, state_size};
+use crate::rule::{caller, collection, complete, mailbox, route, state, state_size};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, mut turn: Turn) -> Result<(), ReadError> {
@@ -53,7 +53,13 @@ fn state_excess<V: View>(
     object: Option<(&ObjectId, &ObjectRow)>,
     turn: &Turn,
 ) -> Result<Option<Failure>, ReadError> {
-    object.map_or(Ok(None), |(object, row)| state_size::excess(txn, object, row, &turn.changes, false))
+    let Some((object, row)) = object else { return Ok(None) };
+    if !turn.collections.is_empty()
+        && let Some(failure) = collection::excess(row, &turn.collections)
+    {
+        return Ok(Some(failure));
+    }
+    state_size::excess(txn, object, row, &turn.changes, false)
 }
 
 fn with_request<V: View>(
@@ -137,8 +143,14 @@ fn commit<V: View>(
     ttl_ms: u64,
     caller_name: &str,
 ) -> Result<(), ReadError> {
-    if let Some((object, mut state)) = object.filter(|_| !turn.changes.is_empty()) {
+    if let Some((object, mut state)) = object.filter(|_| !turn.changes.is_empty() || !turn.collections.is_empty()) {
+        if !turn.collections.is_empty() {
+            collection::write(txn, object, &mut state, &turn.collections)?;
+        }
         state::write_of(txn, object, &mut state, &turn.changes)?;
+        if !state.collections.is_empty() {
+            collection::remove_unbound_of(txn, object, &mut state);
+        }
         caller::attribute(&mut state, caller_name);
         let version = state.version().next(ActivationId(turn.activation));
         state::set_version_of(txn, object, state, version, ttl_ms);

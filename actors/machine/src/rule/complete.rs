@@ -12,7 +12,7 @@ use abide_model::table::{
 use abide_model::view::{ReadError, View};
 
 use super::sleeps::OpenSleeps;
-use super::{edit, expiry, letter, mailbox, notify, trace};
+use super::{collection, edit, expiry, letter, mailbox, notify, permit, trace};
 use crate::txn::Txn;
 
 /// The cause of a completion, which determines the effects sent to the host.
@@ -60,6 +60,12 @@ pub(crate) fn end<V: View>(
     keep: bool,
 ) -> Result<(), ReadError> {
     forget_timers(txn, id, row)?;
+    permit::release_all(txn, id, row);
+    if row.moves_collections
+        && let Some(object) = row.target.as_ref().and_then(Target::writable_object)
+    {
+        collection::remove_unbound(txn, &object)?;
+    }
     trace::end(txn, id, row, (&outcome).into());
     letter::leave(txn, id, row, &outcome, by)?;
     let keeps_journal = keep && row.journal_retention_ms > 0;

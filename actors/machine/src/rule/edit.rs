@@ -24,7 +24,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::complete::{self, By};
-use super::{state, state_size};
+use super::{collection, state, state_size};
 use crate::txn::Txn;
 
 /// The failure code of an edit that expected another state.
@@ -88,7 +88,9 @@ pub(crate) fn carry_out<V: View>(
     if edit.replace {
         state::clear(txn, object)?;
     }
-    state::write(txn, object, &edit.changes)?;
+    if state::write(txn, object, &edit.changes)? {
+        collection::remove_unbound(txn, object)?;
+    }
     state::publish(txn, object, row.state_ttl_ms)?;
     let emptied = edit.replace && state::names(txn, object)?.is_empty();
     Ok(EditResult { outcome: Outcome::success(Bytes::new()), emptied })

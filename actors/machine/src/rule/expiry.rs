@@ -6,6 +6,7 @@
 //! | the result of a workflow's `run` | its journal, and the workflow's promises, state and row; in portions when there are many promises, the result with the last one |
 //! | a journal | nothing; the result stays |
 //! | the state of an object | as [`super::state`] says |
+//! | a range of a collection's entries | nothing; in portions |
 
 use abide_model::command::Target;
 use abide_model::effect::Effect;
@@ -17,7 +18,7 @@ use abide_model::table::{
 };
 use abide_model::view::{ReadError, View};
 
-use super::{promise, state};
+use super::{collection, limit, promise, state};
 use crate::txn::Txn;
 
 /// Adds `key` to the expiry index and notifies the leader.
@@ -86,6 +87,8 @@ fn forget<V: View>(txn: &mut Txn<'_, V>, key: &ExpiryKey) -> Result<usize, ReadE
             txn.delete::<Receipts>(key);
             Ok(1)
         }
+        Expiry::Entries(range) => collection::sweep(txn, range),
+        Expiry::Permit(id, _) => limit::cooled(txn, id).map(|()| 1),
     }
 }
 

@@ -7,7 +7,7 @@ use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Outbox, SequenceRow, Sequences};
 use abide_model::view::{ReadError, View};
 
-use super::{accept, control, notify, signal};
+use super::{accept, control, notify, permit, signal};
 use crate::txn::Txn;
 
 /// Sends `body` to its partition. Drops malformed messages, which only a bug can produce.
@@ -42,6 +42,7 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: OutboxMessage) -> Res
         Some(OutboxBody::Control(it)) => control::carry_out(txn, &it).map(drop),
         Some(OutboxBody::Attach(it)) => notify::attach(txn, it),
         Some(OutboxBody::Peek(it)) => notify::peek(txn, it),
+        Some(OutboxBody::Permit(it)) => permit::take(txn, it),
         None => Err(ReadError("a message between partitions is of a kind this build does not know".into())),
     }
 }

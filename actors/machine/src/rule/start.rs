@@ -7,7 +7,7 @@ use abide_model::table::{Empty, InvocationRow, Invocations, Journals, Ready, Sta
 use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 
-use super::trace;
+use super::{permit, trace};
 use crate::txn::Txn;
 
 /// Makes the next attempt of `id` due. Attempts are numbered so that late messages from an older one can be dropped.
@@ -36,6 +36,12 @@ pub(crate) fn begin<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut I
 /// Moves `id` to a status in which no attempt is due or running.
 pub(crate) fn rest<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, status: Status) {
     trace::end_attempt(txn, id, row, SpanOutcome::Interrupted);
+    permit::release_steps(
+        txn,
+        id,
+        row,
+        |claim| !matches!(&status, Status::Suspended(awaiting) if awaiting.completions.contains(&claim.request.completion)),
+    );
     row.status = Some(status);
     row.modified_at = txn.now().0;
     txn.delete::<Ready>(&id);

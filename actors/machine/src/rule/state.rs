@@ -24,7 +24,7 @@ use abide_model::table::{
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::{expiry, state_size};
+use super::{collection, expiry, state_size};
 use crate::txn::Txn;
 
 /// Returns whether a field's name or value exceeds its limit.
@@ -39,19 +39,20 @@ pub(crate) fn excess(changes: &[FieldChange], sizes: &limits::SizeLimits) -> Opt
     Some(format!("state field `{name}` has a longer name or value than allowed"))
 }
 
-/// Changes fields; the caller gives the object its new version.
+/// Changes fields, and returns whether the object has collections. The caller gives the object its new version.
 pub(crate) fn write<V: View>(
     txn: &mut Txn<'_, V>,
     object: &ObjectId,
     changes: &[FieldChange],
-) -> Result<(), ReadError> {
+) -> Result<bool, ReadError> {
     let mut row = txn.get::<Objects>(object)?.unwrap_or_default();
     let (place, bytes) = (row.fields.clone(), row.state_bytes);
     write_of(txn, object, &mut row, changes)?;
-    if row.fields != place || row.state_bytes != bytes {
+    let has_collections = !row.collections.is_empty();
+    if row.fields != place || row.state_bytes != bytes || has_collections {
         txn.put::<Objects>(object, &row);
     }
-    Ok(())
+    Ok(has_collections)
 }
 
 /// As [`write`], for an object whose row is known. The caller writes the row.
@@ -61,6 +62,9 @@ pub(crate) fn write_of<V: View>(
     row: &mut ObjectRow,
     changes: &[FieldChange],
 ) -> Result<(), ReadError> {
+    if !row.collections.is_empty() {
+        collection::bind(&mut row.collections, changes);
+    }
     let begins = row.is_stateless() && txn.has_level(LEVEL_8);
     let Some(mut fields) = row.fields_here()?.or_else(|| begins.then(Fields::new)) else {
         row.state_bytes = if txn.has_quotas() { state_size::apart(txn, object, row)? } else { 0 };
@@ -111,7 +115,7 @@ pub(crate) fn names<V: View>(txn: &Txn<'_, V>, object: &ObjectId) -> Result<Vec<
     Ok(txn.keys::<States>(&from, &to)?.into_iter().map(|(_, field)| field).collect())
 }
 
-/// Removes all fields and returns their number. The caller updates the object's version.
+/// Removes all fields and returns their number. The caller updates the object's version, and removes its collections.
 pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<usize, ReadError> {
     let names = names(txn, object)?;
     let row = txn.get::<Objects>(object)?;
@@ -123,6 +127,7 @@ pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<
     // Later fields may fit inline again.
     if let Some(mut row) = row.filter(|row| row.fields.is_some() || row.state_bytes > 0 || txn.has_level(LEVEL_8)) {
         row.state_bytes = 0;
+        row.collections.iter_mut().for_each(|collection| collection.field = None);
         row.fields = FieldsPlace::here(&Fields::new());
         txn.put::<Objects>(object, &row);
     }
@@ -174,6 +179,9 @@ pub(crate) fn forget_row<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, row: 
     if row.expiry_due != 0 {
         let what = Expiry::State(object.clone());
         txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.expiry_due), what });
+    }
+    for removed in &row.collections {
+        collection::remove(txn, object, removed);
     }
     txn.forget_version(row.version().version);
     txn.delete::<Objects>(object);

@@ -166,6 +166,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
             Expiry::Journal(id) => journals.insert(id, key.due.0),
             Expiry::State(object) => states.insert(object, key.due.0),
             Expiry::Receipt(id) => receipts.insert(id, key.due.0),
+            Expiry::Entries(_) | Expiry::Permit(..) => None,
         };
         assert_eq!(twice, None, "two expiries of one thing");
     }

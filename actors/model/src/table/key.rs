@@ -46,6 +46,17 @@ impl KeyWriter {
         self.0.extend(&value.to_bytes());
     }
 
+    /// Bytes without a terminator, which must be the last part.
+    pub fn rest(&mut self, value: &[u8]) {
+        self.0.extend(value);
+    }
+
+    /// Bytes after their length, which must fit 32 bits. They do not sort by value.
+    pub fn sized(&mut self, value: &[u8]) {
+        self.u32(u32::try_from(value.len()).unwrap_or(u32::MAX));
+        self.rest(value);
+    }
+
     #[must_use]
     pub fn finish(self) -> RowKey {
         self.0
@@ -114,6 +125,15 @@ impl<'a> KeyReader<'a> {
                 byte => text.push(byte),
             }
         }
+    }
+
+    pub fn rest(&mut self) -> &'a [u8] {
+        std::mem::take(&mut self.0)
+    }
+
+    pub fn sized(&mut self) -> Option<&'a [u8]> {
+        let len = usize::try_from(self.u32()?).ok()?;
+        self.0.split_off(..len)
     }
 
     pub fn invocation(&mut self) -> Option<InvocationId> {

@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use prost::Message;
 
+use crate::collection::CollectionRow;
 use crate::command::{Holder, Invoke, Next, Outcome, Priority, ScheduleDefinition, Sink, StateVersion, Target};
 use crate::id::Millis;
+use crate::permit::PermitClaim;
 use crate::protocol::{Failure, Header, NotificationId, PromiseResult, RawMessage};
 use crate::trace::TraceRow;
 
@@ -152,6 +154,12 @@ pub struct InvocationRow {
     /// Present if its trace is sampled. Since [`crate::codec::LEVEL_11`].
     #[prost(message, optional, boxed, tag = "50")]
     pub trace: Option<Box<TraceRow>>,
+    /// The permits that it holds or waits for. Since [`crate::codec::LEVEL_12`].
+    #[prost(message, repeated, tag = "33")]
+    pub permits: Vec<PermitClaim>,
+    /// Whether it changed an object that has collections, so that some may be left without a field.
+    #[prost(bool, tag = "34")]
+    pub moves_collections: bool,
 }
 
 impl InvocationRow {
@@ -570,6 +578,9 @@ pub struct ObjectRow {
     /// Bytes of the names and values of its fields in [`super::States`]; 0 when there are none or they are not counted yet.
     #[prost(uint64, tag = "13")]
     pub state_bytes: u64,
+    /// Since [`crate::codec::LEVEL_12`].
+    #[prost(message, repeated, tag = "14")]
+    pub collections: Vec<CollectionRow>,
 }
 
 impl ObjectRow {

@@ -14,11 +14,13 @@ mod backup;
 mod full;
 mod loan;
 mod quota;
+mod watch;
 
 pub use backup::BackupStatus;
 pub use full::FullStatus;
 pub(crate) use loan::{AttemptCommands, AttemptEvents, CodeStatus, WireAttempt, WireAttemptEvent};
 pub use quota::QuotaStatus;
+pub(crate) use watch::{ChangePoll, ChangePosition, ChangeReport};
 
 use crate::activity::HandlerActivity;
 use crate::request::Accepted;
@@ -130,6 +132,9 @@ pub struct NodeStatus {
     /// The expiry of each listener's certificate, in ms since the Unix epoch.
     #[prost(btree_map = "string, uint64", tag = "24")]
     pub certificates: std::collections::BTreeMap<String, u64>,
+    /// The partitions whose objects its clients watch.
+    #[prost(uint32, repeated, tag = "25")]
+    pub watched: Vec<u32>,
 }
 
 /// The part of a node's status that describes one replica.
@@ -216,7 +221,7 @@ pub struct HashPoint {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Request {
-    #[prost(oneof = "PeerRequest", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25")]
+    #[prost(oneof = "PeerRequest", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26")]
     pub(crate) ask: Option<PeerRequest>,
 }
 
@@ -267,6 +272,9 @@ pub(crate) enum PeerRequest {
     /// Queries data in the node's memory. Since level 11.
     #[prost(bytes = "bytes", tag = "25")]
     Share(Bytes),
+    /// Waits for changes of a partition's objects. Since level 12.
+    #[prost(message, tag = "26")]
+    Changes(ChangePoll),
 }
 
 /// A request to join the cluster.
@@ -371,7 +379,7 @@ pub struct SavedPartition {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Reply {
-    #[prost(oneof = "PeerResponse", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25")]
+    #[prost(oneof = "PeerResponse", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25, 26")]
     pub(crate) response: Option<PeerResponse>,
 }
 
@@ -413,6 +421,8 @@ pub(crate) enum PeerResponse {
     /// The response to [`PeerRequest::Share`].
     #[prost(bytes = "bytes", tag = "25")]
     Share(Bytes),
+    #[prost(message, tag = "26")]
+    Changes(ChangeReport),
 }
 
 /// Recent statistics of a node's handlers.

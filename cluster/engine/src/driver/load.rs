@@ -5,6 +5,7 @@ pub(super) mod journal;
 use std::ops::ControlFlow;
 
 use abide_host::{HostEvent, Queued, StartAttempt};
+use abide_model::collection::StoredCollections;
 use abide_model::command::{Form, Priority};
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
@@ -23,7 +24,11 @@ const QUEUE_MAX: usize = 256;
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 
 /// Loads an object's applied state and the head of its mailbox.
-pub(super) fn object<V: View>(view: &V, object: ObjectId, activation: ActivationId) -> Result<HostEvent, ReadError> {
+pub(super) fn object<S: StateStore>(
+    view: &Overlay<S>,
+    object: ObjectId,
+    activation: ActivationId,
+) -> Result<HostEvent, ReadError> {
     let row = view.get::<Objects>(&object)?.unwrap_or_default();
     let fields = fields(view, &object, &row)?;
     let mut queue = Vec::new();
@@ -48,7 +53,8 @@ pub(super) fn object<V: View>(view: &V, object: ObjectId, activation: Activation
             queue.push(Queued { work, held });
         }
     }
-    Ok(HostEvent::Activated { object, activation, version: row.version(), fields, queue, more })
+    let (version, collections) = (row.version(), collections(view, &object, row, false)?);
+    Ok(HostEvent::Activated { object, activation, version, fields, collections, queue, more })
 }
 
 /// Returns the head of the mailbox: the key's holder, then each priority class in order. A longer mailbox yields [`QUEUE_MAX`] +
@@ -109,9 +115,9 @@ pub(super) fn attempt<S: StateStore>(
     let is_flow = target.form() == Form::Flow;
     let len = if is_flow { row.journal_len } else { 1 };
     let (journal, stored) = journal::load(view, id, len)?;
-    let fields = match &object {
-        Some(object) => state(view, object)?,
-        None => Fields::new(),
+    let (fields, collections) = match &object {
+        Some(object) => state(view, object, is_flow)?,
+        None => (Fields::new(), None),
     };
     let work = Work::read(id, &row, journal.first())?;
     // The idempotency key of a workflow's run is internal to the engine.
@@ -130,12 +136,33 @@ pub(super) fn attempt<S: StateStore>(
         journal: if is_flow { journal } else { Vec::new() },
         stored,
         fields,
+        collections,
     }))
 }
 
 /// Loads an object's applied state.
-pub(super) fn state<V: View>(view: &V, object: &ObjectId) -> Result<Fields, ReadError> {
-    fields(view, object, &view.get::<Objects>(object)?.unwrap_or_default())
+///
+/// A flow may run for days, so its view pins no rows and may show later writes. An exclusive flow is the only writer anyway.
+pub(super) fn state<S: StateStore>(
+    view: &Overlay<S>,
+    object: &ObjectId,
+    is_flow: bool,
+) -> Result<(Fields, Option<StoredCollections>), ReadError> {
+    let row = view.get::<Objects>(object)?.unwrap_or_default();
+    Ok((fields(view, object, &row)?, collections(view, object, row, is_flow)?))
+}
+
+fn collections<S: StateStore>(
+    view: &Overlay<S>,
+    object: &ObjectId,
+    row: ObjectRow,
+    is_flow: bool,
+) -> Result<Option<StoredCollections>, ReadError> {
+    if row.collections.is_empty() {
+        return Ok(None);
+    }
+    let entries = if is_flow { view.live_entries(object) } else { view.entries(object)? };
+    Ok(Some(StoredCollections::new(object.clone(), row.collections, entries)))
 }
 
 /// Copies an object's fields. A stored value is a slice of a whole block, which an active object would otherwise pin.

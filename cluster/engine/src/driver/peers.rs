@@ -181,6 +181,7 @@ impl Peers {
             disk_total: self.cluster.space().total,
             certificates: self.cluster.certificates().clone(),
             features: abide_model::codec::features(),
+            watched: self.cluster.watched().partitions(),
             backup: Some(self.cluster.backup().clone()),
         };
         for node in self.cluster.contacts() {

@@ -2,6 +2,7 @@
 //!
 //! Other components read a [`Partition`] directly, but change it only through [`Replicas`], which tracks pending outputs.
 
+mod changes;
 mod checkpoint;
 mod evidence;
 mod leadership;
@@ -33,6 +34,7 @@ use crate::clock;
 use crate::cluster::{Cluster, node_of};
 use crate::deployments::Deployments;
 use crate::metrics::DriverMetrics;
+use changes::ChangeReporter;
 use checkpoint::Checkpoints;
 pub(super) use lifecycle::Presence;
 pub(super) use review::Review;
@@ -54,6 +56,7 @@ pub(super) struct Replicas<S> {
     snapshot_sender: Option<SnapshotSender>,
     restores: Restores,
     read_names: ReadNames,
+    changes: ChangeReporter,
     review: Periodic,
     /// Commands proposed since the last batch began.
     proposed: usize,
@@ -129,6 +132,7 @@ impl<S: StateStore> Replicas<S> {
             snapshot_sender,
             restores: Restores::default(),
             read_names: ReadNames::new(settings.node, settings.start),
+            changes: ChangeReporter::new(cluster),
             review: Periodic::new(review::INTERVAL, now),
             proposed: 0,
             meta_changed: true,
@@ -238,6 +242,9 @@ impl<S: StateStore> Replicas<S> {
     /// Advances raft's time.
     pub(super) fn tick(&mut self) -> Result<(), Fatal> {
         let has_peers = self.cluster.wanted().nodes.len() > 1;
+        if has_peers {
+            self.follow_remote_watchers();
+        }
         for local in self.open.values_mut() {
             // A replica with a write in flight skips ticks, because it would otherwise process them all at once.
             if !local.partition.is_writing() {

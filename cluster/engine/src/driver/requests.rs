@@ -366,9 +366,9 @@ fn run_shared_turn(
         let _ = responder.send(Err(Refusal::NotLeader));
         return Ok(());
     };
-    let fields = check_read(partition, load::state(replicas.view(partition), &object))?;
+    let (fields, collections) = check_read(partition, load::state(replicas.view(partition), &object, false))?;
     let call = Box::new(DirectCall { partition, invoke: Box::new(invoke), leadership: None, responder });
-    host.push(PartitionKey::of(&object.key), HostEvent::Read { call, fields });
+    host.push(PartitionKey::of(&object.key), HostEvent::Read { call, fields, collections });
     Ok(())
 }
 

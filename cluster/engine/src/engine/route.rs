@@ -498,7 +498,7 @@ impl Engine {
 
     /// Like [`Engine::request`], but gives up once the partition has another leader. A hung or isolated node would never
     /// respond.
-    async fn request_leader(
+    pub(super) async fn request_leader(
         &self,
         partition: PartitionId,
         node: NodeId,

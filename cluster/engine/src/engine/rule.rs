@@ -8,7 +8,7 @@ use crate::driver::inspect::Probe;
 
 impl Engine {
     /// Lets `probe` select the broken rules. Only the first call has an effect.
-    pub(crate) fn watch(&self, probe: Arc<dyn Probe>) {
+    pub(crate) fn set_probe(&self, probe: Arc<dyn Probe>) {
         let _ = self.0.probe.set(probe);
     }
 

@@ -44,11 +44,13 @@ pub enum Rejection {
     Token,
     /// The caller may not use the ingress or the target.
     Permission,
+    /// Too many watches and live readers of streams.
+    Watchers,
 }
 
 impl Rejection {
     /// All reasons, in the order of the enum.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Url,
         Self::Headers,
         Self::Body,
@@ -66,6 +68,7 @@ impl Rejection {
         Self::Handshake,
         Self::Token,
         Self::Permission,
+        Self::Watchers,
     ];
 
     #[must_use]
@@ -88,6 +91,7 @@ impl Rejection {
             Self::Handshake => "handshake",
             Self::Token => "token",
             Self::Permission => "permission",
+            Self::Watchers => "watchers",
         }
     }
 }

@@ -3,15 +3,17 @@
 use std::future::{poll_fn, ready};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 
 use abide_api::Identity;
 use abide_model::command::{Access, Form};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_sdk::Registry;
 use abide_sdk::client::{
-    Accepted, AcceptedStatus, BoxFuture, OutgoingRequest, SignalResult, Stop, Transport, TransportError,
+    Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, SignalResult, Stop, Transport, TransportError,
 };
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 
 use super::shared::Shared;
 use crate::client::LocalTransport;
@@ -169,5 +171,25 @@ impl Transport for WorldTransport {
 
     fn output(&self, id: InvocationId) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>> {
         Box::pin(async move { Ok(self.ask(|transport| transport.output(id)).await?.0) })
+    }
+
+    /// Subscribes again after every crash.
+    fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
+        if let Err(refusal) = self.authorize(&request) {
+            return Box::pin(stream::iter([Err(refusal)]));
+        }
+        let (shared, caller) = (Arc::clone(&self.shared), self.caller.as_ref().map(|caller| caller.name.clone()));
+        let mut current = None;
+        Box::pin(stream::poll_fn(move |cx| {
+            let incarnation = shared.incarnation();
+            if current.as_ref().is_none_or(|(subscribed, _)| *subscribed != incarnation) {
+                let Some(mut transport) = shared.transport() else { return Poll::Ready(None) };
+                transport.caller.clone_from(&caller);
+                current = Some((incarnation, transport.watch(request.clone())));
+            }
+            let polled = current.as_mut().map_or(Poll::Ready(None), |(_, results)| results.poll_next_unpin(cx));
+            shared.wake();
+            polled
+        }))
     }
 }

@@ -113,6 +113,9 @@ impl<S: StateStore> Partition<S> {
                 .take(&self.overlay, &transition, self.machine.log_time())
                 .map_err(|source| PartitionError::State { partition, source })?;
             self.finished.feed.record(&transition.writes);
+            if let Some(changed) = &mut self.changed {
+                super::changes::record(changed, &transition.writes);
+            }
             if leads {
                 inputs::attach(&self.overlay, &mut transition, commands)
                     .map_err(|source| PartitionError::State { partition, source })?;

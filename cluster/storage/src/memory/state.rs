@@ -196,6 +196,19 @@ impl StateSnapshot for MemSnapshot {
         scan(&self.0, from, to, visit);
         Ok(())
     }
+
+    fn scan_backward(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        if from < to {
+            let rows = self.0.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+            let _ = rows.rev().try_for_each(|(key, value)| visit(key, value));
+        }
+        Ok(())
+    }
 }
 
 fn scan(rows: &StateRows, from: &[u8], to: &[u8], visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>) {

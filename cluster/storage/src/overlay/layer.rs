@@ -5,8 +5,11 @@ use std::collections::{BTreeMap, btree_map};
 use std::iter::Peekable;
 use std::ops::{Bound, ControlFlow};
 
+use abide_model::table::{Entries, Table as _};
 use abide_model::view::{RowKey, Write, WriteOp};
 use bytes::Bytes;
+
+use super::entries::EntryWrites;
 
 /// Estimated memory per row in addition to its key and value.
 pub const SLOT_OVERHEAD_BYTES: usize = 96;
@@ -23,7 +26,8 @@ pub(super) struct LayerSlot {
 #[derive(Debug, Default)]
 pub(super) struct Layer {
     pub(super) slots: BTreeMap<RowKey, LayerSlot>,
-    /// Sum of `cost` over all slots.
+    pub(super) entries: EntryWrites,
+    /// Sum of `cost` over all slots, and over the keys in `entries`.
     pub(super) bytes: usize,
 }
 
@@ -34,6 +38,9 @@ impl Layer {
             WriteOp::Insert(value) => (Some(value), true),
             WriteOp::Delete => (None, false),
         };
+        if write.key.first() == Some(&Entries::TAG) && self.entries.apply(&write.key, value.clone()) {
+            self.bytes += cost(write.key.len(), None);
+        }
         let added = cost(write.key.len(), value.as_ref());
         match self.slots.entry(write.key) {
             btree_map::Entry::Vacant(vacant) => {

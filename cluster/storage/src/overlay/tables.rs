@@ -29,7 +29,8 @@ impl<S: StateStore> Overlay<S> {
     /// [`ReadError`] when the store has failed.
     pub fn snapshot(&self, tags: &'static [u8]) -> Result<TableSnapshot, ReadError> {
         let slots = tags.iter().flat_map(|tag| self.active.range(&[*tag], Bound::Excluded(&[tag + 1])));
-        let active = Layer { slots: slots.map(|(key, slot)| (key.clone(), slot.clone())).collect(), bytes: 0 };
+        let active =
+            Layer { slots: slots.map(|(key, slot)| (key.clone(), slot.clone())).collect(), ..Layer::default() };
         let layers = [Some(Arc::new(active)), self.sealed.clone(), self.frozen.clone()];
         Ok(TableSnapshot { prefix: self.prefix, tags, layers, base: self.base.snapshot().map_err(read_error)? })
     }

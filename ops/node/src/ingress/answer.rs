@@ -19,7 +19,7 @@ use serde::Serialize;
 use super::directory::OutputType;
 use super::error::IngressError;
 
-/// A response of the ingress. It is never streamed.
+/// A response of the ingress. [`super::live`] attaches the body of one that stays open.
 pub(super) type BufferedResponse = Response<Full<Bytes>>;
 
 const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-id");
@@ -99,18 +99,25 @@ fn success(output: Bytes, output_type: Option<&OutputType>) -> BufferedResponse 
     answer
 }
 
-fn failure(failure: &Failure) -> BufferedResponse {
+pub(super) fn failure(failure: &Failure) -> BufferedResponse {
+    error_json(status_of(failure.code), &failure_body(failure))
+}
+
+pub(super) fn failure_json(failure: &Failure) -> Vec<u8> {
+    serde_json::to_vec(&failure_body(failure)).expect("strings and numbers serialize")
+}
+
+fn failure_body(failure: &Failure) -> IngressErrorBody<'_> {
     let metadata = failure.metadata.iter().map(|entry| (entry.key.as_str(), entry.value.as_str())).collect();
     let mismatch = failure.code == u32::from(error::JOURNAL_MISMATCH.0);
     let declared = failure.metadata.iter().find(|entry| entry.key == CODE_METADATA).map(|entry| entry.value.clone());
-    let body = IngressErrorBody {
+    IngressErrorBody {
         code: failure.code,
         message: &failure.message,
         source: ErrorSource::Invocation,
         metadata,
         abide_code: declared.or_else(|| mismatch.then(|| error::JOURNAL_MISMATCH.to_string())),
-    };
-    error_json(status_of(failure.code), &body)
+    }
 }
 
 pub(super) fn error(error: &IngressError) -> BufferedResponse {

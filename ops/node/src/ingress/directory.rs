@@ -8,6 +8,7 @@ use std::sync::{Arc, Once, PoisonError, RwLock};
 
 use abide_model::command::{Access, Form, Target};
 use abide_model::protocol::credentials::PASSED_BY_DEFAULT;
+use abide_sdk::__private::STREAM_METADATA;
 use abide_sdk::Registry;
 #[cfg(doc)]
 use abide_sdk::service::Options;
@@ -81,6 +82,8 @@ pub(super) struct ServiceEntry {
 pub(super) struct PublicHandler {
     /// Whether the handler only reads state, without writes or messages.
     pub(super) reads: bool,
+    /// Whether the handler returns a log.
+    pub(super) is_stream: bool,
     /// Whether this is a shared handler of an object or workflow, which cannot change its state.
     pub(super) is_shared: bool,
     pub(super) requirement: Option<Requirement>,
@@ -169,6 +172,7 @@ impl ServiceEntry {
             let options = descriptor.options_of(number);
             let entry = PublicHandler {
                 reads: descriptor.kind.is_keyed() && handler.access == Access::Shared && handler.form == Form::Turn,
+                is_stream: handler.form == Form::Turn && options.metadata.contains_key(STREAM_METADATA),
                 is_shared: descriptor.kind.is_keyed() && handler.access == Access::Shared,
                 requirement: Requirement::of(descriptor, number),
                 is_deployed: media(&handler.input).is_some(),

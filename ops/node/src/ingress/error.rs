@@ -56,6 +56,12 @@ pub(super) enum IngressError {
          later"
     )]
     TooMany,
+    #[error(
+        "too many watchers, in total or from your address (three quarters of `ingress.connections_max`); try again later"
+    )]
+    TooManyWatchers,
+    #[error("{0}; read from `offset=-1`")]
+    OffsetGone(&'static str),
     #[error(transparent)]
     Upload(#[from] UploadError),
     #[error(transparent)]
@@ -170,6 +176,10 @@ impl IngressError {
             Self::TooMany => {
                 ErrorClass { retryable: true, rejection: Some(Rejection::Requests), ..class(429, error::OVERLOADED) }
             }
+            Self::TooManyWatchers => {
+                ErrorClass { retryable: true, rejection: Some(Rejection::Watchers), ..class(429, error::OVERLOADED) }
+            }
+            Self::OffsetGone(_) => class(410, error::NOT_FOUND),
             Self::Upload(error) => {
                 let (status, code, rejection) = error.class();
                 ErrorClass { status, code, retryable: status == StatusCode::TOO_MANY_REQUESTS, rejection }

@@ -61,6 +61,13 @@ pub(super) fn for_handler(
     headers
 }
 
+/// Leaves only the path in the header that has the request's path and query.
+pub(super) fn remove_query(headers: &mut [Header]) {
+    for header in headers.iter_mut().filter(|header| header.key == INGRESS_PATH) {
+        header.value.truncate(header.value.find('?').unwrap_or(header.value.len()));
+    }
+}
+
 /// Removes the web UI's cookies. Browsers send them to every port of the host.
 fn without_session(cookies: &str) -> Option<String> {
     let is_foreign = |cookie: &&str| {

@@ -3,6 +3,7 @@
 mod access;
 mod client;
 mod limits;
+mod live;
 mod private;
 mod protocol;
 mod services;

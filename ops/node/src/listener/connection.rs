@@ -9,8 +9,8 @@
 use std::convert::Infallible;
 use std::error::Error;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -243,10 +243,20 @@ impl<B, E, F: Future<Output = Result<Response<B>, E>>> Future for ObservedFuture
             if *this.is_http1 && this.end.0.stopping.load(Ordering::Relaxed) {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
+            if let Some(open) = response.extensions_mut().remove::<OpenResponse>() {
+                open.0.get_or_init(|| {
+                    this.end.0.in_flight.fetch_add(1, Ordering::Relaxed);
+                    RequestGuard(Arc::clone(&this.end.0))
+                });
+            }
             response
         })
     }
 }
+
+/// An extension of a response whose body may be silent for long. The request stays in flight while the body holds a clone.
+#[derive(Clone, Default)]
+pub(crate) struct OpenResponse(Arc<OnceLock<RequestGuard>>);
 
 struct RequestGuard(Arc<ConnectionActivity>);
 

@@ -3,11 +3,15 @@
 
 mod callers;
 mod collections;
+mod durable;
+mod limits;
 mod names;
+mod random_operations;
 mod readme;
 mod sagas;
 mod steps;
 mod values;
+mod watches;
 mod webhooks;
 
 use std::fmt::{Debug, Display};

@@ -1,6 +1,8 @@
 //! Compares replayed commands with the journal and describes mismatches.
 
+use abide_model::collection::{CollectionChange, EntryChange, WriteEntries};
 use abide_model::error::JOURNAL_MISMATCH;
+use abide_model::permit::PermitRequest;
 use abide_model::protocol::{
     AwakeableResult, Call, Code, CompleteAwakeable, CompletePromise, Failure, GetEagerState, InvocationTarget,
     OneWayCall, Output, OutputResult, PlainCommand, PromiseCommand, PromiseResult, RawMessage, SendSignal, SetState,
@@ -31,6 +33,10 @@ pub(super) fn ended_early(index: u32, recorded: &RawMessage) -> Failure {
 
 pub(super) fn waits_instead(index: u32, recorded: &RawMessage) -> Failure {
     mismatch(index, &describe(recorded), "the code waits for something that the journal does not have")
+}
+
+pub(super) fn reads_instead(index: u32, recorded: &RawMessage) -> Failure {
+    mismatch(index, &describe(recorded), "the code did another read of a collection")
 }
 
 pub(crate) fn other_type(what: &str, reason: &str) -> Failure {
@@ -85,6 +91,11 @@ fn same(recorded: &RawMessage, issued: &RawMessage, sets: &Sets) -> bool {
                 Some(PromiseResult::Value(value)) => Some(&mut value.content),
                 _ => None,
             }),
+            Code::ACQUIRE => equal::<PermitRequest>(both, sets, |request| {
+                (request.limit.max, request.limit.per_ms) = (0, request.limit.per_ms.min(1));
+                None
+            }),
+            Code::WRITE_ENTRIES => same_entries(both),
             // Results are not scanned for sets. The caller receives the recorded one.
             Code::OUTPUT => equal::<Output>(both, &Sets::ALL, |output| match &mut output.result {
                 Some(OutputResult::Value(value)) => Some(&mut value.content),
@@ -92,6 +103,20 @@ fn same(recorded: &RawMessage, issued: &RawMessage, sets: &Sets) -> bool {
             }),
             _ => false,
         }
+}
+
+/// Compares the changes of collections. Their values are not scanned for sets, so the order within any array is ignored.
+fn same_entries(both: [&RawMessage; 2]) -> bool {
+    let [Some(recorded), Some(issued)] = both.map(WriteEntries::read) else { return false };
+    let same_entry = |(a, b): (&EntryChange, &EntryChange)| match (&a.value, &b.value) {
+        (Some(one), Some(other)) => a.key == b.key && equivalent(one, other, &Sets::ALL),
+        _ => a == b,
+    };
+    let same_change = |(a, b): (&CollectionChange, &CollectionChange)| {
+        (a.id, a.head, a.removed, a.entries.len()) == (b.id, b.head, b.removed, b.entries.len())
+            && a.entries.iter().zip(&b.entries).all(same_entry)
+    };
+    recorded.changes.len() == issued.changes.len() && recorded.changes.iter().zip(&issued.changes).all(same_change)
 }
 
 /// Journals of earlier releases name the handler `fn r#type` with its prefix.
@@ -163,6 +188,9 @@ fn describe(message: &RawMessage) -> String {
         Code::GET_INVOCATION_OUTPUT => {
             InvocationTarget::read(message).map(|target| format!("look at the output of {}", target.invocation_id))
         }
+        Code::READ_ENTRIES => Some("a read of a collection".to_owned()),
+        Code::WRITE_ENTRIES => Some("a change of a collection".to_owned()),
+        Code::ACQUIRE => PermitRequest::read(message).map(|request| format!("wait for limit `{}`", request.limit.name)),
         Code::OUTPUT => Output::read(message).map(|output| match output.result {
             Some(OutputResult::Failure(failure)) => format!("the failure {}", shortened(&failure.message)),
             Some(OutputResult::Value(value)) => format!("the result {}", shortened(&text(&value.content))),
@@ -212,12 +240,14 @@ decoded!(
     InvocationTarget,
     OneWayCall,
     Output,
+    PermitRequest,
     PlainCommand,
     PromiseCommand,
     SendSignal,
     SetState,
     Sleep,
-    StateKeyCommand
+    StateKeyCommand,
+    WriteEntries
 );
 
 #[cfg(test)]

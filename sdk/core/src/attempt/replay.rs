@@ -1,6 +1,8 @@
 //! State shared by an attempt's operations: the journal left to replay, the issued commands and the awaited results.
 
+mod entries;
 mod failures;
+mod permits;
 mod reveals;
 mod state;
 mod steps;
@@ -25,7 +27,9 @@ use crate::observer::{self, Observer};
 use crate::random::Random;
 use crate::service::{Fields, HandlerResult, Kind};
 use crate::state::capture::StateReport;
+use entries::FlowEntries;
 use failures::StepFailures;
+use permits::StepPermits;
 
 /// Number of an operation, in the order in which the code began them.
 pub(crate) type OpId = u64;
@@ -109,6 +113,8 @@ pub(crate) struct Replay {
     /// sets `introduced`.
     recorded: BTreeSet<String>,
     introduced: bool,
+    entries: FlowEntries,
+    permits: StepPermits,
 
     /// Commands of the journal that the code has not issued yet.
     remaining: VecDeque<(u32, RawMessage)>,
@@ -161,9 +167,12 @@ impl Replay {
         let input: Input = first.decode().map_err(|error| malformed(error.to_string()))?;
         let mut remaining = VecDeque::new();
         let mut events = VecDeque::new();
+        let mut entries = FlowEntries::default();
         for (message, index) in rows {
             if message.code.is_notification() {
                 events.push_back(ResultEvent::decode(&message).map_err(malformed)?);
+            } else if message.code == Code::READ_ENTRIES {
+                entries.recorded.push_back((index, message));
             } else {
                 remaining.push_back((index, message));
             }
@@ -189,6 +198,8 @@ impl Replay {
             outdated: false,
             recorded: BTreeSet::new(),
             introduced: false,
+            entries,
+            permits: StepPermits::default(),
             remaining,
             events,
             unloaded: UnloadedEntries::default(),
@@ -229,7 +240,9 @@ impl Replay {
         for index in from..entries {
             let message = self.unloaded.read(index)?;
             if !message.code.is_notification() {
-                self.remaining.push_back((index, self.unloaded.unload(index, message)));
+                let is_read = message.code == Code::READ_ENTRIES;
+                let queue = if is_read { &mut self.entries.recorded } else { &mut self.remaining };
+                queue.push_back((index, self.unloaded.unload(index, message)));
                 continue;
             }
             let mut event = ResultEvent::decode(&message)?;
@@ -306,7 +319,11 @@ impl Replay {
 
     /// Takes the messages that are ready to propose.
     pub(super) fn flush(&mut self) -> Vec<RawMessage> {
-        let messages = std::mem::take(&mut self.out);
+        let mut messages = std::mem::take(&mut self.out);
+        if !self.permits.outgoing.is_empty() {
+            // They go first, because the machine ignores everything after End.
+            messages.splice(0..0, self.permits.outgoing.drain(..));
+        }
         if !messages.is_empty() {
             self.flushed += 1;
             for step in &mut self.local {

@@ -11,6 +11,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Rc<RefCell<Replay>>>> = const { RefCell::new(None) };
     /// The position of the last taken result in the order of reveals.
     static TAKEN: Cell<u64> = const { Cell::new(0) };
+    static IS_IN_STEP: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Restores the previous attempt when dropped, also while a panic unwinds.
@@ -46,6 +47,30 @@ pub fn at_await<T: Entity>(entity: &T) {
 /// Returns whether this thread is polling a flow that has journal entries left to replay.
 pub(crate) fn is_replaying() -> bool {
     CURRENT.with_borrow(|replay| replay.as_ref().is_some_and(|replay| replay.borrow().is_replaying()))
+}
+
+/// Marks the code of a step until it is dropped.
+pub(super) struct StepScope {
+    was_in_step: bool,
+}
+
+pub(super) fn enter_step() -> StepScope {
+    StepScope { was_in_step: IS_IN_STEP.replace(true) }
+}
+
+impl Drop for StepScope {
+    fn drop(&mut self) {
+        IS_IN_STEP.set(self.was_in_step);
+    }
+}
+
+pub(crate) fn is_in_step() -> bool {
+    IS_IN_STEP.get()
+}
+
+/// Returns the current attempt, unless this thread runs a step or no flow.
+pub(crate) fn journaling() -> Option<Rc<RefCell<Replay>>> {
+    CURRENT.with_borrow(Clone::clone).filter(|_| !is_in_step())
 }
 
 /// Marks the end of an `.await` that did not change the object. An error may undo changes made after this point.

@@ -1,5 +1,7 @@
 //! The transport of programs that talk to a node over HTTP.
 
+mod watch;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
@@ -7,15 +9,17 @@ use abide_model::id::{AwakeableId, InvocationId, Millis};
 use abide_model::protocol::{Failure, Metadata, SignalResult};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
-use hyper::{Method, Request, StatusCode, Uri};
+use hyper::http::request::Builder;
+use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use super::{Accepted, AcceptedStatus, BoxFuture, OutgoingRequest, Start, Stop, Transport, TransportError};
+use super::{Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError};
 use crate::wire;
 
 /// The characters to percent-encode in a path segment.
@@ -168,12 +172,21 @@ impl HttpTransport {
         request: Result<Request<Full<Bytes>>, TransportError>,
         id: Option<InvocationId>,
     ) -> Result<IngressResponse, TransportError> {
+        IngressResponse::read(self.begin(request, id).await?, id).await
+    }
+
+    /// Sends a request and waits for the head of its response.
+    async fn begin(
+        &self,
+        request: Result<Request<Full<Bytes>>, TransportError>,
+        id: Option<InvocationId>,
+    ) -> Result<Response<Incoming>, TransportError> {
         let unknown = |message: String| TransportError::OutcomeUnknown { id, message };
         let mut request = request?;
         if let Some(authorization) = &self.authorization {
             request.headers_mut().entry(AUTHORIZATION).or_insert_with(|| authorization.clone());
         }
-        let response = self.http.request(request).await.map_err(|error| {
+        self.http.request(request).await.map_err(|error| {
             let message = with_causes(&error);
             // Without a connection nothing was sent.
             if error.is_connect() {
@@ -181,29 +194,20 @@ impl HttpTransport {
             } else {
                 unknown(message)
             }
-        })?;
-        let (parts, body) = response.into_parts();
-        let body = body.collect().await.map_err(|error| unknown(with_causes(&error)))?.to_bytes();
-        Ok(IngressResponse { status: parts.status, headers: parts.headers, body })
+        })
+    }
+
+    fn url(&self, request: &OutgoingRequest) -> String {
+        let key = request.key.as_ref().map(|key| format!("/{}", segment(key))).unwrap_or_default();
+        format!("{}/{}{key}/{}", self.base, segment(&request.service), segment(&request.handler))
     }
 
     fn invoke(&self, request: &OutgoingRequest, suffix: &str) -> Result<Request<Full<Bytes>>, TransportError> {
-        let mut url = format!("{}/{}", self.base, segment(&request.service));
-        if let Some(key) = &request.key {
-            url = format!("{url}/{}", segment(key));
-        }
-        url = format!("{url}/{}{suffix}", segment(&request.handler));
-        let mut builder = Request::builder().method(Method::POST).uri(url);
+        let mut builder = Request::builder().method(Method::POST).uri(self.url(request) + suffix);
         if !request.input.is_empty() {
             builder = builder.header(CONTENT_TYPE, "application/json");
         }
-        if let Some(key) = &request.idempotency_key {
-            builder = builder.header("idempotency-key", key);
-        }
-        for header in &request.headers {
-            builder = builder.header(&header.key, &header.value);
-        }
-        builder.body(Full::new(request.input.clone())).map_err(rejected)
+        with_headers(builder, request).body(Full::new(request.input.clone())).map_err(rejected)
     }
 
     /// Builds a POST request to `/restate/{path}` that notifies an invocation.
@@ -285,6 +289,10 @@ impl Transport for HttpTransport {
         })
     }
 
+    fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
+        watch::watch(self.clone(), request)
+    }
+
     fn stop(&self, _: InvocationId, how: Stop) -> BoxFuture<'_, Result<(), TransportError>> {
         let what = match how {
             Stop::Cancel => "cancelling an invocation",
@@ -293,6 +301,13 @@ impl Transport for HttpTransport {
         let instead = "use the admin API of the node";
         Box::pin(std::future::ready(Err(TransportError::Unsupported { what, instead })))
     }
+}
+
+fn with_headers(mut builder: Builder, request: &OutgoingRequest) -> Builder {
+    if let Some(key) = &request.idempotency_key {
+        builder = builder.header("idempotency-key", key);
+    }
+    request.headers.iter().fold(builder, |builder, header| builder.header(&header.key, &header.value))
 }
 
 /// Converts `time` to a delay in milliseconds by the local clock, because the ingress accepts only
@@ -361,7 +376,23 @@ struct ErrorBody {
     metadata: BTreeMap<String, String>,
 }
 
+impl ErrorBody {
+    fn into_failure(self) -> Failure {
+        let metadata = self.metadata.into_iter().map(|(key, value)| Metadata { key, value }).collect();
+        Failure { code: self.code, message: self.message, metadata }
+    }
+}
+
 impl IngressResponse {
+    async fn read(response: Response<Incoming>, id: Option<InvocationId>) -> Result<Self, TransportError> {
+        let (parts, body) = response.into_parts();
+        let body = body
+            .collect()
+            .await
+            .map_err(|error| TransportError::OutcomeUnknown { id, message: with_causes(&error) })?;
+        Ok(Self { status: parts.status, headers: parts.headers, body: body.to_bytes() })
+    }
+
     fn into_body(self, id: Option<InvocationId>) -> Result<Bytes, TransportError> {
         // Earlier builds use a failure's own code as the status, even if it is a success code.
         let failed = self.header(ERROR_SOURCE).is_some();
@@ -377,8 +408,7 @@ impl IngressResponse {
         });
         let message = if error.message.is_empty() { self.status.to_string() } else { error.message };
         if self.header(ERROR_SOURCE) == Some("invocation") {
-            let metadata = error.metadata.into_iter().map(|(key, value)| Metadata { key, value }).collect();
-            return TransportError::Failure(Failure { code: error.code, message, metadata });
+            return TransportError::Failure(ErrorBody { message, ..error }.into_failure());
         }
         match status {
             404 => TransportError::NotFound { message },

@@ -25,7 +25,7 @@ pub struct Client {
 /// The caller of a [`Client`].
 #[derive(Clone)]
 pub struct OutsideCaller {
-    transport: Arc<dyn Transport>,
+    pub(super) transport: Arc<dyn Transport>,
 }
 
 impl Caller for OutsideCaller {}
@@ -138,7 +138,7 @@ where
         caller.transport.send(request).await.map_err(TransportError::into_call_error)
     }
 
-    fn outgoing(self, start: Start) -> Result<(OutsideCaller, OutgoingRequest), String> {
+    pub(super) fn outgoing(self, start: Start) -> Result<(OutsideCaller, OutgoingRequest), String> {
         let input = self.input.and_then(wire::Encoded::lossless);
         let input = input.map_err(|reason| format!("the argument does not encode: {reason}"))?;
         let target = self.target;
@@ -281,7 +281,7 @@ fn rejected<E>(message: String) -> CallError<E> {
     CallError::Rejected { code: 400, message }
 }
 
-fn decoded<T: DeserializeOwned + 'static, E>(bytes: &[u8]) -> Result<T, CallError<E>> {
+pub(super) fn decoded<T: DeserializeOwned + 'static, E>(bytes: &[u8]) -> Result<T, CallError<E>> {
     wire::decode(bytes).map_err(|reason| CallError::Terminal {
         code: 500,
         message: format!("the result is not a `{}`: {reason}", std::any::type_name::<T>()),

@@ -7,11 +7,15 @@ use std::time::Duration;
 use abide_model::id::{AwakeableId, InvocationId, Millis};
 use abide_model::protocol::{Failure, Header, SignalResult};
 use bytes::Bytes;
+use futures_util::{Stream, stream};
 
 use crate::error::{CallError, HandlerError};
 
 /// A boxed future that may move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A boxed stream that may move between threads.
+pub type BoxStream<T> = Pin<Box<dyn Stream<Item = T> + Send>>;
 
 /// A request that leaves the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,4 +165,11 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Cancels or kills an invocation. Has no effect if it has finished.
     fn stop(&self, target: InvocationId, how: Stop) -> BoxFuture<'_, Result<(), TransportError>>;
+
+    /// Yields the result of a read handler, and again after each change. It may repeat a result. The stream ends after any error but
+    /// [`TransportError::Failure`].
+    fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
+        let _ = request;
+        Box::pin(stream::iter([Err(TransportError::Unsupported { what: "a watch", instead: "call the handler" })]))
+    }
 }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::limit::{Limit, StepLimits};
 use super::operation::{Watch, content};
 use crate::attempt::probe::observe;
 use crate::attempt::replay::{OpId, OpResult, Replay};
@@ -29,6 +30,7 @@ pub struct Step<F, Fut, T> {
     name: String,
     retry: Option<RetryPolicy>,
     state: StepState<F, Fut>,
+    limits: Option<Box<StepLimits>>,
     value: PhantomData<fn() -> T>,
 }
 
@@ -82,13 +84,33 @@ where
     T: Serialize + DeserializeOwned + 'static,
 {
     pub(super) fn new(replay: Rc<RefCell<Replay>>, name: &str, action: F) -> Self {
-        Self { replay, name: name.to_owned(), retry: None, state: StepState::New(action), value: PhantomData }
+        Self {
+            replay,
+            name: name.to_owned(),
+            retry: None,
+            state: StepState::New(action),
+            limits: None,
+            value: PhantomData,
+        }
     }
 
     /// The step's own retry policy instead of the handler's. When it is exhausted, the step's result is the last failure
     /// ([`crate::Exhausted::Fail`], as in [`RetryPolicy::attempts`]), or the invocation pauses.
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
         self.retry = Some(policy);
+        self
+    }
+
+    /// Makes the step wait for a permit of `limit`. It returns the permit when it ends, and each retry waits for a new one. A waiting flow
+    /// can be suspended without losing its place.
+    ///
+    /// A step with several limits takes them in the given order, and holds the earlier ones while it waits. Use the same order everywhere.
+    /// An invalid limit fails the invocation.
+    ///
+    /// # Panics
+    /// Panics if the step already has four limits.
+    pub fn limit(mut self, limit: Limit) -> Self {
+        self.limits.get_or_insert_with(|| StepLimits::new(&self.replay)).add(limit);
         self
     }
 
@@ -124,7 +146,8 @@ where
         None
     }
 
-    fn finish(&self, result: OpResult) -> Poll<Result<T, Terminal>> {
+    fn finish(&mut self, result: OpResult) -> Poll<Result<T, Terminal>> {
+        self.limits = None;
         match result {
             Ok(result) => self.decode(&content(result)),
             Err(failure) => Poll::Ready(Err(Terminal::of(&failure))),
@@ -175,7 +198,11 @@ where
                     if let Poll::Ready(result) = begun.watch.poll(cx) {
                         return self.finish(result);
                     }
-                    if !self.replay.borrow_mut().may_run(begun.op) {
+                    let may_run = match &mut self.limits {
+                        None => self.replay.borrow_mut().may_run(begun.op),
+                        Some(limits) => limits.may_run(begun.op, begun.completion),
+                    };
+                    if !may_run {
                         self.state = StepState::Waiting { begun, action };
                         return Poll::Pending;
                     }
@@ -195,10 +222,14 @@ where
                     }
                     let Poll::Ready(result) = observe(invocation, &self.name, || action.as_mut().poll(cx)) else {
                         self.replay.borrow_mut().set_polled_running();
+                        if let Some(limits) = &mut self.limits {
+                            limits.started();
+                        }
                         self.state = StepState::Running { begun, since, action, _running };
                         return Poll::Pending;
                     };
                     self.journal(&begun, since, result);
+                    self.limits = None;
                     self.state = StepState::Ended { begun };
                     return Poll::Pending;
                 }

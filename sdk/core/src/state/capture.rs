@@ -1,4 +1,4 @@
-//! Finds the fields of an object that would not be read back as they were written.
+//! Finds the collections of an object, and the fields that would not be read back as they were written.
 //!
 //! [`Entity::save`] returns only bytes, and users may implement it. The findings of the encoder therefore pass through a
 //! thread-local report.
@@ -6,11 +6,14 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use abide_model::collection::{CollectionChange, CollectionId};
 use abide_model::error::STATE_MISMATCH;
 use abide_model::protocol::Failure;
 use serde::Serialize;
 
 use super::StateError;
+use crate::collection::handle::{CollectionHandle, take_changes};
+use crate::collection::source::EntrySource;
 use crate::json::{Scan, Sets, equivalent};
 use crate::service::{Executable, Fields, Instance};
 use crate::{Entity, observer};
@@ -27,9 +30,25 @@ pub(crate) struct StateReport {
     pub(crate) sets: Option<Sets>,
     /// A failed round trip; checked in test worlds only.
     unreadable: Option<String>,
+    /// The maps and logs, in the order of their fields.
+    pub(crate) collections: Vec<CollectionHandle>,
+    /// The number of `collections` whose field is known.
+    placed: usize,
 }
 
 impl StateReport {
+    /// Assigns the collection that was just serialized to `field`, whose value is `json`.
+    fn place_collection(&mut self, field: &str, json: &str) -> Result<(), String> {
+        let placed = std::mem::replace(&mut self.placed, self.collections.len());
+        match &self.collections[placed..] {
+            [collection] if collection.lock().json() == json => {
+                collection.lock().field = Some(field.to_owned());
+                Ok(())
+            }
+            _ => Err("a `Map` or `Log` cannot be nested in a field; make it a field of the object".to_owned()),
+        }
+    }
+
     /// Returns the number of NaNs and infinities in `field`.
     pub(crate) fn non_finite(&self, field: &str) -> usize {
         self.scans.get(field).map_or(0, |scan| scan.non_finite.count)
@@ -66,9 +85,26 @@ pub(crate) fn capture(
     Ok((save()?, REPORT.take().unwrap_or_default()))
 }
 
+/// Adds a collection to the report. Returns `false` outside [`capture`].
+pub(crate) fn found_collection(collection: &CollectionHandle) -> bool {
+    REPORT.with_borrow_mut(|report| {
+        let Some(report) = report else { return false };
+        // A scan serializes a field a second time.
+        if !report.collections.last().is_some_and(|last| last.is(collection)) {
+            report.collections.push(collection.clone());
+        }
+        true
+    })
+}
+
 /// Adds an encoded field to the report. Outside [`capture`], a lost number is an error.
 pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &str) -> Result<(), String> {
-    let with_sets = REPORT.with_borrow(|report| report.as_ref().is_some_and(|report| report.sets.is_some()));
+    let with_sets = REPORT.with_borrow_mut(|report| match report {
+        Some(report) if report.placed < report.collections.len() => {
+            report.place_collection(field, json).map(|()| report.sets.is_some())
+        }
+        report => Ok(report.as_ref().is_some_and(|report| report.sets.is_some())),
+    })?;
     let Some(mut scan) = Scan::of(value, json, with_sets) else { return Ok(()) };
     REPORT.with_borrow_mut(|report| {
         let Some(report) = report else { return scan.lost_number().map_or(Ok(()), Err) };
@@ -111,20 +147,47 @@ fn round_trip<T: Entity>(fields: &Fields, report: &StateReport) -> Option<String
     })
 }
 
-/// Returns the state of `instance` after a turn that began with `before`, or the failure that refuses it.
+/// Returns the fields of an object that has no stored state.
 ///
 /// # Errors
 /// [`StateError`] when a field does not serialize.
-pub fn fields_after_turn(
+pub fn default_fields(service: &dyn Executable) -> Result<Fields, StateError> {
+    let (fields, report) = capture(false, || service.instantiate(&Fields::new())?.fields())?;
+    Ok(fields.into_iter().filter(|(field, _)| report.non_finite(field) == 0).collect())
+}
+
+/// The state of an object after a turn.
+pub struct SavedState {
+    /// All fields.
+    pub fields: Fields,
+    /// The changes of its collections. The caller applies them to their source once they are proposed.
+    pub collections: Vec<CollectionChange>,
+}
+
+/// Returns the state of `instance` after a turn that began with `before`, or the failure that refuses it. A new collection gets its id
+/// from `create`, and reads from `source`, which is created if needed.
+///
+/// # Errors
+/// [`StateError`] when a field does not serialize.
+#[inline]
+pub fn state_after_turn(
     service: &dyn Executable,
     instance: &dyn Instance,
     before: &Fields,
-) -> Result<Result<Fields, Failure>, StateError> {
-    let (fields, report) = capture(false, || instance.fields())?;
-    if report.refusal(|_| 0).is_none() {
-        return Ok(Ok(fields));
+    source: &mut Option<EntrySource>,
+    create: impl FnMut() -> CollectionId,
+) -> Result<Result<SavedState, Failure>, StateError> {
+    let (mut fields, report) = capture(false, || instance.fields())?;
+    if report.refusal(|_| 0).is_some() {
+        let (_, stored) = capture(false, || service.instantiate(before)?.fields())?;
+        let allowed = |field: &str| if before.contains_key(field) { stored.non_finite(field) } else { 0 };
+        if let Some(failure) = report.refusal(allowed) {
+            return Ok(Err(failure));
+        }
     }
-    let (_, stored) = capture(false, || service.instantiate(before)?.fields())?;
-    let allowed = |field: &str| if before.contains_key(field) { stored.non_finite(field) } else { 0 };
-    Ok(report.refusal(allowed).map_or(Ok(fields), Err))
+    if report.collections.is_empty() {
+        return Ok(Ok(SavedState { fields, collections: Vec::new() }));
+    }
+    Ok(take_changes(&report.collections, &mut fields, source, create)
+        .map(|collections| SavedState { fields, collections }))
 }

@@ -2,6 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use abide_model::collection::CollectionId;
 use abide_model::command::StateEdit;
 use bytes::Bytes;
 use serde_json::Value;
@@ -30,6 +31,14 @@ pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -
     }
     let mut changed = fields.clone();
     changed.retain(|field, value| stored.get(field) != Some(value));
+    for (field, value) in &changed {
+        let referred = CollectionId::referred_by(value);
+        if referred.is_some() && referred != stored.get(field).and_then(|stored| CollectionId::referred_by(stored)) {
+            return Err(format!(
+                "field `{field}` cannot refer to another collection; give its entries, or remove the field"
+            ));
+        }
+    }
     let (read, report) = loop {
         match reload(service, &fields) {
             Ok(reloaded) => break reloaded,

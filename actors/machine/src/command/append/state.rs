@@ -1,16 +1,19 @@
 //! State reads and writes of a flow. Writes are durable with their entry: they survive a later failure of the flow.
 
-use abide_model::command::FieldChange;
+use abide_model::collection::WriteEntries;
+use abide_model::command::{FieldChange, Outcome};
 use abide_model::limits;
 use abide_model::protocol::{
     Code, Notification, NotificationId, NotificationResult, PlainCommand, RawMessage, SetState, StateKeyCommand,
     StateKeys, Value, Void,
 };
+use abide_model::table::Objects;
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::{AppendStep, AppendingAttempt, StepResult, Violation, describe};
-use crate::rule::{caller, notify, state};
+use super::{AppendStep, AppendingAttempt, StepResult, Violation, describe, finish};
+use crate::rule::complete::By;
+use crate::rule::{caller, collection, notify, state};
 use crate::txn::Txn;
 
 pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
@@ -29,20 +32,48 @@ pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttemp
                 let text = format!("state field `{field}` has {} bytes, more than allowed", value.len());
                 return Ok(Err(Violation::new(text)));
             }
-            state::write(txn, &object, &[FieldChange { field, value: Some(value) }])?;
+            attempt.row.moves_collections |= state::write(txn, &object, &[FieldChange { field, value: Some(value) }])?;
         }
         Code::CLEAR_STATE => {
             let Some(field) = raw.decode::<StateKeyCommand>().ok().and_then(|clear| field(&clear.key)) else {
                 return Ok(Err(bad_field()));
             };
-            state::write(txn, &object, &[FieldChange { field, value: None }])?;
+            attempt.row.moves_collections |= state::write(txn, &object, &[FieldChange { field, value: None }])?;
         }
         _ => {
             state::clear(txn, &object)?;
+            collection::remove_unbound(txn, &object)?;
         }
     }
     attempt.state_changed = true;
     attempt.append(txn, raw);
+    Ok(Ok(AppendStep::Continue))
+}
+
+/// Changes collections. The output of a running step stays out of the journal, because a replay does not run the step.
+pub(super) fn write_entries<V: View>(
+    txn: &mut Txn<'_, V>,
+    attempt: &mut AppendingAttempt,
+    raw: RawMessage,
+) -> StepResult {
+    let Some(object) = attempt.object.clone().filter(|_| attempt.exclusive) else {
+        let target = describe(attempt.row.target.as_ref());
+        return Ok(Err(Violation::new(format!("{target} has no state that it may change: {} refused", raw.code))));
+    };
+    let Ok(WriteEntries { changes }) = raw.decode() else {
+        return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
+    };
+    let mut row = txn.get::<Objects>(&object)?.unwrap_or_default();
+    if let Some(failure) = collection::excess(&row, &changes) {
+        finish(txn, attempt, Outcome::failure(failure), By::Flow)?;
+        return Ok(Ok(AppendStep::Over));
+    }
+    collection::write(txn, &object, &mut row, &changes)?;
+    txn.put::<Objects>(&object, &row);
+    (attempt.state_changed, attempt.row.moves_collections) = (true, true);
+    if raw.code == Code::WRITE_ENTRIES {
+        attempt.append(txn, raw);
+    }
     Ok(Ok(AppendStep::Continue))
 }
 

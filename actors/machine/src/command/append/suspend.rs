@@ -6,7 +6,7 @@ use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
-use crate::rule::{start, trace};
+use crate::rule::{permit, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn suspension<V: View>(
@@ -42,6 +42,11 @@ fn is_satisfied<V: View>(
     attempt: &AppendingAttempt,
     awaiting: &Awaiting,
 ) -> Result<bool, ReadError> {
+    if !attempt.row.permits.is_empty()
+        && awaiting.completions.iter().any(|id| permit::is_step_permitted(&attempt.row, *id))
+    {
+        return Ok(true);
+    }
     for index in attempt.seen.max(1)..attempt.row.journal_len {
         let Some(entry) = txn.get::<Journals>(&(attempt.id, index))? else { continue };
         let message = entry.message();

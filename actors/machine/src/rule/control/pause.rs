@@ -9,7 +9,7 @@ use abide_model::table::{Empty, InvocationRow, Invocations, Status, TimerKey, Ti
 use abide_model::view::View;
 
 use super::word;
-use crate::rule::{refusal, start};
+use crate::rule::{permit, refusal, start};
 use crate::txn::Txn;
 
 pub(super) fn pause<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, mut row: InvocationRow) -> Answer {
@@ -23,7 +23,7 @@ pub(super) fn pause<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, mut row: In
         Some(Status::BackingOff(due)) => {
             txn.delete::<Timers>(&TimerKey { due: Millis(due), kind: TimerKind::Retry, invocation: id, completion: 0 });
         }
-        Some(Status::Suspended(_)) => {}
+        Some(Status::Suspended(_)) => permit::release_steps(txn, id, &mut row, |_| true),
         Some(Status::Paused(_)) => return Answer::Done,
         Some(Status::Scheduled(_) | Status::Queued(_)) | None => {
             return refusal::conflict(format!(

@@ -8,6 +8,7 @@
 //! | the new id is known | 409 |
 //! | more entries are to be kept than there are | 400 |
 //! | a command that is kept has no answer in the journal | 400, naming it |
+//! | a command that is kept took a permit | 400, naming it |
 //! | the mailbox is full | refused as an acceptance is |
 //! | otherwise | the new invocation is accepted with a journal of the kept entries and the answers to them |
 //!
@@ -148,6 +149,11 @@ fn copy<V: View>(
             .get::<Journals>(&(id, index))?
             .ok_or_else(|| ReadError(format!("the journal of {id} has no entry {index}")))?;
         let message = entry.message();
+        if index < keep && message.code == Code::ACQUIRE {
+            return Ok(Err(format!(
+                "entry {index} of {id} took a permit, which has returned: keep at most {index} entries"
+            )));
+        }
         if index < keep {
             let Ok(completions) = completions(&message) else {
                 return Ok(Err(format!("entry {index} ({}) of {id} cannot be read: keep fewer entries", message.code)));

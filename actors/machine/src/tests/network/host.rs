@@ -186,6 +186,7 @@ impl Activation {
             outcome: Some(outcome),
             incarnation: 0,
             cancels: Vec::new(),
+            collections: Vec::new(),
         }
     }
 }

@@ -147,6 +147,7 @@ impl WireAttempt {
         let partition = PartitionId(partition);
         let (idempotency_key, weight) = (None, Weight::default());
         Some(StartAttempt {
+            collections: None,
             stored: None,
             last_failure: self.last_failure,
             partition,
@@ -185,6 +186,7 @@ mod tests {
         let header = Header { key: "a".into(), value: "b".into() };
         let entry = JournalRow { code: 7, payload: "x".into(), appended_at: 9, took_ms: 0 };
         let start = StartAttempt {
+            collections: None,
             stored: None,
             partition: PartitionId(3),
             object: target.object(),

@@ -144,7 +144,8 @@ impl Loans {
         if self.lender.is_none() || start.work.target.form() != Form::Flow || self.has_code(service, version) {
             return None;
         }
-        if start.stored.is_some() || bytes(start) > LOAN_BYTES_MAX {
+        // Another node cannot read the journal or the collections in this node's store.
+        if start.stored.is_some() || start.collections.is_some() || bytes(start) > LOAN_BYTES_MAX {
             return None;
         }
         let has_code = |status: &NodeStatus| {

@@ -270,6 +270,7 @@ impl<S: StateStore> Replicas<S> {
             (local.last_checkpoint, local.commands) = (Instant::now(), 0);
             self.cluster.note_applied(id, local.durable);
         }
+        self.cluster.watched().reset(id);
         self.note_copy(id);
         self.sweeper.sweep(id, old);
     }

@@ -112,7 +112,7 @@ impl Steps {
 
     fn value(&self) -> Option<Bytes> {
         let object = ObjectId { service: "Counter".into(), key: "a".into() };
-        self.driver.inspect().state(&object).unwrap().remove("value")
+        self.driver.inspect().state(&object).unwrap().0.remove("value")
     }
 }
 

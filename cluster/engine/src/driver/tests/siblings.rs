@@ -77,7 +77,10 @@ impl Siblings {
 
     fn state(&self, partition: u32) -> usize {
         let object = ObjectId { service: "Counter".into(), key: key_in(partition) };
-        load::state(self.drivers[partition as usize].replicas.view(PartitionId(partition)), &object).unwrap().len()
+        load::state(self.drivers[partition as usize].replicas.view(PartitionId(partition)), &object, false)
+            .unwrap()
+            .0
+            .len()
     }
 }
 

@@ -200,7 +200,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         cluster.clone(),
         Some(others),
     );
-    engine.watch(Arc::new(world.probe.clone()));
+    engine.set_probe(Arc::new(world.probe.clone()));
     service.open(engine.clone());
     tasks.spawn(announce(engine.clone(), node, info, seeds, *partitions));
     tasks.spawn(controller::run(engine.clone(), peers, Stop::default()));

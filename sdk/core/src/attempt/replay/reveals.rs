@@ -11,6 +11,9 @@ use crate::observer::AwaitPoint;
 impl Replay {
     pub(in crate::attempt) fn notify(&mut self, index: u32, entry: &JournalRow) {
         let message = entry.message();
+        if message.code == Code::STEP_PERMITTED {
+            return self.step_permitted(&message);
+        }
         if !message.code.is_notification() || message.code == Code::RUN_DONE {
             return;
         }

@@ -68,17 +68,21 @@ impl Replay {
 
     /// Stages the changes since the state was last seen, before everything else that is staged.
     pub(in crate::attempt) fn stage_state(&mut self, state: Result<(Fields, StateReport), StateError>) {
-        let (fields, mut report) = match state {
+        let (mut fields, mut report) = match state {
             Ok(state) => state,
             Err(error) => return self.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
         };
         let replaying = self.is_replaying();
+        if !replaying && let Some(failure) = report.refusal(|field| self.allowed_non_finite(field, &fields)) {
+            // A retry would compute the same state, and hold the key meanwhile.
+            return self.fail(failure, Some(Next::Fail(true)));
+        }
+        if !report.collections.is_empty() {
+            self.write_entries(&report.collections, &mut fields);
+        }
         if replaying {
             self.sets.extend(report.sets.take());
             self.skip_redundant_writes(&fields);
-        } else if let Some(failure) = report.refusal(|field| self.allowed_non_finite(field, &fields)) {
-            // A retry would compute the same state, and hold the key meanwhile.
-            return self.fail(failure, Some(Next::Fail(true)));
         }
         self.seen_report = report;
         let changes = match self.migration(&fields, replaying) {

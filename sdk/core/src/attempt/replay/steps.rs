@@ -61,7 +61,7 @@ impl Replay {
         self.steps_running > 0
     }
 
-    fn is_quiet(&self) -> bool {
+    pub(super) fn is_quiet(&self) -> bool {
         self.remaining.is_empty()
             && self.staged.is_empty()
             && self.out.is_empty()
@@ -141,7 +141,7 @@ impl Replay {
         Err(serde_json::from_slice(&recorded).unwrap_or(loss))
     }
 
-    fn has_known_result(&self, id: OpId) -> bool {
+    pub(super) fn has_known_result(&self, id: OpId) -> bool {
         let Some(op) = self.ops.get(&id) else { return false };
         self.local.iter().any(|step| step.op == id) || self.events.iter().any(|event| event.on == op.on)
     }

@@ -54,6 +54,7 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
         ..Target::default()
     };
     StartAttempt {
+        collections: None,
         stored: None,
         last_failure: None,
         partition: PartitionId(0),

@@ -1,0 +1,53 @@
+//! A flow's requests for the permits of cluster-wide limits.
+
+use abide_model::command::Outcome;
+use abide_model::error::TOO_LARGE;
+use abide_model::limits::PERMITS_PER_INVOCATION_MAX;
+use abide_model::permit::{PermitClaim, PermitRequest, StepRelease};
+use abide_model::protocol::{Code, Failure, RawMessage};
+use abide_model::view::View;
+
+use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish};
+use crate::rule::complete::By;
+use crate::rule::permit;
+use crate::txn::Txn;
+
+pub(super) fn request<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+    let Ok(request) = raw.decode::<PermitRequest>() else {
+        return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
+    };
+    let for_step = raw.code == Code::STEP_PERMIT;
+    // An attempt repeats the requests of the suspended attempt before it.
+    let is_same = |claim: &&PermitClaim| {
+        claim.for_step && (claim.request.completion, claim.request.index) == (request.completion, request.index)
+    };
+    if let Some(known) = attempt.row.permits.iter().find(is_same).filter(|_| for_step) {
+        if known.granted {
+            permit::notify_step(txn, attempt.id, attempt.row.attempt, &request);
+        }
+        return Ok(Ok(AppendStep::Continue));
+    }
+    let too_many = (attempt.row.permits.len() >= PERMITS_PER_INVOCATION_MAX).then(|| {
+        let text = format!("a flow may hold and await at most {PERMITS_PER_INVOCATION_MAX} permits");
+        Failure::coded(413, TOO_LARGE, text)
+    });
+    if let Some(failure) = request.limit.fault().or(too_many) {
+        finish(txn, attempt, Outcome::failure(failure), By::Flow)?;
+        return Ok(Ok(AppendStep::Over));
+    }
+    if !for_step {
+        attempt.append(txn, raw);
+    }
+    permit::claim(txn, attempt.id, &mut attempt.row, request, for_step);
+    Ok(Ok(AppendStep::Continue))
+}
+
+pub(super) fn release<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: &RawMessage) -> StepResult {
+    let Ok(StepRelease { completion, rates_only }) = raw.decode() else {
+        return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
+    };
+    permit::release_steps(txn, attempt.id, &mut attempt.row, |claim| {
+        claim.request.completion == completion && (!rates_only || claim.request.limit.is_rate())
+    });
+    Ok(Ok(AppendStep::Continue))
+}

@@ -1,0 +1,100 @@
+use abide_model::command::{FlowMessage, Next, Verb};
+use abide_model::permit::StepRelease;
+use abide_model::table::{LimitQueues, Limits, Permits};
+
+use super::*;
+use crate::testing::*;
+
+fn request(code: Code, max: u32, per_ms: u64) -> FlowMessage {
+    let limit = LimitSpec { name: "provider".into(), tenant: String::new(), max, per_ms };
+    message(code, &PermitRequest { completion: 1, index: 0, limit })
+}
+
+/// Starts `count` flows that each send `request`.
+fn claiming(count: u128, request: &FlowMessage) -> World {
+    let mut world = World::new();
+    for number in 1..=count {
+        let flow = world.start_flow(number, plain_flow());
+        world.append(flow, vec![request.clone()]);
+    }
+    world
+}
+
+fn holders(world: &World) -> Vec<InvocationId> {
+    let permits = world.rows.all::<Permits>().into_iter();
+    permits.filter(|(key, _)| !key.is_waiting).map(|(key, _)| key.invocation).collect()
+}
+
+fn is_unused(world: &World) -> bool {
+    world.rows.all::<Limits>().is_empty()
+        && world.rows.all::<LimitQueues>().is_empty()
+        && world.rows.all::<Permits>().is_empty()
+}
+
+#[test]
+fn permit_of_a_step_returns_whenever_its_attempt_ends() {
+    let ends: [fn(&mut World) -> Vec<Effect>; 5] = [
+        |world| {
+            world.append(id(1), vec![message(Code::STEP_RELEASE, &StepRelease { completion: 1, rates_only: false })])
+        },
+        |world| world.fail(id(1), Next::RetryAfter(1_000)),
+        |world| world.apply(order(id(1), Verb::Pause)),
+        |world| world.apply(order(id(1), Verb::Kill)),
+        |world| world.apply(lead(2)),
+    ];
+    for end in ends {
+        let mut world = claiming(3, &request(Code::STEP_PERMIT, 1, 0));
+        assert_eq!((holders(&world), world.codes(id(1))), (vec![id(1)], vec![Code::INPUT]));
+        end(&mut world);
+        assert_eq!(holders(&world), [id(2)]);
+    }
+}
+
+#[test]
+fn permit_of_a_flow_stays_until_it_ends() {
+    let mut world = claiming(3, &request(Code::ACQUIRE, 1, 0));
+    assert_eq!(world.codes(id(1)), [Code::INPUT, Code::ACQUIRE, Code::ACQUIRED]);
+    world.fail(id(1), Next::Pause(true));
+    world.apply(lead(2));
+    world.apply(order(id(2), Verb::Kill));
+    assert_eq!(holders(&world), [id(1)]);
+    world.apply(order(id(1), Verb::Kill));
+    assert_eq!(holders(&world), [id(3)]);
+    world.apply(order(id(3), Verb::Kill));
+    assert!(is_unused(&world));
+}
+
+#[test]
+fn suspension_that_races_with_the_grant_starts_again() {
+    let mut world = claiming(2, &request(Code::STEP_PERMIT, 1, 0));
+    for flow in [id(1), id(2)] {
+        world.append(flow, vec![suspend(&[1], &[])]);
+    }
+    assert_eq!((world.status(id(1)), world.status(id(2))), ("running", "suspended"));
+    let repeated = world.append(id(1), vec![request(Code::STEP_PERMIT, 1, 0)]);
+    assert!(repeated.iter().any(|effect| matches!(effect, Effect::Notify { .. })) && holders(&world) == [id(1)]);
+    assert!(world.apply(order(id(1), Verb::Kill)).contains(&start(id(2))));
+}
+
+#[test]
+fn permit_of_a_rate_is_free_one_period_after_its_return() {
+    let mut world = claiming(2, &request(Code::STEP_PERMIT, 1, 500));
+    world.at(2_000).append(id(1), vec![message(Code::STEP_RELEASE, &StepRelease { completion: 1, rates_only: true })]);
+    world.at(2_499).apply(fire());
+    assert_eq!(holders(&world), []);
+    world.at(2_500).apply(fire());
+    assert_eq!(holders(&world), [id(2)]);
+    world.apply(order(id(2), Verb::Kill));
+    world.at(3_000).apply(fire());
+    assert!(is_unused(&world));
+}
+
+#[test]
+fn raised_limit_grants_all_waiters_in_portions() {
+    let mut world = claiming(270, &request(Code::STEP_PERMIT, 1, 0));
+    let flow = world.start_flow(271, plain_flow());
+    world.append(flow, vec![request(Code::STEP_PERMIT, 1_000, 0)]);
+    assert_eq!(holders(&world).len(), 257);
+    world.apply(fire());
+    assert_eq!(holders(&world).len(), 271);
+}

@@ -1,0 +1,196 @@
+//! Limits that hold for the whole cluster, and their permits. Since [`crate::codec::LEVEL_12`].
+//!
+//! One partition keeps the queue and the holders of a limit. An invocation records its claims in its own row, so that its partition can
+//! return them when it ends.
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::error::{INVALID_REQUEST, TOO_LARGE};
+use crate::id::{InvocationId, PartitionKey};
+use crate::limits::{KEY_BYTES_MAX, LIMIT_PERMITS_MAX, NAME_BYTES_MAX};
+use crate::protocol::Failure;
+
+/// A limit as the code declares it. The numbers of the latest request apply.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LimitSpec {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Empty for a limit without tenants.
+    #[prost(string, tag = "2")]
+    pub tenant: String,
+    #[prost(uint32, tag = "3")]
+    pub max: u32,
+    /// The period of a rate limit in ms, or 0 for a concurrency limit.
+    #[prost(uint64, tag = "4")]
+    pub per_ms: u64,
+}
+
+impl LimitSpec {
+    #[must_use]
+    pub fn id(&self) -> LimitId {
+        LimitId { name: self.name.clone(), tenant: self.tenant.clone(), is_rate: self.is_rate() }
+    }
+
+    #[must_use]
+    pub fn is_rate(&self) -> bool {
+        self.per_ms > 0
+    }
+
+    /// Returns the key that selects the partition of the limit.
+    #[must_use]
+    pub fn partition_key(&self) -> PartitionKey {
+        PartitionKey::of(&format!("{}/{}", self.name, self.tenant))
+    }
+
+    /// Returns the failure for a limit that cannot be stored or could never grant a permit.
+    #[must_use]
+    pub fn fault(&self) -> Option<Failure> {
+        for (subject, bytes, max) in
+            [("name", self.name.len(), NAME_BYTES_MAX), ("tenant", self.tenant.len(), KEY_BYTES_MAX)]
+        {
+            if bytes > max {
+                let text = format!("the {subject} of a limit has {bytes} bytes, more than the limit of {max}");
+                return Some(Failure::coded(413, TOO_LARGE, text));
+            }
+        }
+        (!(1..=LIMIT_PERMITS_MAX).contains(&self.max)).then(|| {
+            let text = format!("limit `{}` has {} permits, but needs 1 to {LIMIT_PERMITS_MAX}", self.name, self.max);
+            Failure::coded(400, INVALID_REQUEST, text)
+        })
+    }
+}
+
+/// A concurrency limit and a rate limit with the same name are independent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LimitId {
+    pub name: String,
+    pub tenant: String,
+    pub is_rate: bool,
+}
+
+/// A flow's request for a permit: the payload of the codes `ACQUIRE`, `STEP_PERMIT` and `STEP_PERMITTED`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PermitRequest {
+    /// The completion of the command, or that of the step.
+    #[prost(uint32, tag = "1")]
+    pub completion: u32,
+    /// The position among the limits of the step.
+    #[prost(uint32, tag = "2")]
+    pub index: u32,
+    #[prost(message, required, tag = "3")]
+    pub limit: LimitSpec,
+}
+
+/// The payload of [`crate::protocol::Code::STEP_RELEASE`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct StepRelease {
+    #[prost(uint32, tag = "1")]
+    pub completion: u32,
+    /// Whether the step has only started, so that it keeps its permits of concurrency limits.
+    #[prost(bool, tag = "2")]
+    pub rates_only: bool,
+}
+
+/// A permit that an invocation holds or waits for.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PermitClaim {
+    #[prost(message, required, tag = "1")]
+    pub request: PermitRequest,
+    /// Distinguishes the claims of one invocation id, so that a late grant never counts for a newer claim.
+    #[prost(uint64, tag = "2")]
+    pub ticket: u64,
+    /// Whether a step claims it. It then ends with the attempt, unless the attempt suspends to wait for it.
+    #[prost(bool, tag = "3")]
+    pub for_step: bool,
+    #[prost(bool, tag = "4")]
+    pub granted: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum PermitAction {
+    Request = 0,
+    /// Returns a permit, or leaves the queue.
+    Release = 1,
+    Grant = 2,
+}
+
+/// A message between the partitions of an invocation and of a limit.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PermitMessage {
+    #[prost(enumeration = "PermitAction", tag = "1")]
+    pub action: i32,
+    #[prost(message, required, tag = "2")]
+    pub limit: LimitSpec,
+    #[prost(message, required, tag = "3")]
+    pub claimant: Claimant,
+}
+
+impl PermitMessage {
+    /// Returns the destination, or `None` if the message is malformed.
+    #[must_use]
+    pub fn partition_key(&self) -> Option<PartitionKey> {
+        let claimant = self.claimant.id()?.partition_key;
+        Some(if self.action() == PermitAction::Grant { claimant } else { self.limit.partition_key() })
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Claimant {
+    /// Binary id.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub invocation: Bytes,
+    /// As [`PermitClaim::ticket`].
+    #[prost(uint64, tag = "2")]
+    pub ticket: u64,
+}
+
+impl Claimant {
+    #[must_use]
+    pub fn id(&self) -> Option<InvocationId> {
+        InvocationId::from_bytes(&self.invocation)
+    }
+}
+
+/// A limit that is in use. The row is removed once all counts are zero.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct LimitRow {
+    #[prost(uint32, tag = "1")]
+    pub max: u32,
+    /// As [`LimitSpec::per_ms`].
+    #[prost(uint64, tag = "2")]
+    pub per_ms: u64,
+    #[prost(uint32, tag = "3")]
+    pub held: u32,
+    /// Returned permits that are not free yet. Each has an entry in the expiry index.
+    #[prost(uint32, tag = "4")]
+    pub cooling: u32,
+    #[prost(uint64, tag = "5")]
+    pub waiting: u64,
+    /// The queue has no position below this one. Claimants that left it leave holes.
+    #[prost(uint64, tag = "6")]
+    pub head: u64,
+    /// The position of the next claimant.
+    #[prost(uint64, tag = "7")]
+    pub tail: u64,
+}
+
+/// The key of [`crate::table::Permits`]. Holders sort before waiters, so they can be listed without a long scan.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PermitKey {
+    pub limit: LimitId,
+    pub is_waiting: bool,
+    pub invocation: InvocationId,
+    pub ticket: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct PermitRow {
+    /// The position in the queue.
+    #[prost(uint64, tag = "1")]
+    pub position: u64,
+    /// Log time of the request, or of the grant.
+    #[prost(uint64, tag = "2")]
+    pub since: u64,
+}

@@ -1,0 +1,207 @@
+//! Watches of read handlers.
+//!
+//! A node evaluates a watch on its own replica whenever that applies a change of the object, so a failover does not affect it. A
+//! subscriber's first result is linearizable, which keeps a client that moves between nodes from going back in time. Subscribers drive
+//! the evaluations, so a watch that is not read costs nothing.
+
+mod evaluate;
+mod follow;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use abide_host::Refusal;
+use abide_model::command::{Invoke, Outcome, Target};
+use abide_model::id::PartitionId;
+use abide_partition::object_hash;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt as _, Shared};
+use metrics::{Counter, Gauge, counter, gauge};
+use parking_lot::Mutex;
+use prost::Message as _;
+
+use super::{Engine, Prepared, route};
+use crate::cluster::ObjectSignal;
+use crate::request::{EngineError, InvokeRequest};
+
+/// The watches of a node, by their encoded target, argument and headers.
+pub(super) struct Watches {
+    all: Mutex<HashMap<Bytes, Weak<SharedWatch>>>,
+    subscribers: Gauge,
+    evaluations: Counter,
+}
+
+impl Watches {
+    pub(super) fn new() -> Self {
+        let (subscribers, evaluations) = (gauge!("abide_watchers"), counter!("abide_watch_evaluations_total"));
+        Self { all: Mutex::default(), subscribers, evaluations }
+    }
+}
+
+/// The object of a watch.
+#[derive(Clone)]
+struct WatchedObject {
+    partition: PartitionId,
+    hash: u64,
+    signal: Arc<ObjectSignal>,
+}
+
+/// The evaluations that equal watches share. They run one at a time.
+struct SharedWatch {
+    engine: Engine,
+    key: Bytes,
+    invoke: Invoke,
+    /// `None` only while this is dropped.
+    object: Option<WatchedObject>,
+    state: Mutex<EvaluationState>,
+}
+
+#[derive(Default)]
+struct EvaluationState {
+    latest: Option<Evaluation>,
+    /// Whether a new subscriber waits for the next evaluation.
+    needs_linear: bool,
+}
+
+#[derive(Clone)]
+struct Evaluation {
+    started: u64,
+    is_linear: bool,
+    /// The result, and the time of its arrival.
+    result: Shared<BoxFuture<'static, (Result<Outcome, Refusal>, u64)>>,
+}
+
+/// One client's watch. Dropping it ends the watch.
+pub struct Subscription {
+    watch: Arc<SharedWatch>,
+    /// The next evaluation must start after this time.
+    after: u64,
+    /// The time at which the last result arrived; `None` before the first.
+    received: Option<u64>,
+    /// `None` if the next result is due without a change.
+    last: Option<Outcome>,
+}
+
+impl Engine {
+    /// Subscribes to the results of a read handler. The request counts once towards rate limits.
+    ///
+    /// # Errors
+    /// Fails like [`Engine::call`], and with [`EngineError::Invalid`] for any other kind of handler.
+    pub fn watch(&self, request: InvokeRequest) -> Result<Subscription, EngineError> {
+        let Prepared { partition, invoke, .. } = self.prepare(request, false)?;
+        let Some(object) = invoke.target.as_ref().and_then(Target::object).filter(|_| route::is_read(&invoke)) else {
+            let reason = "only a read handler (`&self` with `&Read`) can be watched, and without an idempotency key";
+            return Err(EngineError::invalid(reason));
+        };
+        let (watched, hash) = (self.0.cluster.watched(), object_hash(&object));
+        let (signal, is_first) = watched.signal(partition, hash);
+        if let Some(others) = self.0.others.as_ref().filter(|_| is_first) {
+            others.runtime.spawn(self.clone().follow_changes(partition));
+        }
+        self.0.watches.subscribers.increment(1);
+        let watch = self.share_watch(invoke, WatchedObject { partition, hash, signal });
+        Ok(Subscription { watch, after: watched.tick(), received: None, last: None })
+    }
+
+    fn share_watch(&self, invoke: Invoke, object: WatchedObject) -> Arc<SharedWatch> {
+        let key = Bytes::from(Invoke { id: Bytes::new(), ..invoke.clone() }.encode_to_vec());
+        let mut all = self.0.watches.all.lock();
+        all.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            // The argument may be a slice of a connection's buffer.
+            let invoke = Invoke { input: Bytes::copy_from_slice(&invoke.input), ..invoke };
+            let (engine, object, state) = (self.clone(), Some(object), Mutex::default());
+            let watch = Arc::new(SharedWatch { engine, key: key.clone(), invoke, object, state });
+            all.insert(key, Arc::downgrade(&watch));
+            watch
+        })
+    }
+}
+
+impl SharedWatch {
+    fn object(&self) -> &WatchedObject {
+        self.object.as_ref().expect("only drop takes the object")
+    }
+
+    /// Returns an evaluation that started after `time`, once it has finished.
+    async fn evaluation(&self, time: u64, linear: bool) -> (u64, Result<Outcome, Refusal>, u64) {
+        let serves = |evaluation: &Evaluation| evaluation.started > time && (evaluation.is_linear || !linear);
+        loop {
+            let evaluation = {
+                let mut state = self.state.lock();
+                state.needs_linear |= linear && !state.latest.as_ref().is_some_and(serves);
+                match &state.latest {
+                    Some(latest) if serves(latest) || latest.result.peek().is_none() => latest.clone(),
+                    _ => {
+                        let next = self.start(std::mem::take(&mut state.needs_linear));
+                        state.latest.insert(next).clone()
+                    }
+                }
+            };
+            let is_wanted = serves(&evaluation);
+            let (result, received) = evaluation.result.await;
+            if is_wanted {
+                return (evaluation.started, result, received);
+            }
+        }
+    }
+
+    fn start(&self, is_linear: bool) -> Evaluation {
+        self.engine.0.watches.evaluations.increment(1);
+        let (engine, started) = (self.engine.clone(), self.engine.0.cluster.watched().tick());
+        let result = engine.clone().evaluate(self.object().clone(), self.invoke.clone(), is_linear);
+        let result = result.map(move |result| (result, engine.0.cluster.watched().tick()));
+        Evaluation { started, is_linear, result: result.boxed().shared() }
+    }
+}
+
+impl Drop for SharedWatch {
+    fn drop(&mut self) {
+        let mut all = self.engine.0.watches.all.lock();
+        if all.get(&self.key).is_some_and(|watch| watch.strong_count() == 0) {
+            all.remove(&self.key);
+        }
+        drop(all);
+        self.state.get_mut().latest = None;
+        if let Some(WatchedObject { partition, hash, signal }) = self.object.take() {
+            drop(signal);
+            self.engine.0.cluster.watched().release(partition, hash);
+        }
+    }
+}
+
+impl Subscription {
+    /// Returns the current result at first, and then waits for one that differs from the last. Dropping the future loses no result.
+    ///
+    /// # Errors
+    /// Fails if the node stops, or the partition has no leader for `leader_patience`.
+    pub async fn next(&mut self) -> Result<Outcome, Refusal> {
+        loop {
+            let time = match self.last {
+                Some(_) => self.watch.object().signal.changed_after(self.after).await,
+                None => self.after,
+            };
+            let (started, result, received) = self.watch.evaluation(time, self.received.is_none()).await;
+            let outcome = result?;
+            (self.after, self.received) = (started, Some(received));
+            if self.last.as_ref() != Some(&outcome) {
+                self.last = Some(outcome.clone());
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// Changes the argument. The next result is due at once, and is not older than the last.
+    pub fn set_input(&mut self, input: Bytes) {
+        if input != self.watch.invoke.input {
+            let invoke = Invoke { input, ..self.watch.invoke.clone() };
+            self.watch = self.watch.engine.share_watch(invoke, self.watch.object().clone());
+            (self.after, self.last) = (self.received.unwrap_or(self.after), None);
+        }
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.watch.engine.0.watches.subscribers.decrement(1);
+    }
+}

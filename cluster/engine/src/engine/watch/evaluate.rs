@@ -1,0 +1,113 @@
+//! Runs a watched handler once, on the local replica if possible.
+
+use std::time::Duration;
+
+use abide_host::{Completion, Refusal};
+use abide_model::command::{Form, Invoke, Outcome};
+use abide_model::error::TOO_LARGE;
+use abide_model::limits::WATCHED_BYTES_MAX;
+use abide_model::protocol::Failure;
+use prost::Message as _;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::{Engine, WatchedObject};
+use crate::driver::Query;
+use crate::request::Freshness;
+
+/// Time that a read of the local replica may take before the leader is asked.
+pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before an overloaded node is asked again.
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
+
+impl Engine {
+    /// Runs on the node's own runtime, so that subscribers can use any executor.
+    pub(super) async fn evaluate(
+        self,
+        object: WatchedObject,
+        invoke: Invoke,
+        is_linear: bool,
+    ) -> Result<Outcome, Refusal> {
+        let Some(others) = self.0.others.clone() else {
+            return self.evaluate_with_retries(&object, &invoke, is_linear).await;
+        };
+        let (mut responder, result) = oneshot::channel();
+        others.runtime.spawn(async move {
+            tokio::select! {
+                biased;
+                result = self.evaluate_with_retries(&object, &invoke, is_linear) => drop(responder.send(result)),
+                () = responder.closed() => {}
+            }
+        });
+        result.await.unwrap_or(Err(Refusal::ShuttingDown))
+    }
+
+    async fn evaluate_with_retries(
+        &self,
+        object: &WatchedObject,
+        invoke: &Invoke,
+        is_linear: bool,
+    ) -> Result<Outcome, Refusal> {
+        while !self.0.cluster.watched().is_closed() {
+            let result = match self.read_replica(object, invoke, is_linear).await {
+                Some(result) => result,
+                None => Box::pin(self.read_leader(object, invoke)).await,
+            };
+            match result {
+                Err(Refusal::Overloaded) => sleep(BUSY_PAUSE).await,
+                result => return result.map(|completion| bounded(completion.outcome)),
+            }
+        }
+        Err(Refusal::ShuttingDown)
+    }
+
+    /// Returns `None` if the replica cannot answer, or may be older than an earlier result.
+    async fn read_replica(
+        &self,
+        object: &WatchedObject,
+        invoke: &Invoke,
+        is_linear: bool,
+    ) -> Option<Result<Completion, Refusal>> {
+        let WatchedObject { partition, signal, .. } = object;
+        if !self.reads_locally(*partition) {
+            return None;
+        }
+        let started = self.0.cluster.watched().tick();
+        let is_linear = is_linear || !signal.is_replica_current();
+        let freshness = if is_linear { Freshness::Linear } else { Freshness::Stale };
+        let (responder, result) = oneshot::channel();
+        let query = Query::Read { partition: *partition, invoke: invoke.clone(), freshness, responder };
+        let result = match self.0.driver.query(query) {
+            // A node without peers always answers, and the clock of a test world must not jump to a timeout.
+            Ok(()) if self.0.others.is_none() => result.await.ok()?,
+            Ok(()) => timeout(LOCAL_TIMEOUT, result).await.ok()?.ok()?,
+            Err(refusal) => Err(refusal),
+        };
+        match result {
+            Ok(completion) => {
+                if is_linear {
+                    signal.confirm_replica(started);
+                }
+                signal.is_replica_current().then_some(Ok(completion))
+            }
+            Err(Refusal::NotLeader) => None,
+            Err(refusal) => Some(Err(refusal)),
+        }
+    }
+
+    async fn read_leader(&self, object: &WatchedObject, invoke: &Invoke) -> Result<Completion, Refusal> {
+        let result = self.invoke(object.partition, Form::Turn, invoke.clone())?.await;
+        object.signal.doubt_replica(self.0.cluster.watched().tick());
+        result.unwrap_or(Err(Refusal::ShuttingDown))
+    }
+}
+
+fn bounded(outcome: Outcome) -> Outcome {
+    match outcome.encoded_len() {
+        ..=WATCHED_BYTES_MAX => outcome,
+        bytes => {
+            let text = format!("the result has {bytes} bytes, more than the limit of {WATCHED_BYTES_MAX} for a watch");
+            Outcome::failure(Failure::coded(413, TOO_LARGE, text))
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Reports the objects that applied entries have changed, on leaders and followers alike.
+
+use abide_model::id::ObjectId;
+use abide_model::table::{Objects, Table as _};
+use abide_model::view::Write;
+use abide_storage::StateStore;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Partition;
+
+/// Identifies an object in reports of changes. A collision only causes a needless report.
+#[must_use]
+pub fn object_hash(object: &ObjectId) -> u64 {
+    xxh3_64(&Objects::encode_key(object))
+}
+
+/// Every change of state gives the object's row a new version, or removes it.
+pub(super) fn record(changed: &mut Vec<u64>, writes: &[Write]) {
+    changed.extend(
+        writes.iter().filter(|write| write.key.first() == Some(&Objects::TAG)).map(|write| xxh3_64(&write.key)),
+    );
+}
+
+impl<S: StateStore> Partition<S> {
+    /// Starts or stops the collection of changes.
+    pub fn collect_changes(&mut self, is_on: bool) {
+        if self.changed.is_some() != is_on {
+            self.changed = is_on.then(Vec::new);
+        }
+    }
+
+    /// Returns the [`object_hash`] of each object that may have changed since the last call.
+    pub fn take_changes(&mut self) -> Vec<u64> {
+        self.changed.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Makes a leader report each commit to its followers at once. By default they learn of it with the next entry or heartbeat.
+    pub fn announce_commits(&mut self, is_on: bool) {
+        self.raft.skip_bcast_commit(!is_on);
+    }
+}

@@ -1,0 +1,174 @@
+//! Views of one object's collections, for the thread that runs its handlers.
+//!
+//! Each layer keeps a second copy of its rows of [`Entries`] in a persistent map per object. A view shares those maps, so its cost
+//! does not depend on the number of entries.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use abide_model::collection::{CollectionId, EntryView, EntryVisitor, object_prefix, row_key, scan_layered};
+use abide_model::id::ObjectId;
+use abide_model::view::ReadError;
+use bytes::Bytes;
+use rpds::RedBlackTreeMapSync;
+
+use super::generation::join;
+use super::{Overlay, read_error, with_prefix};
+use crate::{StateSnapshot, StateStore, StorageError};
+
+type WrittenEntries = RedBlackTreeMapSync<Box<[u8]>, Option<Bytes>>;
+
+/// The rows of [`abide_model::table::Entries`] in one layer, by object.
+#[derive(Debug, Default)]
+pub(super) struct EntryWrites(BTreeMap<Box<[u8]>, WrittenEntries>);
+
+impl EntryWrites {
+    /// Returns whether the key is new.
+    pub(super) fn apply(&mut self, key: &[u8], value: Option<Bytes>) -> bool {
+        let object = object_prefix(key);
+        if !self.0.contains_key(object) {
+            self.0.insert(object.into(), WrittenEntries::new_sync());
+        }
+        self.0.get_mut(object).is_some_and(|written| {
+            let before = written.size();
+            written.insert_mut(key.into(), value);
+            written.size() > before
+        })
+    }
+}
+
+enum EntryBase<S> {
+    Pinned(Box<dyn StateSnapshot>),
+    Live(Arc<S>),
+}
+
+struct ObjectEntries<S> {
+    prefix: [u8; 2],
+    /// Newest first.
+    layers: Vec<WrittenEntries>,
+    base: EntryBase<S>,
+}
+
+impl<S: StateStore> Overlay<S> {
+    /// Returns the current entries of `object`. Drop the view soon, because it keeps overwritten rows on disk.
+    ///
+    /// # Errors
+    /// [`ReadError`] when the store has failed.
+    pub fn entries(&self, object: &ObjectId) -> Result<Box<dyn EntryView>, ReadError> {
+        Ok(self.entries_over(object, EntryBase::Pinned(self.base.snapshot().map_err(read_error)?)))
+    }
+
+    /// Like [`Overlay::entries`], but the view may live for long, and it may also show later writes.
+    #[must_use]
+    pub fn live_entries(&self, object: &ObjectId) -> Box<dyn EntryView> {
+        self.entries_over(object, EntryBase::Live(Arc::clone(&self.base)))
+    }
+
+    fn entries_over(&self, object: &ObjectId, base: EntryBase<S>) -> Box<dyn EntryView> {
+        let key = row_key(object, CollectionId::default(), &[]);
+        let layers = self.layers().into_iter().flatten().filter_map(|layer| layer.entries.0.get(object_prefix(&key)));
+        Box::new(ObjectEntries { prefix: self.prefix, layers: layers.cloned().collect(), base })
+    }
+}
+
+impl<S: StateStore> ObjectEntries<S> {
+    fn scan_from(
+        &self,
+        layer: usize,
+        (from, to): (&[u8], &[u8]),
+        backward: bool,
+        visit: &mut EntryVisitor<'_>,
+    ) -> Result<(), StorageError> {
+        if let Some(written) = self.layers.get(layer) {
+            let upper = written.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+            return scan_layered(upper, backward, visit, |visit| {
+                self.scan_from(layer + 1, (from, to), backward, visit)
+            });
+        }
+        let (from, to) = (join(self.prefix, from), join(self.prefix, to));
+        let visit: &mut EntryVisitor<'_> = &mut |key, value| visit(&key[self.prefix.len()..], value);
+        let scan = |base: &dyn StateSnapshot, visit: &mut EntryVisitor<'_>| match backward {
+            true => base.scan_backward(&from, &to, visit),
+            false => base.scan(&from, &to, visit),
+        };
+        match &self.base {
+            EntryBase::Pinned(snapshot) => scan(snapshot.as_ref(), visit),
+            EntryBase::Live(store) => scan(store.snapshot()?.as_ref(), visit),
+        }
+    }
+}
+
+impl<S: StateStore> EntryView for ObjectEntries<S> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        if let Some(value) = self.layers.iter().find_map(|written| written.get(key)) {
+            return Ok(value.clone());
+        }
+        let read = |key: &[u8]| match &self.base {
+            EntryBase::Pinned(snapshot) => snapshot.get(key),
+            EntryBase::Live(store) => store.get(key),
+        };
+        with_prefix(self.prefix, key, read).map_err(read_error)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], backward: bool, visit: &mut EntryVisitor<'_>) -> Result<(), ReadError> {
+        if from >= to { Ok(()) } else { self.scan_from(0, (from, to), backward, visit).map_err(read_error) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::ControlFlow;
+
+    use abide_model::view::{Write, WriteOp};
+
+    use super::*;
+    use crate::MemState;
+
+    fn object() -> ObjectId {
+        ObjectId { service: "Ledger".into(), key: "a".into() }
+    }
+
+    fn write(overlay: &mut Overlay<MemState>, key: u8, value: Option<u8>) {
+        let op = value.map_or(WriteOp::Delete, |value| WriteOp::Put(vec![value].into()));
+        overlay.apply(vec![Write { key: row_key(&object(), CollectionId::default(), &[key]), op }]);
+    }
+
+    fn checkpoint(overlay: &mut Overlay<MemState>) {
+        let writes = overlay.freeze().unwrap().writes();
+        overlay.base().write(writes).unwrap();
+        overlay.checkpointed();
+    }
+
+    fn values(view: &dyn EntryView, backward: bool) -> Vec<u8> {
+        let [from, to] = [0, 0xFF].map(|key| row_key(&object(), CollectionId::default(), &[key]));
+        let mut seen = Vec::new();
+        view.scan(&from, &to, backward, &mut |_, value| {
+            seen.push(value[0]);
+            ControlFlow::Continue(())
+        })
+        .unwrap();
+        seen
+    }
+
+    #[test]
+    fn entries_after_later_writes_and_checkpoints_are_unchanged() {
+        let mut overlay = Overlay::new(0, Arc::new(MemState::new()));
+        (1..=3).for_each(|key| write(&mut overlay, key, Some(key)));
+        checkpoint(&mut overlay);
+        write(&mut overlay, 2, None);
+        write(&mut overlay, 4, Some(4));
+        let frozen = overlay.freeze().unwrap();
+        write(&mut overlay, 4, Some(40));
+        let view = overlay.entries(&object()).unwrap();
+
+        overlay.base().write(frozen.writes()).unwrap();
+        overlay.checkpointed();
+        write(&mut overlay, 1, None);
+        write(&mut overlay, 5, Some(5));
+        checkpoint(&mut overlay);
+        assert_eq!(values(view.as_ref(), false), [1, 3, 40]);
+        assert_eq!(values(view.as_ref(), true), [40, 3, 1]);
+        assert_eq!(values(overlay.live_entries(&object()).as_ref(), false), [3, 40, 5]);
+    }
+}

@@ -1,0 +1,231 @@
+//! Responses that stay open: their body, their limit, and the checks that end them.
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use abide_access::Authenticator;
+use abide_api::Identity;
+use abide_engine::health::Health;
+use abide_engine::shutdown::Stop;
+use abide_sdk::client::BoxStream;
+use bytes::{BufMut as _, Bytes, BytesMut};
+use futures_util::{Stream, StreamExt as _};
+use http::request::Parts;
+use http::{HeaderValue, Request, Response, header};
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::Full;
+use tokio::time::{Instant, sleep_until};
+use tower_service::Service;
+
+use super::access::IngressCaller;
+use super::answer::BufferedResponse;
+use super::error::IngressError;
+use super::{Ingress, IngressState};
+use crate::listener::OpenResponse;
+use crate::shares::Reservation;
+
+pub(super) const EVENT_STREAM: &str = "text/event-stream";
+/// A comment, which keeps proxies from closing a silent connection.
+pub(super) const KEEP_ALIVE: Bytes = Bytes::from_static(b":\n\n");
+pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// Minimum time between two events for one client, so that a busy object cannot saturate the listener.
+const EVENT_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// Time between two checks of an idle client's token.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Marks a request whose response must have a complete body.
+#[derive(Clone, Copy)]
+pub(super) struct BufferedOnly;
+
+/// Like [`Ingress`], and also serves the responses that stay open: watches, and streams with `live=sse`.
+#[derive(Clone)]
+pub struct LiveIngress(Ingress);
+
+impl Ingress {
+    /// Returns a service that can also serve watches. Their responses need another type of body.
+    #[must_use]
+    pub fn live(self) -> LiveIngress {
+        LiveIngress(self)
+    }
+}
+
+impl<B> Service<Request<B>> for LiveIngress
+where
+    B: Body<Data = Bytes> + Send + 'static,
+    B::Error: std::fmt::Display,
+{
+    type Response = Response<LiveBody>;
+    type Error = Infallible;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let answer = self.0.answer_mounted(request);
+        Box::pin(async move { Ok(with_events(answer.await)) })
+    }
+}
+
+/// The body of a response of [`LiveIngress`].
+pub struct LiveBody {
+    complete: Full<Bytes>,
+    events: Option<BoxStream<Bytes>>,
+}
+
+impl Body for LiveBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        match &mut self.events {
+            Some(events) => events.poll_next_unpin(cx).map(|event| event.map(|event| Ok(Frame::data(event)))),
+            None => Pin::new(&mut self.complete).poll_frame(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.events.is_none() && self.complete.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        if self.events.is_some() { SizeHint::new() } else { self.complete.size_hint() }
+    }
+}
+
+/// Carries the events of a response as an extension, so that all routes have one type of response.
+#[derive(Clone)]
+struct PendingEvents(Arc<Mutex<Option<BoxStream<Bytes>>>>);
+
+/// Returns a response with a body of server-sent `events`.
+pub(super) fn respond(events: impl Stream<Item = Bytes> + Send + 'static) -> BufferedResponse {
+    let (mut answer, open) = (BufferedResponse::default(), OpenResponse::default());
+    answer.extensions_mut().insert(open.clone());
+    let events = events.fuse().inspect(move |_| {
+        let _held_by_the_body = &open;
+    });
+    answer.extensions_mut().insert(PendingEvents(Arc::new(Mutex::new(Some(Box::pin(events))))));
+    let headers = answer.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // nginx would otherwise hold events back.
+    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    answer
+}
+
+pub(super) fn with_events(mut answer: BufferedResponse) -> Response<LiveBody> {
+    let pending = answer.extensions_mut().remove::<PendingEvents>();
+    let events = pending.and_then(|pending| pending.0.lock().unwrap_or_else(PoisonError::into_inner).take());
+    answer.map(|complete| LiveBody { complete, events })
+}
+
+/// Appends an event. `fields` are complete lines, such as `event: failure\n`.
+pub(super) fn put_event(out: &mut BytesMut, fields: &str, data: &[u8]) {
+    out.reserve(fields.len() + data.len() + 8);
+    out.put_slice(fields.as_bytes());
+    for line in data.split(|byte| matches!(byte, b'\n' | b'\r')) {
+        out.put_slice(b"data: ");
+        out.put_slice(line);
+        out.put_u8(b'\n');
+    }
+    out.put_u8(b'\n');
+}
+
+/// A client that waits for events.
+pub(super) struct LiveClient {
+    _slot: Reservation,
+    authenticator: Authenticator,
+    credential: Option<String>,
+    identity: Option<Arc<Identity>>,
+    stopping: Stop,
+    health: Health,
+    last_event: Option<Instant>,
+}
+
+pub(super) enum Waited<T> {
+    Ready(T),
+    TimedOut,
+    /// The node is stopping, or the client's token is no longer valid.
+    Ended,
+}
+
+impl IngressState {
+    pub(super) fn live_client(
+        &self,
+        client: IpAddr,
+        head: &Parts,
+        caller: &IngressCaller,
+    ) -> Result<LiveClient, IngressError> {
+        let mut slot = self.watcher_slots.reservation(client);
+        if !slot.grow(1) {
+            return Err(IngressError::TooManyWatchers);
+        }
+        Ok(LiveClient {
+            _slot: slot,
+            authenticator: self.authenticator.clone(),
+            credential: abide_access::bearer(&head.headers).map(str::to_owned),
+            identity: if let IngressCaller::Verified(identity) = caller { Some(Arc::clone(identity)) } else { None },
+            stopping: self.stopping.clone(),
+            health: self.health.clone(),
+            last_event: None,
+        })
+    }
+}
+
+impl LiveClient {
+    /// Waits for `event` for up to `limit`.
+    pub(super) async fn wait<T>(&mut self, limit: Duration, event: impl Future<Output = T>) -> Waited<T> {
+        let (now, earliest) = (Instant::now(), self.last_event.map(|last| last + EVENT_INTERVAL_MIN));
+        let until = now + limit;
+        let mut event = pin!(async {
+            if let Some(earliest) = earliest.filter(|earliest| *earliest > now) {
+                sleep_until(earliest).await;
+            }
+            event.await
+        });
+        loop {
+            let check =
+                if self.authenticator.is_required() { until.min(Instant::now() + CHECK_INTERVAL) } else { until };
+            let ready = tokio::select! {
+                biased;
+                () = self.stopping.requested() => return Waited::Ended,
+                ready = &mut event => Some(ready),
+                () = self.health.removed() => return Waited::Ended,
+                () = sleep_until(check) => None,
+            };
+            if self.authenticator.is_required() && !Box::pin(self.is_still_valid()).await {
+                return Waited::Ended;
+            }
+            if let Some(ready) = ready {
+                self.last_event = Some(Instant::now());
+                return Waited::Ready(ready);
+            }
+            if check == until {
+                return Waited::TimedOut;
+            }
+        }
+    }
+
+    /// A changed identity ends the response too, because the permissions were checked for the old one.
+    async fn is_still_valid(&self) -> bool {
+        let verified = self.authenticator.authenticate(self.credential.as_deref()).await;
+        verified.is_ok_and(|identity| identity.is_none() || identity == self.identity)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn put_event_with_line_breaks_cannot_end_the_event() {
+        let mut out = BytesMut::new();
+        put_event(&mut out, "event: data\n", b"[1,\n\nevent: x\r2]");
+        assert_eq!(&out[..], b"event: data\ndata: [1,\ndata: \ndata: event: x\ndata: 2]\n\n");
+    }
+}

@@ -1,0 +1,131 @@
+//! Serves the results of a read handler as server-sent events.
+
+use abide_engine::delay;
+use abide_engine::engine::Subscription;
+use abide_engine::request::{EngineError, InvokeRequest};
+use abide_model::command::{Outcome, OutcomeKind};
+use abide_model::protocol::Header;
+use bytes::{Bytes, BytesMut};
+use futures_util::{StreamExt as _, stream};
+use http::request::Parts;
+use http::{Method, header};
+
+use super::answer::{self, BufferedResponse};
+use super::directory::PublicHandler;
+use super::error::IngressError;
+use super::live::{self, BufferedOnly, EVENT_STREAM, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
+use super::{IngressState, request};
+
+/// The query parameter for the argument, because a browser's `EventSource` sends no body.
+const ARGUMENT: &str = "argument";
+
+/// Headers that describe the browser, the connection or the single request. Watches that differ only in them are equal.
+const IGNORED_HEADERS: [&str; 18] = [
+    "accept",
+    "accept-encoding",
+    "cache-control",
+    "content-length",
+    "content-type",
+    "dnt",
+    "forwarded",
+    "if-none-match",
+    "last-event-id",
+    "pragma",
+    "priority",
+    "referer",
+    "te",
+    "traceparent",
+    "tracestate",
+    "user-agent",
+    "x-real-ip",
+    "x-request-id",
+];
+const IGNORED_PREFIXES: [&str; 2] = ["sec-", "x-forwarded-"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ResponseMode {
+    Single,
+    Watch,
+    Stream,
+}
+
+impl ResponseMode {
+    /// A client that also accepts JSON gets JSON, and so does a client of a handler that cannot be watched.
+    pub(super) fn of(head: &Parts, handler: &PublicHandler, send: bool) -> Self {
+        if send || !(handler.reads || head.method == Method::GET) {
+            return Self::Single;
+        }
+        let accepts = |wanted: &str| {
+            let ranges = head
+                .headers
+                .get_all(header::ACCEPT)
+                .iter()
+                .flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+            let mut types = ranges.filter_map(|range| range.split(|byte| *byte == b';').next());
+            types.any(|media_type| media_type.trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
+        };
+        let wants_events =
+            accepts(EVENT_STREAM) && !accepts("application/json") && head.extensions.get::<BufferedOnly>().is_none();
+        let is_explicit = wants_events && delay::parameter(head.uri.query().unwrap_or_default(), ARGUMENT).is_some();
+        if handler.is_stream && head.method != Method::POST && !is_explicit {
+            Self::Stream
+        } else if is_explicit || wants_events && handler.reads {
+            Self::Watch
+        } else {
+            Self::Single
+        }
+    }
+}
+
+pub(super) fn remove_ignored(headers: &mut Vec<Header>) {
+    headers.retain(|Header { key, .. }| {
+        !IGNORED_HEADERS.contains(&key.as_str()) && !IGNORED_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+    });
+}
+
+impl IngressState {
+    pub(super) async fn watch(
+        &self,
+        client: LiveClient,
+        head: &Parts,
+        mut invoke: InvokeRequest,
+    ) -> Result<BufferedResponse, IngressError> {
+        if let Some(argument) = delay::parameter(head.uri.query().unwrap_or_default(), ARGUMENT) {
+            if !invoke.input.is_empty() {
+                return Err(
+                    EngineError::Invalid { reason: format!("`{ARGUMENT}` and a body exclude each other") }.into()
+                );
+            }
+            invoke.input = request::json(argument.into_owned().into())?;
+        }
+        remove_ignored(&mut invoke.headers);
+        let mut subscription = self.engine.watch(invoke)?;
+        // A refusal of the first evaluation can still get its own status.
+        let first = event(&subscription.next().await.map_err(EngineError::from)?);
+        Ok(live::respond(stream::iter([first]).chain(stream::unfold((client, subscription), next))))
+    }
+}
+
+async fn next(
+    (mut client, mut subscription): (LiveClient, Subscription),
+) -> Option<(Bytes, (LiveClient, Subscription))> {
+    let bytes = match client.wait(KEEP_ALIVE_INTERVAL, subscription.next()).await {
+        Waited::Ready(outcome) => event(&outcome.ok()?),
+        Waited::TimedOut => KEEP_ALIVE,
+        Waited::Ended => return None,
+    };
+    Some((bytes, (client, subscription)))
+}
+
+fn event(outcome: &Outcome) -> Bytes {
+    let mut out = BytesMut::new();
+    match &outcome.kind {
+        // Browsers use the name `error` for broken connections.
+        Some(OutcomeKind::Failure(failure)) => {
+            live::put_event(&mut out, "event: failure\n", &answer::failure_json(failure))
+        }
+        Some(OutcomeKind::Success(value)) if !value.is_empty() => live::put_event(&mut out, "", value),
+        _ => live::put_event(&mut out, "", b"null"),
+    }
+    out.freeze()
+}

@@ -1,0 +1,121 @@
+//! Journals a flow's reads and writes of collections.
+//!
+//! A read enters the journal before every command that is not emitted yet, so a journaled command never depends on a read that is
+//! missing. Replay matches reads among themselves, in order.
+
+use std::collections::VecDeque;
+
+use abide_model::collection::{
+    CollectionChange, CollectionId, EntryAnswer, EntryQuery, QueryKind, ReadEntries, WriteEntries,
+};
+use abide_model::command::Next;
+use abide_model::protocol::{Code, Failure, RawMessage};
+
+use super::Replay;
+use crate::attempt::compare;
+use crate::collection::handle::{CollectionHandle, take_changes};
+use crate::collection::source::EntrySource;
+use crate::random::Random;
+use crate::service::Fields;
+use crate::state::capture::StateReport;
+
+#[derive(Default)]
+pub(super) struct FlowEntries {
+    /// Includes every journaled write, so replayed writes are not applied again.
+    pub(super) source: Option<EntrySource>,
+    /// Journaled reads that the code has not repeated yet, with their indices.
+    pub(super) recorded: VecDeque<(u32, RawMessage)>,
+    /// The number of reads so far.
+    reads: u64,
+}
+
+impl Replay {
+    pub(in crate::attempt) fn set_source(&mut self, source: Option<EntrySource>) {
+        self.entries.source = source;
+    }
+
+    /// Returns the recorded answer, or reads and journals it. After a failure, every answer is empty.
+    pub(crate) fn read_entries(&mut self, query: EntryQuery) -> EntryAnswer {
+        self.entries.reads += 1;
+        if self.failure.is_some() {
+            return EntryAnswer::default();
+        }
+        let answer = match self.entries.recorded.pop_front() {
+            Some((index, recorded)) => self.replay_read(index, &recorded, &query),
+            None => self.journal_read(query),
+        };
+        answer.map_err(|failure| self.fail(failure, None)).unwrap_or_default()
+    }
+
+    fn replay_read(&self, index: u32, recorded: &RawMessage, query: &EntryQuery) -> Result<EntryAnswer, Failure> {
+        let whole = self.unloaded.whole(index, recorded).map_err(|reason| compare::unreadable(index, &reason))?;
+        let read: ReadEntries = whole.decode().map_err(|error| compare::unreadable(index, &error.to_string()))?;
+        // The size of a page may differ between builds, and the answer states where it ends.
+        let is_same = EntryQuery { limit: query.limit, ..read.query } == *query;
+        if is_same { Ok(read.answer) } else { Err(compare::reads_instead(index, &whole)) }
+    }
+
+    fn journal_read(&mut self, query: EntryQuery) -> Result<EntryAnswer, Failure> {
+        if let Some((index, recorded)) = self.remaining.front()
+            && let Some(failure) =
+                self.unloaded.check(*index, recorded, |whole| Some(compare::reads_instead(*index, whole)))
+        {
+            return Err(failure);
+        }
+        let answer = match (query.kind(), &self.entries.source) {
+            (QueryKind::Create, _) => {
+                let nonce = Random::new(self.id.seed().wrapping_add(self.entries.reads)).u64();
+                EntryAnswer { id: Some(CollectionId { created_at: self.now().0, nonce }), ..EntryAnswer::default() }
+            }
+            (_, Some(source)) => source.answer(&query).map_err(|error| Failure::new(500, error.to_string()))?,
+            (_, None) => EntryAnswer::default(),
+        };
+        self.introduce();
+        let read = ReadEntries { query, answer };
+        self.out.push(RawMessage::new(Code::READ_ENTRIES, &read));
+        Ok(read.answer)
+    }
+
+    /// Emits or replays the changes of `collections`, and updates their values in `fields`. They precede the changes of the fields.
+    pub(super) fn write_entries(&mut self, collections: &[CollectionHandle], fields: &mut Fields) {
+        let mut source = self.entries.source.clone();
+        let create = || self.read_entries(EntryQuery::default()).id.unwrap_or_default();
+        let taken = take_changes(collections, fields, &mut source, create);
+        self.entries.source = source;
+        let write = match taken {
+            Ok(changes) if changes.is_empty() || self.failure.is_some() => return,
+            Ok(changes) => WriteEntries { changes },
+            // A retry would make the same changes.
+            Err(failure) => return self.fail(failure, Some(Next::Fail(true))),
+        };
+        match self.remaining.pop_front() {
+            None => self.emit_entries(Code::WRITE_ENTRIES, &write),
+            Some((index, recorded)) => {
+                let issued = RawMessage::new(Code::WRITE_ENTRIES, &write);
+                if let Some(failure) = self.unloaded.difference(index, &recorded, &issued, &self.sets) {
+                    self.fail(failure, None);
+                }
+            }
+        }
+    }
+
+    /// Saves one collection without the other fields.
+    pub(crate) fn save_collection(&mut self, collection: &CollectionHandle) {
+        let mut report = StateReport::default();
+        report.collections.push(collection.clone());
+        let seen_report = std::mem::take(&mut self.seen_report);
+        self.stage_state(Ok((self.seen.clone(), report)));
+        self.seen_report = seen_report;
+        self.settle();
+    }
+
+    /// Emits the output of a running step.
+    pub(crate) fn stream(&mut self, change: CollectionChange) {
+        self.emit_entries(Code::STEP_OUTPUT, &WriteEntries { changes: vec![change] });
+    }
+
+    fn emit_entries(&mut self, code: Code, write: &WriteEntries) {
+        self.entries.source.get_or_insert_default().apply(&write.changes);
+        self.out.push(RawMessage::new(code, write));
+    }
+}

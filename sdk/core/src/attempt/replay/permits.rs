@@ -1,0 +1,64 @@
+//! The permits of steps with limits. They are not journaled and never reach the code, so they cannot affect a replay.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use abide_model::limits::{LIMITS_PER_STEP_MAX, PERMITS_PER_INVOCATION_MAX};
+use abide_model::permit::{LimitSpec, PermitRequest, StepRelease};
+use abide_model::protocol::{Code, RawMessage};
+
+use super::{OpId, Replay};
+
+/// Maximum steps of one flow that hold or await permits. Further ones wait in the attempt. Half of the limit is left for
+/// [`crate::Flow::acquire`].
+const CLAIMING_STEPS_MAX: usize = PERMITS_PER_INVOCATION_MAX / LIMITS_PER_STEP_MAX / 2;
+
+#[derive(Default)]
+pub(super) struct StepPermits {
+    /// The index of the last requested limit of each step, by completion id.
+    requested: BTreeMap<u32, u32>,
+    /// Completion ids and indices of limits. A grant may precede its request, because claims outlast a suspension.
+    granted: BTreeSet<(u32, u32)>,
+    /// Messages for the next flush. They are apart from `out`, so that one request does not delay the next.
+    pub(super) outgoing: Vec<RawMessage>,
+}
+
+impl Replay {
+    /// Like [`Replay::may_run`], but first requests a permit of each limit, one after another. Returns `None` if the step will not run.
+    pub(crate) fn may_run_limited(&mut self, op: OpId, completion: u32, limits: &[LimitSpec]) -> Option<bool> {
+        if self.failure.is_some() || self.has_known_result(op) {
+            return None;
+        }
+        let missing = (0..).zip(limits).find(|(index, _)| !self.permits.granted.contains(&(completion, *index)));
+        let Some((index, limit)) = missing else { return Some(self.may_run(op)) };
+        let waits = match self.permits.requested.get(&completion) {
+            Some(requested) => *requested == index,
+            None => self.permits.requested.len() >= CLAIMING_STEPS_MAX,
+        };
+        if !waits && self.starting && self.is_quiet() {
+            self.permits.requested.insert(completion, index);
+            let request = PermitRequest { completion, index, limit: limit.clone() };
+            self.permits.outgoing.push(RawMessage::new(Code::STEP_PERMIT, &request));
+        } else {
+            self.step_blocked |= !waits;
+        }
+        Some(false)
+    }
+
+    pub(super) fn step_permitted(&mut self, message: &RawMessage) {
+        if let Ok(PermitRequest { completion, index, .. }) = message.decode() {
+            self.permits.granted.insert((completion, index));
+            self.wake_steps();
+        }
+    }
+
+    pub(crate) fn release_step(&mut self, completion: u32, rates_only: bool) {
+        self.permits.outgoing.push(RawMessage::new(Code::STEP_RELEASE, &StepRelease { completion, rates_only }));
+        if rates_only {
+            return;
+        }
+        // A step that waits in the attempt may request its permits now.
+        self.step_blocked |= self.permits.requested.len() >= CLAIMING_STEPS_MAX;
+        self.permits.requested.remove(&completion);
+        self.permits.granted.retain(|(granted, _)| *granted != completion);
+    }
+}

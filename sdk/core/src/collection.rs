@@ -1,0 +1,16 @@
+//! Durable collections, whose entries are stored one by one and read on demand.
+//!
+//! A read passes three layers: the changes since the last save (`handle`), the saved changes of this activation or attempt (`source`),
+//! and the rows as of its load. A flow journals the answers of the last two, so a replay needs neither.
+
+mod cursor;
+pub(crate) mod handle;
+pub(crate) mod key;
+mod log;
+mod map;
+pub(crate) mod page;
+pub(crate) mod source;
+
+pub use log::Log;
+pub use map::Map;
+pub use page::LogPage;

@@ -1,0 +1,220 @@
+//! The durable ordered map.
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::{Bound, RangeBounds};
+
+use abide_model::collection::KEY_END;
+use bytes::Bytes;
+use serde::de::{DeserializeOwned, Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
+
+use super::cursor::{EntryCursor, key_after};
+use super::handle::{CollectionHandle, decode, misfit};
+use super::key;
+
+/// An ordered map that stores each entry in a row of its own, for use as a field of an object or workflow.
+///
+/// A handler reads only the entries that it uses and writes only those that it changes, so its cost does not grow with the map.
+/// Changes commit with the other fields, and an error drops them.
+///
+/// ```
+/// # extern crate abide_sdk as abide;
+/// use abide::Map;
+/// use abide::prelude::*;
+///
+/// #[object]
+/// struct Ledger {
+///     balances: Map<String, i64>,
+/// }
+///
+/// #[handlers]
+/// impl Ledger {
+///     fn credit(&mut self, _cx: &mut Turn, (account, amount): (String, i64)) -> i64 {
+///         let balance = self.balances.get(&account).unwrap_or(0) + amount;
+///         self.balances.insert(account, balance);
+///         balance
+///     }
+///
+///     fn page(&self, _cx: &Read, from: String) -> Vec<(String, i64)> {
+///         self.balances.range(from..).take(100).collect()
+///     }
+/// }
+/// # fn main() {}
+/// ```
+///
+/// Keys are strings, integers, booleans, or tuples and newtypes of them. They sort by their JSON: integers by value, strings by bytes
+/// and tuples by element. A unit enum therefore sorts by the names of its variants.
+///
+/// A field that was stored as a `BTreeMap` or `HashMap` converts with its first change. A flow journals every read, so scan large ranges
+/// in turns. A shared flow may see newer entries after a wait.
+///
+/// A key may have 1 KiB and a value 1 MiB. One turn, or a flow between two awaits, may change 10,000 entries. Exceeding a limit fails the
+/// invocation with 413, and so does a key or value that does not encode, with 500.
+///
+/// # Panics
+/// The methods panic if a stored entry does not fit `K` or `V`.
+pub struct Map<K, V> {
+    handle: CollectionHandle,
+    types: PhantomData<fn() -> (K, V)>,
+}
+
+impl<K, V> Map<K, V> {
+    /// Creates an empty map.
+    #[must_use]
+    pub fn new() -> Self {
+        Self { handle: CollectionHandle::new(false), types: PhantomData }
+    }
+
+    /// Returns the number of entries without reading them.
+    #[must_use]
+    pub fn len(&self) -> u64 {
+        self.handle.lock().head().len
+    }
+
+    /// Returns whether the map has no entries.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Removes all entries. This counts as one change, and the rows are deleted in the background.
+    pub fn clear(&mut self) {
+        self.handle.lock().clear();
+    }
+}
+
+impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V> {
+    /// Returns a copy of the value. Call [`Map::insert`] to store a changed one.
+    #[must_use]
+    pub fn get<Q: Serialize + ?Sized>(&self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        self.stored(key).map(|value| decode(&value))
+    }
+
+    /// Returns whether the map has an entry for `key`.
+    #[must_use]
+    pub fn contains_key<Q: Serialize + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.stored(key).is_some()
+    }
+
+    /// Sets the value of `key`, and returns the previous one.
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+        let (key, value) = (self.handle.check(key::encode(&key))?, self.handle.encode(&value)?);
+        let old = self.handle.lock().replace(key, Some(value));
+        old.map(|old| decode(&old))
+    }
+
+    /// Removes an entry, and returns its value.
+    pub fn remove<Q: Serialize + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        let key = key::encode(key).ok()?;
+        let old = self.handle.lock().replace(key, None);
+        old.map(|old| decode(&old))
+    }
+
+    /// Iterates over a range of keys in order, reading entries as it goes. Use `rev` to start at the end.
+    ///
+    /// # Panics
+    /// Panics if a bound is not a valid key.
+    pub fn range<Q, R>(&self, range: R) -> impl DoubleEndedIterator<Item = (K, V)> + use<'_, K, V, Q, R>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+        R: RangeBounds<Q>,
+    {
+        let encode = |key: &Q| key::encode(key).unwrap_or_else(|reason| panic!("the bound of a range: {reason}"));
+        let from = match range.start_bound() {
+            Bound::Included(key) => encode(key),
+            Bound::Excluded(key) => key_after(&encode(key)),
+            Bound::Unbounded => Bytes::new(),
+        };
+        let to = match range.end_bound() {
+            Bound::Included(key) => key_after(&encode(key)),
+            Bound::Excluded(key) => encode(key),
+            Bound::Unbounded => Bytes::from_static(KEY_END),
+        };
+        EntryCursor::new(&self.handle, from, to).map(|(key, value)| {
+            let key = serde_json::from_value(key::decode(&key).unwrap_or_default());
+            (key.unwrap_or_else(|error| misfit::<K>(&error)), decode(&value))
+        })
+    }
+
+    /// Iterates over all entries, like [`Map::range`].
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (K, V)> {
+        self.range::<K, _>(..)
+    }
+
+    fn stored<Q: Serialize + ?Sized>(&self, key: &Q) -> Option<Bytes> {
+        let key = key::encode(key).ok()?;
+        self.handle.lock().get(&key)
+    }
+}
+
+impl<K, V> Default for Map<K, V> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// Shows no entries, because a read would change the journal of a flow.
+impl<K, V> fmt::Debug for Map<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Map").finish_non_exhaustive()
+    }
+}
+
+impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Extend<(K, V)> for Map<K, V> {
+    fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, entries: I) {
+        for (key, value) in entries {
+            self.insert(key, value);
+        }
+    }
+}
+
+/// Fails unless the map is saved as a field of its object.
+impl<K, V> Serialize for Map<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.handle.save(serializer)
+    }
+}
+
+impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Deserialize<'de> for Map<K, V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let convert = |json: &str| {
+            let entries = serde_json::Deserializer::from_str(json).deserialize_map(PlainMap::<K, V>(PhantomData));
+            entries.map_err(|error| error.to_string())
+        };
+        Ok(Self { handle: CollectionHandle::load(deserializer, false, convert)?, types: PhantomData })
+    }
+}
+
+/// Reads a stored `BTreeMap` or `HashMap`.
+struct PlainMap<K, V>(PhantomData<(K, V)>);
+
+impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Visitor<'de> for PlainMap<K, V> {
+    type Value = Vec<(Bytes, Bytes)>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut entries = Vec::new();
+        while let Some((key, value)) = map.next_entry::<K, &RawValue>()? {
+            serde_json::from_str::<V>(value.get()).map_err(A::Error::custom)?;
+            entries
+                .push((key::encode(&key).map_err(A::Error::custom)?, Bytes::copy_from_slice(value.get().as_bytes())));
+        }
+        Ok(entries)
+    }
+}

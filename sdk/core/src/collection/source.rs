@@ -1,0 +1,146 @@
+//! The saved entries of one object: its rows as of the load, and the changes that were proposed since.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use abide_model::collection::{
+    CollectionChange, CollectionHead, CollectionId, EntryAnswer, EntryChange, EntryQuery, EntryVisitor, QueryKind,
+    StoredCollections, scan_layered,
+};
+use abide_model::view::ReadError;
+use bytes::Bytes;
+
+/// A page ends after the entry that reaches this size, in bytes.
+const PAGE_BYTES_SOFT_MAX: usize = 256 << 10;
+/// Approximate memory of a change without its key and value, in bytes.
+const CHANGE_OVERHEAD_BYTES: usize = 128;
+
+thread_local! {
+    /// The source for the collections that this thread is deserializing.
+    static LOADING: RefCell<Option<EntrySource>> = const { RefCell::new(None) };
+}
+
+/// Clones share the entries.
+#[derive(Clone, Default)]
+pub struct EntrySource(Arc<Mutex<SavedEntries>>);
+
+#[derive(Default)]
+struct SavedEntries {
+    stored: Option<StoredCollections>,
+    written: BTreeMap<CollectionId, WrittenCollection>,
+    written_bytes: usize,
+}
+
+#[derive(Default)]
+struct WrittenCollection {
+    head: CollectionHead,
+    entries: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+/// Restores the previous source, also when user code panics.
+struct LoadingGuard(Option<EntrySource>);
+
+impl Drop for LoadingGuard {
+    fn drop(&mut self) {
+        LOADING.set(self.0.take());
+    }
+}
+
+impl EntrySource {
+    /// Creates the source of an object that has stored collections.
+    #[must_use]
+    pub fn new(stored: StoredCollections) -> Self {
+        Self(Arc::new(Mutex::new(SavedEntries { stored: Some(stored), ..SavedEntries::default() })))
+    }
+
+    /// Runs `load`, and connects the collections that it deserializes to `source`.
+    pub fn attach<T>(source: Option<&Self>, load: impl FnOnce() -> T) -> T {
+        let _guard = source.map(|source| LoadingGuard(LOADING.replace(Some(source.clone()))));
+        load()
+    }
+
+    pub(super) fn loading() -> Option<Self> {
+        LOADING.with_borrow(Clone::clone)
+    }
+
+    /// Makes proposed changes visible to later reads.
+    pub fn apply(&self, changes: &[CollectionChange]) {
+        let mut saved = self.lock();
+        for change in changes {
+            let size = |entry: &EntryChange| entry.key.len() + entry.value.as_ref().map_or(0, Bytes::len);
+            saved.written_bytes += change.entries.iter().map(size).sum::<usize>();
+            saved.written_bytes += (1 + change.entries.len()) * CHANGE_OVERHEAD_BYTES;
+            if change.removed {
+                saved.written.remove(&change.id);
+                continue;
+            }
+            let written = saved.written.entry(change.id).or_default();
+            written.head = change.head;
+            written.entries.extend(change.entries.iter().map(|entry| (entry.key.clone(), entry.value.clone())));
+        }
+    }
+
+    /// Returns an upper bound for the memory of the changes since the load, in bytes.
+    #[must_use]
+    pub fn written_bytes(&self) -> usize {
+        self.lock().written_bytes
+    }
+
+    pub(crate) fn head(&self, id: CollectionId) -> Option<CollectionHead> {
+        let saved = self.lock();
+        saved.written.get(&id).map(|written| written.head).or_else(|| saved.stored.as_ref()?.head(id))
+    }
+
+    pub(crate) fn answer(&self, query: &EntryQuery) -> Result<EntryAnswer, ReadError> {
+        match query.kind() {
+            QueryKind::Create | QueryKind::Head => {
+                Ok(EntryAnswer { head: self.head(query.id), ..EntryAnswer::default() })
+            }
+            QueryKind::Get => {
+                let value = self.lock().get(query.id, &query.from)?;
+                Ok(EntryAnswer { entries: vec![EntryChange { key: Bytes::new(), value }], ..EntryAnswer::default() })
+            }
+            QueryKind::Forward | QueryKind::Backward => self.lock().page(query),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, SavedEntries> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl SavedEntries {
+    /// Returns the stored collections if they include `id`. The rows of a removed collection may linger.
+    fn stored(&self, id: CollectionId) -> Option<&StoredCollections> {
+        self.stored.as_ref().filter(|stored| stored.head(id).is_some())
+    }
+
+    fn get(&self, id: CollectionId, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        match self.written.get(&id).and_then(|written| written.entries.get(key)) {
+            Some(value) => Ok(value.clone()),
+            None => self.stored(id).map_or(Ok(None), |stored| stored.get(id, key)),
+        }
+    }
+
+    fn page(&self, query: &EntryQuery) -> Result<EntryAnswer, ReadError> {
+        let (id, from, to, backward) = (query.id, &*query.from, &*query.to, query.kind() == QueryKind::Backward);
+        let (mut answer, mut bytes) = (EntryAnswer::default(), 0);
+        let visit: &mut EntryVisitor<'_> = &mut |key, value| {
+            bytes += key.len() + value.len();
+            answer.entries.push(EntryChange { key: Bytes::copy_from_slice(key), value: Some(value.clone()) });
+            answer.more = answer.entries.len() >= query.limit as usize || bytes >= PAGE_BYTES_SOFT_MAX;
+            if answer.more { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        let nothing = BTreeMap::new();
+        let written = self.written.get(&id).map_or(&nothing, |written| &written.entries);
+        scan_layered(
+            written.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))),
+            backward,
+            visit,
+            |visit| self.stored(id).map_or(Ok(()), |stored| stored.scan(id, (from, to), backward, visit)),
+        )?;
+        Ok(answer)
+    }
+}

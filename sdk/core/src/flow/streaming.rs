@@ -1,0 +1,167 @@
+//! Steps that append to a log while they run.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+
+use abide_model::collection::{CollectionChange, CollectionHead, CollectionId, EntryChange, entry_excess, index_key};
+use abide_model::limits::STEP_OUTPUT_BYTES_MAX;
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Flow, Step};
+use crate::attempt::replay::Replay;
+use crate::wire::Encoded;
+use crate::{Log, StepError, Terminal};
+
+type StepFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StepError>> + 'a>>;
+
+impl Flow {
+    /// Like [`Flow::run`], for a step that reports partial output. Each entry that `action` pushes is committed to `log` at once, so
+    /// readers of its stream see it while the step runs.
+    ///
+    /// A retry of the step starts over. If the earlier execution has left entries, the retry first appends `retry_mark(n)`, where `n` is
+    /// their number. Readers should then discard the `n` entries before the mark. A step that fails for good leaves its entries.
+    ///
+    /// ```
+    /// # extern crate abide_sdk as abide;
+    /// use abide::Log;
+    /// use abide::prelude::*;
+    ///
+    /// #[derive(Serialize, Deserialize)]
+    /// enum Event {
+    ///     Word(String),
+    ///     Discard(u64),
+    /// }
+    ///
+    /// #[workflow]
+    /// struct Answer {
+    ///     events: Log<Event>,
+    /// }
+    ///
+    /// #[handlers]
+    /// impl Answer {
+    ///     async fn run(&mut self, cx: &mut Flow, text: String) -> Result<(), Terminal> {
+    ///         cx.run_streaming("model", &mut self.events, Event::Discard, |output| async move {
+    ///             for word in text.split(' ') {
+    ///                 output.push(Event::Word(word.to_owned()))?;
+    ///             }
+    ///             Ok(())
+    ///         })
+    ///         .await?;
+    ///         self.events.close();
+    ///         Ok(())
+    ///     }
+    ///
+    ///     fn events(&self, _cx: &Read) -> &Log<Event> {
+    ///         &self.events
+    ///     }
+    /// }
+    /// # fn main() {}
+    /// ```
+    pub fn run_streaming<'a, E, M, F, Fut, T>(
+        &self,
+        name: &str,
+        log: &'a mut Log<E>,
+        retry_mark: M,
+        action: F,
+    ) -> Step<impl FnOnce() -> StepFuture<'a, T> + use<'a, E, M, F, Fut, T>, StepFuture<'a, T>, T>
+    where
+        E: Serialize + DeserializeOwned,
+        M: FnOnce(u64) -> E + 'a,
+        F: FnOnce(LogWriter<E>) -> Fut + 'a,
+        Fut: Future<Output = Result<T, StepError>> + 'a,
+        T: Serialize + DeserializeOwned + 'static,
+    {
+        let start = log.end();
+        let mut state = log.handle.lock();
+        state.needs_id = state.id.is_none();
+        drop(state);
+        self.replay.borrow_mut().save_collection(&log.handle);
+        // The step appends an unknown number of entries, so the flow has to read the counters again.
+        log.handle.lock().head = None;
+        let replay = Rc::clone(&self.replay);
+        self.run(name, move || -> StepFuture<'a, T> {
+            Box::pin(async move {
+                let (id, head) = {
+                    let mut state = log.handle.lock();
+                    (state.id.unwrap_or_default(), state.head())
+                };
+                let output = StepOutput { replay, id, head: CollectionHead { streamed: 0, ..head }, bytes: 0 };
+                // Only this future owns the output, so a writer that outlives the step changes nothing.
+                let output = Rc::new(RefCell::new(output));
+                if head.end() > start && head.streamed > 0 {
+                    let mark = encode(&retry_mark(head.streamed))?;
+                    output.borrow_mut().append(mark, 0)?;
+                }
+                action(LogWriter { output: Rc::downgrade(&output), entries: PhantomData }).await
+            })
+        })
+    }
+}
+
+/// Appends to a log from a step of [`Flow::run_streaming`].
+pub struct LogWriter<E> {
+    output: Weak<RefCell<StepOutput>>,
+    entries: PhantomData<fn(E)>,
+}
+
+impl<E: Serialize + DeserializeOwned> LogWriter<E> {
+    /// Appends an entry. It is proposed when the step next waits, and commits before the step's result.
+    ///
+    /// # Errors
+    /// Fails with 413 if the entry exceeds 1 MiB or the output of this execution 16 MiB, and with 409 if the log is closed or the step has
+    /// ended.
+    pub fn push(&self, entry: E) -> Result<(), Terminal> {
+        let value = encode(&entry)?;
+        let output = self.output.upgrade().ok_or_else(|| Terminal::new(409, "the step has ended"))?;
+        let mut output = output.borrow_mut();
+        let streamed = output.head.streamed + 1;
+        output.append(value, streamed)
+    }
+}
+
+impl<E> fmt::Debug for LogWriter<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LogWriter").finish_non_exhaustive()
+    }
+}
+
+struct StepOutput {
+    replay: Rc<RefCell<Replay>>,
+    id: CollectionId,
+    head: CollectionHead,
+    bytes: usize,
+}
+
+impl StepOutput {
+    fn append(&mut self, value: Bytes, streamed: u64) -> Result<(), Terminal> {
+        let key = Bytes::copy_from_slice(&index_key(self.head.end()));
+        let bytes = key.len() + value.len();
+        if self.head.closed {
+            return Err(Terminal::new(409, "the log is closed"));
+        }
+        entry_excess(&key, Some(&value)).map_or(Ok(()), |failure| Err(Terminal::of(&failure)))?;
+        if self.bytes + bytes > STEP_OUTPUT_BYTES_MAX {
+            return Err(Terminal::new(413, format!("a step may stream at most {STEP_OUTPUT_BYTES_MAX} bytes")));
+        }
+        self.bytes += bytes;
+        self.head = CollectionHead { len: self.head.len + 1, streamed, ..self.head };
+        self.replay.borrow_mut().stream(CollectionChange {
+            id: self.id,
+            head: self.head,
+            bytes_added: i64::try_from(bytes).unwrap_or(i64::MAX),
+            entries: vec![EntryChange { key, value: Some(value) }],
+            removed: false,
+        });
+        Ok(())
+    }
+}
+
+fn encode<E: Serialize + DeserializeOwned>(entry: &E) -> Result<Bytes, Terminal> {
+    let encoded = Encoded::verified(entry).and_then(Encoded::lossless);
+    encoded.map_err(|reason| Terminal::new(500, format!("the entry does not encode: {reason}")))
+}
