@@ -1,18 +1,23 @@
-//! A chat built from many small objects. A room stores its members and recent messages. Each member has an inbox.
+//! A chat built from many small objects. A room stores its members and all its messages. Each member has an inbox.
+
+pub mod program;
+mod web;
 
 use std::collections::BTreeSet;
 
+use abide::Log;
 use abide::prelude::*;
 
 const MEMBERS_MAX: usize = 500;
-/// Maximum messages kept per room and per inbox.
+/// Maximum messages in an inbox, and in the result of `said`.
 const MESSAGES_MAX: usize = 100;
 
 /// A chat room, keyed by name.
 #[object]
 pub struct Room {
     members: BTreeSet<String>,
-    said: Vec<Message>,
+    said: Log<Message>,
+    /// Exceeds the log's length in a room that was converted from a list of its recent messages.
     count: u64,
 }
 
@@ -77,17 +82,22 @@ impl Room {
             cx.object::<Inbox>(member).hear(message.clone()).send();
         }
         self.said.push(message);
-        let surplus = self.said.len().saturating_sub(MESSAGES_MAX);
-        self.said.drain(..surplus);
         Ok(self.count)
     }
 
     /// Returns recent messages, oldest first.
     fn said(&self, _cx: &Read) -> Vec<Message> {
-        self.said.clone()
+        let mut recent: Vec<_> = self.said.iter().rev().take(MESSAGES_MAX).collect();
+        recent.reverse();
+        recent
     }
 
-    /// Returns the members' names.
+    /// Publishes all messages as a stream.
+    fn history(&self, _cx: &Read) -> &Log<Message> {
+        &self.said
+    }
+
+    /// Returns the members' names. The web page watches this handler.
     fn members(&self, _cx: &Read) -> BTreeSet<String> {
         self.members.clone()
     }

@@ -1,5 +1,5 @@
-//! Sample applications: [`bank`], [`chat`], [`checkout`], [`greeter`], [`reminders`], [`signup`] and [`trouble`]. Each is a program in
-//! `src/bin`.
+//! Sample applications: [`bank`], [`chat`], [`checkout`], [`greeter`], [`reminders`], [`signup`], [`tour`] and [`trouble`]. Each is a
+//! program in `src/bin`.
 
 pub mod bank;
 pub mod chat;
@@ -7,4 +7,5 @@ pub mod checkout;
 pub mod greeter;
 pub mod reminders;
 pub mod signup;
+pub mod tour;
 pub mod trouble;

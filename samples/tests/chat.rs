@@ -1,6 +1,9 @@
 //! Tests of the chat sample.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
+mod common;
+
+use abide::Server;
 use abide::prelude::*;
 use abide::testing::World;
 use samples::chat::{Inbox, Message, Room, RoomError, Say};
@@ -19,6 +22,10 @@ async fn join(client: &Client, names: &[&str]) {
 
 fn lines(messages: Vec<Message>) -> Vec<String> {
     messages.into_iter().map(|Message { number, from, text, .. }| format!("{number} {from}: {text}")).collect()
+}
+
+fn numbers(messages: Vec<Message>) -> Vec<u64> {
+    messages.into_iter().map(|message| message.number).collect()
 }
 
 async fn read(client: &Client, name: &str) -> Vec<String> {
@@ -111,4 +118,85 @@ async fn full_room_refuses_members(world: World) {
     assert_eq!(lobby.join("one more".to_owned()).await.unwrap_err().code(), 409);
     assert_eq!(lobby.join("17".to_owned()).await.unwrap(), 500);
     assert_eq!(lobby.members().await.unwrap().len(), 500);
+}
+
+#[abide::test(bind(Room, Inbox))]
+async fn history_beyond_one_page_has_every_message(world: World) {
+    let client = world.client();
+    join(&client, &["ada"]).await;
+    let lobby = client.object::<Room>("lobby");
+    for _ in 0..1_010 {
+        lobby.say(say("ada", "more")).await.unwrap();
+        world.advance(Duration::from_millis(20)).await;
+    }
+    let (first, second) = (lobby.history(0).await.unwrap(), lobby.history(1_000).await.unwrap());
+    assert_eq!((first.end, first.entries.len()), (1_010, 1_000));
+    assert_eq!(numbers([first.entries, second.entries].concat()), Vec::from_iter(1..=1_010));
+    assert_eq!(numbers(lobby.said().await.unwrap()), Vec::from_iter(911..=1_010));
+}
+
+#[abide::test(bind(Room, Inbox), crash_at_every_commit)]
+async fn history_after_a_repeated_and_a_refused_message_has_one_entry(world: World) {
+    let client = world.client();
+    join(&client, &["ada"]).await;
+    let lobby = client.object::<Room>("lobby");
+    for _ in 0..2 {
+        assert_eq!(lobby.say(say("ada", "hello")).idempotency_key("first").await.unwrap(), 1);
+    }
+    lobby.say(say("eve", "psst")).await.unwrap_err();
+    assert_eq!(lines(lobby.history(0).await.unwrap().entries), ["1 ada: hello"]);
+}
+
+#[abide::test(bind(Room, Inbox), crash_at_every_commit)]
+async fn members_watch_reports_joins_and_leaves_only(world: World) {
+    let client = world.client();
+    let lobby = client.object::<Room>("lobby");
+    let mut members = lobby.members().watch();
+    let mut next = async || Vec::from_iter(members.next().await.unwrap().unwrap());
+    assert!(next().await.is_empty());
+    join(&client, &["ada"]).await;
+    assert_eq!(next().await, ["ada"]);
+    lobby.say(say("ada", "hello")).await.unwrap();
+    let during_talk = tokio::time::timeout(Duration::from_secs(5), next()).await;
+    assert!(during_talk.is_err(), "{during_talk:?}");
+    lobby.leave("ada".to_owned()).await.unwrap();
+    assert!(next().await.is_empty());
+}
+
+/// A room as earlier releases store it: its last 100 messages in a list.
+mod listed {
+    use super::*;
+
+    #[object]
+    pub(super) struct Room {
+        members: Vec<String>,
+        said: Vec<Message>,
+        count: u64,
+    }
+
+    #[handlers]
+    impl Room {
+        fn fill(&mut self, _cx: &mut Turn) {
+            let message = |number| Message { room: "lobby".into(), number, from: "ada".into(), text: "old".into() };
+            *self = Self { members: vec!["ada".into()], said: (51..=150).map(message).collect(), count: 150 };
+        }
+    }
+}
+
+#[tokio::test]
+async fn room_stored_as_a_list_keeps_its_messages_and_numbers() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = common::start(Server::builder().bind::<listed::Room>(), dir.path()).await;
+    node.client().object::<listed::Room>("lobby").fill().await.unwrap();
+    node.stop().await;
+
+    // The first round converts the list, and the second loads the log.
+    for last in [150, 151] {
+        let node = common::start(Server::builder().bind::<Room>().bind::<Inbox>(), dir.path()).await;
+        let lobby = node.client().object::<Room>("lobby");
+        assert_eq!(numbers(lobby.history(0).await.unwrap().entries), Vec::from_iter(51..=last));
+        assert_eq!(lobby.say(say("ada", "new")).await.unwrap(), last + 1);
+        assert_eq!(numbers(lobby.said().await.unwrap()), Vec::from_iter(last - 98..=last + 1));
+        node.stop().await;
+    }
 }

@@ -1,0 +1,173 @@
+//! The chat sample's web page in real browsers.
+
+use e2e::cluster::Plan;
+use e2e::{Browser, Cluster, Http, wait};
+use hyper::Method;
+use serde_json::{Value, json};
+
+const CHAT: &str = env!("CARGO_BIN_EXE_e2e-chat");
+const MARKUP: &str = "<img src=x onerror=alert(1)><b>bold</b> &amp;";
+/// Messages that each tab sends before the kill, and again after it.
+const ROUND: u64 = 10;
+
+/// Submits numbered messages until `window.talking` is cleared. It keeps the page's outbox short, but not empty.
+const TALK: &str = "
+    Object.assign(window, { talking: true, submitted: 0 });
+    const earlier = document.querySelectorAll('.own').length;
+    setInterval(() => {
+        if (!talking || submitted - (document.querySelectorAll('.own').length - earlier) >= 3) return;
+        document.getElementById('text').value = `line ${++submitted}`;
+        document.getElementById('say').requestSubmit();
+    }, 30);";
+
+/// Drops the response to the next call after the node has executed it.
+const LOSE_RESPONSE: &str = "
+    const send = window.fetch;
+    window.fetch = async (...request) => {
+        window.fetch = send;
+        await send(...request);
+        throw new TypeError('lost');
+    };";
+
+/// A message's number, sender and text.
+type Line = (u64, String, String);
+
+/// Starts the nodes with one partition, so that one leader has the room.
+async fn start(nodes: usize) -> Cluster {
+    Plan::new(CHAT).env("ABIDE_PARTITIONS", "1").start(nodes).await
+}
+
+async fn join(tab: &Browser, cluster: &Cluster, place: usize, name: &str) {
+    let page = cluster.node(place).ingress.base().replace(":8080", ":3000");
+    // The node reports its addresses just before the page listens.
+    let http = Http::new(page.clone());
+    wait::until("the page is served", || http.get("/").answer()).await;
+    tab.open(&page).await;
+    tab.write("", "name", name).await;
+    tab.click("", "Join").await;
+    tab.sees("Live").await;
+}
+
+async fn say(tab: &Browser, text: &str) {
+    tab.write("", "text", text).await;
+    tab.click("", "Send").await;
+}
+
+async fn shown(tab: &Browser) -> Vec<Line> {
+    let script = "return [...document.querySelectorAll('#messages li')]
+        .map(item => [item.value, ...[...item.children].map(part => part.textContent)])";
+    serde_json::from_value(tab.run(script).await).unwrap()
+}
+
+async fn shows(tab: &Browser, expected: &[Line]) {
+    wait::until(&format!("the page shows {expected:?}"), || async {
+        let lines = shown(tab).await;
+        if lines == expected { Ok(()) } else { Err(lines) }
+    })
+    .await;
+}
+
+async fn shows_members(tab: &Browser, expected: Value) {
+    wait::until(&format!("the members are {expected}"), || async {
+        let names = tab.run("return [...document.querySelectorAll('#members li')].map(item => item.textContent)").await;
+        if names == expected { Ok(()) } else { Err(names) }
+    })
+    .await;
+}
+
+async fn talk_one_round(tab: &Browser) {
+    let submitted = async || tab.run("return submitted").await.as_u64().unwrap();
+    let goal = submitted().await + ROUND;
+    wait::until("the tab keeps sending", || async {
+        Some(submitted().await).filter(|count| *count >= goal).ok_or(goal)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_tabs_with_the_leader_killed_show_the_same_history() {
+    let (Some(ada), Some(bob)) = (Browser::start().await, Browser::start().await) else { return };
+    let mut cluster = start(3).await;
+    let third = cluster.id(&cluster.status().await, 2).unwrap();
+    // The pin keeps the balancer from moving the leader before the kill.
+    let admin = cluster.node(0).admin.clone();
+    wait::until("the third node leads", || async {
+        let pin = admin.request(Method::PUT, "/cluster/partitions/p0/pin").header("content-type", "application/json");
+        let answer = pin.body(json!({ "node": third }).to_string()).expect().await;
+        if answer.status == 200 && cluster.leader_of("p0").await == 2 { Ok(()) } else { Err(answer.text()) }
+    })
+    .await;
+
+    let tabs = [(&ada, "ada"), (&bob, "<i>bob</i>")];
+    for (place, (tab, name)) in tabs.into_iter().enumerate() {
+        join(tab, &cluster, place, name).await;
+    }
+    say(&ada, MARKUP).await;
+    for (tab, _) in tabs {
+        shows_members(tab, json!(["<i>bob</i>", "ada"])).await;
+        shows(tab, &[(1, "ada".into(), MARKUP.into())]).await;
+    }
+
+    tokio::join!(ada.run(TALK), bob.run(TALK));
+    tokio::join!(talk_one_round(&ada), talk_one_round(&bob));
+    assert_eq!(cluster.leader_of("p0").await, 2);
+    cluster.kill(2);
+    tokio::join!(talk_one_round(&ada), talk_one_round(&bob));
+
+    let mut sent = Vec::new();
+    for (tab, name) in tabs {
+        let count = tab.run("talking = false; return submitted").await.as_u64().unwrap();
+        sent.push((name, (1..=count).map(|number| format!("line {number}")).collect::<Vec<_>>()));
+        tab.sees_no("sending").await;
+    }
+    let stored: Vec<samples::chat::Message> = cluster.node(0).ingress.get("/Room/lobby/history").ok().await;
+    let stored: Vec<Line> = stored.into_iter().map(|message| (message.number, message.from, message.text)).collect();
+    assert!(stored.iter().zip(1..).all(|(line, number)| line.0 == number), "{stored:?}");
+    for (name, texts) in sent {
+        let own: Vec<_> = stored[1..].iter().filter(|line| line.1 == name).map(|line| line.2.clone()).collect();
+        assert_eq!(own, texts, "{name}");
+    }
+    for (tab, _) in tabs {
+        shows(tab, &stored).await;
+        assert_eq!(tab.run("return document.querySelectorAll('img, i, p b').length").await, 0);
+    }
+
+    // The members' watch has survived the failover, and a new member sees the whole history.
+    bob.click("", "Leave").await;
+    shows_members(&ada, json!(["ada"])).await;
+    bob.sees("Your name").await;
+    join(&bob, &cluster, 1, "cyd").await;
+    shows(&bob, &stored).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tab_with_its_node_restarted_resumes_without_duplicates() {
+    let Some(tab) = Browser::start().await else { return };
+    let mut cluster = start(1).await;
+    let lines = |texts: &[&str]| -> Vec<Line> {
+        (1..).zip(texts).map(|(number, text)| (number, "ada".into(), (*text).into())).collect()
+    };
+    join(&tab, &cluster, 0, "ada").await;
+    tab.run(LOSE_RESPONSE).await;
+    say(&tab, "retried").await;
+    say(&tab, "second").await;
+    shows(&tab, &lines(&["retried", "second"])).await;
+
+    cluster.kill(0);
+    tab.sees("Connecting").await;
+    say(&tab, "offline").await;
+    cluster.restart(0);
+    shows(&tab, &lines(&["retried", "second", "offline"])).await;
+    tab.sees_no("sending").await;
+
+    // The page's offset gets 410 from an empty node, so the browser gives up and the page starts over.
+    cluster.kill(0);
+    cluster.empty(0);
+    cluster.restart(0);
+    shows(&tab, &[]).await;
+    say(&tab, "refused").await;
+    tab.sees("ada is not in the room").await;
+    cluster.node(0).ingress.json("/Room/lobby/join", "ada").ok::<u64>().await;
+    tab.click("", "Send").await;
+    shows(&tab, &lines(&["refused"])).await;
+}
