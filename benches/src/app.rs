@@ -1,9 +1,10 @@
 //! Benchmark handlers. They do minimal work so that the platform dominates the measurement.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
 
-use abide::ServerBuilder;
 use abide::prelude::*;
+use abide::{Map, ServerBuilder};
 
 #[object]
 pub struct Counter {
@@ -64,7 +65,84 @@ impl Gate {
     }
 }
 
+/// Returns the key of the entry with the number `index`. The keys are distinct, and scattered over all of `u64`.
+fn entry_key(index: u64) -> u64 {
+    index.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+/// A map with one row per entry. Callers name the entries by number.
+#[object]
+pub struct Ledger {
+    entries: Map<u64, u64>,
+}
+
+#[handlers]
+impl Ledger {
+    /// Inserts a range of entries, and returns the size of the map.
+    fn fill(&mut self, _cx: &mut Turn, (from, to): (u64, u64)) -> u64 {
+        self.entries.extend((from..to).map(|index| (entry_key(index), index)));
+        self.entries.len()
+    }
+
+    /// Removes a range of entries, and returns the size of the map.
+    fn remove(&mut self, _cx: &mut Turn, (from, to): (u64, u64)) -> u64 {
+        for index in from..to {
+            self.entries.remove(&entry_key(index));
+        }
+        self.entries.len()
+    }
+
+    /// Returns whether the entry existed.
+    fn put(&mut self, _cx: &mut Turn, (index, value): (u64, u64)) -> bool {
+        self.entries.insert(entry_key(index), value).is_some()
+    }
+
+    fn has(&self, _cx: &Read, index: u64) -> bool {
+        self.entries.get(&entry_key(index)).is_some()
+    }
+}
+
+/// Like [`Ledger`], with the whole map in one field.
+#[object]
+pub struct PlainLedger {
+    entries: BTreeMap<u64, u64>,
+}
+
+#[handlers]
+impl PlainLedger {
+    fn fill(&mut self, _cx: &mut Turn, (from, to): (u64, u64)) -> usize {
+        self.entries.extend((from..to).map(|index| (entry_key(index), index)));
+        self.entries.len()
+    }
+
+    fn has(&self, _cx: &Read, index: u64) -> bool {
+        self.entries.contains_key(&entry_key(index))
+    }
+}
+
+/// Returns the µs since the Unix epoch, which all processes of a machine agree on.
+pub(crate) fn now_us() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as u64)
+}
+
+/// An object that shows when its last write was due, and when the handler ran.
+#[object]
+pub struct Beacon {
+    times_us: (u64, u64),
+}
+
+#[handlers]
+impl Beacon {
+    fn set(&mut self, _cx: &mut Turn, due_us: u64) {
+        self.times_us = (due_us, now_us());
+    }
+
+    fn get(&self, _cx: &Read) -> (u64, u64) {
+        self.times_us
+    }
+}
+
 #[must_use]
 pub fn bind(builder: ServerBuilder) -> ServerBuilder {
-    builder.bind::<Counter>().bind::<Steps>().bind::<Gate>()
+    builder.bind::<Counter>().bind::<Steps>().bind::<Gate>().bind::<Ledger>().bind::<PlainLedger>().bind::<Beacon>()
 }

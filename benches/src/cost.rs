@@ -142,7 +142,7 @@ fn has_drivers(program: &Path) -> anyhow::Result<bool> {
     Ok(String::from_utf8_lossy(&child.wait_with_output()?.stdout).contains("\n  drivers = "))
 }
 
-fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);
     match values.len() {

@@ -3,9 +3,11 @@
 //! Several programs share this library, and each can run as any other (see [`role`]). [`node`] serves the handlers in
 //! [`app`], and [`load`] calls them. [`suite`] compares a matrix of loads with the budgets. [`cluster`], [`growth`] and
 //! [`queues`] measure the cost of replication, large state and long queues. [`cost`] compares two builds.
+//! [`collections`] compares maps of several sizes, and [`watch`] measures the delivery of events.
 
 pub mod app;
 pub mod cluster;
+pub mod collections;
 pub mod cost;
 pub mod expiry;
 pub mod facts;
@@ -18,3 +20,4 @@ pub mod queues;
 pub mod role;
 pub mod scrape;
 pub mod suite;
+pub mod watch;

@@ -9,9 +9,9 @@ pub mod report;
 
 pub(crate) mod access;
 pub(crate) mod http1;
-mod keys;
+pub(crate) mod keys;
 mod line;
-mod pace;
+pub(crate) mod pace;
 mod probe;
 mod run;
 

@@ -65,6 +65,12 @@ pub fn peak_rss_bytes(pid: u32) -> u64 {
     field(&read(&format!("/proc/{pid}/status")), "VmHWM:").unwrap_or_default() * 1024
 }
 
+/// Returns the resident memory without mapped files, which grow whenever new code runs.
+#[must_use]
+pub fn anonymous_rss_bytes(pid: u32) -> u64 {
+    field(&read(&format!("/proc/{pid}/status")), "RssAnon:").unwrap_or_default() * 1024
+}
+
 /// Returns the disk space allocated to the files in `folder`.
 pub fn disk_bytes(folder: &Path) -> std::io::Result<u64> {
     let mut bytes = 0;
@@ -147,5 +153,6 @@ mod tests {
         let reading = Reading::of(std::process::id());
         assert!(!reading.threads.is_empty());
         assert!(peak_rss_bytes(std::process::id()) > 0);
+        assert!(anonymous_rss_bytes(std::process::id()) > 0);
     }
 }

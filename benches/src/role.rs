@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
-use crate::{cluster, cost, growth, load, node, queues, suite};
+use crate::{cluster, collections, cost, growth, load, node, queues, suite, watch};
 
 pub const VARIABLE: &str = "BENCH_ROLE";
 
@@ -21,6 +21,8 @@ pub enum Role {
     Cost,
     Growth,
     Queues,
+    Collections,
+    Watch,
 }
 
 impl Role {
@@ -33,6 +35,8 @@ impl Role {
             Self::Cost => "cost",
             Self::Growth => "growth",
             Self::Queues => "queues",
+            Self::Collections => "collections",
+            Self::Watch => "watch",
         }
     }
 
@@ -54,7 +58,17 @@ impl Role {
 #[must_use]
 pub fn main(own: Role) -> ExitCode {
     let named = std::env::var(VARIABLE).ok();
-    let roles = [Role::Node, Role::Load, Role::Suite, Role::Cluster, Role::Cost, Role::Growth, Role::Queues];
+    let roles = [
+        Role::Node,
+        Role::Load,
+        Role::Suite,
+        Role::Cluster,
+        Role::Cost,
+        Role::Growth,
+        Role::Queues,
+        Role::Collections,
+        Role::Watch,
+    ];
     let role = named.as_deref().and_then(|named| roles.into_iter().find(|role| role.word() == named));
     let result = match role.unwrap_or(own) {
         // A spawned node exits with its parent.
@@ -65,6 +79,8 @@ pub fn main(own: Role) -> ExitCode {
         Role::Cost => cost::main(),
         Role::Growth => growth::main(),
         Role::Queues => queues::main(),
+        Role::Collections => collections::main(),
+        Role::Watch => watch::main(),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

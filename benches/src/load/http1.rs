@@ -35,6 +35,16 @@ impl Connection {
         self.ask("POST", path, body).await
     }
 
+    /// Calls a handler and returns its result. Any status but 200 is an error.
+    pub(crate) async fn call(&mut self, path: &str, body: &str) -> anyhow::Result<&str> {
+        let (status, answer) = self.post(path, body).await?;
+        let answer = std::str::from_utf8(answer)?;
+        if status != 200 {
+            bail!("{path} returned status {status}: {answer}");
+        }
+        Ok(answer)
+    }
+
     /// Sends a JSON request and returns the response status and body.
     pub(crate) async fn ask(&mut self, method: &str, path: &str, body: &str) -> anyhow::Result<(u16, &[u8])> {
         self.request.clear();

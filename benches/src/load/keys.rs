@@ -2,17 +2,17 @@
 
 /// Uniform, reproducible key numbers (SplitMix64).
 #[derive(Clone, Debug)]
-pub(super) struct Keys {
+pub(crate) struct Keys {
     state: u64,
     count: u64,
 }
 
 impl Keys {
-    pub(super) fn new(count: u64, seed: u64, caller: u64) -> Self {
+    pub(crate) fn new(count: u64, seed: u64, caller: u64) -> Self {
         Self { state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ caller.wrapping_mul(0xd6e8_feb8_6659_fd93), count }
     }
 
-    pub(super) fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.state;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -10,7 +10,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// Calls that are due but not yet sent. All callers share it on one thread.
 #[derive(Clone, Default)]
-pub(super) struct Due(Rc<Inner>);
+pub(crate) struct Due(Rc<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -20,7 +20,7 @@ struct Inner {
 
 impl Due {
     /// Waits for the next call and returns its due time.
-    pub(super) async fn next(&self) -> Instant {
+    pub(crate) async fn next(&self) -> Instant {
         loop {
             if let Some(at) = self.0.calls.borrow_mut().pop_front() {
                 return at;
@@ -29,15 +29,15 @@ impl Due {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.calls.borrow().is_empty()
     }
 
-    pub(super) fn take(&self) -> VecDeque<Instant> {
+    pub(crate) fn take(&self) -> VecDeque<Instant> {
         std::mem::take(&mut *self.0.calls.borrow_mut())
     }
 
-    pub(super) async fn fill(self, mut calls: UnboundedReceiver<Instant>) {
+    pub(crate) async fn fill(self, mut calls: UnboundedReceiver<Instant>) {
         while let Some(at) = calls.recv().await {
             self.0.calls.borrow_mut().push_back(at);
             self.0.more.notify_one();
@@ -47,7 +47,7 @@ impl Due {
 
 /// Emits `rate` evenly spaced due times per second from `start` to `end`. Uses its own thread because Tokio's
 /// millisecond timer is too coarse.
-pub(super) fn metronome(rate: f64, start: Instant, end: Instant) -> UnboundedReceiver<Instant> {
+pub(crate) fn metronome(rate: f64, start: Instant, end: Instant) -> UnboundedReceiver<Instant> {
     let (sender, receiver) = unbounded_channel();
     let beat = move |sender: UnboundedSender<Instant>| {
         for number in 0_u32.. {

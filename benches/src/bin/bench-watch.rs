@@ -1,0 +1,12 @@
+//! Measures the latency and the memory of watches on three nodes. See `--help`.
+
+use std::process::ExitCode;
+
+use benches::role::{self, Role};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> ExitCode {
+    role::main(Role::Watch)
+}

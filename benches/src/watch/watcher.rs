@@ -1,0 +1,77 @@
+//! A minimal client for the events of a [`crate::app::Beacon`].
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use anyhow::{Context as _, ensure};
+use hdrhistogram::Histogram;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+
+use crate::app::now_us;
+
+const BUFFER_BYTES: usize = 512;
+
+/// The latencies of all watchers in µs.
+pub(super) struct EventTally {
+    /// Events of writes that were due before this time are not counted.
+    pub(super) from_us: u64,
+    pub(super) since_due: Histogram<u64>,
+    pub(super) since_run: Histogram<u64>,
+}
+
+impl EventTally {
+    pub(super) fn new() -> anyhow::Result<Self> {
+        Ok(Self { from_us: u64::MAX, since_due: Histogram::new(3)?, since_run: Histogram::new(3)? })
+    }
+}
+
+pub(super) struct Watcher {
+    stream: BufReader<TcpStream>,
+    line: String,
+}
+
+impl Watcher {
+    /// Returns once the first value has arrived.
+    pub(super) async fn open(ingress: SocketAddr, object: usize) -> anyhow::Result<Self> {
+        let mut stream = TcpStream::connect(ingress).await.context("connecting (is `ulimit -n` high enough?)")?;
+        let request =
+            format!("GET /Beacon/k{object}/get HTTP/1.1\r\nhost: localhost\r\naccept: text/event-stream\r\n\r\n");
+        stream.write_all(request.as_bytes()).await?;
+        let mut watcher = Self { stream: BufReader::with_capacity(BUFFER_BYTES, stream), line: String::new() };
+        let status = watcher.next_line().await?;
+        ensure!(status.starts_with("HTTP/1.1 200"), "the ingress returned {status}");
+        watcher.next_value().await?;
+        Ok(watcher)
+    }
+
+    /// Records every event in `tally`. Returns only on an error.
+    pub(super) async fn count(mut self, tally: Rc<RefCell<EventTally>>) -> anyhow::Result<()> {
+        loop {
+            let (due_us, run_us) = self.next_value().await?;
+            let (now, mut tally) = (now_us(), tally.borrow_mut());
+            if due_us >= tally.from_us {
+                tally.since_due.record(now.saturating_sub(due_us))?;
+                tally.since_run.record(now.saturating_sub(run_us))?;
+            }
+        }
+    }
+
+    /// Skips headers and the sizes of chunks. The ingress never splits an event across chunks.
+    async fn next_value(&mut self) -> anyhow::Result<(u64, u64)> {
+        loop {
+            let line = self.next_line().await?;
+            ensure!(line != "0", "the ingress ended a watch");
+            if let Some(data) = line.strip_prefix("data: ") {
+                return serde_json::from_str(data).with_context(|| format!("an unexpected event: {data}"));
+            }
+        }
+    }
+
+    async fn next_line(&mut self) -> anyhow::Result<&str> {
+        self.line.clear();
+        ensure!(self.stream.read_line(&mut self.line).await? > 0, "the ingress closed the connection of a watch");
+        Ok(self.line.trim_end())
+    }
+}
