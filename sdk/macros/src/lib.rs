@@ -47,7 +47,7 @@ use proc_macro::TokenStream;
 /// | `request_priority = true` | requests from outside may choose their priority; without it only other handlers may |
 /// | `credentials = ["authorization", "cookie"]` | the credential headers that handlers receive, by default these two; they are stored with the request, and `[]` removes them |
 /// | `require = "billing"` | the role or claim that a caller's token must have; other callers get 403 |
-/// | `concurrency = 10` | maximum concurrent attempts of flows per node |
+/// | `concurrency = 10` | maximum concurrent attempts of flows per node; `Limit` holds for the whole cluster |
 /// | `rate = "100/s"`, `key_rate = "5/s"` | maximum request rate per node, in total and per key |
 ///
 /// # When the struct changes
@@ -58,6 +58,7 @@ use proc_macro::TokenStream;
 /// * A renamed field keeps its value with `#[serde(alias = "old")]`, and moves to the new name at the next state change. With
 ///   `#[serde(rename = "old")]` it stays under the old name. Use `rename` while flows that changed the field are in flight, because their
 ///   journals use the old name.
+/// * A `BTreeMap` or `HashMap` field can become a `Map`, and a `Vec` or `VecDeque` a `Log`. The field converts at its first change.
 /// * For other changes, set `migrate = path` to a `fn(&mut Fields)` that updates the stored fields before they are read. `Fields` maps
 ///   names to JSON. The function runs on every read, so it must be deterministic and leave current state unchanged.
 #[proc_macro_attribute]
@@ -103,6 +104,9 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// A handler takes at most one argument. It is fallible when the last name of its return type ends with `Result`; the
 /// error has to implement `HandlerError`. Methods without a context are left alone.
+///
+/// A client can watch any shared turn of a key. A shared turn without an argument that returns `&Log<T>` publishes that log as a stream. Its
+/// typed client takes the index of the first wanted entry and returns a `LogPage<T>`.
 ///
 /// Your own types may be named `Turn`, `Read` or `Flow`; write the context as `abide::Turn` then. A helper that borrows such a type
 /// exactly as a handler borrows its context belongs in another `impl` block.

@@ -123,6 +123,7 @@ mod tests {
         let handler = PublicHandler {
             reads,
             is_shared: false,
+            is_stream: false,
             requirement: None,
             is_deployed,
             takes,

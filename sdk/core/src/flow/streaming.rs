@@ -26,6 +26,8 @@ impl Flow {
     /// A retry of the step starts over. If the earlier execution has left entries, the retry first appends `retry_mark(n)`, where `n` is
     /// their number. Readers should then discard the `n` entries before the mark. A step that fails for good leaves its entries.
     ///
+    /// Await the step in the expression that creates it. The step borrows `log`, and every other `.await` of the flow needs the whole state.
+    ///
     /// ```
     /// # extern crate abide_sdk as abide;
     /// use abide::Log;
