@@ -25,10 +25,13 @@ pub struct JournalEntry {
     /// The name from user code, for example the name of a step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// A description of an access to collections or of a permit. The keys and values of entries are only in `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub summary: Option<String>,
     /// The number of request headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<usize>,
-    /// An input, a result, or the value of a state field.
+    /// An input, a result, the value of a state field, or entries of collections.
     #[serde(flatten)]
     pub value: Content,
     /// How it failed.

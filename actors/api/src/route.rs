@@ -4,13 +4,13 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::Role::{self, Admin, Operate, Read, View};
 use crate::{
-    AnswerBody, Audit, Batch, BatchDone, Cluster, CreatedToken, Deployment, DeploymentBody, DeploymentChange,
-    Deployments, Edited, Handler, Handlers, Hashes, Health, History, InvocationDetails, InvocationOrder, Invocations,
-    InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, NodeBody, NodeDetails, Nodes, Now, Partition,
-    PartitionMoved, Partitions, QueryBody, Quota, QuotaBody, Quotas, Recording, Redriven, Renewed, RestartBody,
-    ScheduleBody, ScheduleDetails, Schedules, SearchResults, Service, ServiceChange, Services, Setting, SettingBody,
-    Settings, SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StateReplacement, TokenBody, TokenDetails,
-    Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
+    AnswerBody, Audit, Batch, BatchDone, Cluster, CollectionPage, CreatedToken, Deployment, DeploymentBody,
+    DeploymentChange, Deployments, Edited, Handler, Handlers, Hashes, Health, History, InvocationDetails,
+    InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, NodeBody, NodeDetails,
+    Nodes, Now, Partition, PartitionMoved, Partitions, QueryBody, Quota, QuotaBody, Quotas, Recording, Redriven,
+    Renewed, RestartBody, ScheduleBody, ScheduleDetails, Schedules, SearchResults, Service, ServiceChange, Services,
+    Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StateReplacement,
+    TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -164,6 +164,9 @@ pub const ROUTES: &[Route] = &[
         .query(&[("prefix", "List only keys with this prefix"), ("count", "`true` counts the keys"), LIMIT, AFTER])
         .answers(of::<Keys>),
     get("/services/{name}/state/{key}", Read, "Get the state of an object").answers(of::<State>),
+    get("/services/{name}/state/{key}/entries/{field}", Read, "List the entries of a map or log")
+        .query(&[("from", "Start at this key or index, as JSON"), LIMIT, AFTER])
+        .answers(of::<CollectionPage>),
     patch("/services/{name}/state/{key}", Operate, "Set or clear state fields")
         .statuses(EDIT_STATUSES)
         .takes(of::<StateChange>)

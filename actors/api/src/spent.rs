@@ -28,6 +28,8 @@ pub enum SpentOn {
     Sleep,
     /// Promises, awakeables and signals.
     Signals,
+    /// Waiting for permits of cluster-wide limits.
+    Limits,
     /// Attempts that failed, and the pauses after them.
     Retries,
     /// It was paused.
@@ -47,6 +49,7 @@ impl SpentOn {
             Self::Calls => "calls",
             Self::Sleep => "sleeps",
             Self::Signals => "signals and promises",
+            Self::Limits => "limits",
             Self::Retries => "failed attempts",
             Self::Paused => "paused",
             Self::Unknown => "other",

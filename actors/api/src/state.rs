@@ -38,11 +38,82 @@ pub struct State {
     /// Values that are not JSON, in base64.
     #[serde(default, skip_serializing_if = "is_default")]
     pub binary: BTreeMap<String, String>,
+    /// The maps and logs, by field. `fields` has only references to them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub collections: BTreeMap<String, Collection>,
     /// The time at which the state expires unless it changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
     /// Exclusive invocations that are queued or running.
     pub queued: u64,
+}
+
+/// A map or log, whose entries are stored apart from its field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Collection {
+    /// Its type.
+    pub kind: CollectionKind,
+    /// The number of entries, without trimmed ones.
+    pub entries: u64,
+    /// The index of a log's oldest entry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first: Option<u64>,
+    /// Whether a log is closed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub closed: Option<bool>,
+    /// The size of the stored keys and values, in bytes. Trimmed entries count until they are deleted.
+    pub bytes: u64,
+}
+
+/// The type of a collection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum CollectionKind {
+    /// Entries in the order of their keys.
+    Map,
+    /// Entries that are appended and numbered.
+    Log,
+    /// A type of a later build.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl Collection {
+    /// Describes the collection without its size, as in `closed log of 3 entries from index 7`.
+    #[must_use]
+    pub fn words(&self) -> String {
+        let kind = match self.kind {
+            CollectionKind::Map => "map",
+            CollectionKind::Log if self.closed == Some(true) => "closed log",
+            CollectionKind::Log => "log",
+            CollectionKind::Unknown => "collection",
+        };
+        let first = self.first.filter(|first| *first > 0).map(|first| format!(" from index {first}"));
+        let noun = if self.entries == 1 { "entry" } else { "entries" };
+        format!("{kind} of {} {noun}{}", self.entries, first.unwrap_or_default())
+    }
+}
+
+/// A page of a collection's entries, in the order of their keys.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct CollectionPage {
+    /// The whole collection.
+    pub collection: Collection,
+    /// The entries of this page.
+    pub entries: Vec<CollectionEntry>,
+    /// The cursor of the next page, if there may be one. Pass it as `after`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// An entry of a map or log.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CollectionEntry {
+    /// The key in a map, or the index in a log.
+    pub key: serde_json::Value,
+    /// The stored value.
+    pub value: Box<RawValue>,
 }
 
 /// Some fields to change.

@@ -1,11 +1,12 @@
 //! The reasons why an invocation is waiting.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Failure, Time, is_default};
+use crate::{Failure, Time, is_default, span};
 
 /// The maximum number of links described in full. The middle of a longer chain is omitted.
 const LINKS_SHOWN_MAX: usize = 4;
@@ -115,6 +116,16 @@ pub enum Cause {
         /// The name of the signal.
         name: String,
     },
+    /// A permit of a cluster-wide limit.
+    Limit {
+        /// The limit.
+        limit: ClusterLimit,
+        /// The time of the request. Without `queue`, it is the time of the invocation's last change.
+        since: Time,
+        /// The limit's queue and holders. Lists omit them, and so does a response for which the limit's partition was silent.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        queue: Option<LimitQueue>,
+    },
     /// Its next attempt.
     Retry {
         /// The time of the next attempt.
@@ -149,6 +160,59 @@ pub enum Cause {
     #[default]
     #[serde(other)]
     Unknown,
+}
+
+/// A limit that holds for the whole cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterLimit {
+    /// The name from user code.
+    pub name: String,
+    /// The tenant, which has its own permits and queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// The number of permits.
+    pub permits: u32,
+    /// The period of a rate limit, in ms.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub per_ms: Option<u64>,
+}
+
+impl fmt::Display for ClusterLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "limit `{}`", self.name)?;
+        if let Some(tenant) = &self.tenant {
+            write!(f, " for tenant `{tenant}`")?;
+        }
+        match self.per_ms {
+            Some(ms) => write!(f, " ({} per {})", self.permits, span(Duration::from_millis(ms))),
+            None => write!(f, " ({} at a time)", self.permits),
+        }
+    }
+}
+
+/// The queue of a limit, as seen by one waiting invocation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LimitQueue {
+    /// The invocation's place, from 1. Above 2,000 it is an upper bound.
+    pub place: u64,
+    /// The number of waiting requests.
+    pub waiting: u64,
+    /// The number of permits that invocations hold. The used permits of a rate limit have no holder.
+    pub held: u32,
+    /// Up to 10 holders.
+    pub holders: Vec<PermitHolder>,
+}
+
+/// An invocation that holds a permit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PermitHolder {
+    /// The invocation id.
+    pub invocation_id: String,
+    /// The invocation's target, unless it has just ended or its partition does not respond.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    /// The time of the grant.
+    pub since: Time,
 }
 
 impl Cause {
@@ -229,6 +293,7 @@ impl WhyLink {
             Cause::Promise { name } => write!(out, "waits for promise `{name}`"),
             Cause::Awakeable { .. } => write!(out, "waits for an awakeable to be completed from outside"),
             Cause::Signal { name } => write!(out, "waits for signal `{name}`"),
+            Cause::Limit { limit, queue, .. } => write!(out, "waits for {limit}{}", describe_queue(queue.as_ref())),
             Cause::Retry { at, failures, failure } => {
                 write!(out, "failed{}, and retries {}", describe_failures(total(failures), failure.as_ref()), due(*at))
             }
@@ -249,6 +314,17 @@ impl WhyLink {
 
 fn others(count: u64) -> String {
     if count == 1 { "1 other".to_owned() } else { format!("{count} others") }
+}
+
+/// Formats a queue as ` in place 2 of 7, while Mail/send holds a permit`.
+fn describe_queue(queue: Option<&LimitQueue>) -> String {
+    let Some(LimitQueue { place, waiting, held, holders }) = queue else { return String::new() };
+    let first = holders.first().map(|first| first.target.as_ref().unwrap_or(&first.invocation_id));
+    let holders = first.map(|first| match held {
+        0 | 1 => format!(", while {first} holds a permit"),
+        _ => format!(", while {held} permits are held, one by {first}"),
+    });
+    format!(" in place {place} of {waiting}{}", holders.unwrap_or_default())
 }
 
 /// Formats failures as ` 3 times, last with “…” [500]`.
@@ -319,6 +395,23 @@ mod tests {
             (vec![], ""),
         ] {
             assert_eq!(Why::new(links).text, text);
+        }
+    }
+
+    #[test]
+    fn limit_names_its_size_and_queue() {
+        let holder = PermitHolder { target: Some("Mail/send".into()), ..PermitHolder::default() };
+        let queue = |held| Some(LimitQueue { place: 2, waiting: 7, held, holders: vec![holder.clone()] });
+        let limit = |permits| ClusterLimit { name: "smtp".into(), permits, ..ClusterLimit::default() };
+        let rate = ClusterLimit { tenant: Some("acme".into()), per_ms: Some(1_000), ..limit(5) };
+        for (limit, queue, text) in [
+            (rate, None, "for tenant `acme` (5 per 1s)"),
+            (limit(1), queue(1), "(1 at a time) in place 2 of 7, while Mail/send holds a permit"),
+            (limit(9), queue(9), "(9 at a time) in place 2 of 7, while 9 permits are held, one by Mail/send"),
+        ] {
+            let why = Why::new(vec![link("A/h", Cause::Limit { limit, since: Time::default(), queue })]);
+            assert_eq!(why.text, format!("waits for limit `smtp` {text}"));
+            assert_eq!(serde_json::from_value::<Why>(json!(why)).unwrap(), why);
         }
     }
 

@@ -1,12 +1,16 @@
 //! Reads pages of a journal and describes their entries.
 
+mod entries;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use abide_api::{Binary, Content, Journal, JournalEntry, RecordedEntry, Recording, Signal, Time};
 use abide_model::codec::CodecError;
+use abide_model::collection::CollectionRow;
 use abide_model::command::Form;
-use abide_model::id::{InvocationId, Millis};
+use abide_model::id::{InvocationId, Millis, ObjectId};
+use abide_model::permit::PermitRequest;
 use abide_model::protocol::credentials::{MASK, is_credential};
 use abide_model::protocol::{
     AwakeableResult, Call, Code, CompleteAwakeable, CompletePromise, EagerStateResult, GetEagerState,
@@ -14,11 +18,11 @@ use abide_model::protocol::{
     Output, OutputResult, PlainCommand, PromiseCommand, PromiseResult, RawMessage, SendSignal, SetState, SignalId,
     SignalResult, Sleep, StateKeyCommand, StateKeys, Value,
 };
-use abide_model::table::{Completions, Invocations, JournalRow, Journals};
+use abide_model::table::{Completions, Invocations, JournalRow, Journals, Objects};
 use abide_model::view::{RawView, ReadError, View};
 
 use crate::value::{failure, text};
-use crate::{QUERY_BYTES_SOFT_MAX, QUERY_ROWS_MAX, value};
+use crate::{QUERY_BYTES_SOFT_MAX, QUERY_ROWS_MAX, invocation, permits, value};
 
 /// Returns up to `limit` journal entries from index `from`, or fewer if they are large. Returns `None` for an unknown
 /// invocation.
@@ -28,8 +32,17 @@ use crate::{QUERY_BYTES_SOFT_MAX, QUERY_ROWS_MAX, value};
 pub fn page(view: &dyn RawView, id: InvocationId, from: u32, limit: usize) -> Result<Option<Journal>, ReadError> {
     let Some(journal_size) = len(view, id)? else { return Ok(None) };
     let (rows, next) = rows(view, id, from..journal_size, limit)?;
-    let journal = (from..).zip(&rows).map(|(index, row)| entry(index, row)).collect();
+    let uses_entries = |row: &JournalRow| matches!(row.message().code, Code::READ_ENTRIES | Code::WRITE_ENTRIES);
+    let collections = if rows.iter().any(uses_entries) { collections(view, id)? } else { Vec::new() };
+    let journal = (from..).zip(&rows).map(|(index, row)| entry_among(index, row, &collections)).collect();
     Ok(Some(Journal { id: id.to_string(), journal_size, journal, next }))
+}
+
+/// Returns the current collections of an invocation's object. They supply the names of fields, because a journal has only ids.
+fn collections(view: &dyn RawView, id: InvocationId) -> Result<Vec<CollectionRow>, ReadError> {
+    let target = invocation::target(view, id)?.unwrap_or_default();
+    let Some(key) = target.key else { return Ok(Vec::new()) };
+    Ok(view.get::<Objects>(&ObjectId { service: target.service, key })?.unwrap_or_default().collections)
 }
 
 /// Returns up to `limit` stored entries, or fewer if they are large, and the index of the next entry.
@@ -124,6 +137,10 @@ pub(crate) fn read(view: &dyn RawView, id: InvocationId, index: u32) -> Result<J
 /// Describes an entry. An undecodable one has only the fields of its row.
 #[must_use]
 pub fn entry(index: u32, row: &JournalRow) -> JournalEntry {
+    entry_among(index, row, &[])
+}
+
+fn entry_among(index: u32, row: &JournalRow, collections: &[CollectionRow]) -> JournalEntry {
     let message = row.message();
     let bare = JournalEntry {
         index,
@@ -135,13 +152,13 @@ pub fn entry(index: u32, row: &JournalRow) -> JournalEntry {
         ..JournalEntry::default()
     };
     let mut out = bare.clone();
-    match fill(&message, &mut out) {
+    match fill(&message, collections, &mut out) {
         Ok(()) => out,
         Err(_) => bare,
     }
 }
 
-fn fill(message: &RawMessage, out: &mut JournalEntry) -> Result<(), CodecError> {
+fn fill(message: &RawMessage, collections: &[CollectionRow], out: &mut JournalEntry) -> Result<(), CodecError> {
     match message.code {
         Code::INPUT => {
             // Omit the token: it is the secret that allows completing the invocation's awakeables.
@@ -259,6 +276,17 @@ fn fill(message: &RawMessage, out: &mut JournalEntry) -> Result<(), CodecError> 
                 Some(AwakeableResult::Failure(failed)) => out.failure = Some(failure(failed)),
                 None => {}
             }
+        }
+        Code::READ_ENTRIES => entries::read(&message.decode()?, collections, out),
+        Code::WRITE_ENTRIES => entries::write(&message.decode()?, collections, out),
+        Code::ACQUIRE => {
+            let request: PermitRequest = message.decode()?;
+            out.summary = Some(permits::limit(&request.limit).to_string());
+            out.completion_id = number(request.completion);
+        }
+        Code::ACQUIRED => {
+            notification(&message.decode()?, out);
+            out.summary = out.failure.is_none().then(|| "permit granted".to_owned());
         }
         code if code.is_notification() => notification(&message.decode()?, out),
         _ => {}

@@ -5,6 +5,7 @@
 //!
 //! Results use the document types of the admin API ([`abide_api`]) where one exists.
 
+mod entries;
 mod faults;
 mod filter;
 mod invocation;
@@ -12,6 +13,7 @@ mod journal;
 mod letters;
 mod list;
 mod mailboxes;
+mod permits;
 mod queues;
 mod recent;
 mod sorted;
@@ -28,6 +30,7 @@ use std::ops::ControlFlow;
 use abide_model::table::Table;
 use abide_model::view::{RawView, ReadError, RowKey};
 
+pub use entries::{EntryPage, collection, entries, entry_range};
 pub use faults::{Fault, FaultPage, letter_faults, schedule_faults};
 pub use filter::{Filter, FilterError};
 pub use invocation::{active, completed, describe, outcome, target};
@@ -35,6 +38,7 @@ pub use journal::{entry, page as journal, recording};
 pub use letters::{Letter, LetterAddress, LetterCursor, LetterPage, letter, letters};
 pub use list::{Cursor, ListCursor, ScanPlan, ScanStep, documents, ids, is_listed, rows, step};
 pub use mailboxes::crowded_mailboxes;
+pub use permits::limit_queue;
 pub use queues::{HeldKey, held_keys, pending_since};
 pub use recent::RecentCall;
 pub use sorted::{Candidate, Selection, Selector, SortCursor, SortedPage, SortedQuery, SummaryIndex};

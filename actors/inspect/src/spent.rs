@@ -84,6 +84,7 @@ impl Parts {
                 self.until(at, SpentOn::Steps);
             }
             "CallCompletion" | "AttachInvocationCompletion" => self.until(at, SpentOn::Calls),
+            "AcquireCompletion" => self.until(at, SpentOn::Limits),
             "SleepCompletion" => self.until(at, SpentOn::Sleep),
             "GetPromiseCompletion" | "Signal" => self.until(at, SpentOn::Signals),
             _ => self.until(at, SpentOn::Code),
@@ -107,6 +108,7 @@ fn waits_for(found: &InvocationDetails) -> SpentOn {
         Some(Cause::Sleep { .. }) => SpentOn::Sleep,
         Some(Cause::Result { .. } | Cause::Cycle) => SpentOn::Calls,
         Some(Cause::Promise { .. } | Cause::Awakeable { .. } | Cause::Signal { .. }) => SpentOn::Signals,
+        Some(Cause::Limit { .. }) => SpentOn::Limits,
         Some(Cause::Retry { .. } | Cause::Version { .. }) => SpentOn::Retries,
         Some(Cause::Operator { .. }) => SpentOn::Paused,
         Some(Cause::Code { .. } | Cause::Silence { .. } | Cause::Unknown) | None => SpentOn::Code,
@@ -172,6 +174,14 @@ mod tests {
         // Other SDKs journal a step when it begins.
         let remote = flow(&[("Run", 200, None), ("RunCompletion", 900, None)]);
         assert_eq!(parts(&remote, 900), [(SpentOn::Start, 50), (SpentOn::Code, 50), (SpentOn::Steps, 700)]);
+    }
+
+    #[test]
+    fn wait_for_a_permit_counts_as_limits() {
+        let mut found = flow(&[("Acquire", 160, None), ("AcquireCompletion", 660, None), ("Acquire", 670, None)]);
+        let cause = Cause::Limit { limit: abide_api::ClusterLimit::default(), since: time(670), queue: None };
+        found.summary.why = Some(Why::new(vec![WhyLink { cause, ..WhyLink::default() }]));
+        assert_eq!(parts(&found, 700), [(SpentOn::Start, 50), (SpentOn::Code, 20), (SpentOn::Limits, 530)]);
     }
 
     #[test]

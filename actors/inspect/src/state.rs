@@ -1,16 +1,18 @@
 //! Reads the state of objects and lists the keys that have state.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
 use std::str::FromStr;
 
+use abide_api::Collection;
 use abide_model::command::StateVersion;
 use abide_model::id::{Millis, ObjectId, PartitionId};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{self, Fields, Objects, Table};
 use abide_model::view::{RawView, ReadError, View};
 
-use crate::{BadCursor, Budget, key_after, visit};
+use crate::{BadCursor, Budget, collection, key_after, visit};
 
 /// The applied state of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +21,8 @@ pub struct ObjectState {
     pub version: StateVersion,
     /// Values by field.
     pub fields: Fields,
+    /// Maps and logs by field.
+    pub collections: BTreeMap<String, Collection>,
     /// Expiry time, unless the state changes first.
     pub expires_at: Option<Millis>,
     /// Exclusive invocations that are queued or running.
@@ -34,6 +38,7 @@ pub fn object_state(view: &dyn RawView, object: &ObjectId) -> Result<ObjectState
     Ok(ObjectState {
         version: row.version(),
         fields: table::fields(view, object, &row)?,
+        collections: row.collections.iter().filter_map(|row| Some((row.field.clone()?, collection(row)))).collect(),
         expires_at: Some(row.expires_at).filter(|at| *at > 0).map(Millis),
         queued: row.queued(),
     })

@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use abide_api::{Cause, Status, Time, TroubleKind};
 use abide_model::command::{Access, Form, Outcome, Priority, StateVersion, Target};
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
+use abide_model::permit::{LimitSpec, PermitClaim, PermitRequest};
 use abide_model::protocol::{
     Call, Code, Failure, Input, Notification, NotificationId, NotificationResult, PlainCommand, RawMessage, Sleep,
 };
@@ -423,6 +424,27 @@ fn flow_waits_for_missing_completions() {
     let running = cause(&rows, 1, None);
     let charge = Cause::Step { name: Some("charge".into()), since: Time(Millis(2_000)) };
     assert!(running.in_memory && running.link.cause == charge, "{running:?}");
+}
+
+#[test]
+fn flow_with_ungranted_claims_waits_for_the_first_awaited_limit() {
+    let claim = |completion, name: &str, granted| {
+        let limit = LimitSpec { name: name.into(), max: 2, ..LimitSpec::default() };
+        PermitClaim { request: PermitRequest { completion, index: 0, limit }, granted, ..PermitClaim::default() }
+    };
+    let permits = vec![claim(1, "dropped", false), claim(2, "held", true), claim(2, "a", false), claim(3, "b", false)];
+    let awaiting = Awaiting { completions: vec![3, 2], ..Awaiting::default() };
+    for (status, text, place) in [
+        (StoredStatus::Suspended(awaiting), "waits for limit `a` (2 at a time) and 1 other", Some(2)),
+        (StoredStatus::Running(Empty {}), "waits for limit `dropped` (2 at a time) and 2 others", Some(0)),
+        (StoredStatus::Paused(Empty {}), "is paused until an operator resumes it", None),
+    ] {
+        let mut rows = MemoryView::default();
+        rows.put::<Invocations>(&id(1), &InvocationRow { permits: permits.clone(), ..row(status, 1_000) });
+        let wait = cause(&rows, 1, None);
+        assert_eq!(wait.link.sentence(|at| at.to_string()), text);
+        assert_eq!(wait.claim.as_ref(), place.map(|place: usize| &permits[place]));
+    }
 }
 
 #[test]

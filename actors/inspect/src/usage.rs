@@ -99,7 +99,8 @@ impl UsageScan {
             }
             Objects::TAG => {
                 let (object, row) = (Objects::decode_key(key)?, Objects::decode_value(value)?);
-                let state = state_bytes(view, &object, &row, &mut read)?;
+                let entries: u64 = row.collections.iter().map(|collection| collection.bytes).sum();
+                let state = state_bytes(view, &object, &row, &mut read)? + entries;
                 // Users cannot list or remove an object without state, so it counts nothing.
                 bytes = if state == 0 { 0 } else { key.len() as u64 + state };
                 [Some(QuotaSubject::Service(&object.service).id()), Some(row.caller_hash)]
@@ -145,6 +146,7 @@ fn state_bytes(view: &dyn RawView, object: &ObjectId, row: &ObjectRow, read: &mu
 
 #[cfg(test)]
 mod tests {
+    use abide_model::collection::CollectionRow;
     use abide_model::id::PartitionKey;
     use abide_model::table::{CompletionRow, InvocationRow, JournalRow, LetterRow};
     use abide_model::testing::MemoryView;
@@ -173,6 +175,16 @@ mod tests {
         view.put::<Objects>(&object(9_999), &ObjectRow::default());
         let each = 700 + Objects::encode_key(&object(0)).len() as u64;
         assert_eq!(measure(&view), ([1_200 * each, 200 * each], 3));
+    }
+
+    #[test]
+    fn usage_of_an_object_includes_its_collections() {
+        let (mut view, object) = (MemoryView::default(), ObjectId { service: "S".into(), key: "k".into() });
+        let collections = [2_000, 4_000].map(|bytes| CollectionRow { bytes, ..CollectionRow::default() }).into();
+        let row =
+            ObjectRow { state_bytes: 1_000, caller_hash: caller::hash("ann"), collections, ..ObjectRow::default() };
+        view.put::<Objects>(&object, &row);
+        assert_eq!(measure(&view).0.map(|bytes| bytes / 1_000), [7, 7]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 /// Maximum bytes of a value to display.
-const SHOWN_BYTES_MAX: usize = 16 << 10;
+pub(crate) const SHOWN_BYTES_MAX: usize = 16 << 10;
 
 /// Renders up to [`SHOWN_BYTES_MAX`] bytes of a value, as text if possible and otherwise as base64.
 #[must_use]

@@ -6,6 +6,7 @@ use abide_api::{Cause, FailureHistory, Why, WhyLink};
 use abide_model::command::{Form, Priority, Target};
 use abide_model::error::NO_CODE;
 use abide_model::id::{InvocationId, ObjectId};
+use abide_model::permit::PermitClaim;
 use abide_model::protocol::{
     Call, Code, InvocationTarget, Notification, NotificationId, NotificationResult, PlainCommand, PromiseCommand, Sleep,
 };
@@ -16,6 +17,7 @@ use abide_model::view::{RawView, ReadError, View};
 
 use crate::invocation::time;
 use crate::journal::{self, target};
+use crate::permits;
 use crate::value::failure;
 
 /// Maximum number of journal entries searched for pending commands, newest first. Older commands are not reported.
@@ -35,6 +37,8 @@ pub struct Wait {
     pub on: Vec<InvocationId>,
     /// Whether a node runs the attempt. The caller should then query that node for the awaited notifications.
     pub in_memory: bool,
+    /// The request behind [`Cause::Limit`]. The caller may pass it to [`crate::limit_queue`] in the limit's partition.
+    pub claim: Option<PermitClaim>,
 }
 
 /// Returns the reason the invocation `id` waits, or `None` if it has ended or is unknown.
@@ -84,6 +88,9 @@ fn find_wait(
         Some(Status::Running(_)) if of.form() != Form::Flow => alone(Cause::Code { since: time(row.modified_at) }),
         Some(Status::Running(_)) => match reported {
             Some(awaiting) => awaited(view, id, &row, awaiting, searched)?.wait(link),
+            None if row.permits.iter().any(|claim| !claim.granted) => {
+                Wait { in_memory: true, ..AwaitedResults::permits(&row, |_| true).wait(link) }
+            }
             None => Wait { in_memory: true, ..alone(step(view, id, &row)?) },
         },
     }))
@@ -140,29 +147,43 @@ fn step(view: &dyn RawView, id: InvocationId, row: &InvocationRow) -> Result<Cau
 }
 
 /// The results that a flow awaits concurrently.
-#[derive(Default)]
 struct AwaitedResults {
     /// Each cause, with the awaited invocation if there is one.
     all: Vec<(Cause, Option<InvocationId>)>,
+    /// The request behind the first [`Cause::Limit`] in `all`.
+    claim: Option<PermitClaim>,
 }
 
 impl AwaitedResults {
+    /// Returns the ungranted permits whose completion ids match `is_awaited`, oldest first.
+    fn permits(row: &InvocationRow, mut is_awaited: impl FnMut(u32) -> bool) -> Self {
+        let claims = row.permits.iter().filter(|claim| !claim.granted && is_awaited(claim.request.completion));
+        let claims: Vec<_> = claims.collect();
+        let cause = |claim: &&PermitClaim| {
+            let limit = permits::limit(&claim.request.limit);
+            (Cause::Limit { limit, since: time(row.modified_at), queue: None }, None)
+        };
+        Self { all: claims.iter().map(cause).collect(), claim: claims.first().copied().cloned() }
+    }
+
     /// Returns the most informative cause and the number of others.
     fn wait(mut self, link: impl Fn(Cause) -> WhyLink) -> Wait {
         let rank = |cause: &Cause| match cause {
             Cause::Result { .. } => 0,
-            Cause::Awakeable { .. } | Cause::Promise { .. } | Cause::Signal { .. } => 1,
-            Cause::Step { .. } => 2,
+            Cause::Limit { .. } => 1,
+            Cause::Awakeable { .. } | Cause::Promise { .. } | Cause::Signal { .. } => 2,
+            Cause::Step { .. } => 3,
             // A sleep that runs alongside another wait is usually a timeout.
-            Cause::Sleep { .. } => 3,
-            _ => 4,
+            Cause::Sleep { .. } => 4,
+            _ => 5,
         };
         self.all.sort_by_key(|(cause, _)| rank(cause));
         let others =
             self.all.iter().filter(|(cause, _)| !matches!(cause, Cause::Sleep { .. })).count().saturating_sub(1);
         let on = self.all.iter().filter_map(|(_, invocation)| *invocation).take(NAMED_MAX).collect();
         let first = self.all.into_iter().next().map_or(Cause::Unknown, |(cause, _)| cause);
-        Wait { link: WhyLink { others, ..link(first) }, on, in_memory: false }
+        let claim = self.claim.filter(|_| matches!(first, Cause::Limit { .. }));
+        Wait { link: WhyLink { others, ..link(first) }, on, in_memory: false, claim }
     }
 }
 
@@ -174,8 +195,11 @@ fn awaited(
     awaiting: &Awaiting,
     searched: u32,
 ) -> Result<AwaitedResults, ReadError> {
-    let mut out = AwaitedResults::default();
     let mut missing: Vec<u32> = awaiting.completions.clone();
+    let mut out = AwaitedResults::permits(row, |completion| {
+        missing.iter().position(|id| *id == completion).map(|place| missing.remove(place)).is_some()
+    });
+    let permits = out.all.len();
     // A callee's id follows its call in the journal, so the backward scan reads the id first.
     let mut callees: BTreeMap<u32, String> = BTreeMap::new();
     let first = row.journal_len.saturating_sub(searched);
@@ -193,7 +217,7 @@ fn awaited(
             out.all.push(named(cause, &entry, &callees));
         }
     }
-    out.all.reverse();
+    out.all[permits..].reverse();
     out.all.extend(missing.iter().map(|_| (Cause::Unknown, None)));
     for signal in awaiting.signals.iter().filter(|signal| **signal != SIGNAL_CANCEL) {
         out.all.push((Cause::Awakeable { signal: *signal }, None));

@@ -113,7 +113,7 @@ fn rank(wait: &Wait) -> u8 {
     match &wait.link.cause {
         cause if cause.is_trouble() => 0,
         Cause::Key { .. } | Cause::Result { .. } => 1,
-        Cause::Awakeable { .. } | Cause::Promise { .. } | Cause::Signal { .. } => 2,
+        Cause::Awakeable { .. } | Cause::Promise { .. } | Cause::Signal { .. } | Cause::Limit { .. } => 2,
         Cause::Sleep { .. } | Cause::Start { .. } => 3,
         _ => 4,
     }
@@ -134,7 +134,7 @@ mod tests {
     fn wait(own: u128, cause: Cause, on: &[u128]) -> (u128, Wait) {
         let link =
             WhyLink { invocation_id: id(own).to_string(), target: format!("S/{own}"), cause, ..WhyLink::default() };
-        (own, Wait { link, on: on.iter().copied().map(id).collect(), in_memory: false })
+        (own, Wait { link, on: on.iter().copied().map(id).collect(), ..Wait::default() })
     }
 
     fn result(of: u128) -> Cause {

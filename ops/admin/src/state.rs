@@ -1,6 +1,7 @@
 //! Reads and edits object state. Edits queue like exclusive invocations.
 
 mod content_version;
+mod entries;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,6 +39,7 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/services/{name}/keys", get(keys))
         .route("/services/{name}/state", post(replace))
         .route("/services/{name}/state/{key}", get(read).patch(change).delete(clear))
+        .route("/services/{name}/state/{key}/entries/{field}", get(entries::list))
 }
 
 async fn read(
@@ -59,6 +61,7 @@ async fn read(
         version: version_text(state.version),
         fields,
         binary,
+        collections: state.collections,
         expires_at: state.expires_at.map(Time),
         queued: state.queued,
     }))

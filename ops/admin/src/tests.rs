@@ -2,6 +2,7 @@
 
 mod access;
 mod bulk;
+mod collections;
 mod fixtures;
 mod idempotency;
 mod invocations;
@@ -9,6 +10,7 @@ mod invoke;
 mod letters;
 mod node;
 mod orders;
+mod permits;
 mod services;
 mod sorted;
 mod state;
@@ -101,6 +103,14 @@ impl TestApi {
         let (status, body) = self.send(Method::GET, path, "").await;
         assert_eq!(status, 200, "{path}: {body}");
         body
+    }
+
+    /// Returns the HTML of the UI's page at `/ui/{path}`.
+    async fn page(&self, path: &str) -> String {
+        let request = Request::get(format!("/ui/{path}")).body(Body::empty()).unwrap();
+        let (status, page) = text(self.router.clone().oneshot(request).await.unwrap()).await;
+        assert_eq!(status, 200, "{path}: {page}");
+        page
     }
 
     async fn invoke(&self, service: &str, handler: &str, body: Value) -> InvocationId {

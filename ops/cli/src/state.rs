@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use abide_api::{Edited, Keys, State, StateChange, input};
+use abide_api::{CollectionPage, Edited, Keys, State, StateChange, input};
 use clap::{Args, Subcommand};
 use serde_json::value::RawValue;
 use ureq::http::Method;
@@ -14,7 +14,7 @@ use crate::editor::{difference, edit};
 use crate::error::CliError;
 use crate::paging::{PageArgs, rest};
 use crate::table::{self, TableCell, TableColumn};
-use crate::text::{Style, Tone, clean, count};
+use crate::text::{Style, Tone, clean, count, size};
 
 #[derive(Subcommand)]
 pub(crate) enum StateCommand {
@@ -32,6 +32,18 @@ pub(crate) enum StateCommand {
     Get {
         #[command(flatten)]
         object: ObjectArgs,
+    },
+    /// List the entries of a map or log, in the order of their keys.
+    Entries {
+        #[command(flatten)]
+        object: ObjectArgs,
+        /// Name of the field.
+        field: String,
+        /// Start at this index or key, as JSON: `7` or `'"alice"'`.
+        #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
+        from: Option<String>,
+        #[command(flatten)]
+        page: PageArgs,
     },
     /// Set fields of one key and keep the others. The edit queues with the key's exclusive invocations.
     Set {
@@ -97,6 +109,11 @@ pub(crate) fn run(context: &CliContext, command: StateCommand) -> Result<(), Cli
         StateCommand::Get { object } => {
             let state = context.admin.get::<State>(&object.path())?;
             context.output.result(&state, |style| describe(&object.shown(), &state, style))
+        }
+        StateCommand::Entries { object, field, from, page } => {
+            let path = || Path::of(["services", &object.service, "state", &object.key, "entries", &field]);
+            let fetch = || context.admin.get::<CollectionPage>(&page.of(path().with("from", from.as_deref())));
+            context.output.watch(page.watch.watch, fetch, |page, style| entries(page, style))
         }
         StateCommand::Set { object, fields, from, if_version } => {
             let set = members(&fields, from.as_deref())?;
@@ -195,6 +212,17 @@ fn keys(page: &Keys, style: &Style) -> String {
     table::render(KEYS, &rows, style) + &rest
 }
 
+const ENTRIES: &[TableColumn] = &[TableColumn::new("KEY").shrinks(20), TableColumn::new("VALUE").shrinks(20)];
+
+fn entries(page: &CollectionPage, style: &Style) -> String {
+    if page.entries.is_empty() {
+        return format!("No entries here; the field is a {}.\n", page.collection.words());
+    }
+    let cells = page.entries.iter().map(|entry| [clean(&entry.key.to_string()), clean(entry.value.get())]);
+    let rows: Vec<Vec<TableCell>> = cells.map(|cells| cells.map(Into::into).into()).collect();
+    table::render(ENTRIES, &rows, style) + &rest(page.next.as_deref(), style)
+}
+
 const FIELDS: &[TableColumn] = &[TableColumn::new("FIELD").shrinks(12), TableColumn::new("VALUE").shrinks(20)];
 
 fn describe(object: &str, state: &State, style: &Style) -> String {
@@ -208,7 +236,10 @@ fn describe(object: &str, state: &State, style: &Style) -> String {
             out.push_str(&format!("  {label:<9}{value}\n"));
         }
     }
-    let fields = state.fields.iter().map(|(name, value)| (name, value.get().to_owned()));
+    let fields = state.fields.iter().map(|(name, value)| match state.collections.get(name) {
+        Some(collection) => (name, format!("{}, {}", collection.words(), size(collection.bytes))),
+        None => (name, value.get().to_owned()),
+    });
     let binary = state.binary.iter().map(|(name, value)| (name, format!("base64 {value}")));
     let rows: Vec<Vec<TableCell>> =
         fields.chain(binary).map(|(name, value)| vec![clean(name).into(), clean(&value).into()]).collect();
@@ -217,6 +248,10 @@ fn describe(object: &str, state: &State, style: &Style) -> String {
     }
     out.push('\n');
     out.push_str(&table::render(FIELDS, &rows, style));
+    if !state.collections.is_empty() {
+        out.push_str(&style.paint(Tone::Faint, "`abide state entries SERVICE KEY FIELD` lists the entries."));
+        out.push('\n');
+    }
     out
 }
 
@@ -255,6 +290,21 @@ mod tests {
             "A/k\n  version  1.2\n  queued   3\n\nFIELD    VALUE\nbalance  5\nowner    \"a\\u001bb\"\n"
         );
         assert!(describe("A/k", &state(&json!({}), &json!({})), &PLAIN).ends_with("\nIt has no state.\n"));
+    }
+
+    #[test]
+    fn collection_renders_as_its_counts_and_pages() {
+        let log = json!({ "kind": "log", "entries": 2, "first": 7, "closed": true, "bytes": 2048 });
+        let mut state = state(&json!({"chat": {"$collection": "1"}}), &json!({}));
+        state.collections = serde_json::from_value(json!({ "chat": log })).unwrap();
+        let text = describe("A/k", &state, &PLAIN);
+        assert!(
+            text.contains("\nchat   closed log of 2 entries from index 7, 2.0 KiB\n`abide state entries"),
+            "{text}"
+        );
+        let page = json!({ "collection": log, "entries": [{ "key": "a\u{9b}", "value": [1] }], "next": "n" });
+        let text = entries(&serde_json::from_value(page).unwrap(), &PLAIN);
+        assert_eq!(text, "KEY        VALUE\n\"a\\u{9b}\"  [1]\nNext page: --after n\n");
     }
 
     #[test]

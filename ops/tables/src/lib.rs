@@ -1,6 +1,7 @@
 //! The SQL tables of a node, and `POST /query`. `ops/sql.md` describes them.
 
 mod documents;
+mod entries;
 mod invocations;
 mod journal;
 mod queues;
@@ -99,6 +100,7 @@ fn tables(shared: &SqlState, source: &Arc<TableSource>) -> Vec<Table> {
     let mut tables = invocations::tables(source);
     tables.push(journal::table(source));
     tables.extend(state::tables(source));
+    tables.push(entries::table(source));
     tables.extend(queues::tables(source));
     tables.extend(documents::tables(source));
     let types = shared.object_types.get_or_init(|| state::ObjectType::all(shared.engine.registry()));

@@ -61,7 +61,7 @@ async fn tables_show_stored_data() {
             "SELECT key, value_utf8, value FROM state WHERE service_name = 'Account' AND service_key = 'k1'",
             json!([["balance", "1", "31"]]),
         ),
-        ("SELECT * FROM state_Meter", json!([["m", true, 0.5, note, "[1]", u64::MAX]])),
+        ("SELECT * FROM state_Meter", json!([["m", true, 0.5, note, "[]", "{}", "[1]", u64::MAX]])),
         ("SELECT service_key FROM state WHERE scope = 'eu'", json!([["⟦eu⟧k1"]])),
         ("SELECT sum(balance) FROM state_account WHERE service_key LIKE 'k1%'", json!([[34]])),
         (&format!("SELECT 1 FROM state WHERE service_name = '{}'", "x".repeat(70_000)), json!([])),
@@ -99,6 +99,43 @@ async fn tables_show_stored_data() {
 }
 
 #[tokio::test]
+async fn entries_of_collections_are_read_by_range() {
+    // A query that reads the large log exceeds this limit.
+    let program = Program::new(BANK).env("ABIDE_SQL__SCANNED_ROWS", "1500");
+    let process = program.start();
+    let (admin, cli) = (&process.admin, Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process));
+    for (key, room) in [("large", "hall"), ("m", "attic"), ("m", "cellar")] {
+        assert_eq!(process.ingress.json(&format!("/Meter/{key}/record"), room).expect().await.status, 200);
+    }
+    assert_eq!(process.ingress.post("/Meter/m/trim").expect().await.status, 200);
+    let select = "SELECT service_key, entry_key, entry_index, value_utf8 FROM entries WHERE";
+    for (filter, expected) in [
+        ("field = 'rooms' ORDER BY 1", json!([["large", "\"hall\"", null, "2000"], ["m", "\"cellar\"", null, "4000"]])),
+        (
+            "service_name = 'Meter' AND service_key = 'm' AND field = 'readings' ORDER BY 3",
+            json!([["m", "3998", 3998, "1998"], ["m", "3999", 3999, "1999"]]),
+        ),
+        ("entry_key IN ('1999', ' 1999', '3997', '\"attic\"', 'x')", json!([["large", "1999", 1999, "1999"]])),
+    ] {
+        assert_eq!(rows(admin, &format!("{select} {filter}")).await, expected, "{filter}");
+    }
+    assert_eq!(query(admin, "SELECT max(value_length) FROM entries").expect().await.status, 422);
+    let typed = r#"SELECT service_key, total FROM state_Meter WHERE rooms LIKE '{"$collection":%' ORDER BY 1"#;
+    assert_eq!(rows(admin, typed).await, json!([["large", 0], ["m", 0]]));
+
+    assert_eq!(cli.ok("state get Meter m")["collections"]["readings"]["first"], 3998);
+    let page = cli.ok("state entries Meter large readings --from 7 --limit 1");
+    assert_eq!(page["entries"], json!([{ "key": 7, "value": 7 }]));
+    let next = cli.ok(&format!("state entries Meter large readings --after {}", page["next"].as_str().unwrap()));
+    assert_eq!(next["entries"][0]["key"], 8);
+    cli.ok("state set Meter m total=1");
+    cli.ok("state clear Meter m rooms --yes");
+    cli.ok("state clear Meter large --all --yes");
+    assert_eq!(rows(admin, "SELECT field, count(*) FROM entries GROUP BY 1").await, json!([["readings", 2]]));
+    process.stop();
+}
+
+#[tokio::test]
 async fn view_role_reads_no_payloads() {
     let program = Program::new(BANK).env("ABIDE_AUTH__REQUIRED", "true");
     let process = program.start();
@@ -113,6 +150,10 @@ async fn view_role_reads_no_payloads() {
         ("SELECT service_key FROM state_Account", 200),
         ("SELECT service_key FROM state_Account WHERE balance > 5", 403),
         ("SELECT value FROM state", 403),
+        ("SELECT service_key FROM entries", 200),
+        ("SELECT service_key FROM entries WHERE entry_key = '1'", 403),
+        ("SELECT entry_index FROM entries", 403),
+        ("SELECT value_utf8 FROM entries", 403),
         ("SELECT id FROM sys_journal WHERE entry_json LIKE '%1%'", 403),
         ("SELECT raw FROM sys_journal", 403),
         ("SELECT input_utf8 FROM dead_letters", 403),

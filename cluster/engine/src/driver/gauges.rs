@@ -2,6 +2,7 @@
 
 mod counts;
 mod pending;
+mod permits;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -25,6 +26,7 @@ use crate::cluster::{Cluster, LastStatus, node_of};
 use crate::metrics::DriverMetrics;
 use counts::InvocationCounts;
 use pending::OldestPending;
+use permits::PermitCounts;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two warnings of the same severity for one partition.
@@ -34,6 +36,7 @@ const TIMERS_COUNTED_MAX: u64 = 1_000;
 pub(super) struct Gauges {
     refresh: Periodic,
     invocations: BTreeMap<PartitionId, (InvocationCounts, OldestPending)>,
+    permits: BTreeMap<PartitionId, PermitCounts>,
     /// The time of the last warning, by partition and by whether the mailbox was full.
     mailbox_warnings: BTreeMap<(PartitionId, bool), Instant>,
     cluster: Cluster,
@@ -45,6 +48,7 @@ impl Gauges {
         Self {
             refresh: Periodic::new(REFRESH_INTERVAL, now),
             invocations: BTreeMap::new(),
+            permits: BTreeMap::new(),
             mailbox_warnings: BTreeMap::new(),
             cluster: cluster.clone(),
             metrics: Arc::clone(metrics),
@@ -64,6 +68,7 @@ impl Gauges {
         let space = self.cluster.space();
         self.metrics.set_disk_space(space.free, space.reserve);
         self.report_mailboxes(replicas);
+        self.report_permits(replicas);
         attempts.set_gauges();
         self.metrics.set_clock(clock::off(), clock::ahead());
         self.invocations.retain(|id, _| {
@@ -91,6 +96,17 @@ impl Gauges {
             let since = if has_pending { pending.refresh(view) } else { None };
             self.metrics.set_pending_age(id, since.map_or(0, |since| clock::now().0.saturating_sub(since.0) / 1_000));
             self.metrics.set_invocations(id, &totals);
+        }
+    }
+
+    /// Counts the permits in each partition that this node leads, and resets the gauges of the others.
+    fn report_permits(&mut self, replicas: &Replicas<impl StateStore>) {
+        for id in replicas.assigned() {
+            let counts = self.permits.entry(id).or_default();
+            let totals = if replicas.leads(id) { counts.refresh(replicas.view(id)) } else { counts.reset() };
+            for (limit, (held, waiting)) in totals {
+                self.metrics.set_permits(id, &limit, held, waiting);
+            }
         }
     }
 

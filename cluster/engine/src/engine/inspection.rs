@@ -1,6 +1,6 @@
 //! Runs the queries of [`abide_inspect`] for operators. They run in short steps, so inspection never blocks the driver for long.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,11 +8,12 @@ use std::time::Duration;
 use abide_api::{Binary, Cause, Invocation, InvocationDetails, Journal, RecordedEntry, Recording, Why};
 use abide_host::Refusal;
 use abide_inspect::{
-    self as inspect, Cursor, Filter, KeyCursor, Letter, LetterAddress, LetterCursor, ListCursor, ObjectState, Page,
-    ScanPlan, ScanStep, Wait, Walk,
+    self as inspect, Cursor, EntryPage, Filter, KeyCursor, Letter, LetterAddress, LetterCursor, ListCursor,
+    ObjectState, Page, ScanPlan, ScanStep, Wait, Walk,
 };
 use abide_model::command::Target;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
+use abide_model::permit::PermitClaim;
 use abide_model::table::Awaiting;
 use abide_model::view::{RawView, ReadError};
 use bytes::Bytes;
@@ -59,19 +60,45 @@ impl Engine {
     /// Returns the chain of causes for an invocation's wait, or `None` if it has ended. An unresponsive partition ends
     /// the chain.
     pub async fn why(&self, id: InvocationId) -> Option<Why> {
-        let (mut walk, mut silent) = (Walk::new(id), BTreeSet::new());
+        let (mut walk, mut silent, mut claims) = (Walk::new(id), BTreeSet::new(), BTreeMap::new());
         while let Some(next) = walk.next() {
             let partition = self.partition(next);
             let wait = async { if silent.contains(&partition) { None } else { self.wait(partition, next).await } };
             match wait.await {
-                Some(wait) => walk.record(wait),
+                Some(mut wait) => {
+                    claims.extend(wait.as_mut().and_then(|wait| Some((next, wait.claim.take()?))));
+                    walk.record(wait);
+                }
                 None => {
                     silent.insert(partition);
                     walk.silent(partition);
                 }
             }
         }
-        walk.finish()
+        let mut links = walk.finish()?.links;
+        // A wait for a limit always ends the chain.
+        if let Some(last) = links.last_mut()
+            && let Some((id, claim)) = last.invocation_id.parse().ok().and_then(|id| claims.remove_entry(&id))
+            && let Some(cause) = self.limit_wait(id, claim).await
+        {
+            last.cause = cause;
+        }
+        Some(Why::new(links))
+    }
+
+    /// Returns the wait for a permit with the limit's queue and holders, or `None` if they are unknown.
+    async fn limit_wait(&self, id: InvocationId, claim: PermitClaim) -> Option<Cause> {
+        let partition = PartitionId::of(claim.request.limit.partition_key(), self.partitions());
+        let seen = self.inspect(partition, move |view| inspect::limit_queue(view, id, &claim));
+        let (limit, since, mut queue) = timeout(WHY_TIMEOUT, seen).await.ok()?.ok()??;
+        let targets = queue.holders.iter_mut().map(|holder| async move {
+            let Ok(id) = holder.invocation_id.parse() else { return };
+            if let Ok(Ok(Some(target))) = timeout(WHY_TIMEOUT, self.target(id)).await {
+                holder.target = Some(target.to_string());
+            }
+        });
+        join_all(targets).await;
+        Some(Cause::Limit { limit, since, queue: Some(queue) })
     }
 
     /// Adds the events that running flows await, which the tables do not record.
@@ -214,6 +241,18 @@ impl Engine {
     pub async fn state(&self, object: ObjectId) -> Result<ObjectState, EngineError> {
         let partition = PartitionId::of(PartitionKey::of(&object.key), self.partitions());
         self.inspect(partition, move |view| inspect::object_state(view, &object)).await
+    }
+
+    /// Returns up to `limit` entries of a map or log from the encoded key `from` on, or `None` unless `field` is a collection.
+    pub async fn entries(
+        &self,
+        object: ObjectId,
+        field: String,
+        from: Vec<u8>,
+        limit: usize,
+    ) -> Result<Option<EntryPage>, EngineError> {
+        let partition = PartitionId::of(PartitionKey::of(&object.key), self.partitions());
+        self.inspect(partition, move |view| inspect::entries(view, &object, &field, &from, limit)).await
     }
 
     /// Returns up to `limit` keys of `service` that have state and start with `prefix`.

@@ -219,6 +219,13 @@ impl DriverMetrics {
         }
     }
 
+    /// Sets the permits of a cluster-wide limit. Its series exist only from its first use on.
+    pub fn set_permits(&self, partition: PartitionId, limit: &str, held: u64, waiting: u64) {
+        let labels = [("partition", partition.to_string()), ("limit", limit.to_owned())];
+        gauge!("abide_limit_permits_held", &labels).set(held as f64);
+        gauge!("abide_limit_permits_waiting", &labels).set(waiting as f64);
+    }
+
     pub fn attempt_lent(&self) {
         self.attempts_lent.increment(1);
     }

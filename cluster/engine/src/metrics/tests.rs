@@ -67,6 +67,7 @@ fn handles_and_inventory_agree() {
     driver.set_replica(PartitionId(99), &abide_partition::Stats::default());
     driver.diverged(PartitionId(1));
     driver.message_dropped(abide_partition::Dropped::Full);
+    driver.set_permits(PartitionId(1), "smtp", 2, 5);
     driver.set_timers_due(PartitionId(1), 4);
     driver.set_invocations(PartitionId(1), &BTreeMap::from([(StatusKind::Paused, 2)]));
     FlowTimes::default().count("S", "h", &[Spent { on: SpentOn::Code, ms: 3 }]);

@@ -26,11 +26,15 @@ struct SecuredApi(TestApi);
 
 impl SecuredApi {
     async fn start() -> Self {
+        Self::with(fixtures::registry()).await
+    }
+
+    async fn with(registry: abide_sdk::Registry) -> Self {
         let mut config = Config::default();
         let auth = config.auth_mut();
         (auth.required, auth.jwt.issuer, auth.jwt.audience) = (true, "https://id.example".into(), "abide".into());
         auth.jwt.keys = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/access/issuer.pem").into();
-        Self(TestApi::with_config(Headless::founded(fixtures::registry()).await, &config))
+        Self(TestApi::with_config(Headless::founded(registry).await, &config))
     }
 
     /// Sends a request such as `GET /version`. An empty token is omitted.
@@ -183,6 +187,23 @@ async fn route_missing_from_table_needs_admin() {
     for (token, status) in [("", 401), (&operate, 403), (&admin, 200)] {
         assert_eq!(api.send(token, &format!("GET {path}"), &Value::Null).await.0, status);
     }
+}
+
+#[tokio::test]
+async fn view_role_sees_no_key_or_value_of_a_collection() {
+    let api = SecuredApi::with(collections::registry()).await;
+    let view = api.token("v", "view", "never").await;
+    let invoked = api.admin("POST /services/Shelf/handlers/store/invoke?wait=1m", json!({ "key": "a" })).await;
+    let line = format!("GET /invocations/{}", invoked["invocation_id"].as_str().unwrap());
+    for line in [format!("{line}/journal"), line] {
+        let shown = api.admin(&line, Value::Null).await.to_string();
+        assert!(shown.contains("SECRET-KEY") && shown.contains("SECRET-VALUE"), "{shown}");
+        let hidden = api.send(&view, &line, &Value::Null).await.1.to_string();
+        assert!(hidden.contains("`stock`: 1 set") && !hidden.contains("SECRET"), "{hidden}");
+    }
+    api.admin("GET /services/Shelf/state/a/entries/stock?from=%22SECRET-KEY%22", Value::Null).await;
+    let audit = api.send(&view, "GET /audit", &Value::Null).await.1.to_string();
+    assert!(audit.contains("/entries/stock") && !audit.contains("SECRET"), "{audit}");
 }
 
 #[tokio::test]

@@ -39,6 +39,15 @@ fn head(invocation: &InvocationDetails, style: &Style) -> String {
     for link in invocation.why.iter().flat_map(|why| why.links.iter().skip(1)) {
         line("", Some(format!("{} {} {}", clean(&link.invocation_id), clean(&link.target), style.link(link))));
     }
+    if let Some(Cause::Limit { queue: Some(queue), .. }) =
+        invocation.why.as_ref().and_then(|why| Some(&why.last()?.cause))
+    {
+        for (place, holder) in queue.holders.iter().enumerate() {
+            let name = clean(&format!("{} {}", holder.invocation_id, holder.target.as_deref().unwrap_or_default()));
+            let label = if place == 0 { "permit holders" } else { "" };
+            line(label, Some(format!("{}, granted {}", name.trim_end(), style.time(holder.since))));
+        }
+    }
     line("cancel requested", invocation.asked_to_stop().map(|at| style.time(at)));
     let cause = invocation.why.as_ref().and_then(|why| why.links.first()).map(|link| &link.cause);
     // The `why` line already shows this failure.
@@ -156,6 +165,7 @@ fn content(entry: &JournalEntry, style: &Style) -> String {
         Signal::Name(name) => format!("signal {name}"),
     });
     let parts = [
+        entry.summary.clone(),
         entry.target.clone(),
         entry.key.clone(),
         entry.promise.as_ref().map(|name| format!("promise {name}")),
@@ -303,5 +313,27 @@ mod tests {
         assert!(text.contains(lines), "{text}");
         assert!(!why(vec![link("inv_1a", "A/k/g", sleep)]).contains("inv_1a"));
         assert!(!render(&InvocationDetails::default(), &noon()).contains("why"), "older nodes send no reason");
+    }
+
+    #[test]
+    fn wait_for_a_limit_lists_the_holders_and_the_journal_summary() {
+        let holder =
+            |id, target| serde_json::json!({ "invocation_id": id, "target": target, "since": "2026-05-01T11:59:56Z" });
+        let holders = [holder("inv_1", Some("Mail/send")), holder("inv_2", None)];
+        let cause = serde_json::json!({
+            "cause": "limit", "limit": { "name": "smtp", "permits": 2 }, "since": "2026-05-01T12:00:00Z",
+            "queue": { "place": 1, "waiting": 3, "held": 2, "holders": holders },
+        });
+        let link = WhyLink { cause: serde_json::from_value(cause).unwrap(), ..WhyLink::default() };
+        let summary = Invocation { why: Some(Why::new(vec![link])), ..Invocation::default() };
+        let journal = vec![JournalEntry { summary: Some("`log`: 2 appended".into()), ..JournalEntry::default() }];
+        let text = render(&InvocationDetails { summary, journal, ..InvocationDetails::default() }, &noon());
+        for expected in [
+            "waits for limit `smtp` (2 at a time) in place 1 of 3",
+            "permit holders   inv_1 Mail/send, granted 4s ago\n                   inv_2, granted 4s ago\n",
+            "`log`: 2 appended",
+        ] {
+            assert!(text.contains(expected), "{text}");
+        }
     }
 }

@@ -31,7 +31,7 @@ impl ObjectType {
     }
 
     fn of(code: &dyn Executable) -> Self {
-        let defaults = catch_unwind(AssertUnwindSafe(|| code.instantiate(&Fields::new())?.fields()));
+        let defaults = catch_unwind(AssertUnwindSafe(|| abide_sdk::__private::default_fields(code)));
         let defaults = defaults.ok().and_then(Result::ok).unwrap_or_default();
         let mut fields: BTreeMap<_, _> =
             defaults.iter().map(|(name, json)| (name.clone(), type_of_value(json))).collect();

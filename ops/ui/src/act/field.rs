@@ -1,6 +1,6 @@
 //! The state editor. An edit fails if the state has changed since the form was opened, and the form then shows both values.
 
-use abide_api::{Edited, State, StateChange};
+use abide_api::{Collection, Edited, State, StateChange};
 use axum::http::{Method, StatusCode};
 use maud::html;
 
@@ -26,11 +26,25 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
             (widget::notice("", format!("The edit waits behind {}. It fails if the state changes first.", text::count(state.queued, "call"))))
         }
     };
+    let collection = state.collections.get(field).map(Collection::words);
     if draft.get("order") == "clear" {
-        let body = html! { (common) (value::block(stored, "value")) };
+        let body = html! {
+            (common)
+            @if let Some(collection) = collection { p { "This deletes the " (collection) "." } } @else { (value::block(stored, "value")) }
+        };
         return Ok(
             Panel::question(format!("Delete `{field}` of {object}?"), body, "Delete field").destructive("Keep it")
         );
+    }
+    if let Some(collection) = collection {
+        // The editor starts empty, so that a plain submission cannot discard the entries.
+        let body = html! {
+            (common)
+            (widget::notice("warn", format!("This replaces the {collection}. Enter a JSON object for a map, or an array for a log.")))
+            (draft.control("value", "New entries").editor())
+        };
+        let panel = Panel::form(format!("Replace `{field}` of {object}"), body, "Replace entries");
+        return Ok(panel.on_failure(format!("Couldn't replace `{field}`")).destructive("Keep them"));
     }
     let is_conflict = draft.status() == StatusCode::CONFLICT;
     let body = html! {

@@ -73,6 +73,7 @@ fn situation(visit: &Visit, found: &InvocationDetails) -> Markup {
             @if let Cause::Retry { failure: Some(failure), .. } | Cause::Operator { failure: Some(failure), .. } = &last.cause {
                 (value::failure(failure))
             }
+            @if let Cause::Limit { queue: Some(queue), .. } = &last.cause { (cause::holders(queue)) }
             (answer(visit, last))
         }
     }

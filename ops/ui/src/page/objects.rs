@@ -1,5 +1,7 @@
 //! The list of keys, and the page of one object with its state and its queue.
 
+mod entries;
+
 use abide_api::{Keys, Service, Services, Sort, State};
 use maud::{Markup, html};
 
@@ -63,8 +65,12 @@ pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
 }
 
 pub(super) async fn one(visit: &Visit, service: &str, key: &str) -> PageContent {
+    let mut entries = html! {};
     let state = if visit.may(("get", "/services/{name}/state/{key}")) {
         let found = visit.api.get(Address::new("/services").join(service).join("state").join(key)).await;
+        if let Ok(state) = &found {
+            entries = entries::card(visit, state).await;
+        }
         widget::or_error(found, |state| fields(visit, &state))
     } else {
         widget::empty(icon::SHIELD, "The state is hidden.", text::prose("It needs the role `read`."))
@@ -83,6 +89,7 @@ pub(super) async fn one(visit: &Visit, service: &str, key: &str) -> PageContent 
         (widget::parent("Objects", &Address::objects(service)))
         (widget::heading(&name, "", actions))
         (widget::card("State", "", state))
+        (entries)
         (widget::card("Calls", html! { span class="hint" { "The holder of the key, its queue, then other calls" } }, calls))
         (widget::command(&format!("abide state get {}", text::operands(&[service, key]))))
     };
@@ -97,11 +104,17 @@ fn fields(visit: &Visit, state: &State) -> Markup {
     let binary = state.binary.iter().map(|(field, value)| (field, value.as_str(), false));
     let rows = json.chain(binary).map(|(field, value, is_json)| {
         let action = |order| Action::new(visit, Subject::Field, order).with("service", &state.service).with("key", &state.key).with("field", field);
+        let collection = state.collections.get(field);
         html! {
             tr class="field" {
                 td class="title" { (field) }
-                td class="wide" { (value::inline(value)) @if !is_json { small { "Binary, shown as base64" } } }
-                td class="end" { div class="actions" { @if is_json { (action("set").opens("Edit")) (widget::more(action("clear").opens("Delete"))) } } }
+                @if let Some(collection) = collection {
+                    td class="wide" { a href=(entries::address(state, field)) { (collection.words()) } small { (text::bytes(collection.bytes)) } }
+                    td class="end" { div class="actions" { (widget::more(html! { (action("set").opens("Replace")) (action("clear").opens("Delete")) })) } }
+                } @else {
+                    td class="wide" { (value::inline(value)) @if !is_json { small { "Binary, shown as base64" } } }
+                    td class="end" { div class="actions" { @if is_json { (action("set").opens("Edit")) (widget::more(action("clear").opens("Delete"))) } } }
+                }
             }
         }
     });

@@ -1,6 +1,6 @@
 //! The reason why an invocation waits, with links and local times.
 
-use abide_api::{Cause, Why, WhyLink};
+use abide_api::{Cause, LimitQueue, Why, WhyLink};
 use maud::{Markup, html};
 
 use super::value;
@@ -28,6 +28,21 @@ pub(crate) fn root(why: &Why) -> Markup {
 
 pub(crate) fn target(link: &WhyLink) -> Markup {
     html! { a href=(Address::invocation(&link.invocation_id)) { (text::name(&link.target)) } }
+}
+
+pub(crate) fn holders(queue: &LimitQueue) -> Markup {
+    html! {
+        @if !queue.holders.is_empty() {
+            ol class="chain" aria-label="Permit holders" {
+                @for holder in &queue.holders {
+                    li {
+                        a href=(Address::invocation(&holder.invocation_id)) { (text::name(holder.target.as_ref().unwrap_or(&holder.invocation_id))) }
+                        " got a permit " (text::ago(holder.since))
+                    }
+                }
+            }
+        }
+    }
 }
 
 /// Describes one link without its subject and without the error message.

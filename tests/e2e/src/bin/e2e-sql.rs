@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use abide::prelude::*;
+use abide::{Log, Map};
 use samples::bank::Account;
 
 /// Has a field for each way in which a column gets its type.
@@ -14,12 +15,24 @@ struct Meter {
     tags: Vec<u8>,
     #[serde(rename = "isOn")]
     on: bool,
+    readings: Log<u64>,
+    rooms: Map<String, u64>,
 }
 
 #[handlers]
 impl Meter {
     fn fill(&mut self, _: &mut Turn, note: String) {
-        *self = Self { level: Some(0.5), total: u64::MAX, note, tags: vec![1], on: true };
+        *self = Self { level: Some(0.5), total: u64::MAX, note, tags: vec![1], on: true, ..Self::default() };
+    }
+
+    fn record(&mut self, _: &mut Turn, room: String) {
+        self.readings.extend(0..2_000);
+        self.rooms = Map::new();
+        self.rooms.insert(room, self.readings.end());
+    }
+
+    fn trim(&mut self, _: &mut Turn) {
+        self.readings.trim(self.readings.end() - 2);
     }
 }
 

@@ -87,7 +87,7 @@ impl Engine {
         let why = self.why(key.holder).await?;
         let is_recent = |since: Time| self.clock().0.saturating_sub(since.0.0) < RUNS_MAX_MS;
         match why.links.first()?.cause {
-            Cause::Code { since } | Cause::Step { since, .. } if is_recent(since) => None,
+            Cause::Code { since } | Cause::Step { since, .. } | Cause::Limit { since, .. } if is_recent(since) => None,
             _ => Some(why),
         }
     }

@@ -168,6 +168,7 @@ fn steps(of: &InvocationDetails, entries: &[JournalEntry], shown: Range<u32>, de
                 (_, Some(name)) => { (name) }
                 _ => { @if let Some(Signal::Name(name)) = &command.signal { (name) } }
             }
+            @if let Some(summary) = &command.summary { (text::prose(summary)) }
             @if let Some(at) = command.wake_up_at.filter(|_| end == StepEnd::Open) { " until " (text::moment(at)) }
             @if let Some(at) = command.invoke_at { " for " (text::moment(at)) }
         };
@@ -197,6 +198,8 @@ fn unjournaled(of: &InvocationDetails, depth: usize) -> Option<Line> {
     let (verb, kind, begin) = match &of.why.as_ref()?.links.first()?.cause {
         Cause::Awakeable { .. } => ("Wait for an awakeable", SpentOn::Signals, last_entry),
         Cause::Signal { .. } => ("Wait for a signal", SpentOn::Signals, last_entry),
+        // The wait of `acquire` has the line of its entry.
+        Cause::Limit { since, .. } if !is_acquiring(&of.journal) => ("Wait for a permit", SpentOn::Limits, *since),
         Cause::Key { .. } => ("Wait for the key", SpentOn::Start, of.created_at),
         Cause::Start { .. } => ("Wait for the start time", SpentOn::Start, of.created_at),
         Cause::Retry { .. } => ("Fail and retry", SpentOn::Retries, last_entry),
@@ -208,6 +211,11 @@ fn unjournaled(of: &InvocationDetails, depth: usize) -> Option<Line> {
     let failure = of.last_failure.as_ref().filter(|_| depth > 0 && matches!(kind, SpentOn::Retries | SpentOn::Paused));
     let detail = html! { @if let Some(failure) = failure { (value::message(&failure.message)) } };
     Some(Line::Step(Step { depth, label, detail, kind, begin, end: StepEnd::Open, is_failing: false, callee: None }))
+}
+
+fn is_acquiring(journal: &[JournalEntry]) -> bool {
+    let count = |kind: &str| journal.iter().filter(|entry| entry.kind == kind).count();
+    count("Acquire") > count("AcquireCompletion")
 }
 
 /// Returns the label of a journal entry and its category in the legend.
@@ -222,6 +230,9 @@ fn describe(entry: &JournalEntry) -> (&str, SpentOn) {
         "AttachInvocation" => ("Wait for", SpentOn::Calls),
         "GetEagerState" | "GetLazyState" => ("Get", SpentOn::Code),
         "SetState" => ("Set", SpentOn::Code),
+        "ReadEntries" => ("Get", SpentOn::Code),
+        "WriteEntries" => ("Change", SpentOn::Code),
+        "Acquire" => ("Wait for", SpentOn::Limits),
         "ClearState" => ("Clear", SpentOn::Code),
         "ClearAllState" => ("Clear all state", SpentOn::Code),
         "GetPromise" => ("Wait for promise", SpentOn::Signals),

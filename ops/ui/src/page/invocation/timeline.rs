@@ -150,6 +150,7 @@ fn symbol(on: SpentOn) -> icon::Icon {
         SpentOn::Steps => icon::BOLT,
         SpentOn::Calls => icon::ARROW,
         SpentOn::Signals => icon::FLAG,
+        SpentOn::Limits => icon::LIST,
         SpentOn::Retries => icon::RETRY,
         SpentOn::Paused | SpentOn::Unknown => icon::PAUSE,
     }
@@ -163,6 +164,7 @@ fn class(on: SpentOn) -> &'static str {
         SpentOn::Calls => "s-calls",
         SpentOn::Sleep => "s-sleep",
         SpentOn::Signals => "s-signals",
+        SpentOn::Limits => "s-limits",
         SpentOn::Retries => "s-retries",
         SpentOn::Paused | SpentOn::Unknown => "s-paused",
     }
