@@ -280,7 +280,8 @@ mod tests {
         for old in [false, true] {
             let (root, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
             let db = Database::builder(root.path().join("engine"));
-            let db = db.journal_compression(CompressionType::None).worker_threads(1).open().unwrap();
+            // A single worker can block on its own queue once the inserts have filled it.
+            let db = db.journal_compression(CompressionType::None).worker_threads(2).open().unwrap();
             let options = || {
                 let plain = KeyspaceCreateOptions::default().max_memtable_size(8 << 20);
                 if old { plain } else { large_rows::separation(plain) }
