@@ -21,7 +21,7 @@ python/.venv/bin/pip install --quiet --disable-pip-version-check -r python/requi
 npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock
 # The tests also use axe-core, the clients and the `restate` command. Its install script only reports telemetry, so scripts are off.
 SCARF_ANALYTICS=false npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock --no-save --ignore-scripts \
-    @restatedev/restate-sdk-clients@1.17.2 @restatedev/restate@1.7.12 axe-core@4.14.1
+    @restatedev/restate-sdk-clients@1.17.2 @restatedev/restate@1.7.12 axe-core@4.14.1 @durable-streams/client@0.2.7
 typescript/node_modules/.bin/node --version
 for package in rust ../../tests/e2e/services/rust; do
     CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --manifest-path "$package/Cargo.toml" --target-dir rust/target

@@ -4,14 +4,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use hyper::header::HeaderMap;
-use hyper::{Method, Request};
+use hyper::{Method, Request, Response};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use crate::wait;
 
 /// A slower response counts as lost.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -119,24 +122,28 @@ impl Sent {
         self
     }
 
-    /// Sends the request and waits for the response.
-    pub async fn answer(self) -> Result<Answer, Lost> {
+    /// Sends the request and waits for the head of the response, without a timeout.
+    pub(crate) async fn begin(self) -> Result<Response<Incoming>, Lost> {
         let url = format!("{}{}", self.http.base, self.path);
         let mut request = Request::builder().method(self.method).uri(&url);
         for (name, value) in &self.headers {
             request = request.header(name, value);
         }
         let request = request.body(Full::new(self.body)).unwrap();
-        let lost =
-            |error: &dyn std::error::Error, connected| Lost { url: url.clone(), reason: detail(error), connected };
+        let response = self.http.client.request(request).await;
+        response.map_err(|error| Lost { url, reason: detail(&error), connected: !error.is_connect() })
+    }
+
+    /// Sends the request and waits for the response.
+    pub async fn answer(self) -> Result<Answer, Lost> {
+        let (url, patience) = (format!("{}{}", self.http.base, self.path), self.patience);
+        let lost = |reason| Lost { url: url.clone(), reason, connected: true };
         let exchange = async {
-            let answer = self.http.client.request(request).await.map_err(|error| lost(&error, !error.is_connect()))?;
-            let (head, body) = answer.into_parts();
-            let body = body.collect().await.map_err(|error| lost(&error, true))?.to_bytes();
+            let (head, body) = self.begin().await?.into_parts();
+            let body = body.collect().await.map_err(|error| lost(detail(&error)))?.to_bytes();
             Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
         };
-        let answer = tokio::time::timeout(self.patience, exchange).await;
-        answer.unwrap_or_else(|_| Err(Lost { url: url.clone(), reason: "timeout".to_owned(), connected: true }))
+        tokio::time::timeout(patience, exchange).await.unwrap_or_else(|_| Err(lost("timeout".to_owned())))
     }
 
     /// Like [`Sent::answer`], but panics if no response arrives.
@@ -182,6 +189,22 @@ impl Answer {
         assert_eq!(self.status, 202, "{}", self.text());
         self.field("invocationId").as_str().unwrap().to_owned()
     }
+}
+
+/// Calls a handler under an idempotency key, and tries `nodes` in turn until one returns the result. `()` sends no argument.
+pub async fn call_once<T: DeserializeOwned>(nodes: &[Http], path: &str, argument: impl Serialize, key: &str) -> T {
+    let (argument, mut nodes) = (serde_json::to_value(argument).unwrap(), nodes.iter().cycle());
+    let answer = wait::until(&format!("{path} returns a result"), || {
+        let http = nodes.next().unwrap();
+        let request = if argument.is_null() { http.post(path) } else { http.json(path, &argument) };
+        async move {
+            let answer = request.key(key).answer().await.map_err(|lost| lost.to_string())?;
+            if matches!(answer.status, 429 | 503 | 504) { Err(answer.text()) } else { Ok(answer) }
+        }
+    })
+    .await;
+    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
+    answer.json()
 }
 
 /// Formats an error with its sources.

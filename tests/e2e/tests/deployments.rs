@@ -30,7 +30,7 @@ fn free_port() -> u16 {
 }
 
 /// Returns `None` unless `ops/ci/sdks.sh` has installed the sample.
-fn installed(sample: &str, program: &str) -> Option<(PathBuf, PathBuf)> {
+pub(crate) fn installed(sample: &str, program: &str) -> Option<(PathBuf, PathBuf)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../samples/services").join(sample);
     let program = folder.join(program);
     if !program.exists() {

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use abide_storage::DataDir;
 use e2e::{Process, Program, report, wait};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const BANK: &str = env!("CARGO_BIN_EXE_e2e-bank");
-const RELEASES: [&str; 4] = ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317"];
+const RELEASES: [&str; 5] = ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce"];
 
 /// Returns the released programs `COMMIT/bank` that exist in the folder `E2E_RELEASED`.
 fn released_programs() -> Vec<String> {
@@ -58,19 +58,28 @@ async fn check_content(process: &Process) {
     assert_eq!(only("/deadletters", "deadletters").await["target"], "Account/k6/deposit");
 }
 
-/// A release refuses a folder whose `IDENTITY` has a format above `released_format`.
-async fn upgrade(commit: &str, released_format: u32) {
-    let mut program = Program::new(BANK);
+fn unpack(commit: &str, exe: &str) -> Program {
+    let program = Program::new(exe);
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("folders/{commit}.tar.gz"));
     assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(program.path("")).status().unwrap().success());
-    assert_eq!(format(&program), released_format);
-    let process = program.start();
-    check_content(&process).await;
+    program
+}
+
+async fn wait_for_newest_level(process: &Process) {
     wait::until("the newest features are in force", || async {
         let level = process.admin.get("/cluster").ok::<abide_api::Cluster>().await.features;
         if level == abide_model::codec::features() { Ok(()) } else { Err(level) }
     })
     .await;
+}
+
+/// A release refuses a folder whose `IDENTITY` has a format above `released_format`.
+async fn upgrade(commit: &str, released_format: u32) {
+    let mut program = unpack(commit, BANK);
+    assert_eq!(format(&program), released_format);
+    let process = program.start();
+    check_content(&process).await;
+    wait_for_newest_level(&process).await;
     assert_eq!(process.ingress.json("/Account/gold/deposit", 100).ok::<i64>().await, 100);
     assert!(format(&program) > released_format, "released builds would open the folder and misread it");
     process.stop();
@@ -104,6 +113,26 @@ async fn folder_of_de7fa5a_upgraded_keeps_its_data_and_refuses_rollback() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folder_of_fc3c317_upgraded_keeps_its_data_and_refuses_rollback() {
     upgrade(RELEASES[3], 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_bd092dce_upgraded_keeps_its_data_and_refuses_rollback() {
+    upgrade(RELEASES[4], 11).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn room_of_bd092dce_converted_to_a_log_keeps_its_messages() {
+    let program = unpack(RELEASES[4], env!("CARGO_BIN_EXE_e2e-large"));
+    let texts = async |process: &Process| {
+        let said: Vec<Value> = process.ingress.get("/Room/lobby/said").ok().await;
+        said.iter().map(|message| message["text"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    let process = program.start();
+    assert_eq!(texts(&process).await, ["one", "two", "three"]);
+    wait_for_newest_level(&process).await;
+    assert_eq!(process.ingress.json("/Room/lobby/say", json!({ "from": "bob", "text": "four" })).ok::<u64>().await, 4);
+    process.kill();
+    assert_eq!(texts(&program.start()).await, ["one", "two", "three", "four"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,45 @@
+//! Reads server-sent events from one connection. It never reconnects.
+
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
+
+use crate::http::Sent;
+use crate::wait::PATIENCE;
+
+pub struct Events {
+    body: Incoming,
+    buffer: Vec<u8>,
+}
+
+impl Events {
+    /// Sends the request as a browser's `EventSource` does, and asserts that events follow.
+    pub async fn open(request: Sent) -> Self {
+        let request = request.header("accept", "text/event-stream");
+        let response = tokio::time::timeout(PATIENCE, request.begin()).await.expect("a response arrives").unwrap();
+        assert_eq!(response.status(), 200, "{response:?}");
+        assert_eq!(response.headers()["content-type"], "text/event-stream");
+        Self { body: response.into_body(), buffer: Vec::new() }
+    }
+
+    /// Returns the data of the next event, or `None` if the node has ended the response. Skips comments and control events. Panics if
+    /// the connection breaks.
+    pub async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
+        let data = tokio::time::timeout(PATIENCE, self.next_data()).await.expect("an event or the end arrives")?;
+        Some(serde_json::from_str(&data).unwrap_or_else(|error| panic!("{error}: {data}")))
+    }
+
+    async fn next_data(&mut self) -> Option<String> {
+        loop {
+            while let Some(end) = self.buffer.windows(2).position(|pair| pair == b"\n\n") {
+                let event = String::from_utf8(self.buffer.drain(..end + 2).collect()).unwrap();
+                let data: Vec<_> = event.lines().filter_map(|line| line.strip_prefix("data: ")).collect();
+                if !data.is_empty() && !event.starts_with("event: control\n") {
+                    return Some(data.join("\n"));
+                }
+            }
+            let frame = self.body.frame().await?.expect("the connection does not break");
+            self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
+        }
+    }
+}
