@@ -1,8 +1,10 @@
 //! The handlers that the simulated nodes run.
 
 pub(crate) mod bank;
+pub(crate) mod book;
 pub(crate) mod scripts;
 pub(crate) mod tally;
+pub(crate) mod visit;
 
 pub(crate) fn registry() -> abide::Registry {
     abide::Registry::builder()
@@ -15,5 +17,7 @@ pub(crate) fn registry() -> abide::Registry {
         .bind::<tally::Relay>()
         .bind::<tally::Once>()
         .bind::<tally::Brief>()
+        .bind::<book::Book>()
+        .bind::<visit::Visit>()
         .build()
 }

@@ -24,19 +24,24 @@ pub enum Canary {
     DropLetters,
     SwapFifo,
     PartialSnapshot,
+    LoseReleases,
+    SwapWaiters,
+    DropEntries,
 
     // In `monitor::wire`.
     AckBeforeQuorum,
     RepeatMessages,
     SilentCuts,
+    StaleWatch,
 
-    // In `storm`, `membership`, `workload` and `steps`.
+    // In `storm`, `membership`, `workload`, `steps` and `holders`.
     EarlyTimers,
     IgnoreFence,
     ReuseIds,
     AmnesiacVote,
     StaleRead,
     IgnoreAbort,
+    IgnoreLimit,
 
     // In `backup`.
     PointerFirst,
@@ -76,6 +81,12 @@ const NAMES: &[(&str, Canary)] = &[
     ("amnesiac-vote", Canary::AmnesiacVote),
     ("stale-read", Canary::StaleRead),
     ("ignore-abort", Canary::IgnoreAbort),
+    ("stale-watch", Canary::StaleWatch),
+    ("lose-changes", Canary::Wire(WireCanary::LostChanges)),
+    ("ignore-limit", Canary::IgnoreLimit),
+    ("lose-releases", Canary::LoseReleases),
+    ("swap-waiters", Canary::SwapWaiters),
+    ("drop-entries", Canary::DropEntries),
     ("pointer-first", Canary::PointerFirst),
     ("blind-upload", Canary::BlindUpload),
     ("blind-pointer", Canary::BlindPointer),

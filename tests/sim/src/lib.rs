@@ -8,9 +8,10 @@
 //! | `scenario`, `canary` | the parameters that a seed selects, and deliberate bugs |
 //! | `app` | the handlers |
 //! | `clients`, `workload`, `operator` | tallied requests; payments, reads and random flows; orders |
+//! | `watchers`, `books` | clients of watches and of collections, with their checks |
 //! | `storm`, `membership` | faults of processes, links and clocks; lost disks and changes of members |
 //! | `monitor` | hooks that observe the nodes and inject faults into disks and frames |
-//! | `history`, `consensus`, `steps` | checks of committed entries, of raft messages and of running steps |
+//! | `history`, `consensus`, `steps`, `holders` | checks of committed entries, of raft messages, of running steps and of limits |
 //! | `model` | the reference interpreter of committed entries |
 //! | `audit` | the final checks |
 //! | `backup` | uploads the run's cuts to a faulty object store and restores them |
@@ -18,11 +19,13 @@
 mod app;
 mod audit;
 mod backup;
+mod books;
 mod canary;
 mod clients;
 mod consensus;
 mod counts;
 mod history;
+mod holders;
 mod membership;
 mod model;
 mod monitor;
@@ -33,6 +36,7 @@ mod scenario;
 mod steps;
 mod storm;
 mod violation;
+mod watchers;
 mod workload;
 
 pub use canary::Canary;

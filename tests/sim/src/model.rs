@@ -10,6 +10,7 @@ mod end;
 mod keep;
 mod letter;
 mod order;
+mod permit;
 mod promise;
 mod restart;
 mod schedule;
@@ -17,11 +18,13 @@ mod turn;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use abide_model::collection::CollectionId;
 use abide_model::command::{
     Access, Attach, Body, Command, Deliver, Entry, Form, Holder, Invoke, OutboxBody, OutboxMessage, Outcome, Response,
     Sink, Target,
 };
 use abide_model::id::{InvocationId, ObjectId, PartitionId, ScheduleId};
+use abide_model::permit::{LimitId, PermitClaim};
 use abide_model::protocol::{Code, Failure, Input, Notification, NotificationId, NotificationResult, Value, Void};
 use abide_model::table::{FailuresRow, LetterRow};
 use bytes::Bytes;
@@ -30,6 +33,7 @@ use prost::Message as _;
 use crate::counts::EventCounts;
 use crate::violation::{Check, Invariant, check};
 pub(crate) use compare::compare;
+use permit::LimitModel;
 use promise::PromiseModel;
 pub(crate) use schedule::ScheduleModel;
 
@@ -54,7 +58,7 @@ pub(crate) struct PartitionModel {
     count: u32,
     pub(crate) log_time: u64,
     term: u64,
-    /// The last number given to an invocation or a schedule.
+    /// The last number given to an invocation, a schedule, a claim or a cooling permit.
     lives: u64,
     pub(crate) invocations: BTreeMap<InvocationId, InvocationModel>,
     pub(crate) objects: BTreeMap<ObjectId, ObjectModel>,
@@ -66,6 +70,9 @@ pub(crate) struct PartitionModel {
     misnamed: Option<String>,
     kept: BTreeMap<InvocationId, ResultModel>,
     promises: BTreeMap<(ObjectId, String), PromiseModel>,
+    limits: BTreeMap<LimitId, LimitModel>,
+    /// The entries of all collections. The workload never trims or drops a collection.
+    entries: BTreeMap<(ObjectId, CollectionId, Bytes), Bytes>,
     pub(crate) letters: BTreeMap<(String, u64), LetterRow>,
     /// Per service: the next letter's number, the count of evicted letters, and the first number that may be evicted.
     letter_counts: BTreeMap<String, (u64, u64, u64)>,
@@ -132,6 +139,8 @@ pub(crate) struct InvocationModel {
     seq: Option<u64>,
     pub(crate) incarnation: u64,
     version: Option<String>,
+    claims: Vec<PermitClaim>,
+    has_written_entries: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -208,8 +217,10 @@ impl PartitionModel {
         match command.body {
             Some(Body::LeaderStart(start)) => {
                 self.term = self.term.max(start.term);
-                for inv in self.invocations.values_mut().filter(|inv| inv.status == ModelStatus::Running) {
-                    inv.attempt += 1;
+                let running = self.invocations.iter().filter(|(_, inv)| inv.status == ModelStatus::Running);
+                for id in running.map(|(id, _)| *id).collect::<Vec<_>>() {
+                    self.release(id, |claim| claim.for_step && claim.granted);
+                    self.start(id);
                 }
             }
             Some(Body::Invoke(invoke)) => self.accept(&invoke),
@@ -254,6 +265,7 @@ impl PartitionModel {
             Some(OutboxBody::Control(control)) => self.control(&control),
             Some(OutboxBody::Attach(attach)) => self.attach(attach, true),
             Some(OutboxBody::Peek(attach)) => self.attach(attach, false),
+            Some(OutboxBody::Permit(permit)) => self.take_permit(permit),
             None => {}
         }
     }
@@ -331,6 +343,8 @@ impl PartitionModel {
             seq: None,
             incarnation: self.lives,
             version: None,
+            claims: Vec::new(),
+            has_written_entries: false,
         };
         self.invocations.insert(id, inv);
     }

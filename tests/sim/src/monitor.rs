@@ -17,12 +17,13 @@ use abide_storage::{ExportedRows, LogBatch, MemLog, MemState, StateWrite, Storag
 use tokio::time::Instant;
 
 use crate::backup::Capture;
+use crate::books::BookRequests;
 use crate::consensus::ConsensusChecker;
 use crate::counts::EventCounts;
 use crate::history::CommitHistory;
 use crate::scenario::Scenario;
-use crate::steps;
 use crate::violation::{Check, Violation, stopped};
+use crate::{holders, steps};
 use disks::FaultyDisks;
 use replicas::{GroupProgress, MonitoredReplica};
 use wire::FaultyWire;
@@ -35,6 +36,7 @@ pub(crate) struct Observations {
     pub(crate) consensus: ConsensusChecker,
     pub(crate) counts: EventCounts,
     pub(crate) captures: Vec<Capture>,
+    pub(crate) books: BookRequests,
     /// Machines whose process exited and awaits a restart.
     pub(crate) exited: Vec<usize>,
     pub(crate) is_calm: bool,
@@ -57,6 +59,7 @@ impl Monitor {
             consensus: ConsensusChecker::default(),
             counts: EventCounts::default(),
             captures: Vec::new(),
+            books: BookRequests::new(),
             exited: Vec::new(),
             is_calm: false,
             scenario,
@@ -132,6 +135,7 @@ impl ClusterHooks for Monitor {
 
     fn effect(&self, place: usize, effect: &Effect) {
         steps::observe(place, effect);
+        holders::observe(effect);
         match effect {
             Effect::TurnRejected { .. } => self.count("rejected turns"),
             Effect::Accepted { .. } | Effect::Completed { .. } | Effect::TimerFired { .. } => {
@@ -145,6 +149,8 @@ impl ClusterHooks for Monitor {
         self.check(|seen| {
             seen.observe_replicas(place, log, replicas)?;
             seen.history.model.check_deliveries()?;
+            holders::after_pass(place, seen.scenario.partition_count, replicas);
+            holders::check_limits(&seen.history.model, &mut seen.counts)?;
             let (start, time) = seen.start.expect("the run has started");
             let latest = time.plus(Millis::of(start.elapsed()) + seen.scenario.skew_ms);
             seen.effects.drain(..).try_for_each(|effect| seen.history.check_effect(&effect, latest))

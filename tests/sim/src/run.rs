@@ -16,8 +16,9 @@ use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::storm::Storm;
 use crate::violation::{Check, Invariant, Violation, check, stopped};
+use crate::watchers::Watchers;
 use crate::workload::Workload;
-use crate::{app, audit, backup, membership, steps};
+use crate::{app, audit, backup, books, holders, membership, steps};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time by which timers and expiries may be overdue at the end of a run.
@@ -63,6 +64,7 @@ fn play(scenario: Scenario) -> SeedReport {
     scenario.configure(&mut plan);
     plan.hooks = monitor.clone();
     steps::reset(scenario);
+    holders::reset(scenario);
     let result = catch_unwind(AssertUnwindSafe(|| {
         SimulatedCluster::run(plan, async |cluster| simulate(scenario, &cluster, &monitor).await)?;
         let Observations { history, captures, counts, .. } = &mut *monitor.lock();
@@ -92,6 +94,7 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
     cluster.set_pace(scenario.pace());
     cluster.add(Duration::ZERO);
     let clients = Clients::new(scenario, cluster, monitor);
+    let watchers = Watchers::new(scenario, cluster, monitor);
     let phases = async {
         clients.fill().await;
         let (storm, workload) = (Storm { scenario, cluster, monitor }, Workload { scenario, cluster, monitor });
@@ -106,14 +109,20 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
             SimulatedOperator { cluster, monitor, place: 0 }.wind_down().await;
             sleep(POLL_INTERVAL).await;
         }
+        wait_until(|| watchers.check_current().is_ok()).await;
+        // The subscriptions that have survived the storm must still report changes.
+        watchers.write(0).await;
+        wait_until(|| watchers.check_current().is_ok()).await;
         clients.audit().await?;
+        books::audit(cluster, monitor).await?;
         monitor.lock().request_comparisons();
         wait_until(|| check_replicas(monitor).is_ok()).await;
         Ok(())
     };
     let result = tokio::select! {
         biased;
-        result = supervise(scenario, cluster, monitor, &clients) => result,
+        result = supervise(scenario, cluster, monitor, &clients, &watchers) => result,
+        result = watchers.run() => result,
         result = phases => result,
     };
     monitor.lock().counts.add("simulated seconds", start.elapsed().as_secs());
@@ -121,7 +130,13 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
 }
 
 /// Restarts processes that have exited. Returns only with a violation, at the latest when the calm has lasted too long.
-async fn supervise(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Monitor, clients: &Clients<'_>) -> Check {
+async fn supervise(
+    scenario: Scenario,
+    cluster: &SimulatedCluster,
+    monitor: &Monitor,
+    clients: &Clients<'_>,
+    watchers: &Watchers<'_>,
+) -> Check {
     let (mut rng, mut calm_since) = (Rng::stream(scenario.seed, "restarts"), None);
     loop {
         sleep(rng.millis(1, 500)).await;
@@ -139,6 +154,7 @@ async fn supervise(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Mon
             check_health(cluster)
                 .and(clients.check_answered())
                 .and(check_work(monitor))
+                .and(watchers.check_current())
                 .and(check_replicas(monitor))?;
             return Err(Invariant::L6Progress.violation("an operator's request is unanswered"));
         }

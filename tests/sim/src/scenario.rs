@@ -52,6 +52,9 @@ pub(crate) struct Scenario {
     // Other requests, see `workload`.
     pub(crate) worker_count: u64,
     pub(crate) activities: &'static [Activity],
+    pub(crate) watcher_count: usize,
+    /// The time after which a watcher moves to another node.
+    pub(crate) watch_ms: u64,
     /// Whether the run produces more dead letters than a partition keeps.
     pub(crate) floods: bool,
     pub(crate) backs_up: bool,
@@ -128,6 +131,10 @@ pub(crate) enum Activity {
     Edit,
     Letter,
     Schedule,
+    /// Flows that take permits.
+    Visit,
+    /// A write to collections.
+    Record,
 }
 
 impl Scenario {
@@ -167,6 +174,7 @@ impl Scenario {
 
     /// Draws a scenario in which each class of faults is on with a probability of one half.
     pub(crate) fn draw(seed: u64) -> Self {
+        use Activity::{Count, Edit, Flow, Letter, Order, Pay, Poke, Read, Record, Schedule, Visit, Workflow};
         let mut rates = Rng::stream(seed, "rates");
         let mut class = |most: u64| if rates.chance(5_000) { rates.range(most / 3, most) } else { 0 };
         let mut rng = Rng::stream(seed, "scenario");
@@ -192,6 +200,12 @@ impl Scenario {
             state_bytes: if is_bulky { 1 << 20 } else { 0 },
             nap_ms: 500,
             worker_count: rng.range(1, 5),
+            activities: &[
+                Count, Read, Pay, Poke, Flow, Flow, Workflow, Order, Order, Order, Edit, Letter, Schedule, Visit,
+                Record,
+            ],
+            watcher_count: Rng::stream(seed, "watchers").pick(&[0, 1, 2, 3]),
+            watch_ms: Rng::stream(seed, "watches").pick(&[2_000, 10_000]),
             floods: rng.chance(200),
             backs_up: !is_bulky && rng.chance(6_000),
             handler_failure: class(2_500),
@@ -220,14 +234,24 @@ impl Scenario {
 
     /// Returns a scenario that exposes `canary` quickly. The canary is not active yet.
     pub(crate) fn aim(seed: u64, canary: Canary) -> Self {
-        use Activity::{Count, Flow, Order, Pay, Poke, Read, Schedule, Workflow};
+        use Activity::{Count, Flow, Order, Pay, Poke, Read, Record, Schedule, Visit, Workflow};
         let quiet = Self::quiet(seed);
         let cluster =
             Self { client_count: 0, worker_count: 4, think_ms: 200, checkpoint_ms: 200, calm_ms: 60_000, ..quiet };
         let single = Self { node_count: 1, ..cluster };
+        let watched = Self { worker_count: 0, watcher_count: 3, think_ms: 30, ..cluster };
         match canary {
             Canary::Rule(rule) => quiet.aim_at_rule(rule),
             Canary::Wire(WireCanary::EarlyAcks) => Self { activities: &[Pay], ..cluster },
+            // Only a node without a replica polls for changes.
+            Canary::Wire(WireCanary::LostChanges) => {
+                Self { node_count: 5, watch_ms: 3_000, storm_ms: 1_000, calm_ms: 5_000, think_ms: 200, ..watched }
+            }
+            Canary::StaleWatch => Self { watch_ms: 100, storm_ms: 1_500, ..watched },
+            Canary::IgnoreLimit | Canary::LoseReleases | Canary::SwapWaiters => {
+                Self { activities: &[Visit], partition_count: 1, storm_ms: 500, ..single }
+            }
+            Canary::DropEntries => Self { activities: &[Record], storm_ms: 1_000, ..single },
             Canary::Wire(wire) => quiet.aim_at_retries(wire),
             Canary::SkipFsync | Canary::CutLog => Self { kill: ALWAYS, checkpoint_ms: 60_000, ..single },
             Canary::TrimUndurable => Self { kill: ALWAYS, tail_bytes: 0, ..single },

@@ -47,6 +47,11 @@ pub(crate) fn enter(place: usize) {
     STEPS.with_borrow_mut(|steps| steps.place = place);
 }
 
+/// Returns the machine whose handlers are running.
+pub(crate) fn place() -> usize {
+    STEPS.with_borrow(|steps| steps.place)
+}
+
 pub(crate) fn observe(place: usize, effect: &Effect) {
     STEPS.with_borrow_mut(|steps| match effect {
         Effect::Abort { invocation, .. } => steps.aborted.insert((place, *invocation)),

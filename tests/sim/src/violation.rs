@@ -26,12 +26,16 @@ pub enum Invariant {
     I22Stopped,
     I23Bucket,
     I24Restored,
+    I25Watches,
+    I26Permits,
+    I27Collections,
     L1Leaders,
     L4Converges,
     L5NotJoint,
     L6Progress,
     L7Saved,
     L8Waits,
+    L9Watches,
     /// A node panicked, or exited without an injected disk fault.
     Stopped,
 }

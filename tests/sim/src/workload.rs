@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
 use crate::app::scripts::{Script, any_key};
+use crate::books;
 use crate::canary::Canary;
 use crate::monitor::Monitor;
 use crate::operator::SimulatedOperator;
@@ -21,6 +22,7 @@ use crate::violation::{Invariant, check};
 
 /// A paused flow blocks its key until the calm, so a worker abandons a request after this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const VISITS: usize = 3;
 
 pub(crate) struct Workload<'a> {
     pub(crate) scenario: Scenario,
@@ -62,6 +64,8 @@ impl Workload<'_> {
             Activity::Flow if rng.chance(5_000) => request("Cart", Some(key), "run", &script),
             Activity::Flow => request("Errand", None, "run", &script),
             Activity::Workflow => request("Deal", Some(key), rng.pick(&["run", "watch"]), &script),
+            Activity::Visit => return self.send_visits(rng).await,
+            Activity::Record => return books::write(self.cluster, self.monitor, rng).await,
             Activity::Read => return self.read(place, key, rng).await,
             Activity::Order => return operator.order(rng).await,
             Activity::Edit => return operator.edit(rng).await,
@@ -76,6 +80,12 @@ impl Workload<'_> {
             2 => self.send(place, InvokeRequest { execute_at: Some(now().plus(rng.range(1, 1_500))), ..request }).await,
             _ => self.send(place, request).await,
         }
+    }
+
+    /// Starts several flows at once, so that they wait for each other's permits.
+    async fn send_visits(&self, rng: &mut Rng) {
+        let visit = |_| self.send(rng.index(self.cluster.len()), request("Visit", None, "run", &rng.next()));
+        join_all((0..VISITS).map(visit)).await;
     }
 
     async fn send(&self, place: usize, request: InvokeRequest) {
@@ -124,7 +134,7 @@ impl Workload<'_> {
     }
 }
 
-fn request(service: &str, key: Option<String>, handler: &str, input: &impl Serialize) -> InvokeRequest {
+pub(crate) fn request(service: &str, key: Option<String>, handler: &str, input: &impl Serialize) -> InvokeRequest {
     let input = serde_json::to_vec(input).expect("inputs are plain data").into();
     InvokeRequest { service: service.into(), handler: handler.into(), key, input, ..InvokeRequest::default() }
 }

@@ -69,6 +69,16 @@ canaries! {
         "runs-join",
         "runs-have-one-caller" => I6CompletedOnce,
     }
+    watch_bugs_are_detected {
+        "stale-watch" => I25Watches,
+        "lose-changes" => L9Watches,
+    }
+    limit_and_collection_bugs_are_detected {
+        "ignore-limit" => I26Permits,
+        "lose-releases" => I26Permits,
+        "swap-waiters",
+        "drop-entries" => I27Collections,
+    }
     backup_bugs_are_detected {
         "pointer-first" => I23Bucket,
         "blind-upload" => I23Bucket,

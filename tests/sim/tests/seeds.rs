@@ -10,7 +10,8 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     deadlocks, orders, restarts, edits, dead letters, redrives, scheduled runs, expiries, crashes, \
     pauses, failed writes, lost writes, lost disks, cut links, disturbed frames, member changes, installed snapshots, comparisons, \
     uploads, failed uploads, reused parts, collected snapshots, collected parts, store failures, damaged objects, restored cuts, \
-    mixed restores";
+    mixed restores, watched values, broken watches, permits, waits for permits, withdrawn claims, cooled permits, \
+    permits for suspended steps, passes with shared limits, collection writes";
 
 #[test]
 fn random_scenarios_keep_invariants_and_reach_all_events() {

@@ -9,8 +9,8 @@ use super::bank::Counter;
 use crate::rng::Rng;
 use crate::steps;
 
-/// The services of this module. Operators may kill their invocations without breaking a tally or a payment.
-pub(crate) const SCRIPTED: [&str; 3] = ["Cart", "Errand", "Deal"];
+/// The services whose invocations operators may kill without breaking a tally or a payment.
+pub(crate) const SCRIPTED: [&str; 4] = ["Cart", "Errand", "Deal", "Visit"];
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Script {

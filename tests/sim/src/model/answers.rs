@@ -79,6 +79,9 @@ impl PartitionModel {
             let (schedules, messages) = (self.schedules.len(), self.outbox.len());
             format!("p{} still has {schedules} schedules, {messages} messages and {active:?}", self.number)
         })?;
+        check(self.limits.is_empty(), Invariant::I26Permits, || {
+            format!("p{} still has {:?}", self.number, self.limits)
+        })?;
         check(!self.is_late(time), Invariant::I20Expiry, || format!("p{} has an overdue expiry", self.number))
     }
 }

@@ -1,5 +1,6 @@
 //! The commands of flows.
 
+use abide_model::collection::WriteEntries;
 use abide_model::command::{Append, Holder, Invoke, OutboxBody, Outcome, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId, ObjectId};
 use abide_model::limits::CALL_CHAIN_MAX;
@@ -70,13 +71,22 @@ impl PartitionModel {
                     self.write(id, Code::RUN_DONE, &note(run.result_completion_id, result));
                     continue;
                 }
+                Code::STEP_PERMIT => {
+                    self.claim(id, decode(&raw)?, true);
+                    continue;
+                }
+                Code::STEP_RELEASE => {
+                    self.release_step(id, decode(&raw)?);
+                    continue;
+                }
                 _ => {}
             }
             if let Some(inv) = self.invocations.get_mut(&id) {
                 inv.failures = 0;
                 inv.journal.push((raw.code, raw.payload.clone()));
+                inv.has_written_entries |= raw.code == Code::WRITE_ENTRIES;
             }
-            if matches!(raw.code, Code::SET_STATE | Code::CLEAR_STATE | Code::CLEAR_ALL_STATE) {
+            if matches!(raw.code, Code::SET_STATE | Code::CLEAR_STATE | Code::CLEAR_ALL_STATE | Code::WRITE_ENTRIES) {
                 changed = object.as_ref();
             }
             self.entry(id, object.as_ref(), &raw, message.callee.map(|callee| *callee))?;
@@ -94,6 +104,9 @@ impl PartitionModel {
     ) -> Check {
         if matches!(raw.code, Code::GET_PROMISE | Code::PEEK_PROMISE | Code::COMPLETE_PROMISE) {
             return self.promise(id, raw);
+        }
+        if let (Code::WRITE_ENTRIES, Some(object)) = (raw.code, object) {
+            self.change_entries(object, &decode::<WriteEntries>(raw)?.changes);
         }
         let fields = object.map(|object| &mut self.objects.entry(object.clone()).or_default().fields);
         match (raw.code, fields) {
@@ -132,6 +145,7 @@ impl PartitionModel {
                     format!("{id} on {object:?} read field {:?} as {read:?}, it is {truth:?}", get.key)
                 })?;
             }
+            (Code::ACQUIRE, _) => self.claim(id, decode(raw)?, false),
             (Code::SLEEP, _) => {
                 let sleep: Sleep = decode(raw)?;
                 if sleep.wake_up_time > self.log_time {
@@ -237,11 +251,16 @@ impl PartitionModel {
             let awaited = note.id.as_ref().is_some_and(|id| ids.contains(id));
             code.is_notification() && awaited && (*code != Code::SIGNAL || index >= seen)
         });
-        if satisfied {
+        let is_permitted = |step: &u32| {
+            let claims: Vec<_> = inv.claims.iter().filter(|it| it.for_step && it.request.completion == *step).collect();
+            !claims.is_empty() && claims.iter().all(|claim| claim.granted)
+        };
+        if satisfied || suspension.waiting_completions.iter().any(is_permitted) {
             self.start(id);
         } else {
             inv.failures = 0;
             inv.status = ModelStatus::Suspended(ids);
+            self.release_stopped(id);
         }
     }
 

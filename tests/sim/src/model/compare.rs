@@ -9,10 +9,10 @@ use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::protocol::NotificationId;
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{
-    self, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Expiries, Expiry, ExpiryKey,
-    Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters, Listing, Listings,
-    Mailboxes, ObjectRow, Objects, Outbox, PromiseRow, Promises, Ready, Schedules, Sequences, Status as RowStatus,
-    Table, Timers,
+    self, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Entries, Expiries, Expiry,
+    ExpiryKey, Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters,
+    LimitQueues, Limits, Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, Permits, PromiseRow, Promises,
+    Ready, Schedules, Sequences, Status as RowStatus, Table, Timers,
 };
 use abide_model::view::View;
 
@@ -21,6 +21,7 @@ use crate::violation::{Check, Invariant, check, stopped};
 
 /// Finds the first difference between a partition's tables and the model.
 pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
+    limits(view, part)?;
     invocations(view, part)?;
     journals(view, part)?;
     completions(view, part)?;
@@ -37,6 +38,8 @@ pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
         }
     }
     same(Invariant::I2Linearizable, part, "state", &found, &pairs(&expected))?;
+    let found = all::<Entries, V>(view)?.into_iter().map(|(key, row)| (key, row.value)).collect();
+    same(Invariant::I27Collections, part, "entries", &found, &pairs(&part.entries))?;
     let rows = objects(view, part)?;
     expiries(view, part, &rows)?;
 
@@ -166,6 +169,8 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
             Form::Turn | Form::Edit => 0,
         },
         full_at_bytes: 0,
+        permits: inv.claims.clone(),
+        moves_collections: inv.has_written_entries,
     }
 }
 
@@ -265,9 +270,30 @@ fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, 
             at(row.expiry_due, Expiry::State(object.clone()));
         }
     }
+    for (id, limit) in &part.limits {
+        limit.cooling.iter().for_each(|(due, number)| at(*due, Expiry::Permit(Box::new(id.clone()), *number)));
+    }
     expected.sort_unstable();
     let found = all::<Expiries, V>(view)?.into_iter().map(|(key, _)| key).collect();
     same(Invariant::I20Expiry, part, "expiries", &found, &expected)
+}
+
+fn limits<V: View>(view: &V, part: &PartitionModel) -> Check {
+    let (mut counts, mut queues, mut permits) = (Vec::new(), Vec::new(), Vec::new());
+    for (id, limit) in &part.limits {
+        counts.push((id.clone(), number(limit.holders.len()), number(limit.cooling.len()), limit.queue.len() as u64));
+        queues.extend(limit.queue.iter().map(|waiter| (id.clone(), waiter.clone())));
+        permits.extend(limit.holders.iter().map(|holder| (id.clone(), false, holder.id(), holder.ticket)));
+        permits.extend(limit.queue.iter().map(|waiter| (id.clone(), true, waiter.id(), waiter.ticket)));
+    }
+    permits.sort_unstable();
+    let found = all::<Limits, V>(view)?.into_iter().map(|(id, row)| (id, row.held, row.cooling, row.waiting));
+    same(Invariant::I26Permits, part, "limits", &found.collect(), &counts)?;
+    let found = all::<LimitQueues, V>(view)?.into_iter().map(|((id, _), waiter)| (id, waiter));
+    same(Invariant::I26Permits, part, "limit queues", &found.collect(), &queues)?;
+    let found = all::<Permits, V>(view)?.into_iter();
+    let found = found.map(|(key, _)| (key.limit, key.is_waiting, Some(key.invocation), key.ticket));
+    same(Invariant::I26Permits, part, "permits", &found.collect(), &permits)
 }
 
 fn letters<V: View>(view: &V, part: &PartitionModel) -> Check {

@@ -1,5 +1,6 @@
 //! State versions and operators' edits.
 
+use abide_model::collection::CollectionChange;
 use abide_model::command::{FieldChange, Outcome, StateEdit};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::Failure;
@@ -34,6 +35,16 @@ impl PartitionModel {
         let obj = self.objects.entry(object.clone()).or_default();
         obj.changed((obj.version.0.max(self.highest) + 1, 0), now, ttl);
         self.name(object);
+    }
+
+    pub(super) fn change_entries(&mut self, object: &ObjectId, changes: &[CollectionChange]) {
+        for (id, entry) in changes.iter().flat_map(|change| change.entries.iter().map(|entry| (change.id, entry))) {
+            let key = (object.clone(), id, entry.key.clone());
+            match &entry.value {
+                Some(value) => self.entries.insert(key, value.clone()),
+                None => self.entries.remove(&key),
+            };
+        }
     }
 
     pub(super) fn forget_object(&mut self, object: &ObjectId) {

@@ -24,6 +24,7 @@ impl PartitionModel {
     }
 
     fn end_of(&mut self, id: InvocationId, outcome: &Outcome, by: EndCause, keep: bool) -> Option<InvocationModel> {
+        self.release(id, |_| true);
         let inv = self.invocations.remove(&id)?;
         self.timers.retain(|timer| timer.2 != id);
         self.ends.entry(id).or_default().push(outcome.clone());

@@ -68,6 +68,7 @@ impl PartitionModel {
                     ModelStatus::Running | ModelStatus::Suspended(_) | ModelStatus::Paused => {}
                 }
                 inv.status = ModelStatus::Paused;
+                self.release_stopped(id);
             }
             Verb::Resume => self.resume(id, control.version.as_deref()),
             Verb::Reschedule => {

@@ -65,6 +65,8 @@ impl PartitionModel {
             seq: None,
             incarnation: self.lives,
             version,
+            claims: Vec::new(),
+            has_written_entries: false,
         };
         self.invocations.insert(new, inv);
         self.admit(new);
@@ -72,9 +74,12 @@ impl PartitionModel {
 }
 
 /// Returns the first `keep` entries with the results of their commands, and their unfinished sleeps.
-/// Returns `None` if a command has no result.
+/// Returns `None` if a command has no result, or took a permit.
 fn repeated(journal: &[JournalItem], keep: usize) -> Option<(Vec<JournalItem>, BTreeMap<u32, u64>)> {
     let (head, tail) = journal.split_at(keep);
+    if head.iter().any(|(code, _)| *code == Code::ACQUIRE) {
+        return None;
+    }
     let mut wanted: BTreeSet<u32> = head.iter().flat_map(answered_by).collect();
     let mut sleeps: BTreeMap<u32, u64> = BTreeMap::new();
     for (code, payload) in head {

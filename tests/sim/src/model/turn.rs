@@ -77,9 +77,10 @@ impl PartitionModel {
             check(is_serial(target, input, before, obj.value(), turn), Invariant::I2Linearizable, || {
                 format!("{id} on {object} with the value {before} produced {turn:?}")
             })?;
-            if !turn.changes.is_empty() {
+            if !turn.changes.is_empty() || !turn.collections.is_empty() {
                 obj.changed((obj.version.0 + 1, turn.activation), now, ttl);
                 self.name(&object);
+                self.change_entries(&object, &turn.collections);
             }
         }
         for send in &turn.sends {
@@ -126,6 +127,7 @@ impl PartitionModel {
             }
             Some(Next::Pause(_)) | None => self.set(id, ModelStatus::Paused),
         }
+        self.release_stopped(id);
     }
 
     /// Counts a failed attempt, and keeps the last ones.

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{Body, ScheduleAction};
-use abide_model::table::{Completions, Direction, Expiries, Letters, Mailboxes, Objects, Promises, Sequences, Table};
+use abide_model::table::{
+    Completions, Direction, Entries, Expiries, Letters, LimitQueues, Mailboxes, Objects, Permits, Promises, Sequences,
+    Table,
+};
 use abide_storage::{
     CommitOutcome, LogBatch, LogEntry, LogStore as _, MemLog, MemState, StateStore as _, StateWrite, StorageError,
 };
@@ -91,7 +94,12 @@ impl FaultyDisks {
             Some(Canary::DropPromises) => batch.retain(|write| !puts::<Promises>(write)),
             Some(Canary::DropExpiries) => batch.retain(|write| !puts::<Expiries>(write)),
             Some(Canary::DropLetters) => batch.retain(|write| !puts::<Letters>(write)),
-            Some(Canary::SwapFifo) => swap_neighbours(&mut batch),
+            Some(Canary::SwapFifo) => swap_neighbours::<Mailboxes>(&mut batch),
+            Some(Canary::SwapWaiters) => swap_neighbours::<LimitQueues>(&mut batch),
+            Some(Canary::LoseReleases) => {
+                batch.retain(|(key, value)| value.is_some() || key.get(PREFIX) != Some(&Permits::TAG))
+            }
+            Some(Canary::DropEntries) => batch.retain(|write| !puts::<Entries>(write)),
             // The first rows that a joining node stores are those of its snapshots.
             Some(Canary::PartialSnapshot) if place > 0 && state.writes() < 3 => {
                 batch.retain(|write| !puts::<Objects>(write))
@@ -129,11 +137,11 @@ fn puts<T: Table>((key, value): &StateWrite) -> bool {
     value.is_some() && key.get(PREFIX) == Some(&T::TAG)
 }
 
-/// Swaps two adjacent invocations of one mailbox.
-fn swap_neighbours(batch: &mut [StateWrite]) {
+/// Swaps two adjacent rows of one queue.
+fn swap_neighbours<T: Table>(batch: &mut [StateWrite]) {
     // The position is the last eight bytes of the key.
-    let mailbox = |write: &StateWrite| puts::<Mailboxes>(write).then(|| write.0[..write.0.len() - 8].to_vec());
-    let found = batch.windows(2).position(|pair| mailbox(&pair[0]).is_some() && mailbox(&pair[0]) == mailbox(&pair[1]));
+    let queue = |write: &StateWrite| puts::<T>(write).then(|| write.0[..write.0.len() - 8].to_vec());
+    let found = batch.windows(2).position(|pair| queue(&pair[0]).is_some() && queue(&pair[0]) == queue(&pair[1]));
     if let Some([first, second]) = found.map(|at| &mut batch[at..at + 2]) {
         std::mem::swap(&mut first.1, &mut second.1);
     }

@@ -45,6 +45,7 @@ impl FaultyWire {
     pub(super) fn disturb(&mut self, place: usize, to: NodeId, frame: &mut FrameContents) -> bool {
         match self.scenario.canary {
             Some(Canary::AckBeforeQuorum) => self.forge_acks(frame),
+            Some(Canary::StaleWatch) => confirm_stale_reads(frame),
             Some(Canary::SilentCuts) => hide_cuts(frame),
             Some(Canary::RepeatMessages) => add_deliveries(frame, |delivery| {
                 Some(Deliver { first: delivery.first + delivery.messages.len() as u64, ..delivery.clone() })
@@ -96,6 +97,18 @@ fn add_deliveries(frame: &mut FrameContents, derive: impl Fn(&mut Deliver) -> Op
 fn split(delivery: &mut Deliver) -> Option<Deliver> {
     let messages = (delivery.messages.len() > 1).then(|| delivery.messages.split_off(1))?;
     Some(Deliver { first: delivery.first + 1, messages, ..*delivery })
+}
+
+/// Lets followers read without waiting for the leader's commits. Only regular heartbeats announce them, so the followers lag.
+fn confirm_stale_reads(frame: &mut FrameContents) {
+    for (_, message) in &mut frame.messages {
+        match message.kind() {
+            Kind::ReadIndexResponse => message.index = 1,
+            Kind::Append => message.commit = 0,
+            Kind::Heartbeat if !message.context.is_empty() => message.commit = 0,
+            _ => {}
+        }
+    }
 }
 
 fn hide_cuts(frame: &mut FrameContents) {

@@ -28,6 +28,8 @@ pub enum WireCanary {
     UncheckedCalls,
     /// A send is acknowledged before the leader has received it.
     EarlyAcks,
+    /// The leader's reports of changed objects arrive empty.
+    LostChanges,
 }
 
 /// The fate of a request whose connection broke.
@@ -71,6 +73,13 @@ impl ForwardingFaults {
             }
             _ => {}
         }
+    }
+
+    pub(super) fn alter_response(&self, mut response: PeerResponse) -> PeerResponse {
+        if let (Some(WireCanary::LostChanges), PeerResponse::Changes(report)) = (self.canary, &mut response) {
+            report.objects.clear();
+        }
+        response
     }
 
     pub(super) fn early_ack(&self, request: &Request) -> Option<PeerResponse> {

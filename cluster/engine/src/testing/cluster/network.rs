@@ -184,7 +184,10 @@ impl Network {
             return Ok(response);
         }
         match orphan {
-            None => return self.ask(Some(from), to, request).await,
+            None => {
+                let response = self.ask(Some(from), to, request).await?;
+                return Ok(self.state().forwarding.alter_response(response));
+            }
             Some(Orphan::Late(delay)) => deliver(request, delay),
             Some(Orphan::Lost | Orphan::Held) => {}
         }

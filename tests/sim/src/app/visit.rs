@@ -1,0 +1,64 @@
+//! Flows that compete for the permits of cluster-wide limits. They take them in one order, so they cannot deadlock.
+
+use std::time::Duration;
+
+use abide::prelude::*;
+use abide::{Limit, StepError};
+use abide_model::id::InvocationId;
+
+use crate::holders::{self, ObservedLimit, PermitHolder};
+use crate::rng::Rng;
+use crate::steps;
+
+/// A flow holds a seat until it ends.
+const SEATS: ObservedLimit = ObservedLimit { name: "seats", tenant: "", max: 2 };
+/// A step holds a line while it runs.
+const LINES: [ObservedLimit; 2] =
+    [ObservedLimit { name: "lines", tenant: "a", max: 1 }, ObservedLimit { name: "lines", tenant: "b", max: 2 }];
+const CALLS: Limit = Limit::rate("calls", 2, Duration::from_millis(300));
+
+#[service]
+#[derive(Default)]
+pub(crate) struct Visit;
+
+#[handlers]
+impl Visit {
+    #[handler(
+        retention = "3s",
+        journal_retention = "3s",
+        retry(initial = "50ms", max_attempts = 3, exhausted = "fail")
+    )]
+    async fn run(&self, cx: &mut Flow, seed: u64) -> Result<(), Terminal> {
+        let (id, mut rng) = (cx.id(), Rng::stream(seed, "visit"));
+        let attempt = holders::begin_attempt(id);
+        let _seat = if rng.chance(4_000) {
+            cx.acquire(SEATS.limit()).await?;
+            Some(PermitHolder::new(SEATS, id, attempt))
+        } else {
+            None
+        };
+        if rng.chance(1_500) {
+            cx.acquire(CALLS).await?;
+        }
+        let call = |rng: &mut Rng| {
+            let (line, span) = (rng.pick(&LINES), rng.millis(1, 200));
+            let step = cx.run("call", move || occupy(line, id, attempt, span));
+            let step = if rng.chance(3_000) { step.limit(CALLS) } else { step };
+            if holders::are_limits_ignored() { step } else { step.limit(line.limit()) }
+        };
+        for _ in 0..rng.range(1, 2) {
+            match rng.below(6) {
+                0 => drop(cx.join(call(&mut rng), call(&mut rng)).await),
+                1 => drop(cx.timeout(rng.millis(1, 300), call(&mut rng)).await),
+                2 => cx.sleep(rng.millis(1, 400)).await?,
+                _ => drop(call(&mut rng).await?),
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn occupy(line: ObservedLimit, id: InvocationId, attempt: Option<u32>, span: Duration) -> Result<u64, StepError> {
+    let _line = PermitHolder::new(line, id, attempt);
+    steps::run(id, span).await
+}

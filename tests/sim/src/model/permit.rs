@@ -1,0 +1,137 @@
+//! The claims of invocations, and the queues of limits.
+
+use std::collections::VecDeque;
+
+use abide_model::command::{OutboxBody, OutboxMessage};
+use abide_model::id::{InvocationId, PartitionId};
+use abide_model::permit::{Claimant, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest, StepRelease};
+use abide_model::protocol::{Code, NotificationId, NotificationResult, Void};
+
+use super::append::note;
+use super::{ModelStatus, PartitionModel, binary};
+
+#[derive(Debug, Default)]
+pub(super) struct LimitModel {
+    pub(super) spec: LimitSpec,
+    pub(super) holders: Vec<Claimant>,
+    pub(super) queue: VecDeque<Claimant>,
+    /// The time at which each returned permit of a rate limit becomes free, and its number.
+    pub(super) cooling: Vec<(u64, u64)>,
+}
+
+impl PartitionModel {
+    pub(super) fn claim(&mut self, id: InvocationId, request: PermitRequest, for_step: bool) {
+        let Some(inv) = self.invocations.get_mut(&id) else { return };
+        if inv.claims.iter().any(|claim| claim.request == request) {
+            return;
+        }
+        self.lives += 1;
+        let claim = PermitClaim { request, ticket: self.lives, for_step, granted: false };
+        inv.claims.push(claim.clone());
+        self.post_claim(PermitAction::Request, id, claim);
+    }
+
+    pub(super) fn release_step(&mut self, id: InvocationId, release: StepRelease) {
+        self.release(id, |claim| {
+            let is_due = !release.rates_only || claim.request.limit.per_ms > 0;
+            claim.for_step && claim.request.completion == release.completion && is_due
+        });
+    }
+
+    /// Ends the claims of steps after an attempt has stopped. A suspended flow keeps those of the steps that it awaits.
+    pub(super) fn release_stopped(&mut self, id: InvocationId) {
+        let awaited = match self.invocations.get(&id).map(|inv| &inv.status) {
+            Some(ModelStatus::Suspended(ids)) => ids.clone(),
+            _ => Vec::new(),
+        };
+        self.release(id, |it| it.for_step && !awaited.contains(&NotificationId::Completion(it.request.completion)));
+    }
+
+    pub(super) fn release(&mut self, id: InvocationId, ends: impl Fn(&PermitClaim) -> bool) {
+        let Some(inv) = self.invocations.get_mut(&id) else { return };
+        let ended: Vec<_>;
+        (ended, inv.claims) = std::mem::take(&mut inv.claims).into_iter().partition(ends);
+        for claim in ended {
+            self.post_claim(PermitAction::Release, id, claim);
+        }
+    }
+
+    fn post_claim(&mut self, action: PermitAction, id: InvocationId, claim: PermitClaim) {
+        self.post(action, claim.request.limit, Claimant { invocation: binary(id), ticket: claim.ticket });
+    }
+
+    /// Messages about permits leave after the other messages of their command.
+    fn post(&mut self, action: PermitAction, limit: LimitSpec, claimant: Claimant) {
+        let message = PermitMessage { action: action.into(), limit, claimant };
+        self.local.push_back(OutboxMessage::new(OutboxBody::Permit(Box::new(message))));
+    }
+
+    pub(super) fn take_permit(&mut self, message: Box<PermitMessage>) {
+        if message.partition_key().is_some_and(|key| PartitionId::of(key, self.count).0 != self.number) {
+            return self.send(OutboxBody::Permit(message));
+        }
+        if message.action() == PermitAction::Grant {
+            return self.granted(&message.claimant);
+        }
+        let limit = self.limits.entry(message.limit.id()).or_default();
+        if message.action() == PermitAction::Request {
+            limit.spec = message.limit;
+            limit.queue.push_back(message.claimant);
+            self.counts.add("waits for permits", u64::from(limit.queue.len() > 1));
+        } else if let Some(place) = limit.holders.iter().position(|holder| *holder == message.claimant) {
+            limit.holders.remove(place);
+            if limit.spec.per_ms > 0 {
+                self.lives += 1;
+                limit.cooling.push((self.log_time + limit.spec.per_ms, self.lives));
+            }
+        } else {
+            self.counts.count("withdrawn claims");
+            limit.queue.retain(|waiter| *waiter != message.claimant);
+        }
+        self.grant();
+    }
+
+    /// Frees the permits of rate limits whose period has passed, oldest first.
+    pub(super) fn free_cooled(&mut self) {
+        let now = self.log_time;
+        loop {
+            let cooled = self.limits.values_mut().filter(|limit| limit.cooling.first().is_some_and(|it| it.0 <= now));
+            let Some(limit) = cooled.min_by_key(|limit| limit.cooling[0].0) else { return };
+            limit.cooling.remove(0);
+            self.counts.count("cooled permits");
+            self.grant();
+        }
+    }
+
+    /// Gives all free permits to the first waiters, and forgets unused limits.
+    fn grant(&mut self) {
+        let mut grants = Vec::new();
+        for limit in self.limits.values_mut() {
+            while limit.holders.len() + limit.cooling.len() < limit.spec.max as usize
+                && let Some(first) = limit.queue.pop_front()
+            {
+                limit.holders.push(first.clone());
+                grants.push((limit.spec.clone(), first));
+            }
+        }
+        self.limits.retain(|_, limit| limit.holders.len() + limit.cooling.len() > 0);
+        for (spec, claimant) in grants {
+            self.post(PermitAction::Grant, spec, claimant);
+        }
+    }
+
+    fn granted(&mut self, claimant: &Claimant) {
+        let Some((id, inv)) = claimant.id().and_then(|id| Some((id, self.invocations.get_mut(&id)?))) else { return };
+        let Some(claim) = inv.claims.iter_mut().find(|claim| claim.ticket == claimant.ticket) else { return };
+        claim.granted = true;
+        self.counts.count("permits");
+        if !claim.for_step {
+            let acquired = note(claim.request.completion, NotificationResult::Void(Void {}));
+            self.release(id, |claim| claim.ticket == claimant.ticket && claim.request.limit.per_ms > 0);
+            self.note(id, Code::ACQUIRED, &acquired);
+        } else if matches!(inv.status, ModelStatus::Suspended(_)) {
+            self.counts.count("permits for suspended steps");
+            self.start(id);
+        }
+    }
+}
