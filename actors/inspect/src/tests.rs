@@ -430,7 +430,11 @@ fn flow_waits_for_missing_completions() {
 fn flow_with_ungranted_claims_waits_for_the_first_awaited_limit() {
     let claim = |completion, name: &str, granted| {
         let limit = LimitSpec { name: name.into(), max: 2, ..LimitSpec::default() };
-        PermitClaim { request: PermitRequest { completion, index: 0, limit }, granted, ..PermitClaim::default() }
+        PermitClaim {
+            request: PermitRequest { completion, index: 0, limit, is_first: false },
+            granted,
+            ..PermitClaim::default()
+        }
     };
     let permits = vec![claim(1, "dropped", false), claim(2, "held", true), claim(2, "a", false), claim(3, "b", false)];
     let awaiting = Awaiting { completions: vec![3, 2], ..Awaiting::default() };

@@ -18,8 +18,9 @@ use crate::raw::{ReadError, RowKey};
 use crate::table::key::KeyWriter;
 use crate::table::{Entries, Table};
 
-/// The only member of the JSON object that a field stores for its collection. Its value is the id.
-pub const REFERENCE: &str = "$collection";
+/// The text around the id in a field that refers to a collection. The two members differ in type, so code that still declares the field as a
+/// plain map fails to load it, instead of overwriting it.
+const REFERENCE: (&str, &str) = (r#"{"$collection":""#, r#"","format":1}"#);
 /// Longest field value that can be a reference, in bytes. It leaves room for the whitespace of an operator's editor.
 const REFERENCE_BYTES_MAX: usize = 128;
 /// The first byte of an encoded key that is an unsigned integer. Eight bytes follow, big endian.
@@ -46,7 +47,7 @@ impl CollectionId {
     /// Returns the field value that refers to this collection.
     #[must_use]
     pub fn reference(self) -> Bytes {
-        format!(r#"{{"{REFERENCE}":"{self}"}}"#).into()
+        format!("{}{self}{}", REFERENCE.0, REFERENCE.1).into()
     }
 
     /// Returns the collection that a field value refers to.
@@ -56,7 +57,7 @@ impl CollectionId {
             return None;
         }
         let text: String = std::str::from_utf8(value).ok()?.split_ascii_whitespace().collect();
-        Self::parse(text.strip_prefix("{\"")?.strip_prefix(REFERENCE)?.strip_prefix("\":\"")?.strip_suffix("\"}")?)
+        Self::parse(text.strip_prefix(REFERENCE.0)?.strip_suffix(REFERENCE.1)?)
     }
 }
 
@@ -374,7 +375,7 @@ mod tests {
     #[test]
     fn reference_with_whitespace_is_recognized() {
         assert_eq!(CollectionId::referred_by(&ID.reference()), Some(ID));
-        let edited = format!("{{\r\n  \"$collection\": \"{ID}\"\r\n}}\n");
+        let edited = format!("{{\r\n  \"$collection\": \"{ID}\",\r\n  \"format\": 1\r\n}}\n");
         assert_eq!(CollectionId::referred_by(edited.as_bytes()), Some(ID));
         assert_eq!(CollectionId::referred_by(format!("\"{ID}\"").as_bytes()), None);
     }

@@ -80,6 +80,9 @@ pub struct PermitRequest {
     pub index: u32,
     #[prost(message, required, tag = "3")]
     pub limit: LimitSpec,
+    /// Whether this is the attempt's first request for a step. The attempt then learns of all permits that its steps hold already.
+    #[prost(bool, tag = "4")]
+    pub is_first: bool,
 }
 
 /// The payload of [`crate::protocol::Code::STEP_RELEASE`].

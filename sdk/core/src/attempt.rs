@@ -203,7 +203,9 @@ impl Attempt {
         handler: usize,
     ) -> Result<Self, AttemptError> {
         let (mut replay, input) = Replay::new(start, stored, service.descriptor().kind)?;
-        let source = collections.map(EntrySource::new);
+        // The journal of a shared flow may refer to collections that are gone.
+        let may_refer = !replay.is_exclusive() && !replay.initial_state().is_empty();
+        let source = collections.map(EntrySource::new).or_else(|| may_refer.then(EntrySource::default));
         let instance = EntrySource::attach(source.as_ref(), || service.instantiate(replay.initial_state()))?;
         replay.set_source(source);
         if replay.is_exclusive() {

@@ -219,7 +219,7 @@ impl PartitionModel {
                 self.term = self.term.max(start.term);
                 let running = self.invocations.iter().filter(|(_, inv)| inv.status == ModelStatus::Running);
                 for id in running.map(|(id, _)| *id).collect::<Vec<_>>() {
-                    self.release(id, |claim| claim.for_step && claim.granted);
+                    self.release_holding(id);
                     self.start(id);
                 }
             }

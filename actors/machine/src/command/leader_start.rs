@@ -20,7 +20,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
         let mut row = txn
             .get::<Invocations>(&id)?
             .ok_or_else(|| ReadError(format!("invocation {id} is ready but has no row")))?;
-        permit::release_steps(txn, id, &mut row, |claim| claim.granted);
+        permit::release_holding_steps(txn, id, &mut row);
         start::start(txn, id, &mut row);
     }
     let (from, to) = Outbox::whole();

@@ -101,6 +101,14 @@ fn trim<V: View>(
     Ok(())
 }
 
+/// Returns the first changed field that refers to a collection which the object does not have.
+pub(crate) fn dangling<'a>(row: &ObjectRow, changes: &'a [FieldChange]) -> Option<&'a str> {
+    let is_missing = |id| !row.collections.iter().any(|collection| collection.id == id);
+    let refers =
+        |change: &&FieldChange| change.value.as_deref().and_then(CollectionId::referred_by).is_some_and(is_missing);
+    changes.iter().find(refers).map(|change| change.field.as_str())
+}
+
 /// Updates the fields of the collections after `changes`.
 pub(crate) fn bind(collections: &mut [CollectionRow], changes: &[FieldChange]) {
     for FieldChange { field, value } in changes {

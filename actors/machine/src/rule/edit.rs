@@ -14,6 +14,7 @@
 //! | otherwise | a new version of the state; ends with an empty success |
 //! | leaves no field of an object that becomes idle | the object's row goes as well |
 
+use abide_model::codec::LEVEL_12;
 use abide_model::command::{Outcome, StateEdit, Target};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::limits::SizeLimits;
@@ -84,6 +85,11 @@ pub(crate) fn carry_out<V: View>(
     }
     if let Some(failure) = state_size::excess(txn, object, &stored, &edit.changes, edit.replace)? {
         return Ok(EditResult { outcome: complete::failed(failure), emptied: false });
+    }
+    if let Some(field) = collection::dangling(&stored, &edit.changes).filter(|_| txn.has_level(LEVEL_12)) {
+        let text =
+            format!("field `{field}` of {object} refers to a collection that no longer exists; read the state again");
+        return Ok(EditResult { outcome: complete::failed(Failure::new(CONFLICT, text)), emptied: false });
     }
     if edit.replace {
         state::clear(txn, object)?;

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | the attempt suspends | stay if it awaits the step | stay |
 //! | the attempt fails or is paused | end | stay |
-//! | a new leader starts another attempt | end if granted | stay |
+//! | a new leader starts another attempt | end if one of them is granted | stay |
 //! | the invocation ends | end | end |
 //!
 //! A step's permits are not journaled, because each retry is another call to the limited resource.
@@ -72,10 +72,21 @@ pub(crate) fn release_steps<V: View>(
     }
 }
 
+/// Ends all claims of the steps that hold a permit. A step that kept its place at a later limit would take its limits out of order.
+pub(crate) fn release_holding_steps<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+    let holding: Vec<_> = row.permits.iter().filter(|claim| claim.granted).map(|it| it.request.completion).collect();
+    release_steps(txn, id, row, |claim| holding.contains(&claim.request.completion));
+}
+
 pub(crate) fn release_all<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) {
     for claim in &row.permits {
         post_claim(txn, PermitAction::Release, id, claim);
     }
+}
+
+/// Returns whether one of the steps `completions` has a claim.
+pub(crate) fn is_step_claiming(row: &InvocationRow, completions: &[u32]) -> bool {
+    row.permits.iter().any(|claim| claim.for_step && completions.contains(&claim.request.completion))
 }
 
 /// Returns whether a step has claims, and all are granted.

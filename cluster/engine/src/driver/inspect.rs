@@ -1,17 +1,16 @@
 //! Lets simulations observe a driver.
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use abide_api::InvocationDetails;
 use abide_inspect::describe;
+use abide_model::collection::StoredCollections;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey, ScheduleId};
-use abide_model::table::{Invocations, Schedules, Table as _};
+use abide_model::table::{Fields, Invocations, Schedules, Table as _};
 use abide_model::view::View as _;
 use abide_partition::{Dropped, Partition};
 use abide_storage::StateStore;
-use bytes::Bytes;
 
 use super::fatal::{Fatal, check_read};
 use super::load;
@@ -49,9 +48,9 @@ impl<'a, S: StateStore> Inspector<'a, S> {
         self.replicas.iter()
     }
 
-    pub(crate) fn state(&self, object: &ObjectId) -> Result<BTreeMap<String, Bytes>, Fatal> {
+    pub(crate) fn state(&self, object: &ObjectId) -> Result<(Fields, Option<StoredCollections>), Fatal> {
         let partition = self.replicas.partition_of(PartitionKey::of(&object.key));
-        check_read(partition, load::state(self.replicas.view(partition), object))
+        check_read(partition, load::state(self.replicas.view(partition), object, false))
     }
 
     pub(crate) fn invocation(&self, id: InvocationId) -> Result<Option<InvocationDetails>, Fatal> {

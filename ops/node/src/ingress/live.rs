@@ -106,9 +106,7 @@ struct PendingEvents(Arc<Mutex<Option<BoxStream<Bytes>>>>);
 pub(super) fn respond(events: impl Stream<Item = Bytes> + Send + 'static) -> BufferedResponse {
     let (mut answer, open) = (BufferedResponse::default(), OpenResponse::default());
     answer.extensions_mut().insert(open.clone());
-    let events = events.fuse().inspect(move |_| {
-        let _held_by_the_body = &open;
-    });
+    let events = open.track(events.fuse());
     answer.extensions_mut().insert(PendingEvents(Arc::new(Mutex::new(Some(Box::pin(events))))));
     let headers = answer.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));

@@ -17,6 +17,7 @@ use std::time::Duration;
 use abide_engine::metrics::Rejection;
 use abide_engine::shutdown::Stop;
 use abide_model::limits;
+use futures_util::{Stream, stream};
 use http::{HeaderValue, Request, Response, Version, header};
 use hyper::body::{Body, Incoming};
 use hyper::service::Service;
@@ -244,19 +245,35 @@ impl<B, E, F: Future<Output = Result<Response<B>, E>>> Future for ObservedFuture
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             if let Some(open) = response.extensions_mut().remove::<OpenResponse>() {
-                open.0.get_or_init(|| {
-                    this.end.0.in_flight.fetch_add(1, Ordering::Relaxed);
-                    RequestGuard(Arc::clone(&this.end.0))
-                });
+                open.activity.get_or_init(|| Arc::clone(&this.end.0));
             }
             response
         })
     }
 }
 
-/// An extension of a response whose body may be silent for long. The request stays in flight while the body holds a clone.
+/// An extension of a response whose body may be silent for long.
 #[derive(Clone, Default)]
-pub(crate) struct OpenResponse(Arc<OnceLock<RequestGuard>>);
+pub(crate) struct OpenResponse {
+    activity: Arc<OnceLock<Arc<ConnectionActivity>>>,
+}
+
+impl OpenResponse {
+    /// Keeps the request in flight while the connection waits for `body`. A client that stops reading therefore counts as idle.
+    pub(crate) fn track<S: Stream>(self, body: S) -> impl Stream<Item = S::Item> {
+        let (mut body, mut waiting) = (Box::pin(body), None);
+        stream::poll_fn(move |cx| {
+            let polled = body.as_mut().poll_next(cx);
+            if polled.is_ready() {
+                waiting = None;
+            } else if let Some(activity) = self.activity.get().filter(|_| waiting.is_none()) {
+                activity.in_flight.fetch_add(1, Ordering::Relaxed);
+                waiting = Some(RequestGuard(Arc::clone(activity)));
+            }
+            polled
+        })
+    }
+}
 
 struct RequestGuard(Arc<ConnectionActivity>);
 

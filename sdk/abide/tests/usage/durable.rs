@@ -248,3 +248,66 @@ async fn streaming_step_is_visible_while_it_runs(world: World) {
     world.advance(SECOND / 2).await;
     assert_eq!(answer.events(0).await.unwrap().entries, [Event::Word(0)]);
 }
+
+#[object]
+struct Stock {
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    items: Map<u32, u32>,
+}
+
+#[handlers]
+impl Stock {
+    fn exchange(&mut self, _cx: &mut Turn, (old, new): (u32, Option<u32>)) {
+        self.items.remove(&old);
+        self.items.extend(new.map(|item| (item, 1)));
+    }
+
+    fn clear(&mut self, _cx: &mut Turn) {
+        self.items.clear();
+    }
+
+    async fn import(&mut self, cx: &mut Flow, items: HashSet<u32>) -> Result<u64, Terminal> {
+        self.items.extend(items.into_iter().map(|item| (item, 1)));
+        cx.sleep(60 * SECOND).await?;
+        Ok(self.items.len())
+    }
+
+    async fn look_later(&self, cx: &mut Flow, item: u32) -> Result<bool, Terminal> {
+        let before = self.items.get(&item);
+        cx.sleep(60 * SECOND).await?;
+        cx.run("look", || async { Ok(self.items.get(&item) == before) }).await
+    }
+
+    fn items(&self, _cx: &Read) -> Vec<u32> {
+        self.items.iter().map(|(item, _)| item).collect()
+    }
+}
+
+#[abide::test(bind(Stock))]
+async fn flow_that_inserts_in_hash_order_replays(world: World) {
+    let stock = world.client().object::<Stock>("a");
+    stock.exchange((0, Some(100))).await.unwrap();
+    assert_eq!(stock.import((0..30).collect()).await.unwrap(), 31);
+}
+
+#[abide::test(bind(Stock))]
+async fn map_that_serde_would_skip_keeps_its_later_entries(world: World) {
+    let stock = world.client().object::<Stock>("a");
+    stock.exchange((0, Some(1))).await.unwrap();
+    futures_util::future::try_join(stock.exchange((1, None)).call(), stock.exchange((0, Some(2))).call())
+        .await
+        .unwrap();
+    world.crash().await;
+    assert_eq!(stock.items().await.unwrap(), [2]);
+}
+
+#[abide::test(bind(Stock))]
+async fn shared_flow_after_a_clear_finds_no_entries(world: World) {
+    let stock = world.client().object::<Stock>("a");
+    stock.exchange((0, Some(1))).await.unwrap();
+    let (is_same, ()) = tokio::join!(stock.look_later(1), async {
+        world.advance(45 * SECOND).await;
+        stock.clear().await.unwrap();
+    });
+    assert!(!is_same.unwrap());
+}

@@ -85,6 +85,25 @@ impl Jobs {
         cx.run("call", call).limit(RATE).limit(PAIR).await
     }
 
+    /// The late steps come first in a replay, but the early ones have the claims.
+    async fn two_waves(&self, cx: &mut Flow, jobs: u32) -> Result<usize, Terminal> {
+        let cx = &*cx;
+        let wave =
+            || cx.join_all((0..jobs).map(|job| cx.run("call", move || self.provider.call(job, SECOND)).limit(SINGLE)));
+        let late = async {
+            cx.sleep(SECOND).await?;
+            Ok::<_, Terminal>(wave().await)
+        };
+        let (late, early) = futures_util::future::join(late, wave()).await;
+        Ok(late?.len() + early.len())
+    }
+
+    async fn hopeless(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        let call =
+            || async { Err(StepError::retryable(format!("call {} failed", self.provider.call(0, SECOND).await?))) };
+        cx.run("call", call).retry(RetryPolicy::attempts(3)).limit(Limit::rate("slow", 1, 60 * SECOND)).await
+    }
+
     async fn impatient(&self, cx: &mut Flow, job: u32) -> Result<(), Terminal> {
         let _ = cx.timeout(SECOND, cx.run("call", || self.provider.call(job, SECOND)).limit(SINGLE)).await;
         cx.run("other work", || async {
@@ -148,6 +167,23 @@ fn flow_with_more_steps_than_claims_finishes() {
     let provider = Provider::default();
     provider.world().run(async |world| assert_eq!(world.client().service::<Jobs>().fan_out(300).await.unwrap(), 300));
     assert_eq!(provider.peak(), 100);
+}
+
+#[test]
+fn permit_granted_during_a_suspension_is_used_behind_many_other_steps() {
+    Provider::default().world().run(async |world| {
+        let jobs = world.client().service::<Jobs>();
+        jobs.hold((0, 60)).send().await.unwrap();
+        world.advance(SECOND).await;
+        assert_eq!(jobs.two_waves(128).await.unwrap(), 256);
+    });
+}
+
+#[test]
+fn retries_that_suspend_for_their_permits_are_counted() {
+    Provider::default().world().run(async |world| {
+        assert_fails(world.client().service::<Jobs>().hopeless().await, "call 3 failed");
+    });
 }
 
 #[test]

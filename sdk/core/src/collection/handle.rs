@@ -84,6 +84,11 @@ impl CollectionHandle {
         RawValue::from_string(json).map_err(serde::ser::Error::custom)?.serialize(serializer)
     }
 
+    /// Returns whether `skip_serializing_if` is asking. It must not omit the field, because the changes are saved with it.
+    pub(super) fn is_saving() -> bool {
+        capture::is_active()
+    }
+
     pub(crate) fn lock(&self) -> MutexGuard<'_, CollectionState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

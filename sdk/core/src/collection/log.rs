@@ -71,7 +71,7 @@ impl<T> Log<T> {
     /// Returns whether the log has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        !CollectionHandle::is_saving() && self.len() == 0
     }
 
     /// Returns the index that the next entry gets.

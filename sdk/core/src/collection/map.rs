@@ -77,7 +77,7 @@ impl<K, V> Map<K, V> {
     /// Returns whether the map has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        !CollectionHandle::is_saving() && self.len() == 0
     }
 
     /// Removes all entries. This counts as one change, and the rows are deleted in the background.

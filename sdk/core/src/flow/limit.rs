@@ -79,7 +79,7 @@ impl Flow {
         }
         let mut replay = self.replay.borrow_mut();
         let completion = replay.allocate_completion();
-        replay.stage(RawMessage::new(Code::ACQUIRE, &PermitRequest { completion, index: 0, limit }));
+        replay.stage(RawMessage::new(Code::ACQUIRE, &PermitRequest { completion, index: 0, limit, is_first: false }));
         let op = replay.begin_completion(completion);
         drop(replay);
         Operation::new(&self.replay, op)

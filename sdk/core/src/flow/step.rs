@@ -105,7 +105,7 @@ where
     /// can be suspended without losing its place.
     ///
     /// A step with several limits takes them in the given order, and holds the earlier ones while it waits. Use the same order everywhere.
-    /// An invalid limit fails the invocation.
+    /// An invalid limit fails the invocation. Drop a step that has lost a race, because it keeps its claim while it exists.
     ///
     /// # Panics
     /// Panics if the step already has four limits.

@@ -85,6 +85,11 @@ pub(crate) fn capture(
     Ok((save()?, REPORT.take().unwrap_or_default()))
 }
 
+/// Returns whether this thread is inside [`capture`].
+pub(crate) fn is_active() -> bool {
+    REPORT.with_borrow(Option::is_some)
+}
+
 /// Adds a collection to the report. Returns `false` outside [`capture`].
 pub(crate) fn found_collection(collection: &CollectionHandle) -> bool {
     REPORT.with_borrow_mut(|report| {

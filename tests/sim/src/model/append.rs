@@ -258,7 +258,10 @@ impl PartitionModel {
         if satisfied || suspension.waiting_completions.iter().any(is_permitted) {
             self.start(id);
         } else {
-            inv.failures = 0;
+            let awaited = &suspension.waiting_completions;
+            if !inv.claims.iter().any(|claim| claim.for_step && awaited.contains(&claim.request.completion)) {
+                inv.failures = 0;
+            }
             inv.status = ModelStatus::Suspended(ids);
             self.release_stopped(id);
         }

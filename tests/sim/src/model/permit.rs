@@ -22,7 +22,8 @@ pub(super) struct LimitModel {
 impl PartitionModel {
     pub(super) fn claim(&mut self, id: InvocationId, request: PermitRequest, for_step: bool) {
         let Some(inv) = self.invocations.get_mut(&id) else { return };
-        if inv.claims.iter().any(|claim| claim.request == request) {
+        if inv.claims.iter().any(|it| (it.request.completion, it.request.index) == (request.completion, request.index))
+        {
             return;
         }
         self.lives += 1;
@@ -45,6 +46,13 @@ impl PartitionModel {
             _ => Vec::new(),
         };
         self.release(id, |it| it.for_step && !awaited.contains(&NotificationId::Completion(it.request.completion)));
+    }
+
+    /// Ends the claims of the steps that hold any permit.
+    pub(super) fn release_holding(&mut self, id: InvocationId) {
+        let claims = self.invocations.get(&id).map(|inv| inv.claims.clone()).unwrap_or_default();
+        let holds = |step| claims.iter().any(|claim| claim.granted && claim.request.completion == step);
+        self.release(id, |claim| claim.for_step && holds(claim.request.completion));
     }
 
     pub(super) fn release(&mut self, id: InvocationId, ends: impl Fn(&PermitClaim) -> bool) {

@@ -74,10 +74,10 @@ impl PartitionModel {
 }
 
 /// Returns the first `keep` entries with the results of their commands, and their unfinished sleeps.
-/// Returns `None` if a command has no result, or took a permit.
+/// Returns `None` if a command has no result, took a permit or used a collection.
 fn repeated(journal: &[JournalItem], keep: usize) -> Option<(Vec<JournalItem>, BTreeMap<u32, u64>)> {
     let (head, tail) = journal.split_at(keep);
-    if head.iter().any(|(code, _)| *code == Code::ACQUIRE) {
+    if head.iter().any(|(code, _)| matches!(*code, Code::ACQUIRE | Code::READ_ENTRIES | Code::WRITE_ENTRIES)) {
         return None;
     }
     let mut wanted: BTreeSet<u32> = head.iter().flat_map(answered_by).collect();

@@ -21,10 +21,12 @@ pub(super) fn request<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAtte
     let is_same = |claim: &&PermitClaim| {
         claim.for_step && (claim.request.completion, claim.request.index) == (request.completion, request.index)
     };
-    if let Some(known) = attempt.row.permits.iter().find(is_same).filter(|_| for_step) {
-        if known.granted {
-            permit::notify_step(txn, attempt.id, attempt.row.attempt, &request);
+    for claim in attempt.row.permits.iter().filter(|claim| claim.for_step && claim.granted) {
+        if for_step && (request.is_first || is_same(&claim)) {
+            permit::notify_step(txn, attempt.id, attempt.row.attempt, &claim.request);
         }
+    }
+    if for_step && attempt.row.permits.iter().any(|claim| is_same(&claim)) {
         return Ok(Ok(AppendStep::Continue));
     }
     let too_many = (attempt.row.permits.len() >= PERMITS_PER_INVOCATION_MAX).then(|| {

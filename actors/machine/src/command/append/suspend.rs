@@ -29,7 +29,10 @@ pub(super) fn suspension<V: View>(
     if is_satisfied(txn, attempt, &awaiting)? {
         start::start(txn, attempt.id, &mut attempt.row);
     } else {
-        attempt.row.failures = 0;
+        // The retry of a step that waits for a permit has not run yet.
+        if !permit::is_step_claiming(&attempt.row, &awaiting.completions) {
+            attempt.row.failures = 0;
+        }
         start::rest(txn, attempt.id, &mut attempt.row, Status::Suspended(awaiting));
     }
     Ok(Ok(AppendStep::Over))

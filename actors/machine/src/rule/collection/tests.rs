@@ -76,6 +76,20 @@ fn edit_that_replaces_the_state_keeps_only_referred_collections() {
 }
 
 #[test]
+fn edit_that_refers_to_a_removed_collection_changes_nothing() {
+    let mut world = with_log(3);
+    turn(&mut world, 2, vec![set("log", "[]")], vec![]);
+    let version = |world: &World| world.rows.row::<Objects>(&object("k")).unwrap().version();
+    let before = version(&world);
+    world.apply(invoked(edit(
+        3,
+        edit_on("k"),
+        &StateEdit { expected: None, replace: true, changes: vec![refer("log")] },
+    )));
+    assert_eq!(version(&world), before);
+}
+
+#[test]
 fn collection_that_a_flow_dropped_stays_until_the_flow_ends() {
     let mut world = with_log(3);
     let flow = world.start_flow(2, flow_on("k"));

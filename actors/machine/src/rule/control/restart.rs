@@ -154,6 +154,12 @@ fn copy<V: View>(
                 "entry {index} of {id} took a permit, which has returned: keep at most {index} entries"
             )));
         }
+        // A replay would write with the counters of that time.
+        if index < keep && matches!(message.code, Code::READ_ENTRIES | Code::WRITE_ENTRIES) {
+            return Ok(Err(format!(
+                "entry {index} of {id} used a collection, which may have changed: keep at most {index} entries"
+            )));
+        }
         if index < keep {
             let Ok(completions) = completions(&message) else {
                 return Ok(Err(format!("entry {index} ({}) of {id} cannot be read: keep fewer entries", message.code)));

@@ -7,7 +7,7 @@ use crate::testing::*;
 
 fn request(code: Code, max: u32, per_ms: u64) -> FlowMessage {
     let limit = LimitSpec { name: "provider".into(), tenant: String::new(), max, per_ms };
-    message(code, &PermitRequest { completion: 1, index: 0, limit })
+    message(code, &PermitRequest { completion: 1, index: 0, limit, is_first: false })
 }
 
 /// Starts `count` flows that each send `request`.
@@ -48,6 +48,20 @@ fn permit_of_a_step_returns_whenever_its_attempt_ends() {
         end(&mut world);
         assert_eq!(holders(&world), [id(2)]);
     }
+}
+
+#[test]
+fn new_leader_removes_a_holding_step_from_its_next_queue() {
+    let named = |index, name: &str| {
+        let limit = LimitSpec { name: name.into(), tenant: String::new(), max: 1, per_ms: 0 };
+        PermitRequest { completion: 1, index, limit, is_first: false }
+    };
+    let mut world = claiming(1, &message(Code::ACQUIRE, &named(0, "second")));
+    let flow = world.start_flow(2, plain_flow());
+    world.append(flow, [named(0, "first"), named(1, "second")].map(|it| message(Code::STEP_PERMIT, &it)).into());
+    assert_eq!(world.rows.all::<Permits>().len(), 3);
+    world.apply(lead(2));
+    assert_eq!((holders(&world), world.rows.all::<Permits>().len()), (vec![id(1)], 1));
 }
 
 #[test]

@@ -38,6 +38,10 @@ impl Room {
         self.messages.get(index).ok_or_else(|| Terminal::new(404, "not yet"))
     }
 
+    fn padded(&self, _cx: &Read) -> (u64, String) {
+        (self.messages.len(), " ".repeat(1 << 20))
+    }
+
     fn count(&self, _cx: &Read) -> u64 {
         self.messages.len()
     }
@@ -115,6 +119,21 @@ async fn watch_sends_results_and_failures_until_the_stop() {
     assert_eq!(first.next().await.unwrap(), r#"data: "two\nlines""#);
     ingress.stop.request();
     assert_eq!((count.next().await, (&mut ingress.served).await.unwrap().cut), (None, 0));
+}
+
+#[tokio::test]
+async fn watcher_that_stops_reading_is_disconnected() {
+    let ingress = open(IngressSettings { idle_timeout: Duration::from_millis(300), ..settings() });
+    let mut stalled = EventClient::connect(&ingress, "/Room/a/padded", "").await.0.into_inner().into_inner();
+    for _ in 0..1_000 {
+        change(&ingress, "say", r#""more""#).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        // A closed socket answers with a reset.
+        if stalled.write_all(b"\n").await.is_err() {
+            return;
+        }
+    }
+    panic!("the watcher is still connected");
 }
 
 #[tokio::test]

@@ -1,15 +1,16 @@
 //! Journals a flow's reads and writes of collections.
 //!
 //! A read enters the journal before every command that is not emitted yet, so a journaled command never depends on a read that is
-//! missing. Replay matches reads among themselves, in order.
+//! missing. Replay takes the first recorded read with the same query, because code that iterates a hash set reads in another order each time.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use abide_model::collection::{
     CollectionChange, CollectionId, EntryAnswer, EntryQuery, QueryKind, ReadEntries, WriteEntries,
 };
 use abide_model::command::Next;
 use abide_model::protocol::{Code, Failure, RawMessage};
+use bytes::Bytes;
 
 use super::Replay;
 use crate::attempt::compare;
@@ -25,8 +26,17 @@ pub(super) struct FlowEntries {
     pub(super) source: Option<EntrySource>,
     /// Journaled reads that the code has not repeated yet, with their indices.
     pub(super) recorded: VecDeque<(u32, RawMessage)>,
+    /// The reads that a search has passed in `recorded`.
+    passed: BTreeMap<QueryKey, VecDeque<(u32, RawMessage)>>,
     /// The number of reads so far.
     reads: u64,
+}
+
+/// A query without the size of its page. That size may differ between builds, and the answer states where it ends.
+type QueryKey = (i32, CollectionId, Bytes, Bytes);
+
+fn key_of(query: &EntryQuery) -> QueryKey {
+    (query.kind, query.id, query.from.clone(), query.to.clone())
 }
 
 impl Replay {
@@ -40,19 +50,33 @@ impl Replay {
         if self.failure.is_some() {
             return EntryAnswer::default();
         }
-        let answer = match self.entries.recorded.pop_front() {
-            Some((index, recorded)) => self.replay_read(index, &recorded, &query),
-            None => self.journal_read(query),
-        };
+        let answer =
+            self.replay_read(&query).and_then(|recorded| recorded.map_or_else(|| self.journal_read(query), Ok));
         answer.map_err(|failure| self.fail(failure, None)).unwrap_or_default()
     }
 
-    fn replay_read(&self, index: u32, recorded: &RawMessage, query: &EntryQuery) -> Result<EntryAnswer, Failure> {
+    /// Returns `None` once all recorded reads are used.
+    fn replay_read(&mut self, query: &EntryQuery) -> Result<Option<EntryAnswer>, Failure> {
+        let wanted = key_of(query);
+        if let Some((index, recorded)) = self.entries.passed.get_mut(&wanted).and_then(VecDeque::pop_front) {
+            return Ok(Some(self.decode_read(index, &recorded)?.answer));
+        }
+        let mut mismatch = None;
+        while let Some((index, recorded)) = self.entries.recorded.pop_front() {
+            let read = self.decode_read(index, &recorded)?;
+            let key = key_of(&read.query);
+            if key == wanted {
+                return Ok(Some(read.answer));
+            }
+            mismatch.get_or_insert_with(|| compare::reads_instead(index, &recorded));
+            self.entries.passed.entry(key).or_default().push_back((index, recorded));
+        }
+        mismatch.map_or(Ok(None), Err)
+    }
+
+    fn decode_read(&self, index: u32, recorded: &RawMessage) -> Result<ReadEntries, Failure> {
         let whole = self.unloaded.whole(index, recorded).map_err(|reason| compare::unreadable(index, &reason))?;
-        let read: ReadEntries = whole.decode().map_err(|error| compare::unreadable(index, &error.to_string()))?;
-        // The size of a page may differ between builds, and the answer states where it ends.
-        let is_same = EntryQuery { limit: query.limit, ..read.query } == *query;
-        if is_same { Ok(read.answer) } else { Err(compare::reads_instead(index, &whole)) }
+        whole.decode().map_err(|error| compare::unreadable(index, &error.to_string()))
     }
 
     fn journal_read(&mut self, query: EntryQuery) -> Result<EntryAnswer, Failure> {

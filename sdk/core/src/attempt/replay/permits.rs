@@ -18,6 +18,7 @@ pub(super) struct StepPermits {
     requested: BTreeMap<u32, u32>,
     /// Completion ids and indices of limits. A grant may precede its request, because claims outlast a suspension.
     granted: BTreeSet<(u32, u32)>,
+    has_requested: bool,
     /// Messages for the next flush. They are apart from `out`, so that one request does not delay the next.
     pub(super) outgoing: Vec<RawMessage>,
 }
@@ -32,11 +33,13 @@ impl Replay {
         let Some((index, limit)) = missing else { return Some(self.may_run(op)) };
         let waits = match self.permits.requested.get(&completion) {
             Some(requested) => *requested == index,
-            None => self.permits.requested.len() >= CLAIMING_STEPS_MAX,
+            // A step that holds a permit from an earlier attempt must not wait behind steps that need it.
+            None => index == 0 && self.permits.requested.len() >= CLAIMING_STEPS_MAX,
         };
         if !waits && self.starting && self.is_quiet() {
             self.permits.requested.insert(completion, index);
-            let request = PermitRequest { completion, index, limit: limit.clone() };
+            let is_first = !std::mem::replace(&mut self.permits.has_requested, true);
+            let request = PermitRequest { completion, index, limit: limit.clone(), is_first };
             self.permits.outgoing.push(RawMessage::new(Code::STEP_PERMIT, &request));
         } else {
             self.step_blocked |= !waits;

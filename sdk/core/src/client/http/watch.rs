@@ -77,12 +77,21 @@ impl HttpWatch {
         let argument = segment(&String::from_utf8_lossy(&self.request.input));
         let url = format!("{}?argument={argument}", self.transport.url(&self.request));
         let builder = super::with_headers(Request::builder().uri(url), &self.request).header(ACCEPT, EVENT_STREAM);
-        let response = self.transport.begin(builder.body(Full::default()).map_err(rejected), None).await?;
+        let response =
+            timeout(SILENCE_MAX, self.transport.begin(builder.body(Full::default()).map_err(rejected), None));
+        let silent = |_| TransportError::OutcomeUnknown { id: None, message: "the node does not respond".to_owned() };
+        let response = response.await.map_err(silent)??;
         if response.headers().get(CONTENT_TYPE).is_some_and(|value| value == EVENT_STREAM) {
             return Ok(response.into_body());
         }
-        IngressResponse::read(response, None).await?.into_body(None)?;
-        Err(TransportError::Unsupported { what: "a watch", instead: "upgrade the node, or mount `Ingress::live`" })
+        match IngressResponse::read(response, None).await?.into_body(None) {
+            // The node has answered a plain call.
+            Ok(_) | Err(TransportError::Failure(_)) => Err(TransportError::Unsupported {
+                what: "a watch",
+                instead: "upgrade the node, or mount `Ingress::live`",
+            }),
+            Err(refusal) => Err(refusal),
+        }
     }
 }
 

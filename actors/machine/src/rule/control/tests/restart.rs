@@ -101,6 +101,12 @@ fn prefix_longer_than_journal_is_refused() {
     assert_eq!(refused(&mut world, restart(u32::MAX)).0, 400);
 }
 
+#[test]
+fn prefix_with_a_read_of_a_collection_is_refused() {
+    let mut world = ended(vec![message(Code::READ_ENTRIES, &abide_model::collection::ReadEntries::default())]);
+    assert!(refused(&mut world, restart(9)).1.contains("used a collection, which may have changed: keep at most 8"));
+}
+
 /// An abandoned sleep keeps its deadline, or ends immediately if that has passed.
 #[test]
 fn copied_sleeps_continue() {
