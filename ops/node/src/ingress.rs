@@ -234,7 +234,8 @@ impl IngressState {
             let state = Arc::clone(&self);
             service_fn(move |request| {
                 let state = Arc::clone(&state);
-                async move { Ok::<_, Infallible>(live::with_events(state.answer(client, request).await)) }
+                // hyper keeps room for this future as long as the connection is open.
+                Box::pin(async move { Ok::<_, Infallible>(live::with_events(state.answer(client, request).await)) })
             })
         };
         tokio::join!(listener.serve(service, connections, stop, drain), end_responses).0

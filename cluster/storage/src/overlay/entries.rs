@@ -6,12 +6,14 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use abide_model::collection::{CollectionId, EntryView, EntryVisitor, object_prefix, row_key, scan_layered};
 use abide_model::id::ObjectId;
 use abide_model::view::ReadError;
 use bytes::Bytes;
 use rpds::RedBlackTreeMapSync;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::generation::join;
 use super::{Overlay, read_error, with_prefix};
@@ -19,22 +21,61 @@ use crate::{StateSnapshot, StateStore, StorageError};
 
 type WrittenEntries = RedBlackTreeMapSync<Box<[u8]>, Option<Bytes>>;
 
-/// The rows of [`abide_model::table::Entries`] in one layer, by object.
+/// Words of a [`KeyFilter`]. These 64 KiB give about 5 % false positives at 60,000 keys.
+const FILTER_WORDS: usize = 8_192;
+
+/// A Bloom filter of a layer's keys. It spares most reads of a large map the cache misses of a search in the layer.
+///
+/// Views share it with the layer. Later keys only add false positives.
+#[derive(Clone, Debug)]
+struct KeyFilter(Arc<[AtomicU64]>);
+
+impl KeyFilter {
+    fn new() -> Self {
+        Self((0..FILTER_WORDS).map(|_| AtomicU64::new(0)).collect())
+    }
+
+    fn bits(&self, key: &[u8]) -> (&AtomicU64, u64) {
+        let hash = xxh3_64(key);
+        (&self.0[(hash >> 32) as usize % FILTER_WORDS], 1 << (hash & 63) | 1 << (hash >> 6 & 63))
+    }
+
+    fn insert(&self, key: &[u8]) {
+        let (word, bits) = self.bits(key);
+        word.fetch_or(bits, Ordering::Relaxed);
+    }
+
+    fn may_contain(&self, key: &[u8]) -> bool {
+        let (word, bits) = self.bits(key);
+        word.load(Ordering::Relaxed) & bits == bits
+    }
+}
+
+/// The rows of [`abide_model::table::Entries`] in one layer.
 #[derive(Debug, Default)]
-pub(super) struct EntryWrites(BTreeMap<Box<[u8]>, WrittenEntries>);
+pub(super) struct EntryWrites {
+    objects: BTreeMap<Box<[u8]>, WrittenEntries>,
+    filter: Option<KeyFilter>,
+}
 
 impl EntryWrites {
     /// Returns whether the key is new.
     pub(super) fn apply(&mut self, key: &[u8], value: Option<Bytes>) -> bool {
+        self.filter.get_or_insert_with(KeyFilter::new).insert(key);
         let object = object_prefix(key);
-        if !self.0.contains_key(object) {
-            self.0.insert(object.into(), WrittenEntries::new_sync());
+        if !self.objects.contains_key(object) {
+            self.objects.insert(object.into(), WrittenEntries::new_sync());
         }
-        self.0.get_mut(object).is_some_and(|written| {
+        self.objects.get_mut(object).is_some_and(|written| {
             let before = written.size();
             written.insert_mut(key.into(), value);
             written.size() > before
         })
+    }
+
+    fn share(&self, object: &[u8]) -> Option<(KeyFilter, WrittenEntries)> {
+        let written = self.objects.get(object)?.clone();
+        Some((self.filter.clone()?, written))
     }
 }
 
@@ -46,7 +87,7 @@ enum EntryBase<S> {
 struct ObjectEntries<S> {
     prefix: [u8; 2],
     /// Newest first.
-    layers: Vec<WrittenEntries>,
+    layers: Vec<(KeyFilter, WrittenEntries)>,
     base: EntryBase<S>,
 }
 
@@ -67,8 +108,8 @@ impl<S: StateStore> Overlay<S> {
 
     fn entries_over(&self, object: &ObjectId, base: EntryBase<S>) -> Box<dyn EntryView> {
         let key = row_key(object, CollectionId::default(), &[]);
-        let layers = self.layers().into_iter().flatten().filter_map(|layer| layer.entries.0.get(object_prefix(&key)));
-        Box::new(ObjectEntries { prefix: self.prefix, layers: layers.cloned().collect(), base })
+        let layers = self.layers().into_iter().flatten().filter_map(|layer| layer.entries.share(object_prefix(&key)));
+        Box::new(ObjectEntries { prefix: self.prefix, layers: layers.collect(), base })
     }
 }
 
@@ -80,7 +121,7 @@ impl<S: StateStore> ObjectEntries<S> {
         backward: bool,
         visit: &mut EntryVisitor<'_>,
     ) -> Result<(), StorageError> {
-        if let Some(written) = self.layers.get(layer) {
+        if let Some((_, written)) = self.layers.get(layer) {
             let upper = written.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
             return scan_layered(upper, backward, visit, |visit| {
                 self.scan_from(layer + 1, (from, to), backward, visit)
@@ -101,7 +142,8 @@ impl<S: StateStore> ObjectEntries<S> {
 
 impl<S: StateStore> EntryView for ObjectEntries<S> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        if let Some(value) = self.layers.iter().find_map(|written| written.get(key)) {
+        let mut candidates = self.layers.iter().filter(|(filter, _)| filter.may_contain(key));
+        if let Some(value) = candidates.find_map(|(_, written)| written.get(key)) {
             return Ok(value.clone());
         }
         let read = |key: &[u8]| match &self.base {

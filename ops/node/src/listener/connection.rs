@@ -26,7 +26,7 @@ use hyper_util::server::conn::auto::Builder;
 use metrics::Gauge;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::activity::ConnectionActivity;
 use super::progress::TrackedStream;
@@ -37,6 +37,8 @@ use super::{ListenerSettings, ListenerTls};
 const STREAMS_MAX: u32 = 256;
 /// Size of an HTTP/1.1 connection's buffer, which bounds the request head.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
+/// Time for which a new connection is watched for its first byte. It cannot be evicted meanwhile.
+const PEEK_TIME: Duration = Duration::from_millis(5);
 const H2_HEADER_BYTES_MAX: u32 = 64 << 10;
 /// Interval and timeout of HTTP/2 pings.
 const PING_TIME: Duration = Duration::from_secs(30);
@@ -56,6 +58,8 @@ const _: () = assert!(H2_HEADER_BYTES_MAX as usize > limits::HEADER_BYTES_MAX);
 /// The state that a listener's connections share.
 pub(super) struct HttpServer {
     builder: Builder<TokioExecutor>,
+    /// Skips the detection of HTTP/2, whose short first read makes hyper double the connection's buffer.
+    http1_builder: Builder<TokioExecutor>,
     settings: ListenerSettings,
     tls: Option<Arc<ListenerTls>>,
     stop: Stop,
@@ -64,7 +68,14 @@ pub(super) struct HttpServer {
 
 impl HttpServer {
     pub(super) fn new(settings: ListenerSettings, tls: Option<Arc<ListenerTls>>, stop: Stop) -> Self {
-        Self { builder: builder(), settings, tls, stop, half_closed: Arc::new(Semaphore::new(HALF_CLOSED_MAX)) }
+        Self {
+            builder: builder(),
+            http1_builder: builder().http1_only(),
+            settings,
+            tls,
+            stop,
+            half_closed: Arc::new(Semaphore::new(HALF_CLOSED_MAX)),
+        }
     }
 
     /// Completes the TLS handshake, if the listener has a certificate. Until then, the connection counts as idle.
@@ -76,7 +87,7 @@ impl HttpServer {
         };
         let rejection = tokio::select! {
             biased;
-            result = ClientStream::handshake(stream, tls.acceptor()) => match result {
+            result = Box::pin(ClientStream::handshake(stream, tls.acceptor())) => match result {
                 Ok(stream) => {
                     activity.touch();
                     return Some(stream);
@@ -106,10 +117,12 @@ impl HttpServer {
         let _open = Decrement(open.clone());
         // Responses are written whole, so Nagle's algorithm would only delay them.
         let _ = stream.set_nodelay(true);
+        let builder =
+            if self.tls.is_none() && starts_with_get(&stream).await { &self.http1_builder } else { &self.builder };
         let Some(stream) = self.establish(stream, &activity).await else { return };
         let service = ObservedService { inner: service, activity: Arc::clone(&activity) };
         let io = TokioIo::new(TrackedStream::new(stream, Arc::clone(&activity), Arc::clone(&self.half_closed)));
-        let mut connection = pin!(self.builder.serve_connection(io, service));
+        let mut connection = pin!(builder.serve_connection(io, service));
         let mut stopped = pin!(self.stop.requested());
         let mut evicted = pin!(activity.evicted.notified());
         let period = *stall_timeout.min(idle_timeout);
@@ -173,6 +186,12 @@ impl HttpServer {
             tracing::debug!(%error, "a connection ended with an error");
         }
     }
+}
+
+/// Returns whether an HTTP/1 `GET` arrives at once. Such a connection may be one of thousands of watches.
+async fn starts_with_get(stream: &TcpStream) -> bool {
+    let mut first = [0];
+    matches!(timeout(PEEK_TIME, stream.peek(&mut first)).await, Ok(Ok(1))) && first == *b"G"
 }
 
 fn builder() -> Builder<TokioExecutor> {
