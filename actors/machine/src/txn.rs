@@ -1,8 +1,9 @@
 //! One command's transaction: its pending writes, layered over a view of the tables.
 
+mod writes;
+
 use std::cell::RefCell;
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use abide_model::codec;
@@ -12,12 +13,13 @@ use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::limits::SizeLimits;
 use abide_model::quota::Quotas;
 use abide_model::table::{InvocationRow, Invocations, Journals, Table};
-use abide_model::view::{ReadError, RowKey, View, Write, WriteOp};
+use abide_model::view::{ReadError, RowKey, View, WriteOp};
 use bytes::Bytes;
 
 use crate::floors::Floors;
 use crate::progress::{FlowProgress, JournalProgress};
 use crate::{Machine, Transition};
+use writes::PendingWrites;
 
 /// Rows of a table with their keys.
 pub(crate) type KeyedRows<T> = Vec<(<T as Table>::Key, <T as Table>::Value)>;
@@ -41,7 +43,7 @@ pub(crate) struct Txn<'v, V> {
     progress: FlowProgress,
     /// The invocation row last read from the view. It saves a second read when the index is updated.
     read: RefCell<Option<(RowKey, Bytes)>>,
-    writes: BTreeMap<RowKey, WriteOp>,
+    writes: PendingWrites,
     effects: Vec<Effect>,
     fleeting: Vec<(RowKey, Bytes)>,
     /// Messages to this partition, handled before the command ends.
@@ -64,7 +66,7 @@ impl<'v, V: View> Txn<'v, V> {
             floors: machine.floors,
             progress: std::mem::take(&mut machine.progress),
             read: RefCell::new(None),
-            writes: BTreeMap::new(),
+            writes: PendingWrites::default(),
             effects: Vec::new(),
             fleeting: Vec::new(),
             local: VecDeque::new(),
@@ -208,15 +210,7 @@ impl<'v, V: View> Txn<'v, V> {
     pub(crate) fn put_at<T: Table>(&mut self, key: RowKey, value: &T::Value) {
         let value = T::encode_value(value);
         self.floors.note(&key);
-        match self.writes.entry(key) {
-            Entry::Occupied(mut slot) => {
-                let op = slot.get_mut();
-                *op = if matches!(op, WriteOp::Insert(_)) { WriteOp::Insert(value) } else { WriteOp::Put(value) };
-            }
-            Entry::Vacant(slot) => {
-                slot.insert(WriteOp::Put(value));
-            }
-        }
+        self.writes.add(key, WriteOp::Put(value));
     }
 
     /// Sets a row that is known not to exist.
@@ -228,21 +222,15 @@ impl<'v, V: View> Txn<'v, V> {
     pub(crate) fn insert_at<T: Table>(&mut self, key: RowKey, value: &T::Value) {
         let value = T::encode_value(value);
         self.floors.note(&key);
-        match self.writes.entry(key) {
-            // Deleted earlier in this command: layers below still hold it.
-            Entry::Occupied(mut slot) => {
-                slot.insert(WriteOp::Put(value));
-            }
-            Entry::Vacant(slot) => {
-                slot.insert(WriteOp::Insert(value));
-            }
-        }
+        self.writes.add(key, WriteOp::Insert(value));
     }
 
     /// Returns the rows of `T` that this command wrote or removed, with their previous values.
     pub(crate) fn changed<T: Table>(&self) -> Result<Vec<Changed>, ReadError> {
-        // Most commands write few rows, so a linear filter is cheaper than a range lookup.
-        let changes = self.writes.iter().filter(|(key, _)| key.first() == Some(&T::TAG)).map(|(key, op)| {
+        if !self.writes.may_touch(T::TAG) {
+            return Ok(Vec::new());
+        }
+        let changes = self.writes.of_table(T::TAG).map(|(key, op)| {
             Ok(match op {
                 WriteOp::Insert(value) => (key.clone(), None, Some(value.clone())),
                 WriteOp::Put(value) => (key.clone(), self.before(key)?, Some(value.clone())),
@@ -255,8 +243,7 @@ impl<'v, V: View> Txn<'v, V> {
     /// Lowers the floor of `T` to include this command's writes.
     pub(crate) fn note_written<T: Table>(&mut self) {
         let (from, to) = T::whole();
-        let range = (std::ops::Bound::Included(&*from), std::ops::Bound::Excluded(&*to));
-        for (key, op) in self.writes.range::<[u8], _>(range) {
+        for (key, op) in self.writes.range(&from, &to) {
             if !matches!(op, WriteOp::Delete) {
                 self.floors.note(key);
             }
@@ -269,19 +256,8 @@ impl<'v, V: View> Txn<'v, V> {
 
     /// As [`Txn::delete`], with the encoded key.
     pub(crate) fn delete_at<T: Table>(&mut self, key: RowKey) {
-        match self.writes.entry(key) {
-            Entry::Occupied(mut slot) => {
-                if !matches!(slot.get(), WriteOp::Insert(_)) {
-                    slot.insert(WriteOp::Delete);
-                } else if let (key, WriteOp::Insert(value)) = slot.remove_entry()
-                    && T::TAG == Journals::TAG
-                {
-                    self.fleeting.push((key, value));
-                }
-            }
-            Entry::Vacant(slot) => {
-                slot.insert(WriteOp::Delete);
-            }
+        if let Some(inserted) = self.writes.add(key, WriteOp::Delete).filter(|_| T::TAG == Journals::TAG) {
+            self.fleeting.push(inserted);
         }
     }
 
@@ -341,13 +317,13 @@ impl<'v, V: View> Txn<'v, V> {
             if keys.len() >= limit {
                 return ControlFlow::Break(());
             }
-            if !matches!(self.writes.get(key), Some(WriteOp::Delete)) {
-                keys.insert(RowKey::from(key));
+            let key = RowKey::from(key);
+            if !matches!(self.writes.get(&key), Some(WriteOp::Delete)) {
+                keys.insert(key);
             }
             ControlFlow::Continue(())
         })?;
-        for (key, op) in self.writes.range::<[u8], _>((std::ops::Bound::Included(from), std::ops::Bound::Excluded(to)))
-        {
+        for (key, op) in self.writes.range(from, to) {
             if !matches!(op, WriteOp::Delete) {
                 keys.insert(key.clone());
             }
@@ -362,7 +338,6 @@ impl<'v, V: View> Txn<'v, V> {
         machine.listed = self.listed;
         machine.floors = self.floors;
         machine.progress = self.progress;
-        let writes = self.writes.into_iter().map(|(key, op)| Write { key, op }).collect();
-        Transition { writes, effects: self.effects, fleeting: self.fleeting }
+        Transition { writes: self.writes.into_vec(), effects: self.effects, fleeting: self.fleeting }
     }
 }

@@ -1,4 +1,4 @@
-//! Clients that watch a counter and move between nodes (invariants I25 and L9).
+//! Clients that watch a counter and move between nodes (invariant I25).
 
 use std::cell::RefCell;
 use std::future::pending;

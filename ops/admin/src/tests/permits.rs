@@ -43,7 +43,9 @@ async fn waiting(api: &TestApi, id: InvocationId, text: &str) -> Value {
 async fn wait_for_a_permit_names_the_limit_the_place_and_the_holder() {
     let api = TestApi::new(Headless::founded(Registry::builder().bind::<Office>().build()).await);
     let holder = api.invoke("Office", "hold", json!({})).await;
-    let journal = waiting(&api, holder, "signal `go`").await["journal"].take();
+    // The journal of a response can be older than its reason.
+    waiting(&api, holder, "signal `go`").await;
+    let journal = api.get(&format!("/invocations/{holder}")).await["journal"].take();
     let limit = "limit `printer` for tenant `<acme>` (1 at a time)";
     assert_eq!([&journal[1]["summary"], &journal[2]["summary"]], [limit, "permit granted"]);
 

@@ -151,7 +151,7 @@ async fn silent_watch_outlasts_the_idle_timeout() {
 async fn request_that_also_accepts_json_or_writes_is_no_watch() {
     let ingress = open(settings());
     let both = [("accept", "application/json, text/event-stream")];
-    assert_eq!(client::request(ingress.addr, "GET /Room/a/count", &both, "").await.text(), "0");
+    assert_eq!(client::request(ingress.addr, "GET /Room/a/count", &both, "").await.body, "0");
     assert_eq!(client::request(ingress.addr, "POST /Room/a/close", &[EVENTS], "").await.status, 200);
     assert_eq!(client::request(ingress.addr, "GET /Room/a/close", &[EVENTS], "").await.status, 405);
     assert_eq!(client::request(ingress.addr, "GET /Room/a/hidden?offset=-1&live=sse", &[EVENTS], "").await.status, 400);
