@@ -21,7 +21,7 @@ async fn is_refused(cluster: &Cluster, place: usize, path: &str, bytes: usize, s
 async fn oversized_broadcast_fails_without_blocking_others() {
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-large"), 3).await;
     let http = &cluster.node(1).ingress;
-    for member in 0..10 {
+    for member in 0..41 {
         http.json("/Room/lobby/join", format!("m{member}")).ok::<usize>().await;
     }
     for room in 0..8 {
@@ -30,8 +30,8 @@ async fn oversized_broadcast_fails_without_blocking_others() {
     let say = |text: String| json!({ "from": "m0", "text": text });
     let (mut latencies, mut said) = (Vec::new(), 0);
     for _ in 0..5 {
-        // Nine messages of 3.9 MB form one commit.
-        let too_much = http.json("/Room/lobby/say", say("x".repeat(3_900_000)));
+        // Forty messages of 0.9 MB form one commit.
+        let too_much = http.json("/Room/lobby/say", say("x".repeat(900_000)));
         let too_much = tokio::spawn(async move { too_much.expect().await });
         // Call other objects throughout, and once more afterwards.
         let mut over = false;

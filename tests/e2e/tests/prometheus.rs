@@ -187,8 +187,8 @@ async fn metrics_match_their_documentation() {
             assert_eq!(&found, labels, "{sample}");
         }
     }
-    // These metrics require peers, certificates or a snapshot location.
-    let elsewhere = ["abide_peer_", "abide_certificate_", "abide_snapshot"];
+    // These metrics require peers, certificates, a snapshot location or a limit that is in use.
+    let elsewhere = ["abide_peer_", "abide_certificate_", "abide_snapshot", "abide_limit_permits_"];
     let is_elsewhere = |name: &String| elsewhere.iter().any(|prefix| name.starts_with(prefix));
     let missing: Vec<_> =
         documented.keys().filter(|name| !shown.contains_key(name.as_str()) && !is_elsewhere(name)).collect();
