@@ -152,3 +152,28 @@ fn edit_of_aliases_skipped_fields_and_broken_state_is_accepted() {
         assert_eq!(edit(&broken, field, value), Ok(()), "{field}");
     }
 }
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Contents {
+    books: abide::Log<u32>,
+}
+
+#[object]
+struct Shelf {
+    #[serde(flatten)]
+    contents: Contents,
+}
+
+#[handlers]
+impl Shelf {
+    fn touch(&mut self, _cx: &mut Turn) {}
+}
+
+#[test]
+fn collection_that_would_not_load_is_not_stored() {
+    let (service, before) = (Executor::<Shelf>::new(), Fields::new());
+    let instance = service.instantiate(&before).unwrap();
+    let saved = state_after_turn(&service, instance.as_ref(), &before, &mut None, Default::default).unwrap();
+    assert!(saved.err().unwrap().message.contains("`#[serde(flatten)]`"));
+}

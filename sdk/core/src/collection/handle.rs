@@ -45,6 +45,8 @@ pub(crate) struct CollectionState {
     replaced: Option<CollectionId>,
     /// The first change that cannot be stored. The next save fails with it.
     fault: Option<Failure>,
+    /// Whether the object is known to load with this collection in its place.
+    pub(crate) is_loadable: bool,
     /// The field in which the last save found it.
     pub(crate) field: Option<String>,
 }
@@ -63,6 +65,7 @@ impl CollectionHandle {
     ) -> Result<Self, D::Error> {
         let (json, handle) = (Box::<RawValue>::deserialize(deserializer)?, Self::new(is_log));
         let mut state = handle.lock();
+        state.is_loadable = true;
         if let Some(id) = CollectionId::referred_by(json.get().as_bytes()) {
             (state.id, state.head, state.source) = (Some(id), None, EntrySource::loading());
         } else {

@@ -28,7 +28,7 @@ pub(crate) struct StateReport {
     scans: BTreeMap<String, Scan>,
     /// The hash sets, if requested.
     pub(crate) sets: Option<Sets>,
-    /// A failed round trip; checked in test worlds only.
+    /// A failed round trip.
     unreadable: Option<String>,
     /// The maps and logs, in the order of their fields.
     pub(crate) collections: Vec<CollectionHandle>,
@@ -123,17 +123,32 @@ pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &str) 
     })
 }
 
-/// Saves `entity`. In a test world, also reads the fields back and reports the first difference.
+/// Saves `entity`. In a test world, also reads the fields back and reports the first difference. Elsewhere, only an object with a new
+/// collection is read back.
 pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
     let fields = entity.save()?;
+    let is_new = |collection: &CollectionHandle| !collection.lock().is_loadable;
+    let has_new_collection = || REPORT.with_borrow(|report| report.iter().any(|it| it.collections.iter().any(is_new)));
     if T::KIND.is_keyed()
-        && observer::is_installed()
+        && (observer::is_installed() || has_new_collection())
         && let Some(mut report) = REPORT.take()
     {
-        report.unreadable = round_trip::<T>(&fields, &report);
+        report.unreadable = report.collections.iter().any(is_new).then(|| check_loads::<T>(&fields, &report)).flatten();
+        if report.unreadable.is_none() && observer::is_installed() {
+            report.unreadable = round_trip::<T>(&fields, &report);
+        }
         REPORT.set(Some(report));
     }
     Ok(fields)
+}
+
+/// A collection cannot load where serde buffers its value, so storing it there would make the object unusable.
+fn check_loads<T: Entity>(fields: &Fields, report: &StateReport) -> Option<String> {
+    if let Err(error) = T::load(fields) {
+        return Some(format!("it cannot be read back: {error}; a `Map` or `Log` cannot be inside `#[serde(flatten)]`"));
+    }
+    report.collections.iter().for_each(|collection| collection.lock().is_loadable = true);
+    None
 }
 
 fn round_trip<T: Entity>(fields: &Fields, report: &StateReport) -> Option<String> {
