@@ -23,7 +23,7 @@ struct Args {
     /// Entries per map.
     #[arg(long, value_delimiter = ',', default_value = "1000,1000000", value_parser = value_parser!(u64).range(10..))]
     sizes: Vec<u64>,
-    /// Entries of the `BTreeMap` field that serves as the control for memory. The field must fit into 4 MiB.
+    /// Entries of the `BTreeMap` field that serves as the control for memory. They must fit into one state field.
     #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u64).range(1..))]
     control: u64,
     /// Rounds per size and kind of call, after one round of warm-up.
