@@ -50,7 +50,8 @@ pub enum Input {
     /// by [`Output::Restored`] or [`Output::Discard`].
     Restore { message: Box<Message>, generation: u8 },
     /// Makes a leader take one step towards these members. Repeat until [`Output::MembersChanged`] reports them.
-    ChangeMembers { voters: Vec<u64>, learners: Vec<u64> },
+    /// `planned_at` is the applied index of the members that the request starts from, if known (rule P13).
+    ChangeMembers { voters: Vec<u64>, learners: Vec<u64>, planned_at: Option<u64> },
     /// The cluster's feature level, which selects the entry format; 0 while unknown.
     Features(u32),
     /// Transfers leadership, or aborts after an election timeout. During a write the target campaigns immediately, even

@@ -450,7 +450,9 @@ impl<S: StateStore> Partition<S> {
                 Input::Read { context } => self.read(context),
                 Input::Fetched { entries, .. } => self.fetched(entries),
                 Input::SnapshotSent { replica, arrived } => self.snapshot_sent(replica, arrived),
-                Input::ChangeMembers { voters, learners } => self.change_members(&voters, &learners)?,
+                Input::ChangeMembers { voters, learners, planned_at } => {
+                    self.change_members(&voters, &learners, planned_at)?
+                }
                 Input::Transfer { replica } => self.raft.transfer_leader(replica),
                 Input::Restore { message, generation } => {
                     self.restore(*message, generation);

@@ -39,6 +39,8 @@ pub struct GroupSeen {
     pub first_index: u64,
     /// Last index of the leader's log.
     pub last_index: u64,
+    /// The leader's applied index, at which the group had these members.
+    pub applied_index: u64,
     pub progress: BTreeMap<ReplicaId, ReplicaProgress>,
 }
 

@@ -173,6 +173,7 @@ impl ModelCluster {
                 joint: !group.outgoing.is_empty(),
                 first_index: 1,
                 last_index: group.last,
+                applied_index: group.last,
                 progress: progress.collect(),
             };
             (*partition, seen)

@@ -72,6 +72,9 @@ pub struct GroupChange {
     /// The next leader, or 0 for a membership change.
     #[prost(uint64, tag = "4")]
     pub transfer_to: u64,
+    /// The applied index of the members that the change starts from; `None` for a transfer, and from older builds.
+    #[prost(uint64, optional, tag = "5")]
+    pub planned_at: Option<u64>,
 }
 
 /// A node's periodic status report.
@@ -661,11 +664,19 @@ mod tests {
                 partition: 3,
                 message: Some(abide_partition::Message { kind: 5, to: 2, ..abide_partition::Message::default() }),
             }],
-            group_changes: vec![GroupChange { partition: 1, voters: vec![1, 2], learners: vec![], transfer_to: 7 }],
+            group_changes: vec![GroupChange {
+                partition: 1,
+                voters: vec![1, 2],
+                learners: vec![],
+                transfer_to: 7,
+                planned_at: None,
+            }],
             ..Frame::default()
         };
         let bytes = [1, 10, 8, 8, 3, 18, 4, 8, 5, 16, 2, 34, 8, 8, 1, 18, 2, 1, 2, 32, 7];
         assert_eq!(codec::encode(&frame), bytes[..]);
+        let group_changes = vec![GroupChange { planned_at: Some(9), ..GroupChange::default() }];
+        assert_eq!(codec::encode(&Frame { group_changes, ..Frame::default() }), [1, 34, 2, 40, 9][..]);
         let status = NodeStatus { boot: 9, stopping: true, ..NodeStatus::default() };
         assert_eq!(codec::encode(&Frame { status: Some(status), ..Frame::default() }), [1, 26, 4, 8, 9, 24, 1][..]);
         let status = NodeStatus { boot: 9, disk_delay_ms: 600, ..NodeStatus::default() };

@@ -38,7 +38,7 @@ pub async fn run(engine: Engine, sender: Arc<dyn FrameSender>, stop: Stop) {
         let wanted = cluster.wanted();
         for action in plan(&wanted, &seen, &PlanLimits::default()) {
             tracing::debug!(?action, "placement step");
-            execute(&engine, &*sender, action).await;
+            execute(&engine, &*sender, action, &seen).await;
         }
         raise_features(&engine, &wanted, &seen).await;
     }
@@ -61,7 +61,7 @@ async fn renew(engine: &Engine) {
     }
 }
 
-async fn execute(engine: &Engine, sender: &dyn FrameSender, action: Action) {
+async fn execute(engine: &Engine, sender: &dyn FrameSender, action: Action, seen: &Seen) {
     match action {
         Action::Meta(order) => {
             // A refused or lost step is planned again.
@@ -70,7 +70,8 @@ async fn execute(engine: &Engine, sender: &dyn FrameSender, action: Action) {
             }
         }
         Action::ChangeMembers { partition, leader, voters, learners } => {
-            let change = GroupChange { partition: partition.0, voters, learners, transfer_to: 0 };
+            let planned_at = seen.groups.get(&partition).map(|group| group.applied_index);
+            let change = GroupChange { partition: partition.0, voters, learners, transfer_to: 0, planned_at };
             send_group_change(engine, sender, leader, change);
         }
         Action::Transfer { partition, leader, to } => {
@@ -161,6 +162,7 @@ fn group(report: &ReplicaStatus) -> GroupSeen {
         joint: members.is_joint(),
         first_index: report.first,
         last_index: report.last,
+        applied_index: report.applied,
         progress: progress.collect(),
     }
 }

@@ -32,7 +32,12 @@ impl<S: StateStore> Partition<S> {
     }
 
     /// Takes a step towards the given members, if one can be taken now.
-    pub(super) fn change_members(&mut self, voters: &[u64], learners: &[u64]) -> Result<(), PartitionError> {
+    pub(super) fn change_members(
+        &mut self,
+        voters: &[u64],
+        learners: &[u64],
+        planned_at: Option<u64>,
+    ) -> Result<(), PartitionError> {
         let raft = &self.raft.raft;
         let started = self.leadership.as_ref().is_some_and(|leadership| leadership.started);
         // Row B.5: a change while one is pending would be replaced by an empty entry.
@@ -40,7 +45,11 @@ impl<S: StateStore> Partition<S> {
             return Ok(());
         }
         let members = self.members();
-        if members.is_joint() {
+        // Rule P13. `pending_conf_index` is at least the index of the latest change, also under a new leader.
+        let is_outdated = planned_at.is_some_and(|index| index < raft.pending_conf_index);
+        // Older builds send no index. This check keeps their late requests from giving a vote to a removed replica.
+        let promotes_stranger = voters.iter().any(|voter| !members.contains(*voter));
+        if members.is_joint() || is_outdated || promotes_stranger {
             return Ok(());
         }
         if !voters.contains(&self.settings.replica) {

@@ -93,11 +93,11 @@ impl<S: StateStore> Replicas<S> {
         if !self.leads(partition) {
             return Ok(());
         }
-        let GroupChange { voters, learners, transfer_to, .. } = change;
+        let GroupChange { voters, learners, transfer_to, planned_at, .. } = change;
         if transfer_to > 0 {
             self.handle(partition, Input::Transfer { replica: transfer_to })
         } else {
-            self.handle(partition, Input::ChangeMembers { voters, learners })
+            self.handle(partition, Input::ChangeMembers { voters, learners, planned_at })
         }
     }
 

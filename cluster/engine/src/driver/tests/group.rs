@@ -55,10 +55,14 @@ impl Group {
             hosts.push(host);
         }
         let mut group = Self { drivers, clusters, sent, _hosts: hosts };
-        let learners = (voters + 1..=voters + learners).map(replica).collect();
-        let change = GroupChange { voters: (1..=voters).map(replica).collect(), learners, ..GroupChange::default() };
-        group.drivers[0].replicas.change_group(change).unwrap();
-        group.tick(10);
+        // Every replica joins as a learner (rule P13).
+        for voting in [1, voters] {
+            let learners = (voting + 1..=voters + learners).map(replica).collect();
+            let change =
+                GroupChange { voters: (1..=voting).map(replica).collect(), learners, ..GroupChange::default() };
+            group.drivers[0].replicas.change_group(change).unwrap();
+            group.tick(10);
+        }
         assert!(group.drivers[0].replicas.leads(P0) && !group.partition(0).members().is_joint());
         group
     }

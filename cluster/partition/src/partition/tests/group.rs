@@ -462,13 +462,13 @@ fn single_replica_grows_to_three() {
     for replica in [2, 3] {
         group.join(replica);
     }
-    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![2, 3] });
+    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![2, 3], planned_at: None });
     group.tick(5);
     group.count(31, 35);
     group.tick(30);
     assert_eq!(group.stats(1).members.learners, [2, 3]);
     group.agree(&[1, 2, 3]);
-    group.handle(1, Input::ChangeMembers { voters: vec![1, 2, 3], learners: vec![] });
+    group.handle(1, Input::ChangeMembers { voters: vec![1, 2, 3], learners: vec![], planned_at: None });
     group.tick(20);
     assert_eq!(group.stats(1).members, Members::of([1, 2, 3]));
     group.count(36, 36);
@@ -487,7 +487,7 @@ fn replicas_join_one_after_the_other() {
     group.count(1, 3);
     for (replica, learners) in [(2, vec![2]), (3, vec![2, 3])] {
         group.join(replica);
-        group.handle(1, Input::ChangeMembers { voters: vec![1], learners });
+        group.handle(1, Input::ChangeMembers { voters: vec![1], learners, planned_at: None });
         group.tick(10);
     }
     assert!(group.replicas.values().all(|replica| !replica.removed));
@@ -503,7 +503,7 @@ fn leader_transfers_before_removal() {
     group.count(1, 3);
     for _ in 0..3 {
         let leader = group.leader().unwrap();
-        group.handle(leader, Input::ChangeMembers { voters: rest.clone(), learners: vec![] });
+        group.handle(leader, Input::ChangeMembers { voters: rest.clone(), learners: vec![], planned_at: None });
         group.settle();
         group.tick(5);
     }
@@ -527,14 +527,46 @@ fn membership_changes_are_serialized() {
         .get_mut(&1)
         .unwrap()
         .partition
-        .handle(Input::ChangeMembers { voters: vec![1], learners: vec![2] }, Millis(group.now))
+        .handle(Input::ChangeMembers { voters: vec![1], learners: vec![2], planned_at: None }, Millis(group.now))
         .unwrap();
-    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![2, 3] });
+    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![2, 3], planned_at: None });
     group.tick(5);
     assert_eq!(group.stats(1).members.learners, [2]);
-    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![2, 3] });
+    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![2, 3], planned_at: None });
     group.tick(5);
     assert_eq!(group.stats(1).members.learners, [2, 3]);
+}
+
+/// Rule P13.
+#[test]
+fn late_request_with_removed_voters_is_ignored() {
+    let mut group = Group::of(&[1, 2, 3]).elected();
+    let leader = group.leader().unwrap();
+    group.handle(leader, Input::ChangeMembers { voters: vec![leader], learners: vec![], planned_at: None });
+    group.tick(20);
+    group.handle(leader, Input::ChangeMembers { voters: vec![1, 2, 3], learners: vec![], planned_at: None });
+    group.tick(20);
+    assert_eq!(group.stats(leader).members, Members::of([leader]));
+}
+
+/// Rule P13.
+#[test]
+fn request_planned_before_latest_change_is_ignored() {
+    let mut group = Group::of(&[1]).elected();
+    group.count(1, 3);
+    group.join(2);
+    let planned_at = Some(group.stats(1).applied);
+    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![2], planned_at });
+    group.tick(10);
+    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![], planned_at });
+    group.tick(10);
+    assert_eq!(group.stats(1).members.learners, [2]);
+
+    let planned_at = Some(group.stats(1).applied);
+    group.count(4, 6);
+    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![], planned_at });
+    group.tick(10);
+    assert_eq!(group.stats(1).members, Members::of([1]), "ordinary entries do not outdate a request");
 }
 
 /// Row B.9 and scenario 26.
@@ -545,11 +577,11 @@ fn joint_change_survives_leader_loss() {
     for replica in [4, 5] {
         group.join(replica);
     }
-    group.handle(old, Input::ChangeMembers { voters: vec![1, 2, 3], learners: vec![4, 5] });
+    group.handle(old, Input::ChangeMembers { voters: vec![1, 2, 3], learners: vec![4, 5], planned_at: None });
     group.tick(20);
     let mut voters = vec![4, 5];
     voters.push(old);
-    group.handle(old, Input::ChangeMembers { voters: voters.clone(), learners: vec![] });
+    group.handle(old, Input::ChangeMembers { voters: voters.clone(), learners: vec![], planned_at: None });
     // The first step is committed, and then the leader is gone.
     for _ in 0..4 {
         let mail = std::mem::take(&mut group.mail);
@@ -781,9 +813,9 @@ fn membership_change_survives_power_loss() {
     for replica in [2, 3] {
         group.join(replica);
     }
-    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![2, 3] });
+    group.handle(1, Input::ChangeMembers { voters: vec![1], learners: vec![2, 3], planned_at: None });
     group.tick(5);
-    group.handle(1, Input::ChangeMembers { voters: vec![1, 2, 3], learners: vec![] });
+    group.handle(1, Input::ChangeMembers { voters: vec![1, 2, 3], learners: vec![], planned_at: None });
     while (1..=3).any(|replica| group.stats(replica).members != Members::of([1, 2, 3])) {
         group.tick(1);
     }
