@@ -14,7 +14,7 @@ use abide_inspect::{
 use abide_model::command::Target;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
 use abide_model::permit::PermitClaim;
-use abide_model::table::Awaiting;
+use abide_model::table::{Awaiting, Completions, Invocations, Table as _};
 use abide_model::view::{RawView, ReadError};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -55,6 +55,22 @@ impl Engine {
     /// Returns the target of an active or completed invocation.
     pub async fn target(&self, id: InvocationId) -> Result<Option<Target>, EngineError> {
         self.inspect(self.partition(id), move |view| inspect::target(view, id)).await
+    }
+
+    /// Returns whether an invocation is active or retained. Unlike an inspection, it blocks no thread, so it suits polling.
+    pub(super) async fn is_known(&self, id: InvocationId) -> Result<bool, EngineError> {
+        let partition = self.partition(id);
+        if self.reads_locally(partition) {
+            return Ok(self.read_local(partition, move |view| inspect::target(view, id)).await?.is_some());
+        }
+        // An invocation moves from the first table to the second, so this order cannot miss it.
+        for key in [Invocations::encode_key(&id), Completions::encode_key(&id)] {
+            let found = self.remote_rows(partition, &key, &[], 1).await.map_err(|_| Refusal::NotLeader)?;
+            if !found.rows.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the chain of causes for an invocation's wait, or `None` if it has ended. An unresponsive partition ends
@@ -380,6 +396,28 @@ impl Engine {
         }
     }
 
+    /// Reads up to `limit` rows from the partition's leader on another node. An empty `to` selects the row `from`.
+    async fn remote_rows(
+        &self,
+        partition: PartitionId,
+        from: &[u8],
+        to: &[u8],
+        limit: u32,
+    ) -> Result<RowsFound, ReadError> {
+        let failed = |reason: String| ReadError(format!("cannot read {partition}: {reason}"));
+        let rows =
+            Rows { partition: partition.0, from: Bytes::copy_from_slice(from), to: Bytes::copy_from_slice(to), limit };
+        let found = match self.0.cluster.route(partition) {
+            Route::There(node) => self.request(node, PeerRequest::Rows(rows), READ_TIMEOUT).await,
+            Route::Here | Route::NoLeader => Err(Refusal::NotLeader),
+        };
+        match found {
+            Ok(PeerResponse::Rows(found)) => Ok(found),
+            Ok(_) => Err(failed("unexpected response type".into())),
+            Err(refusal) => Err(failed(refusal.to_string())),
+        }
+    }
+
     /// Returns the next partition to scan, unless the scan is restricted to `only`.
     fn next_partition(&self, partition: PartitionId, only: Option<PartitionId>) -> Option<PartitionId> {
         let next = PartitionId(partition.0 + 1);
@@ -407,24 +445,7 @@ pub(super) struct RemoteView {
 
 impl RemoteView {
     fn rows(&self, from: &[u8], to: &[u8], limit: u32) -> Result<RowsFound, ReadError> {
-        let failed = |reason: String| ReadError(format!("cannot read {}: {reason}", self.partition));
-        let rows = Rows {
-            partition: self.partition.0,
-            from: Bytes::copy_from_slice(from),
-            to: Bytes::copy_from_slice(to),
-            limit,
-        };
-        let found = self.runtime.block_on(async {
-            match self.engine.0.cluster.route(self.partition) {
-                Route::There(node) => self.engine.request(node, PeerRequest::Rows(rows), READ_TIMEOUT).await,
-                Route::Here | Route::NoLeader => Err(Refusal::NotLeader),
-            }
-        });
-        match found {
-            Ok(PeerResponse::Rows(found)) => Ok(found),
-            Ok(_) => Err(failed("unexpected response type".into())),
-            Err(refusal) => Err(failed(refusal.to_string())),
-        }
+        self.runtime.block_on(self.engine.remote_rows(self.partition, from, to, limit))
     }
 }
 

@@ -190,7 +190,7 @@ impl Engine {
     /// [`DELIVERY_TIME`]. The run is then still in transit, or completed and not retained.
     async fn until_known(&self, id: InvocationId) -> Result<(), EngineError> {
         let deadline = tokio::time::Instant::now() + DELIVERY_TIME;
-        while self.describe(id).await?.is_none() && tokio::time::Instant::now() < deadline {
+        while !self.is_known(id).await? && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(DELIVERY_TIME / 200).await;
         }
         Ok(())
