@@ -40,13 +40,14 @@ impl Cart {
         retry(initial = "50ms", max_attempts = 2, exhausted = "pause")
     )]
     async fn run(&mut self, cx: &mut Flow, script: Script) -> Result<Vec<u64>, Terminal> {
-        self.first = script.seed;
+        // Both assignments always change their field. A flow journals no other write, so a restart might not match.
+        self.first = self.first.wrapping_add(script.seed | 1);
         if script.seed.is_multiple_of(8) {
             // The partition refuses the call back to this key as a deadlock.
             let _ = cx.service::<Errand>().call_back(cx.key()).await;
         }
         let results = play(cx, script, false).await?;
-        self.second = results.last().copied();
+        self.second = self.second.xor(Some(results.last().copied().unwrap_or_default()));
         Ok(results)
     }
 

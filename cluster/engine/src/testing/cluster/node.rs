@@ -205,6 +205,8 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     tasks.spawn(announce(engine.clone(), node, info, seeds, *partitions));
     tasks.spawn(controller::run(engine.clone(), peers, Stop::default()));
     let (blocks, blocked) = watch::channel(Instant::now());
+    // The machine's clock may have been set while the process was joining.
+    clocks.set_ahead(world.machines.borrow()[place].ahead_ms);
     world.machines.borrow_mut()[place].process = Some(NodeProcess { engine, tasks, clocks, blocks });
     let loops = drivers.into_iter().map(|driver| Box::pin(drive(driver, &world, place, &report)));
     let steps = pin!(async { select_all(loops).await.0 });
