@@ -210,7 +210,8 @@ impl Engine {
             // The flow may complete before the attach arrives.
             let retention_ms = invoke.retention_ms.max(Millis::of(LARGE_RETENTION));
             self.route_send(partition, Invoke { retention_ms, ..invoke }).await?;
-            self.route_attach(partition, id).await
+            // The flow is accepted, so a refusal must not invite the caller to send it again.
+            self.route_attach(partition, id).await.map_err(|_| Refusal::OutcomeUnknown)
         };
         let result = tokio::select! {
             biased;

@@ -303,3 +303,17 @@ async fn send_returned_by_the_leader_starts_over_at_its_index() {
     assert_eq!(fixture.copies(), [(false, 40), (false, 70), (true, 70)]);
     assert_eq!(answer, Err(Refusal::OutcomeUnknown), "the lost copy may still find room");
 }
+
+#[tokio::test(start_paused = true)]
+async fn large_call_refused_after_acceptance_has_unknown_outcome() {
+    let fixture = RouteFixture::new();
+    fixture.report_applied(40);
+    let invoke = Invoke { input: vec![0; LARGE_BYTES_MIN].into(), ..call(Access::Exclusive) };
+    for refusal in [Refusal::Overloaded, Refusal::NotFound] {
+        let accepted = WireAccepted { id: invoke.id.clone(), known: false, execute_at: None };
+        *fixture.leader.answers.lock().unwrap() =
+            [Ok(PeerResponse::Accepted(accepted)), Ok(PeerResponse::Refused(refusal.into()))].into();
+        let answer = fixture.engine.invoke(P0, Form::Flow, invoke.clone()).unwrap().await.unwrap();
+        assert_eq!(answer, Err(Refusal::OutcomeUnknown));
+    }
+}
