@@ -136,7 +136,7 @@ impl<S: StateStore> Partition<S> {
         let conf_state = members::of(&applied).to_raft();
         let log_time = applied.log_time;
         let config = settings.raft(applied.index);
-        let generation = log.generation;
+        let (generation, entry_version) = (log.generation, recover::entry_version(&log));
         let unowned = log.owner.is_none_or(|owner| owner.removed).then_some(settings.replica);
         let raft_log = RaftLog::new(log, hard_state, conf_state, settings.run_bytes());
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -166,7 +166,7 @@ impl<S: StateStore> Partition<S> {
             cuts: CutTracker::default(),
             cut: None,
             sealed_at: 0,
-            entry_version: codec::VERSION,
+            entry_version,
             quotas: Quotas::IMPLIED,
             reads: Reads::default(),
             recent: None,

@@ -3,13 +3,22 @@
 //! The state may have been made durable before the log's newest commit index, so `applied > commit` is legal when the
 //! log holds the applied entry. A log that does not hold it has lost data: the replica must not guess.
 
+use abide_model::codec;
 use abide_model::id::PartitionId;
 use abide_model::table::AppliedRow;
-use abide_storage::{HardState, RecoveredLog};
+use abide_storage::{EntryKind, HardState, RecoveredLog};
 
 use crate::PartitionError;
 
-/// The hard state to begin with: its commit index covers everything applied.
+/// Returns the newest format among the loaded entries. An entry proves that its level is in force, while the meta replica may
+/// not know the level again until it has a leader.
+pub(crate) fn entry_version(log: &RecoveredLog) -> u8 {
+    let versions =
+        log.entries.iter().filter(|entry| entry.kind == EntryKind::Normal).filter_map(|entry| entry.data.first());
+    codec::entry_version(versions.max().map_or(0, |version| u32::from(*version)))
+}
+
+/// Returns the initial hard state, whose commit index covers every applied entry.
 pub(crate) fn clamp(
     partition: PartitionId,
     log: &RecoveredLog,

@@ -879,3 +879,12 @@ fn entry_version_meta_lags_follows_applied_entries() {
         assert_eq!(group.replicas[&replica].partition.entry_version, codec::LEVEL_9);
     }
 }
+
+#[test]
+fn entry_version_after_restart_follows_the_log() {
+    let mut group = Group::of(&[1]).elected();
+    group.handle(1, Input::Features(u32::from(codec::LEVEL_9)));
+    group.count(1, 2);
+    group.restart(1);
+    assert_eq!(group.replicas[&1].partition.entry_version, codec::LEVEL_9);
+}
