@@ -68,6 +68,8 @@ pub struct Partition<S> {
     state_sent: u64,
     /// The commit index of a membership change must still be synced.
     members_unsaved: bool,
+    /// Messages to removed replicas, which wait until the change is saved (rule P14).
+    held_for_removed: VecDeque<Output>,
     /// An [`Input::Probe`] is pending.
     probed: bool,
     /// All others stand for election before this replica does.
@@ -136,7 +138,7 @@ impl<S: StateStore> Partition<S> {
         let conf_state = members::of(&applied).to_raft();
         let log_time = applied.log_time;
         let config = settings.raft(applied.index);
-        let (generation, entry_version) = (log.generation, recover::entry_version(&log));
+        let (generation, entry_version) = (log.generation, recover::entry_version(&log, &applied));
         let unowned = log.owner.is_none_or(|owner| owner.removed).then_some(settings.replica);
         let raft_log = RaftLog::new(log, hard_state, conf_state, settings.run_bytes());
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -160,6 +162,7 @@ impl<S: StateStore> Partition<S> {
             trim_through: None,
             state_sent: 0,
             members_unsaved: false,
+            held_for_removed: VecDeque::new(),
             probed: false,
             yields: false,
             shipping: Shipping::default(),
@@ -591,7 +594,11 @@ impl<S: StateStore> Partition<S> {
         match self.in_flight.take() {
             Some(PendingWrite::Ready(ready)) => self.finish(*ready),
             Some(PendingWrite::Snapshot { ready, generation }) => self.installed(*ready, generation),
-            Some(PendingWrite::Rest) | None => Ok(()),
+            Some(PendingWrite::Rest) => {
+                self.outputs.append(&mut self.held_for_removed);
+                Ok(())
+            }
+            None => Ok(()),
         }
     }
 

@@ -10,12 +10,12 @@ use abide_storage::{EntryKind, HardState, RecoveredLog};
 
 use crate::PartitionError;
 
-/// Returns the newest format among the loaded entries. An entry proves that its level is in force, while the meta replica may
+/// Returns the newest format among the applied and the loaded entries. An entry proves that its level is in force, while the meta replica may
 /// not know the level again until it has a leader.
-pub(crate) fn entry_version(log: &RecoveredLog) -> u8 {
+pub(crate) fn entry_version(log: &RecoveredLog, applied: &AppliedRow) -> u8 {
     let versions =
         log.entries.iter().filter(|entry| entry.kind == EntryKind::Normal).filter_map(|entry| entry.data.first());
-    codec::entry_version(versions.max().map_or(0, |version| u32::from(*version)))
+    codec::entry_version(versions.map(|version| u32::from(*version)).fold(applied.entry_version, u32::max))
 }
 
 /// Returns the initial hard state, whose commit index covers every applied entry.

@@ -36,6 +36,8 @@ pub(crate) fn alone(row: AppliedRow, position: LogPosition) -> AppliedRow {
         voters_outgoing: Vec::new(),
         learners_next: Vec::new(),
         auto_leave: false,
+        // The new cluster's own feature level decides.
+        entry_version: 0,
         ..row
     }
 }
@@ -77,6 +79,7 @@ mod tests {
             auto_leave: true,
             cut: 0,
             listed: true,
+            entry_version: 12,
         };
         let alone = alone(row.clone(), LogPosition { index: 90, term: 5 });
         assert_eq!((alone.index, alone.term, alone.voters.as_slice()), (90, 5, [1].as_slice()));

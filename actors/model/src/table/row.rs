@@ -60,6 +60,9 @@ pub struct AppliedRow {
     /// Whether [`super::Listings`] and [`super::Counts`] have every invocation: they are kept from then on.
     #[prost(bool, tag = "14")]
     pub listed: bool,
+    /// The highest version of the applied entries. It is 0 in rows of builds that did not record it.
+    #[prost(uint32, tag = "15")]
+    pub entry_version: u32,
 }
 
 /// An invocation that is not completed.

@@ -79,10 +79,12 @@ impl<S: StateStore> Partition<S> {
         let entry = self.commands_of(raft_entry, leads)?;
         // A committed entry proves that its level is in force, even if this node's meta replica lags.
         if let Some(&version) = raft_entry.data.first()
-            && version > self.entry_version
             && !entry.commands.is_empty()
         {
-            self.take_features(u32::from(version));
+            self.applied.entry_version = self.applied.entry_version.max(version.into());
+            if version > self.entry_version {
+                self.take_features(version.into());
+            }
         }
         self.begin_cut(entry.cut, leads)?;
         self.machine.advance_time(Millis(entry.proposed_at));

@@ -107,8 +107,18 @@ impl<S: StateStore> Partition<S> {
         }
         self.raft.mut_store().set_conf_state(state);
         self.members_unsaved = true;
+        self.hold_messages_to_removed(&members);
         self.set_members(members);
         Ok(())
+    }
+
+    /// Rule P14: these messages carry the commit index, which makes their receivers delete themselves.
+    fn hold_messages_to_removed(&mut self, members: &Members) {
+        for output in std::mem::take(&mut self.outputs) {
+            let is_held =
+                matches!(&output, Output::Send(message) if self.leadership.is_some() && !members.contains(message.to));
+            if is_held { &mut self.held_for_removed } else { &mut self.outputs }.push_back(output);
+        }
     }
 
     fn set_members(&mut self, members: Members) {

@@ -93,6 +93,7 @@ impl<S: StateStore> Partition<S> {
         })?;
         self.machine = Machine::new(partition, self.settings.partitions, &applied);
         self.now = self.now.max(Millis(applied.log_time));
+        self.take_features(applied.entry_version);
         self.applied = applied;
         self.hashes.clear();
         // The skipped entries may have purged these flows or reused their ids.

@@ -569,6 +569,25 @@ fn request_planned_before_latest_change_is_ignored() {
     assert_eq!(group.stats(1).members, Members::of([1]), "ordinary entries do not outdate a request");
 }
 
+/// Rule P14.
+#[test]
+fn leader_crash_before_saving_a_removal_keeps_the_quorum() {
+    let mut group = Group::of(&[1, 2, 3]).elected();
+    let leader = group.leader().unwrap();
+    group.handle(leader, Input::ChangeMembers { voters: vec![leader], learners: vec![], planned_at: None });
+    group.settle();
+    // The tick logs the exit from the joint configuration. The write of its commit index never ends.
+    group.handle(leader, Input::Tick);
+    group.replicas.get_mut(&leader).unwrap().stuck = Some(Vec::new());
+    group.settle();
+    assert_eq!(group.stats(leader).members, Members::of([leader]));
+
+    group.replicas.retain(|_, replica| !replica.removed);
+    group.restart(leader);
+    group.tick(100);
+    assert_eq!(group.leader(), Some(leader));
+}
+
 /// Row B.9 and scenario 26.
 #[test]
 fn joint_change_survives_leader_loss() {
@@ -885,6 +904,12 @@ fn entry_version_after_restart_follows_the_log() {
     let mut group = Group::of(&[1]).elected();
     group.handle(1, Input::Features(u32::from(codec::LEVEL_9)));
     group.count(1, 2);
+    group.restart(1);
+    assert_eq!(group.replicas[&1].partition.entry_version, codec::LEVEL_9);
+
+    group.tick(60);
+    group.checkpoint(1);
+    assert_eq!(group.stats(1).first, group.stats(1).applied + 1, "the log is empty");
     group.restart(1);
     assert_eq!(group.replicas[&1].partition.entry_version, codec::LEVEL_9);
 }
