@@ -303,6 +303,11 @@ impl Cluster {
 
     pub(crate) fn set_hosted(&self, partition: PartitionId, hosted: bool) {
         self.0.watched.reset(partition);
+        if !hosted {
+            // The replica may have campaigned in a term that the group never reaches. That term would hide the leader for good.
+            let mut leaders = self.0.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+            leaders.retain(|of, known| *of != partition || known.node.is_some());
+        }
         let mut all = self.0.hosted.write().unwrap_or_else(PoisonError::into_inner);
         if hosted {
             all.insert(partition)
@@ -619,6 +624,15 @@ mod tests {
         assert_eq!(route(), Route::Here);
         cluster.forget_leader(PartitionId(0), NodeId(1));
         assert_eq!(route(), Route::NoLeader);
+    }
+
+    #[test]
+    fn route_after_removal_of_a_candidate_follows_the_older_leader() {
+        let (cluster, p0) = (Cluster::new(NodeId(1)), PartitionId(0));
+        cluster.leads(p0, 3, None);
+        cluster.set_hosted(p0, false);
+        cluster.leads(p0, 2, Some(NodeId(2)));
+        assert_eq!(cluster.route(p0), Route::There(NodeId(2)));
     }
 
     #[test]
