@@ -110,6 +110,22 @@ impl EngineError {
         }
     }
 
+    /// Adjusts the error of a step that follows a write. The write may be committed, so the caller must not read that nothing
+    /// was accepted.
+    #[must_use]
+    pub fn after_write(self) -> Self {
+        match self {
+            Self::Refused(
+                Refusal::NotLeader
+                | Refusal::Overloaded
+                | Refusal::MailboxFull
+                | Refusal::RateLimited { .. }
+                | Refusal::ShuttingDown,
+            ) => Refusal::OutcomeUnknown.into(),
+            error => error,
+        }
+    }
+
     pub(crate) fn invalid(reason: impl Into<String>) -> Self {
         Self::Invalid { reason: reason.into() }
     }

@@ -56,7 +56,7 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
 }
 
 async fn describe(State(engine): State<Engine>, Path(name): Path<String>) -> Result<Response, AdminError> {
-    described(&engine, &name).await
+    Ok(answer::json(&render::details(&engine.schedules_describe(&name).await?, clock::wall())))
 }
 
 async fn put(
@@ -77,7 +77,7 @@ async fn put(
     check_requirement(&engine, &operator, &schedule.service, &schedule.handler)?;
     unmask(&engine, &name, &mut schedule.headers).await?;
     engine.schedules_write(&name, ScheduleWrite::Put { schedule, create_only, paused }, version.as_deref()).await?;
-    described(&engine, &name).await
+    changed(&engine, &name).await
 }
 
 /// Replaces masked credentials with their stored values, so that a client can read a schedule and write it back.
@@ -110,7 +110,7 @@ async fn reschedule(
     check_target(&engine, &operator, &name, &change).await?;
     unmask(&engine, &name, change.headers.as_deref_mut().unwrap_or_default()).await?;
     engine.schedules_write(&name, ScheduleWrite::Change(change), version.as_deref()).await?;
-    described(&engine, &name).await
+    changed(&engine, &name).await
 }
 
 async fn order(
@@ -135,7 +135,7 @@ async fn order(
             )));
         }
     }
-    described(&engine, &name).await
+    changed(&engine, &name).await
 }
 
 /// Checks the requirement of the handler that a schedule invokes after `change`.
@@ -158,8 +158,10 @@ async fn delete(State(engine): State<Engine>, Path(name): Path<String>) -> Resul
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn described(engine: &Engine, name: &str) -> Result<Response, AdminError> {
-    Ok(answer::json(&render::details(&engine.schedules_describe(name).await?, clock::wall())))
+/// Describes a schedule after a committed change.
+async fn changed(engine: &Engine, name: &str) -> Result<Response, AdminError> {
+    let details = engine.schedules_describe(name).await.map_err(EngineError::after_write)?;
+    Ok(answer::json(&render::details(&details, clock::wall())))
 }
 
 async fn read(body: Body) -> Result<Bytes, AdminError> {

@@ -74,12 +74,16 @@ impl Engine {
             }
         }
         // Before log format 9 a put ignores `paused`, so it takes a second command.
-        if let Some(paused) = paused
-            && self.schedule_row(name).await?.is_some_and(|row| row.paused != paused)
-        {
-            return if paused { self.schedules_pause(name).await } else { self.schedules_resume(name).await };
+        let Some(paused) = paused else { return Ok(()) };
+        self.ensure_paused(name, paused).await.map_err(EngineError::after_write)
+    }
+
+    async fn ensure_paused(&self, name: &str, paused: bool) -> Result<(), EngineError> {
+        match self.schedule_row(name).await? {
+            Some(row) if paused && !row.paused => self.schedules_pause(name).await,
+            Some(row) if !paused && row.paused => self.schedules_resume(name).await,
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     async fn schedule_row(&self, name: &str) -> Result<Option<ScheduleRow>, EngineError> {
@@ -182,18 +186,21 @@ impl Engine {
         let (id, invoke) = self.runner().run(&known.into(), now, now)?;
         let receipt = key.map(|key| key.receipt(id));
         let id = self.order_schedule_if(name, ScheduleAction::Trigger(invoke), None, receipt).await?.unwrap_or(id);
-        self.until_known(id).await?;
+        self.until_known(id).await;
         Ok(id)
     }
 
     /// Waits until the run `id` reaches its partition, because the caller that triggered it may query it next. Gives up after
     /// [`DELIVERY_TIME`]. The run is then still in transit, or completed and not retained.
-    async fn until_known(&self, id: InvocationId) -> Result<(), EngineError> {
-        let deadline = tokio::time::Instant::now() + DELIVERY_TIME;
-        while !self.is_known(id).await? && tokio::time::Instant::now() < deadline {
-            tokio::time::sleep(DELIVERY_TIME / 200).await;
-        }
-        Ok(())
+    ///
+    /// The trigger is committed, so a failed lookup must not fail it.
+    async fn until_known(&self, id: InvocationId) {
+        let known = async {
+            while self.is_known(id).await != Ok(true) {
+                tokio::time::sleep(DELIVERY_TIME / 200).await;
+            }
+        };
+        let _ = tokio::time::timeout(DELIVERY_TIME, known).await;
     }
 
     /// Changes a schedule, which keeps its counters and its pause state.

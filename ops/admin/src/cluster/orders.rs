@@ -42,6 +42,7 @@ async fn submit<H: ClusterControl>(control: &H, action: MetaAction) -> Result<()
             Ok(Answer::Refused(failure)) => return Err(AdminError::refused(&failure)),
             Ok(_) => return Ok(()),
             Err(EngineError::Refused(Refusal::OutcomeUnknown | Refusal::Interrupted)) if left > 0 => {}
+            Err(error) if left + 1 < ATTEMPTS => return Err(error.after_write().into()),
             Err(error) => return Err(error.into()),
         }
     }

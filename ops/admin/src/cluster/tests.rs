@@ -4,12 +4,13 @@ mod backups;
 mod changes;
 mod views;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use abide_engine::cluster::Cluster;
 use abide_engine::cluster::wire::GroupChange;
 use abide_engine::request::EngineError;
+use abide_host::Refusal;
 use abide_model::command::{MetaAction, NodeInfo};
 use abide_model::effect::Answer;
 use abide_model::error::{self, ErrorCode};
@@ -35,6 +36,8 @@ struct FakeNode {
     group_changes: Arc<Mutex<Vec<(NodeId, GroupChange)>>>,
     /// The failure to return for the next order.
     refusal: Arc<Mutex<Option<Failure>>>,
+    /// Errors for the next orders, which then do not reach the tables.
+    errors: Arc<Mutex<VecDeque<Refusal>>>,
 }
 
 impl ClusterControl for FakeNode {
@@ -43,6 +46,9 @@ impl ClusterControl for FakeNode {
     }
 
     async fn order(&self, action: MetaAction) -> Result<Answer, EngineError> {
+        if let Some(error) = self.errors.lock().unwrap().pop_front() {
+            return Err(error.into());
+        }
         if let Some(failure) = self.refusal.lock().unwrap().take() {
             return Ok(Answer::Refused(failure));
         }
@@ -144,7 +150,13 @@ fn three() -> FakeNode {
         let replicas = partitions().map(|of| replica_status(of.0, u64::from(node), leader(of.0), 5)).collect();
         cluster.record_status(NodeId(node), NodeStatus { boot: 9, replicas, ..NodeStatus::default() });
     }
-    FakeNode { cluster, orders: Arc::default(), group_changes: Arc::default(), refusal: Arc::default() }
+    FakeNode {
+        cluster,
+        orders: Arc::default(),
+        group_changes: Arc::default(),
+        refusal: Arc::default(),
+        errors: Arc::default(),
+    }
 }
 
 impl FakeNode {

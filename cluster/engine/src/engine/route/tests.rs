@@ -7,14 +7,17 @@ use abide_host::{Host, HostSettings};
 use abide_model::command::{Outcome, Signal};
 use abide_model::id::{AwakeableId, PartitionKey};
 use abide_model::protocol::SignalId;
+use abide_model::table::{ScheduleRow, Schedules, Table as _};
 use abide_sdk::Registry;
 
 use super::*;
-use crate::cluster::wire::{NodeStatus, ReplicaStatus, WireAccepted, WireCompletion};
+use crate::cluster::wire::{NodeStatus, ReplicaStatus, Row, RowsFound, WireAccepted, WireCompletion};
 use crate::cluster::{Cluster, PeerRequester};
 use crate::driver::DriverHandle;
 use crate::engine::PeerAccess;
+use crate::headless::Counter;
 use crate::request::Retention;
+use crate::schedule::{Schedule, ScheduleWrite};
 
 const P0: PartitionId = PartitionId(0);
 const LEADER: NodeId = NodeId(2);
@@ -43,7 +46,7 @@ impl PeerRequester for ScriptedLeader {
             Some(PeerRequest::Call(copy) | PeerRequest::Send(copy) | PeerRequest::SendAgain(copy)) => {
                 self.copies.lock().unwrap().push(copy)
             }
-            Some(PeerRequest::Attach(_) | PeerRequest::Control(_)) => {}
+            Some(PeerRequest::Attach(_) | PeerRequest::Control(_) | PeerRequest::Rows(_)) => {}
             _ => panic!("another request"),
         }
         let answer = self.answers.lock().unwrap().pop_front().expect("no more copies are expected");
@@ -96,7 +99,7 @@ struct RouteFixture {
 
 impl RouteFixture {
     fn new() -> Self {
-        let registry = Registry::builder().build();
+        let registry = Registry::builder().bind::<Counter>().build();
         let (driver, _) = DriverHandle::new(1);
         let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
         let leader = Arc::new(ScriptedLeader::default());
@@ -316,4 +319,34 @@ async fn large_call_refused_after_acceptance_has_unknown_outcome() {
         let answer = fixture.engine.invoke(P0, Form::Flow, invoke.clone()).unwrap().await.unwrap();
         assert_eq!(answer, Err(Refusal::OutcomeUnknown));
     }
+}
+
+fn hourly() -> Schedule {
+    Schedule::every("hourly", "1h").call("Counter", "add").key("k").input(&1)
+}
+
+/// Scripts a leader that stores [`hourly`], commits one order and then disappears.
+fn lose_leader_after_order(fixture: &RouteFixture) {
+    let write = ScheduleWrite::Put { schedule: hourly(), create_only: false, paused: None };
+    let definition = write.plan("hourly", None, None, crate::clock::wall()).unwrap();
+    let value = Schedules::encode_value(&ScheduleRow { definition, ..ScheduleRow::default() });
+    let stored = RowsFound { rows: vec![Row { key: Bytes::new(), value }], more: false };
+    let answers = [Ok(PeerResponse::Rows(stored)), answered(Answer::Done)];
+    *fixture.leader.answers.lock().unwrap() = answers.into_iter().chain((0..1_000).map(|_| lost())).collect();
+    fixture.engine.cluster().record_status(LEADER, report(40));
+}
+
+#[tokio::test(start_paused = true)]
+async fn trigger_with_leader_lost_after_commit_returns_its_run() {
+    let fixture = RouteFixture::new();
+    lose_leader_after_order(&fixture);
+    fixture.engine.schedules_trigger("hourly").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn schedule_write_with_leader_lost_after_commit_has_unknown_outcome() {
+    let fixture = RouteFixture::new();
+    lose_leader_after_order(&fixture);
+    let write = ScheduleWrite::Put { schedule: hourly(), create_only: false, paused: Some(true) };
+    assert_eq!(fixture.engine.schedules_write("hourly", write, None).await, Err(Refusal::OutcomeUnknown.into()));
 }

@@ -95,6 +95,16 @@ async fn meta_refusal_keeps_its_status_and_code() {
 }
 
 #[tokio::test]
+async fn order_refused_after_unknown_outcome_stays_unknown() {
+    let fake = three();
+    for (errors, status) in [(vec![Refusal::NotLeader], 503), (vec![Refusal::OutcomeUnknown, Refusal::NotLeader], 504)]
+    {
+        *fake.errors.lock().unwrap() = errors.into();
+        assert_eq!(fake.post("/cluster/nodes/n3/drain").await.0, status);
+    }
+}
+
+#[tokio::test]
 async fn leaders_are_transferred_pinned_and_unpinned() {
     let fake = three();
     let to = |node: &str| json!({ "node": node }).to_string();
