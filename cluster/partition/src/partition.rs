@@ -343,6 +343,12 @@ impl<S: StateStore> Partition<S> {
         self.recent.as_ref().map_or(RecentRequest::Unknown, |recent| recent.find(id, token, since))
     }
 
+    /// Returns whether an operator may have purged a stored result after index `since`.
+    #[must_use]
+    pub fn has_purged_after(&self, since: u64) -> bool {
+        self.applied.last_purge > since
+    }
+
     /// Returns recent pairs of index and state hash, which must match across replicas (invariant I9).
     #[must_use]
     pub fn hash_points(&self) -> &VecDeque<(u64, u64)> {

@@ -38,6 +38,7 @@ pub(crate) fn alone(row: AppliedRow, position: LogPosition) -> AppliedRow {
         auto_leave: false,
         // The new cluster's own feature level decides.
         entry_version: 0,
+        last_purge: 0,
         ..row
     }
 }
@@ -80,6 +81,7 @@ mod tests {
             cut: 0,
             listed: true,
             entry_version: 12,
+            last_purge: 60,
         };
         let alone = alone(row.clone(), LogPosition { index: 90, term: 5 });
         assert_eq!((alone.index, alone.term, alone.voters.as_slice()), (90, 5, [1].as_slice()));

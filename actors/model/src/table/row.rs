@@ -63,6 +63,9 @@ pub struct AppliedRow {
     /// The highest version of the applied entries. It is 0 in rows of builds that did not record it.
     #[prost(uint32, tag = "15")]
     pub entry_version: u32,
+    /// Index of the last entry with an order to purge an invocation, or 0.
+    #[prost(uint64, tag = "16")]
+    pub last_purge: u64,
 }
 
 /// An invocation that is not completed.

@@ -61,14 +61,15 @@ fn golden_values() {
         cut: 0,
         listed: true,
         entry_version: 0,
+        last_purge: 0,
     };
     assert_eq!(
         Applied::encode_value(&applied).as_ref(),
         [1, 8, 5, 16, 2, 24, 9, 32, 2, 0x29, 1, 0, 0, 0, 0, 0, 0, 0, 0x32, 1, 1, 0x48, 7, 0x70, 1]
     );
     assert_eq!(
-        Applied::encode_value(&AppliedRow { entry_version: 12, ..AppliedRow::default() }).as_ref(),
-        [1, 0x78, 12]
+        Applied::encode_value(&AppliedRow { entry_version: 12, last_purge: 3, ..AppliedRow::default() }).as_ref(),
+        [1, 0x78, 12, 0x80, 1, 3]
     );
     let object =
         ObjectRow { state: Some(StateVersion { version: 3, writer: 1 }), head: 4, tail: 5, ..ObjectRow::default() };

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use abide_model::codec;
-use abide_model::command::{Body, Entry as CommandEntry};
+use abide_model::command::{Body, Entry as CommandEntry, Verb};
 use abide_model::effect::Effect;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::quota::Quotas;
@@ -99,6 +99,7 @@ impl<S: StateStore> Partition<S> {
             match &command.body {
                 Some(Body::OutboxAck(ack)) => self.shipping.acknowledged(PartitionId(ack.by), ack.up_to),
                 Some(Body::LeaderStart(start)) if leads => self.started(start.term),
+                Some(Body::Control(order)) if order.verb() == Verb::Purge => self.applied.last_purge = raft_entry.index,
                 _ => {}
             }
             let token = token_of(&command);

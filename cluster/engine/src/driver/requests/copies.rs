@@ -108,6 +108,8 @@ impl Requests {
         let Err(responder) = self.waiters.join_send(id, invoke.request_token, responder) else { return Ok(()) };
         let replica = replicas.partition(partition);
         let (recent, applied) = (replica.recent(id, invoke.request_token, since), replica.applied_index());
+        // A purge removes a result before its retention ends, so a missing row then proves nothing.
+        let trusts_tables = matches!(copy, SendCopy::Retry { retained: true, .. }) && !replica.has_purged_after(since);
         let accepted =
             |at: u64| Ok(Accepted { invocation: id, known: true, execute_at: (at > 0).then_some(Millis(at)) });
         let answer = match (recent, copy, known_start(partition, id, replicas)?) {
@@ -115,7 +117,8 @@ impl Requests {
             (RecentRequest::NotDone, _, Some(at)) if invoke.request_token == 0 => {
                 accepted(at.unwrap_or(invoke.execute_at))
             }
-            (RecentRequest::NotDone, ..) | (RecentRequest::Unknown, SendCopy::Retry { retained: true, .. }, None) => {
+            (RecentRequest::NotDone, ..) => return self.propose_send(partition, id, invoke, responder, replicas),
+            (RecentRequest::Unknown, _, None) if trusts_tables => {
                 return self.propose_send(partition, id, invoke, responder, replicas);
             }
             (_, SendCopy::First { start_over, .. }, _) => {

@@ -1,7 +1,7 @@
 //! Copies of one request, and handler output from an earlier leadership.
 
 use abide_host::{Completion, DirectCall, Job, Refusal};
-use abide_model::command::{Access, Form, Invoke, Outcome, Target};
+use abide_model::command::{Access, Control, Form, Invoke, Outcome, Target, Verb};
 use abide_model::table::{Invocations, Table as _};
 use abide_model::view::RawView as _;
 use bytes::Bytes;
@@ -288,5 +288,29 @@ fn send_overtaken_by_its_retry_is_dropped() {
     assert!(index.try_recv().unwrap() > since);
     assert!(!steps.is_active(&add(1)));
     assert_eq!(steps.value(), Some("1".into()));
+    steps.host.stop();
+}
+
+/// A group of one keeps no recent results, like a leader that has restarted.
+#[test]
+fn retained_send_retried_after_purge_has_unknown_outcome() {
+    let mut steps = Steps::new();
+    let retry = |steps: &mut Steps, invoke: &Invoke, since| {
+        let (responder, mut answer) = oneshot::channel();
+        let copy = SendCopy::Retry { since, retained: true };
+        steps.query(Query::Send { partition: P0, invoke: invoke.clone(), copy, responder });
+        steps.step();
+        answer.try_recv().unwrap().map(|accepted| accepted.known)
+    };
+    let [purged, later] = [1, 2].map(|number| Invoke { retention_ms: 3_600_000, ..add(number) });
+    assert_eq!(retry(&mut steps, &purged, 1), Ok(false));
+    steps.finish_turn();
+    let body = Body::Control(Control::new(purged.id().unwrap(), Verb::Purge));
+    steps.query(Query::Control { partition: P0, body, responder: oneshot::channel().0 });
+    steps.step();
+
+    assert_eq!(retry(&mut steps, &purged, 1), Err(Refusal::OutcomeUnknown));
+    let after_purge = steps.driver.replicas.partition(P0).applied_index();
+    assert_eq!(retry(&mut steps, &later, after_purge), Ok(false));
     steps.host.stop();
 }
