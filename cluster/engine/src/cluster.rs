@@ -332,8 +332,14 @@ impl Cluster {
 
     /// Records the addresses of other members. Unknown nodes are ignored to bound memory.
     pub(crate) fn locate(&self, report: &[NodeAddress]) {
+        self.locate_from(None, report);
+    }
+
+    /// Like [`Cluster::locate`], but records the address of `sender` even if it is unknown. The transport limits the senders.
+    fn locate_from(&self, sender: Option<NodeId>, report: &[NodeAddress]) {
         let wanted = self.wanted();
-        let others = report.iter().filter(|of| of.node != self.0.node.0 && wanted.nodes.contains_key(&NodeId(of.node)));
+        let is_member = |node| node != self.0.node && (Some(node) == sender || wanted.nodes.contains_key(&node));
+        let others = report.iter().filter(|of| is_member(NodeId(of.node)));
         let moved = {
             let mut addresses = self.all_addresses();
             others.filter(|of| addresses.note(of)).count()
@@ -351,6 +357,15 @@ impl Cluster {
 
     pub(crate) fn reported_addresses(&self) -> Vec<NodeAddress> {
         self.all_addresses().iter().collect()
+    }
+
+    /// Returns the other nodes that report to this one, but that its meta replica does not list yet.
+    ///
+    /// This node must answer them, because one of them may lead meta. The replica would otherwise never catch up.
+    pub(crate) fn newcomers(&self) -> Vec<NodeAddress> {
+        let wanted = self.wanted();
+        let is_new = |node| node != self.0.node && !wanted.nodes.contains_key(&node);
+        self.all_addresses().iter().filter(|of| is_new(NodeId(of.node))).collect()
     }
 
     /// Returns this node's address and the reported addresses that the meta tables lack.
@@ -485,7 +500,7 @@ impl Cluster {
 
     pub fn record_status(&self, node: NodeId, status: NodeStatus) {
         self.0.access.note_report(status.tokens_required_version);
-        self.locate(&status.addresses);
+        self.locate_from(Some(node), &status.addresses);
         let connected = !self.all_unreached().contains_key(&node);
         for replica in &status.replicas {
             let partition = PartitionId(replica.partition);
@@ -567,6 +582,7 @@ pub async fn roster(cluster: Cluster, peers: Peers, seeds: Vec<NodeAddress>, hea
         if addresses.is_empty() {
             addresses.extend(seeds.iter().map(|seed| (seed.node, seed.address.clone())));
         }
+        addresses.extend(cluster.newcomers().into_iter().map(|new| (new.node, new.address)));
         if !addresses.is_empty() && addresses != connected {
             let others = addresses.keys().copied().map(NodeId).filter(|node| *node != cluster.node());
             cluster.set_contacts(others.collect());
@@ -711,6 +727,18 @@ mod tests {
         want("b:2");
         assert_eq!(cluster.unrecorded_addresses(), [at(1, 7, "a:1")]);
         assert_eq!(cluster.reported_addresses().len(), 3);
+    }
+
+    #[test]
+    fn unlisted_sender_is_a_newcomer_until_meta_lists_it() {
+        let cluster = Cluster::new(NodeId(1));
+        let at = |node, address: &str| NodeAddress { node, address: address.into(), boot: 1 };
+        cluster.set_own_address("a:1", 1);
+        let addresses = vec![at(4, "d:1"), at(5, "e:1")];
+        cluster.record_status(NodeId(4), NodeStatus { addresses, ..NodeStatus::default() });
+        assert_eq!(cluster.newcomers(), [at(4, "d:1")]);
+        cluster.set_wanted(Wanted { nodes: [(NodeId(4), NodeRow::default())].into(), ..Wanted::default() });
+        assert_eq!(cluster.newcomers(), []);
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,7 +9,8 @@
 //! contact any member and receive a node id and the addresses of the other members.
 //!
 //! Nodes exchange addresses several times a second. An address from a node's latest process overrides the meta tables, because
-//! meta may need the moved nodes to elect a leader.
+//! meta may need the moved nodes to elect a leader. A node also connects to members that joined while it was away, because one
+//! of them may lead meta.
 //!
 //! # Placement
 //!

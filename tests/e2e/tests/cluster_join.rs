@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use e2e::Cluster;
 use e2e::cluster::Plan;
-use serde_json::Value;
+use e2e::{Cluster, wait};
+use hyper::Method;
+use serde_json::{Value, json};
 
 const ACCOUNTS: usize = 60;
 
@@ -62,4 +63,25 @@ async fn third_node_joins_soon_after_second() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn third_node_joins_long_after_second() {
     third_node_joins_after(Duration::from_secs(20)).await;
+}
+
+/// The returning node's tables do not list the meta leader, and only that leader can update them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_that_missed_the_join_of_the_meta_leader_catches_up() {
+    let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-register"), 3).await;
+    cluster.kill(2);
+    cluster.grow();
+    cluster.grow();
+    let admin = &cluster.node(0).admin;
+    let pin = admin.request(Method::PUT, "/cluster/partitions/meta/pin").header("content-type", "application/json");
+    pin.body(json!({ "node": "n4" }).to_string()).ok::<Value>().await;
+    wait::within(wait::PATIENCE, Duration::from_millis(50), "n4 leads meta", || async {
+        let leader = cluster.leader_of("meta").await;
+        if leader == 3 { Ok(()) } else { Err(leader) }
+    })
+    .await;
+    cluster.restart(2);
+    cluster.wait_healthy().await;
+    deposit(&cluster, &[2]).await;
+    cluster.end();
 }

@@ -149,6 +149,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         Host::start_in_place(registry, &handle, host_settings).expect("the settings are in range")
     };
     let cluster = Cluster::new(node);
+    cluster.set_own_address(&info.address, boot);
     let service = PeerService::new(handle.clone(), Health::default(), false);
     world.network.open(node, boot, service.clone(), tasks.clone());
     let settings = DriverSettings {
@@ -288,6 +289,7 @@ async fn announce(engine: Engine, node: NodeId, info: NodeInfo, seeds: Vec<NodeA
             if known.is_empty() {
                 known.extend(seeds.iter().map(|seed| NodeId(seed.node)));
             }
+            known.extend(cluster.newcomers().iter().map(|new| NodeId(new.node)));
             known.remove(&node);
             cluster.set_contacts(known);
             if changes.changed().await.is_err() {
