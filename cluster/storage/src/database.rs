@@ -12,6 +12,12 @@ use crate::{StorageError, files, large_rows, pins};
 /// The lowest journal size limit that fjall accepts.
 const JOURNAL_BYTES_MIN: u64 = 64 << 20;
 
+/// Flush and compaction threads per store.
+///
+/// fjall's first worker never compacts, so a flush never waits. That worker puts requests to compact back into the queue in a busy
+/// loop until another one is free. With two workers, it would occupy a processor for the length of every compaction.
+pub(crate) const WORKERS: usize = 3;
+
 /// File descriptors that the log store caches for its tables. It reads them rarely.
 pub(crate) const LOG_CACHED_FILES: usize = 48;
 

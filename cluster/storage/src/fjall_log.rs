@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     GENERATIONS, HardState, LogBatch, LogEntry, LogPosition, LogStore, LogWrite, Owner, PARTITIONS_MAX, RecoveredLog,
     StorageError,
-    database::{Database, DatabaseOptions, LOG_CACHED_FILES, StoreDir},
+    database::{Database, DatabaseOptions, LOG_CACHED_FILES, StoreDir, WORKERS},
     files,
     log::{EntryPage, LogBounds, WritePlan, check_distinct},
     manifest::{self, JournalManifest},
@@ -35,13 +35,13 @@ pub struct FjallLogSettings {
     pub journal_bytes_max: u64,
     /// Size of the block cache.
     pub cache_bytes: u64,
-    /// Flush and compaction threads. With two, a flush never waits for a compaction.
+    /// Flush and compaction threads. With two or more, a flush never waits for a compaction.
     pub workers: usize,
 }
 
 impl Default for FjallLogSettings {
     fn default() -> Self {
-        Self { memtable_bytes: 16 << 20, journal_bytes_max: 128 << 20, cache_bytes: 8 << 20, workers: 2 }
+        Self { memtable_bytes: 16 << 20, journal_bytes_max: 128 << 20, cache_bytes: 8 << 20, workers: WORKERS }
     }
 }
 

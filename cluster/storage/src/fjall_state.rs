@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     StateSnapshot, StateStore, StateWrite, StorageError,
-    database::{Database, DatabaseOptions, STATE_CACHED_FILES, StoreDir},
+    database::{Database, DatabaseOptions, STATE_CACHED_FILES, StoreDir, WORKERS},
     pins, preflight,
 };
 
@@ -33,13 +33,13 @@ pub struct FjallStateSettings {
     pub journal_bytes_max: u64,
     /// Size of the block cache.
     pub cache_bytes: u64,
-    /// Flush and compaction threads. With two, a flush never waits for a compaction.
+    /// Flush and compaction threads. With two or more, a flush never waits for a compaction.
     pub workers: usize,
 }
 
 impl Default for FjallStateSettings {
     fn default() -> Self {
-        Self { memtable_bytes: 8 << 20, journal_bytes_max: 128 << 20, cache_bytes: 24 << 20, workers: 2 }
+        Self { memtable_bytes: 8 << 20, journal_bytes_max: 128 << 20, cache_bytes: 24 << 20, workers: WORKERS }
     }
 }
 
