@@ -1,11 +1,13 @@
 //! Compares the CPU time per call and the memory of an activation for maps of several sizes.
 //!
 //! Each size has its own node. The nodes take turns under the load, so a change of the machine's speed affects all sizes alike.
+//! Checkpoints and compactions run long after the writes that cause them. Their time is therefore summed over the whole run, and
+//! divided among the writes.
 
 mod filled;
 mod round;
 
-use std::io::Write as _;
+use std::io::Write;
 use std::time::Duration;
 
 use clap::{Parser, value_parser};
@@ -27,10 +29,10 @@ struct Args {
     #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u64).range(1..))]
     control: u64,
     /// Rounds per size and kind of call, after one round of warm-up.
-    #[arg(long, default_value_t = 7, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 50, value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
     /// Calls per round.
-    #[arg(long, default_value_t = 20_000, value_parser = value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 5_000, value_parser = value_parser!(u64).range(1..))]
     calls: u64,
     /// Concurrent callers.
     #[arg(long, default_value_t = 32, value_parser = value_parser!(u16).range(1..=1_000))]
@@ -44,6 +46,23 @@ struct Args {
     /// Node settings after `--`.
     #[arg(last = true)]
     node: Vec<String>,
+}
+
+/// The CPU time per call of one node, in µs.
+#[derive(Clone, Default)]
+struct CallCosts {
+    /// One value per round, for inserts, overwrites and reads.
+    rounds: [Vec<f64>; 3],
+    /// The share of the storage threads in each insert and overwrite.
+    storage: f64,
+}
+
+impl CallCosts {
+    fn add_storage(&mut self, storage: f64) {
+        self.storage = storage;
+        let [inserts, overwrites, _] = &mut self.rounds;
+        inserts.iter_mut().chain(overwrites).for_each(|cost| *cost += storage);
+    }
 }
 
 pub fn main() -> anyhow::Result<()> {
@@ -62,20 +81,17 @@ async fn run(args: &Args) -> anyhow::Result<()> {
         nodes.push(FilledNode::start(&folder.path().join(format!("n{number}")), &args.node, service, size).await?);
     }
     settle(&nodes, args).await?;
-    let costs = alternate(&mut nodes[..args.sizes.len()], args).await?;
-    let mut out = std::io::stdout();
-    writeln!(out, "| entries | insert, CPU µs | ratio | overwrite, CPU µs | ratio | read, CPU µs | ratio |")?;
-    writeln!(out, "|{}", "---|".repeat(7))?;
-    for (size, cost) in args.sizes.iter().zip(&costs) {
-        write!(out, "| {size} |")?;
-        for (rounds, smallest) in cost.iter().zip(&costs[0]) {
-            let ratio = median(rounds.iter().zip(smallest).map(|(own, smallest)| own / smallest));
-            write!(out, " {:.1} | {ratio:.2} |", median(rounds.iter().copied()))?;
-        }
-        writeln!(out)?;
-    }
-
+    let storage_before: Vec<u64> = nodes.iter().map(FilledNode::storage_ns).collect();
+    let mut costs = alternate(&mut nodes[..args.sizes.len()], args).await?;
     settle(&nodes, args).await?;
+    // The round of warm-up writes too.
+    let writes = 2.0 * f64::from(args.rounds + 1) * args.calls as f64;
+    for ((cost, node), before) in costs.iter_mut().zip(&nodes).zip(storage_before) {
+        cost.add_storage(node.storage_ns().saturating_sub(before) as f64 / 1e3 / writes);
+    }
+    let mut out = std::io::stdout();
+    print_costs(&mut out, &args.sizes, &costs)?;
+
     writeln!(out, "\n| field | entries | activation, median KiB | range |\n|---|---|---|---|")?;
     for (number, mut node) in nodes.into_iter().enumerate() {
         let mut growths = Vec::new();
@@ -91,6 +107,25 @@ async fn run(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn print_costs(out: &mut impl Write, sizes: &[u64], costs: &[CallCosts]) -> std::io::Result<()> {
+    writeln!(
+        out,
+        "| entries | insert, µs | ratio | overwrite, µs | ratio | read, µs | ratio | storage per write, µs |"
+    )?;
+    writeln!(out, "|{}", "---|".repeat(8))?;
+    for (size, cost) in sizes.iter().zip(costs) {
+        write!(out, "| {size} |")?;
+        for (rounds, smallest) in cost.rounds.iter().zip(&costs[0].rounds) {
+            let mut ratios: Vec<f64> = rounds.iter().zip(smallest).map(|(own, smallest)| own / smallest).collect();
+            ratios.sort_by(f64::total_cmp);
+            let (low, high) = (ratios[ratios.len() / 4], ratios[ratios.len() * 3 / 4]);
+            write!(out, " {:.1} | {:.2} ({low:.2}–{high:.2}) |", median(rounds.iter().copied()), median(ratios))?;
+        }
+        writeln!(out, " {:.1} |", cost.storage)?;
+    }
+    Ok(())
+}
+
 async fn settle(nodes: &[FilledNode], args: &Args) -> anyhow::Result<()> {
     eprintln!("waiting for checkpoints and compactions");
     tokio::time::sleep(Duration::from_secs(args.settle)).await;
@@ -100,9 +135,8 @@ async fn settle(nodes: &[FilledNode], args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the CPU time per call in µs by node, by kind of call and by round.
-async fn alternate(nodes: &mut [FilledNode], args: &Args) -> anyhow::Result<Vec<[Vec<f64>; 3]>> {
-    let mut costs: Vec<[Vec<f64>; 3]> = vec![Default::default(); nodes.len()];
+async fn alternate(nodes: &mut [FilledNode], args: &Args) -> anyhow::Result<Vec<CallCosts>> {
+    let mut costs = vec![CallCosts::default(); nodes.len()];
     for round in 0..=args.rounds {
         eprintln!("round {round} of {}", args.rounds);
         let shape =
@@ -111,7 +145,7 @@ async fn alternate(nodes: &mut [FilledNode], args: &Args) -> anyhow::Result<Vec<
             for turn in 0..nodes.len() {
                 let number = (round as usize + turn) % nodes.len();
                 let cost = round::measure(&mut nodes[number], call, shape).await?;
-                costs[number][kind].extend((round > 0).then_some(cost));
+                costs[number].rounds[kind].extend((round > 0).then_some(cost));
             }
         }
     }

@@ -57,20 +57,22 @@ impl FilledNode {
         format!("/{}/large/{handler}", self.service)
     }
 
-    pub(super) fn cpu_ns(&self) -> u64 {
-        Reading::of(self.process.pid()).threads.values().sum()
+    /// Returns the CPU time of all threads except those of [`FilledNode::storage_ns`].
+    pub(super) fn foreground_ns(&self) -> u64 {
+        Reading::of(self.process.pid()).threads.iter().filter(|(name, _)| !is_storage(name)).map(|(_, ns)| ns).sum()
+    }
+
+    /// Returns the CPU time of checkpoints, flushes and compactions.
+    pub(super) fn storage_ns(&self) -> u64 {
+        Reading::of(self.process.pid()).threads.iter().filter(|(name, _)| is_storage(name)).map(|(_, ns)| ns).sum()
     }
 
     pub(super) async fn wait_for_idle_storage(&self) -> anyhow::Result<()> {
-        let storage_ns = || -> u64 {
-            let threads = Reading::of(self.process.pid()).threads.into_iter();
-            threads.filter(|(name, _)| name.starts_with("fjall") || name.starts_with("abide-check")).map(|t| t.1).sum()
-        };
         let until = Instant::now() + COMPACTION_TIMEOUT;
         loop {
-            let before = storage_ns();
+            let before = self.storage_ns();
             sleep(IDLE_INTERVAL).await;
-            if Duration::from_nanos(storage_ns().saturating_sub(before)) < IDLE_INTERVAL / 100 {
+            if Duration::from_nanos(self.storage_ns().saturating_sub(before)) < IDLE_INTERVAL / 100 {
                 return Ok(());
             }
             ensure!(Instant::now() < until, "the storage is still busy after {COMPACTION_TIMEOUT:?}");
@@ -97,4 +99,8 @@ impl FilledNode {
         ensure!(found == "true", "an entry is missing after the restart");
         Ok(process::anonymous_rss_bytes(self.process.pid()) as f64 - before as f64)
     }
+}
+
+fn is_storage(thread: &str) -> bool {
+    thread.starts_with("fjall") || thread.starts_with("abide-check")
 }

@@ -26,14 +26,14 @@ pub(super) struct RoundShape {
     pub(super) seed: u64,
 }
 
-/// Returns the node's CPU time per call in µs.
+/// Returns the node's CPU time per call in µs, without the storage threads.
 pub(super) async fn measure(node: &mut FilledNode, call: MapCall, shape: RoundShape) -> anyhow::Result<f64> {
     let mut connections = Vec::new();
     for _ in 0..shape.callers {
         connections.push(Connection::open(node.process.ingress).await?);
     }
     let (mut keys, mut removal_ns) = (Keys::new(node.size, shape.seed, call as u64), 0);
-    let before = node.cpu_ns();
+    let before = node.foreground_ns();
     match call {
         MapCall::Insert => {
             for done in (0..shape.calls).step_by(shape.burst as usize) {
@@ -57,12 +57,12 @@ pub(super) async fn measure(node: &mut FilledNode, call: MapCall, shape: RoundSh
             call_all(connections, &node.path("has"), bodies, "true").await?;
         }
     }
-    Ok(node.cpu_ns().saturating_sub(before + removal_ns) as f64 / 1e3 / shape.calls as f64)
+    Ok(node.foreground_ns().saturating_sub(before + removal_ns) as f64 / 1e3 / shape.calls as f64)
 }
 
 /// Returns the map to its size, and returns the node's CPU time for that in ns.
 async fn remove_inserted(node: &mut FilledNode, connection: &mut Connection) -> anyhow::Result<u64> {
-    let before = node.cpu_ns();
+    let before = node.foreground_ns();
     while !node.inserted.is_empty() {
         let (from, to) = (node.inserted.start, node.inserted.end.min(node.inserted.start + ENTRIES_PER_TURN_MAX));
         let len = connection.call(&node.path("remove"), &format!("[{from},{to}]")).await?;
@@ -70,7 +70,7 @@ async fn remove_inserted(node: &mut FilledNode, connection: &mut Connection) -> 
         ensure!(len == expected.to_string(), "the map has {len} entries instead of {expected}");
         node.inserted.start = to;
     }
-    Ok(node.cpu_ns().saturating_sub(before))
+    Ok(node.foreground_ns().saturating_sub(before))
 }
 
 /// Sends each body once, in a closed loop over all connections.
