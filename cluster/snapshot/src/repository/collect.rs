@@ -36,7 +36,8 @@ impl Repository {
     /// removed snapshot may find parts missing.
     ///
     /// Prefer to collect on the node that creates the partition's snapshots, between creations. A snapshot that another
-    /// node finishes during a collection can lose parts, but only those reused from snapshots being removed.
+    /// node finishes during a collection can lose the parts that the collection found old and unreferenced, even if that
+    /// node uploaded them again. The next creation restores them.
     ///
     /// # Errors
     /// Any store error, or [`SnapshotError::Damaged`] or similar if the pointer is unreadable. The next creation repairs
