@@ -78,7 +78,7 @@ fn check(engine: &Path, ids: &[u64], rule: StoreKind) -> Result<(), StorageError
         let path = engine.join(format!("{id}.jnl"));
         let newest = at + 1 == ids.len();
         let content = fs::read(&path).map_err(|error| StorageError::io("read", &path, error))?;
-        let used = content.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+        let used = used_length(&content);
         let cut = walk.file(&path, &content, used, newest)?;
         // Change and open nothing until all journals are verified.
         let dropped = if newest { walk.dropped(engine) } else { 0 };
@@ -91,6 +91,14 @@ fn check(engine: &Path, ids: &[u64], rule: StoreKind) -> Result<(), StorageError
         }
     }
     Ok(())
+}
+
+/// Returns the length of `content` without its trailing zeros. It compares whole blocks, because a new journal has 64 MiB of them.
+fn used_length(content: &[u8]) -> usize {
+    const ZEROS: [u8; 4096] = [0; 4096];
+    let (_, blocks) = content.as_rchunks();
+    let empty = blocks.iter().rev().take_while(|block| **block == ZEROS).count();
+    content[..content.len() - empty * ZEROS.len()].iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1)
 }
 
 /// Returns the highest flushed sequence number. Recovery skips all batches up to it.
@@ -312,7 +320,7 @@ mod tests {
             drop((keyspace, db));
             let journal = killed.path().join("engine/0.jnl");
             let before = fs::read(&journal).unwrap();
-            let used = before.iter().rposition(|&byte| byte != 0).unwrap() + 1;
+            let used = super::used_length(&before);
             let open = || FjallState::open(killed.path(), FjallStateSettings::default()).unwrap();
             let state = open();
             let after = fs::metadata(&journal).unwrap().len() as usize;
@@ -324,6 +332,17 @@ mod tests {
             state.sync().unwrap();
             drop(state);
             assert_eq!(open().get(&7_u32.to_be_bytes()).unwrap(), Some("new".into()));
+        }
+    }
+
+    #[test]
+    fn used_length_at_any_place_in_a_block_ends_after_the_last_nonzero_byte() {
+        for used in [0, 1, 4095, 4096, 4097, 8192] {
+            for zeros in [0, 1, 4095, 4096, 4097, 10_000] {
+                let mut content = vec![0; used + zeros];
+                content[used.saturating_sub(1)..used].fill(1);
+                assert_eq!(super::used_length(&content), used, "with {zeros} zeros");
+            }
         }
     }
 
