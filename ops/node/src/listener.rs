@@ -3,6 +3,7 @@
 //! `pool` limits the number of connections, and `connection` their buffers and idle time.
 
 mod activity;
+mod body;
 mod connection;
 mod pool;
 mod progress;
@@ -20,12 +21,13 @@ use std::time::Duration;
 use abide_engine::metrics::Rejections;
 use abide_engine::shutdown::Stop;
 use http::{Request, Response};
-use hyper::body::{Body, Incoming};
+use hyper::body::Body;
 use hyper::service::Service;
 use metrics::Gauge;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::sleep;
 
+pub(crate) use self::body::RequestBody;
 use self::connection::HttpServer;
 pub(crate) use self::connection::OpenResponse;
 use self::pool::ConnectionPool;
@@ -140,7 +142,7 @@ impl Listener {
         drain: Duration,
     ) -> Drained
     where
-        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Send + 'static,
+        S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible> + Send + 'static,
         S::Future: Send + 'static,
         B: Body + Send + 'static,
         B::Data: Send,
@@ -203,6 +205,10 @@ mod tests {
     /// Sends one request and returns the head of the response, which has no body.
     async fn exchange(stream: &mut TcpStream) -> io::Result<String> {
         stream.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await?;
+        read_head(stream).await
+    }
+
+    async fn read_head(stream: &mut TcpStream) -> io::Result<String> {
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             head.push(stream.read_u8().await?.into());
@@ -293,6 +299,38 @@ mod tests {
         stop.request();
         serve(listener, &stop).await.unwrap();
         assert!(clients.join_all().await.iter().all(|head| head.contains("connection: close")));
+    }
+
+    /// Sends a request that the service answers without reading its body, and returns the head of the response.
+    async fn post(stream: &mut TcpStream, headers: &str, body: &[u8]) -> String {
+        let head = format!("POST / HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n\r\n");
+        stream.write_all(&[head.as_bytes(), body].concat()).await.unwrap();
+        read_head(stream).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn unread_body_keeps_the_connection_usable() {
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into(), "ingress").unwrap();
+        let mut stream = TcpStream::connect(listener.addr()).await.unwrap();
+        serve(listener, &Stop::default());
+        let data = "x".repeat(1 << 20);
+        let chunked = format!("{:x}\r\n{data}\r\n0\r\n\r\n", data.len());
+        for (headers, body) in [("content-length: 1048576", &data), ("transfer-encoding: chunked", &chunked)] {
+            let head = post(&mut stream, headers, body.as_bytes()).await;
+            assert!(head.starts_with("HTTP/1.1 200") && !head.contains("close"), "{head}");
+            exchange(&mut stream).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn unread_body_that_does_not_arrive_announces_the_close() {
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into(), "ingress").unwrap();
+        let addr = listener.addr();
+        serve(listener, &Stop::default());
+        for headers in ["content-length: 10", "content-length: 10\r\nexpect: 100-continue"] {
+            let head = post(&mut TcpStream::connect(addr).await.unwrap(), headers, b"").await;
+            assert!(head.starts_with("HTTP/1.1 200") && head.contains("connection: close"), "{head}");
+        }
     }
 
     #[tokio::test]

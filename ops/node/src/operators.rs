@@ -18,12 +18,11 @@ use abide_engine::metrics::{ListenerMetrics, Rejections};
 use abide_engine::shutdown::Stop;
 use axum::{Router, middleware};
 use http::Request;
-use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::service::TowerToHyperService;
 
 use self::guard::AdminGuard;
-use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
+use crate::listener::{Drained, Listener, ListenerSettings, RequestBody, STALL_TIMEOUT};
 use crate::open_files::ConnectionLimit;
 
 /// Time that a connection stays open between requests. It exceeds the idle timeouts of common proxies.
@@ -67,7 +66,7 @@ pub(crate) async fn serve(
     let router = guarded(api, AdminGuard::new(settings, rejections, metrics));
     let service = move |client| {
         let router = TowerToHyperService::new(router.clone());
-        service_fn(move |mut request: Request<Incoming>| {
+        service_fn(move |mut request: Request<RequestBody>| {
             request.extensions_mut().insert(ClientAddr(client));
             router.call(request)
         })

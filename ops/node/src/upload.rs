@@ -199,20 +199,20 @@ impl AsRef<[u8]> for Received {
     }
 }
 
-/// Drains a refused body for a limited time. Most clients read the response only after sending the whole body, and would otherwise see a
-/// broken connection.
-async fn discard<B: Body<Data = Bytes>>(mut body: Pin<&mut B>) {
+/// Drains a refused body within [`DISCARD_TIME`] and [`DISCARD_BYTES`], and returns whether it reached the end. Most clients read the
+/// response only after sending the whole body, and would otherwise see a broken connection.
+pub(crate) async fn discard<B: Body<Data = Bytes>>(mut body: Pin<&mut B>) -> bool {
     let rest = async {
         let mut left = DISCARD_BYTES;
-        while let Some(Ok(frame)) = body.frame().await {
-            left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
-            if left == 0 {
-                break;
+        while left > 0 {
+            match body.frame().await {
+                Some(Ok(frame)) => left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len)),
+                end => return end.is_none(),
             }
         }
+        false
     };
-    // The connection closes if the body exceeds either bound.
-    let _ = timeout(DISCARD_TIME, rest).await;
+    timeout(DISCARD_TIME, rest).await.unwrap_or(false)
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::activity::ConnectionActivity;
+use super::body::{DrainingService, RequestBody};
 use super::progress::TrackedStream;
 use super::stream::ClientStream;
 use super::{ListenerSettings, ListenerTls};
@@ -106,7 +107,7 @@ impl HttpServer {
 
     pub(super) async fn run<S, B>(self: Arc<Self>, stream: TcpStream, service: S, activity: Arc<ConnectionActivity>)
     where
-        S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Send + 'static,
+        S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible> + Send + 'static,
         S::Future: Send + 'static,
         B: Body + Send + 'static,
         B::Data: Send,
@@ -120,7 +121,7 @@ impl HttpServer {
         let builder =
             if self.tls.is_none() && starts_with_get(&stream).await { &self.http1_builder } else { &self.builder };
         let Some(stream) = self.establish(stream, &activity).await else { return };
-        let service = ObservedService { inner: service, activity: Arc::clone(&activity) };
+        let service = ObservedService { inner: DrainingService(service), activity: Arc::clone(&activity) };
         let io = TokioIo::new(TrackedStream::new(stream, Arc::clone(&activity), Arc::clone(&self.half_closed)));
         let mut connection = pin!(builder.serve_connection(io, service));
         let mut stopped = pin!(self.stop.requested());

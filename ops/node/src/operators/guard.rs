@@ -19,7 +19,7 @@ use crate::upload::{UploadError, UploadTimeouts, Uploads, unencoded};
 use abide_engine::config;
 use abide_engine::metrics::{ListenerMetrics, Rejection, Rejections};
 
-/// Size of the largest body that is received before the token is checked. An unread body would close an HTTP/1 connection.
+/// Size of the largest body that is received before the token is checked.
 const EAGER_BYTES_MAX: u64 = 16 << 10;
 
 pub(super) struct AdminGuard {

@@ -8,7 +8,6 @@ use abide_peer::TlsFiles;
 use abide_peer::certs::{CertOptions, NODE_VALIDITY, create_ca, create_node};
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -49,7 +48,7 @@ impl TestListener {
             open: metrics::Gauge::noop(),
             rejections: Arc::new(Rejections::new("ingress")),
         };
-        let respond = |_: Request<Incoming>| std::future::ready(Ok(Response::new("x".repeat(RESPONSE_BYTES))));
+        let respond = |_: Request<_>| std::future::ready(Ok(Response::new("x".repeat(RESPONSE_BYTES))));
         let (addr, stop) = (listener.addr(), Stop::default());
         let serve = listener.serve(move |_| hyper::service::service_fn(respond), settings, stop.clone(), STALL_TIMEOUT);
         Self { addr, tls, stop, task: tokio::spawn(serve) }
