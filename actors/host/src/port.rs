@@ -133,6 +133,17 @@ impl Refusal {
             Self::Invalid(_) => error::INVALID_REQUEST,
         }
     }
+
+    /// Adjusts a refusal that follows a write. The write may be committed, so the caller must not read that nothing was accepted.
+    #[must_use]
+    pub fn after_write(self) -> Self {
+        match self {
+            Self::NotLeader | Self::Overloaded | Self::MailboxFull | Self::RateLimited { .. } | Self::ShuttingDown => {
+                Self::OutcomeUnknown
+            }
+            refusal => refusal,
+        }
+    }
 }
 
 /// A request for a turn that may run without being in the log first.

@@ -110,18 +110,11 @@ impl EngineError {
         }
     }
 
-    /// Adjusts the error of a step that follows a write. The write may be committed, so the caller must not read that nothing
-    /// was accepted.
+    /// Applies [`Refusal::after_write`] to the error of a step that follows a write.
     #[must_use]
     pub fn after_write(self) -> Self {
         match self {
-            Self::Refused(
-                Refusal::NotLeader
-                | Refusal::Overloaded
-                | Refusal::MailboxFull
-                | Refusal::RateLimited { .. }
-                | Refusal::ShuttingDown,
-            ) => Refusal::OutcomeUnknown.into(),
+            Self::Refused(refusal) => refusal.after_write().into(),
             error => error,
         }
     }

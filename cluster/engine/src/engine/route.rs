@@ -489,12 +489,7 @@ impl Engine {
     fn after(&self, interrupted: bool, refusal: Refusal) -> Refusal {
         #[cfg(feature = "testing")]
         let interrupted = self.alter_interrupted(interrupted);
-        match refusal {
-            Refusal::NotLeader | Refusal::Overloaded | Refusal::MailboxFull | Refusal::ShuttingDown if interrupted => {
-                Refusal::OutcomeUnknown
-            }
-            refusal => refusal,
-        }
+        if interrupted { refusal.after_write() } else { refusal }
     }
 
     /// Like [`Engine::request`], but gives up once the partition has another leader. A hung or isolated node would never
