@@ -141,12 +141,21 @@ impl Listing {
         Ok(Listings::encode_key(&listing))
     }
 
-    /// Returns whether both versions of a row are running, in which case the listing is unchanged.
+    /// Returns whether both versions of a row are running.
     ///
     /// # Errors
     /// [`ReadError`] when one does not decode.
     pub fn both_run(one: &[u8], other: &[u8]) -> Result<bool, ReadError> {
         Ok(running::runs(one)? && running::runs(other)?)
+    }
+
+    /// Returns whether both versions of a row have the same target and creation time. One command can end an invocation and
+    /// create another under the same id.
+    ///
+    /// # Errors
+    /// [`ReadError`] when one does not decode.
+    pub fn same_origin(one: &[u8], other: &[u8]) -> Result<bool, ReadError> {
+        Ok(running::origin(one)? == running::origin(other)?)
     }
 
     /// Returns the listing of a completed invocation, or `None` unless it failed.

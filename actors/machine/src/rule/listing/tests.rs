@@ -1,6 +1,6 @@
 use abide_model::codec;
 use abide_model::command::{Body, Invoke, Next, Turn, Verb};
-use abide_model::table::{Counts, StatusKind};
+use abide_model::table::{Counts, Listings, StatusKind};
 
 use crate::testing::*;
 
@@ -42,6 +42,16 @@ fn invocations_are_counted_by_status_and_cause() {
             (StatusKind::Paused, plain, 500, "boom".to_owned(), 1),
         ]
     );
+}
+
+#[test]
+fn flow_that_sends_to_its_own_id_and_ends_is_listed_anew() {
+    let mut world = World::new();
+    let own = || Invoke { retention_ms: 0, ..invoke(1, plain_flow()) };
+    world.at(1_000).apply(invoked(own()));
+    world.at(2_000).append(id(1), vec![one_way(own(), 1), output("done"), end()]);
+    let listed: Vec<_> = world.rows.all::<Listings>().into_iter().map(|(listing, _)| listing.at.0).collect();
+    assert_eq!(listed, [2_000]);
 }
 
 #[test]

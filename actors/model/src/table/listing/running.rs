@@ -38,6 +38,20 @@ pub(super) fn runs(stored: &[u8]) -> Result<bool, ReadError> {
     Ok(false)
 }
 
+/// Returns the encoded target and the creation time of an encoded row.
+pub(super) fn origin(stored: &[u8]) -> Result<(&[u8], u64), ReadError> {
+    let mut fields = WireFields(codec::content("invocations", stored)?);
+    let mut target: &[u8] = &[];
+    while let Some(field) = fields.next()? {
+        match field {
+            (row::TARGET, WireValue::Bytes(bytes)) => target = bytes,
+            (row::CREATED_AT, WireValue::Number(at)) => return Ok((target, at)),
+            _ => {}
+        }
+    }
+    Ok((target, 0))
+}
+
 /// Returns the encoded key of its listing, or `None` if it does not run.
 pub(super) fn key(invocation: InvocationId, stored: &[u8]) -> Result<Option<RowKey>, ReadError> {
     let mut fields = WireFields(codec::content("invocations", stored)?);
@@ -170,7 +184,7 @@ mod tests {
             let id = InvocationId { partition_key: PartitionKey(1), unique: 2 };
             bytes.insert(0, codec::VERSION);
             let bytes = Bytes::from(bytes);
-            let _ = (runs(&bytes), key(id, &bytes));
+            let _ = (runs(&bytes), origin(&bytes), key(id, &bytes));
         }
     }
 }
