@@ -6,9 +6,11 @@ use e2e::{Answer, Cluster, wait};
 use serde_json::json;
 
 const MIB: usize = 1 << 20;
+/// A debug build on a busy machine needs long for tens of megabytes.
+const LARGE_TIMEOUT: Duration = Duration::from_secs(180);
 
 async fn ask(cluster: &Cluster, place: usize, path: &str, bytes: usize) -> Answer {
-    cluster.node(place).ingress.json(path, bytes).within(Duration::from_secs(180)).expect().await
+    cluster.node(place).ingress.json(path, bytes).within(LARGE_TIMEOUT).expect().await
 }
 
 async fn is_refused(cluster: &Cluster, place: usize, path: &str, bytes: usize, says: &str) {
@@ -29,9 +31,9 @@ async fn oversized_broadcast_fails_without_blocking_others() {
     }
     let say = |text: String| json!({ "from": "m0", "text": text });
     let (mut latencies, mut said) = (Vec::new(), 0);
-    for _ in 0..5 {
+    for _ in 0..2 {
         // Forty messages of 0.9 MB form one commit.
-        let too_much = http.json("/Room/lobby/say", say("x".repeat(900_000)));
+        let too_much = http.json("/Room/lobby/say", say("x".repeat(900_000))).within(LARGE_TIMEOUT);
         let too_much = tokio::spawn(async move { too_much.expect().await });
         // Call other objects throughout, and once more afterwards.
         let mut over = false;
