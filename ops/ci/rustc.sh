@@ -1,19 +1,16 @@
 #!/usr/bin/env bash
-# The RUSTC_WRAPPER of CI.
-#
-# It runs clippy on each of our crates before it is compiled. It reports the same lints as `cargo clippy -- -D warnings`, which
-# would check the dependencies a second time.
-#
-# It also optimises the libraries of the packages named in $OPTIMIZED. A cargo profile would optimise their tests too, which takes
-# longer than it saves.
+# The RUSTC_WRAPPER of CI. It lints our crates, and chooses the flags that make the build and the tests together quickest.
+# Cargo's profiles cannot do that, because they treat a library and its tests alike.
 set -euo pipefail
 package=${CARGO_PKG_NAME:-}
-if [[ -n ${CARGO_PRIMARY_PACKAGE:-} || $package == abide* ]]; then
+[ -n "$package" ] || exec "$@"
+
+# Runs clippy with the compiler's arguments. `cargo clippy` would check the dependencies a second time.
+lint() {
+    local arguments=() previous='' argument
     scratch=$(mktemp -d)
     trap 'rm -rf "$scratch"' EXIT
-    arguments=()
-    previous=
-    for argument in "${@:2}"; do
+    for argument in "$@"; do
         # Cargo would take clippy's JSON messages for the compiler's, and start dependent crates too early.
         case $argument in
             --emit=* | --json=* | --error-format=*) ;;
@@ -22,9 +19,26 @@ if [[ -n ${CARGO_PRIMARY_PACKAGE:-} || $package == abide* ]]; then
         previous=$argument
     done
     clippy-driver "${arguments[@]}" --emit=metadata -D warnings
+}
+
+is_library=false is_ours=false flags=()
+[[ " $* " != *" --crate-type lib "* ]] || is_library=true
+[[ -z ${CARGO_PRIMARY_PACKAGE:-} && $package != abide* ]] || is_ours=true
+
+if $is_library && [ -n "${CARGO_PRIMARY_PACKAGE:-}" ]; then
+    # Clippy sees this code together with its unit tests.
+    flags+=(-D warnings)
+elif $is_ours; then
+    lint "${@:2}"
 fi
-if [[ -n $package && " ${OPTIMIZED:-} " == *" $package "* && " $* " == *" --crate-type lib "* ]]; then
-    # Optimisation would turn the assertions and overflow checks off.
-    set -- "$@" -C opt-level=1 -C codegen-units=4 -C lto=off -C debug-assertions=on
+if $is_library && [[ " ${OPTIMIZED:-} " == *" $package "* ]]; then
+    flags+=(-C opt-level=1 -C codegen-units=4 -C lto=off)
 fi
-"$@"
+# Debug assertions enable the standard library's checks of unsafe code, which take a tenth of the tests' time.
+# They stay on where we have assertions of our own, and in clap, which checks our command line with them.
+if [ "$package" = clap_builder ] || { $is_ours && grep -rqs --include='*.rs' debug_assert "$CARGO_MANIFEST_DIR/src"; }; then
+    flags+=(-C debug-assertions=on)
+else
+    flags+=(-C debug-assertions=off -C overflow-checks=on)
+fi
+"$@" "${flags[@]}"
