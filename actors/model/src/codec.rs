@@ -10,7 +10,8 @@
 //! | 9 | `de7fa5a` | quotas, larger size limits, conditional schedule edits, form changes, queued cyclic calls, removal of credentials |
 //! | 10 | `fc3c317` | awakeable ids with base64 padding |
 //! | 11 | `bd092dc` | tokens, the audit log, callers, quotas of tokens and services, traces, receipts of orders, times of first failures |
-//! | 12 | | collections, the output of running steps, limits for the whole cluster |
+//! | 12 | `be8915ac` | collections, the output of running steps, limits for the whole cluster |
+//! | 13 | | the rules for changes of code |
 //!
 //! No release wrote levels 2 to 7.
 
@@ -25,8 +26,9 @@ pub const LEVEL_9: u8 = 9;
 pub const LEVEL_10: u8 = 10;
 pub const LEVEL_11: u8 = 11;
 pub const LEVEL_12: u8 = 12;
+pub const LEVEL_13: u8 = 13;
 /// The newest version that this build can apply.
-const KNOWN: u8 = LEVEL_12;
+const KNOWN: u8 = LEVEL_13;
 
 #[cfg(feature = "next")]
 static IS_NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
