@@ -2,7 +2,13 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod callers;
+mod changed_entries;
+mod changed_flows;
+mod changed_names;
+mod changed_state;
 mod collections;
+mod deploy_check;
+mod deploys;
 mod durable;
 mod limits;
 mod names;

@@ -1,0 +1,1 @@
+//! Collections and limits under builds whose declarations differ.

@@ -1,0 +1,1 @@
+//! Flows in flight under builds whose handlers differ.

@@ -1,0 +1,1 @@
+//! Renamed and removed types and handlers, and kept versions.

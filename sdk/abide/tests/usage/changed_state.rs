@@ -1,0 +1,1 @@
+//! Stored state under builds whose structs differ.
