@@ -10,7 +10,7 @@ use abide_model::id::InvocationId;
 use abide_model::limits;
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
-use abide_sdk::__private::{EntrySource, SavedState, state_after_turn};
+use abide_sdk::__private::{Baseline, EntrySource, SavedState, StateRules, state_after_turn};
 use abide_sdk::service::{Fields, Instance};
 use abide_sdk::turn::{Read, Turn, TurnStart};
 use bytes::Bytes;
@@ -81,7 +81,10 @@ pub(crate) enum TurnError {
 }
 
 /// An object or service in memory.
-pub(crate) type LoadedInstance = Guarded<Box<dyn Instance>>;
+pub(crate) struct LoadedInstance {
+    code: Guarded<Box<dyn Instance>>,
+    baseline: Baseline,
+}
 
 pub(crate) fn instantiate(
     service: &BoundService,
@@ -89,7 +92,7 @@ pub(crate) fn instantiate(
     entries: Option<&EntrySource>,
 ) -> Result<LoadedInstance, AttemptFault> {
     match catch(|| EntrySource::attach(entries, || service.executable.instantiate(fields))) {
-        Ok(Ok(instance)) => Ok(Guarded::new(instance)),
+        Ok(Ok(instance)) => Ok(LoadedInstance { code: Guarded::new(instance), baseline: Baseline::default() }),
         Ok(Err(error)) => Err(AttemptFault::state(&error)),
         Err(panic) => Err(AttemptFault::panic(&panic)),
     }
@@ -116,15 +119,20 @@ fn run_turn<P: Port>(
     request: &TurnRequest<'_>,
 ) -> Result<TurnOutput, TurnError> {
     let begun = Instant::now();
+    let LoadedInstance { code: instance, baseline } = instance;
+    let executable = service.executable.as_ref();
     let ran = catch(|| {
+        let broken = |error| TurnError::Broken(AttemptFault::state(&error));
+        baseline.take(executable, instance.as_ref(), before, StateRules::default()).map_err(broken)?;
         let mut cx = Turn::new(start(env, request));
         let result = instance.turn(handler, &mut cx, request.input.clone());
         let cancels = cx.cancelled();
         let failed = |failure| failed(failure, env.settings.format.sizes().result);
         let value = result.map_err(failed)?;
         let create = || CollectionId { created_at: env.now().0, nonce: env.random.u64() };
-        let state = state_after_turn(service.executable.as_ref(), instance.as_ref(), before, entries, create);
-        let state = state.map_err(|error| TurnError::Broken(AttemptFault::state(&error)))?.map_err(failed)?;
+        let state = state_after_turn(executable, instance.as_ref(), before, entries, create);
+        let mut state = state.map_err(broken)?.map_err(failed)?;
+        state.fields = baseline.write(executable, before, state.fields);
         Ok((value, state, cx.into_sends(), cancels))
     });
     service.metrics.turn(handler, begun.elapsed());
@@ -200,7 +208,7 @@ fn run_read<P: Port>(
     request: &TurnRequest<'_>,
 ) -> Result<Bytes, TurnError> {
     let begun = Instant::now();
-    let ran = catch(|| instance.read(handler, &Read::new(start(env, request)), request.input.clone()));
+    let ran = catch(|| instance.code.read(handler, &Read::new(start(env, request)), request.input.clone()));
     service.metrics.turn(handler, begun.elapsed());
     let max = env.settings.format.sizes().result;
     match ran {

@@ -11,6 +11,7 @@ use crate::service::{
     ServiceDescriptor,
 };
 use crate::state::StateError;
+use crate::state::layout::StateLayout;
 use crate::{Flow, Read, Turn};
 
 /// A named type that handlers can be written for. `#[object]`, `#[service]` and `#[workflow]` implement it.
@@ -30,6 +31,10 @@ pub trait Entity: Sized + 'static {
 
     /// Whether external clients may call the handlers that are not marked private.
     const PUBLIC: bool = true;
+
+    /// The stored names of its fields.
+    #[doc(hidden)]
+    const __LAYOUT: StateLayout = StateLayout::UNKNOWN;
 
     /// Returns the default options of this entity's handlers.
     fn options() -> Options {
@@ -332,6 +337,10 @@ struct EntityInstance<T>(T);
 impl<T: Handlers> Instance for EntityInstance<T> {
     fn fields(&self) -> Result<Fields, StateError> {
         crate::state::capture::save(&self.0)
+    }
+
+    fn layout(&self) -> StateLayout {
+        T::__LAYOUT
     }
 
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {

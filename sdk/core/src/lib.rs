@@ -117,6 +117,9 @@ pub mod __private {
     pub use crate::macro_support;
     pub use crate::state::capture::{SavedState, default_fields, state_after_turn};
     pub use crate::state::edit::check_edit;
+    pub use crate::state::fit::{StateFit, UnknownMember, state_fit};
+    pub use crate::state::layout::MOVES;
+    pub use crate::state::writer::{Baseline, StateRules};
     pub use crate::wire::encode;
 }
 

@@ -21,8 +21,10 @@ pub use crate::flow::Flow;
 pub use crate::payload::{Payload, PayloadOf, WithSchema, WithoutSchema};
 pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::service::{Fields, HandlerDescriptor, HandlerResult, Kind, Options, Rate};
-use crate::state::State;
 pub use crate::state::StateError;
+use crate::state::capture::capture;
+pub use crate::state::layout::{FieldNames, StateLayout};
+use crate::state::{State, decode_fields};
 pub use crate::turn::{Read, Turn};
 use crate::wire;
 
@@ -91,7 +93,13 @@ impl<T: HandlerContext> IsContext<T> {
 /// # Errors
 /// [`StateError`] when the stored fields do not fit.
 pub fn load<T: Entity + State>(fields: &Fields) -> Result<T, StateError> {
-    crate::state::decode_fields(fields).map_err(|error| error.of(T::NAME))
+    let defaults = || capture(false, || T::default().save()).map(|(fields, _)| fields);
+    let loaded = if T::__LAYOUT.reads_directly(fields) {
+        decode_fields(fields)
+    } else {
+        T::__LAYOUT.view(fields, defaults).and_then(|view| decode_fields(&view.fields))
+    };
+    loaded.map_err(|error| error.of(T::NAME))
 }
 
 /// Encodes an object's state.

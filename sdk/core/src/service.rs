@@ -17,6 +17,7 @@ pub use crate::payload::{Media, Payload};
 pub use crate::registry::{Registry, RegistryBuilder, UnknownTarget};
 pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::state::StateError;
+use crate::state::layout::StateLayout;
 use crate::{Flow, Read, Turn};
 
 /// The encoded return value of a handler, or the failure that its caller receives.
@@ -235,6 +236,12 @@ pub trait Instance: 'static {
     /// # Errors
     /// [`StateError`] when a field does not serialize to JSON.
     fn fields(&self) -> Result<Fields, StateError>;
+
+    /// Returns the stored names of its fields.
+    #[doc(hidden)]
+    fn layout(&self) -> StateLayout {
+        StateLayout::UNKNOWN
+    }
 
     /// Runs an exclusive turn, or a turn of an un-keyed service.
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult;

@@ -4,7 +4,11 @@ pub(crate) mod capture;
 mod decode;
 pub(crate) mod edit;
 mod encode;
+pub(crate) mod fit;
+pub(crate) mod layout;
+mod merge;
 mod nan;
+pub(crate) mod writer;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

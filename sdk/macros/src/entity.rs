@@ -57,16 +57,6 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
         let span = proc_macro2::Span::call_site().located_at(ident.span());
         let (fields, this) = (quote_spanned!(span=> fields), quote_spanned!(span=> self));
         let load = quote_spanned!(ident.span()=> #support::load::<Self>(#fields));
-        let load = match &options.migrate {
-            Some(migrate) => quote!({
-                let mut fields = ::core::clone::Clone::clone(fields);
-                let migrate: fn(&mut #support::Fields) = #migrate;
-                migrate(&mut fields);
-                let fields = &fields;
-                #load
-            }),
-            None => load,
-        };
         (state_attributes(&item, &derives), load, quote_spanned!(ident.span()=> #support::save::<Self>(#this)))
     };
     let (kind, (attributes, load, save)) = match role {
@@ -76,6 +66,9 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
     };
     let keyed = (role != Role::Service).then(|| quote!(impl #support::Keyed for #ident {}));
     let state_schema = (role != Role::Service).then(|| crate::state_schema::method(&item));
+    let layout = (role != Role::Service)
+        .then(|| crate::layout::constant(&item, &options.removed, options.migrate.as_ref()))
+        .transpose()?;
     let version = match &options.version {
         Some(version) => quote!(#version),
         None => quote!(""),
@@ -104,6 +97,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
             const DOCUMENTATION: ::core::option::Option<&'static str> = #docs;
             const VERSION: &'static str = #version;
             #private
+            #layout
 
             #run_options
             #state_schema
@@ -213,6 +207,8 @@ struct EntityArgs {
     version: Option<LitStr>,
     /// Path of the function that brings stored fields up to date.
     migrate: Option<TokenStream>,
+    /// The stored fields to delete.
+    removed: Vec<LitStr>,
     run: RunOptions,
 }
 
@@ -238,6 +234,15 @@ impl EntityArgs {
             } else if meta.path.is_ident("migrate") && role != Role::Service {
                 options.migrate = Some(options::path(&meta)?);
                 Ok(())
+            } else if meta.path.is_ident("removed") && role != Role::Service {
+                let input = meta.value()?;
+                if !input.peek(syn::token::Bracket) {
+                    return Err(input.error("list the stored names: `removed = [\"old_field\"]`"));
+                }
+                let names;
+                syn::bracketed!(names in input);
+                options.removed.extend(names.parse_terminated(<LitStr as syn::parse::Parse>::parse, syn::Token![,])?);
+                Ok(())
             } else if meta.path.is_ident("state_ttl") && role == Role::Object {
                 options.run.read_state_ttl(&meta)
             } else if meta.path.is_ident("state_ttl") && role == Role::Workflow {
@@ -248,8 +253,8 @@ impl EntityArgs {
                 Ok(())
             } else {
                 let own = match role {
-                    Role::Object => "`migrate = …`, `state_ttl = \"30d\"`, ",
-                    Role::Workflow => "`migrate = …`, ",
+                    Role::Object => "`migrate = …`, `removed = [\"…\"]`, `state_ttl = \"30d\"`, ",
+                    Role::Workflow => "`migrate = …`, `removed = [\"…\"]`, ",
                     Role::Service => "`bound_with`, ",
                 };
                 let known = RunOptions::examples();

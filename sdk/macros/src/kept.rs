@@ -42,6 +42,7 @@ pub(crate) fn expand(entity: &Ident, version: &LitStr, handlers: &[HandlerMethod
             const KIND: #support::Kind = <#entity as #support::Entity>::KIND;
             const DOCUMENTATION: ::core::option::Option<&'static str> = <#entity as #support::Entity>::DOCUMENTATION;
             const VERSION: &'static str = #version;
+            const __LAYOUT: #support::StateLayout = <#entity as #support::Entity>::__LAYOUT;
 
             fn options() -> #support::Options {
                 <#entity as #support::Entity>::options()

@@ -14,6 +14,7 @@ mod dispatch;
 mod entity;
 mod handlers;
 mod kept;
+mod layout;
 mod namesakes;
 mod options;
 mod own_default;
@@ -38,7 +39,7 @@ use proc_macro::TokenStream;
 /// | `version = 2` | a number or string that pins flows to the code they started on; without it they continue on the current code |
 /// | `private` | only other handlers reach it; for one handler: `#[handler(private)]` |
 /// | `own_default` | do not derive `Default`; needed if your `impl` is in another module, behind `#[cfg]`, or written by a macro |
-/// | `migrate = path` | see below |
+/// | `migrate = path`, `removed = ["field"]` | see below |
 /// | `retention = "7d"` | how long results are kept |
 /// | `journal_retention = "1d"` | how long journals of completed flows are kept |
 /// | `state_ttl = "30d"` | state expires this long after its last change |
@@ -54,10 +55,10 @@ use proc_macro::TokenStream;
 /// Stored state is read into the current struct:
 ///
 /// * A new field has its default in state that was stored without it.
-/// * A field that is gone is ignored, and removed when the state is next changed.
-/// * A renamed field keeps its value with `#[serde(alias = "old")]`, and moves to the new name at the next state change. With
-///   `#[serde(rename = "old")]` it stays under the old name. Use `rename` while flows that changed the field are in flight, because their
-///   journals use the old name.
+/// * A stored field that the struct lacks is kept, because another build may use it. `removed = ["field"]` deletes it at
+///   the next write.
+/// * A renamed field keeps its value with `#[serde(alias = "old")]`, and moves to the new name at the next write. A build
+///   that knows only the old name still reads and writes that value.
 /// * A `BTreeMap` or `HashMap` field can become a `Map`, and a `Vec` or `VecDeque` a `Log`. The field converts at its first change.
 /// * For other changes, set `migrate = path` to a `fn(&mut Fields)` that updates the stored fields before they are read. `Fields` maps
 ///   names to JSON. The function runs on every read, so it must be deterministic and leave current state unchanged.
@@ -113,7 +114,7 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// `#[handler(…)]` sets the options of one method. `name = "…"` renames it, and `private` allows
 /// calls only from other handlers. It also accepts the options of [`macro@object`], except
-/// `version`, `own_default`, `migrate` and `state_ttl`.
+/// `version`, `own_default`, `migrate`, `removed` and `state_ttl`.
 ///
 /// # Earlier versions
 /// Flows finish on the code that they started on. Put the old `async fn`s in another `impl` block under `#[handlers(version = 1)]`, and

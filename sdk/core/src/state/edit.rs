@@ -1,15 +1,12 @@
 //! Validates an operator's edit with the type of the object.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use abide_model::collection::CollectionId;
 use abide_model::command::StateEdit;
 use bytes::Bytes;
 use serde_json::Value;
 
 use super::StateError;
-use super::capture::{StateReport, capture};
-use crate::json::{Sets, equivalent};
+use super::writer::{is_same_state, reload};
 use crate::service::{Executable, Fields};
 
 /// Most members of one field that are tested for being unknown. Each test decodes the state twice.
@@ -56,19 +53,11 @@ pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -
         if report.non_finite(field) > 0 {
             return Err(format!("state of `{object}`, field `{field}`: expected a finite number"));
         }
-        if let Some(pointer) = unknown_member(service, &fields, &read, field, value) {
+        if let Some(pointer) = unknown_member(service, &fields, &read, field, value, stored.get(field)) {
             return Err(format!("`{object}` has no field `{field}{}`", pointer.replace('/', ".")));
         }
     }
     Ok(())
-}
-
-/// Decodes `fields` and encodes them again.
-fn reload(service: &dyn Executable, fields: &Fields) -> Result<(Fields, StateReport), StateError> {
-    catch_unwind(AssertUnwindSafe(|| capture(false, || service.instantiate(fields)?.fields()))).unwrap_or_else(|_| {
-        let reason = "the code that reads it panicked".to_owned();
-        Err(StateError { object: service.descriptor().name.clone(), field: None, found: None, reason })
-    })
 }
 
 /// Returns the JSON pointer of a part of `value` that the type ignores; an empty one for the whole field.
@@ -81,21 +70,22 @@ fn unknown_member(
     read: &Fields,
     field: &str,
     value: &Bytes,
+    stored: Option<&Bytes>,
 ) -> Option<String> {
     let decode = |json: &Bytes| serde_json::from_slice::<Value>(json).ok();
     let given = decode(value)?;
     let mut missing = Vec::new();
     find_missing(&given, read.get(field).and_then(decode).as_ref(), String::new(), &mut missing);
-    let is_unchanged = |other: &Fields| {
-        other.keys().eq(read.keys()) && other.values().zip(read.values()).all(|(a, b)| equivalent(a, b, &Sets::ALL))
-    };
+    // A member that another build stored may stay.
+    let stored = stored.and_then(decode).unwrap_or_default();
+    missing.retain(|pointer| pointer.is_empty() || stored.pointer(pointer) != given.pointer(pointer));
     missing.into_iter().find(|pointer| {
         [Value::from(true), Value::from("?")].into_iter().all(|probe| {
             let (mut probed, mut fields) = (given.clone(), fields.clone());
             let Some(member) = probed.pointer_mut(pointer) else { return false };
             *member = probe;
             fields.insert(field.to_owned(), probed.to_string().into());
-            reload(service, &fields).is_ok_and(|(other, _)| is_unchanged(&other))
+            reload(service, &fields).is_ok_and(|(other, _)| is_same_state(&other, read))
         })
     })
 }

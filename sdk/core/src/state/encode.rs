@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::ser::{Impossible, SerializeMap, SerializeStruct, Serializer};
 
+use super::layout::MOVES;
 use super::{FieldError, capture};
 use crate::service::Fields;
 
@@ -159,6 +160,9 @@ impl SerializeMap for Collector {
             serde_json::Value::String(name) => name,
             other => other.to_string(),
         };
+        if name == MOVES {
+            return Err(FieldError::plain(format!("the name `{MOVES}` is reserved")));
+        }
         self.key = Some(name);
         Ok(())
     }
