@@ -11,6 +11,7 @@
 //! | `transport` | a client that retries after crashes |
 //! | `rehearsal` | replays recorded flows against changed code |
 //! | `crashes` | repeats a test with a crash at every commit |
+//! | `deploys` | changes the code of a world, and repeats a test with a deploy at every commit |
 //! | `cancellations`, `observer` | repeats a test with a cancellation at every await |
 //! | [`cluster`] | several nodes on a faulty network |
 //! | `shared` | the trace, the faults and the current engine |
@@ -21,6 +22,7 @@
 mod cancellations;
 pub mod cluster;
 mod crashes;
+mod deploys;
 mod disk;
 mod machine;
 mod observer;
@@ -46,13 +48,16 @@ use abide_model::effect::Answer;
 use abide_model::id::{AwakeableId, InvocationId, Millis, ObjectId, ScheduleId};
 use abide_model::protocol::{Failure, SignalResult, Value};
 use abide_sdk::__private::EntrySource;
-use abide_sdk::{Client, Entity, Handlers, Keyed, Registry, RegistryBuilder, Service};
+use abide_sdk::service::Executable;
+use abide_sdk::{Client, Entity, Handlers, KeptHandlers, Keyed, Registry, RegistryBuilder, Service};
 use serde::Serialize;
 
 pub use crate::request::EngineError;
 pub use abide_api::{InvocationDetails, Status};
 pub use cancellations::cancel_at_every_await;
 pub use crashes::{Crashes, crash_at_every_commit};
+pub use deploys::deploy_at_every_commit;
+use deploys::{PlannedDeploy, Release};
 use machine::{WorldMachine, WorldPlan};
 pub use rehearsal::{Stranded, rehearse};
 use run::{Failed, RunResult};
@@ -108,9 +113,16 @@ pub struct WorldBuilder {
     patience: u64,
     seed: Option<u64>,
     cancel_at: Option<usize>,
+    deploys: Vec<PlannedDeploy>,
 }
 
 impl WorldBuilder {
+    /// Creates a builder with the bindings of a server.
+    #[doc(hidden)]
+    pub fn with_bindings(registry: RegistryBuilder, schedules: Vec<Schedule>) -> Self {
+        Self { registry, schedules, ..Self::default() }
+    }
+
     /// Binds an object or a service.
     pub fn bind<T: Handlers>(mut self) -> Self {
         self.registry = self.registry.bind::<T>();
@@ -126,6 +138,19 @@ impl WorldBuilder {
     /// Binds an object or a workflow. `prepare` sets the fields of each instance that are not state.
     pub fn bind_prepared<T: Handlers + Keyed>(mut self, prepare: impl Fn(&mut T) + Send + Sync + 'static) -> Self {
         self.registry = self.registry.bind_prepared(prepare);
+        self
+    }
+
+    /// Keeps an earlier version of the code for flows that started on it. For `Account`, `#[handlers(version = 1)]`
+    /// generates the type `AccountV1`.
+    pub fn keep<T: KeptHandlers>(mut self) -> Self {
+        self.registry = self.registry.keep::<T>();
+        self
+    }
+
+    /// Like [`WorldBuilder::keep`], but takes an executable.
+    pub fn keep_with(mut self, service: Arc<dyn Executable>) -> Self {
+        self.registry = self.registry.keep_with(service);
         self
     }
 
@@ -211,7 +236,8 @@ impl WorldBuilder {
 
     fn execute<T>(self, crashes: Vec<Crash>, test: impl AsyncFnOnce(World) -> T) -> RunResult<T> {
         let plan = WorldPlan {
-            registry: self.registry.build(),
+            release: Release::new(self.registry, self.schedules),
+            deploys: self.deploys.into(),
             partitions: self.partitions,
             threads: self.threads,
             retention: self.retention,
@@ -219,15 +245,17 @@ impl WorldBuilder {
             idle: self.idle,
             seed: self.seed.unwrap_or_default(),
         };
-        if let Some(conflict) = plan.registry.conflict() {
-            panic!("{conflict}");
-        }
-        let schedules = self.schedules;
         run::run(plan, self.epoch, self.patience, crashes, self.cancel_at, async move |world: World| {
-            for schedule in schedules {
-                world.declare(schedule).await;
+            let node = World { inner: Rc::clone(&world.inner) };
+            let test = async move {
+                world.schedules_declared().await;
+                test(world).await
+            };
+            tokio::select! {
+                biased;
+                never = node.declare_schedules() => match never {},
+                value = test => value,
             }
-            test(world).await
         })
     }
 }
@@ -246,6 +274,7 @@ impl Default for WorldBuilder {
             patience: PATIENCE,
             seed: None,
             cancel_at: None,
+            deploys: Vec::new(),
         }
     }
 }
@@ -258,7 +287,6 @@ pub struct World {
 struct Inner {
     shared: Arc<Shared>,
     machine: RefCell<WorldMachine>,
-    registry: Registry,
     epoch: Millis,
     seed: u64,
     /// Number of [`World::advance`] calls in progress.
@@ -296,8 +324,7 @@ impl World {
     }
 
     fn client_of(&self, caller: Option<Identity>) -> Client {
-        let (shared, registry) = (Arc::clone(&self.inner.shared), self.inner.registry.clone());
-        Client::new(Arc::new(WorldTransport { shared, registry, caller }))
+        Client::new(Arc::new(WorldTransport { shared: Arc::clone(&self.inner.shared), caller }))
     }
 
     /// Advances virtual time by `span` and runs all work that becomes due, in order. The resolution is 1 ms.
@@ -395,14 +422,6 @@ impl World {
         self.signal(id, SignalResult::Failure(Failure::new(500, message))).await
     }
 
-    /// # Panics
-    /// Panics if the schedule is refused.
-    async fn declare(&self, schedule: Schedule) {
-        if let Err(error) = self.ask(async |engine| engine.schedules_declare(schedule.clone()).await).await {
-            panic!("schedule `{}`: {error}", schedule.name);
-        }
-    }
-
     async fn signal(&self, id: AwakeableId, result: SignalResult) -> Result<Answer, EngineError> {
         self.ask(async |engine| engine.complete_awakeable(id, result.clone()).await).await
     }
@@ -469,10 +488,10 @@ impl fmt::Debug for World {
 
 impl Inner {
     fn new(shared: Arc<Shared>, plan: WorldPlan, epoch: Millis) -> Rc<Self> {
-        let (registry, seed) = (plan.registry.clone(), plan.seed);
+        let seed = plan.seed;
         let machine = RefCell::new(WorldMachine::new(plan, Arc::clone(&shared)));
         let (advancing, crash, settling) = (Cell::new(0), Cell::new(None), RefCell::default());
-        Rc::new(Self { shared, machine, registry, epoch, seed, advancing, crash, settling })
+        Rc::new(Self { shared, machine, epoch, seed, advancing, crash, settling })
     }
 }
 

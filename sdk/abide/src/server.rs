@@ -110,6 +110,19 @@ impl ServerBuilder {
         self
     }
 
+    /// Returns a test world with the same bindings and schedules, so that a program lists them only once. The
+    /// configuration does not apply to it. To replace a type's dependencies with test doubles, bind it again.
+    #[cfg(feature = "testing")]
+    pub fn into_world(self) -> crate::testing::WorldBuilder {
+        crate::testing::WorldBuilder::with_bindings(self.registry, self.schedules)
+    }
+
+    /// Returns the bound code, for example for `abide::testing::rehearse`.
+    #[must_use]
+    pub fn into_registry(self) -> Registry {
+        self.registry.build()
+    }
+
     /// Starts the node inside this process and returns when it serves. This raises the process's soft limit of open files.
     ///
     /// # Errors

@@ -57,6 +57,10 @@
 //! # }
 //! ```
 //!
+//! **One list of bindings.** Build the program's [`ServerBuilder`](crate::ServerBuilder) in a function, say `server()`.
+//! Then `main` calls `server().serve()`, a test starts from `#[abide::test(world = server().into_world())]`, and
+//! [`rehearse`] takes `&server().into_registry()`.
+//!
 //! **Time.** Awaiting a result advances time just far enough, through retries, sleeps and timers. [`World::advance`] advances it by a given
 //! duration and runs all due work in order. A test that awaits an impossible result fails and lists the blocked work. Tokio's clock and
 //! sleeps follow virtual time, but those of the standard library do not. Avoid real I/O, because virtual time races ahead while the test
@@ -72,6 +76,10 @@
 //! **Cancellations.** [`cancel_at_every_await`] repeats a test and cancels a flow at each point where one waits. Use it to check
 //! that a saga undoes its work. A `dropped` line in the trace names the fields whose changes a returned error discarded.
 //!
+//! **Deploys.** [`World::deploy`] restarts the node with other code on the same disks. [`deploy_at_every_commit`]
+//! repeats a test with a deploy, and with a deploy and a rollback, at each commit. As an option, it takes the new
+//! code: `#[abide::test(bind(old::Account), deploy_at_every_commit = World::builder().bind::<Account>())]`.
+//!
 //! **Stored values.** A world reads state, step results and arguments back when they are written, and refuses any that differ.
 //!
 //! **When a test fails**, it prints its seed and a trace of all durable commands and effects, with their virtual times.
@@ -82,5 +90,5 @@
 
 pub use abide_node::testing::{
     Crashes, EngineError, Faults, InvocationDetails, Side, Status, Stranded, TestOutcome, World, WorldBuilder,
-    cancel_at_every_await, cluster, crash_at_every_commit, rehearse,
+    cancel_at_every_await, cluster, crash_at_every_commit, deploy_at_every_commit, rehearse,
 };

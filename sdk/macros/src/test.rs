@@ -33,11 +33,15 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
         async fn test(#inputs) -> #returned #body
         ::abide::testing::TestOutcome::assert_success(test(world).await);
     });
-    let run = if options.runners.is_empty() {
+    let run = if options.runners.is_empty() && options.deploys.is_empty() {
         quote!(#builder.run(#test))
     } else {
         let runners = &options.runners;
-        quote!(#(::abide::testing::#runners(|| #builder, #test);)*)
+        let deploys = &options.deploys;
+        quote! {
+            #(::abide::testing::#runners(|| #builder, #test);)*
+            #(::abide::testing::deploy_at_every_commit(|| #builder, || #deploys, #test);)*
+        }
     };
     Ok(quote! {
         #(#attributes)*
@@ -56,6 +60,8 @@ struct TestArgs {
     partitions: Option<Expr>,
     /// The functions of `abide::testing` that repeat the test with faults.
     runners: Vec<Ident>,
+    /// The builders whose code is deployed at every commit.
+    deploys: Vec<Expr>,
 }
 
 impl Parse for TestArgs {
@@ -73,9 +79,15 @@ impl Parse for TestArgs {
                 "seed" => options.seed = Some(value(input)?),
                 "partitions" => options.partitions = Some(value(input)?),
                 "crash_at_every_commit" | "cancel_at_every_await" => options.runners.push(name),
+                "deploy_at_every_commit" if input.peek(Token![=]) => options.deploys.push(value(input)?),
+                "deploy_at_every_commit" => {
+                    let message = "this option takes the new code: `deploy_at_every_commit = builder`";
+                    return Err(Error::new(name.span(), message));
+                }
                 _ => {
                     let known = "`bind(Type, …)`, `world = builder`, `seed = n`, `partitions = n`, \
-                                 `crash_at_every_commit` and `cancel_at_every_await`";
+                                 `crash_at_every_commit`, `cancel_at_every_await` and \
+                                 `deploy_at_every_commit = builder`";
                     return Err(Error::new(name.span(), format!("unknown option; the options are {known}")));
                 }
             }
@@ -120,6 +132,7 @@ mod tests {
         let test = quote!(
             async fn pays(world: World) {}
         );
+        assert!(refused(quote!(deploy_at_every_commit), test.clone()).contains("takes the new code"));
         assert!(refused(quote!(binds(Account)), test).contains("the options are `bind(Type, …)`"));
         assert!(
             refused(

@@ -10,11 +10,13 @@
 //! | `process` | the tasks that share a process's lifetime and clock |
 //! | `network` | frames, requests and snapshots in flight |
 //! | `forwarding` | broken connections and canaries for forwarded requests |
+//! | `leaders` | moves all leaderships to one node |
 //! | `hooks` | access to disks, frames and replicas for the simulator |
 
 mod forwarding;
 #[doc(hidden)]
 pub mod hooks;
+mod leaders;
 mod network;
 mod node;
 mod process;
@@ -75,7 +77,7 @@ pub fn now() -> Millis {
 /// The configuration of a simulated cluster.
 #[derive(Clone)]
 pub struct ClusterPlan {
-    /// The handlers of all nodes.
+    /// The handlers of each node until [`SimulatedCluster::deploy`] changes them.
     pub registry: Registry,
     /// Number of partitions, at least 1.
     pub partitions: u32,
@@ -200,7 +202,8 @@ impl SimulatedCluster {
     pub fn add(&self, ahead: Duration) -> usize {
         let place = self.len();
         let hooks = MachineHooks { hooks: Arc::clone(&self.0.plan.hooks), place };
-        self.0.machines.borrow_mut().push(ClusterMachine::new(Millis::of(ahead), hooks));
+        let machine = ClusterMachine::new(Millis::of(ahead), self.0.plan.registry.clone(), hooks);
+        self.0.machines.borrow_mut().push(machine);
         self.0.running.borrow_mut().push(None);
         self.start(place);
         place
@@ -227,6 +230,25 @@ impl SimulatedCluster {
     pub fn kill(&self, place: usize) {
         self.end_task(place);
         self.0.machines.borrow_mut()[place].lose_power(&self.0.network);
+    }
+
+    /// Restarts the node at `place` on the same disks with the code in `registry`. Later restarts keep that code.
+    ///
+    /// # Panics
+    /// Panics if two types in `registry` have the same name.
+    pub fn deploy(&self, place: usize, registry: Registry) {
+        self.kill(place);
+        self.install(place, registry);
+        self.start(place);
+    }
+
+    /// Like [`SimulatedCluster::deploy`], but the code takes effect at the node's next start.
+    #[doc(hidden)]
+    pub fn install(&self, place: usize, registry: Registry) {
+        if let Some(conflict) = registry.conflict() {
+            panic!("{conflict}");
+        }
+        self.0.machines.borrow_mut()[place].registry = registry;
     }
 
     /// Aborts the main task of a process, and propagates its panic if it had one.

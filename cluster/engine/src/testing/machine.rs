@@ -1,5 +1,6 @@
 //! The machine of a world: two disks and successive processes.
 
+use std::collections::VecDeque;
 use std::future::Future as _;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -7,11 +8,12 @@ use std::task::Context;
 use std::time::Duration;
 
 use abide_host::{Host, HostSettings};
-use abide_sdk::Registry;
 use abide_storage::{MemLog, MemState};
+use tokio::sync::watch;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
+use super::deploys::{PlannedDeploy, Release};
 use super::disk::WorldLog;
 use super::shared::Shared;
 use crate::clock;
@@ -20,15 +22,17 @@ use crate::driver::{Driver, DriverHandle, Fatal};
 use crate::headless::{in_place_settings, open_alone};
 use crate::random;
 use crate::request::Retention;
+use crate::schedule::Schedule;
 
 /// The most consecutive crashes during startup before the test fails.
 const STARTS_MAX: u32 = 1_000;
 /// Derives well-separated seeds for successive processes.
 const GOLDEN_RATIO: u64 = 0x9E37_79B9_7F4A_7C15;
 
-#[derive(Clone)]
 pub(super) struct WorldPlan {
-    pub(super) registry: Registry,
+    pub(super) release: Release,
+    /// Future changes of the release, in the order of their commits.
+    pub(super) deploys: VecDeque<PlannedDeploy>,
     pub(super) partitions: u32,
     pub(super) threads: usize,
     pub(super) retention: Retention,
@@ -45,6 +49,8 @@ pub(super) struct WorldMachine {
     process: Option<Process>,
     /// The completion time of the pending write on a slow disk.
     busy_until: Option<Instant>,
+    /// The schedules of the current release. Empty once they are all declared.
+    pub(super) undeclared: watch::Sender<Vec<Schedule>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,7 +69,15 @@ struct Process {
 
 impl WorldMachine {
     pub(super) fn new(plan: WorldPlan, shared: Arc<Shared>) -> Self {
-        Self { plan, shared, log: MemLog::new(), state: MemState::new(), process: None, busy_until: None }
+        let undeclared = watch::Sender::new(plan.release.schedules.clone());
+        Self { plan, shared, log: MemLog::new(), state: MemState::new(), process: None, busy_until: None, undeclared }
+    }
+
+    /// Makes the next process run `release`.
+    pub(super) fn stage(&mut self, release: Release) {
+        self.shared.trace(|trace| trace.line("DEPLOY      the next process runs other code"));
+        self.undeclared.send_replace(release.schedules.clone());
+        self.plan.release = release;
     }
 
     /// Starts a process, and retries if it crashes during startup. Requires a runtime.
@@ -104,12 +118,20 @@ impl WorldMachine {
     }
 
     fn open(&mut self) -> Result<(), Fatal> {
+        let commits = self.shared.commits();
+        if self.plan.deploys.front().is_some_and(|deploy| deploy.commit <= commits)
+            && let Some(deploy) = self.plan.deploys.pop_front()
+        {
+            self.stage(deploy.release);
+        }
         let incarnation = self.shared.next_incarnation();
         self.shared.trace(|trace| trace.line(&format!("START       life {incarnation}")));
         // Each process needs its own seed, or it would repeat the invocation ids of the previous one.
         let seed = self.plan.seed.wrapping_add(incarnation.wrapping_mul(GOLDEN_RATIO));
         random::reseed(seed);
-        let WorldPlan { registry, partitions, threads, retention, suspend_after, idle, .. } = self.plan.clone();
+        let WorldPlan { partitions, threads, retention, suspend_after, idle, .. } = self.plan;
+        let registry = self.plan.release.registry.clone();
+        self.shared.set_registry(registry.clone());
         let host_settings = HostSettings {
             partitions,
             threads,

@@ -26,7 +26,7 @@ impl fmt::Display for Stranded {
 impl std::error::Error for Stranded {}
 
 /// Replays journals from a running cluster on the code in `registry`. No step runs and no message is sent. Returns the
-/// number of flows.
+/// number of flows. `ServerBuilder::into_registry` returns the code that a program serves.
 ///
 /// `recordings` is the output of `abide invocations record`, with one JSON document per line:
 ///

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
+use abide_sdk::Registry;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
@@ -25,6 +26,8 @@ struct Inner {
     /// The number of the current process, counted from 1.
     incarnation: u64,
     engine: Option<Engine>,
+    /// The code of the current process.
+    registry: Registry,
     /// The number of generated idempotency keys.
     keys: u64,
     /// Wakes the loop of the world.
@@ -45,7 +48,8 @@ impl Shared {
         let random = ChaCha8Rng::seed_from_u64(seed);
         let faults = Faults { random, crashes, loss: 0.0, log_latency: (Duration::ZERO, Duration::ZERO) };
         let trace = Trace::default();
-        let inner = Inner { trace, faults, commits: 0, incarnation: 0, engine: None, keys: 0, root: None };
+        let registry = Registry::default();
+        let inner = Inner { trace, faults, commits: 0, incarnation: 0, engine: None, registry, keys: 0, root: None };
         Arc::new(Self(Mutex::new(inner)))
     }
 
@@ -115,6 +119,14 @@ impl Shared {
     /// Returns the current engine, or `None` after the world has ended.
     pub(super) fn engine(&self) -> Option<Engine> {
         self.inner().engine.clone()
+    }
+
+    pub(super) fn set_registry(&self, registry: Registry) {
+        self.inner().registry = registry;
+    }
+
+    pub(super) fn registry(&self) -> Registry {
+        self.inner().registry.clone()
     }
 
     pub(super) fn transport(&self) -> Option<LocalTransport> {

@@ -8,7 +8,6 @@ use std::task::Poll;
 use abide_api::Identity;
 use abide_model::command::{Access, Form};
 use abide_model::id::{AwakeableId, InvocationId};
-use abide_sdk::Registry;
 use abide_sdk::client::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, SignalResult, Stop, Transport, TransportError,
 };
@@ -21,7 +20,6 @@ use crate::request::permission;
 
 pub(super) struct WorldTransport {
     pub(super) shared: Arc<Shared>,
-    pub(super) registry: Registry,
     pub(super) caller: Option<Identity>,
 }
 
@@ -30,7 +28,9 @@ impl WorldTransport {
     fn authorize(&self, request: &OutgoingRequest) -> Result<(), TransportError> {
         let Some(caller) = &self.caller else { return Ok(()) };
         permission::check_role(caller)
-            .and_then(|()| permission::check_handler(caller, &self.registry, &request.service, &request.handler))
+            .and_then(|()| {
+                permission::check_handler(caller, &self.shared.registry(), &request.service, &request.handler)
+            })
             .map_err(|refusal| TransportError::Rejected { code: 403, message: refusal.0 })
     }
 
@@ -44,14 +44,16 @@ impl WorldTransport {
     }
 
     fn is_read(&self, request: &OutgoingRequest) -> bool {
-        let Ok((service, handler)) = self.registry.handler(&request.service, &request.handler) else { return false };
+        let Ok((service, handler)) = self.shared.registry().handler(&request.service, &request.handler) else {
+            return false;
+        };
         let handler = &service.descriptor().handlers[handler];
         request.key.is_some() && handler.access == Access::Shared && handler.form == Form::Turn
     }
 
     /// Returns the invocation id if `request` runs a workflow.
     fn workflow(&self, request: &OutgoingRequest) -> Option<InvocationId> {
-        let (service, handler) = self.registry.handler(&request.service, &request.handler).ok()?;
+        let (service, handler) = self.shared.registry().handler(&request.service, &request.handler).ok()?;
         let key = request.key.as_ref()?;
         let is_run = service.descriptor().handlers[handler].access == Access::Workflow;
         is_run.then(|| InvocationId::workflow(&request.service, key))

@@ -14,6 +14,7 @@ mod limits;
 mod names;
 mod random_operations;
 mod readme;
+mod rolling;
 mod sagas;
 mod steps;
 mod values;

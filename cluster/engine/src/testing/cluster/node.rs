@@ -12,6 +12,7 @@ use abide_model::codec;
 use abide_model::command::NodeInfo;
 use abide_model::id::{NodeId, ReplicaId};
 use abide_partition::ELECTION_TICKS;
+use abide_sdk::Registry;
 use abide_storage::{MemLog, MemState};
 use futures_util::future::{Either, select, select_all};
 use tokio::sync::watch;
@@ -61,6 +62,8 @@ pub(super) struct ClusterMachine {
     seeds: Vec<NodeAddress>,
     /// The offset of the system clock.
     pub(super) ahead_ms: u64,
+    /// The code of the next process.
+    pub(super) registry: Registry,
     pub(super) process: Option<NodeProcess>,
 }
 
@@ -74,7 +77,7 @@ pub(super) struct NodeProcess {
 }
 
 impl ClusterMachine {
-    pub(super) fn new(ahead_ms: u64, hooks: MachineHooks) -> Self {
+    pub(super) fn new(ahead_ms: u64, registry: Registry, hooks: MachineHooks) -> Self {
         Self {
             log: MemLog::new(),
             state: MemState::new(),
@@ -84,6 +87,7 @@ impl ClusterMachine {
             paused_until: None,
             seeds: Vec::new(),
             ahead_ms,
+            registry,
             process: None,
         }
     }
@@ -118,7 +122,8 @@ pub(super) async fn run(world: Rc<Inner>, place: usize, boot: u64) -> Fatal {
 }
 
 async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<NodeClocks>) -> Fatal {
-    let ClusterPlan { registry, partitions, retention, seed, .. } = &world.plan;
+    let ClusterPlan { partitions, retention, seed, .. } = &world.plan;
+    let registry = &world.machines.borrow()[place].registry.clone();
     let info = info(place, world.machines.borrow()[place].replacements);
     let (node, seeds) = world.identify(place, &info).await;
     let (log, state, hooks) = {
