@@ -233,7 +233,7 @@ impl Attempt {
     pub fn check_awakeable(self, signal: u32, body: &[u8]) -> Option<Result<(), String>> {
         let replay = Rc::clone(&self.replay);
         self.rehearse().ok()?;
-        let check = *replay.borrow().awakeables.get(&signal)?;
+        let check = replay.borrow().awakeable_check(signal)?;
         Some(check(body))
     }
 

@@ -72,7 +72,7 @@ impl Flow {
     /// Returns the key of this object; empty for services.
     #[must_use]
     pub fn key(&self) -> String {
-        self.replay.borrow().key.clone().unwrap_or_default()
+        self.replay.borrow().facts.key.clone().unwrap_or_default()
     }
 
     /// Returns the key as `&str`. Unlike `key`, this method has the same type in every context.
@@ -90,14 +90,14 @@ impl Flow {
     /// Like [`crate::Turn::caller`]. The name is journaled, so a replay returns it even after the token was revoked.
     #[must_use]
     pub fn caller(&self) -> Option<&str> {
-        let journaled = || abide_model::protocol::caller::name(&self.replay.borrow().headers).map(str::to_owned);
+        let journaled = || abide_model::protocol::caller::name(&self.replay.borrow().facts.headers).map(str::to_owned);
         self.caller.get_or_init(journaled).as_deref()
     }
 
     /// Like [`crate::Turn::headers`].
     #[must_use]
     pub fn headers(&self) -> Vec<Header> {
-        self.replay.borrow().headers.clone()
+        self.replay.borrow().facts.headers.clone()
     }
 
     /// Returns the current time and journals it.
@@ -118,13 +118,13 @@ impl Flow {
     /// id, so generate secrets inside [`Flow::run`] instead.
     #[must_use]
     pub fn random(&self) -> u64 {
-        self.replay.borrow_mut().random.u64()
+        self.replay.borrow_mut().facts.random.u64()
     }
 
     /// Like [`Flow::random`], large enough for a unique id.
     #[must_use]
     pub fn random_u128(&self) -> u128 {
-        self.replay.borrow_mut().random.u128()
+        self.replay.borrow_mut().facts.random.u128()
     }
 
     /// A durable step: runs `action` once everything before it is durable, and journals its value.
@@ -242,7 +242,7 @@ impl Flow {
     pub fn awakeable<T: DeserializeOwned + 'static>(&self) -> (AwakeableId, Awaited<T>) {
         let mut replay = self.replay.borrow_mut();
         let signal = replay.allocate_signal(|body| wire::decode::<T>(body).map(drop));
-        let id = AwakeableId { invocation: replay.id, token: replay.awakeable_token, signal };
+        let id = AwakeableId { invocation: replay.id, token: replay.facts.awakeable_token, signal };
         let op = replay.begin_signal(SignalId::Index(signal));
         drop(replay);
         (id, Operation::new(&self.replay, op))

@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use abide_model::protocol::{Code, Failure, RawMessage};
+use abide_model::protocol::{Code, RawMessage};
 use abide_model::table::JournalRow;
 use bytes::Bytes;
 
 use super::compare;
-use crate::json::Sets;
 
 /// A journal whose entries are read on demand, from any thread.
 #[doc(hidden)]
@@ -101,29 +100,5 @@ impl UnloadedEntries {
     /// Returns a recorded command with its payload.
     pub(super) fn whole(&self, index: u32, recorded: &RawMessage) -> Result<RawMessage, String> {
         if self.commands.contains_key(&index) { self.read(index) } else { Ok(recorded.clone()) }
-    }
-
-    /// Calls `check` with the whole recorded command. Returns its failure, or that of the read.
-    pub(super) fn check(
-        &self,
-        index: u32,
-        recorded: &RawMessage,
-        check: impl FnOnce(&RawMessage) -> Option<Failure>,
-    ) -> Option<Failure> {
-        match self.whole(index, recorded) {
-            Ok(whole) => check(&whole),
-            Err(reason) => Some(compare::unreadable(index, &reason)),
-        }
-    }
-
-    /// Like [`compare::difference`], for a command that may be unloaded.
-    pub(super) fn difference(
-        &self,
-        index: u32,
-        recorded: &RawMessage,
-        issued: &RawMessage,
-        sets: &Sets,
-    ) -> Option<Failure> {
-        self.check(index, recorded, |whole| compare::difference(index, whole, issued, sets))
     }
 }

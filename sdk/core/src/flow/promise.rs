@@ -33,7 +33,7 @@ impl<T> Promise<T> {
         R: DeserializeOwned + 'static,
     {
         let mut replay = self.replay.borrow_mut();
-        if !replay.workflow {
+        if !replay.facts.workflow {
             let text = format!("promise `{}`: only workflows have promises; objects have awakeables", self.name);
             return Err(Terminal::new(UNSUPPORTED.0, text));
         }

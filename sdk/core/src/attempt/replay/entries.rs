@@ -12,24 +12,29 @@ use abide_model::command::Next;
 use abide_model::protocol::{Code, Failure, RawMessage};
 use bytes::Bytes;
 
-use super::Replay;
+use super::{RecordedCommand, Replay};
 use crate::attempt::compare;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
 use crate::random::Random;
 use crate::service::Fields;
-use crate::state::capture::StateReport;
 
 #[derive(Default)]
 pub(super) struct FlowEntries {
     /// Includes every journaled write, so replayed writes are not applied again.
-    pub(super) source: Option<EntrySource>,
-    /// Journaled reads that the code has not repeated yet, with their indices.
-    pub(super) recorded: VecDeque<(u32, RawMessage)>,
+    source: Option<EntrySource>,
+    /// Journaled reads that the code has not repeated yet.
+    recorded: VecDeque<RecordedCommand>,
     /// The reads that a search has passed in `recorded`.
-    passed: BTreeMap<QueryKey, VecDeque<(u32, RawMessage)>>,
+    passed: BTreeMap<QueryKey, VecDeque<RecordedCommand>>,
     /// The number of reads so far.
     reads: u64,
+}
+
+impl FlowEntries {
+    pub(super) fn push_read(&mut self, read: RecordedCommand) {
+        self.recorded.push_back(read);
+    }
 }
 
 /// A query without the size of its page. That size may differ between builds, and the answer states where it ends.
@@ -58,32 +63,29 @@ impl Replay {
     /// Returns `None` once all recorded reads are used.
     fn replay_read(&mut self, query: &EntryQuery) -> Result<Option<EntryAnswer>, Failure> {
         let wanted = key_of(query);
-        if let Some((index, recorded)) = self.entries.passed.get_mut(&wanted).and_then(VecDeque::pop_front) {
-            return Ok(Some(self.decode_read(index, &recorded)?.answer));
+        if let Some(recorded) = self.entries.passed.get_mut(&wanted).and_then(VecDeque::pop_front) {
+            return Ok(Some(self.decode_read(&recorded)?.answer));
         }
         let mut mismatch = None;
-        while let Some((index, recorded)) = self.entries.recorded.pop_front() {
-            let read = self.decode_read(index, &recorded)?;
+        while let Some(recorded) = self.entries.recorded.pop_front() {
+            let read = self.decode_read(&recorded)?;
             let key = key_of(&read.query);
             if key == wanted {
                 return Ok(Some(read.answer));
             }
-            mismatch.get_or_insert_with(|| compare::reads_instead(index, &recorded));
-            self.entries.passed.entry(key).or_default().push_back((index, recorded));
+            mismatch.get_or_insert_with(|| compare::reads_instead(recorded.index, &recorded.message));
+            self.entries.passed.entry(key).or_default().push_back(recorded);
         }
         mismatch.map_or(Ok(None), Err)
     }
 
-    fn decode_read(&self, index: u32, recorded: &RawMessage) -> Result<ReadEntries, Failure> {
-        let whole = self.unloaded.whole(index, recorded).map_err(|reason| compare::unreadable(index, &reason))?;
-        whole.decode().map_err(|error| compare::unreadable(index, &error.to_string()))
+    fn decode_read(&self, recorded: &RecordedCommand) -> Result<ReadEntries, Failure> {
+        let whole = self.journal.load(recorded)?.message;
+        whole.decode().map_err(|error| compare::unreadable(recorded.index, &error.to_string()))
     }
 
     fn journal_read(&mut self, query: EntryQuery) -> Result<EntryAnswer, Failure> {
-        if let Some((index, recorded)) = self.remaining.front()
-            && let Some(failure) =
-                self.unloaded.check(*index, recorded, |whole| Some(compare::reads_instead(*index, whole)))
-        {
+        if let Some(failure) = self.journal.mismatch(compare::reads_instead) {
             return Err(failure);
         }
         let answer = match (query.kind(), &self.entries.source) {
@@ -96,7 +98,7 @@ impl Replay {
         };
         self.introduce();
         let read = ReadEntries { query, answer };
-        self.out.push(RawMessage::new(Code::READ_ENTRIES, &read));
+        self.outgoing.emit(RawMessage::new(Code::READ_ENTRIES, &read));
         Ok(read.answer)
     }
 
@@ -112,25 +114,11 @@ impl Replay {
             // A retry would make the same changes.
             Err(failure) => return self.fail(failure, Some(Next::Fail(true))),
         };
-        match self.remaining.pop_front() {
-            None => self.emit_entries(Code::WRITE_ENTRIES, &write),
-            Some((index, recorded)) => {
-                let issued = RawMessage::new(Code::WRITE_ENTRIES, &write);
-                if let Some(failure) = self.unloaded.difference(index, &recorded, &issued, &self.sets) {
-                    self.fail(failure, None);
-                }
-            }
+        if !self.is_replaying() {
+            self.emit_entries(Code::WRITE_ENTRIES, &write);
+        } else if let Err(failure) = self.journal.advance(&RawMessage::new(Code::WRITE_ENTRIES, &write)) {
+            self.fail(failure, None);
         }
-    }
-
-    /// Saves one collection without the other fields.
-    pub(crate) fn save_collection(&mut self, collection: &CollectionHandle) {
-        let mut report = StateReport::default();
-        report.collections.push(collection.clone());
-        let seen_report = std::mem::take(&mut self.seen_report);
-        self.stage_state(Ok((self.seen.clone(), report)));
-        self.seen_report = seen_report;
-        self.settle();
     }
 
     /// Emits the output of a running step.
@@ -140,6 +128,6 @@ impl Replay {
 
     fn emit_entries(&mut self, code: Code, write: &WriteEntries) {
         self.entries.source.get_or_insert_default().apply(&write.changes);
-        self.out.push(RawMessage::new(code, write));
+        self.outgoing.emit(RawMessage::new(code, write));
     }
 }

@@ -75,13 +75,13 @@ impl Replay {
     ///
     /// The answer holds until a result is revealed or a step stops. A probe at every poll would wake the task forever.
     pub(in crate::attempt) fn probe_running_steps(&mut self) -> bool {
-        let now = Some(self.steps_running);
-        if self.steps_running == 0 || self.failures.probed_at == now || !self.has_failed_step() {
+        let now = Some(self.steps.running());
+        if self.steps.running() == 0 || self.failures.probed_at == now || !self.has_failed_step() {
             return false;
         }
         self.failures.probed_at = now;
         self.failures.polled_running = false;
-        self.wake_steps();
+        self.ops.wake_steps();
         true
     }
 
@@ -90,14 +90,14 @@ impl Replay {
     }
 
     fn is_open(&self, completion: u32) -> bool {
-        self.op_for(&NotificationId::Completion(completion)).is_some()
+        self.ops.pending_on(&NotificationId::Completion(completion)).is_some()
     }
 
     /// Returns the failure of the attempt, if a step has failed and no other can still finish.
     ///
     /// Among several failures a pause wins, then the handler's policy, then the longest delay.
     pub(in crate::attempt) fn step_failure(&mut self) -> Option<(Failure, Option<Next>)> {
-        if self.failures.polled_running && self.steps_running > 0 {
+        if self.failures.polled_running && self.steps.running() > 0 {
             return None;
         }
         let StepFailures { counts, pending, .. } = &self.failures;

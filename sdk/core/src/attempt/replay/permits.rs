@@ -19,8 +19,6 @@ pub(super) struct StepPermits {
     /// Completion ids and indices of limits. A grant may precede its request, because claims outlast a suspension.
     granted: BTreeSet<(u32, u32)>,
     has_requested: bool,
-    /// Messages for the next flush. They are apart from `out`, so that one request does not delay the next.
-    pub(super) outgoing: Vec<RawMessage>,
 }
 
 impl Replay {
@@ -36,13 +34,13 @@ impl Replay {
             // A step that holds a permit from an earlier attempt must not wait behind steps that need it.
             None => index == 0 && self.permits.requested.len() >= CLAIMING_STEPS_MAX,
         };
-        if !waits && self.starting && self.is_quiet() {
+        if !waits && self.steps.is_starting() && self.is_quiet() {
             self.permits.requested.insert(completion, index);
             let is_first = !std::mem::replace(&mut self.permits.has_requested, true);
             let request = PermitRequest { completion, index, limit: limit.clone(), is_first };
-            self.permits.outgoing.push(RawMessage::new(Code::STEP_PERMIT, &request));
-        } else {
-            self.step_blocked |= !waits;
+            self.outgoing.emit_permit(RawMessage::new(Code::STEP_PERMIT, &request));
+        } else if !waits {
+            self.steps.request_start();
         }
         Some(false)
     }
@@ -50,17 +48,19 @@ impl Replay {
     pub(super) fn step_permitted(&mut self, message: &RawMessage) {
         if let Ok(PermitRequest { completion, index, .. }) = message.decode() {
             self.permits.granted.insert((completion, index));
-            self.wake_steps();
+            self.ops.wake_steps();
         }
     }
 
     pub(crate) fn release_step(&mut self, completion: u32, rates_only: bool) {
-        self.permits.outgoing.push(RawMessage::new(Code::STEP_RELEASE, &StepRelease { completion, rates_only }));
+        self.outgoing.emit_permit(RawMessage::new(Code::STEP_RELEASE, &StepRelease { completion, rates_only }));
         if rates_only {
             return;
         }
         // A step that waits in the attempt may request its permits now.
-        self.step_blocked |= self.permits.requested.len() >= CLAIMING_STEPS_MAX;
+        if self.permits.requested.len() >= CLAIMING_STEPS_MAX {
+            self.steps.request_start();
+        }
         self.permits.requested.remove(&completion);
         self.permits.granted.retain(|(granted, _)| *granted != completion);
     }

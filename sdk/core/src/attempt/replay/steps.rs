@@ -6,11 +6,41 @@ use abide_model::protocol::{
 };
 use bytes::Bytes;
 
-use super::{LocalStep, OpId, OpKind, Replay, ResultEvent};
+use super::results::LocalStep;
+use super::{OpId, OpKind, Replay, ResultEvent};
 use crate::wire::Encoded;
 
 /// Name of the step that records that a value was refused.
 const REFUSAL: &str = "refused value";
+
+/// Decides in which poll steps start, and counts the running ones.
+#[derive(Default)]
+pub(super) struct StepStarts {
+    /// Whether a step is waiting to start.
+    blocked: bool,
+    /// Whether steps may start in this poll.
+    starting: bool,
+    running: usize,
+}
+
+impl StepStarts {
+    pub(super) fn is_starting(&self) -> bool {
+        self.starting
+    }
+
+    pub(super) fn end_starting(&mut self) {
+        self.starting = false;
+    }
+
+    /// Requests a poll in which steps may start.
+    pub(super) fn request_start(&mut self) {
+        self.blocked = true;
+    }
+
+    pub(super) fn running(&self) -> usize {
+        self.running
+    }
+}
 
 impl Replay {
     /// Returns the step's completion id and operation.
@@ -23,20 +53,12 @@ impl Replay {
     /// Matches a step with its Run entry. Steps are journaled when they end, so they match by id
     /// instead of position.
     fn claim_step(&mut self, completion: u32, name: &str) {
-        let issued = run_message(completion, name);
-        let claims = |(index, recorded): &(u32, RawMessage)| self.unloaded.uses(*index, recorded, completion);
-        let Some(place) = self.remaining.iter().position(claims) else { return };
-        if self.remaining[place].1.code != Code::RUN {
-            // Compare with the journal entry at the step's position in the queue.
-            let (index, recorded) = &self.remaining[place];
-            if let Some(failure) = self.unloaded.difference(*index, recorded, &issued, &self.sets) {
-                self.fail(failure, None);
-            }
-            return;
-        }
-        let Some((index, recorded)) = self.remaining.remove(place) else { return };
-        if let Some(failure) = self.unloaded.difference(index, &recorded, &issued, &self.sets) {
+        let Some(place) = self.journal.find_completion(completion) else { return };
+        if let Some(failure) = self.journal.difference(place, &run_message(completion, name)) {
             self.fail(failure, None);
+        }
+        if self.journal.code_at(place) == Some(Code::RUN) {
+            self.journal.remove(place..place + 1);
         }
     }
 
@@ -47,44 +69,35 @@ impl Replay {
         if self.failure.is_some() || self.has_known_result(op) {
             return false;
         }
-        let may = self.starting && self.is_quiet();
-        self.step_blocked |= !may;
-        self.steps_running += usize::from(may);
+        let may = self.steps.starting && self.is_quiet();
+        self.steps.blocked |= !may;
+        self.steps.running += usize::from(may);
         may
     }
 
     pub(crate) fn step_stopped(&mut self) {
-        self.steps_running -= 1;
+        self.steps.running -= 1;
     }
 
     pub(in crate::attempt) fn runs_step(&self) -> bool {
-        self.steps_running > 0
+        self.steps.running > 0
     }
 
     pub(super) fn is_quiet(&self) -> bool {
-        self.remaining.is_empty()
-            && self.staged.is_empty()
-            && self.out.is_empty()
-            && self.flushed == self.committed
+        !self.is_replaying()
+            && self.outgoing.is_durable()
             && !self.has_failed_step()
-            && self.next_event().is_none()
+            && self.results.next(&self.ops).is_none()
     }
 
     /// Lets steps start in the next poll, if any can.
     pub(in crate::attempt) fn start_steps(&mut self) -> bool {
-        self.starting = self.step_blocked && !self.rehearsing && self.is_quiet();
-        self.step_blocked &= !self.starting;
-        if self.starting {
-            self.wake_steps();
+        self.steps.starting = self.steps.blocked && self.rehearsal.is_none() && self.is_quiet();
+        self.steps.blocked &= !self.steps.starting;
+        if self.steps.starting {
+            self.ops.wake_steps();
         }
-        self.starting
-    }
-
-    /// Wakes the steps inside combinators that poll only woken children, such as `FuturesUnordered`.
-    pub(super) fn wake_steps(&self) {
-        for waker in self.ops.values().filter(|op| op.kind == OpKind::Step).filter_map(|op| op.waker.as_ref()) {
-            waker.wake_by_ref();
-        }
+        self.steps.starting
     }
 
     /// Journals the result of a step that began at `since`, and queues it for revealing.
@@ -102,7 +115,7 @@ impl Replay {
         let on = NotificationId::Completion(completion);
         let result = result.map(|content| NotificationResult::Value(Value { content }));
         let event = ResultEvent { on, code: Code::RUN_DONE, result, unloaded: None };
-        self.local.push_back(LocalStep { op, staged_at: self.staged_count, flush: None, event });
+        self.results.push_local(LocalStep { op, staged_at: self.outgoing.staged_count(), flush: None, event });
     }
 
     /// Journals a value that is available immediately, or returns the recorded one.
@@ -110,7 +123,7 @@ impl Replay {
         let completion = self.allocate_completion();
         let on = NotificationId::Completion(completion);
         self.claim_step(completion, name);
-        let known = self.events.iter().position(|event| event.on == on && event.code == Code::RUN_DONE);
+        let known = self.results.find(|event| event.on == on && event.code == Code::RUN_DONE);
         if let Some(event) = known.and_then(|place| self.take_event(place))
             && let Ok(NotificationResult::Value(value)) = event.result
         {
@@ -131,10 +144,10 @@ impl Replay {
     ///
     /// Earlier releases sent values that cannot be read back. A refusal is journaled, so replay can distinguish it from their commands.
     pub(crate) fn admit(&mut self, value: Encoded) -> Result<Bytes, String> {
-        self.sets.extend(value.sets);
+        self.journal.add_sets(value.sets);
         let Some(loss) = value.loss else { return Ok(value.bytes) };
-        let refusal = run_message(self.next_completion, REFUSAL);
-        if self.is_replaying() && self.remaining.iter().all(|(_, recorded)| *recorded != refusal) {
+        let refusal = run_message(self.ops.next_completion(), REFUSAL);
+        if self.is_replaying() && self.journal.commands().all(|recorded| *recorded != refusal) {
             return Ok(value.bytes);
         }
         let recorded = self.instant_step(REFUSAL, |_| serde_json::Value::from(loss.as_str()).to_string().into());
@@ -142,8 +155,8 @@ impl Replay {
     }
 
     pub(super) fn has_known_result(&self, id: OpId) -> bool {
-        let Some(op) = self.ops.get(&id) else { return false };
-        self.local.iter().any(|step| step.op == id) || self.events.iter().any(|event| event.on == op.on)
+        let Some(on) = self.ops.notification_of(id) else { return false };
+        self.results.find_local(|step| step.op == id).is_some() || self.results.find(|event| event.on == *on).is_some()
     }
 }
 

@@ -1,0 +1,252 @@
+//! The operations that the code has begun, until it takes their results.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::task::Waker;
+
+use abide_model::id::AwakeableId;
+use abide_model::protocol::{Failure, NotificationId, NotificationResult, SIGNAL_CANCEL};
+use abide_model::table::Awaiting;
+
+/// Number of an operation, in the order in which the code began them.
+pub(crate) type OpId = u64;
+
+/// The result of an operation, or the failure that its notification carries.
+pub(crate) type OpResult = Result<NotificationResult, Failure>;
+
+struct Op {
+    on: NotificationId,
+    kind: OpKind,
+    /// The position of its command in staging order. Zero for signals, which have no command.
+    staged_at: u64,
+    /// The result and its position in the order of reveals.
+    result: Option<(u64, OpResult)>,
+    /// Whether the code polled it while it was pending. Cancellation interrupts only such operations.
+    awaited: bool,
+    waker: Option<Waker>,
+}
+
+impl Op {
+    fn is_blocking(&self) -> bool {
+        self.awaited && self.result.is_none()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OpKind {
+    Step,
+    /// Kept for the whole attempt, because the code may read it repeatedly.
+    InvocationId,
+    /// The sleep of a timeout. Cancellation interrupts the guarded future but not this sleep.
+    Timeout,
+    Other,
+}
+
+pub(super) struct Operations {
+    ops: BTreeMap<OpId, Op>,
+    /// Pending operations, by the notification that completes them.
+    waiting_for: BTreeMap<NotificationId, VecDeque<OpId>>,
+    /// Operations without a result that are not steps.
+    outstanding: usize,
+    /// Pending calls. Maps the result's completion id to the operation that yields the callee's id.
+    children: BTreeMap<u32, OpId>,
+    next_op: OpId,
+    next_completion: u32,
+    next_signal: u32,
+    reveals: u64,
+    /// The waker of the whole attempt.
+    top: Option<Waker>,
+}
+
+impl Operations {
+    pub(super) fn new() -> Self {
+        Self {
+            ops: BTreeMap::new(),
+            waiting_for: BTreeMap::new(),
+            outstanding: 0,
+            children: BTreeMap::new(),
+            next_op: 0,
+            next_completion: 1,
+            next_signal: AwakeableId::FIRST_SIGNAL,
+            reveals: 0,
+            top: None,
+        }
+    }
+
+    pub(super) fn next_completion(&self) -> u32 {
+        self.next_completion
+    }
+
+    pub(super) fn allocate_completion(&mut self) -> u32 {
+        self.next_completion += 1;
+        self.next_completion - 1
+    }
+
+    pub(super) fn allocate_signal(&mut self) -> u32 {
+        self.next_signal += 1;
+        self.next_signal - 1
+    }
+
+    /// Returns the number of operations that the code has begun.
+    pub(super) fn begun(&self) -> u64 {
+        self.next_op
+    }
+
+    pub(super) fn polled_by(&mut self, waker: &Waker) {
+        match &mut self.top {
+            Some(top) => top.clone_from(waker),
+            None => self.top = Some(waker.clone()),
+        }
+    }
+
+    /// Begins an operation. `staged_count` is the number of commands that the code has issued.
+    pub(super) fn begin(&mut self, on: NotificationId, kind: OpKind, staged_count: u64) -> OpId {
+        let op = self.next_op;
+        self.next_op += 1;
+        self.outstanding += usize::from(kind != OpKind::Step);
+        self.waiting_for.entry(on.clone()).or_default().push_back(op);
+        let staged_at = if matches!(on, NotificationId::Completion(_)) { staged_count } else { 0 };
+        self.ops.insert(op, Op { on, kind, staged_at, result: None, awaited: false, waker: None });
+        op
+    }
+
+    pub(super) fn add_child(&mut self, id_op: OpId, result: u32) {
+        self.children.insert(result, id_op);
+    }
+
+    /// Takes an operation's result and its position in the order of reveals, or registers `waker`.
+    pub(super) fn poll(&mut self, id: OpId, waker: &Waker) -> Option<(u64, OpResult)> {
+        let op = self.ops.get_mut(&id)?;
+        if op.result.is_some() && op.kind == OpKind::InvocationId {
+            return op.result.clone();
+        }
+        if op.result.is_some() {
+            return self.ops.remove(&id).and_then(|op| op.result);
+        }
+        op.awaited = true;
+        // The attempt polls its whole future after each reveal; only inner executors need to be woken.
+        op.waker = self.top.as_ref().is_none_or(|top| !top.will_wake(waker)).then(|| waker.clone());
+        None
+    }
+
+    /// Forgets an operation whose future was dropped.
+    pub(super) fn abandon(&mut self, id: OpId) {
+        let Some(op) = self.ops.get_mut(&id) else { return };
+        if op.kind == OpKind::InvocationId {
+            op.awaited = false;
+            return;
+        }
+        if let Some(op) = self.ops.remove(&id)
+            && op.result.is_none()
+        {
+            self.forget(id, &op);
+        }
+    }
+
+    fn forget(&mut self, id: OpId, op: &Op) {
+        self.outstanding -= usize::from(op.kind != OpKind::Step);
+        if let Some(waiting) = self.waiting_for.get_mut(&op.on) {
+            waiting.retain(|other| *other != id);
+            if waiting.is_empty() {
+                self.waiting_for.remove(&op.on);
+            }
+        }
+    }
+
+    /// Advances the position that the next results get in the order of reveals.
+    pub(super) fn count_reveal(&mut self) {
+        self.reveals += 1;
+    }
+
+    /// Gives an operation its result. Returns `false` if the code has abandoned it.
+    pub(super) fn resolve(&mut self, id: OpId, result: OpResult) -> bool {
+        let Some(mut op) = self.ops.remove(&id) else { return false };
+        self.forget(id, &op);
+        if let NotificationId::Completion(completion) = &op.on {
+            self.children.remove(completion);
+        }
+        op.result = Some((self.reveals, result));
+        op.awaited = false;
+        if let Some(waker) = op.waker.take() {
+            waker.wake();
+        }
+        self.ops.insert(id, op);
+        true
+    }
+
+    /// Returns the pending operation that the notification `on` completes.
+    pub(super) fn pending_on(&self, on: &NotificationId) -> Option<OpId> {
+        self.waiting_for.get(on).and_then(|waiting| waiting.front().copied())
+    }
+
+    fn op_on(&self, on: &NotificationId) -> Option<&Op> {
+        self.ops.get(&self.pending_on(on)?)
+    }
+
+    pub(super) fn notification_of(&self, id: OpId) -> Option<&NotificationId> {
+        self.ops.get(&id).map(|op| &op.on)
+    }
+
+    /// Returns the staging position of the pending operation that `on` completes.
+    pub(super) fn staged_at(&self, on: &NotificationId) -> Option<u64> {
+        self.op_on(on).map(|op| op.staged_at)
+    }
+
+    pub(super) fn is_awaited_step(&self, on: &NotificationId) -> bool {
+        self.op_on(on).is_some_and(|op| op.kind == OpKind::Step && op.awaited)
+    }
+
+    /// Returns whether an operation other than a step has no result yet.
+    pub(super) fn has_outstanding(&self) -> bool {
+        self.outstanding > 0
+    }
+
+    /// Returns whether the code waits for any result.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.ops.values().any(Op::is_blocking)
+    }
+
+    /// Iterates over the operations that a cancellation would interrupt.
+    pub(super) fn interruptible(&self) -> impl DoubleEndedIterator<Item = OpId> {
+        self.ops.iter().filter(|(_, op)| op.is_blocking() && op.kind != OpKind::Timeout).map(|(id, _)| *id)
+    }
+
+    fn callee_ids(&self) -> impl Iterator<Item = &Op> {
+        self.children.values().filter_map(|id| self.ops.get(id))
+    }
+
+    /// Returns the notification that carries the id of a pending call, if one is not revealed yet.
+    pub(super) fn unknown_callee(&self) -> Option<&NotificationId> {
+        self.callee_ids().find(|op| op.result.is_none()).map(|op| &op.on)
+    }
+
+    /// Returns the known ids of the pending calls.
+    pub(super) fn callees(&self) -> Vec<String> {
+        let id = |op: &Op| match &op.result {
+            Some((_, Ok(NotificationResult::InvocationId(id)))) => Some(id.clone()),
+            _ => None,
+        };
+        self.callee_ids().filter_map(id).collect()
+    }
+
+    /// Wakes the steps inside combinators that poll only woken children, such as `FuturesUnordered`.
+    pub(super) fn wake_steps(&self) {
+        for waker in self.ops.values().filter(|op| op.kind == OpKind::Step).filter_map(|op| op.waker.as_ref()) {
+            waker.wake_by_ref();
+        }
+    }
+
+    /// Returns the notifications that the code waits for, if any.
+    pub(super) fn awaiting(&self) -> Option<Awaiting> {
+        let mut awaiting = Awaiting { signals: vec![SIGNAL_CANCEL], ..Awaiting::default() };
+        let mut any = false;
+        for op in self.ops.values().filter(|op| op.is_blocking()) {
+            any = true;
+            match &op.on {
+                NotificationId::Completion(id) => awaiting.completions.push(*id),
+                NotificationId::SignalIndex(index) => awaiting.signals.push(*index),
+                NotificationId::SignalName(name) => awaiting.names.push(name.clone()),
+            }
+        }
+        any.then_some(awaiting)
+    }
+}

@@ -1,0 +1,76 @@
+//! The messages of an attempt on their way to the journal: staged, emitted, flushed and committed.
+
+use abide_model::protocol::RawMessage;
+
+#[derive(Default)]
+pub(super) struct Outgoing {
+    /// Commands that the code has issued, and that are neither compared nor emitted yet.
+    staged: Vec<RawMessage>,
+    staged_count: u64,
+    /// Messages for the next flush.
+    emitted: Vec<RawMessage>,
+    /// Requests and releases of permits. They are apart from `emitted`, so that one request does not delay the next.
+    permits: Vec<RawMessage>,
+    flushed: u64,
+    committed: u64,
+}
+
+impl Outgoing {
+    pub(super) fn stage(&mut self, message: RawMessage) {
+        self.staged_count += 1;
+        self.staged.push(message);
+    }
+
+    /// Stages changes of the state before everything else. They do not count as operations.
+    pub(super) fn stage_first(&mut self, messages: Vec<RawMessage>) {
+        self.staged.splice(0..0, messages);
+    }
+
+    /// Returns the number of calls of [`Outgoing::stage`].
+    pub(super) fn staged_count(&self) -> u64 {
+        self.staged_count
+    }
+
+    pub(super) fn take_staged(&mut self) -> Vec<RawMessage> {
+        std::mem::take(&mut self.staged)
+    }
+
+    pub(super) fn emit(&mut self, message: RawMessage) {
+        self.emitted.push(message);
+    }
+
+    pub(super) fn emit_permit(&mut self, message: RawMessage) {
+        self.permits.push(message);
+    }
+
+    /// Takes the messages that are ready to propose.
+    pub(super) fn flush(&mut self) -> Vec<RawMessage> {
+        let mut messages = std::mem::take(&mut self.emitted);
+        if !self.permits.is_empty() {
+            // They go first, because the machine ignores everything after End.
+            messages.splice(0..0, self.permits.drain(..));
+        }
+        self.flushed += u64::from(!messages.is_empty());
+        messages
+    }
+
+    /// Returns the number of the latest flush that had messages.
+    pub(super) fn last_flush(&self) -> u64 {
+        self.flushed
+    }
+
+    /// Marks the oldest flush as durable, and returns its number.
+    pub(super) fn commit(&mut self) -> u64 {
+        self.committed = (self.committed + 1).min(self.flushed);
+        self.committed
+    }
+
+    pub(super) fn has_flush_in_flight(&self) -> bool {
+        self.flushed != self.committed
+    }
+
+    /// Returns whether every issued command is durable.
+    pub(super) fn is_durable(&self) -> bool {
+        self.staged.is_empty() && self.emitted.is_empty() && !self.has_flush_in_flight()
+    }
+}
