@@ -95,6 +95,7 @@ pub fn admit(
             form: handler.form.into(),
             workflow: descriptor.kind == Kind::Workflow,
             priority: requested.or(options.priority).unwrap_or_default().into(),
+            waits_for_code: false,
         }),
         input: request.input,
         headers: request.headers,

@@ -13,6 +13,7 @@ use abide_sdk::service::{Executable, Kind, Options, Registry, RetryPolicy};
 use bytes::Bytes;
 
 use crate::clock::NodeClock;
+use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
 use crate::metrics::{FailureKind, ServiceMetrics, ShardMetrics};
 use crate::port::{HostRequest, Port, Refusal, Refused};
@@ -28,6 +29,8 @@ pub(crate) struct BoundService {
     pub(crate) metrics: ServiceMetrics,
     /// The effective options of each handler.
     options: Vec<Options>,
+    /// The earliest time of the next warning about an argument that does not decode.
+    pub(crate) next_warning: Cell<Millis>,
 }
 
 impl BoundService {
@@ -37,6 +40,7 @@ impl BoundService {
             executable: Arc::clone(executable),
             metrics: ServiceMetrics::new(descriptor),
             options: (0..descriptor.handlers.len()).map(|handler| descriptor.options_of(handler)).collect(),
+            next_warning: Cell::default(),
         }
     }
 
@@ -171,6 +175,22 @@ impl<P: Port> Env<P> {
         let mut known = self.known.borrow_mut();
         known.refresh(&self.registry);
         known.services.get(name).cloned()
+    }
+
+    /// Like [`Env::service`], but also accepts the later names of a renamed service.
+    pub(crate) fn callee(&self, name: &str) -> Option<Rc<BoundService>> {
+        self.service(name).or_else(|| self.service(self.registry.stored_name(name)))
+    }
+
+    /// Pins the attempt of a flow that began without a version to the kept code that takes such flows, if there is any.
+    pub(crate) fn pin_unversioned(&self, start: &mut StartAttempt) {
+        let Target { service, handler, .. } = &start.work.target;
+        if start.version.is_none()
+            && let Some(kept) = self.registry.unversioned(service, handler)
+            && start.has_begun()
+        {
+            start.version = Some(kept.descriptor().version.clone());
+        }
     }
 
     /// Returns the code that continues an invocation: its pinned version or the current one, see [`Registry::version`].

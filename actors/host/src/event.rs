@@ -103,6 +103,16 @@ pub struct StartAttempt {
 }
 
 impl StartAttempt {
+    /// Returns whether code has added a command to the journal. Signals can arrive before that.
+    pub(crate) fn has_begun(&self) -> bool {
+        let is_command = |entry: &JournalRow| entry.message().code.is_command();
+        match &self.stored {
+            // An entry that cannot be read fails the attempt on any code.
+            Some(stored) => (1..stored.entries()).any(|index| stored.read(index).is_ok_and(|entry| is_command(&entry))),
+            None => self.journal.iter().skip(1).any(is_command),
+        }
+    }
+
     /// Returns the number of journal entries, loaded or not.
     pub(crate) fn journal_len(&self) -> u32 {
         self.stored.as_ref().map_or(u32::try_from(self.journal.len()).unwrap_or(u32::MAX), StoredJournal::entries)

@@ -41,6 +41,15 @@ impl AttemptFault {
         Self { kind: FailureKind::NoCode, failure }
     }
 
+    /// Creates the fault for an accepted message whose argument this build cannot decode.
+    pub(crate) fn unreadable(failure: &Failure) -> Self {
+        let text = format!(
+            "the argument no longer decodes: deploy code that can read it, or kill the invocation; {}",
+            failure.message
+        );
+        Self::missing(Failure::new(failure.code, truncated(text)))
+    }
+
     /// Returns whether no code ran, in which case the attempt does not count as a failure of the handler.
     pub(crate) fn is_uncounted(&self) -> bool {
         self.kind == FailureKind::NoCode

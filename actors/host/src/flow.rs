@@ -23,6 +23,7 @@ use abide_model::table::{Awaiting, JournalRow};
 use abide_model::trace::TraceContext;
 use abide_sdk::attempt::{Attempt, AttemptStart, Execution};
 
+use crate::argument;
 use crate::env::Env;
 use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
@@ -237,6 +238,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     let target = work.target;
     let service = env.code(&target.service, &target.handler, version.as_deref())?;
     let handler = service.resolve(&target).map_err(AttemptFault::missing)?;
+    argument::check(&service, handler, &target, &work.input)?;
     let shared = target.access() == Access::Shared;
     let clock = Rc::clone(&env.clock);
     let (id, key) = (work.id, target.key);

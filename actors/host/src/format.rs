@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use abide_model::codec::{self, LEVEL_9, LEVEL_11, LEVEL_12};
+use abide_model::codec::{self, LEVEL_9, LEVEL_11, LEVEL_12, LEVEL_13};
 use abide_model::command::Invoke;
 use abide_model::error::BUILD_TOO_OLD;
 use abide_model::limits::SizeLimits;
@@ -30,6 +30,12 @@ impl LogFormat {
     /// Returns whether every node stores the traces of invocations.
     pub(crate) fn has_traces(&self) -> bool {
         self.0.load(Ordering::Relaxed) >= LEVEL_11
+    }
+
+    /// Returns whether every node stores the marks that changes of code need, on targets and on schedules.
+    #[must_use]
+    pub fn has_code_marks(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= LEVEL_13
     }
 
     /// Checks that every node supports collections and cluster-wide limits.

@@ -15,6 +15,7 @@
 //! | `flow` | drives the attempts of flows |
 //! | `turn` | runs one turn or read of user code |
 //! | [`admission`] | converts requests into invocations |
+//! | [`argument`] | messages whose argument no longer decodes |
 //! | `outgoing` | resolves the sends and calls of handlers |
 //! | [`trace`] | sampling, the queue of spans, ids in logs |
 //! | `metrics` | every metric by name |
@@ -23,6 +24,7 @@
 
 mod activation;
 pub mod admission;
+pub mod argument;
 mod backlog;
 mod clock;
 mod env;

@@ -13,6 +13,7 @@ use abide_sdk::turn::OutgoingSend;
 use bytes::Bytes;
 
 use crate::admission::{HandlerRequest, admit};
+use crate::argument;
 use crate::env::{Env, not_registered};
 use crate::port::Port;
 
@@ -21,6 +22,8 @@ struct Callee<'a> {
     service: &'a str,
     handler: &'a str,
     scope: Option<&'a str>,
+    /// Whether the argument comes from a typed client, so that it decodes. Flows can also make untyped calls.
+    is_typed: bool,
 }
 
 /// The scope field of a Call, since version 7 of the service protocol.
@@ -38,7 +41,7 @@ struct SendScope {
 }
 
 pub(crate) fn send<P: Port>(env: &Env<P>, caller: InvocationId, send: OutgoingSend) -> Result<Invoke, Failure> {
-    let callee = Callee { service: &send.service, handler: &send.handler, scope: None };
+    let callee = Callee { service: &send.service, handler: &send.handler, scope: None, is_typed: true };
     let request = HandlerRequest {
         key: send.key,
         input: send.input,
@@ -65,7 +68,12 @@ pub(crate) fn message<P: Port>(
         Code::CALL => {
             let call: Call = message.decode().map_err(malformed)?;
             let CallScope { scope } = message.decode().map_err(malformed)?;
-            let callee = Callee { service: &call.service_name, handler: &call.handler_name, scope: scope.as_deref() };
+            let callee = Callee {
+                service: &call.service_name,
+                handler: &call.handler_name,
+                scope: scope.as_deref(),
+                is_typed: false,
+            };
             let request = HandlerRequest {
                 key: Some(call.key),
                 input: call.parameter,
@@ -80,7 +88,12 @@ pub(crate) fn message<P: Port>(
         Code::ONE_WAY_CALL => {
             let call: OneWayCall = message.decode().map_err(malformed)?;
             let SendScope { scope } = message.decode().map_err(malformed)?;
-            let callee = Callee { service: &call.service_name, handler: &call.handler_name, scope: scope.as_deref() };
+            let callee = Callee {
+                service: &call.service_name,
+                handler: &call.handler_name,
+                scope: scope.as_deref(),
+                is_typed: false,
+            };
             let request = HandlerRequest {
                 key: Some(call.key),
                 input: call.parameter,
@@ -114,9 +127,9 @@ fn resolve<P: Port>(
     request: HandlerRequest,
 ) -> Result<Invoke, Failure> {
     let unknown = || not_registered(callee.service, callee.handler);
-    let service = env.service(callee.service).ok_or_else(unknown)?;
+    let service = env.callee(callee.service).ok_or_else(unknown)?;
     let descriptor = service.executable.descriptor();
-    let number = descriptor.handlers.iter().position(|known| known.name == callee.handler).ok_or_else(unknown)?;
+    let number = descriptor.handler_index(callee.handler).ok_or_else(unknown)?;
     if request.idempotency_key.as_ref().is_some_and(String::is_empty) {
         return Err(Failure::new(400, "an idempotency key may not be empty"));
     }
@@ -134,10 +147,15 @@ fn resolve<P: Port>(
     let (options, kept) = (service.options(number), env.settings.retention);
     let admitted = admit(&*service.executable, number, options, request, kept, env.now(), || env.random.u128());
     let admitted = admitted.and_then(|(_, invoke)| env.settings.format.check(&invoke).map(|()| invoke));
-    let invoke = admitted.map_err(|error| {
+    let mut invoke = admitted.map_err(|error| {
         let mut failure = Failure::from(error);
         failure.message = format!("{}/{} cannot be called: {}", callee.service, callee.handler, failure.message);
         failure
     })?;
+    if env.settings.format.has_code_marks()
+        && (callee.is_typed || argument::is_readable(&*service.executable, number, &invoke.input))
+    {
+        argument::wait_for_code(&mut invoke);
+    }
     Ok(Invoke { invoked_by: Bytes::copy_from_slice(&caller.to_bytes()), ..invoke })
 }

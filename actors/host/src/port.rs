@@ -118,7 +118,26 @@ pub enum Refusal {
     Invalid(Failure),
 }
 
+/// The status of [`Refusal::code_elsewhere`].
+const UNAVAILABLE: u32 = 503;
+
 impl Refusal {
+    /// Creates the refusal of a request for `target`, whose code only some nodes have. Clients should retry it.
+    #[must_use]
+    pub fn code_elsewhere(target: &str) -> Self {
+        let text =
+            format!("only some nodes have the code of `{target}` during a deploy; nothing was accepted, try again");
+        Self::Invalid(Failure::coded(UNAVAILABLE, error::NO_CODE, text))
+    }
+
+    /// Returns whether this is a [`Refusal::code_elsewhere`].
+    #[must_use]
+    pub fn is_code_elsewhere(&self) -> bool {
+        let is_no_code =
+            |failure: &Failure| failure.metadata.iter().any(|fact| fact.value == error::NO_CODE.to_string());
+        matches!(self, Self::Invalid(failure) if failure.code == UNAVAILABLE && is_no_code(failure))
+    }
+
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -130,6 +149,7 @@ impl Refusal {
             Self::NotLeader => error::NO_LEADER,
             Self::NotFound => error::NOT_FOUND,
             Self::Invalid(failure) if failure.code == 507 => error::DISK_FULL,
+            Self::Invalid(_) if self.is_code_elsewhere() => error::NO_CODE,
             Self::Invalid(_) => error::INVALID_REQUEST,
         }
     }
@@ -141,6 +161,7 @@ impl Refusal {
             Self::NotLeader | Self::Overloaded | Self::MailboxFull | Self::RateLimited { .. } | Self::ShuttingDown => {
                 Self::OutcomeUnknown
             }
+            refusal if refusal.is_code_elsewhere() => Self::OutcomeUnknown,
             refusal => refusal,
         }
     }

@@ -9,6 +9,7 @@ use abide_model::protocol::Failure;
 use abide_sdk::__private::EntrySource;
 use bytes::Bytes;
 
+use crate::argument;
 use crate::env::{BoundService, Env, not_registered};
 use crate::event::{Fields, StartAttempt};
 use crate::fault::AttemptFault;
@@ -143,7 +144,8 @@ pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
         None => Err(not_registered(&work.target.service, &work.target.handler)),
     };
     let ended = match &resolved {
-        Ok((service, handler)) => run(env, service, *handler, (&fields, collections), &TurnRequest::of_work(&work)),
+        Ok((service, handler)) => run(env, service, *handler, (&fields, collections), &TurnRequest::of_work(&work))
+            .and_then(|end| argument::check_after_turn(env, service, *handler, &work, &end.outcome).map(|()| end)),
         Err(failure) => Err(AttemptFault::missing(failure.clone())),
     };
     let body = match ended {

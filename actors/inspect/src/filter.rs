@@ -81,6 +81,21 @@ impl Filter {
         }
     }
 
+    /// Returns the text of a filter in which the condition `name` has another value. Invalid text stays as it is.
+    #[must_use]
+    pub fn with_value(text: &str, name: &str, value: &str) -> String {
+        let mut rest = text.trim_start();
+        while let Ok((word, _)) = next_word(rest) {
+            let (before, after) = (&text[..text.len() - rest.len()], &rest[word.len()..]);
+            if word.split('=').next() == Some(name) {
+                let value = value.replace('\\', "\\\\").replace('"', "\\\"");
+                return format!("{before}{name}=\"{value}\"{after}");
+            }
+            rest = after.trim_start();
+        }
+        text.to_owned()
+    }
+
     fn add(&mut self, word: &str, value: String) -> Result<(), String> {
         let name = word.split('=').next().unwrap_or(word);
         if value.is_empty() {

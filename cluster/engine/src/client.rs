@@ -166,6 +166,7 @@ fn refused(id: Option<InvocationId>, error: EngineError) -> TransportError {
             }
             Refusal::OutcomeUnknown | Refusal::Interrupted => TransportError::OutcomeUnknown { id, message },
             Refusal::NotFound => TransportError::NotFound { message },
+            refusal if refusal.is_code_elsewhere() => TransportError::Overloaded { message, retry_after: None },
             Refusal::Invalid(failure) => {
                 TransportError::Rejected { code: u16::try_from(failure.code).unwrap_or(400), message }
             }

@@ -8,6 +8,7 @@ mod addresses;
 mod connect;
 mod gauges;
 mod lookups;
+mod names;
 mod quotas;
 mod ready;
 mod space;
@@ -33,6 +34,8 @@ use crate::clock;
 use addresses::AddressBook;
 pub use connect::{roster, until_known};
 pub use gauges::observe_cluster;
+pub use names::CodeName;
+pub(crate) use names::PeerPrograms;
 pub use quotas::{QuotaExceeded, QuotaMeters};
 pub use ready::Availability;
 pub use space::DiskSpace;
@@ -111,6 +114,7 @@ struct ClusterInner {
     removed_replicas: Mutex<BTreeMap<PartitionId, u64>>,
     quotas: QuotaMeters,
     watched: WatchedObjects,
+    names: names::OwnNames,
     space: space::SpaceState,
     leader_reports: ready::LeaderReports,
     /// The expiry of each listener's certificate, in ms since the Unix epoch.
@@ -229,6 +233,7 @@ impl Cluster {
             removed_replicas: Mutex::default(),
             quotas: QuotaMeters::default(),
             watched: WatchedObjects::default(),
+            names: names::OwnNames::default(),
             space: space::SpaceState::default(),
             leader_reports: ready::LeaderReports::default(),
             certificates: Mutex::default(),

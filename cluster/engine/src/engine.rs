@@ -4,6 +4,7 @@
 //! object's handler thread and enters the log with its result. All other requests enter the log first.
 
 mod access;
+mod code;
 mod deployments;
 mod find;
 mod gather;
@@ -30,6 +31,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use abide_host::admission::{HandlerRequest, admit, check_lengths};
+use abide_host::argument;
 use abide_host::trace::Tracer;
 use abide_host::{Completion, HostHandle, Refusal};
 use abide_inspect::LetterAddress;
@@ -38,8 +40,8 @@ use abide_model::effect::Answer;
 use abide_model::error::UNSUPPORTED;
 use abide_model::id::{AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::protocol::{Failure, SignalId, SignalResult};
-use abide_sdk::Registry;
 use abide_sdk::service::Kind;
+use abide_sdk::{Registry, UnknownTarget};
 use bytes::Bytes;
 use prost::Message as _;
 use tokio::runtime::Handle;
@@ -121,6 +123,7 @@ impl Engine {
         cluster: Cluster,
         others: Option<PeerAccess>,
     ) -> Self {
+        cluster.own_names().add_bound(&registry);
         let limiter = Limiter::new(&registry);
         let (serving, archive) = (Serving::default(), OnceLock::new());
         Self(Arc::new(EngineInner {
@@ -281,9 +284,12 @@ impl Engine {
     pub async fn control_once(
         &self,
         target: InvocationId,
-        order: Order,
+        mut order: Order,
         key: Option<OrderKey>,
     ) -> Result<Answer, EngineError> {
+        if let Some(deployment) = order.deployment_mut() {
+            self.name_latest(target, deployment).await?;
+        }
         if let Some(version) = order.named_version() {
             let known = self.target(target).await?;
             if let Some(service) = known.map(|target| target.service)
@@ -302,30 +308,34 @@ impl Engine {
     }
 
     /// Queues a state edit after the object's earlier exclusive invocations. Returns like [`Engine::call`].
+    ///
+    /// Removing all state needs no code, because the type may have been removed. Any other edit does.
     pub fn edit(&self, object: ObjectId, edit: &StateEdit) -> Result<(InvocationId, Pending), EngineError> {
         let service = self.0.registry.get(&object.service);
-        let service = service.ok_or_else(|| EngineError::UnknownService { service: object.service.clone() })?;
-        let descriptor = service.descriptor();
-        if !descriptor.kind.is_keyed() {
-            return Err(EngineError::invalid(format!("`{}` is a service: it has no state", object.service)));
-        }
+        let is_reset = edit.replace && edit.changes.is_empty();
+        let descriptor = match service.as_ref().map(|service| service.descriptor()) {
+            Some(descriptor) if descriptor.kind.is_keyed() => Some(descriptor),
+            _ if is_reset => None,
+            Some(_) => return Err(EngineError::invalid(format!("`{}` is a service: it has no state", object.service))),
+            None => return Err(self.unknown_target(UnknownTarget::Service { name: object.service })),
+        };
         let input = Bytes::from(edit.encode_to_vec());
         check_lengths(Some(&object.key), None, input.len()).map_err(|error| EngineError::invalid(error.to_string()))?;
         let id = self.fresh(PartitionKey::of(&object.key));
         let invoke = Invoke {
             id: Bytes::copy_from_slice(&id.to_bytes()),
             target: Some(Target {
-                service: object.service,
+                service: self.0.registry.stored_name(&object.service).to_owned(),
                 handler: EDIT.to_owned(),
                 key: Some(object.key),
                 access: Access::Exclusive.into(),
                 form: Form::Edit.into(),
-                workflow: descriptor.kind == Kind::Workflow,
+                workflow: descriptor.is_some_and(|descriptor| descriptor.kind == Kind::Workflow),
                 ..Target::default()
             }),
             input,
             retention_ms: self.0.retention.completed_ms,
-            state_ttl_ms: descriptor.options.state_ttl.map_or(0, Millis::of),
+            state_ttl_ms: descriptor.and_then(|descriptor| descriptor.options.state_ttl).map_or(0, Millis::of),
             ..Invoke::default()
         };
         self.0.host.format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
@@ -386,12 +396,8 @@ impl Engine {
     /// Builds the invocation for a request. `one_way` means that no caller awaits the result.
     fn prepare(&self, request: InvokeRequest, one_way: bool) -> Result<Prepared, EngineError> {
         let InvokeRequest { service, handler, key, input, headers, idempotency_key, execute_at } = request;
-        let (executable, index) = self.0.registry.handler(&service, &handler).map_err(|error| match error {
-            abide_sdk::UnknownTarget::Service { name } => EngineError::UnknownService { service: name },
-            abide_sdk::UnknownTarget::Handler { service, name } => {
-                EngineError::UnknownHandler { service, handler: name }
-            }
-        })?;
+        let (executable, index) =
+            self.0.registry.handler(&service, &handler).map_err(|unknown| self.unknown_target(unknown))?;
         let described = &executable.descriptor().handlers[index];
         let options = executable.descriptor().options_of(index);
         let (access, form) = (described.access, described.form);
@@ -411,8 +417,12 @@ impl Engine {
             self.0.cluster.check_space(self.partition(id))?;
         }
         let key = invoke.target.as_ref().and_then(|target| target.key.as_deref());
-        let admitted = self.0.limiter.admit(&service, index, key, clock::steady());
+        let admitted = self.0.limiter.admit(&executable.descriptor().name, index, key, clock::steady());
         admitted.map_err(|retry_after| Refusal::RateLimited { retry_after })?;
+        if one_way && self.0.host.format().has_code_marks() && argument::is_readable(&*executable, index, &invoke.input)
+        {
+            argument::wait_for_code(&mut invoke);
+        }
         if access == Access::Workflow && !one_way {
             // Only the call that starts a workflow receives its result. All calls share one id, so this key
             // distinguishes retries of this call from other calls.

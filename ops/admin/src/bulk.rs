@@ -60,7 +60,7 @@ async fn run(
             Ok(answer::json(&BatchDone { succeeded, failed, ..BatchDone::default() }))
         }
         (None, Some(text)) => {
-            let filter = request::filter(&text)?;
+            let filter = request::filter(&request::with_stored_names(&engine, &text))?;
             if filter.is_empty() {
                 let reason = "an empty filter matches every invocation; add a condition, such as `status=paused`";
                 return Err(AdminError::invalid(reason));

@@ -22,6 +22,7 @@ pub(super) fn routes() -> Router<Engine> {
 async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
     let parameters = Parameters(query);
     let (filter, after) = (parameters.get("filter").unwrap_or_default(), parameters.get("after"));
+    let filter = request::with_stored_names(&engine, &filter);
     let (after, limit) = (after.as_deref(), parameters.limit()?);
     // A cursor continues its own kind of list.
     let sort = parameters.parse("sort", str::parse::<Sort>)?.or_else(|| Some(after?.parse::<SortCursor>().ok()?.sort));

@@ -31,7 +31,9 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
     let parameters = Parameters(query);
     let (service, after) = (parameters.get("service"), parameters.get("after"));
     let limit = parameters.limit()?;
-    let page = engine.letters(service.as_deref(), limit, after.as_deref()).await?;
+    let page = engine
+        .letters(service.as_deref().map(|name| engine.registry().stored_name(name)), limit, after.as_deref())
+        .await?;
     Ok(answer::json(&Letters { deadletters: page.items.iter().map(Letter::summary).collect(), next: page.next }))
 }
 
@@ -39,7 +41,7 @@ async fn describe(
     State(engine): State<Engine>,
     Path(path): Path<(String, String, String)>,
 ) -> Result<Response, AdminError> {
-    let at = address(path)?;
+    let at = address(&engine, path)?;
     let letter = engine.letter(&at).await?.ok_or_else(|| unknown(&at))?;
     Ok(answer::json(&letter.details()))
 }
@@ -49,7 +51,7 @@ async fn redrive(
     Path(path): Path<(String, String, String)>,
     key: IdempotencyKey,
 ) -> Result<Response, AdminError> {
-    let at = address(path)?;
+    let at = address(&engine, path)?;
     match redrive_one(&engine, &at, key.of("redrive", &format!("{}/{}", at.service, at.seq))).await? {
         Some(id) => Ok(answer::json(&Renewed { new_invocation_id: id.to_string() })),
         None => Ok(StatusCode::OK.into_response()),
@@ -60,7 +62,7 @@ async fn drop(
     State(engine): State<Engine>,
     Path(path): Path<(String, String, String)>,
 ) -> Result<Response, AdminError> {
-    let at = address(path)?;
+    let at = address(&engine, path)?;
     settled(&at, engine.drop_letter(&at).await?)?;
     Ok(StatusCode::OK.into_response())
 }
@@ -73,6 +75,7 @@ async fn redrive_all(
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
     let limit = Parameters(query).limit()?;
+    let service = engine.registry().stored_name(&service).to_owned();
     let page = engine.letters(Some(&service), limit, None).await?;
     if key.is_used(&engine, "redrive-all", &service).await? {
         return Ok(answer::json(&Redriven::default()));
@@ -119,7 +122,8 @@ fn unknown(at: &LetterAddress) -> AdminError {
     AdminError::not_found(format!("The requested dead letter '{service}/{partition}/{seq}' does not exist"))
 }
 
-fn address((service, partition, seq): (String, String, String)) -> Result<LetterAddress, AdminError> {
+fn address(engine: &Engine, (service, partition, seq): (String, String, String)) -> Result<LetterAddress, AdminError> {
+    let service = engine.registry().stored_name(&service).to_owned();
     let parse = || {
         let partition = partition.parse().ok().or_else(|| partition.parse().ok().map(PartitionId))?;
         Some(LetterAddress { service, partition, seq: seq.parse().ok()? })

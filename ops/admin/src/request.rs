@@ -84,6 +84,23 @@ pub(super) fn filter(text: &str) -> Result<Filter, AdminError> {
     Filter::parse(text).map_err(|error: FilterError| AdminError::invalid(error.to_string()))
 }
 
+/// Returns the text of a filter with the stored names of a renamed service and handler.
+pub(super) fn with_stored_names(engine: &Engine, text: &str) -> String {
+    let (registry, filter) = (engine.registry(), Filter::parse(text).unwrap_or_default());
+    let mut text = text.to_owned();
+    let Some(service) = filter.value("service") else { return text };
+    if registry.stored_name(service) != service {
+        text = Filter::with_value(&text, "service", registry.stored_name(service));
+    }
+    if let Some(handler) = filter.value("handler")
+        && let Ok((code, index)) = registry.handler(service, handler)
+        && code.descriptor().handlers[index].name != handler
+    {
+        text = Filter::with_value(&text, "handler", &code.descriptor().handlers[index].name);
+    }
+    text
+}
+
 pub(super) fn cursor(text: &str) -> Result<Cursor, AdminError> {
     text.parse().map_err(|error| AdminError::invalid(format!("{error}")))
 }

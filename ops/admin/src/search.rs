@@ -33,8 +33,10 @@ async fn search(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Resu
         let services: Vec<_> = services.iter().map(|service| service.descriptor()).collect();
         let lower = text.to_lowercase();
         for service in &services {
-            if service.handlers.iter().any(|it| format!("{}/{}", service.name, it.name).to_lowercase().contains(&lower))
-            {
+            let handlers = || service.handlers.iter().flat_map(|handler| handler.names());
+            let mut targets =
+                service.names().flat_map(|name| handlers().map(move |handler| format!("{name}/{handler}")));
+            if targets.any(|target| target.to_lowercase().contains(&lower)) {
                 found.services.push(service.name.clone());
             }
         }
@@ -56,10 +58,9 @@ async fn add_objects(
 ) -> Result<(), AdminError> {
     let mut prefixes = Vec::new();
     for service in services.iter().filter(|service| service.kind.is_keyed()) {
-        match text.split_once('/').filter(|(name, _)| name.eq_ignore_ascii_case(&service.name)) {
+        match text.split_once('/').filter(|(name, _)| service.names().any(|known| known.eq_ignore_ascii_case(name))) {
             Some((_, rest)) => {
-                let target =
-                    rest.rsplit_once('/').filter(|(_, last)| service.handlers.iter().any(|it| it.name == *last));
+                let target = rest.rsplit_once('/').filter(|(_, last)| service.handler_index(last).is_some());
                 prefixes.insert(0, (&service.name, target.map_or(rest, |(key, _)| key)));
             }
             None => prefixes.push((&service.name, text)),

@@ -88,7 +88,7 @@ async fn handler(
     Path((name, handler)): Path<(String, String)>,
 ) -> Result<Response, AdminError> {
     let service = request::service(&admin.engine, &name)?;
-    let found = service.handlers.iter().position(|known| known.name == handler).ok_or_else(|| {
+    let found = service.handler_index(&handler).ok_or_else(|| {
         AdminError::not_found(format!("The requested handler '{handler}' of service '{name}' does not exist"))
     })?;
     Ok(answer::json(&metadata::handler(&service, found, &admin.defaults, client)))

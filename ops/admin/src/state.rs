@@ -46,7 +46,7 @@ async fn read(
     State(engine): State<Engine>,
     Path((service, key)): Path<(String, String)>,
 ) -> Result<Response, AdminError> {
-    let object = object(&engine, service, key)?;
+    let object = stored_object(&engine, service, key).await?;
     let state = engine.state(object.clone()).await?;
     let (mut fields, mut binary) = (BTreeMap::new(), BTreeMap::new());
     for (name, value) in state.fields {
@@ -73,7 +73,7 @@ async fn keys(
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
     let parameters = Parameters(query);
-    let object = object(&engine, service, String::new())?;
+    let object = stored_object(&engine, service, String::new()).await?;
     let (prefix, after) = (parameters.get("prefix"), parameters.get("after"));
     let limit = parameters.limit()?;
     let prefix = prefix.as_deref().unwrap_or_default();
@@ -137,7 +137,7 @@ async fn clear(
 ) -> Result<Response, AdminError> {
     let expected = expected(Parameters(query).get("version").as_deref())?;
     let edit = StateEdit { expected, replace: true, changes: Vec::new() };
-    apply(&engine, object(&engine, service, key)?, edit, StatusCode::OK).await
+    apply(&engine, stored_object(&engine, service, key).await?, edit, StatusCode::OK).await
 }
 
 async fn apply(
@@ -192,10 +192,22 @@ fn change_of(field: String, value: Option<Bytes>) -> FieldChange {
 }
 
 fn object(engine: &Engine, service: String, key: String) -> Result<ObjectId, AdminError> {
-    if !request::service(engine, &service)?.kind.is_keyed() {
+    let descriptor = request::service(engine, &service)?;
+    if !descriptor.kind.is_keyed() {
         return Err(AdminError::invalid(format!("'{service}' is a service without keys: it has no state")));
     }
-    Ok(ObjectId { service, key })
+    Ok(ObjectId { service: descriptor.name, key })
+}
+
+/// Like [`object`], but also accepts a type that this node lacks, as long as state of it is stored.
+async fn stored_object(engine: &Engine, service: String, key: String) -> Result<ObjectId, AdminError> {
+    let error = match object(engine, service.clone(), key.clone()) {
+        Ok(object) => return Ok(object),
+        Err(error) => error,
+    };
+    let service = engine.registry().stored_name(&service).to_owned();
+    let first = engine.sorted_keys(&service, "", 1, None).await?;
+    if first.items.is_empty() && first.next.is_none() { Err(error) } else { Ok(ObjectId { service, key }) }
 }
 
 /// Formats a version as `<changes>.<writer>`, both in decimal.

@@ -268,6 +268,7 @@ impl IngressState {
         let mut answer = match answered {
             Ok(answer) => answer,
             Err(error) => {
+                let error = error.during_deploy(&self.engine);
                 if let Some(rejection) = error.class().rejection {
                     self.rejections.count(rejection);
                 }
@@ -315,7 +316,8 @@ impl IngressState {
             return Err(IngressError::NotReady(Phase::Removed));
         }
         match route {
-            IngressRoute::Invoke { scope, service, key, handler, send } => {
+            IngressRoute::Invoke { scope, mut service, key, mut handler, send } => {
+                directory.use_stored_names(&mut service, Some(&mut handler));
                 let scoped_key = scope.zip(key.as_deref()).map(|(scope, key)| scope.qualify(key));
                 caller.check_target(&service, scoped_key.as_deref().or(key.as_deref()))?;
                 let found = directory.get(&service).and_then(|service| service.handler(&handler));

@@ -1,5 +1,6 @@
 //! The traits that `#[object]`, `#[service]`, `#[workflow]` and `#[handlers]` implement. You can also implement them manually.
 
+use std::any::Any;
 use std::future::Future;
 use std::pin::Pin;
 
@@ -20,7 +21,7 @@ use crate::{Flow, Read, Turn};
     label = "add `#[object]`, `#[service]` or `#[workflow]` to the struct"
 )]
 pub trait Entity: Sized + 'static {
-    /// Name in paths and journals.
+    /// Name in paths and journals. A type that is renamed with `was` keeps its first name here.
     const NAME: &'static str;
     /// Whether it has keys.
     const KIND: Kind;
@@ -135,7 +136,17 @@ pub trait Keyed: Entity {}
     label = "the current version is bound with `bind`",
     note = "`#[handlers(version = 1)]` above a second `impl` block makes the type to keep: `AccountV1` for `Account`"
 )]
-pub trait KeptHandlers: Handlers {}
+pub trait KeptHandlers: Handlers {
+    /// Whether this version takes the flows that started without a version, in place of version 1.
+    const TAKES_UNVERSIONED: bool = false;
+
+    /// Wraps an instance of the current version. Returns `None` for any other type.
+    #[doc(hidden)]
+    #[must_use]
+    fn __wrap(_current: Box<dyn Any>) -> Option<Self> {
+        None
+    }
+}
 
 /// The handlers of an [`Entity`]. `#[handlers]` implements it.
 ///
@@ -253,6 +264,12 @@ pub trait Handlers: Entity {
     /// Returns a descriptor for each handler.
     fn handlers() -> Vec<HandlerDescriptor>;
 
+    /// See [`Executable::check_argument`].
+    #[doc(hidden)]
+    fn __check_argument(_handler: usize, _input: Bytes) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// Runs an exclusive turn or a service's turn.
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {
         let _ = (cx, input);
@@ -324,6 +341,10 @@ impl<T: Handlers> Executable for Executor<T> {
 
     fn state_schema(&self) -> Payload {
         T::__state_schema()
+    }
+
+    fn check_argument(&self, handler: usize, input: &Bytes) -> Result<(), Failure> {
+        T::__check_argument(handler, input.clone())
     }
 
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError> {

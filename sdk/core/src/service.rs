@@ -91,7 +91,8 @@ pub struct Options {
     pub lazy_state: Option<bool>,
     /// The author's annotations for tools. Handlers do not inherit them from their service.
     ///
-    /// The key `abide.require` holds the option `require`. On a service, it applies to all handlers without their own.
+    /// The key `abide.require` holds the option `require`. On a service, it applies to all handlers without their own. The key
+    /// `abide.names` holds the later names of a renamed service or handler, separated by commas.
     pub metadata: BTreeMap<String, String>,
 }
 
@@ -121,7 +122,7 @@ impl Options {
 /// The description of a handler.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HandlerDescriptor {
-    /// Its name in paths and journals; unique in its service.
+    /// Its name in paths and journals; unique in its service. A renamed handler keeps its first name here.
     pub name: String,
     /// Whether the handler is exclusive or shared on its key.
     pub access: Access,
@@ -142,7 +143,7 @@ pub struct HandlerDescriptor {
 /// The description of a service. [`Instance`] identifies handlers by their index in `handlers`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceDescriptor {
-    /// Its name in paths and journals; unique in a registry.
+    /// Its name in paths and journals; unique in a registry. A renamed service keeps its first name here.
     pub name: String,
     /// Whether it has keys.
     pub kind: Kind,
@@ -179,6 +180,15 @@ pub trait Executable: Send + Sync + 'static {
     #[doc(hidden)]
     fn state_schema(&self) -> Payload {
         Payload::Json
+    }
+
+    /// Decodes the argument of the handler at index `handler`, and runs no handler. Code without types accepts every argument.
+    ///
+    /// # Errors
+    /// The failure that the handler would return for this argument.
+    #[doc(hidden)]
+    fn check_argument(&self, _handler: usize, _input: &Bytes) -> Result<(), Failure> {
+        Ok(())
     }
 
     /// Returns the executor of a service whose code runs in another process. Such a service has no instances.

@@ -6,6 +6,7 @@ use syn::ext::IdentExt as _;
 use syn::spanned::Spanned as _;
 use syn::{Error, ImplItemFn, LitStr, Result, parse_quote};
 
+use crate::names::Names;
 use crate::options::{self, HandlerArgs, documentation};
 use crate::signature::{self, Argument, Returns, Shape, Signature};
 use crate::{awaits, stream};
@@ -14,6 +15,7 @@ use crate::{awaits, stream};
 pub(crate) struct HandlerMethod {
     pub(crate) entity: Ident,
     pub(crate) ident: Ident,
+    /// The stored name, which is the first one of a renamed handler.
     pub(crate) name: LitStr,
     pub(crate) docs: String,
     pub(crate) options: HandlerArgs,
@@ -37,13 +39,15 @@ impl HandlerMethod {
             // A flow is `async` by definition, also when it does not wait.
             method.attrs.push(parse_quote!(#[allow(clippy::unused_async)]));
         }
-        let options = options.unwrap_or_default();
+        let mut options = options.unwrap_or_default();
         if let (Some(span), false) = (options.run.concurrency, signature.is_flow()) {
             let message = "`concurrency` applies only to flows, and this handler is a turn";
             return Err(Error::new(span, message));
         }
         let ident = method.sig.ident.clone();
         let name = options.name.clone().unwrap_or_else(|| LitStr::new(&ident.unraw().to_string(), ident.span()));
+        let Names { stored: name, later } = Names::new(&options.was, name)?;
+        options.run.later_names = later;
         let docs = documentation(&method.attrs);
         let conditions = options::conditions(&method.attrs);
         Ok(Some(Self { entity: entity.clone(), ident, name, docs, options, signature, is_stream, conditions }))
@@ -53,8 +57,15 @@ impl HandlerMethod {
     /// invocations may still use that name.
     fn names(&self) -> impl Iterator<Item = LitStr> {
         let spelled = self.ident.to_string();
-        let is_raw = self.options.name.is_none() && spelled != self.name.value();
+        let is_raw = self.options.name.is_none() && self.options.was.is_empty() && spelled != self.name.value();
         std::iter::once(self.name.clone()).chain(is_raw.then(|| LitStr::new(&spelled, self.ident.span())))
+    }
+
+    /// Returns a name that both handlers have.
+    pub(crate) fn shared_name(&self, other: &Self) -> Option<String> {
+        let all = |handler: &Self| [&[handler.name.value()], &handler.options.run.later_names[..]].concat();
+        let others = all(other);
+        all(self).into_iter().find(|name| others.contains(name))
     }
 
     fn descriptor(&self, name: &LitStr) -> TokenStream {
@@ -158,6 +169,19 @@ impl HandlerMethod {
         quote_spanned!(ty.span()=> const _: () = { #check };)
     }
 
+    /// Generates the statement that decodes `input` into `argument`, or checks that there is none.
+    fn read_argument(&self) -> TokenStream {
+        let support = quote!(::abide::__private::macro_support);
+        let name = &self.name;
+        let Some(Argument { ty, .. }) = &self.signature.argument else {
+            return quote!(#support::no_argument(#name, &input)?;);
+        };
+        // A local must not take the span of `ty`, which may come from the caller of a `macro_rules`.
+        let input = quote!(input);
+        let read = quote_spanned!(ty.span()=> #support::argument::<#ty>(#name, &#input)?);
+        quote!(let argument = #read;)
+    }
+
     /// Generates the `match` arm that calls the method on `receiver`.
     fn arm(&self, pattern: &TokenStream, receiver: &TokenStream) -> TokenStream {
         let support = quote!(::abide::__private::macro_support);
@@ -166,16 +190,8 @@ impl HandlerMethod {
             let answered = stream::answer(name, &self.signature.returns, &quote!(#entity::#ident(&#receiver, cx)));
             return quote!(#(#[cfg(#conditions)])* #pattern => { #answered });
         }
-        let (read, pass) = match &self.signature.argument {
-            Some(argument) => {
-                let ty = &argument.ty;
-                // A local must not take the span of `ty`, which may come from the caller of a `macro_rules`.
-                let input = quote!(input);
-                let read = quote_spanned!(ty.span()=> #support::argument::<#ty>(#name, &#input)?);
-                (quote!(let argument = #read;), quote!(, argument))
-            }
-            None => (quote!(#support::no_argument(#name, &input)?;), quote!()),
-        };
+        let read = self.read_argument();
+        let pass = self.signature.argument.is_some().then(|| quote!(, argument));
         let wait = self.signature.is_flow().then(|| quote!(.await));
         let mutable = matches!(self.signature.shape, Shape::ExclusiveTurn | Shape::ExclusiveFlow).then(|| quote!(mut));
         // A method call could resolve to a trait method, such as `Handlers::turn` or `Into::into`.
@@ -240,6 +256,11 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
     let turns = arms(&[Shape::ExclusiveTurn, Shape::ServiceTurn]);
     let reads = arms(&[Shape::SharedTurn]);
     let flows = arms(&[Shape::ExclusiveFlow, Shape::SharedFlow]);
+    let checks = named.iter().enumerate().map(|(index, (handler, _))| {
+        let (conditions, pattern, read) =
+            (&handler.conditions, number_pattern(&named[..index]), handler.read_argument());
+        quote!(#(#[cfg(#conditions)])* #pattern => { #read })
+    });
     let turn = (!turns.is_empty()).then(|| {
         quote! {
             fn turn(&mut self, handler: usize, cx: &mut #support::Turn, input: #support::Bytes) -> #support::HandlerResult {
@@ -276,6 +297,12 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
                 use #support::{WithSchema as _, WithoutSchema as _};
                 #(#requirements)*
                 ::std::vec![#(#descriptors),*]
+            }
+
+            #[allow(unused_variables, clippy::single_match, clippy::match_single_binding, clippy::match_same_arms)]
+            fn __check_argument(handler: usize, input: #support::Bytes) -> ::core::result::Result<(), #support::Failure> {
+                match handler { #(#checks)* _ => {} }
+                ::core::result::Result::Ok(())
             }
 
             #turn

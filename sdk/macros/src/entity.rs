@@ -5,6 +5,7 @@ use quote::{quote, quote_spanned};
 use syn::spanned::Spanned as _;
 use syn::{Attribute, Error, Fields, ItemStruct, LitStr, Result};
 
+use crate::names::{self, Names};
 use crate::options::{self, RunOptions, documentation};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,6 +46,8 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
     }
     let ident = &item.ident;
     let name = options.name.take().unwrap_or_else(|| LitStr::new(&ident.to_string(), ident.span()));
+    let Names { stored: name, later } = Names::new(&options.was, name)?;
+    options.run.later_names = later;
     let docs = documentation(&item.attrs);
     let docs = if docs.is_empty() {
         quote!(::core::option::Option::None)
@@ -201,6 +204,8 @@ impl Derives {
 #[derive(Default)]
 struct EntityArgs {
     name: Option<LitStr>,
+    /// The earlier names, oldest first.
+    was: Vec<LitStr>,
     bound_with: bool,
     own_default: bool,
     private: bool,
@@ -218,6 +223,9 @@ impl EntityArgs {
         let parser = syn::meta::parser(|meta| {
             if meta.path.is_ident("name") {
                 options.name = Some(meta.value()?.parse()?);
+                Ok(())
+            } else if meta.path.is_ident("was") {
+                options.was.extend(names::earlier(&meta)?);
                 Ok(())
             } else if meta.path.is_ident("version") {
                 options.version = Some(options::version(&meta)?);
@@ -259,7 +267,7 @@ impl EntityArgs {
                 };
                 let known = RunOptions::examples();
                 Err(meta.error(format!(
-                    "unknown option; the options are `name = \"…\"`, `version = 2`, `private`, {own}{known}"
+                    "unknown option; the options are `name = \"…\"`, `was = \"…\"`, `version = 2`, `private`, {own}{known}"
                 )))
             }
         });

@@ -3,14 +3,15 @@
 use proc_macro2::{Ident, TokenStream};
 use quote::quote;
 use syn::spanned::Spanned as _;
-use syn::{Error, ImplItem, ImplItemFn, ItemImpl, LitStr, PathArguments, Result, Type, parse_quote};
+use syn::{Error, ImplItem, ImplItemFn, ItemImpl, PathArguments, Result, Type, parse_quote};
 
 use crate::dispatch::{HandlerMethod, check_run, implementation};
+use crate::kept::KeptArgs;
 use crate::namesakes::Namesakes;
 use crate::{client, kept, options};
 
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
-    let version = version(options)?;
+    let kept = kept_options(options)?;
     let mut item: ItemImpl = syn::parse2(item)
         .map_err(|error| Error::new(error.span(), "`#[handlers]` belongs on an `impl Type { … }` block"))?;
     let entity = entity(&item)?;
@@ -31,8 +32,8 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
         }
     }
     // Generate the valid handlers despite errors. Otherwise the compiler would report missing handlers at every use of the type.
-    let generated = match version {
-        Some(version) => kept::expand(&entity, &version, &handlers).unwrap_or_else(|fault| {
+    let generated = match kept {
+        Some(kept) => kept::expand(&entity, &kept, &handlers).unwrap_or_else(|fault| {
             faults.add(fault);
             TokenStream::new()
         }),
@@ -66,22 +67,28 @@ fn leave_signature(method: &mut ImplItemFn) {
     method.block = parse_quote!({ ::core::unreachable!() });
 }
 
-/// Parses the version in `#[handlers(version = …)]`, which marks the block as kept code.
-fn version(options: TokenStream) -> Result<Option<LitStr>> {
-    let mut version = None;
+/// Parses the options of `#[handlers(…)]`. A version marks the block as kept code.
+fn kept_options(options: TokenStream) -> Result<Option<KeptArgs>> {
+    let (mut version, mut unversioned) = (None, None);
     let parser = syn::meta::parser(|meta| {
         if meta.path.is_ident("version") {
             version = Some(options::version(&meta)?);
             return Ok(());
         }
+        if meta.path.is_ident("unversioned") {
+            unversioned = Some(meta.path.span());
+            return Ok(());
+        }
         Err(meta.error(
-            "unknown option; use `version = 1` for code of an earlier version; handlers have \
-             options of \
-                        their own: `#[handler(…)]`",
+            "unknown option; use `version = 1` for code of an earlier version; handlers have options of \
+             their own: `#[handler(…)]`",
         ))
     });
     syn::parse::Parser::parse2(parser, options)?;
-    Ok(version)
+    if let (None, Some(span)) = (&version, unversioned) {
+        return Err(Error::new(span, "`unversioned` belongs on kept code: `#[handlers(version = 1, unversioned)]`"));
+    }
+    Ok(version.map(|version| KeptArgs { version, takes_unversioned: unversioned.is_some() }))
 }
 
 fn method(item: &mut ImplItem) -> Option<&mut ImplItemFn> {
@@ -116,8 +123,9 @@ fn distinct(
     assertions: &mut TokenStream,
 ) -> Result<Option<HandlerMethod>> {
     let Some(handler) = handler else { return Ok(None) };
-    for other in others.iter().filter(|other| other.name.value() == handler.name.value()) {
-        let message = format!("there is another handler named `{}`", handler.name.value());
+    for other in others {
+        let Some(name) = handler.shared_name(other) else { continue };
+        let message = format!("there is another handler named `{name}`");
         let error = Error::new(handler.name.span(), message);
         let conditions: Vec<_> = handler.conditions.iter().chain(&other.conditions).collect();
         if conditions.is_empty() {

@@ -8,7 +8,14 @@ use syn::{Error, LitStr, Result};
 
 use crate::dispatch::{HandlerMethod, implementation};
 
-pub(crate) fn expand(entity: &Ident, version: &LitStr, handlers: &[HandlerMethod]) -> Result<TokenStream> {
+/// The arguments of `#[handlers(version = …)]`.
+pub(crate) struct KeptArgs {
+    pub(crate) version: LitStr,
+    pub(crate) takes_unversioned: bool,
+}
+
+pub(crate) fn expand(entity: &Ident, options: &KeptArgs, handlers: &[HandlerMethod]) -> Result<TokenStream> {
+    let KeptArgs { version, takes_unversioned } = options;
     if let Some(turn) = handlers.iter().find(|handler| !handler.signature.is_flow()) {
         let message = "turns always run the current version: keep `async fn`s only";
         return Err(Error::new(turn.signature.context, message));
@@ -60,6 +67,12 @@ pub(crate) fn expand(entity: &Ident, version: &LitStr, handlers: &[HandlerMethod
         #current
         #implementation
 
-        impl #support::KeptHandlers for #kept {}
+        impl #support::KeptHandlers for #kept {
+            const TAKES_UNVERSIONED: bool = #takes_unversioned;
+
+            fn __wrap(current: ::std::boxed::Box<dyn ::core::any::Any>) -> ::core::option::Option<Self> {
+                current.downcast::<#entity>().ok().map(|current| Self(*current))
+            }
+        }
     })
 }

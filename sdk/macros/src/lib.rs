@@ -15,6 +15,7 @@ mod entity;
 mod handlers;
 mod kept;
 mod layout;
+mod names;
 mod namesakes;
 mod options;
 mod own_default;
@@ -36,6 +37,7 @@ use proc_macro::TokenStream;
 /// | option | meaning |
 /// |---|---|
 /// | `name = "…"` | the service name, by default the struct's name |
+/// | `was = "Basket"`, `was = ["Basket", "Cart"]` | the earlier names of a renamed type, with the first one first; see below |
 /// | `version = 2` | a number or string that pins flows to the code they started on; without it they continue on the current code |
 /// | `private` | only other handlers reach it; for one handler: `#[handler(private)]` |
 /// | `own_default` | do not derive `Default`; needed if your `impl` is in another module, behind `#[cfg]`, or written by a macro |
@@ -50,6 +52,10 @@ use proc_macro::TokenStream;
 /// | `require = "billing"` | the role or claim that a caller's token must have; other callers get 403 |
 /// | `concurrency = 10` | maximum concurrent attempts of flows per node; `Limit` holds for the whole cluster |
 /// | `rate = "100/s"`, `key_rate = "5/s"` | maximum request rate per node, in total and per key |
+///
+/// # When the name changes
+/// With `was`, the type answers to all of its names. Everything stays stored under the first name, so state and work in flight
+/// continue, also beside a build that knows only that name. Lists, metrics and SQL show the first name. Never remove it from `was`.
 ///
 /// # When the struct changes
 /// Stored state is read into the current struct:
@@ -112,7 +118,7 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// Your own types may be named `Turn`, `Read` or `Flow`; write the context as `abide::Turn` then. A helper that borrows such a type
 /// exactly as a handler borrows its context belongs in another `impl` block.
 ///
-/// `#[handler(…)]` sets the options of one method. `name = "…"` renames it, and `private` allows
+/// `#[handler(…)]` sets the options of one method. `name = "…"` sets its name, `was = "…"` lists earlier ones, and `private` allows
 /// calls only from other handlers. It also accepts the options of [`macro@object`], except
 /// `version`, `own_default`, `migrate`, `removed` and `state_ttl`.
 ///
@@ -120,6 +126,9 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// Flows finish on the code that they started on. Put the old `async fn`s in another `impl` block under `#[handlers(version = 1)]`, and
 /// give them their original names with `#[handler(name = "…")]`. For `Account` this generates the type `AccountV1`; pass it to `keep` when
 /// building the server. All versions share the current struct.
+///
+/// Flows that started before the type had a version run on the kept version 1, if it has their handler. To choose another version, write
+/// `#[handlers(version = "2026-11", unversioned)]`.
 #[proc_macro_attribute]
 pub fn handlers(options: TokenStream, item: TokenStream) -> TokenStream {
     handlers::expand(options.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()

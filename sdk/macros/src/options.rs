@@ -26,6 +26,8 @@ const RUN_OPTIONS: &[(&str, &str, ValueParser)] = &[
 #[derive(Default)]
 pub(crate) struct HandlerArgs {
     pub(crate) name: Option<LitStr>,
+    /// The earlier names, oldest first.
+    pub(crate) was: Vec<LitStr>,
     pub(crate) private: bool,
     pub(crate) run: RunOptions,
 }
@@ -48,6 +50,9 @@ impl HandlerArgs {
         if meta.path.is_ident("name") {
             self.name = Some(meta.value()?.parse()?);
             Ok(())
+        } else if meta.path.is_ident("was") {
+            self.was.extend(crate::names::earlier(meta)?);
+            Ok(())
         } else if meta.path.is_ident("private") {
             self.private = true;
             if meta.input.peek(syn::Token![=]) {
@@ -60,7 +65,7 @@ impl HandlerArgs {
             Ok(())
         } else {
             Err(meta.error(format!(
-                "unknown option; the options are `name = \"…\"`, `private`, {}",
+                "unknown option; the options are `name = \"…\"`, `was = \"…\"`, `private`, {}",
                 RunOptions::examples()
             )))
         }
@@ -73,6 +78,8 @@ pub(crate) struct RunOptions {
     fields: Vec<(&'static str, TokenStream)>,
     /// The span of the `concurrency` option, if present.
     pub(crate) concurrency: Option<proc_macro2::Span>,
+    /// The names after the stored one.
+    pub(crate) later_names: Vec<String>,
 }
 
 impl RunOptions {
@@ -108,20 +115,29 @@ impl RunOptions {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.fields.is_empty()
+        self.fields.is_empty() && self.later_names.is_empty()
     }
 
     /// The expression of an `abide::service::Options`.
     pub(crate) fn expression(&self) -> TokenStream {
         let support = quote!(::abide::__private::macro_support);
-        let fields = self.fields.iter().map(|(field, value)| {
-            // `Options` is public and cannot get a field, so the requirement is metadata, as for deployments.
+        // `Options` is public and cannot get a field, so the requirement and the later names are metadata.
+        let (mut fields, mut metadata) = (Vec::new(), Vec::new());
+        for (field, value) in &self.fields {
             if *field == "require" {
-                return quote!(metadata: [("abide.require".into(), #value.into())].into());
+                metadata.push(quote!(("abide.require".into(), #value.into())));
+            } else {
+                let field = proc_macro2::Ident::new(field, proc_macro2::Span::call_site());
+                fields.push(quote!(#field: ::core::option::Option::Some(#value)));
             }
-            let field = proc_macro2::Ident::new(field, proc_macro2::Span::call_site());
-            quote!(#field: ::core::option::Option::Some(#value))
-        });
+        }
+        if !self.later_names.is_empty() {
+            let names = self.later_names.join(",");
+            metadata.push(quote!(("abide.names".into(), #names.into())));
+        }
+        if !metadata.is_empty() {
+            fields.push(quote!(metadata: [#(#metadata),*].into()));
+        }
         quote!(#support::Options { #(#fields,)* ..::core::default::Default::default() })
     }
 }

@@ -63,6 +63,12 @@ pub enum ProblemKind {
     Mailbox,
     /// A handler holds keys that other invocations need. Counts keys.
     Held,
+    /// No node has the type of stored state. Counts objects.
+    StateWithoutCode,
+    /// No node has the handler of unfinished invocations. Counts invocations.
+    WorkWithoutCode,
+    /// No node has the handler of a schedule, or the code no longer declares the schedule. Counts nothing.
+    StaleSchedule,
     /// A kind of a later build.
     #[default]
     #[serde(other)]
@@ -74,12 +80,13 @@ impl ProblemKind {
     #[must_use]
     pub const fn unit(self) -> Option<&'static str> {
         match self {
-            Self::Paused | Self::Version | Self::Failing | Self::Mailbox => Some("invocation"),
+            Self::Paused | Self::Version | Self::Failing | Self::Mailbox | Self::WorkWithoutCode => Some("invocation"),
+            Self::StateWithoutCode => Some("object"),
             Self::FailureRate => Some("failure"),
             Self::Schedule => Some("failed run"),
             Self::DeadLetters => Some("dead letter"),
             Self::Held => Some("key"),
-            Self::Cluster | Self::Unknown => None,
+            Self::Cluster | Self::StaleSchedule | Self::Unknown => None,
         }
     }
 }

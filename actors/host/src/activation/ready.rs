@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::queue::{Hold, MailboxMirror, MirrorEntry};
 use super::{Activation, ActivationPhase, DueAttempt, LoadedObject};
+use crate::argument;
 use crate::env::{BoundService, Env};
 use crate::event::Fields;
 use crate::fault::AttemptFault;
@@ -343,7 +344,12 @@ impl<P: Port> Activation<P> {
         let ActivationPhase::Ready(ready) = &mut self.phase else { return false };
         let resolved = self.service.resolve(&item.work.target);
         let ended = match &resolved {
-            Ok(handler) => ready.run(&self.env, &self.service, *handler, &TurnRequest::of_work(&item.work)),
+            Ok(handler) => {
+                ready.run(&self.env, &self.service, *handler, &TurnRequest::of_work(&item.work)).and_then(|end| {
+                    argument::check_after_turn(&self.env, &self.service, *handler, &item.work, &end.outcome)
+                        .map(|()| end)
+                })
+            }
             Err(failure) => Err(AttemptFault::missing(failure.clone())),
         };
         let id = Bytes::copy_from_slice(&item.work.id.to_bytes());

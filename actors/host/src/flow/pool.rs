@@ -77,7 +77,8 @@ impl<P: Port> FlowPool<P> {
     }
 
     /// Starts an attempt, and ends an older one of the same invocation.
-    pub(crate) fn start(&mut self, start: Box<StartAttempt>) {
+    pub(crate) fn start(&mut self, mut start: Box<StartAttempt>) {
+        self.env.pin_unversioned(&mut start);
         let (id, target) = (start.work.id, &start.work.target);
         self.abort(id);
         let code = self.env.code(&target.service, &target.handler, start.version.as_deref());

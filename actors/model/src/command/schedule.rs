@@ -99,6 +99,13 @@ pub struct ScheduleDefinition {
     /// Created paused.
     #[prost(bool, tag = "12")]
     pub paused: bool,
+    /// Whether a program declares the schedule in its code. Never set before [`LEVEL_13`](crate::codec::LEVEL_13).
+    #[prost(bool, tag = "13")]
+    pub declared: bool,
+    /// Whether some build could decode `input`. The runs then have [`super::Target::waits_for_code`]. Never set before
+    /// [`LEVEL_13`](crate::codec::LEVEL_13).
+    #[prost(bool, tag = "14")]
+    pub input_was_readable: bool,
 }
 
 /// The policy for runs that could not start on time. A run is missed when its time is more than [`crate::limits::SCHEDULE_LATE_MS`]

@@ -71,6 +71,7 @@ fn golden_bytes_of_orders() {
         first_due: 1,
         create_only: true,
         paused: true,
+        ..ScheduleDefinition::default()
     };
     let mut put = vec![0x12, 36, 0x0a, 1, b'n', 0x12, 1, b's', 0x1a, 1, b'S', 0x22, 1, b'h', 0x2a, 1, b'k'];
     put.extend([0x32, 1, b'i', 0x3a, 6, 0x0a, 1, b'a', 0x12, 1, b'b', 64, 2, 72, 2, 80, 1, 88, 1, 96, 1]);

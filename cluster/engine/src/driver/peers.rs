@@ -182,6 +182,7 @@ impl Peers {
             certificates: self.cluster.certificates().clone(),
             features: abide_model::codec::features(),
             watched: self.cluster.watched().partitions(),
+            names: self.cluster.own_names().hashes(),
             backup: Some(self.cluster.backup().clone()),
         };
         for node in self.cluster.contacts() {

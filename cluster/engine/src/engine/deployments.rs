@@ -262,7 +262,7 @@ impl Engine {
 
     /// Returns whether `name` is a native service.
     fn is_bound(&self, name: &str) -> bool {
-        self.0.registry.bound().any(|bound| bound.descriptor().name == name)
+        self.0.registry.bound().any(|bound| bound.descriptor().names().any(|known| known == name))
     }
 
     async fn order_meta(&self, action: MetaAction) -> Result<(), EngineError> {

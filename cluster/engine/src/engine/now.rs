@@ -2,6 +2,7 @@
 
 mod failures;
 mod held;
+mod stranded;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -54,8 +55,8 @@ impl Engine {
         mailboxes.sort_by_key(|mailbox| Reverse(mailbox.queued));
         now.mailboxes = truncated(&mut now, mailboxes, QUEUES_MAX);
         now.problems.extend(now.mailboxes.iter().map(mailbox_row));
-        for mut rows in [failures::rates(&activity, now.at), failures::letters(letters), failures::schedules(schedules)]
-        {
+        let failed = [failures::rates(&activity, now.at), failures::letters(letters), failures::schedules(schedules)];
+        for mut rows in failed.into_iter().chain(self.stranded(&tally.handlers()).await) {
             rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
             let rows = truncated(&mut now, rows, ROWS_MAX);
             now.problems.extend(rows);

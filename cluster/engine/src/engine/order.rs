@@ -72,6 +72,14 @@ impl Order {
         }
     }
 
+    /// Returns the choice of code, if the order has one.
+    pub(super) fn deployment_mut(&mut self) -> Option<&mut Deployment> {
+        match self {
+            Self::Resume { deployment } | Self::Restart { deployment, .. } => Some(deployment),
+            _ => None,
+        }
+    }
+
     pub(super) fn named_version(&self) -> Option<&str> {
         match self {
             Self::Resume { deployment: Deployment::Version(version) }

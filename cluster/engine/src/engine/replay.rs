@@ -6,6 +6,7 @@ use std::sync::Arc;
 use abide_api::{RecordedEntry, Recording};
 use abide_model::command::Access;
 use abide_model::id::{InvocationId, Millis};
+use abide_model::protocol::Code;
 use abide_model::table::JournalRow;
 use abide_sdk::Registry;
 use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Weight};
@@ -25,7 +26,13 @@ pub(crate) fn code(registry: &Registry, recording: &Recording) -> Result<Arc<dyn
         Some(version) => registry
             .version(&recording.service, version)
             .ok_or_else(|| format!("there is no code of version `{version}`: keep it, or leave the version as it was")),
-        None => registry.get(&recording.service).ok_or_else(|| "the service is not bound".to_owned()),
+        None => {
+            let is_command =
+                |entry: &RecordedEntry| u16::try_from(entry.code).is_ok_and(|code| Code(code).is_command());
+            let has_begun = recording.journal.iter().skip(1).any(is_command);
+            let kept = registry.unversioned(&recording.service, &recording.handler).filter(|_| has_begun);
+            kept.or_else(|| registry.get(&recording.service)).ok_or_else(|| "the service is not bound".to_owned())
+        }
     }
 }
 

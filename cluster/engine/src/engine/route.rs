@@ -268,6 +268,10 @@ impl Engine {
                             continue;
                         }
                         Ok(_) => Err(Refusal::OutcomeUnknown),
+                        // This node has admitted the call, so the leader runs other code.
+                        Err(Refusal::NotFound) if let Some(Target { service, handler, .. }) = &invoke.target => {
+                            Err(Refusal::code_elsewhere(&format!("{service}/{handler}")))
+                        }
                         Err(refusal) => Err(refusal),
                     }
                 }

@@ -1,10 +1,14 @@
 //! Creates, inspects, pauses, runs, changes and deletes schedules.
 
+mod marks;
+
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use abide_host::Refusal;
-use abide_model::command::{Body, Receipt, ScheduleAction, ScheduleEdit, ScheduleNext, ScheduleOrder};
+use abide_model::command::{
+    Body, Receipt, ScheduleAction, ScheduleDefinition, ScheduleEdit, ScheduleNext, ScheduleOrder,
+};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId, ScheduleId};
 use abide_model::table::{ScheduleRow, Schedules, Table as _};
@@ -57,15 +61,25 @@ impl Engine {
     pub async fn schedules_write(
         &self,
         name: &str,
-        write: ScheduleWrite,
+        mut write: ScheduleWrite,
         version: Option<&str>,
     ) -> Result<(), EngineError> {
+        if let ScheduleWrite::Put { schedule, .. } = &mut write {
+            self.use_stored_names(&mut schedule.service, &mut schedule.handler);
+        }
         let paused = write.paused();
         for tries in 1..=EDIT_TRIES {
             let stored = self.schedule_row(name).await?;
             let now = clock::wall();
-            let Some(definition) = write.plan(name, version, stored.as_ref(), now)? else { return Ok(()) };
-            self.runner().run(&definition, now, now)?;
+            let definition = match write.plan(name, version, stored.as_ref(), now)? {
+                Some(mut definition) => {
+                    self.use_stored_names(&mut definition.service, &mut definition.handler);
+                    self.runner().run(&definition, now, now)?;
+                    Some(self.marked(definition, stored.as_ref()))
+                }
+                None => stored.as_ref().and_then(|row| self.remarked(row)),
+            };
+            let Some(definition) = definition else { return Ok(()) };
             let edit = ScheduleEdit { expected: stored.as_ref().map(ScheduleRow::version), paused };
             match self.order_schedule_if(name, ScheduleAction::Put(definition), Some(edit), None).await {
                 Ok(_) => break,
@@ -93,13 +107,15 @@ impl Engine {
         self.inspect(partition, move |view| view.get::<Schedules>(&id)).await
     }
 
-    /// Stores a schedule that a program declares at startup. An identical schedule is left untouched, so it keeps its
-    /// missed runs.
+    /// Stores a schedule that a program declares at startup. An identical schedule keeps its missed runs. A stored schedule whose
+    /// target the program has removed stays as it is, and is reported as a problem.
     ///
     /// # Errors
     /// As [`Engine::schedules_put`].
-    pub async fn schedules_declare(&self, schedule: Schedule) -> Result<Declared, EngineError> {
-        let known = match self.schedules_describe(&schedule.name).await {
+    pub async fn schedules_declare(&self, mut schedule: Schedule) -> Result<Declared, EngineError> {
+        self.note_declaration(&schedule.name);
+        self.use_stored_names(&mut schedule.service, &mut schedule.handler);
+        let known: Option<ScheduleDefinition> = match self.schedules_describe(&schedule.name).await {
             Ok(known) => Some(known.definition().into()),
             Err(EngineError::UnknownSchedule { .. }) => None,
             Err(error) => return Err(error),
@@ -108,6 +124,12 @@ impl Engine {
         if let Some(known) = &known
             && schedule.describes(known, now)?
         {
+            self.mark_schedule(&schedule.name).await?;
+            return Ok(Declared::Unchanged);
+        }
+        let has_stored_target =
+            known.as_ref().is_some_and(|known| known.service == schedule.service && known.handler == schedule.handler);
+        if has_stored_target && self.registry().handler(&schedule.service, &schedule.handler).is_err() {
             return Ok(Declared::Unchanged);
         }
         // A program declares its schedules at every start, so a past time is not an error.
@@ -116,6 +138,17 @@ impl Engine {
         }
         self.schedules_put(schedule, false).await?;
         Ok(if known.is_none() { Declared::Created } else { Declared::Replaced })
+    }
+
+    /// Updates the marks of a stored schedule, and nothing else. A concurrent edit sets them itself.
+    async fn mark_schedule(&self, name: &str) -> Result<(), EngineError> {
+        let Some(row) = self.schedule_row(name).await? else { return Ok(()) };
+        let Some(definition) = self.remarked(&row) else { return Ok(()) };
+        let edit = ScheduleEdit { expected: Some(row.version()), paused: None };
+        match self.order_schedule_if(name, ScheduleAction::Put(definition), Some(edit), None).await {
+            Err(EngineError::Refused(Refusal::Invalid(_))) => Ok(()),
+            result => result.map(drop),
+        }
     }
 
     /// Like [`Engine::schedules_declare`], for a starting node. Retries for at least a minute until the schedule's partition has
@@ -181,9 +214,10 @@ impl Engine {
 
     /// Like [`Engine::schedules_trigger`], but a repeated key returns the id of the first run.
     pub async fn schedules_trigger_once(&self, name: &str, key: Option<OrderKey>) -> Result<InvocationId, EngineError> {
-        let known = self.schedules_describe(name).await?.definition();
+        let known = self.schedule_row(name).await?.and_then(|row| row.definition);
+        let known = known.ok_or_else(|| EngineError::UnknownSchedule { name: name.to_owned() })?;
         let now = clock::wall();
-        let (id, invoke) = self.runner().run(&known.into(), now, now)?;
+        let (id, invoke) = self.runner().run(&known, now, now)?;
         let receipt = key.map(|key| key.receipt(id));
         let id = self.order_schedule_if(name, ScheduleAction::Trigger(invoke), None, receipt).await?.unwrap_or(id);
         self.until_known(id).await;

@@ -43,6 +43,8 @@ impl Schedule {
             first_due: 0,
             create_only: false,
             paused: self.paused,
+            declared: false,
+            input_was_readable: false,
         };
         check_length("time", definition.spec.len(), limits::SCHEDULE_SPEC_BYTES_MAX)?;
         Ok((spec, definition))
@@ -51,8 +53,8 @@ impl Schedule {
     /// Returns whether this schedule is equivalent to `known`. A period without a start matches any start.
     pub(crate) fn describes(&self, known: &ScheduleDefinition, now: Millis) -> Result<bool, EngineError> {
         let (_, own) = self.continuing(known, now)?.definition(now)?;
-        let ScheduleDefinition { first_due, create_only, paused, .. } = *known;
-        Ok(ScheduleDefinition { first_due, create_only, paused, ..own } == *known)
+        let ScheduleDefinition { first_due, create_only, paused, declared, input_was_readable, .. } = *known;
+        Ok(ScheduleDefinition { first_due, create_only, paused, declared, input_was_readable, ..own } == *known)
     }
 
     /// Returns this schedule with the start of `known`, if it has the same period and no start of its own.

@@ -2,6 +2,7 @@
 
 use abide_api::Time;
 use abide_host::admission::{HandlerRequest, admit};
+use abide_host::argument;
 use abide_host::trace::Tracer;
 use abide_model::command::{
     Access, Body, Command, Invoke, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleOrder,
@@ -68,7 +69,10 @@ impl Runner {
         let options = descriptor.options_of(index);
         let admitted = admit(&*executable, index, &options, request, self.retention, now, random::u128);
         let (id, invoke) = admitted.map_err(|error| EngineError::Invalid { reason: error.to_string() })?;
-        let invoke = Invoke { schedule: name.clone(), ..invoke };
+        let mut invoke = Invoke { schedule: name.clone(), ..invoke };
+        if definition.input_was_readable {
+            argument::wait_for_code(&mut invoke);
+        }
         Ok((id, invoke))
     }
 

@@ -160,6 +160,7 @@ impl From<ScheduleSettings> for ScheduleDefinition {
             first_due: settings.first_due,
             create_only: settings.create_only,
             paused: settings.paused,
+            ..Self::default()
         }
     }
 }

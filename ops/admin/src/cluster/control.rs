@@ -13,6 +13,10 @@ use abide_model::id::{NodeId, PartitionId};
 pub(crate) trait ClusterControl: Clone + Send + Sync + 'static {
     /// Returns this node's view of the cluster.
     fn cluster(&self) -> &Cluster;
+    /// Returns the name under which a service is stored.
+    fn stored_name<'a>(&'a self, service: &'a str) -> &'a str {
+        service
+    }
     /// Sends an order to the meta group.
     fn order(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send;
     /// Sends a group change to a leader. The message may be lost.
@@ -28,6 +32,10 @@ pub(crate) struct NodeControl {
 impl ClusterControl for NodeControl {
     fn cluster(&self) -> &Cluster {
         self.engine.cluster()
+    }
+
+    fn stored_name<'a>(&'a self, service: &'a str) -> &'a str {
+        self.engine.registry().stored_name(service)
     }
 
     fn order(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send {

@@ -29,11 +29,11 @@ async fn list<H: ClusterControl>(State(control): State<H>) -> Response {
 }
 
 async fn one<H: ClusterControl>(State(control): State<H>, path: QuotaPath) -> Result<Response, AdminError> {
-    Ok(answer::json(&find(&control, subject(&path)?)?))
+    Ok(answer::json(&find(&control, subject(&control, &path)?)?))
 }
 
 async fn set<H: ClusterControl>(State(control): State<H>, path: QuotaPath, body: Body) -> Result<Response, AdminError> {
-    let subject = subject(&path)?;
+    let subject = subject(&control, &path)?;
     let limits = limits(orders::body(body).await?)?;
     if control.cluster().wanted().cluster.features < u32::from(LEVEL_11) {
         return Err(AdminError::conflict("quotas can be set once all nodes are upgraded"));
@@ -46,7 +46,7 @@ async fn set<H: ClusterControl>(State(control): State<H>, path: QuotaPath, body:
 }
 
 async fn remove<H: ClusterControl>(State(control): State<H>, path: QuotaPath) -> Result<Response, AdminError> {
-    let subject = subject(&path)?;
+    let subject = subject(&control, &path)?;
     let quota = find(&control, subject)?;
     store(&control, subject, None).await?;
     Ok(answer::json(&quota))
@@ -70,8 +70,13 @@ fn find(control: &impl ClusterControl, subject: QuotaSubject<'_>) -> Result<Quot
         .ok_or_else(|| AdminError::not_found(format!("there is no quota `{subject}`")))
 }
 
-fn subject(Path((kind, name)): &QuotaPath) -> Result<QuotaSubject<'_>, AdminError> {
-    QuotaSubject::new(&kind.to_ascii_lowercase(), name.trim()).ok_or_else(|| {
+fn subject<'a>(
+    control: &'a impl ClusterControl,
+    Path((kind, name)): &'a QuotaPath,
+) -> Result<QuotaSubject<'a>, AdminError> {
+    let kind = kind.to_ascii_lowercase();
+    let name = if kind == "service" { control.stored_name(name.trim()) } else { name.trim() };
+    QuotaSubject::new(&kind, name).ok_or_else(|| {
         AdminError::invalid(format!(
             "a quota is named `token/NAME` or `service/NAME`; the name has 1 to {NAME_BYTES_MAX} bytes and no control characters"
         ))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use abide_api::Identity;
 use abide_engine::request::permission::{self, NotPermitted, Requirement};
+use abide_host::port::Refusal;
 use abide_model::id::InvocationId;
 use abide_model::quota::QuotaSubject;
 use http::request::Parts;
@@ -61,12 +62,19 @@ impl IngressCaller {
         of: &ResultTarget<'_>,
         directory: &'a HandlerDirectory,
     ) -> Result<(InvocationId, Option<&'a PublicHandler>), IngressError> {
-        match of {
+        let mut of = of.clone();
+        match &mut of {
             ResultTarget::Id(_) => {}
-            ResultTarget::Idempotent { service, key, .. } => self.check_target(service, key.as_deref())?,
-            ResultTarget::Workflow { name, key } => self.check_target(name, Some(key))?,
+            ResultTarget::Idempotent { service, key, handler, .. } => {
+                directory.use_stored_names(service, Some(handler));
+                self.check_target(service, key.as_deref())?;
+            }
+            ResultTarget::Workflow { name, key } => {
+                directory.use_stored_names(name, None);
+                self.check_target(name, Some(key))?;
+            }
         }
-        let (id, handler) = target::resolve(of, directory)?;
+        let (id, handler) = target::resolve(&of, directory)?;
         self.check_requirement(handler.and_then(|handler| handler.requirement.as_ref()))?;
         Ok((id, handler))
     }
@@ -85,7 +93,7 @@ impl IngressState {
             let verified = self.authenticator.authenticate(abide_access::bearer(&head.headers)).await;
             if let Some(identity) = verified.map_err(IngressError::Denied)? {
                 permission::check_role(&identity)?;
-                return Ok(IngressCaller::Verified(identity));
+                return Ok(self.verified(identity));
             }
         }
         let is_local = self.is_loopback && head.extensions.get::<RemoteClient>().is_none();
@@ -97,7 +105,18 @@ impl IngressState {
         let verified = self.authenticator.authenticate_for_diagnosis(abide_access::bearer(&head.headers)).await;
         let Some(identity) = verified.ok()? else { return Some(IngressCaller::Anonymous) };
         permission::check_role(&identity).ok()?;
-        Some(IngressCaller::Verified(identity))
+        Some(self.verified(identity))
+    }
+
+    /// Gives an identity the stored names of its services, so that it covers a renamed service under each of its names.
+    fn verified(&self, mut identity: Arc<Identity>) -> IngressCaller {
+        let registry = self.engine.registry();
+        if identity.services.iter().any(|name| registry.stored_name(name) != name) {
+            for name in &mut Arc::make_mut(&mut identity).services {
+                *name = registry.stored_name(name).to_owned();
+            }
+        }
+        IngressCaller::Verified(identity)
     }
 
     /// Counts a request towards the rate of the caller's token.
@@ -127,7 +146,13 @@ impl IngressState {
         id: InvocationId,
     ) -> Result<Option<&'a PublicHandler>, IngressError> {
         let Some(target) = self.engine.target(id).await? else { return Ok(None) };
-        let Some(handler) = directory.handler(&target) else { return Ok(None) };
+        let Some(handler) = directory.handler(&target) else {
+            // The handler may be private on the other nodes, so the refusal names only the id.
+            let is_permitted = caller.check_target(&target.service, target.key.as_deref()).is_ok();
+            let elsewhere = self.engine.code_elsewhere(&target.service, Some(&target.handler)).filter(|_| is_permitted);
+            return elsewhere
+                .map_or(Ok(None), |_| Err(IngressError::Engine(Refusal::code_elsewhere(&id.to_string()).into())));
+        };
         caller.check_target(&target.service, target.key.as_deref())?;
         caller.check_requirement(handler.requirement.as_ref())?;
         Ok(Some(handler))

@@ -3,6 +3,7 @@
 //! For private handlers the directory keeps only the names, to explain refused calls. All other lookups treat these handlers and their
 //! invocations as nonexistent, so call sites need no check of their own.
 
+use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Once, PoisonError, RwLock};
 
@@ -20,7 +21,12 @@ use abide_engine::metrics::{HandlerMetrics, UNKNOWN};
 use abide_engine::request::permission::Requirement;
 
 pub(super) struct HandlerDirectory {
+    /// By their stored names.
     services: HashMap<String, ServiceEntry>,
+    /// The stored names of renamed services, by their later names.
+    stored_names: HashMap<String, String>,
+    /// Whether any service or handler is renamed.
+    has_renames: bool,
     /// The sorted names of the services that have a public handler.
     pub(super) public_services: Vec<String>,
     /// Whether any handler, even a private one, requires a role or claim.
@@ -75,6 +81,8 @@ pub(super) struct ServiceEntry {
     /// Public handlers only.
     handlers: HashMap<String, PublicHandler>,
     private: HashSet<String>,
+    /// The stored names of renamed handlers, by their later names.
+    stored_names: HashMap<String, String>,
     has_requirements: bool,
 }
 
@@ -127,13 +135,20 @@ const PLATFORM: &str = "restate";
 
 impl HandlerDirectory {
     pub(super) fn new<'a>(services: impl Iterator<Item = &'a ServiceDescriptor>, activity: &Activity) -> Self {
-        let services: HashMap<_, _> =
-            services.map(|descriptor| (descriptor.name.clone(), ServiceEntry::new(descriptor, activity))).collect();
+        let descriptors: Vec<_> = services.collect();
+        let stored_names: HashMap<_, _> =
+            descriptors.iter().flat_map(|service| renames(&service.name, service.names())).collect();
+        let services: HashMap<_, _> = descriptors
+            .iter()
+            .map(|descriptor| (descriptor.name.clone(), ServiceEntry::new(descriptor, activity)))
+            .collect();
         let public = services.iter().filter(|(_, service)| !service.handlers.is_empty());
         let mut public_services: Vec<_> = public.map(|(name, _)| name.clone()).collect();
         public_services.sort();
         Self {
             has_requirements: services.values().any(|service| service.has_requirements),
+            has_renames: !stored_names.is_empty() || services.values().any(|service| !service.stored_names.is_empty()),
+            stored_names,
             services,
             public_services,
             unknown: HandlerMetrics::new(UNKNOWN, UNKNOWN),
@@ -150,9 +165,27 @@ impl HandlerDirectory {
         self.services.get(service).filter(|found| !found.handlers.is_empty())
     }
 
-    /// Returns the kind of a service, even a private one.
+    /// Returns the kind of a service under any of its names, even of a private one.
     pub(super) fn kind(&self, service: &str) -> Option<Kind> {
-        self.services.get(service).map(|found| found.kind)
+        let found = self.services.get(service).or_else(|| self.services.get(self.stored_names.get(service)?));
+        found.map(|found| found.kind)
+    }
+
+    /// Replaces later names with the stored ones, which the other methods expect.
+    pub(super) fn use_stored_names(&self, service: &mut Cow<'_, str>, handler: Option<&mut Cow<'_, str>>) {
+        if !self.has_renames {
+            return;
+        }
+        if !self.services.contains_key(service.as_ref())
+            && let Some(stored) = self.stored_names.get(service.as_ref())
+        {
+            *service = Cow::Owned(stored.clone());
+        }
+        if let Some((found, handler)) = self.services.get(service.as_ref()).zip(handler)
+            && let Some(stored) = found.stored_names.get(handler.as_ref())
+        {
+            *handler = Cow::Owned(stored.clone());
+        }
     }
 
     pub(super) fn is_private(&self, service: &str, handler: &str) -> bool {
@@ -195,6 +228,11 @@ impl ServiceEntry {
             kind: descriptor.kind,
             handlers,
             has_requirements,
+            stored_names: descriptor
+                .handlers
+                .iter()
+                .flat_map(|handler| renames(&handler.name, handler.names()))
+                .collect(),
             private: private.map(|handler| handler.name.clone()).collect(),
         }
     }
@@ -207,6 +245,11 @@ impl ServiceEntry {
     pub(super) fn handler(&self, name: &str) -> Option<&PublicHandler> {
         self.handlers.get(name)
     }
+}
+
+/// Pairs each later name among `names` with the stored one.
+fn renames<'a>(stored: &'a str, names: impl Iterator<Item = &'a str>) -> impl Iterator<Item = (String, String)> {
+    names.filter(move |name| *name != stored).map(move |name| (name.to_owned(), stored.to_owned()))
 }
 
 fn media(payload: &Payload) -> Option<&Media> {

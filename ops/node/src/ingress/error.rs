@@ -12,6 +12,7 @@ use crate::origin::OriginError;
 use crate::upload::UploadError;
 use abide_engine::cluster::QuotaExceeded;
 use abide_engine::delay::whole_seconds;
+use abide_engine::engine::Engine;
 use abide_engine::health::Phase;
 use abide_engine::metrics::Rejection;
 use abide_engine::request::EngineError;
@@ -137,6 +138,16 @@ pub(super) struct ErrorClass {
 }
 
 impl IngressError {
+    /// Turns the error for an unknown name into one that clients retry, if another node has that name.
+    pub(super) fn during_deploy(self, engine: &Engine) -> Self {
+        let refusal = match &self {
+            Self::UnknownService(service) => engine.code_elsewhere(service, None),
+            Self::UnknownHandler { service, handler } => engine.code_elsewhere(service, Some(handler)),
+            _ => None,
+        };
+        refusal.map_or(self, |refusal| Self::Engine(refusal.into()))
+    }
+
     pub(super) fn class(&self) -> ErrorClass {
         let class = |status: u16, code| ErrorClass {
             status: StatusCode::from_u16(status).expect("the statuses below are valid"),
@@ -250,7 +261,7 @@ fn of_refusal(refusal: &Refusal) -> ErrorClass {
         Refusal::ShuttingDown | Refusal::NotLeader => (StatusCode::SERVICE_UNAVAILABLE, true),
         Refusal::OutcomeUnknown | Refusal::Interrupted => (StatusCode::GATEWAY_TIMEOUT, false),
         Refusal::NotFound => (StatusCode::NOT_FOUND, false),
-        Refusal::Invalid(failure) => (super::answer::status_of(failure.code), false),
+        Refusal::Invalid(failure) => (super::answer::status_of(failure.code), refusal.is_code_elsewhere()),
     };
     let code = match refusal {
         Refusal::Invalid(failure) => of_failure(failure.code).unwrap_or_else(|| refusal.code()),

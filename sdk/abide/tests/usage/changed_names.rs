@@ -1,1 +1,6 @@
-//! Renamed and removed types and handlers, and kept versions.
+//! Releases that change names, arguments and versions, or that add and remove types.
+
+mod arguments;
+mod nodes;
+mod renames;
+mod versions;

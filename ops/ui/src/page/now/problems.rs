@@ -38,10 +38,10 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
     let kind = match problem.kind {
         ProblemKind::Cluster => "Cluster",
         ProblemKind::Paused => "Paused",
-        ProblemKind::Version => "No code",
+        ProblemKind::Version | ProblemKind::StateWithoutCode | ProblemKind::WorkWithoutCode => "No code",
         ProblemKind::FailureRate => "Error rate",
         ProblemKind::Failing => "Failing",
-        ProblemKind::Schedule => "Schedule",
+        ProblemKind::Schedule | ProblemKind::StaleSchedule => "Schedule",
         ProblemKind::DeadLetters => "Dead letters",
         ProblemKind::Mailbox => "Long queue",
         ProblemKind::Held => "Blocked",
@@ -80,7 +80,7 @@ fn explanation(problem: &ProblemRow) -> Markup {
             @if problem.count > 1 { small { "1 of " (text::number(problem.count)) " holders" } }
         },
         (Some(why), Some(_)) if problem.kind != ProblemKind::Mailbox => cause::summary(why),
-        _ if problem.kind == ProblemKind::Cluster => html! {
+        _ if has_advice(problem.kind) => html! {
             (text::sentence(&problem.cause))
             @if let Some(advice) = problem.action.as_ref().filter(|_| problem.severity < Severity::Note) { small { (text::prose(advice)) } }
         },
@@ -88,10 +88,17 @@ fn explanation(problem: &ProblemRow) -> Markup {
     }
 }
 
+/// Returns whether the action of a problem is prose instead of a command.
+fn has_advice(kind: ProblemKind) -> bool {
+    use ProblemKind::{Cluster, StaleSchedule, StateWithoutCode, WorkWithoutCode};
+    matches!(kind, Cluster | StateWithoutCode | WorkWithoutCode | StaleSchedule)
+}
+
 fn destination(problem: &ProblemRow) -> Address {
     match (problem.kind, example(problem)) {
         (ProblemKind::Cluster, _) => Address::new("/ui/cluster"),
-        (ProblemKind::Schedule, _) => Address::schedule(&problem.name),
+        (ProblemKind::Schedule | ProblemKind::StaleSchedule, _) => Address::schedule(&problem.name),
+        (ProblemKind::StateWithoutCode, _) => Address::new("/ui/services"),
         (ProblemKind::DeadLetters, _) => {
             Address::new("/ui/deadletters").with("service", problem.service.as_deref().unwrap_or_default())
         }

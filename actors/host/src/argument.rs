@@ -1,0 +1,73 @@
+//! Lets accepted messages wait while the code cannot decode their argument.
+//!
+//! A message that fails becomes a dead letter, although its sender has committed the other half of the work. So a message that was
+//! readable when it was accepted ([`Target::waits_for_code`]) waits like one for a missing handler. Any other bad argument fails, so
+//! that it cannot block a key.
+
+use abide_model::command::{Invoke, Outcome, OutcomeKind, Target};
+use abide_model::effect::Work;
+use abide_model::protocol::Failure;
+use abide_sdk::service::Executable;
+use bytes::Bytes;
+
+use crate::env::{BoundService, Env};
+use crate::fault::AttemptFault;
+use crate::guard::catch;
+use crate::port::Port;
+
+/// The code of the failure for an argument that does not decode.
+const BAD_ARGUMENT: u32 = 400;
+/// Minimum time between two warnings of a thread about the turns of one service, in ms.
+const WARNING_INTERVAL_MS: u64 = 60_000;
+
+/// Returns whether the handler at index `handler` is native and can decode `input`.
+#[must_use]
+pub fn is_readable(service: &dyn Executable, handler: usize, input: &Bytes) -> bool {
+    service.remote().is_none() && catch(|| service.check_argument(handler, input)) == Ok(Ok(()))
+}
+
+/// Sets [`Target::waits_for_code`]. The feature level 13 must be in force.
+pub fn wait_for_code(invoke: &mut Invoke) {
+    if let Some(target) = &mut invoke.target {
+        target.waits_for_code = true;
+    }
+}
+
+/// Fails if an invocation must wait because the handler at index `handler` cannot decode its argument.
+pub(crate) fn check(
+    service: &BoundService,
+    handler: usize,
+    target: &Target,
+    input: &Bytes,
+) -> Result<(), AttemptFault> {
+    if !target.waits_for_code {
+        return Ok(());
+    }
+    // A panic repeats in the attempt, which reports it.
+    match catch(|| service.executable.check_argument(handler, input)) {
+        Ok(Err(failure)) => Err(AttemptFault::unreadable(&failure)),
+        Ok(Ok(())) | Err(_) => Ok(()),
+    }
+}
+
+/// Like [`check`], for a turn that has ended with `outcome`. Only a failed turn decodes its argument a second time.
+pub(crate) fn check_after_turn<P: Port>(
+    env: &Env<P>,
+    service: &BoundService,
+    handler: usize,
+    work: &Work,
+    outcome: &Outcome,
+) -> Result<(), AttemptFault> {
+    if !matches!(outcome.kind, Some(OutcomeKind::Failure(Failure { code: BAD_ARGUMENT, .. }))) {
+        return Ok(());
+    }
+    check(service, handler, &work.target, &work.input).inspect_err(|fault| {
+        let now = env.now();
+        if now >= service.next_warning.get() {
+            service.next_warning.set(now.plus(WARNING_INTERVAL_MS));
+            let (id, target) = (work.id, format_args!("{}/{}", work.target.service, work.target.handler));
+            let failure = fault.failure.message.as_str();
+            tracing::warn!(%target, failure, "a message waits for other code; `abide invocations describe {id}` shows more");
+        }
+    })
+}

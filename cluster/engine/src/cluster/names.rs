@@ -1,0 +1,117 @@
+//! The names that the programs of the nodes define. During a deploy, the nodes run different programs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use abide_model::id::PartitionKey;
+use abide_sdk::Registry;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
+
+use super::Cluster;
+use super::wire::NodeStatus;
+
+/// A name that a program defines.
+#[derive(Clone, Copy, Debug)]
+pub enum CodeName<'a> {
+    Service(&'a str),
+    /// A handler of the current version or of a kept one.
+    Handler {
+        service: &'a str,
+        handler: &'a str,
+    },
+    /// A declared schedule.
+    Schedule(&'a str),
+}
+
+impl CodeName<'_> {
+    /// Returns the number that stands for the name in status reports, which are frequent and must stay small.
+    fn hash(self) -> u64 {
+        let text = match self {
+            Self::Service(service) => format!("service\0{service}"),
+            Self::Handler { service, handler } => format!("handler\0{service}\0{handler}"),
+            Self::Schedule(name) => format!("schedule\0{name}"),
+        };
+        PartitionKey::of(&text).0
+    }
+}
+
+/// The names that this node's program defines.
+#[derive(Default)]
+pub(crate) struct OwnNames {
+    hashes: Mutex<BTreeSet<u64>>,
+    /// The declared schedules that were stored before the feature level allowed their marks.
+    pub(crate) unmarked_schedules: Mutex<BTreeSet<String>>,
+}
+
+impl OwnNames {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.hashes.lock()
+    }
+
+    pub(crate) fn add(&self, name: CodeName<'_>) {
+        self.lock().insert(name.hash());
+    }
+
+    /// Adds all names of the bound services and their handlers.
+    pub(crate) fn add_bound(&self, registry: &Registry) {
+        for code in registry.bound().chain(registry.bound_kept()) {
+            let descriptor = code.descriptor();
+            for service in descriptor.names() {
+                self.add(CodeName::Service(service));
+                for handler in descriptor.handlers.iter().flat_map(|handler| handler.names()) {
+                    self.add(CodeName::Handler { service, handler });
+                }
+            }
+        }
+    }
+
+    pub(crate) fn contains(&self, name: CodeName<'_>) -> bool {
+        self.lock().contains(&name.hash())
+    }
+
+    /// Returns the hashes in ascending order.
+    pub(crate) fn hashes(&self) -> Vec<u64> {
+        self.lock().iter().copied().collect()
+    }
+}
+
+/// The programs of the other running nodes, at one moment.
+pub(crate) struct PeerPrograms(Vec<Arc<NodeStatus>>);
+
+impl PeerPrograms {
+    /// Returns whether a node reports `name`.
+    pub(crate) fn define(&self, name: CodeName<'_>) -> bool {
+        let hash = name.hash();
+        self.0.iter().any(|status| status.names.binary_search(&hash).is_ok())
+            || matches!(name, CodeName::Service(service) if self.services().any(|known| known == service))
+    }
+
+    /// Like [`PeerPrograms::define`] for a handler, but also counts the older builds that report only their services.
+    pub(crate) fn may_run(&self, service: &str, handler: &str) -> bool {
+        let mut older = self.0.iter().filter(|status| status.names.is_empty()).flat_map(|status| &status.code);
+        self.define(CodeName::Handler { service, handler }) || older.any(|code| code.service == service)
+    }
+
+    /// Returns the stored names of the bound services, with repetitions.
+    pub(crate) fn services(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().flat_map(|status| &status.code).map(|code| code.service.as_str())
+    }
+}
+
+impl Cluster {
+    pub(crate) fn own_names(&self) -> &OwnNames {
+        &self.0.names
+    }
+
+    pub(crate) fn peer_programs(&self) -> PeerPrograms {
+        let now = Instant::now();
+        let peers = self.statuses().into_iter().filter(|(node, report)| *node != self.node() && report.is_alive(now));
+        PeerPrograms(peers.map(|(_, report)| report.status).collect())
+    }
+
+    /// Returns whether another running node defines `name`, and this node does not.
+    pub fn is_only_elsewhere(&self, name: CodeName<'_>) -> bool {
+        !self.own_names().contains(name) && self.peer_programs().define(name)
+    }
+}

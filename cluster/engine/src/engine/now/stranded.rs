@@ -1,0 +1,247 @@
+//! Reports stored state, invocations and schedules that the code of the running nodes does not cover.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use abide_api::input::quote;
+use abide_api::{HandlerNow, ProblemKind, ProblemRow, Severity};
+use abide_inspect::{self as inspect, StoredObjects};
+use abide_model::command::ScheduleDefinition;
+use abide_model::id::PartitionId;
+use abide_model::view::RowKey;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::{ROWS_MAX, command, quoted};
+use crate::cluster::{CodeName, PeerPrograms};
+use crate::engine::{EDIT, Engine};
+use crate::shutdown::Stop;
+
+/// Time after the start at which a node first logs these problems. By then it has declared its schedules and knows the other nodes.
+const FIRST_CHECK_DELAY: Duration = Duration::from_secs(3);
+/// Time between two searches for problems to log.
+const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// Time until a search is repeated because some partitions did not respond.
+const RETRY_DELAY: Duration = Duration::from_secs(15);
+
+/// The code of all running nodes, at one moment.
+struct RunningCode {
+    engine: Engine,
+    peers: PeerPrograms,
+    /// The stored names of the types with state.
+    keyed: BTreeSet<String>,
+}
+
+impl RunningCode {
+    fn new(engine: &Engine) -> Self {
+        let (registry, peers) = (engine.registry(), engine.cluster().peer_programs());
+        let own = registry.services().chain(registry.kept()).filter(|code| code.descriptor().kind.is_keyed());
+        // Other nodes do not report the kinds of their services.
+        let elsewhere = peers.services().filter(|service| registry.get(service).is_none());
+        let keyed = own.map(|code| code.descriptor().name.clone()).chain(elsewhere.map(str::to_owned)).collect();
+        Self { engine: engine.clone(), peers, keyed }
+    }
+
+    /// Returns whether a node can start a new invocation of a stored target.
+    fn can_start(&self, service: &str, handler: &str) -> bool {
+        let is_kept_here = || self.engine.cluster().own_names().contains(CodeName::Handler { service, handler });
+        self.engine.registry().handler(service, handler).is_ok()
+            || !is_kept_here() && self.peers.may_run(service, handler)
+    }
+
+    /// Returns whether a node has a stored target in any version.
+    fn has_handler(&self, service: &str, handler: &str) -> bool {
+        let registry = self.engine.registry();
+        let mut versions = registry.get(service).into_iter().chain(registry.kept());
+        let is_here = versions.any(|code| {
+            let descriptor = code.descriptor();
+            descriptor.name == service && descriptor.handlers.iter().any(|known| known.name == handler)
+        });
+        is_here || self.peers.may_run(service, handler)
+    }
+
+    fn is_undeclared(&self, schedule: &ScheduleDefinition) -> bool {
+        let name = CodeName::Schedule(&schedule.name);
+        schedule.declared && !self.engine.cluster().own_names().contains(name) && !self.peers.define(name)
+    }
+
+    fn is_stale(&self, schedule: &ScheduleDefinition) -> bool {
+        self.is_undeclared(schedule) || !self.can_start(&schedule.service, &schedule.handler)
+    }
+
+    /// Returns the advice that brings back the code of a stored target.
+    fn restore(&self, service: &str, handler: &str) -> String {
+        let has_type = self.engine.registry().get(service).is_some() || self.peers.define(CodeName::Service(service));
+        match has_type {
+            true => format!("restore the handler, with `was = {handler:?}` if it was renamed"),
+            false => restore_type(service),
+        }
+    }
+
+    fn work_row(&self, work: &HandlerNow) -> Option<ProblemRow> {
+        let HandlerNow { service, handler, .. } = work;
+        if work.total() == 0 || handler == EDIT || self.has_handler(service, handler) {
+            return None;
+        }
+        let filter = format!("service={} handler={}", quoted(service), quoted(handler));
+        Some(ProblemRow {
+            kind: ProblemKind::WorkWithoutCode,
+            severity: Severity::Bad,
+            name: format!("{service}/{handler}"),
+            cause: "no running node has the handler of these unfinished invocations".to_owned(),
+            count: work.total(),
+            action: Some(format!(
+                "{}; or end them with `{}`",
+                self.restore(service, handler),
+                command("kill", &filter)
+            )),
+            service: Some(service.clone()),
+            handler: Some(handler.clone()),
+            filter: Some(filter),
+            ..ProblemRow::default()
+        })
+    }
+
+    fn schedule_row(&self, schedule: ScheduleDefinition) -> ProblemRow {
+        let ScheduleDefinition { name, service, handler, .. } = schedule;
+        let (cause, remedy) = match self.can_start(&service, &handler) {
+            true => (
+                "the code no longer declares the schedule, and it still runs".to_owned(),
+                "declare it again".to_owned(),
+            ),
+            false => (
+                format!("no running node has the schedule's handler `{service}/{handler}`"),
+                self.restore(&service, &handler),
+            ),
+        };
+        ProblemRow {
+            kind: ProblemKind::StaleSchedule,
+            severity: Severity::Warning,
+            cause,
+            action: Some(format!("{remedy}; or remove the schedule with `abide schedules delete {}`", quote(&name))),
+            name,
+            service: Some(service),
+            handler: Some(handler),
+            ..ProblemRow::default()
+        }
+    }
+}
+
+fn restore_type(service: &str) -> String {
+    format!("bind the type again, with `was = {service:?}` if it was renamed")
+}
+
+/// Merges the objects of all partitions into one row for each service.
+fn state_rows(partitions: impl Iterator<Item = StoredObjects>) -> Vec<ProblemRow> {
+    let mut services = BTreeMap::<String, StoredObjects>::new();
+    for more in partitions {
+        let all = services.entry(more.service.clone()).or_insert_with(|| StoredObjects { count: 0, ..more.clone() });
+        all.count += more.count;
+        all.is_cut |= more.is_cut;
+    }
+    let rows = services.into_values().map(|StoredObjects { service, example, count, is_cut }| {
+        let amount = if is_cut { "; there are more objects than were counted" } else { "" };
+        ProblemRow {
+            kind: ProblemKind::StateWithoutCode,
+            severity: Severity::Warning,
+            cause: format!("no running node has the type of this stored state, for example of the key {example:?}{amount}"),
+            count,
+            action: Some(format!(
+                "{}; or list the keys with `abide state keys {name}` and delete each with `abide state clear {name} KEY --all`",
+                restore_type(&service),
+                name = quote(&service)
+            )),
+            service: Some(service.clone()),
+            name: service,
+            ..ProblemRow::default()
+        }
+    });
+    rows.collect()
+}
+
+impl Engine {
+    /// Returns the problems of each kind. `work` has the counts of unfinished invocations. Skips partitions that do not respond.
+    pub(super) async fn stranded(&self, work: &[HandlerNow]) -> [Vec<ProblemRow>; 3] {
+        let code = Arc::new(RunningCode::new(self));
+        let partitions = self.cluster().availability((0..self.partitions()).map(PartitionId));
+        let scans = partitions.into_iter().filter(|(_, state)| state.serves).map(|(partition, _)| {
+            let code = Arc::clone(&code);
+            async move {
+                let schedules = self.stale_schedules(partition, &code).await;
+                (
+                    self.inspect_briefly(partition, move |view| inspect::unknown_objects(view, &code.keyed)).await,
+                    schedules,
+                )
+            }
+        });
+        let (objects, schedules): (Vec<_>, Vec<_>) = join_all(scans).await.into_iter().unzip();
+        [
+            work.iter().filter_map(|work| code.work_row(work)).collect(),
+            state_rows(objects.into_iter().flatten().flatten()),
+            schedules.into_iter().flatten().flatten().map(|schedule| code.schedule_row(schedule)).collect(),
+        ]
+    }
+
+    async fn stale_schedules(
+        &self,
+        partition: PartitionId,
+        code: &Arc<RunningCode>,
+    ) -> Option<Vec<ScheduleDefinition>> {
+        let (mut all, mut last) = (Vec::new(), None::<RowKey>);
+        loop {
+            let code = Arc::clone(code);
+            let page = self.inspect_briefly(partition, move |view| {
+                inspect::live_schedules(view, last.as_deref(), |schedule| code.is_stale(schedule))
+            });
+            let (found, next) = page.await?;
+            // The arguments of many schedules would be large.
+            all.extend(found.into_iter().map(|schedule| ScheduleDefinition {
+                input: Bytes::new(),
+                headers: Vec::new(),
+                ..schedule
+            }));
+            last = next;
+            if last.is_none() {
+                return Some(all);
+            }
+        }
+    }
+
+    /// Logs each of these problems when it appears, until `stop` is requested.
+    pub async fn log_stranded(self, stop: Stop) {
+        let rounds = async {
+            let mut logged = BTreeSet::new();
+            let mut delay = FIRST_CHECK_DELAY;
+            loop {
+                sleep(delay).await;
+                self.mark_declared_schedules().await;
+                let (survey, silent) = self.survey_all().await;
+                let mut present = BTreeSet::new();
+                let kinds = self.stranded(&survey.tally.handlers()).await;
+                for ProblemRow { kind, name, cause, count, action, .. } in
+                    kinds.into_iter().flat_map(|rows| rows.into_iter().take(ROWS_MAX))
+                {
+                    let problem = (kind, name);
+                    if !logged.contains(&problem) {
+                        tracing::warn!(
+                            name = problem.1,
+                            count,
+                            cause,
+                            remedy = action,
+                            "stored data does not match the code"
+                        );
+                    }
+                    present.insert(problem);
+                }
+                logged = present;
+                delay = if silent.is_empty() { CHECK_INTERVAL } else { RETRY_DELAY };
+            }
+        };
+        tokio::select! {
+            () = stop.requested() => {}
+            () = rounds => {}
+        }
+    }
+}
